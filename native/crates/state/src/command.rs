@@ -1384,7 +1384,7 @@ commands! {
         change: VerifyStep,
     } => cluster.sites.change_verification(&cluster.journal, target, change);
 
-    /// Reserves a detached volume until a backup has been restored into it, or into a new snapshot of it.
+    /// Reserves a detached volume until a backup has been restored into it or a new snapshot of it.
     322 since 2 => StartRestoreInPlace {
         /// The volume.
         volume: VolumeId,
@@ -1413,6 +1413,24 @@ commands! {
         /// The path of the disk on that peer.
         path: String,
     } => cluster.member_handler().adopt_disk((*disk, *store), *peer, path);
+
+    /// Reduces the size of a volume that is not in use. The caller must have found no data beyond it.
+    380 since 2 => ShrinkVolume {
+        /// The volume to shrink.
+        volume: VolumeId,
+        /// The new size. No snapshot of the volume may be larger, and neither may its parent.
+        size_bytes: u64,
+        /// The generation of the volume when the caller's check ended, for compare-and-set.
+        generation: u64,
+    } => cluster.volume_handler().shrink_volume(*volume, *size_bytes, *generation);
+
+    /// Extends the life of a token of the remote API, at most to the end of its parent's.
+    381 since 2 => RenewApiToken {
+        /// The name of the token.
+        name: String,
+        /// The new end, as a cluster time. An earlier one than the current end changes nothing.
+        expires_ms: u64,
+    } => cluster.access.renew_api_token(&mut cluster.journal, name, *expires_ms);
 }
 
 impl Command {

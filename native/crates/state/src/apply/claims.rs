@@ -51,6 +51,8 @@ pub(crate) enum Action {
     DeleteService,
     /// Change its size or its snapshots on the operator's behalf.
     Modify,
+    /// Reduce its size.
+    Shrink,
     /// Replace its content by that of a snapshot.
     RollBack,
     /// Take it from its clients, so that a restore can write to it.
@@ -80,6 +82,7 @@ impl Action {
             (Self::EnableExport, _) => &[Secondary, Restore],
             (Self::DeleteService | Self::CommitPoint, _) => &[Attachment],
             (Self::Modify, _) => &[Secondary, Restore],
+            (Self::Shrink, _) => &[Review, Mirror, Restore, EnabledTarget, Service, Attachment],
             (Self::RollBack, 1) => &[Attachment, EnabledTarget],
             (Self::Demote, 1) => &[Attachment],
             (Self::RollBack | Self::Demote, _) => &[Attachment, EnabledTarget, EnabledService],

@@ -82,6 +82,36 @@ impl VolumeHandler<'_> {
         Ok(Applied::Done)
     }
 
+    /// The caller has found no data beyond `size_bytes` (decision 0067). A merge covers only the size of
+    /// the volume, so no other layer may reach beyond it either.
+    pub(crate) fn shrink_volume(
+        &mut self,
+        id: VolumeId,
+        size_bytes: u64,
+        generation: u64,
+    ) -> Outcome {
+        let volume = self.volumes.changeable(id)?;
+        self.claims().check_claims(id, Action::Shrink)?;
+        check_size(size_bytes)?;
+        if volume.generation != generation {
+            let current = volume.generation;
+            return Err(Rejection::Stale { what: Kind::Volume, expected: generation, current });
+        }
+        let parent = volume
+            .parent
+            .and_then(|parent| self.volumes.get(&parent.volume)?.tree.snapshot(parent.snapshot));
+        let has_larger_snapshot =
+            volume.tree.snapshots.iter().chain(parent).any(|one| one.size_bytes > size_bytes);
+        let is_copying = volume.conversion.is_some() || volume.tree.next_merge().is_some();
+        if has_larger_snapshot || is_copying || size_bytes > volume.size_bytes {
+            return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Shrink });
+        }
+        let volume = self.volumes.volume_mut(id);
+        volume.size_bytes = size_bytes;
+        volume.plan = None;
+        Ok(Applied::Done)
+    }
+
     pub(crate) fn rename_volume(&mut self, id: VolumeId, name: &str) -> Outcome {
         if self.volumes.changeable(id)?.name != name {
             self.claims().check_claims(id, Action::BypassService)?;

@@ -75,6 +75,24 @@ impl Access {
         found.ok_or(Rejection::NotFound { what: Kind::Token, id: 0 })
     }
 
+    pub(crate) fn renew_api_token(
+        &mut self,
+        journal: &mut Journal,
+        name: &str,
+        expires_ms: u64,
+    ) -> Outcome {
+        let tokens = &mut self.api.tokens;
+        let token = tokens.get(name).ok_or(Rejection::NotFound { what: Kind::Token, id: 0 })?;
+        let parent = token.parent.as_ref().and_then(|parent| tokens.get(parent));
+        let expires_ms = parent.map_or(expires_ms, |parent| expires_ms.min(parent.expires_ms));
+        if expires_ms > token.expires_ms {
+            tokens.get_mut(name).expect("it was just found").expires_ms = expires_ms;
+            let message = format!("API token {name} was renewed");
+            journal.push_event(Severity::Info, "token_renewed", message, format!("token {name}"));
+        }
+        Ok(Applied::Done)
+    }
+
     pub(crate) fn revoke_api_token(&mut self, journal: &mut Journal, name: &str) -> Outcome {
         let removed = self.api.remove_with_descendants(name);
         if removed.is_empty() {

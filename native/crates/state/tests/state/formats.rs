@@ -39,6 +39,7 @@ pub fn every_command() -> Vec<Command> {
         verification_commands(),
         document_commands(),
         adoption_commands(),
+        upkeep_commands(),
     ]
     .concat()
 }
@@ -546,6 +547,13 @@ fn document_commands() -> Vec<Command> {
 fn adoption_commands() -> Vec<Command> {
     let (disk, store, peer) = (DiskId(4), Hex([5; 16]), PeerId(6));
     vec![Command::AdoptDisk { disk, store, peer, path: "/dev/sdb".into() }]
+}
+
+fn upkeep_commands() -> Vec<Command> {
+    vec![
+        Command::ShrinkVolume { volume: VolumeId(5), size_bytes: 1 << 30, generation: 4 },
+        Command::RenewApiToken { name: "ci".into(), expires_ms: 1_800_000_000_000 },
+    ]
 }
 
 fn held_name_commands() -> Vec<Command> {

@@ -76,6 +76,24 @@ fn a_snapshot_covers_what_was_written_after_a_resize_that_preceded_the_cut() {
 }
 
 #[test]
+fn a_volume_shrinks_only_if_it_is_unused_unchanged_and_has_no_larger_snapshot() {
+    let mut cluster = Cluster::new(3);
+    let size_bytes = record(&cluster, VOLUME).size_bytes / 2;
+    let shrink =
+        |size_bytes, generation| Command::ShrinkVolume { volume: VOLUME, size_bytes, generation };
+    let generation = record(&cluster, VOLUME).generation;
+    cluster.refused(shrink(size_bytes, generation + 1));
+    cluster.refused(shrink(4 * size_bytes, generation));
+    cluster.ok(shrink(size_bytes, generation));
+    assert_eq!(record(&cluster, VOLUME).size_bytes, size_bytes);
+    let mut attached = Cluster::new(3);
+    serve(&mut attached, VOLUME);
+    attached.refused(shrink(size_bytes, record(&attached, VOLUME).generation));
+    cluster.begin_snapshot(&[VOLUME], "a");
+    cluster.refused(shrink(size_bytes / 2, record(&cluster, VOLUME).generation));
+}
+
+#[test]
 fn a_new_head_aborts_the_snapshot_and_its_layer_is_merged() {
     let mut cluster = Cluster::new(3);
     serve(&mut cluster, VOLUME);

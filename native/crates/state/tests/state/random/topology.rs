@@ -202,7 +202,8 @@ pub fn access(draw: &mut Draw<'_>) -> Command {
     let (request, id) = (fixture::certificate_request("h"), draw.hex(250));
     let rewrapped = |id: Hex<8>, wrapper| WrappedKey { id, wrapper, sealed: Hex([4; 92]) };
     let current = state.keys().current;
-    match draw.below(11) {
+    match draw.below(12) {
+        11 => Command::RenewApiToken { name, expires_ms: state.time_ms().saturating_add(draw.duration_ms()) },
         0 => Command::CreateApiToken { name, hash: key(draw.below(9)), role: Role::Operator, ttl_ms: draw.duration_ms(), scope: draw.maybe(50, TokenScope { prefix: "v".into(), quota_bytes: Some(16 << 20) }), parent: draw.any(state.access().api().tokens.values()).map(|one| one.hash) },
         1 => Command::RevokeApiToken { name },
         2 => Command::SetApiEndpoint { peer, request: draw.maybe(80, request) },

@@ -26,6 +26,7 @@ pub fn life_cycle(draw: &mut Draw<'_>) -> Command {
         7 => Command::PurgeVolume { volume: other.id, expected: other.recycled.as_ref().map_or(0, |bin| bin.deleted_ms) },
         6 | 8 => Command::ExpireVolume { volume: other.id },
         9 => Command::SetProtected { volume, protected: draw.percent(30) },
+        16 => Command::ShrinkVolume { volume, size_bytes: 1 << 20, generation: draw.state.volumes()[&volume].generation },
         10..=12 => Command::PurgeDone { volume: other.id, disks },
         13..=15 => Command::LayerPurged { volume: other.id, layer: other.tree.dropped.first().map_or(other.tree.top, |layer| layer.id), disks },
         _ => create(draw),
