@@ -295,8 +295,10 @@ pub enum ReportReason {
 /// sub-requests, a "first" time is the earliest among them and a "last" time is the latest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OpTrace {
-    /// When the head received the request.
+    /// When the head admitted the request.
     pub arrived_us: u64,
+    /// The time before that for which the volume's limits held the request back.
+    pub throttled_us: u64,
     /// When the last sub-request was first sent. Until then it waited for overlapping requests,
     /// views or space.
     pub sent_us: u64,
@@ -333,8 +335,10 @@ pub struct HeadStatus {
     pub pgs_active: u32,
     /// The number of PGs with fewer than `min_in_sync` in-sync members. Writes to them wait.
     pub pgs_below_min: u32,
-    /// The number of client requests that have not completed.
+    /// The number of client requests that were admitted and have not completed.
     pub ops_in_flight: u32,
+    /// The number of further client requests that the volume's limits hold back.
+    pub ops_throttled: u32,
     /// The number of sub-requests that have not completed, including those of a roll-forward.
     pub sub_requests_in_flight: u32,
     /// The arrival time of the oldest request in flight; 0 if there is none.

@@ -147,6 +147,7 @@ impl Head {
             pgs_active: pgs.own().filter(|pg| pg.is_active).count() as u32,
             pgs_below_min: pgs.own().filter(is_below_min).count() as u32,
             ops_in_flight: self.admission.len() as u32,
+            ops_throttled: self.throttle.len() as u32,
             sub_requests_in_flight: self.subs.len() as u32,
             oldest_arrived_us: self.admission.oldest_arrived_us().unwrap_or(0),
             lease_valid_until_us: self.cx.grant.lease_until_us,
@@ -157,8 +158,8 @@ impl Head {
         match event {
             HeadEvent::Request { op_id, op } => self.on_request(op_id, op),
             HeadEvent::Expedite { op_id } => {
-                if let Some(op) = self.throttle.release(op_id) {
-                    self.admit(op_id, op);
+                if let Some(held) = self.throttle.release(op_id) {
+                    self.admit(op_id, held.op, self.cx.env.now_us - held.trace.arrived_us);
                 }
             }
             HeadEvent::Reply { disk, request_id, reply } => {
@@ -196,8 +197,8 @@ impl Head {
     fn on_request(&mut self, op_id: u64, op: ClientOp) {
         if self.phase == HeadPhase::Closing {
             self.cx.env.refuse(op_id, ClientError::Closed);
-        } else if let Some(op) = self.throttle.hold(op_id, op) {
-            self.admit(op_id, op);
+        } else if let Some(op) = self.throttle.hold(op_id, op, self.cx.env.now_us) {
+            self.admit(op_id, op, 0);
         }
     }
 
@@ -213,14 +214,14 @@ impl Head {
             } else {
                 self.throttle.release_due(self.cx.env.now_us)
             };
-            let Some((op_id, op)) = next else { return };
-            self.admit(op_id, op);
+            let Some(held) = next else { return };
+            self.admit(held.op_id, held.op, self.cx.env.now_us - held.trace.arrived_us);
         }
     }
 
-    fn admit(&mut self, op_id: u64, op: ClientOp) {
+    fn admit(&mut self, op_id: u64, op: ClientOp, throttled_us: u64) {
         if let Some(op) = self.drain.hold(op_id, op, &self.cx) {
-            self.admission.admit(op_id, op, &mut self.subs, &mut self.cx);
+            self.admission.admit(op_id, op, throttled_us, &mut self.subs, &mut self.cx);
         }
     }
 
@@ -592,7 +593,7 @@ impl Head {
             cx.open_everywhere(cx.layers.top());
         }
         for (op_id, op) in self.drain.release(&self.cx) {
-            self.admit(op_id, op);
+            self.admit(op_id, op, 0);
         }
     }
 

@@ -7,20 +7,29 @@
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
 
-use super::api::{ClientError, ClientOp};
+use super::api::{ClientError, ClientOp, OpTrace};
 use super::chain::RateLimits;
 use super::context::Env;
 
 /// The time for which an idle volume saves up its rate, in nanoseconds.
 const BURST_NS: u64 = 100_000_000;
 
-/// The requests that wait for their turn, each with its ID.
+/// The requests that wait for their turn.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Throttle {
     limits: RateLimits,
     requests: TokenBucket,
     bytes: TokenBucket,
-    waiting: VecDeque<(u64, ClientOp)>,
+    waiting: VecDeque<Held>,
+}
+
+/// A request that has waited here.
+#[derive(Clone, Debug)]
+pub(super) struct Held {
+    pub(super) op_id: u64,
+    pub(super) op: ClientOp,
+    /// Only `arrived_us` is set.
+    pub(super) trace: OpTrace,
 }
 
 /// A token bucket that admits any amount unless it is in debt.
@@ -52,13 +61,18 @@ impl Throttle {
     }
 
     /// Queues a new request of a limited volume. Otherwise it returns the request, for the caller to admit.
-    pub(super) fn hold(&mut self, op_id: u64, op: ClientOp) -> Option<ClientOp> {
+    pub(super) fn hold(&mut self, op_id: u64, op: ClientOp, now_us: u64) -> Option<ClientOp> {
         let is_unlimited = self.limits == RateLimits::default() && self.waiting.is_empty();
         if is_unlimited || matches!(op, ClientOp::Flush) {
             return Some(op);
         }
-        self.waiting.push_back((op_id, op));
+        let trace = OpTrace { arrived_us: now_us, ..OpTrace::default() };
+        self.waiting.push_back(Held { op_id, op, trace });
         None
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.waiting.len()
     }
 
     pub(super) fn has_requests(&self) -> bool {
@@ -66,29 +80,29 @@ impl Throttle {
     }
 
     /// Returns the oldest request if its turn has come, and charges for it.
-    pub(super) fn release_due(&mut self, now_us: u64) -> Option<(u64, ClientOp)> {
+    pub(super) fn release_due(&mut self, now_us: u64) -> Option<Held> {
         let now_ns = now_us.saturating_mul(1000);
         if self.requests.paid_at_ns.max(self.bytes.paid_at_ns) > now_ns {
             return None;
         }
-        let (op_id, op) = self.waiting.pop_front()?;
+        let held = self.waiting.pop_front()?;
         self.requests.take(1, self.limits.iops, now_ns);
-        self.bytes.take(op.data_bytes(), self.limits.bandwidth, now_ns);
-        Some((op_id, op))
+        self.bytes.take(held.op.data_bytes(), self.limits.bandwidth, now_ns);
+        Some(held)
     }
 
     /// Returns the oldest request without charging for it.
-    pub(super) fn release_free(&mut self) -> Option<(u64, ClientOp)> {
+    pub(super) fn release_free(&mut self) -> Option<Held> {
         self.waiting.pop_front()
     }
 
     /// Returns the request with this ID without charging for it, if it waits here.
-    pub(super) fn release(&mut self, op_id: u64) -> Option<ClientOp> {
-        let position = self.waiting.iter().rposition(|(id, _)| *id == op_id)?;
-        self.waiting.remove(position).map(|(_, op)| op)
+    pub(super) fn release(&mut self, op_id: u64) -> Option<Held> {
+        let position = self.waiting.iter().rposition(|held| held.op_id == op_id)?;
+        self.waiting.remove(position)
     }
 
     pub(super) fn fail_all(&mut self, error: ClientError, env: &mut Env) {
-        self.waiting.drain(..).for_each(|(op_id, _)| env.refuse(op_id, error));
+        self.waiting.drain(..).for_each(|held| env.refuse(held.op_id, error));
     }
 }

@@ -65,6 +65,17 @@ fn throttled() -> Harness {
 }
 
 #[test]
+fn the_wait_at_the_limit_is_counted_and_traced() {
+    let mut harness = throttled();
+    assert_eq!(harness.head.status().ops_throttled, 3);
+    harness.advance(5_000);
+    set_limits(&mut harness, 0, 0, None);
+    harness.answer_all(written);
+    let waits: Vec<u64> = harness.traces.iter().map(|trace| trace.throttled_us).collect();
+    assert_eq!(waits, [0, 5_000, 5_000, 5_000]);
+}
+
+#[test]
 fn a_flush_is_not_held_back() {
     let mut harness = throttled();
     harness.request(9, ClientOp::Flush);

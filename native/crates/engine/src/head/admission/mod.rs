@@ -65,6 +65,7 @@ impl Admission {
         &mut self,
         op_id: u64,
         op: ClientOp,
+        throttled_us: u64,
         subs: &mut SubRequests,
         cx: &mut Context,
     ) {
@@ -92,7 +93,9 @@ impl Admission {
         } else {
             OpClass::Read
         };
-        let key = self.ops.insert(Op::new(op_id, class, offset..offset + len, cx.env.now_us));
+        let mut admitted = Op::new(op_id, class, offset..offset + len, cx.env.now_us);
+        admitted.trace.throttled_us = throttled_us;
+        let key = self.ops.insert(admitted);
         let skips_holes = match effect {
             Effect::Allocation(_) => len > 0,
             Effect::Zero => len >= cx.extents.extent_bytes(),
