@@ -95,6 +95,8 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'secret.open': { sealed: ['box'] },
   'volume.rows': { volume: 5, policy: 2 },
   'iscsi.low_space': { volumes: [5] },
+  'volume.stacks': { volume: 5, stacks: [[5], [5, 7]] },
+  'disk.pace_scrubs': { interval_ms: null, closed_minutes: 1_080, wait_ms: 60_000 },
 }
 
 const headerBytes = 4

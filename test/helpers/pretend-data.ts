@@ -212,6 +212,7 @@ export class PretendData {
           ...this.localDisk,
         })),
     'disk.check': () => ({ scrub: 2 ** 48 + 1 }),
+    'disk.pace_scrubs': () => ({}),
     'disk.resize': () => ({ previous_size: 2 ** 31, size: 2 ** 31 }),
     'net.check_mtu': () => [],
     'net.paths': () => [],
@@ -261,6 +262,7 @@ export class PretendData {
       return { scrub: this.state!.scrubs.at(-1)!.id }
     },
     'volume.rows': () => ({ blocks: 0, rows: 0 }),
+    'volume.stacks': () => ({ blocks: 0, visible: [], complete: [] }),
     'volume.usage': () => ({ written_bytes: { 1: 8192 } }),
     'policy.usage': () => ({ disks: { 1: { 1: 8192 } } }),
     'store.usage': () => ({ disks: {} }),

@@ -346,6 +346,8 @@ export type DataMethods = {
   'disk.list': { params: Empty; result: Array<LocalDisk> }
   /** Starts a scrub of everything on one disk of this peer. */
   'disk.check': { params: DiskParams; result: StartedScrub }
+  /** Sets the interval and the pace of the background scrubs of this peer's disks. */
+  'disk.pace_scrubs': { params: ScrubPace; result: Empty }
   /** Grows a running store into its enlarged disk. Sends `task` events while it extends a file. */
   'disk.resize': { params: ResizeDiskParams; result: ResizedDisk }
   /** Closes a store and erases its superblock. */
@@ -365,6 +367,8 @@ export type DataMethods = {
   'volume.usage': { params: VolumeUsageParams; result: VolumeUsage }
   /** Counts the rows that a sample of a volume would occupy under an erasure-coded policy. */
   'volume.rows': { params: VolumeRowsParams; result: RowCount }
+  /** Counts the blocks that stacks of a volume's layers would hold if each were merged. */
+  'volume.stacks': { params: VolumeStacksParams; result: StackCounts }
   /** Returns the space that each policy uses on the disks of all peers that reply within a second. */
   'policy.usage': { params: Empty; result: PolicyUsage }
   /**
@@ -735,6 +739,8 @@ export type LocalDisk = {
   stats: Partial<StoreStats>
   /** The scrub that is running. */
   scrub: ScrubProgress | null
+  /** The milliseconds since the end of the last scrub of the whole disk, if this process has run one. */
+  scrubbed_ago_ms?: number
   /** The IDs of the requested disk checks whose results the cluster has not recorded yet. */
   checks: Array<number>
   /** What the store read when it was opened. */
@@ -1225,6 +1231,16 @@ export type RowCount = {
   rows: number
 }
 
+/** The parameters of `disk.pace_scrubs`. The data process does not persist them. */
+export type ScrubPace = {
+  /** The time between two scrubs of a disk. If it is null, that depends on the disk's class. */
+  interval_ms: number | null
+  /** The minutes of each day in which no background scrub reads. */
+  closed_minutes: number
+  /** The time from now for which no background scrub reads. */
+  wait_ms: number
+}
+
 /** The progress of a scrub on one disk. */
 export type ScrubProgress = {
   /** The ID of the scrub; 0 for a background scrub. */
@@ -1340,6 +1356,8 @@ export type SlowOperation = {
   at_ms: number
   /** The total latency. */
   total_us: number
+  /** The wait at the volume's limits. It is 0 for a shared volume. */
+  throttled_us: number
   /** The wait for overlapping writes, PG views or space, until the last sub-request was sent. */
   queued_us: number
   /** The time from then to the first reply. */
@@ -1359,6 +1377,33 @@ export type SlowOperation = {
   waited_us: number
   /** The number of times that a sub-request was sent again. */
   resends: number
+}
+
+/**
+ * The result of `volume.stacks`, summed over all in-sync members. A disk that cannot scan the whole
+ * volume in time contributes a sample.
+ */
+export type StackCounts = {
+  /** The data blocks that were found in all layers of the stacks. Each layer counts once. */
+  blocks: number
+  /** For each stack, those of its blocks that no higher layer of the stack hides. */
+  visible: Array<number>
+  /** The disks that have scanned the whole volume. */
+  complete: Array<DiskId>
+}
+
+/** The time that a head's completed requests have spent in each stage, in microseconds. */
+export type StageCounters = {
+  /** The number of requests. Those that reached no disk, such as flushes, are left out. */
+  ops: number
+  /** The wait at the volume's limits. */
+  throttled_us: number
+  /** The wait for overlapping writes, PG views or space. */
+  queued_us: number
+  /** The time from sending a request to its last reply. */
+  members_us: number
+  /** The part of that time by the disk that was awaited longest, if for a millisecond or more. */
+  awaited_us: { [key in DiskId]: number }
 }
 
 /** A scrub or disk check that was requested. */
@@ -1752,8 +1797,10 @@ export type VolumeCounters = {
   write: OpCounters
   /** The failed operations of all kinds. */
   errors: number
-  /** The operations that are in flight now. */
+  /** The operations that are in flight now, including those that wait at a limit. */
   in_flight: number
+  /** Where the head's time went. It stays 0 on a peer that only forwards a shared volume. */
+  stages: StageCounters
 }
 
 /** The parameters of the methods that take only a volume. */
@@ -1771,6 +1818,14 @@ export type VolumeRowsParams = {
   volume: VolumeId
   /** The erasure-coded policy whose rows are counted. */
   policy: PolicyId
+}
+
+/** The parameters of `volume.stacks`. */
+export type VolumeStacksParams = {
+  /** The volume that owns the layers. */
+  volume: VolumeId
+  /** Each stack lists its layers from the bottom up. */
+  stacks: Array<Array<LayerId>>
 }
 
 /** The space that a volume uses. */

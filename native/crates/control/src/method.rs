@@ -91,6 +91,8 @@ methods! {
     "disk.list" => ListDisks(Empty) -> Vec<LocalDisk>;
     /// Starts a scrub of everything on one disk of this peer.
     "disk.check" => CheckDisk(DiskParams) -> StartedScrub;
+    /// Sets the interval and the pace of the background scrubs of this peer's disks.
+    "disk.pace_scrubs" => PaceScrubs(ScrubPace) -> Empty;
     /// Grows a running store into its enlarged disk. Sends `task` events while it extends a file.
     "disk.resize" => ResizeDisk(ResizeDiskParams) -> ResizedDisk;
     /// Closes a store and erases its superblock.
@@ -108,6 +110,8 @@ methods! {
     "volume.usage" => GetUsage(VolumeUsageParams) -> VolumeUsage;
     /// Counts the rows that a sample of a volume would occupy under an erasure-coded policy.
     "volume.rows" => CountRows(VolumeRowsParams) -> RowCount;
+    /// Counts the blocks that stacks of a volume's layers would hold if each were merged.
+    "volume.stacks" => CountStacks(VolumeStacksParams) -> StackCounts;
     /// Returns the space that each policy uses on the disks of all peers that reply within a second.
     "policy.usage" => GetPolicyUsage(Empty) -> PolicyUsage;
     /// Returns the index size of each store and the space of a volume's layers, from all peers that

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde::Deserialize;
 use shoal_meta::hex::{Hex, ProposalId};
 use shoal_meta::state::{Address, AttachOptions, Command, DiskClass, Domains, WrappedKey};
-use shoal_types::{DiskId, PolicyId, VolumeId};
+use shoal_types::{DiskId, LayerId, PolicyId, VolumeId};
 use ts_rs::TS;
 
 /// The parameters of `hello`.
@@ -231,6 +231,28 @@ pub struct VolumeRowsParams {
     pub volume: VolumeId,
     /// The erasure-coded policy whose rows are counted.
     pub policy: PolicyId,
+}
+
+/// The parameters of `volume.stacks`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct VolumeStacksParams {
+    /// The volume that owns the layers.
+    pub volume: VolumeId,
+    /// Each stack lists its layers from the bottom up.
+    pub stacks: Vec<Vec<LayerId>>,
+}
+
+/// The parameters of `disk.pace_scrubs`. The data process does not persist them.
+#[derive(Clone, Copy, Debug, Default, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct ScrubPace {
+    /// The time between two scrubs of a disk. If it is null, that depends on the disk's class.
+    pub interval_ms: Option<u64>,
+    /// The minutes of each day in which no background scrub reads.
+    pub closed_minutes: u16,
+    /// The time from now for which no background scrub reads.
+    pub wait_ms: u64,
 }
 
 /// The parameters of `store.usage`.

@@ -57,5 +57,6 @@ pub use stats::{Memory, RecoveryStats, Stats};
 pub use store::Store;
 pub use store::read_only::ReadOnlyStore;
 pub use store::scrub::{BadBlock, Scrub, ScrubStats, ScrubStep};
+pub use store::stack_scan::{ScanStep, StackScan};
 pub use task::DiskTask;
 pub use untrusted::decode_untrusted;

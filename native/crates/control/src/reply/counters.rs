@@ -1,6 +1,8 @@
 //! The result of `counters.get`, from which `shoal top` derives rates. A counter starts again at 0
 //! when its volume is attached or its store is opened.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 use shoal_types::DiskId;
 use ts_rs::TS;
@@ -25,8 +27,25 @@ pub struct VolumeCounters {
     pub write: OpCounters,
     /// The failed operations of all kinds.
     pub errors: u64,
-    /// The operations that are in flight now.
+    /// The operations that are in flight now, including those that wait at a limit.
     pub in_flight: u64,
+    /// Where the head's time went. It stays 0 on a peer that only forwards a shared volume.
+    pub stages: StageCounters,
+}
+
+/// The time that a head's completed requests have spent in each stage, in microseconds.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct StageCounters {
+    /// The number of requests. Those that reached no disk, such as flushes, are left out.
+    pub ops: u64,
+    /// The wait at the volume's limits.
+    pub throttled_us: u64,
+    /// The wait for overlapping writes, PG views or space.
+    pub queued_us: u64,
+    /// The time from sending a request to its last reply.
+    pub members_us: u64,
+    /// The part of that time by the disk that was awaited longest, if for a millisecond or more.
+    pub awaited_us: BTreeMap<DiskId, u64>,
 }
 
 /// The completed operations of one kind.

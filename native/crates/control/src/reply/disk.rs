@@ -104,6 +104,10 @@ pub struct LocalDisk {
     pub stats: Option<StoreStats>,
     /// The scrub that is running.
     pub scrub: Option<ScrubProgress>,
+    /// The milliseconds since the end of the last scrub of the whole disk, if this process has run one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub scrubbed_ago_ms: Option<u64>,
     /// The IDs of the requested disk checks whose results the cluster has not recorded yet.
     pub checks: Vec<u64>,
     /// What the store read when it was opened.

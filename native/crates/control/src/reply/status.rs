@@ -114,6 +114,8 @@ pub struct SlowOperation {
     pub at_ms: u64,
     /// The total latency.
     pub total_us: u64,
+    /// The wait at the volume's limits. It is 0 for a shared volume.
+    pub throttled_us: u64,
     /// The wait for overlapping writes, PG views or space, until the last sub-request was sent.
     pub queued_us: u64,
     /// The time from then to the first reply.

@@ -162,6 +162,30 @@ impl std::iter::Sum for RowCount {
     }
 }
 
+/// The result of `volume.stacks`, summed over all in-sync members. A disk that cannot scan the whole
+/// volume in time contributes a sample.
+#[derive(Clone, Debug, Default, Serialize, serde::Deserialize, TS)]
+pub struct StackCounts {
+    /// The data blocks that were found in all layers of the stacks. Each layer counts once.
+    pub blocks: u64,
+    /// For each stack, those of its blocks that no higher layer of the stack hides.
+    pub visible: Vec<u64>,
+    /// The disks that have scanned the whole volume.
+    pub complete: Vec<DiskId>,
+}
+
+impl StackCounts {
+    /// Adds the counts of other disks for the same stacks.
+    pub fn add(&mut self, other: &Self) {
+        self.blocks = self.blocks.saturating_add(other.blocks);
+        self.visible.resize(self.visible.len().max(other.visible.len()), 0);
+        for (sum, blocks) in self.visible.iter_mut().zip(&other.visible) {
+            *sum = sum.saturating_add(*blocks);
+        }
+        self.complete.extend(&other.complete);
+    }
+}
+
 /// The compression of a volume on one disk.
 #[derive(Clone, Copy, Debug, Serialize, serde::Deserialize, TS)]
 pub struct DiskCompression {

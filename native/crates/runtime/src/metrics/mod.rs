@@ -4,6 +4,7 @@
 mod exposition;
 mod histogram;
 mod slow;
+mod stages;
 mod volume;
 
 pub use exposition::Exposition;

@@ -4,7 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use shoal_control::reply::{OpCounters, VolumeCounters};
 use shoal_engine::client::OpKind;
+use shoal_engine::head::OpTrace;
 
+use super::stages::Stages;
 use super::{CoarseHistogram, Exposition};
 
 /// The latency, byte and error counts of one volume, by kind of operation.
@@ -16,6 +18,7 @@ pub struct VolumeMetrics {
     /// The two stages of a write: queued at the head, then waiting for the last member.
     queued: CoarseHistogram,
     replicated: CoarseHistogram,
+    stages: Stages,
 }
 
 impl VolumeMetrics {
@@ -35,6 +38,11 @@ impl VolumeMetrics {
         self.replicated.record(replicated_us);
     }
 
+    /// Records where a request has spent its time in the head.
+    pub fn record_trace(&self, trace: &OpTrace) {
+        self.stages.record(trace);
+    }
+
     /// Returns the current counts. `in_flight` comes from the volume's I/O thread.
     pub fn counters(&self, name: &str, in_flight: u64) -> VolumeCounters {
         let of_kind = |kind: OpKind| OpCounters {
@@ -48,6 +56,7 @@ impl VolumeMetrics {
             write: of_kind(OpKind::Write),
             errors: self.errors.iter().map(|count| count.load(Ordering::Relaxed)).sum(),
             in_flight,
+            stages: self.stages.counters(),
         }
     }
 
@@ -66,6 +75,12 @@ impl VolumeMetrics {
             out.add("shoal_volume_bytes_total", "Bytes covered by operations.", &labels, bytes);
             out.add("shoal_volume_errors_total", "Operations that failed.", &labels, errors);
         }
+        out.add(
+            "shoal_volume_throttled_seconds_total",
+            "Time that requests have waited at the volume's limits.",
+            &format!("volume=\"{volume}\""),
+            self.stages.counters().throttled_us as f64 / 1e6,
+        );
         for (stage, histogram) in [("queued", &self.queued), ("replicated", &self.replicated)] {
             let labels = format!("volume=\"{volume}\",stage=\"{stage}\"");
             let help = "Write latency by stage: queued at the head, then replicated.";

@@ -16,6 +16,7 @@ mod fixture;
 mod queries;
 pub(crate) mod read_only;
 pub(crate) mod scrub;
+pub(crate) mod stack_scan;
 
 use std::collections::BTreeSet;
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::rc::Rc;
 
 use shoal_control::reply::StoreStatus;
-use shoal_control::{ControlError, Responder, reply};
+use shoal_control::{ControlError, Empty, Responder, params, reply};
 use shoal_meta::hex::ProposalId;
 use shoal_meta::local;
 use shoal_meta::state::{self, Applied, BACKGROUND_SCRUB, Command, Severity};
@@ -139,6 +139,17 @@ impl Integrity {
         Ok(reply::StartedScrub { scrub: self.scrubs.start_check(disk, stores) })
     }
 
+    /// Handles `disk.pace_scrubs`.
+    pub fn pace_scrubs(&mut self, pace: params::ScrubPace, to: Responder<Empty>, stores: &Stores) {
+        self.scrubs.set_pace(pace, stores);
+        to.answer(Ok(Empty {}));
+    }
+
+    /// Returns the milliseconds since this process last finished a scrub of the whole disk.
+    pub fn scrubbed_ago_ms(&self, disk: DiskId) -> Option<u64> {
+        self.scrubs.scrubbed_ago_ms(disk)
+    }
+
     /// Handles `volume.scrub`. The cluster assigns the ID of the scrub.
     pub fn scrub_volume(&self, name: &str, responder: Responder<reply::StartedScrub>) {
         let volume = match self.context.find_volume(name) {
@@ -182,6 +193,9 @@ impl Integrity {
             postponed: *postponed,
             metadata: figures.bad_metadata,
         };
+        if request.layers.is_none() {
+            self.scrubs.on_disk_scrubbed(disk);
+        }
         if request.layers.is_none() && *postponed > 0 {
             self.scrubs.schedule_repeat(disk);
         }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use shoal_control::params::ScrubPace;
 use shoal_meta::local;
 use shoal_meta::state::{BACKGROUND_SCRUB, DISK_CHECK_ID_MIN, DiskClass, ScrubControl};
 use shoal_types::DiskId;
@@ -16,12 +17,15 @@ use crate::os::clock;
 use crate::supervisor::Context;
 use crate::supervisor::disks::{StoreEntry, Stores};
 use crate::supervisor::peer_files::ScrubLine;
-use crate::threads::store::{ScrubRequest, StoreMessage, scrub_interval_ms};
+use crate::threads::store::{ScrubRequest, ScrubTiming, StoreMessage, scrub_interval_ms};
 
 /// An interrupted background scrub resumes this long after the process starts.
 const RESUME_DELAY_MS: u64 = 60_000;
 /// A scrub of a whole disk that could not repair everything is repeated after this delay.
 const REPEAT_DELAY_MS: u64 = 3_600_000;
+/// The longest interval that the operator can set.
+const INTERVAL_MS_MAX: u64 = 180 * DAY_MS;
+const DAY_MS: u64 = 86_400_000;
 
 /// The schedule of background scrubs, and the scrubs that the stores are running.
 pub(super) struct Scrubs {
@@ -35,6 +39,10 @@ pub(super) struct Scrubs {
     checks: BTreeMap<u64, DiskId>,
     /// The operator's orders that each store has received.
     controls: BTreeMap<DiskId, ScrubControl>,
+    /// The operator's interval between background scrubs.
+    interval_ms: Option<u64>,
+    /// When the last scrub of each whole disk ended, on the boot clock.
+    completed_ms: BTreeMap<DiskId, u64>,
 }
 
 impl Scrubs {
@@ -46,6 +54,8 @@ impl Scrubs {
             sent: BTreeSet::new(),
             checks: BTreeMap::new(),
             controls: BTreeMap::new(),
+            interval_ms: None,
+            completed_ms: BTreeMap::new(),
         }
     }
 
@@ -90,9 +100,42 @@ impl Scrubs {
         self.save_schedule();
     }
 
+    /// Applies the operator's settings, which the control process repeats. A shorter interval brings the
+    /// next scrubs forward, and a longer one applies after them.
+    pub fn set_pace(&mut self, pace: ScrubPace, stores: &Stores) {
+        self.interval_ms = pace.interval_ms.map(|ms| ms.min(INTERVAL_MS_MAX));
+        let closed_until_us = clock::now_us() + pace.wait_ms.min(DAY_MS) * 1_000;
+        let open_ms_per_day = DAY_MS.saturating_sub(u64::from(pace.closed_minutes) * 60_000);
+        let mut has_changed = false;
+        for disk in stores.select(StoreEntry::is_open) {
+            let interval_ms = self.interval_ms(disk);
+            let open_ms = Some(interval_ms * open_ms_per_day / DAY_MS);
+            stores.send(disk, StoreMessage::TimeScrubs(ScrubTiming { open_ms, closed_until_us }));
+            let latest_ms = clock::wall_ms() + interval_ms;
+            if let Some(line) = self.schedule().get_mut(&disk)
+                && line.next_at_ms > latest_ms
+            {
+                line.next_at_ms = latest_ms;
+                has_changed = true;
+            }
+        }
+        if has_changed {
+            self.save_schedule();
+        }
+    }
+
+    /// Notes that a scrub has read the whole disk.
+    pub fn on_disk_scrubbed(&mut self, disk: DiskId) {
+        self.completed_ms.insert(disk, clock::now_ms());
+    }
+
+    pub fn scrubbed_ago_ms(&self, disk: DiskId) -> Option<u64> {
+        self.completed_ms.get(&disk).map(|at_ms| clock::now_ms() - at_ms)
+    }
+
     fn interval_ms(&self, disk: DiskId) -> u64 {
         let class = self.context.meta.read(|state| Some(state.disks().get(&disk)?.class));
-        scrub_interval_ms(class.flatten() == Some(DiskClass::Hdd))
+        self.interval_ms.unwrap_or(scrub_interval_ms(class.flatten() == Some(DiskClass::Hdd)))
     }
 
     fn schedule(&mut self) -> &mut BTreeMap<DiskId, ScrubLine> {
@@ -184,8 +227,7 @@ impl BackgroundScrubs {
     /// A time more than the longest interval ahead counts as due. It was set by a wrong clock, and must
     /// not postpone the scrub for years.
     fn start_if_due(&mut self, disk: DiskId, line: ScrubLine, now_ms: u64) -> Option<ScrubRequest> {
-        let is_time =
-            line.next_at_ms <= now_ms || line.next_at_ms > now_ms + scrub_interval_ms(true);
+        let is_time = line.next_at_ms <= now_ms || line.next_at_ms > now_ms + INTERVAL_MS_MAX;
         let is_due = is_time && self.running.insert(disk);
         is_due.then_some(ScrubRequest { id: BACKGROUND_SCRUB, layers: None, resume: line.at })
     }

@@ -18,6 +18,7 @@ use shoal_control::{
     ControlError, Empty, ErrorCode, PROTOCOL_VERSION, Request, Responder, params, reply,
 };
 use shoal_meta::hex::Hex;
+use shoal_meta::service::TimeReport;
 
 pub use liveness_events::LivenessEvents;
 pub use peer_queries::PeerQueries;
@@ -55,9 +56,7 @@ impl Supervisor {
             Request::GetState(params, to) => self.state_queries.get(params, to, &mut self.startup),
             Request::ReadBarrier(_, to) => read_barrier(context, to),
             Request::ListHistory(params, to) => to.answer(state::history(context, &params)),
-            Request::GetTime(_, to) => {
-                to.answer(context.meta.shared().time_report().ok_or_else(no_cluster))
-            }
+            Request::GetTime(_, to) => to.answer(time_report(context)),
             Request::Propose(params, to) => propose(context, params, to),
             Request::TakeDeltas(_, to) => to.answer(log_deltas::take(context)),
             Request::OfferDelta(params, to) => log_deltas::offer(context, &params, to),
@@ -67,6 +66,7 @@ impl Supervisor {
             Request::CheckDisk(params, to) => {
                 to.answer(integrity.check_disk(params.disk_id, disks.stores()))
             }
+            Request::PaceScrubs(pace, to) => integrity.pace_scrubs(pace, to, disks.stores()),
             Request::ResizeDisk(params, to) => disks.resize(&params, to),
             Request::RemoveDisk(params, to) => disks.remove(params.disk_id, to),
             Request::Attach(params, to) => devices.attach(params, to),
@@ -76,6 +76,7 @@ impl Supervisor {
             Request::GetUsage(params, to) => self.peer_queries.usage(&params, to, &reporter),
             Request::GetPolicyUsage(_, to) => self.peer_queries.policies(to, &reporter),
             Request::CountRows(params, to) => self.peer_queries.rows(&params, to, &reporter),
+            Request::CountStacks(params, to) => self.peer_queries.stacks(params, to, &reporter),
             Request::GetStoreUsage(params, to) => self.peer_queries.stores(&params, to, &reporter),
             Request::CreateExport(params, to) => exports::create(context, &params, to),
             Request::DeleteExport(params, to) => exports::delete(context, &params, to, heads),
@@ -135,6 +136,10 @@ fn hello(context: &Context, request: &params::HelloParams) -> Result<reply::Hell
 
 fn metrics(reporter: &Reporter) -> reply::Metrics {
     reply::Metrics { text: reporter.metrics_text() }
+}
+
+fn time_report(context: &Context) -> Result<TimeReport, ControlError> {
+    context.meta.shared().time_report().ok_or_else(no_cluster)
 }
 
 fn propose(

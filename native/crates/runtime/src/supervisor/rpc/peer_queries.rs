@@ -1,6 +1,6 @@
-//! Queries to the data processes of other peers, for `volume.usage`, `volume.rows`, `policy.usage`,
-//! `store.usage`, `iscsi.status`, `status.get`, `net.paths` and `net.ask_voters`. The replies only inform the
-//! operator, and the protocol does not depend on them. A peer that does not reply in time is left out.
+//! Queries to the data processes of other peers, for `volume.usage`, `volume.rows`, `volume.stacks`,
+//! `policy.usage`, `store.usage`, `iscsi.status`, `status.get`, `net.paths` and `net.ask_voters`. The
+//! protocol does not depend on the replies. A peer that does not reply in time is left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -9,15 +9,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use shoal_control::{ControlError, Empty, Responder, params, reply};
 use shoal_meta::state::{ClusterState, MemberState};
-use shoal_types::{DiskId, PeerId, PgId, PolicyId, VolumeId};
+use shoal_types::{DiskId, LayerId, PeerId, PgId, PolicyId, VolumeId};
 
 use super::network::local_paths;
 use super::status::{PoliciesOnDisks, Reporter, VolumeOnDisks, join_progress};
 use crate::os::clock;
 use crate::supervisor::Context;
-use crate::supervisor::event::OnVoters;
+use crate::supervisor::errors::no_cluster;
+use crate::supervisor::event::{Event, OnVoters};
 use crate::supervisor::gateways::requests::{self as gateway, local_status, target_status};
-use crate::threads::meta::{MetaMessage, PeerMessage};
+use crate::threads::meta::{MetaMessage, MetaNotice, PeerMessage};
 
 /// How long a query waits for replies.
 const TIMEOUT_MS: u64 = 1_000;
@@ -27,7 +28,7 @@ const PEERS_MAX: usize = 64;
 const UNANSWERED: u64 = u64::MAX;
 
 /// A query as it is sent on the wire (docs/internals/formats/wire.md).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Query {
     /// The bytes that each disk stores of the volume with this ID.
@@ -48,6 +49,8 @@ enum Query {
     Paths,
     /// The leader from which the peer holds a lease.
     Leader,
+    /// The blocks that each of these stacks of the volume's layers shows.
+    Stacks(VolumeId, Vec<Vec<LayerId>>),
 }
 
 /// A control request that waits for the replies to a query.
@@ -55,6 +58,7 @@ enum Waiter {
     Usage(VolumeId, Responder<reply::VolumeUsage>),
     Stores(Option<VolumeId>, Responder<reply::StoreUsages>),
     Rows(VolumeId, PolicyId, Responder<reply::RowCount>),
+    Stacks(Responder<reply::StackCounts>),
     Policies(Responder<reply::PolicyUsage>),
     Status(Responder<reply::DataStatus>),
     Target(VolumeId, Responder<reply::TargetStatus>),
@@ -129,6 +133,29 @@ impl PeerQueries {
             Waiter::Rows(volume, policy, responder),
             reporter,
         );
+    }
+
+    /// Handles `volume.stacks`, which covers every in-sync disk whose peer replies. The local disks
+    /// reply like another peer, so that the supervisor does not wait for their scans.
+    pub fn stacks(
+        &mut self,
+        params::VolumeStacksParams { volume, stacks }: params::VolumeStacksParams,
+        responder: Responder<reply::StackCounts>,
+        reporter: &Reporter,
+    ) {
+        let Some(me) = self.context.peer_id() else { return responder.answer(Err(no_cluster())) };
+        let others = self.owners(|state| in_sync_disks(state, volume));
+        let awaited = others.iter().copied().chain([me]).collect();
+        let id = self.pending.add(awaited, clock::now_ms() + TIMEOUT_MS, Waiter::Stacks(responder));
+        let message = PeerMessage::request(id, &Query::Stacks(volume, stacks.clone()));
+        for to in others {
+            self.context.meta.send(MetaMessage::SendToPeer { to, message: message.clone() });
+        }
+        let events = self.context.events.clone();
+        reporter.count_stacks(volume, stacks, move |counts| {
+            let message = PeerMessage::reply(id, &counts);
+            events.post(Event::Meta(MetaNotice::Query { from: me, message }));
+        });
     }
 
     /// Handles `policy.usage`, which covers all disks.
@@ -233,6 +260,13 @@ impl PeerQueries {
             Ok(Query::Rows(volume, policy)) => {
                 PeerMessage::reply(message.id, &reporter.count_rows(volume, policy))
             }
+            Ok(Query::Stacks(volume, stacks)) => {
+                let (meta, id) = (self.context.meta.clone(), message.id);
+                return reporter.count_stacks(volume, stacks, move |counts| {
+                    let message = PeerMessage::reply(id, &counts);
+                    meta.send(MetaMessage::SendToPeer { to: from, message });
+                });
+            }
             Ok(Query::Joins) => PeerMessage::reply(message.id, &self.local_resyncs(reporter)),
             Ok(Query::Policies) => PeerMessage::reply(message.id, &reporter.policy_usage()),
             Ok(Query::Target(volume)) => {
@@ -267,6 +301,11 @@ impl PeerQueries {
                 Waiter::Rows(volume, policy, responder) => {
                     let local = reporter.count_rows(volume, policy);
                     responder.answer(Ok(parse_replies(replies).chain([local]).sum()));
+                }
+                Waiter::Stacks(responder) => {
+                    let mut sum = reply::StackCounts::default();
+                    parse_replies(replies).for_each(|counts| sum.add(&counts));
+                    responder.answer(Ok(sum));
                 }
                 Waiter::Policies(responder) => {
                     let remote = parse_replies::<PoliciesOnDisks>(replies).flatten();

@@ -2,11 +2,13 @@
 //! [`Reporter`] only reads: it borrows the components and queries their threads.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use shoal_control::reply;
 use shoal_control::reply::ServedDevice;
+use shoal_engine::head::HeadStatus;
 use shoal_engine::member::JoinPhase;
 use shoal_meta::state::{Via, Volume};
 use shoal_types::{DiskId, LayerId, PolicyId, VolumeId};
@@ -19,7 +21,7 @@ use crate::supervisor::integrity::Integrity;
 use crate::supervisor::volumes::{HeadEntry, Heads, serve_state};
 use crate::threads::io::PortReport;
 use crate::threads::io::volumes::PortKey;
-use crate::threads::store::{RowSample, RunningJoin, StoreMessage, StoreReport};
+use crate::threads::store::{RowSample, RunningJoin, StackQuery, StoreMessage, StoreReport};
 
 /// A store that does not reply in this time is left out, so that it cannot block the supervisor.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -62,6 +64,7 @@ impl<'a> Reporter<'a> {
                 drive_removed: entry.is_drive_removed().then_some(true),
                 stats: report.as_ref().map(store_stats),
                 scrub: report.as_ref().and_then(scrub_progress),
+                scrubbed_ago_ms: self.integrity.scrubbed_ago_ms(disk),
                 checks: self.integrity.pending_checks(disk),
                 recovery: entry.figures().map(startup_stats),
             }
@@ -106,6 +109,27 @@ impl<'a> Reporter<'a> {
         let left =
             || REPORT_TIMEOUT.saturating_sub(Duration::from_micros(clock::now_us() - started_us));
         counts.into_iter().filter_map(|count| count.recv_timeout(left()).ok()).sum()
+    }
+
+    /// Starts to count the blocks of `stacks` on the local disks. `done` receives the sum, on the thread
+    /// of the store that finishes last.
+    pub fn count_stacks(
+        &self,
+        volume: VolumeId,
+        stacks: Vec<Vec<LayerId>>,
+        done: impl FnOnce(reply::StackCounts) + Send + 'static,
+    ) {
+        let query = Arc::new(StackQuery::new(stacks, done));
+        for (disk, entry) in self.stores.iter() {
+            let pgs = self.context.meta.read(|state| {
+                let records = state.table(state.volumes().get(&volume)?.policy)?.records();
+                let held = records.filter(|record| record.is_in_sync(disk));
+                Some(held.map(|record| record.pg).collect())
+            });
+            if let (Some(pgs), Some(store)) = (pgs.flatten(), entry.sender()) {
+                store.send(StoreMessage::CountStacks(query.clone(), pgs));
+            }
+        }
     }
 
     fn layers_of(&self, volume: VolumeId) -> Option<Vec<LayerId>> {
@@ -182,7 +206,7 @@ impl<'a> Reporter<'a> {
                     pgs: Some(report.map(|r| r.status.pgs)),
                     pgs_active: Some(report.map(|r| r.status.pgs_active)),
                     pgs_below_min: Some(report.map(|r| r.status.pgs_below_min)),
-                    ops_in_flight: Some(report.map(|r| r.status.ops_in_flight)),
+                    ops_in_flight: Some(report.map(|r| ops_pending(&r.status))),
                 },
             }
         };
@@ -216,7 +240,7 @@ impl<'a> Reporter<'a> {
     pub fn io_counters(&self) -> reply::IoCounters {
         let volumes = self.heads.reports().into_iter().filter_map(|(volume, report)| {
             let entry = self.heads.get(volume)?;
-            let in_flight = report.status.ops_in_flight as u64;
+            let in_flight = u64::from(ops_pending(&report.status));
             Some(self.heads.metrics(entry)?.counters(&entry.name, in_flight))
         });
         let disks = self.stores.iter().filter_map(|(disk, entry)| {
@@ -367,6 +391,11 @@ fn startup_stats(figures: shoal_store::RecoveryStats) -> reply::StartupStats {
     }
 }
 
+/// Returns the requests for which clients are waiting.
+fn ops_pending(status: &HeadStatus) -> u32 {
+    status.ops_in_flight + status.ops_throttled
+}
+
 fn head_metrics(out: &mut Exposition, volume: &str, report: &PortReport) {
     let labels = format!("volume=\"{volume}\"");
     let status = report.status;
@@ -378,7 +407,7 @@ fn head_metrics(out: &mut Exposition, volume: &str, report: &PortReport) {
             "Used PGs with too few in-sync replicas to accept writes.",
             status.pgs_below_min,
         ),
-        ("shoal_volume_ops_in_flight", "Operations in flight.", status.ops_in_flight),
+        ("shoal_volume_ops_in_flight", "Operations in flight.", ops_pending(&status)),
         ("shoal_volume_nbd_clients", "NBD connections.", report.clients),
     ];
     for (name, help, value) in gauges {

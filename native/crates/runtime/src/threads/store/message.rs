@@ -17,7 +17,8 @@ use super::join_clock::RunningJoin;
 use super::latency::Medians;
 use super::resync_throttle::ThrottleSettings;
 use super::row_sample::RowSample;
-use super::scrubs::{ScrubProgress, ScrubRequest, ScrubResult};
+use super::scrubs::{ScrubProgress, ScrubRequest, ScrubResult, ScrubTiming};
+use super::stack_counts::StackQuery;
 use crate::disk::Shrinkage;
 use crate::net::{Established, LinkMessage, LocalRequest, LocalStore, ReplyPort};
 use crate::ring::Sender;
@@ -52,6 +53,8 @@ pub enum StoreMessage {
     Scrub(ScrubRequest),
     /// Pauses or resumes all scrubs.
     PauseScrubs(bool),
+    /// Sets when and how fast background scrubs read.
+    TimeScrubs(ScrubTiming),
     /// Abandons the scrub with this ID, if it is running or queued.
     CancelScrub(u64),
     /// Replaces the set of lost blocks for which this store holds a current replica.
@@ -86,6 +89,8 @@ pub enum StoreMessage {
     Report { layers: Vec<LayerId>, answer: SyncSender<StoreReport> },
     /// Counts the rows in a sample of a volume.
     CountRows(RowSample),
+    /// Counts the blocks that stacks of layers have in these PGs.
+    CountStacks(Arc<StackQuery>, Vec<PgId>),
     /// Finishes the work in progress, signals the sender and ends the thread.
     Stop(SyncSender<()>),
 }

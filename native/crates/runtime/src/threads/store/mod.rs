@@ -22,6 +22,7 @@ mod row_sample;
 mod scrubs;
 mod slow_disk_detector;
 mod slow_ssd_detector;
+mod stack_counts;
 mod stall_detector;
 mod verification;
 
@@ -36,7 +37,7 @@ use shoal_engine::scheduler::Scheduler;
 use shoal_meta::state::DISK_CHECK_ID_MIN;
 use shoal_store::{BadBlock, Budget, Device, DiskIo, GrowError, IoKind, Output, Store};
 use shoal_types::buffer::BufferPool;
-use shoal_types::{DiskId, PgView, Reply, Request, StoreOp};
+use shoal_types::{DiskId, PgId, PgView, Reply, Request, StoreOp};
 use tracing::warn;
 
 use compression::Compression;
@@ -58,8 +59,10 @@ use routes::{Route, Routes};
 pub(crate) use row_sample::RowSample;
 use row_sample::RowSampler;
 use scrubs::Scrubs;
-pub(crate) use scrubs::{ScrubRequest, ScrubResult, scrub_interval_ms};
+pub(crate) use scrubs::{ScrubRequest, ScrubResult, ScrubTiming, scrub_interval_ms};
 use slow_ssd_detector::SlowSsdDetector;
+use stack_counts::StackCounter;
+pub(crate) use stack_counts::StackQuery;
 use verification::VerificationTimers;
 
 use crate::disk::{DiskFile, port};
@@ -95,6 +98,7 @@ pub(crate) struct StoreThread {
     scrubs: Scrubs,
     lost: LostBlockWatcher,
     rows: RowSampler,
+    stacks: StackCounter,
     /// The health of the disk and of its log device, indexed by [`Device`].
     devices: [DeviceHealth; 2],
     is_rotating: bool,
@@ -164,6 +168,7 @@ impl StoreThread {
             scrubs: Scrubs::default(),
             lost: LostBlockWatcher::default(),
             rows: RowSampler::default(),
+            stacks: StackCounter::default(),
             devices: Default::default(),
             is_rotating: false,
             discards: Discards::default(),
@@ -357,6 +362,15 @@ impl StoreThread {
         self.sample_rows(list);
     }
 
+    fn count_stacks(&mut self, query: Arc<StackQuery>, pgs: Vec<PgId>) {
+        self.stacks.add(query, pgs, (self.disk, &self.store), self.now_us);
+    }
+
+    fn stop(&mut self, answer: SyncSender<()>) {
+        self.store.close();
+        self.stopping = Some(answer);
+    }
+
     fn on_message(&mut self, message: StoreMessage) {
         match message {
             StoreMessage::Request { port, local: LocalRequest { owner, request_id, request } } => {
@@ -385,6 +399,7 @@ impl StoreThread {
             StoreMessage::Grow { device_bytes, answer } => self.grow(device_bytes, answer),
             StoreMessage::Scrub(request) => self.add_scrub(request),
             StoreMessage::PauseScrubs(is_paused) => self.scrubs.set_paused(is_paused),
+            StoreMessage::TimeScrubs(timing) => self.scrubs.set_timing(timing),
             StoreMessage::CancelScrub(id) => self.cancel_scrub(id),
             StoreMessage::WatchLost(blocks) => self.lost.watch(blocks),
             StoreMessage::SaveMap { order, body } => {
@@ -420,10 +435,8 @@ impl StoreThread {
             StoreMessage::MembersChanged => self.conns.close_revoked(),
             StoreMessage::Report { layers, answer } => _ = answer.send(self.report(&layers)),
             StoreMessage::CountRows(request) => self.count_rows(request),
-            StoreMessage::Stop(answer) => {
-                self.store.close();
-                self.stopping = Some(answer);
-            }
+            StoreMessage::CountStacks(query, pgs) => self.count_stacks(query, pgs),
+            StoreMessage::Stop(answer) => self.stop(answer),
         }
     }
 
@@ -626,6 +639,9 @@ impl StoreThread {
     /// Drains the store's outputs. Returns whether there was any progress.
     fn run_store(&mut self) -> bool {
         let mut moved = self.run_scrubs();
+        if self.stacks.step(self.disk, &mut self.store, self.now_us) {
+            self.reactor.stay_awake();
+        }
         let position = self.store.log_position();
         debug_assert!(position >= self.position.load(Ordering::Relaxed), "the log only grows");
         self.position.store(position, Ordering::Relaxed);

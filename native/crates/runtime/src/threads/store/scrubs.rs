@@ -50,6 +50,15 @@ pub struct ScrubRequest {
     pub resume: Option<(u32, u64)>,
 }
 
+/// When and how fast background scrubs read.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ScrubTiming {
+    /// The time of each interval in which they may read. `None` is the whole default interval.
+    pub open_ms: Option<u64>,
+    /// They do not read before this time on the boot clock.
+    pub closed_until_us: u64,
+}
+
 /// The outcome of a finished scrub. All counts are in blocks.
 #[derive(Clone, Debug)]
 pub struct ScrubResult {
@@ -130,17 +139,19 @@ pub(super) struct Scrubs {
     /// A requested scrub keeps to its rate until this time.
     limited_until_us: u64,
     is_paused: bool,
+    timing: ScrubTiming,
 }
 
-/// Returns the interval between two background scrubs of a store.
+/// Returns the default interval between two background scrubs of a store.
 pub fn scrub_interval_ms(is_rotating: bool) -> u64 {
     let days = if is_rotating { 28 } else { 7 };
     days * 24 * 3600 * 1000
 }
 
-/// Returns the rate in bytes per second at which a background scrub ends within half its interval.
-fn background_rate(stored_bytes: u64, is_rotating: bool) -> u64 {
-    stored_bytes.div_ceil(scrub_interval_ms(is_rotating) / 2000).max(BACKGROUND_RATE_MIN)
+/// Returns the rate in bytes per second at which a background scrub ends within half of `open_ms`.
+/// It is never faster than a requested scrub beside clients.
+fn background_rate(stored_bytes: u64, open_ms: u64) -> u64 {
+    stored_bytes.div_ceil((open_ms / 2000).max(1)).clamp(BACKGROUND_RATE_MIN, REQUESTED_RATE)
 }
 
 /// Returns whether a store token belongs to a scrub.
@@ -191,6 +202,11 @@ impl Scrubs {
     /// Stops or resumes reading. Repairs continue.
     pub fn set_paused(&mut self, is_paused: bool) {
         self.is_paused = is_paused;
+    }
+
+    /// A running scrub keeps its rate.
+    pub fn set_timing(&mut self, timing: ScrubTiming) {
+        self.timing = timing;
     }
 
     /// Abandons a scrub without a result. The lost blocks that it has found are still reported.
@@ -355,8 +371,9 @@ impl StoreThread {
             self.scrubs.wake_us = None;
             if !self.scrubs.queue.is_empty() {
                 let stored_bytes = self.store.stats().blocks_stored * BLOCK_BYTES as u64;
-                self.scrubs
-                    .start_next(self.now_us, background_rate(stored_bytes, self.is_rotating));
+                let open_ms = self.scrubs.timing.open_ms;
+                let open_ms = open_ms.unwrap_or(scrub_interval_ms(self.is_rotating));
+                self.scrubs.start_next(self.now_us, background_rate(stored_bytes, open_ms));
             }
         }
         let has_moved = self.step_scrub(self.now_us);
@@ -377,6 +394,10 @@ impl StoreThread {
         while let Some(running) = self.scrubs.running.as_mut().filter(|r| !r.all_read) {
             if self.scrubs.is_paused || self.scrubs.unaudited.len() >= UNAUDITED_MAX {
                 self.scrubs.wake_us = None;
+                break;
+            }
+            if running.request.id == 0 && now_us < self.scrubs.timing.closed_until_us {
+                self.scrubs.wake_us = Some(self.scrubs.timing.closed_until_us);
                 break;
             }
             running
@@ -523,9 +544,11 @@ mod tests {
     #[test]
     fn a_background_scrub_of_30_tb_ends_within_half_its_interval() {
         let bytes = 30_000_000_000_000;
-        let days = |is_rotating| bytes / background_rate(bytes, is_rotating) / (24 * 3600);
+        let rate = |bytes, is_rotating| background_rate(bytes, scrub_interval_ms(is_rotating));
+        let days = |is_rotating| bytes / rate(bytes, is_rotating) / (24 * 3600);
         assert_eq!((days(false), days(true)), (3, 13));
-        assert_eq!(background_rate(1 << 30, false), BACKGROUND_RATE_MIN);
+        assert_eq!(rate(1 << 30, false), BACKGROUND_RATE_MIN);
+        assert_eq!(background_rate(bytes, 0), REQUESTED_RATE);
     }
 
     #[test]

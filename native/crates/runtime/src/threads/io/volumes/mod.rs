@@ -210,9 +210,11 @@ impl Volumes {
             }
             HeadCommand::Complete { op_id, result, trace } => match self.heads.requester(key) {
                 Requester::Clients(port) => {
+                    self.record_trace(port, &trace);
                     return Some(Finished { port, op_id, verdict: Verdict::Done(result), trace });
                 }
                 Requester::Admission(port) => {
+                    self.record_trace(port, &trace);
                     context.busy_poll.on_finished(now_us);
                     self.shared.dispatch(now_us, port, SharedEvent::Completed { op_id, result });
                 }
@@ -224,6 +226,12 @@ impl Volumes {
             command => (self.notices)(HeadNotice { key, volume: self.heads.volume(key), command }),
         }
         None
+    }
+
+    fn record_trace(&self, port: PortKey, trace: &OpTrace) {
+        if let Some(port) = self.ports.get(port) {
+            port.meter.record_trace(trace);
+        }
     }
 
     // The life cycle of ports and heads.

@@ -131,6 +131,11 @@ pub(super) struct Meter {
 }
 
 impl Meter {
+    /// Records the stages of a request that the volume's head has completed, for any peer.
+    pub fn record_trace(&self, trace: &OpTrace) {
+        self.metrics.record_trace(trace);
+    }
+
     /// Records a completed request in the metrics and, if it was slow, in the slow log.
     pub fn measure(
         &self,
@@ -140,7 +145,7 @@ impl Meter {
         now_us: u64,
         slow: &SlowLog,
     ) {
-        let total_us = now_us.saturating_sub(trace.arrived_us);
+        let total_us = now_us.saturating_sub(trace.arrived_us) + trace.throttled_us;
         self.metrics.record_op(completed.kind, completed.length, total_us, failed);
         if completed.kind == OpKind::Write && trace.sent_us != 0 {
             let queued_us = trace.sent_us.saturating_sub(trace.arrived_us);

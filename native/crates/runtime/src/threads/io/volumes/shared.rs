@@ -115,6 +115,8 @@ impl SharedVolumes {
         HeadStatus {
             head_epoch: own.head_epoch,
             ops_in_flight: own.ops_in_flight,
+            // The forwarder counts the requests that its head holds back.
+            ops_throttled: 0,
             oldest_arrived_us: own.oldest_arrived_us,
             ..hosted.head.map(|head| heads.status(head)).unwrap_or_default()
         }
