@@ -25,13 +25,13 @@ groups:
           description: Run "shoal status", which names the cause and the next step.
 
       - alert: ShoalClientsAffected
-        # These are warnings for the cluster, but clients already receive errors.
-        expr: max without (instance) (shoal_health_detail{code=~"blocks_lost|disk_full|disk_tables_full"})
+        # This is a warning for the cluster, but clients already receive errors.
+        expr: max without (instance) (shoal_health_detail{code="blocks_lost"})
         labels:
           severity: critical
         annotations:
-          summary: Reads or writes can fail because of {{ $labels.code }}.
-          description: Run "shoal status", which names the volume or the disk.
+          summary: Reads can fail because of {{ $labels.code }}.
+          description: Run "shoal status", which names the volume.
 
       - alert: ShoalPeerUnreachable
         expr: up{job="shoal"} == 0

@@ -25,6 +25,7 @@ import type { DataMethods } from '../data/protocol.ts'
 import type { EventRecord } from '../data/state.ts'
 import type { Disks } from '../disk/disks.ts'
 import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
+import type { ScrubSchedule } from '../disk/scrub-schedule.ts'
 import type { Check } from '../doctor/check.ts'
 import type { FloatingOperations } from '../failover/operations/operations.ts'
 import type { Alerts } from '../monitoring/alerts/alerts.ts'
@@ -48,6 +49,8 @@ import type { Scrubs } from '../volume/scrubs.ts'
 import type { VolumeSearch } from '../volume/search.ts'
 import type { Schedules } from '../volume/snapshots/schedules.ts'
 import type { Snapshots } from '../volume/snapshots/snapshots.ts'
+import type { SpaceLimiter } from '../volume/space/limits.ts'
+import type { SpaceWatch } from '../volume/space/watch.ts'
 import type { Transfers } from '../volume/transfers/transfers.ts'
 import type { Volumes } from '../volume/volumes.ts'
 import type { Releases } from './releases.ts'
@@ -77,6 +80,10 @@ export interface Services extends FloatingOperations {
   alerts: Alerts
   volumeSearch: VolumeSearch
   volumes: Volumes
+  shrink: (request: { name: string; size: number; signal: AbortSignal }) => Promise<void>
+  spaceLimits: SpaceLimiter
+  spaceWatch: SpaceWatch
+  scrubSchedule: ScrubSchedule
   compression: Compression
   clones: Clones
   releases: Releases

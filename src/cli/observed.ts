@@ -11,8 +11,8 @@ function omit(object: object, ...keys: string[]): object {
 export async function volumeSettings(api: ApiClient, name: string) {
   const volume = await api.call('volume.show', { params: { name }, query: { usage: false } })
   const { id, size, policy, limits, weight, encrypted, thick, compressed, shared } = volume
-  const options = { limits, weight, encrypted, thick, compressed, shared }
-  const { labels, schedules, conversion } = volume
+  const { labels, schedules, conversion, snapshot_space_max } = volume
+  const options = { limits, weight, encrypted, thick, compressed, shared, snapshot_space_max }
   const isProtected = volume.protected
   return { id, size, policy, options, isProtected, labels, schedules, target: conversion?.to }
 }

@@ -6,6 +6,7 @@ import { type IoLimits, limitsInForce } from '../common/io-limits.ts'
 import { countUsable } from '../common/shards.ts'
 import { countReplicas, type ReplicaCounts } from '../data/holdings.ts'
 import { downDisks } from '../data/presence.ts'
+import { policySpaceLimits } from '../data/space-limits.ts'
 import {
   type ClusterState,
   dataShards,
@@ -84,6 +85,10 @@ export interface PolicyView {
   deferred_min_in_sync: number | null
   /** The limits of each volume that has none of its own. */
   limits: IoLimits
+  /** The limit on the snapshot space of each volume that has none of its own. */
+  snapshot_space_max: string | null
+  /** The highest ratio of the sizes of its volumes to what its disks can hold. */
+  overcommit_max: number | null
   /** Whether its new volumes are compressed. */
   compresses: boolean
   blocks_per_extent: number
@@ -157,6 +162,7 @@ export function policyView(
   currentState: PolicyState = policyState(state, policy),
 ): PolicyView {
   const ec = erasureCodeOf(policy)
+  const spaceLimits = policySpaceLimits.get(state, `${policy.id}`)
   return {
     name: policy.name,
     id: policy.id,
@@ -177,6 +183,8 @@ export function policyView(
     follows_peers: policy.id === state.automatic_policy,
     deferred_min_in_sync: policy.deferred_min_in_sync ?? null,
     limits: limitsInForce(policy.limits),
+    snapshot_space_max: spaceLimits?.snapshot_space_max ?? null,
+    overcommit_max: spaceLimits?.overcommit_max ?? null,
     compresses: policy.compresses,
     blocks_per_extent: policy.blocks_per_extent,
     volumes: volumesOf(state, policy.id).filter(one => !one.recycled).length,

@@ -8,7 +8,8 @@ export default class Top extends ShoalCommand {
   static override description =
     'Covers the whole cluster, from any peer. The figures of volumes and peers are the reads (R) ' +
     'and writes (W) of clients, without replication. QUEUE counts the operations that have not ' +
-    'completed. The W_BW of a disk and the DISK_BW of a peer count everything that is written to ' +
+    'completed, also those that wait at a limit. WAITS_FOR names the largest part of the latency: ' +
+    'the limit of the volume, the queue of its head, one disk, or all disks alike. The W_BW of a disk and the DISK_BW of a peer count everything that is written to ' +
     'disk, including replicas, logs and rebuilds.\n\n' +
     'On a terminal, the keys v, d and p select the table, s changes the order, and q quits. ' +
     'Otherwise, and with --count, the reports follow one another. With --json, each report is one ' +

@@ -273,7 +273,7 @@ export class Control {
     }
   }
 
-  /** Starts the alerts and the recording of trends, and returns the function that stops both. */
+  /** Starts the alerts and the loops that measure and record, and returns the function that stops them. */
   #startMonitoring(cluster: ClusterPort, services: Services): () => Promise<void> {
     const { config, clock, random, log, loops } = this.#init
     const stopTrends = services.trends.start(loops)
@@ -289,8 +289,12 @@ export class Control {
       reasons: async () => (await services.status()).reasons,
       deliver,
     }).start()
+    const isMember = () => this.peer.isConnected && this.peer.peerId !== null
+    const scrubs = services.scrubSchedule.start(loops, isMember)
+    this.peer.onChange(() => scrubs.wake())
+    const others = [services.spaceWatch.start(loops, isMember), services.tokens.uses.start(loops)]
     return () => {
-      alerts.stop()
+      for (const loop of [alerts, scrubs, ...others]) loop.stop()
       return stopTrends()
     }
   }

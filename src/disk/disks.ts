@@ -25,6 +25,7 @@ import {
 } from '../data/presence.ts'
 import type { DiskProbe, LocalDisk } from '../data/protocol.ts'
 import { takenBytes } from '../data/reservations.ts'
+import { lastScrubs } from '../data/scrub-records.ts'
 import { type ClusterState, type DiskClass, type DiskRecord, peerName } from '../data/state.ts'
 import { checkBacking } from './backing.ts'
 import { type BlockDevice, classOfLayers, listBlockDevices } from './lsblk.ts'
@@ -93,6 +94,8 @@ export interface DiskView {
   reason: string | null
   /** Median latency of small writes in microseconds, or null if it is unknown. */
   write_us: number | null
+  /** The end of its last complete scrub, if one is known. */
+  scrubbed_at: string | null
   /** Number of PGs with a replica on this disk. */
   groups: number
   /** Number of those PGs that have no other in-sync replica. */
@@ -402,7 +405,16 @@ export class Disks {
       const wear_out_date = wearOutDate(health, smart.nowMs)
       return { ...health, wear_out_date, why_unknown: this.#init.whyHealthUnknown(disk) }
     }
-    return { state, local, used, writes, held: countReplicas(state), whyUnlisted, healthOf }
+    return {
+      state,
+      local,
+      used,
+      writes,
+      held: countReplicas(state),
+      whyUnlisted,
+      healthOf,
+      lastScrub: lastScrubs(state),
+    }
   }
 
   /** Inspects a disk. If it cannot be opened, the error names what is using it where possible. */
@@ -458,6 +470,7 @@ interface ViewContext {
   held: (disk: number) => ReplicaCounts
   whyUnlisted: (peer: number) => string | null
   healthOf: (disk: number) => DiskView['health']
+  lastScrub: (disk: number) => number | null
 }
 
 function diskView(known: ViewContext, disk: DiskRecord): DiskView {
@@ -465,6 +478,7 @@ function diskView(known: ViewContext, disk: DiskRecord): DiskView {
   const here = local.find(one => one.disk_id === disk.id)
   const { pgs: groups, soleReplicas } = held(disk.id)
   const drive = state.drives.find(one => one.disk === disk.id)
+  const scrubbedMs = known.lastScrub(disk.id)
   return {
     id: disk.id,
     peer: peerName(state, disk.peer),
@@ -482,6 +496,7 @@ function diskView(known: ViewContext, disk: DiskRecord): DiskView {
     state: stateOf(disk, here),
     reason: here ? localReason(here) : unlisted(known.whyUnlisted(disk.peer)),
     write_us: (here ? here.stats.write_us : writes.get(disk.id)) || null,
+    scrubbed_at: scrubbedMs === null ? null : new Date(scrubbedMs).toISOString(),
     groups,
     only_copies: soleReplicas,
     stats: here?.stats ?? null,

@@ -1,4 +1,4 @@
-// Creates, lists, revokes and checks the bearer tokens of the remote API. The cluster state holds
+// Creates, lists, renews, revokes and checks the bearer tokens of the remote API. The cluster state holds
 // only their SHA-256 hashes. A token has 256 random bits, so a slow hash would add nothing.
 import { createHash } from 'node:crypto'
 import { ShoalError } from '../common/errors.ts'
@@ -7,6 +7,8 @@ import { systemRandom } from '../common/random.ts'
 import type { Caller, Role } from '../common/roles.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { ApiTokenRecord, ClusterState } from '../data/state.ts'
+import { lastUseMs } from '../data/token-uses.ts'
+import { TokenUseLog } from './token-use-log.ts'
 
 /** A token without its secret. Times are in RFC 3339 format. */
 export interface TokenView {
@@ -21,6 +23,8 @@ export interface TokenView {
   state: 'active' | 'expired'
   created_at: string
   expires_at: string
+  /** A recent use, to within a day. */
+  used_at: string | null
 }
 
 /** The limits of a new token. */
@@ -31,10 +35,12 @@ const askForToken = 'ask an administrator for a new one: shoal token create NAME
 
 /** The token service. */
 export class ApiTokens {
+  readonly uses: TokenUseLog
   readonly #cluster: ClusterPort
 
   constructor(cluster: ClusterPort) {
     this.#cluster = cluster
+    this.uses = new TokenUseLog(cluster)
   }
 
   /**
@@ -80,7 +86,29 @@ export class ApiTokens {
       state: record.expires_ms <= nowMs ? 'expired' : 'active',
       created_at: new Date(record.created_ms).toISOString(),
       expires_at: new Date(record.expires_ms).toISOString(),
+      used_at: isoTime(lastUseMs(state, record)),
     }))
+  }
+
+  /**
+   * Makes a token valid for `ttlMs` from now, with the same secret. It never shortens a life, and never
+   * extends one beyond that of the token's parent or of the `caller`'s token.
+   * @throws ShoalError `not_found`; `refused` if one of those limits prevents any extension;
+   *   `unsupported` at cluster level 1.
+   */
+  async renew(name: string, ttlMs: number, caller: Caller | null = null): Promise<TokenView> {
+    const before = await this.#show(name)
+    const own = caller?.token ? await this.#findValid(one => isTokenOf(caller, one)) : null
+    const wantedMs = (await this.#cluster.nowMs()) + ttlMs
+    const expires_ms = Math.min(wantedMs, own?.record.expires_ms ?? Infinity)
+    await this.#cluster.propose({ type: 'renew_api_token', name, expires_ms })
+    const after = await this.#show(name)
+    if (after.expires_at !== before.expires_at || Date.parse(after.expires_at) >= wantedMs)
+      return after
+    const limiting = expires_ms < wantedMs ? caller?.token : after.parent
+    throw new ShoalError('refused', `token ${name} cannot outlive token ${limiting}`, {
+      next: `on a peer, without a token: shoal token renew ${limiting}`,
+    })
   }
 
   /**
@@ -129,10 +157,14 @@ export class ApiTokens {
         next: `check the token, or ${askForToken}`,
       })
     }
-    const remainingMs = record.expires_ms - (await this.#cluster.nowMs())
+    const nowMs = await this.#cluster.nowMs()
+    this.uses.note(record, nowMs)
+    const remainingMs = record.expires_ms - nowMs
     if (remainingMs <= 0) {
       const message = `token ${record.name} expired at ${new Date(record.expires_ms).toISOString()}`
-      throw new ShoalError('unauthorized', message, { next: askForToken })
+      throw new ShoalError('unauthorized', message, {
+        next: `ask an administrator to renew it: shoal token renew ${record.name}`,
+      })
     }
     return { state, record, remainingMs }
   }
@@ -183,6 +215,10 @@ function checkScope(role: Role, { prefix, quota }: TokenLimits) {
     })
   }
   return { prefix: checkName('prefix', prefix), quota_bytes: quota }
+}
+
+function isoTime(ms: number | null): string | null {
+  return ms === null ? null : new Date(ms).toISOString()
 }
 
 function hashOf(token: string): string {

@@ -10,6 +10,7 @@ import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { newKey } from '../data/keys.ts'
 import { findSnapshot, findVolume, type OwnedSnapshot, parentOf } from '../data/lookups.ts'
+import { refuseOvercommit } from '../data/space-limits.ts'
 import type { ClusterState, VolumeRecord } from '../data/state.ts'
 import { volumeNamed } from '../data/state-delta.ts'
 import { differentError, isTaken, refuseDifferent } from './if-absent.ts'
@@ -73,6 +74,7 @@ export class Clones {
       if (wanted.size !== undefined) refuseSmaller(source, checkSize(wanted.size), origin.sizeBytes)
       const policy =
         wanted.policy === null ? origin.volume.policy : choosePolicy(state, wanted.policy).id
+      refuseOvercommit(state, policy, names.length * (wanted.size ?? origin.sizeBytes))
       refuseFullIndex(state, policy, await readIndexUsage(this.#cluster))
       const request = { ...wanted, labels, policyId: policy }
       if (origin.owned) return await this.#clone(origin.owned, request, false)
@@ -87,7 +89,7 @@ export class Clones {
     const { snapshots, random } = this.#init
     const name = `${volume}@clone-${random.hex(8)}`
     const temporary = { snapshots: [name], keep_ms: temporaryMs, lock_ms: null, freeze: false }
-    await snapshots.create(temporary, signal)
+    await snapshots.create({ ...temporary, force: true }, signal)
     try {
       return await this.#clone(findSnapshot(await this.#cluster.state(), name), request, true)
     } catch (thrown) {

@@ -18,6 +18,7 @@ import {
   snapshotObstacle,
 } from '../data/pending-conversions.ts'
 import { downDisks, type Observations } from '../data/presence.ts'
+import { refuseOvercommit } from '../data/space-limits.ts'
 import {
   type ClusterState,
   conversionOf,
@@ -119,6 +120,7 @@ export class Conversions {
     if (volume.policy === target.id) return { ...view, state: 'done', space: null }
     refuseIfReceiving(state, volume)
     const mustWait = await this.#checkLayers(state, volume, 'policy', delete_snapshots)
+    refuseOvercommit(state, target.id, volume.size_bytes)
     refuseUnhealthy(state, source, target, this.#sources.presenceOf)
     const space = await this.#checkSpace(state, volume, target)
     if (isDryRun) return { ...view, state: 'planned', space }

@@ -6,6 +6,7 @@ import { checkNewVolumeName } from '../common/names.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { refuseIfAttached } from '../data/held-elsewhere.ts'
 import { findVolume, recycledNamed } from '../data/lookups.ts'
+import { refuseOvercommit } from '../data/space-limits.ts'
 import {
   type ClusterState,
   isActive,
@@ -107,6 +108,7 @@ export class RecycleBin {
     const volume = findRecycled(state, name)
     const to = wanted === null ? volume.recycled.name : checkNewVolumeName(wanted)
     if (volumeNamed(state, to)) throw nameTaken(`volume ${to} already exists`, volume)
+    refuseOvercommit(state, volume.policy, volume.size_bytes)
     const labels = restoredLabels(state, volume, to)
     await this.#cluster.propose({ type: 'restore_volume', volume: volume.id, name: to, labels })
     return to

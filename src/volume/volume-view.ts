@@ -13,6 +13,7 @@ import { iscsiUri, targetOf } from '../data/iscsi.ts'
 import { fullName, parentOf, policiesReadBy, volumeWithId } from '../data/lookups.ts'
 import type { DataMethods } from '../data/protocol.ts'
 import { kindOf, serviceName, serviceOf, serviceUri } from '../data/services.ts'
+import { snapshotLimits } from '../data/space-limits.ts'
 import type { IscsiTarget } from '../data/state.ts'
 import {
   type ClusterState,
@@ -65,6 +66,8 @@ export interface VolumeView {
   /** The limits in force, including those that come from the policy. */
   limits: IoLimits
   own_limits: IoLimits
+  /** The limit in force on what only its snapshots hold: a size, or a percentage of `size`. */
+  snapshot_space_max: string | null
   /** The share of a busy disk, relative to other volumes. */
   weight: number
   /** Whether all of its own data is encrypted. */
@@ -136,8 +139,8 @@ export function volumeViews(
   listed: readonly VolumeRecord[] = state.volumes.filter(volume => !volume.recycled),
 ): VolumeView[] {
   const stateOf = volumeStates(state, presenceOf)
-  const exported = exportedVolumes(state)
-  return listed.map(one => viewOf(state, one, usage.get(one.id) ?? null, stateOf, exported))
+  const lookups = lookupsOf(state)
+  return listed.map(one => viewOf(state, one, usage.get(one.id) ?? null, stateOf, lookups))
 }
 
 /** Builds the view of one volume. */
@@ -148,13 +151,12 @@ export function volumeView(
   presenceOf: PresenceOf,
 ): VolumeView {
   const policies = state.policies.filter(one => policiesReadBy(state, volume).includes(one.id))
-  return viewOf(
-    state,
-    volume,
-    used,
-    volumeStates(state, presenceOf, policies),
-    exportedVolumes(state),
-  )
+  return viewOf(state, volume, used, volumeStates(state, presenceOf, policies), lookupsOf(state))
+}
+
+/** Gathers once what the views of many volumes need. */
+function lookupsOf(state: ClusterState) {
+  return { exported: exportedVolumes(state), snapshotLimitOf: snapshotLimits(state) }
 }
 
 /** Returns the IDs of the volumes that may have an export. A disabled one has no attachment. */
@@ -187,7 +189,7 @@ function viewOf(
   volume: VolumeRecord,
   used: Used | null,
   stateOf: StateOf,
-  exported: ReadonlySet<number>,
+  { exported, snapshotLimitOf }: ReturnType<typeof lookupsOf>,
 ): VolumeView {
   const attachments = volume.attachments.map(({ peer, via, read_only, generation, boot }) => ({
     peer: peerName(state, peer),
@@ -214,6 +216,7 @@ function viewOf(
     state: stateOf(volume),
     limits: limitsInForce(volume.limits, policy?.limits),
     own_limits: limitsInForce(volume.limits),
+    snapshot_space_max: snapshotLimitOf(volume),
     weight: volume.weight ?? defaults.weight,
     encrypted: isEncrypted(volume) && volume.rekey?.kind !== 'plain',
     thick: volume.is_thick,

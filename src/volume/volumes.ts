@@ -24,6 +24,7 @@ import { newKey } from '../data/keys.ts'
 import { explainLock } from '../data/locks.ts'
 import { findIntactVolume, findVolume } from '../data/lookups.ts'
 import { absentDisks, type Observations } from '../data/presence.ts'
+import { refuseOvercommit } from '../data/space-limits.ts'
 import {
   type ClusterState,
   dataShards,
@@ -46,6 +47,7 @@ import { type PolicyRecoveryView, recoverPolicy } from './policy-recovery.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
 import { type RedundancyView, redundancyOf } from './redundancy.ts'
 import { type FenceRequest, fence, setShared } from './sharing.ts'
+import { measureSpace, type VolumeSpace } from './snapshots/exclusive-space.ts'
 import type { MeasureVolumes } from './usage.ts'
 import { measuredUsage, type VolumeView, volumeView, volumeViews } from './volume-view.ts'
 
@@ -139,6 +141,12 @@ export class Volumes {
     })
   }
 
+  /** Measures the parts of a volume's used space. Returns null if its disks did not respond. */
+  async space(name: string): Promise<VolumeSpace | null> {
+    const state = await this.#cluster.state()
+    return measureSpace(this.#cluster, state, findIntactVolume(state, name))
+  }
+
   async redundancy(name: string): Promise<RedundancyView> {
     const state = await this.#cluster.state()
     return redundancyOf(state, findIntactVolume(state, name))
@@ -186,6 +194,7 @@ export class Volumes {
     try {
       refuseTaken(state, name)
       const policy = choosePolicy(state, wanted.policy).id
+      refuseOvercommit(state, policy, size_bytes)
       const fields = { name, size_bytes, block_size, policy, labels, shared }
       const key = await newKey(this.#cluster, wanted.encrypt)
       const applied = await this.#cluster.propose({ type: 'create_volume', ...fields, ...key })
@@ -260,12 +269,14 @@ export class Volumes {
    * @throws ShoalError `bad_request` for an invalid size; `refused` if the volume would shrink.
    */
   async resize(name: string, size: number): Promise<VolumeView> {
-    const volume = findVolume(await this.#cluster.state(), name)
+    const state = await this.#cluster.state()
+    const volume = findVolume(state, name)
     const size_bytes = checkSize(size)
+    refuseOvercommit(state, volume.policy, size_bytes - volume.size_bytes)
     if (size_bytes < volume.size_bytes) {
       throw new ShoalError('refused', `${name} cannot shrink to ${formatSize(size)}`, {
-        why: `its size is ${formatSize(volume.size_bytes)}, and the data beyond the new end would be lost`,
-        next: 'create a smaller volume and copy what you need',
+        why: `its size is ${formatSize(volume.size_bytes)}, and any data beyond the new end would be lost`,
+        next: `if nothing was written there: shoal volume resize ${name} ${formatExactSize(size)} --shrink`,
       })
     }
     await this.#cluster.propose({

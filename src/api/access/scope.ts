@@ -8,7 +8,7 @@ import type { EndpointName } from '../endpoints.ts'
 /** The fields of a validated request that can name a volume or a snapshot. */
 export interface NamingRequest {
   params: { name: string; volume: string }
-  query: { volume?: string }
+  query: { volume?: string; snapshot: string[] }
   body: { name: string; names: string[]; volume: string; snapshots: string[] }
 }
 
@@ -36,6 +36,8 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'volume.create': ({ body }) => [body.name],
   'volume.show': inPath,
   'volume.blank': inPath,
+  'volume.io': inPath,
+  'volume.space': inPath,
   'volume.set': inPath,
   'volume.set_policy': inPath,
   'volume.set_thick': inPath,
@@ -44,6 +46,7 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'volume.encrypt': inPath,
   'volume.label': inPath,
   'volume.resize': inPath,
+  'volume.shrink': inPath,
   'volume.flatten': inPath,
   'volume.protect': inPath,
   'volume.fence': inPath,
@@ -53,6 +56,7 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'volume.clone': clones,
   'volume.clone_current': clones,
   'snapshot.show': inPath,
+  'snapshot.space': ({ query }) => query.snapshot,
   'snapshot.label': inPath,
   'snapshot.rollback': inPath,
   'snapshot.create': ({ body }) => body.snapshots.map(name => name.split('@')[0]!),

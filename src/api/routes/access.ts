@@ -24,7 +24,13 @@ const tokenFields = {
   state: Type.Enum(['active', 'expired']),
   created_at: Type.String(),
   expires_at: Type.String(),
+  used_at: Nullable(Type.String({ description: 'a recent use, to within a day' })),
 }
+
+const Lifetime = Default(
+  Type.Integer({ minimum: 1_000, maximum: parseDuration(defaults.apiToken.lifetimeMax) }),
+  parseDuration(defaults.apiToken.lifetime),
+)
 
 /** The `token.*` and `remote.*` routes. */
 export const accessRoutes = {
@@ -37,10 +43,7 @@ export const accessRoutes = {
         role: Role,
         prefix: Type.Optional(Prefix),
         quota: Type.Optional(Quota),
-        ttl_ms: Default(
-          Type.Integer({ minimum: 1_000, maximum: parseDuration(defaults.apiToken.lifetimeMax) }),
-          parseDuration(defaults.apiToken.lifetime),
-        ),
+        ttl_ms: Lifetime,
       }),
       reply: Type.Object({ ...tokenFields, token: Type.String() }),
     },
@@ -55,6 +58,16 @@ export const accessRoutes = {
       reply: Type.Array(Type.Object(tokenFields)),
     },
     ({ services }) => services.tokens.list(),
+  ),
+  'token.renew': define(
+    {
+      endpoint: 'POST /v1/tokens/:name/renew',
+      summary: 'Extend the life of a token, also an expired one; its secret stays the same',
+      params: Type.Object({ name: Name }),
+      body: Type.Object({ ttl_ms: Lifetime }),
+      reply: Type.Object(tokenFields),
+    },
+    ({ services, caller, params, body }) => services.tokens.renew(params.name, body.ttl_ms, caller),
   ),
   'token.revoke': define(
     {

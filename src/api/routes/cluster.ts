@@ -54,6 +54,21 @@ const LeavingSchema = Type.Object({
   disks: Type.Array(Type.String(), { description: 'paths of disks that still hold cluster data' }),
 })
 
+const ScrubInterval = Nullable(
+  Type.Integer({
+    minimum: 1_000,
+    maximum: 15_552_000_000,
+    description: 'between two scrubs of a disk; null is 7 days, or 28 for a rotating disk',
+  }),
+)
+const ScrubWindow = Nullable(
+  Type.String({
+    maxLength: 100,
+    description:
+      'the hours of background scrubs, as in "22:00-06:00 Europe/Berlin"; null is all day',
+  }),
+)
+
 const ClusterSchema = Type.Object({
   name: Type.String(),
   id: Type.String(),
@@ -73,6 +88,8 @@ const ClusterSchema = Type.Object({
   replace_voter_after_ms: Type.Integer(),
   volume_retention_ms: Type.Integer(),
   longest_lock_ms: Type.Integer(),
+  scrub_interval_ms: ScrubInterval,
+  scrub_window: ScrubWindow,
 })
 
 const RestoredSchema = Type.Object({
@@ -122,6 +139,8 @@ const PeerSchema = Type.Object({
 const TreeNode = Type.Object({}, { additionalProperties: true })
 
 const SettingsSchema = Type.Object({
+  scrub_interval_ms: ScrubInterval,
+  scrub_window: ScrubWindow,
   rebuild_after_ms: Type.Integer(),
   replace_voter_after_ms: Type.Integer(),
   volume_retention_ms: Type.Integer(),
@@ -259,7 +278,10 @@ export const clusterRoutes = {
   ),
   'cluster.show': define(
     { endpoint: 'GET /v1/cluster', summary: 'Show the cluster', reply: ClusterSchema },
-    ({ services }) => services.membership.show(),
+    async ({ services }) => ({
+      ...(await services.membership.show()),
+      ...(await services.scrubSchedule.show()),
+    }),
   ),
   'cluster.recover': define(
     {
@@ -314,16 +336,22 @@ export const clusterRoutes = {
   'cluster.set': define(
     {
       endpoint: 'POST /v1/cluster/settings',
-      summary: 'Change cluster-wide settings; null leaves a setting unchanged',
+      summary:
+        'Change cluster-wide settings; null leaves one unchanged, or resets one of the scrubs',
       body: Type.Object({
         rebuild_after_ms: TimeoutMs,
         replace_voter_after_ms: TimeoutMs,
         volume_retention_ms: RetentionMs,
         longest_lock_ms: LongestLockMs,
+        scrub_interval_ms: Type.Optional(ScrubInterval),
+        scrub_window: Type.Optional(ScrubWindow),
       }),
       reply: SettingsSchema,
     },
-    ({ services, body }) => services.membership.set(body),
+    async ({ services, body }) => {
+      await services.scrubSchedule.set(body)
+      return { ...(await services.membership.set(body)), ...(await services.scrubSchedule.show()) }
+    },
   ),
   'cluster.upgrade': define(
     {

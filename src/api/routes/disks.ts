@@ -48,6 +48,7 @@ const DiskSchema = Type.Object({
   write_us: Nullable(
     Type.Integer({ description: 'median latency of a small write, in microseconds' }),
   ),
+  scrubbed_at: Nullable(Type.String({ description: 'the end of its last complete scrub' })),
   groups: Type.Integer(),
   only_copies: Type.Integer({ description: 'PGs whose only in-sync replica is here' }),
   stats: Nullable(Type.Record(Type.String(), Type.Number())),

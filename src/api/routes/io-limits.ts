@@ -1,19 +1,24 @@
-// The API routes that limit the I/O of volumes. A token that is confined to some volumes can only
-// lower their limits, because it could otherwise lift those that an administrator has set.
+// The API routes that limit the I/O and the space of volumes. A token that is confined to some volumes
+// can only lower their I/O limits, because it could otherwise lift what an administrator has set.
 import { Type } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import { formatLimits, raisesLimits } from '../../common/io-limits.ts'
 import { define } from '../route.ts'
-import { LimitsSchema, Name } from './schemas.ts'
+import { LimitsSchema, Name, OvercommitLimit, SnapshotLimit } from './schemas.ts'
 import { VolumeSchema } from './volumes.ts'
 
 const LimitChangesSchema = Type.Partial(LimitsSchema, {
   description: 'null removes a limit; one that is not named stays',
 })
 
+const SpaceLimitsSchema = Type.Object({
+  snapshot_space_max: SnapshotLimit,
+  overcommit_max: OvercommitLimit,
+})
+
 const ByName = Type.Object({ name: Name })
 
-/** The routes of the I/O limits. */
+/** The routes of the limits. */
 export const ioLimitRoutes = {
   'volume.limit': define(
     {
@@ -49,6 +54,38 @@ export const ioLimitRoutes = {
       reply: VolumeSchema,
     },
     ({ services, params, body }) => services.volumes.setWeight(params.name, body.weight),
+  ),
+  'volume.limit_space': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/space-limits',
+      role: 'operator',
+      summary: 'Limit the space that only the snapshots of a volume hold',
+      params: ByName,
+      body: Type.Object({ snapshot_space_max: SnapshotLimit }),
+      reply: VolumeSchema,
+    },
+    async ({ services, params, body }) => {
+      await services.spaceLimits.setOfVolume(params.name, body)
+      return services.volumes.show(params.name, false)
+    },
+  ),
+  'policy.limit_space': define(
+    {
+      endpoint: 'POST /v1/policies/:name/space-limits',
+      role: 'admin',
+      summary:
+        'Limit the overcommitment of a policy, and the snapshot space of each of its volumes',
+      params: ByName,
+      body: Type.Partial(SpaceLimitsSchema, {
+        description: 'null removes a limit; one that is not named stays',
+      }),
+      reply: SpaceLimitsSchema,
+    },
+    async ({ services, params, body }) => {
+      await services.spaceLimits.setOfPolicy(params.name, body)
+      const { snapshot_space_max, overcommit_max } = await services.policies.show(params.name)
+      return { snapshot_space_max, overcommit_max }
+    },
   ),
   'policy.limit': define(
     {

@@ -15,7 +15,9 @@ import {
   Name,
   Nullable,
   OrNull,
+  OvercommitLimit,
   PgCount,
+  SnapshotLimit,
 } from './schemas.ts'
 
 const policyFields = {
@@ -42,6 +44,8 @@ const policyFields = {
   follows_disks: Type.Boolean({ description: 'pg_count grows automatically as disks are added' }),
   follows_peers: Type.Boolean({ description: 'copies grows to 3 as peers with disks are added' }),
   limits: LimitsSchema,
+  snapshot_space_max: SnapshotLimit,
+  overcommit_max: OvercommitLimit,
   compresses: Type.Boolean({ description: 'its new volumes are compressed' }),
   blocks_per_extent: Type.Integer(),
   volumes: Type.Integer(),

@@ -68,6 +68,23 @@ export const readQueryFields = {
   ),
 }
 
+/** A limit on the space that only the snapshots of a volume hold. */
+export const SnapshotLimit = Nullable(
+  Type.String({
+    maxLength: 32,
+    description: "a size such as 10GiB, or a part of the volume's size such as 50%",
+  }),
+)
+
+/** A limit on the sum of the sizes of a policy's volumes. */
+export const OvercommitLimit = Nullable(
+  Type.Number({
+    exclusiveMinimum: 0,
+    maximum: 1e6,
+    description: 'their ratio to what its disks can hold',
+  }),
+)
+
 /** The query parameters that filter and page a list of volumes or snapshots. */
 export const listQueryFields = {
   prefix: Type.Optional(Type.String({ maxLength: 255, description: 'the start of the names' })),

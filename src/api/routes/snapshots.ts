@@ -1,6 +1,6 @@
 // The API routes for snapshots, clones and schedules. The handlers delegate to src/volume.
 import { Type } from 'typebox'
-import { narrowToScope } from '../access/scope.ts'
+import { narrowToScope, requireScopedOperation } from '../access/scope.ts'
 import { define } from '../route.ts'
 import {
   Encrypt,
@@ -42,6 +42,9 @@ const SnapshotSchema = Type.Object({
       description:
         'bytes written since the previous snapshot, in one replica; null if not measured',
     }),
+  ),
+  exclusive: Nullable(
+    Type.Integer({ description: 'bytes that deleting only this snapshot would free' }),
   ),
   deleted: Type.Boolean({ description: 'it was deleted, and is kept only while it has clones' }),
   created_at: Type.String(),
@@ -93,6 +96,18 @@ export const snapshotRoutes = {
     },
     ({ services, params, query }) => services.snapshots.show(params.name, query.usage !== false),
   ),
+  'snapshot.space': define(
+    {
+      endpoint: 'GET /v1/snapshot-space',
+      summary: 'Measure the space that deleting some snapshots together would free',
+      query: Type.Object({ snapshot: SnapshotNames }),
+      reply: Type.Object({
+        frees: Nullable(Type.Integer({ description: 'bytes; null if the disks did not reply' })),
+        is_estimate: Type.Boolean(),
+      }),
+    },
+    ({ services, query }) => services.snapshots.spaceOf(query.snapshot),
+  ),
   'snapshot.label': define(
     {
       endpoint: 'POST /v1/snapshots/:name/labels',
@@ -114,13 +129,17 @@ export const snapshotRoutes = {
         snapshots: SnapshotNames,
         keep_ms: OrNull(Milliseconds('delete them automatically after this time')),
         lock_ms: OrNull(Milliseconds('forbid their deletion for this time, with no override')),
+        force: Type.Optional(Type.Boolean({ description: 'disregard the limits on their space' })),
         freeze: Flag('freeze the file systems, which must be mounted on this peer'),
         labels: Type.Optional(LabelsSchema),
         if_absent: IfAbsent,
       }),
       reply: Type.Array(SnapshotSchema),
     },
-    ({ services, body, signal }) => services.snapshots.create(body, signal),
+    ({ services, caller, body, signal }) => {
+      if (body.force) requireScopedOperation(caller, undefined, 'exceeding a limit')
+      return services.snapshots.create(body, signal)
+    },
   ),
   'snapshot.delete': define(
     {

@@ -60,6 +60,7 @@ const SlowSchema = Type.Object({
   length: Type.Integer(),
   at_ms: Type.Integer(),
   total_us: Type.Integer(),
+  throttled_us: Type.Optional(Type.Integer()),
   queued_us: Type.Integer(),
   first_ack_us: Type.Integer(),
   last_ack_us: Type.Integer(),

@@ -44,11 +44,23 @@ const SnapshotRowSchema = Type.Object({
   name: Type.String({ description: 'VOLUME@SNAPSHOT' }),
   volume: Type.String(),
   used: Nullable(Type.Integer({ description: 'bytes written since the previous snapshot' })),
+  exclusive: Nullable(Type.Integer({ description: 'bytes that its deletion would free' })),
   created_at: Type.String(),
   expires_at: Nullable(Type.String()),
   locked_until: Nullable(Type.String()),
   clone_count: Type.Integer(),
 })
+
+const SpaceSchema = Type.Object(
+  {
+    used: Type.Integer(),
+    live: Type.Integer({ description: 'what the volume would use without any snapshot' }),
+    snapshots: Type.Integer({ description: 'what only snapshots hold' }),
+    freeing: Type.Integer({ description: 'what deleted snapshots hold until they are merged' }),
+    is_estimate: Type.Boolean({ description: 'a sample or only some replicas were counted' }),
+  },
+  { description: 'bytes without redundancy; null if the disks did not reply' },
+)
 
 const pageFields = {
   offset: Type.Optional(Type.Integer({ minimum: 0 })),
@@ -64,7 +76,7 @@ const defaultQuery = {
   limit: 50,
 } as const
 
-/** The routes `volume.redundancy`, `volume.snapshots` and `volume.search`. */
+/** The routes `volume.redundancy`, `volume.snapshots`, `volume.space` and `volume.search`. */
 export const volumeSummaryRoutes = {
   'volume.redundancy': define(
     {
@@ -85,11 +97,20 @@ export const volumeSummaryRoutes = {
     },
     async ({ services, params, query }) => {
       const { offset, limit } = { ...defaultQuery, ...query }
-      const all = await services.snapshots.list(params.name, false)
-      const page = all.toReversed().slice(offset, offset + limit)
+      const all = await services.snapshots.list(params.name, false, { usage: false })
+      const page = await services.snapshots.measure(all.toReversed().slice(offset, offset + limit))
       const snapshots = page.map(one => ({ ...one, clone_count: one.clones.length }))
       return { total: all.length, snapshots }
     },
+  ),
+  'volume.space': define(
+    {
+      endpoint: 'GET /v1/volumes/:name/space',
+      summary: 'Measure how the used space of a volume divides into live data and snapshots',
+      params: Type.Object({ name: Name }),
+      reply: Nullable(SpaceSchema),
+    },
+    ({ services, params }) => services.volumes.space(params.name),
   ),
   'volume.search': define(
     {

@@ -16,6 +16,7 @@ import {
   Nullable,
   OrNull,
   readQueryFields,
+  SnapshotLimit,
 } from './schemas.ts'
 
 /** An NBD export. `uri` is the address that clients connect to. */
@@ -97,6 +98,7 @@ export const VolumeSchema = Type.Object({
   }),
   limits: LimitsSchema,
   own_limits: { ...LimitsSchema, description: '`limits` without those of the policy' },
+  snapshot_space_max: SnapshotLimit,
   weight: Type.Integer({ description: 'share of a busy disk, relative to other volumes' }),
   encrypted: Type.Boolean({ description: 'all of its own data is encrypted' }),
   thick: Type.Boolean({ description: 'space is reserved for all of its blocks' }),
@@ -376,6 +378,20 @@ export const volumeRoutes = {
       reply: VolumeSchema,
     },
     ({ services, params, body }) => services.volumes.resize(params.name, body.size),
+  ),
+  'volume.shrink': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/shrink',
+      role: 'operator',
+      summary: 'Give back the end of a volume that is not in use, if it holds no data',
+      params: ByName,
+      body: Type.Object({ size: Type.Integer({ description: 'bytes' }) }),
+      reply: VolumeSchema,
+    },
+    async ({ services, params, body, signal }) => {
+      await services.shrink({ name: params.name, size: body.size, signal })
+      return services.volumes.show(params.name, false)
+    },
   ),
   'volume.rename': define(
     {

@@ -9,7 +9,8 @@ import { formatLabels } from '../../common/labels.ts'
 import { type Column, renderTable } from '../../common/text/table.ts'
 import { capacityFields } from './capacity.ts'
 import { formatSizeCell, renderFields } from './output.ts'
-import { abbreviate, formatSchedule } from './snapshots.ts'
+import { abbreviate, formatSchedule, formatTime } from './snapshots.ts'
+import { volumeIoFields } from './stats.ts'
 
 type Volume = Reply<'volume.show'>
 type Disk = Reply<'disk.show'>
@@ -55,12 +56,19 @@ export function deletedVolumeColumns(isExact: boolean): Column<Reply<'volume.sho
   ]
 }
 
+/** The measurements that `volume show` adds to a volume. */
+interface Measurements {
+  space?: Reply<'volume.space'>
+  io?: Reply<'volume.io'> | null
+}
+
 /** Formats the output of `volume show`. */
-export function formatVolume(volume: Volume): string {
+export function formatVolume(volume: Volume & Measurements): string {
   return renderFields([
     ['name', volume.name],
     ['size', formatSizeCell(volume.size, false)],
     ['used', formatUsed(volume.used, volume)],
+    ...spaceFields(volume),
     ...compressionFields(volume),
     ['on disks', formatUsed(volume.stored, volume)],
     ['policy', formatVolumePolicy(volume)],
@@ -69,16 +77,29 @@ export function formatVolume(volume: Volume): string {
     ...(volume.encrypted ? [['encrypted', 'yes'] as const] : []),
     ...(volume.thick ? [['thick', 'yes'] as const] : []),
     ...limitFields('limits', volume.limits),
+    ...(volume.snapshot_space_max ? [['snapshot limit', volume.snapshot_space_max] as const] : []),
     ...(volume.weight === defaults.weight ? [] : [['weight', String(volume.weight)] as const]),
     ...(volume.protected ? [['protected', 'yes'] as const] : []),
     ['block size', String(volume.block_size)],
     ...attachmentFields(volume),
+    ...(volume.io ? volumeIoFields(volume.io) : []),
     ...(volume.fenced.length > 0 ? [['fenced', formatFenced(volume)] as const] : []),
     ...volume.exports.map(one => [`export ${one.id}`, `${one.peer}  ${one.uri}`] as const),
     ...snapshotFields(volume),
     ...Object.entries(volume.labels).map(([key, value]) => ['label', `${key}=${value}`] as const),
     ['created', volume.created_at],
   ])
+}
+
+function spaceFields({ space, snapshots }: Volume & Measurements): [string, string][] {
+  if (!space || (snapshots.length === 0 && space.live === space.used)) return []
+  const size = (bytes: number) =>
+    `${space.is_estimate ? 'about ' : ''}${formatSizeCell(bytes, false)}`
+  const fields: [string, string][] = [
+    ['  live data', size(space.live)],
+    ['  snapshots', size(space.snapshots)],
+  ]
+  return space.freeing > 0 ? [...fields, ['  being freed', size(space.freeing)]] : fields
 }
 
 function compressionFields(volume: Volume): [string, string][] {
@@ -164,6 +185,7 @@ export function diskColumns(isExact: boolean): Column<Disk>[] {
     { header: 'used', value: row => formatSizeCell(row.used, isExact), align: 'right' },
     { header: 'class', value: row => row.class },
     { header: 'state', value: row => row.state },
+    { header: 'scrubbed', value: row => formatTime(row.scrubbed_at) },
     { header: 'weight', value: row => String(row.weight), align: 'right', isWide: true },
     { header: 'model', value: row => row.model ?? '-', isWide: true },
     { header: 'serial', value: row => row.serial ?? '-', isWide: true },
@@ -215,6 +237,7 @@ export function formatDisk(disk: Disk): string {
     ['state', disk.state],
     ...(disk.reason ? [['reason', disk.reason] as const] : []),
     ...healthFields(disk.health),
+    ['scrubbed', disk.scrubbed_at],
     ['write latency', disk.write_us === null ? null : `${disk.write_us} us`],
     ['pgs', String(disk.groups)],
     ['sole replicas', String(disk.only_copies)],
@@ -305,6 +328,8 @@ export function formatPolicy(policy: Policy | Reply<'policy.show'>): string {
     ['extent', formatSizeCell(policy.blocks_per_extent * 4096, false)],
     ['volumes', String(policy.volumes)],
     ...limitFields('volume limits', policy.limits),
+    ...(policy.snapshot_space_max ? [['snapshot limit', policy.snapshot_space_max] as const] : []),
+    ...(policy.overcommit_max ? [['overcommit max', `${policy.overcommit_max}`] as const] : []),
     ...(policy.compresses ? [['new volumes', 'compressed'] as const] : []),
     ['state', policy.state],
     ...('capacity' in policy ? capacityFields(policy.capacity) : []),

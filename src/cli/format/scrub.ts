@@ -1,6 +1,7 @@
 // Formats the progress and results of `volume scrub` and `disk scrub`, and the lost ranges that
 // `volume show --damage` lists.
 import type { Reply } from '../../api/contract.ts'
+import { formatInterval } from '../../common/duration.ts'
 import { formatSize } from '../../common/units.ts'
 import { formatEstimate } from './placement.ts'
 
@@ -98,4 +99,15 @@ function formatResult(result: Result): string {
   if (result.postponed > 0) parts.push(`${result.postponed} to be retried`)
   if (result.metadata > 0) parts.push(`${result.metadata} metadata errors repaired`)
   return parts.join(', ')
+}
+
+/** Returns the fields that show the settings of background scrubs. */
+export function scrubSettingFields(
+  settings: Pick<Reply<'cluster.set'>, 'scrub_interval_ms' | 'scrub_window'>,
+): [string, string][] {
+  const { scrub_interval_ms: intervalMs, scrub_window: window } = settings
+  return [
+    ['scrub interval', intervalMs === null ? 'auto' : formatInterval(intervalMs)],
+    ['scrub window', window ?? 'all day'],
+  ]
 }

@@ -1,5 +1,6 @@
 // Formats I/O statistics: the tables of `shoal top` and the I/O line of `shoal status`.
 import type { Reply } from '../../api/contract.ts'
+import { explainDelay, formatDelay, formatDelayCause } from '../../common/text/delay.ts'
 import { formatCount, formatLatency, formatThroughput } from '../../common/text/figures.ts'
 import { type Column, renderTable } from '../../common/text/table.ts'
 
@@ -33,6 +34,14 @@ export function formatIoLine({ total, unreported }: Pick<Stats, 'total' | 'unrep
   return parts.join('; ')
 }
 
+/** Returns the fields of `volume show` that describe the current I/O. */
+export function volumeIoFields(io: Reply<'volume.io'>): [string, string][] {
+  const rates: [string, string] = ['io', formatIoLine({ total: io, unreported: io.unreported })]
+  if (!io.delay) return [rates]
+  const cause = explainDelay(io.delay, io.disk_write_us)
+  return [rates, ['latency', formatDelay(io.delay)], ['waits for', cause]]
+}
+
 /** Formats the cluster's I/O line, followed by one table. */
 export function formatTop(stats: Stats, view: TopView, order: TopOrder): string {
   return `io  ${formatIoLine(stats)}\n\n${formatView(stats, view, order)}`
@@ -52,6 +61,7 @@ function formatView({ volumes, disks, peers }: Stats, view: TopView, order: TopO
     { header: 'volume', value: row => row.name },
     { header: 'peer', value: row => row.peer },
     ...ioColumns,
+    { header: 'waits_for', value: row => (row.delay ? formatDelayCause(row.delay) : '-') },
   ])
 }
 

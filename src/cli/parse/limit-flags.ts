@@ -19,3 +19,11 @@ export const weightFlag = Flags.integer({
   min: 1,
   max: 1000,
 })
+
+/** The flag with which volume and policy commands limit the space of snapshots. */
+export const snapshotSpaceFlag = {
+  'snapshot-space-max': Flags.string({
+    description: "most space that only a volume's snapshots hold, also as a part of its size",
+    helpValue: 'SIZE|PERCENT%|none',
+  }),
+}

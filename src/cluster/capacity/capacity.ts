@@ -3,6 +3,7 @@
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Observations } from '../../data/presence.ts'
 import type { DataMethods } from '../../data/protocol.ts'
+import { nominalBytes } from '../../data/space-limits.ts'
 import {
   type ClusterState,
   hasData,
@@ -76,6 +77,21 @@ export class Capacity {
   /** Like `show`, without measuring each volume in the recycle bin. */
   async ofPolicies(): Promise<Omit<CapacityReport, 'recycle_bin'>> {
     return this.#report(await this.#cluster.state())
+  }
+
+  /**
+   * Returns the free bytes of each policy and its fill from 0 to 1, by its ID. The fill follows from the
+   * free bytes, because the used bytes of a disk lag behind until its log is folded.
+   */
+  async freeSpace(state: ClusterState) {
+    const [spaces, seen] = await Promise.all([this.#sources.spaces(), this.#sources.seen()])
+    const { policies } = capacityView(state, spaces, seen)
+    const entries = state.policies.map((policy, index) => {
+      const { available, limited_by } = policies[index]!
+      const fill = limited_by ? 1 - available! / nominalBytes(state, policy) : 0
+      return [policy.id, { available, fill }] as const
+    })
+    return new Map(entries)
   }
 
   /** @throws ShoalError `not_found` for an unknown policy. */

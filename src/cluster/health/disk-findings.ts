@@ -10,6 +10,7 @@ import { type ClusterState, type DiskRecord, peerName } from '../../data/state.t
 import { slowDisks } from '../../placement/index.ts'
 import type { DiskCapacity } from '../capacity/capacity-view.ts'
 import { nearlyFullRatio } from '../capacity/disk-space.ts'
+import { largestUsersText } from './space-findings.ts'
 import type { Finding } from './status.ts'
 
 /**
@@ -43,7 +44,7 @@ export function diskFullFindings(
   return state.disks.filter(serves).flatMap(disk => {
     const full = fullness.get(disk.id) ?? 'no'
     if (full === 'no') return []
-    return [full === 'tables' ? tablesFullFinding(disk) : dataFullFinding(disk)]
+    return [full === 'tables' ? tablesFullFinding(disk) : dataFullFinding(state, disk)]
   })
 }
 
@@ -69,7 +70,7 @@ export function nearlyFullFindings(
     {
       health: 'warn',
       code: 'disk_nearly_full',
-      message: `disk ${fullest.id} (${fullest.path}) is ${Math.floor(100 * share(fullest))} % full${more}`,
+      message: `disk ${fullest.id} (${fullest.path}) is ${Math.floor(100 * share(fullest))} % full${more}${largestUsersText(state)}`,
       next: 'free space before writes fail: delete or discard unneeded data, or add disks: shoal disk add DEV',
     },
   ]
@@ -128,21 +129,21 @@ export function damagedIndexFindings(state: ClusterState, damaged: ReadonlySet<n
   }))
 }
 
-function dataFullFinding({ id, path }: DiskRecord): Finding {
+function dataFullFinding(state: ClusterState, { id, path }: DiskRecord): Finding {
   return {
-    health: 'warn',
+    health: 'error',
     code: 'disk_full',
     message:
-      `disk ${id} (${path}) is full: writes of new blocks fail with ENOSPC; overwrites, ` +
-      'reads, discards and deletes still work',
-    next: 'delete or discard unneeded data, or add a disk: shoal disk add DEV',
+      `disk ${id} (${path}) is full: writes of new blocks fail with ENOSPC, and so do ` +
+      `overwrites of blocks that a snapshot holds${largestUsersText(state)}`,
+    next: 'delete snapshots or volumes, discard unneeded data, or add a disk: shoal disk add DEV',
   }
 }
 
 /** The store's metadata is full: its index, or its rows per volume and PG. */
 function tablesFullFinding({ id, path }: DiskRecord): Finding {
   return {
-    health: 'warn',
+    health: 'error',
     code: 'disk_tables_full',
     message:
       `disk ${id} (${path}) has full metadata tables: first writes to a volume and ` +

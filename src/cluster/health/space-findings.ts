@@ -1,6 +1,9 @@
 // Health findings about data that does not fit: movement that has stopped at its threshold, and a
 // rebuild that would stop there if a peer were lost. `clusterStatus` collects them.
-import { type ClusterState, isRecycled } from '../../data/state.ts'
+import { formatSize } from '../../common/units.ts'
+import { volumeWithId } from '../../data/lookups.ts'
+import { describeExcess, spaceReportOf } from '../../data/space-limits.ts'
+import { type ClusterState, isActive, isRecycled } from '../../data/state.ts'
 import type { PolicyCapacity } from '../capacity/capacity-view.ts'
 import { movementFullRatio } from '../capacity/disk-space.ts'
 import type { TaskView } from '../tasks/task-view.ts'
@@ -37,6 +40,31 @@ export function peerLossFindings(policies: readonly PolicyCapacity[]): Finding[]
         `disk ${disk} beyond ${100 * movementFullRatio} %`,
       next: makeRoomAdvice,
     }))
+}
+
+/** Reports the volumes whose snapshots hold too much, as the leader has measured them. */
+export function snapshotSpaceFindings(state: ClusterState): Finding[] {
+  return spaceReportOf(state).exceeded.flatMap((excess): Finding[] => {
+    const volume = volumeWithId(state, excess.volume)
+    if (!volume || !isActive(volume)) return []
+    const { message, next } = describeExcess(volume.name, excess)
+    const effect = excess.stops_schedules
+      ? 'it gets no new snapshots'
+      : 'the next scheduled one replaces them'
+    return [
+      { health: 'warn', code: 'snapshot_space_exceeded', message: `${message}: ${effect}`, next },
+    ]
+  })
+}
+
+/** Returns the end of a message that names the largest users of a full pool, if the leader knows them. */
+export function largestUsersText(state: ClusterState): string {
+  const users = spaceReportOf(state).largest.flatMap(({ volume: id, used, snapshots }) => {
+    const volume = volumeWithId(state, id)
+    const part = snapshots > 0 ? `, ${formatSize(snapshots)} of it in snapshots` : ''
+    return volume ? [`${volume.name} (${formatSize(used)}${part})`] : []
+  })
+  return users.length > 0 ? `; the largest volumes are ${users.join(', ')}` : ''
 }
 
 /** The findings that purging deleted volumes can resolve. */

@@ -36,6 +36,7 @@ import {
   volumesText,
   worstState,
 } from '../views.ts'
+import { ageFindings } from './age-findings.ts'
 import { alertTargetFindings } from './alert-findings.ts'
 import { blockedIoFindings, blockingPeers, effectivePolicyState } from './blocked-io.ts'
 import { clockFindings } from './clock-findings.ts'
@@ -85,6 +86,7 @@ import {
   makeRoomAdvice,
   noSpaceFindings,
   peerLossFindings,
+  snapshotSpaceFindings,
   withRecycleBinAdvice,
 } from './space-findings.ts'
 import { pausedTaskFindings, resumeRebuildAdvice } from './task-findings.ts'
@@ -236,6 +238,7 @@ export function clusterStatus(reported: StatusInput): StatusView {
     ...clockFindings(state, input.time),
     ...allDiskFindings(input, capacity.disks),
     ...noSpaceFindings(input.movement),
+    ...snapshotSpaceFindings(state),
     ...pausedTaskFindings(state),
     ...siteFindings(state, input.time?.time_ms ?? state.time_ms),
     ...scheduleFindings(state, input.time?.time_ms ?? state.time_ms),
@@ -245,6 +248,7 @@ export function clusterStatus(reported: StatusInput): StatusView {
     ...peerLossFindings(capacity.policies),
     ...policyFindings(input, availabilities),
     ...dataFindings(state),
+    ...ageFindings(state, input.time?.time_ms ?? state.time_ms),
     ...flappingFindings(state, input.backoffs),
     ...movementFindings(input.movement),
   ]

@@ -7,6 +7,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { NewPolicyRecord, PgMembers } from '../../data/command.ts'
+import { policySpaceLimits } from '../../data/space-limits.ts'
 import {
   type ClusterState,
   type DiskClass,
@@ -176,6 +177,8 @@ export class Policies {
       })
     }
     await this.#cluster.propose({ type: 'delete_policy', policy: policy.id })
+    if (policySpaceLimits.get(state, `${policy.id}`))
+      await policySpaceLimits.update(this.#cluster, `${policy.id}`, () => undefined)
   }
 
   /**

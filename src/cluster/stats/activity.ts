@@ -1,7 +1,13 @@
 // Derives the I/O that one peer handled in an interval from two readings of its data process's
 // counters, which are also behind its metrics. The result is also the reply of the statistics
 // protocol (docs/internals/formats/gossip.md, section 6).
-import type { DiskCounters, IoCounters, OpCounters, VolumeCounters } from '../../data/protocol.ts'
+import type {
+  DiskCounters,
+  IoCounters,
+  OpCounters,
+  StageCounters,
+  VolumeCounters,
+} from '../../data/protocol.ts'
 
 /** The operations of one kind that completed in the interval. */
 export interface Completed {
@@ -20,6 +26,8 @@ export interface VolumeActivity {
   write: Completed
   errors: number
   in_flight: number
+  /** Where the head's time went. A data process of release 1.0 does not report it. */
+  stages?: StageCounters
 }
 
 /** The work of one store. The latencies are medians in microseconds, or 0 if unknown. */
@@ -72,6 +80,22 @@ function volumeActivity(before: VolumeCounters, after: VolumeCounters): VolumeAc
     write: completed(before.write, after.write),
     errors: increase(before.errors, after.errors),
     in_flight: after.in_flight,
+    ...(after.stages && { stages: stagesBetween(before.stages, after.stages) }),
+  }
+}
+
+function stagesBetween(before: StageCounters, after: StageCounters): StageCounters {
+  if (after.ops < before.ops) return after
+  const awaited = Object.entries(after.awaited_us).map(([disk, us]) => [
+    disk,
+    increase(before.awaited_us[Number(disk)] ?? 0, us ?? 0),
+  ])
+  return {
+    ops: after.ops - before.ops,
+    throttled_us: increase(before.throttled_us, after.throttled_us),
+    queued_us: increase(before.queued_us, after.queued_us),
+    members_us: increase(before.members_us, after.members_us),
+    awaited_us: Object.fromEntries(awaited),
   }
 }
 

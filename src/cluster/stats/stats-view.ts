@@ -1,6 +1,7 @@
 // Combines the activity that the peers measured into rates and latencies for the cluster and for each
 // volume, peer and disk. It is a pure function; `Stats` collects its input.
 import { type Activity, type Completed, sum, type VolumeActivity } from './activity.ts'
+import { type Delay, delayOf } from './delay.ts'
 
 /** The rate and latency of reads or of writes. The latencies are null without operations. */
 export interface Rate {
@@ -34,7 +35,7 @@ export interface DiskLoad {
 /** The output of `shoal top`. Only attached volumes and serving disks are listed. */
 export interface StatsView {
   total: Io
-  volumes: (Io & { name: string; peer: string })[]
+  volumes: (Io & { name: string; peer: string; delay: Delay | null })[]
   peers: (Io & { name: string; volumes: number; disk_write_bytes_per_second: number })[]
   disks: DiskLoad[]
   /** The peers that did not reply. Their I/O is missing from all figures. */
@@ -53,8 +54,11 @@ type Measured = VolumeActivity & { peer: string; interval: number }
 /** The highest finite bound of the latency buckets, in seconds. */
 const boundMax = 2 ** 24 / 1e6
 
-/** Computes the view from the replies of all peers. */
-export function statsView(reports: readonly PeerReport[]): StatsView {
+/** Computes the view from the replies of all peers. `peerOf` names the peer of a disk. */
+export function statsView(
+  reports: readonly PeerReport[],
+  peerOf: (disk: number) => string = () => 'unknown',
+): StatsView {
   const replies = reports.flatMap(({ peer, activity }) => {
     if (!activity) return []
     const volumes = activity.volumes.map(one => ({ ...one, peer, interval: activity.seconds }))
@@ -63,7 +67,12 @@ export function statsView(reports: readonly PeerReport[]): StatsView {
   const volumes = replies.flatMap(reply => reply.volumes)
   return {
     total: ioOf(volumes),
-    volumes: volumes.map(one => ({ name: one.name, peer: one.peer, ...ioOf([one]) })),
+    volumes: volumes.map(one => ({
+      name: one.name,
+      peer: one.peer,
+      ...ioOf([one]),
+      delay: delayOf(one.stages, peerOf),
+    })),
     peers: replies.map(reply => ({
       name: reply.peer,
       volumes: reply.volumes.length,
@@ -73,6 +82,29 @@ export function statsView(reports: readonly PeerReport[]): StatsView {
     disks: replies.flatMap(reply => reply.disks),
     unreported: reports.filter(report => !report.activity).map(report => report.peer),
   }
+}
+
+/** The I/O of one volume on all peers. */
+export interface VolumeIo extends Io {
+  delay: Delay | null
+  unreported: string[]
+}
+
+/** Like `statsView`, for the volume `name` alone. */
+export function volumeIo(
+  name: string,
+  reports: readonly PeerReport[],
+  peerOf: (disk: number) => string,
+): VolumeIo {
+  const own = reports.map(({ peer, activity }) => ({
+    peer,
+    activity: activity && {
+      ...activity,
+      volumes: activity.volumes.filter(one => one.name === name),
+    },
+  }))
+  const { total, volumes, unreported } = statsView(own, peerOf)
+  return { ...total, delay: volumes.find(one => one.delay)?.delay ?? null, unreported }
 }
 
 function diskLoads(peer: string, { disks, seconds }: Activity): DiskLoad[] {

@@ -2,9 +2,17 @@
 // the end of the same interval, and keeps nothing between two requests.
 import type { Clock } from '../../common/clock.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import { findVolume } from '../../data/lookups.ts'
 import type { IoCounters } from '../../data/protocol.ts'
+import { type ClusterState, type PeerRecord, peerName } from '../../data/state.ts'
 import { type Activity, activityBetween } from './activity.ts'
-import { type StatsView, statsView } from './stats-view.ts'
+import {
+  type PeerReport,
+  type StatsView,
+  statsView,
+  type VolumeIo,
+  volumeIo,
+} from './stats-view.ts'
 
 /** The range of a measuring interval, in milliseconds. */
 export const windowMsLimits = { minimum: 100, maximum: 10_000 } as const
@@ -36,17 +44,38 @@ export class Stats {
    * @throws ShoalError if the cluster state cannot be read.
    */
   async measure(windowMs: number): Promise<StatsView> {
-    const { selfId, measureRemote } = this.#init
-    const { peers } = await this.#cluster.state()
-    const reports = peers
-      .filter(peer => peer.state !== 'out')
-      .map(async ({ id, name }) => {
-        const reply = id === selfId() ? this.measureLocal(windowMs) : measureRemote(id, windowMs)
-        return { peer: name, activity: (await reply.catch(() => null)) as Activity | null }
-      })
-    const view = statsView(await Promise.all(reports))
+    const state = await this.#cluster.state()
+    const peers = state.peers.filter(peer => peer.state !== 'out')
+    const view = statsView(await this.#collect(peers, windowMs), diskOwners(state))
     this.#latest = { view, atMs: this.#init.clock.monotonicMs() }
     return view
+  }
+
+  /**
+   * Measures one volume for `windowMs`, on the running peers that use it.
+   * @throws ShoalError `not_found`.
+   */
+  async measureVolume(name: string, windowMs: number): Promise<VolumeIo> {
+    const state = await this.#cluster.state()
+    const { attachments, head } = findVolume(state, name)
+    const users = new Set([head.owner?.peer, ...attachments.map(one => one.peer)])
+    const peers = state.peers.filter(peer => users.has(peer.id))
+    const down = peers.filter(peer => peer.state === 'down')
+    const reports = await this.#collect(
+      peers.filter(peer => !down.includes(peer)),
+      windowMs,
+    )
+    const missing = down.map(peer => ({ peer: peer.name, activity: null }))
+    return volumeIo(name, [...reports, ...missing], diskOwners(state))
+  }
+
+  #collect(peers: readonly PeerRecord[], windowMs: number): Promise<PeerReport[]> {
+    const { selfId, measureRemote } = this.#init
+    const reports = peers.map(async ({ id, name }) => {
+      const reply = id === selfId() ? this.measureLocal(windowMs) : measureRemote(id, windowMs)
+      return { peer: name, activity: (await reply.catch(() => null)) as Activity | null }
+    })
+    return Promise.all(reports)
   }
 
   /** Returns a measurement of the last seconds, or else takes a short one. */
@@ -74,4 +103,8 @@ export class Stats {
     const counters = await this.#cluster.data.request('counters.get', {})
     return { counters, atMs }
   }
+}
+
+function diskOwners(state: ClusterState): (disk: number) => string {
+  return disk => peerName(state, state.disks.find(one => one.id === disk)?.peer ?? null)
 }

@@ -2,6 +2,7 @@ import { Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { networkFields } from '../../cli/format/networks.ts'
 import { renderFields } from '../../cli/format/output.ts'
+import { scrubSettingFields } from '../../cli/format/scrub.ts'
 import { formatDuration, parseDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 
@@ -12,6 +13,7 @@ export default class ClusterSet extends ShoalCommand {
   static override examples = [
     '<%= config.bin %> cluster set --rebuild-after 30m',
     '<%= config.bin %> cluster set --networks 10.0.1.0/24,10.0.2.0/24 --fallback-networks 192.168.0.0/24',
+    '<%= config.bin %> cluster set --scrub-interval 14d --scrub-window "22:00-06:00 Europe/Berlin"',
   ]
   static override flags = {
     'rebuild-after': Flags.string({
@@ -40,6 +42,15 @@ export default class ClusterSet extends ShoalCommand {
       description: 'the subnets that peers use only while no other one works (initially none)',
       helpValue: 'SUBNETS|none',
     }),
+    'scrub-interval': Flags.string({
+      description:
+        'scrub each disk this long after its last scrub (initially auto: 7d, or 28d if it rotates)',
+      helpValue: 'DURATION|auto',
+    }),
+    'scrub-window': Flags.string({
+      description: 'run background scrubs only in these hours, in UTC unless a time zone follows',
+      helpValue: 'HH:MM-HH:MM|none',
+    }),
   }
 
   async run(): Promise<void> {
@@ -50,12 +61,19 @@ export default class ClusterSet extends ShoalCommand {
       volume_retention_ms: parseOptionalDuration(flags['volume-retention']),
       longest_lock_ms: parseOptionalDuration(flags['longest-lock']),
     }
+    const { 'scrub-interval': interval, 'scrub-window': window } = flags
+    const scrubs = {
+      ...(interval !== undefined && {
+        scrub_interval_ms: interval === 'auto' ? null : parseDuration(interval),
+      }),
+      ...(window !== undefined && { scrub_window: window === 'none' ? null : window }),
+    }
     const wanted = {
       replication: parseSubnets(flags.networks, 'all'),
       fallback: parseSubnets(flags['fallback-networks'], 'none'),
     }
     const isGiven = (values: object) => Object.values(values).some(value => value !== null)
-    if (!isGiven(settings) && !isGiven(wanted))
+    if (!isGiven(settings) && !isGiven(wanted) && Object.keys(scrubs).length === 0)
       throw new ShoalError('usage', 'nothing to set', { next: 'shoal cluster set --help' })
     await this.observe(async () => {
       const { leader, voters, voters_down, may_fail, map_epoch, safety, ...settings } =
@@ -64,7 +82,7 @@ export default class ClusterSet extends ShoalCommand {
     })
     const api = this.client(flags)
     const networks = isGiven(wanted) ? await api.call('network.set', { body: wanted }) : undefined
-    const set = await api.call('cluster.set', { body: settings })
+    const set = await api.call('cluster.set', { body: { ...settings, ...scrubs } })
     this.print(flags.json, { ...set, ...(networks && { networks }) }, () =>
       renderFields([
         ['rebuild after', formatDuration(set.rebuild_after_ms)],
@@ -72,6 +90,7 @@ export default class ClusterSet extends ShoalCommand {
         ['volume retention', formatDuration(set.volume_retention_ms)],
         ['longest lock', formatDuration(set.longest_lock_ms)],
         ...(networks ? networkFields(networks) : []),
+        ...scrubSettingFields(set),
       ]),
     )
   }

@@ -1,6 +1,7 @@
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { networkFields } from '../../cli/format/networks.ts'
 import { renderFields } from '../../cli/format/output.ts'
+import { scrubSettingFields } from '../../cli/format/scrub.ts'
 import { formatDuration } from '../../common/duration.ts'
 
 export default class ClusterShow extends ShoalCommand {
@@ -27,6 +28,7 @@ export default class ClusterShow extends ShoalCommand {
         ['volume retention', formatDuration(cluster.volume_retention_ms)],
         ['longest lock', formatDuration(cluster.longest_lock_ms)],
         ...networkFields(cluster.networks),
+        ...scrubSettingFields(cluster),
         ['safety', cluster.safety],
       ]),
     )

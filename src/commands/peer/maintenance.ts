@@ -1,6 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { peerSettings } from '../../cli/observed.ts'
 import { sleep } from '../../common/clock.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
@@ -46,6 +47,7 @@ export default class PeerMaintenance extends ShoalCommand {
     if (flags.wait && args.switch === 'on')
       throw new ShoalError('usage', '--wait applies only to off', { next: 'omit --wait' })
     if (flags.wait) await this.#awaitResync(api, args.peer)
+    await this.observe(() => peerSettings(api, [args.peer]))
     const body = { for_ms, force: flags.force === true }
     const peer = await api.call('peer.maintenance', { params, body })
     const mayStop = for_ms > 0 && !flags.force && peer.state !== 'down'

@@ -4,11 +4,12 @@ import { ChangeCommand, changeFlags, type PolicyChange } from '../../cli/change-
 import type { ConfirmValues } from '../../cli/confirm.ts'
 import { policySettings } from '../../cli/observed.ts'
 import { domains, parseDomainLimits } from '../../cli/parse/domain-limits.ts'
-import { limitFlags } from '../../cli/parse/limit-flags.ts'
+import { limitFlags, snapshotSpaceFlag } from '../../cli/parse/limit-flags.ts'
 import { diskLabelFlag, parseNames } from '../../cli/parse/lists.ts'
 import { widthMax } from '../../common/erasure-code.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { formatLimits, parseLimits } from '../../common/io-limits.ts'
+import { parseOvercommit, parseSnapshotLimit } from '../../common/space-limits.ts'
 
 export default class PolicySet extends ChangeCommand {
   static override summary = 'Change the replication or placement rules of a policy'
@@ -32,6 +33,7 @@ export default class PolicySet extends ChangeCommand {
     '<%= config.bin %> policy set default --groups 256',
     '<%= config.bin %> policy set default --groups auto',
     '<%= config.bin %> policy set bulk --iops-max 2000',
+    '<%= config.bin %> policy set default --snapshot-space-max 100% --overcommit-max 3',
     '<%= config.bin %> policy set default --replicas 2 --confirm default',
   ]
   static override args = { name: Args.string({ required: true, description: 'policy name' }) }
@@ -39,6 +41,11 @@ export default class PolicySet extends ChangeCommand {
     ...changeFlags,
     ...confirmFlags,
     ...limitFlags,
+    ...snapshotSpaceFlag,
+    'overcommit-max': Flags.string({
+      description: 'refuse volumes whose sizes add up to more than this many times its disks',
+      helpValue: 'RATIO|none',
+    }),
     compress: Flags.boolean({
       description: 'compress the volumes that are created from now on',
       allowNo: true,
@@ -105,23 +112,20 @@ export default class PolicySet extends ChangeCommand {
       ...parsePgCount(flags.groups),
     }
     const isUnchanged = Object.values(change).every(value => value === null)
-    const body = parseLimits(flags)
+    const [body, space] = [parseLimits(flags), parseSpaceLimits(flags)]
     if (flags.compress !== undefined) {
-      if (!isUnchanged || body || flags['dry-run'])
+      if (!isUnchanged || body || space || flags['dry-run'])
         throw new ShoalError('usage', 'compression cannot be combined with other options', {
           next: 'set it in a command of its own',
         })
       return this.#setCompression(args.name, flags.compress, flags)
     }
-    if (body) {
+    if (body || space) {
       if (!isUnchanged || flags['dry-run'])
         throw new ShoalError('usage', 'limits cannot be combined with other options', {
           next: 'set them in a command of their own',
         })
-      const params = { name: args.name }
-      const limits = await this.client(flags).call('policy.limit', { params, body })
-      const text = `limits of each volume of ${args.name}: ${formatLimits(limits) || 'none'}`
-      return this.print(flags.json, limits, () => text)
+      return this.#setLimits(args.name, body, space, flags)
     }
     if (isUnchanged)
       throw new ShoalError('usage', 'nothing to set', { next: 'add --help to list the settings' })
@@ -131,6 +135,24 @@ export default class PolicySet extends ChangeCommand {
     await this.change(policySet, flags, `updated policy ${name}`)
     if (!flags['dry-run'] && change.copies !== null && change.min_in_sync === null)
       await this.#reportMinInSync(name, flags)
+  }
+
+  async #setLimits(
+    name: string,
+    io: ReturnType<typeof parseLimits>,
+    space: ReturnType<typeof parseSpaceLimits>,
+    flags: ClientValues & { json: boolean },
+  ): Promise<void> {
+    const [api, params] = [this.client(flags), { name }]
+    const ofIo = io && (await api.call('policy.limit', { params, body: io }))
+    const ofSpace = space && (await api.call('policy.limit_space', { params, body: space }))
+    const lines = [
+      ofIo && `limits of each volume of ${name}: ${formatLimits(ofIo) || 'none'}`,
+      ofSpace &&
+        `snapshot space of each volume of ${name}: ${ofSpace.snapshot_space_max ?? 'no limit'}`,
+      ofSpace && `overcommitment of ${name}: ${ofSpace.overcommit_max ?? 'no limit'}`,
+    ]
+    this.print(flags.json, { ...ofIo, ...ofSpace }, () => lines.filter(Boolean).join('\n'))
   }
 
   async #setCompression(
@@ -165,6 +187,17 @@ export default class PolicySet extends ChangeCommand {
       `reduce the ${policy.volumes} volumes of policy ${name} ` +
       `from ${policy.copies} to ${flags.replicas} replicas`
     await this.confirmDestructive(action, name, flags)
+  }
+}
+
+function parseSpaceLimits(
+  flags: Partial<Record<'snapshot-space-max' | 'overcommit-max', string | undefined>>,
+) {
+  const { 'snapshot-space-max': snapshots, 'overcommit-max': ratio } = flags
+  if ((snapshots ?? ratio) === undefined) return undefined
+  return {
+    ...(snapshots !== undefined && { snapshot_space_max: parseSnapshotLimit(snapshots) }),
+    ...(ratio !== undefined && { overcommit_max: parseOvercommit(ratio) }),
   }
 }
 

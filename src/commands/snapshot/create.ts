@@ -39,6 +39,7 @@ export default class SnapshotCreate extends ShoalCommand {
       multiple: true,
       multipleNonGreedy: true,
     }),
+    force: Flags.boolean({ description: 'disregard the limits on the space of snapshots' }),
     freeze: Flags.boolean({
       description: 'freeze the file systems meanwhile; they must be mounted on this peer',
       default: false,
@@ -55,6 +56,7 @@ export default class SnapshotCreate extends ShoalCommand {
         keep_ms: toMs(flags.keep),
         lock_ms: toMs(flags['lock-for']),
         freeze: flags.freeze,
+        ...(flags.force && { force: true }),
         labels: parseLabels(flags.label ?? []),
         if_absent: flags['if-absent'],
       },

@@ -4,6 +4,7 @@ import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
 import { ifExistsFlag, unlessAbsent } from '../../cli/repeatable.ts'
 import { parseSnapshotName } from '../../common/names.ts'
+import { formatSize } from '../../common/units.ts'
 
 export default class SnapshotDelete extends ShoalCommand {
   static override summary = 'Delete snapshots'
@@ -13,6 +14,7 @@ export default class SnapshotDelete extends ShoalCommand {
     'affected: the data that they need stays until they are flattened or deleted.\n\n' +
     'To confirm, give the name of the first snapshot, with or without its volume.'
   static override examples = [
+    '<%= config.bin %> snapshot delete db0@monday db0@tuesday --dry-run',
     '<%= config.bin %> snapshot delete db0@monday --confirm db0@monday',
     '<%= config.bin %> snapshot delete data@nightly wal@nightly --confirm nightly',
   ]
@@ -23,6 +25,7 @@ export default class SnapshotDelete extends ShoalCommand {
   static override flags = {
     ...ifExistsFlag,
     ...confirmFlags,
+    'dry-run': Flags.boolean({ char: 'n', description: 'show the space that it would free' }),
     force: Flags.boolean({
       description: 'end attachments of the snapshots on peers that are down',
       default: false,
@@ -38,6 +41,13 @@ export default class SnapshotDelete extends ShoalCommand {
     const remove = (dry_run: boolean) =>
       api.call('snapshot.delete', { body: { snapshots, force: flags.force, dry_run } })
     await remove(true)
+    if (flags['dry-run']) {
+      const space = await api.call('snapshot.space', { query: { snapshot: snapshots } })
+      const size = space.frees === null ? 'an unknown amount' : formatSize(space.frees)
+      const text = `deleting ${abbreviate(snapshots)} would free ${space.is_estimate ? 'about ' : ''}${size}`
+      this.print(flags.json, { snapshots, ...space }, () => text)
+      return this.note('dry run: nothing was changed')
+    }
     const short = parseSnapshotName(args.snapshot).snapshot
     const noun = snapshots.length === 1 ? 'snapshot' : 'snapshots'
     const answer = flags.confirm === short ? short : args.snapshot

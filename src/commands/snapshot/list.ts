@@ -6,9 +6,10 @@ import { snapshotColumns } from '../../cli/format/snapshots.ts'
 export default class SnapshotList extends ShoalCommand {
   static override summary = 'List snapshots'
   static override description =
-    'USED is the data that was written between the previous snapshot and this one, without ' +
-    'redundancy. Deleting a snapshot frees the part of it that the next snapshot, or the ' +
-    'volume, has overwritten. CLONES are the volumes that depend on the snapshot.'
+    'WRITTEN is the data that was written between the previous snapshot and this one. FREES is ' +
+    'the data that only this snapshot holds, and that its deletion would free. Deleting several ' +
+    'can free more than their sum, which shoal snapshot delete --dry-run shows. Sizes are ' +
+    'without redundancy. CLONES are the volumes that depend on the snapshot.'
   static override examples = [
     '<%= config.bin %> snapshot list',
     '<%= config.bin %> snapshot list db0 -o name',

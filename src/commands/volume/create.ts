@@ -8,6 +8,7 @@ import { checkCompressible } from '../../common/compressible.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseLimits } from '../../common/io-limits.ts'
 import { parseLabels } from '../../common/labels.ts'
+import { describeOversize } from '../../common/pool-size.ts'
 import { parseSize } from '../../common/units.ts'
 
 export default class VolumeCreate extends ShoalCommand {
@@ -89,5 +90,11 @@ export default class VolumeCreate extends ShoalCommand {
     if (compressed !== undefined)
       volume = await api.call('volume.set_compression', { params, body: { compressed } })
     this.print(flags.json, volume, () => formatVolume(volume))
+    if (flags.json || volume.thick) return
+    const policy = await api
+      .call('policy.show', { params: { name: volume.policy } })
+      .catch(() => null)
+    const excess = policy && describeOversize(volume.size, policy.capacity)
+    if (excess) this.note(`warning: the size of ${volume.name} is ${excess}`)
   }
 }

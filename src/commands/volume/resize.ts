@@ -1,40 +1,56 @@
-import { Args } from '@oclif/core'
+import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
-import { ifIdFlag, ShoalCommand } from '../../cli/base-command.ts'
+import { confirmFlags, ifIdFlag, ShoalCommand } from '../../cli/base-command.ts'
+import type { ConfirmValues } from '../../cli/confirm.ts'
 import { awaitDeviceGrowth } from '../../cli/device-growth.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
 import { volumeSettings } from '../../cli/observed.ts'
 import type { ShoalError } from '../../common/errors.ts'
-import { parseNewSize } from '../../common/units.ts'
+import { describeOversize } from '../../common/pool-size.ts'
+import { formatSize, parseNewSize } from '../../common/units.ts'
 import { growableMount, growMounted } from '../../mount/grower.ts'
 
 export default class VolumeResize extends ShoalCommand {
-  static override summary = 'Grow a volume, even while it is attached'
+  static override summary = 'Grow a volume, or give back a range that holds no data'
   static override description =
     'An ext4 or XFS file system that Shoal has mounted, also for a container, grows with its ' +
     'device. If the device cannot grow while it is attached, the file system grows at its next ' +
-    'mount.'
+    'mount. A size beyond what the pool can hold requires confirmation.\n\n' +
+    'With --shrink, a volume that is not in use gives back its end, provided that this holds no ' +
+    'data and no snapshot is larger than the new size. A file system or partition table that ' +
+    'already spans the end is unusable until the volume has grown again.'
   static override examples = [
     '<%= config.bin %> volume resize db0 200GiB',
     '<%= config.bin %> volume resize db0 +10GiB',
+    '<%= config.bin %> volume resize db0 50GiB --shrink',
   ]
   static override args = {
     name: Args.string({ required: true, description: 'volume name' }),
     size: Args.string({ required: true, description: 'new size, or an increment such as +10GiB' }),
   }
-  static override flags = ifIdFlag
+  static override flags = {
+    ...ifIdFlag,
+    ...confirmFlags,
+    shrink: Flags.boolean({ description: 'allow a smaller size, if no data lies beyond it' }),
+  }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(VolumeResize)
     const api = this.client(flags)
     await this.observe(() => volumeSettings(api, args.name))
     const params = { name: args.name }
-    const size = await parseNewSize(
-      args.size,
-      async () => (await api.call('volume.show', { params })).size,
-    )
-    const volume = await api.call('volume.resize', { params, body: { size }, ifId: flags['if-id'] })
+    const before = await api.call('volume.show', { params, query: { usage: false, current: true } })
+    const size = await parseNewSize(args.size, async () => before.size)
+    const request = { params, body: { size }, ifId: flags['if-id'] }
+    if (flags.shrink && size < before.size) {
+      const shrunk = await api.call('volume.shrink', request)
+      return this.print(flags.json, shrunk, () => formatVolume(shrunk))
+    }
+    // A thick volume that does not fit is refused.
+    if (size > before.size && !before.thick)
+      await this.#confirmOversize(api, { ...before, size }, flags)
+    const volume = await api.call('volume.resize', request)
     // A token with a prefix may not list the shares.
     const shares = volume.attached ? await api.call('share.list').catch(() => []) : []
     if (shares.some(one => one.volume === volume.name)) {
@@ -47,6 +63,21 @@ export default class VolumeResize extends ShoalCommand {
     })
     this.print(flags.json, volume, () => formatVolume(volume))
     for (const note of notes) this.note(note)
+  }
+
+  async #confirmOversize(
+    api: ApiClient,
+    { name, size, policy }: Reply<'volume.show'>,
+    flags: ConfirmValues,
+  ): Promise<void> {
+    const { capacity } = await api.call('policy.show', { params: { name: policy } })
+    const excess = describeOversize(size, capacity)
+    if (excess)
+      await this.confirmDestructive(
+        `grow ${name} to ${formatSize(size)}, which is ${excess}`,
+        name,
+        flags,
+      )
   }
 
   /** The daemon would grow it too, but the next command of a script may already need the space. */

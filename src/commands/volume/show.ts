@@ -6,6 +6,8 @@ import { formatDamage } from '../../cli/format/scrub.ts'
 export default class VolumeShow extends ShoalCommand {
   static override summary = 'Show a volume'
   static override description =
+    'The used space is divided into live data and what only snapshots hold. A volume that is in ' +
+    'use is measured for half a second, to show its I/O and what that waits for.\n\n' +
     'With both --layout and --damage, the JSON output has the keys layout and damage.'
   static override examples = [
     '<%= config.bin %> volume show db0',
@@ -15,6 +17,10 @@ export default class VolumeShow extends ShoalCommand {
   static override args = { name: Args.string({ required: true, description: 'volume name' }) }
 
   static override flags = {
+    io: Flags.boolean({
+      description: 'measure the I/O (default: unless --json is given)',
+      allowNo: true,
+    }),
     layout: Flags.boolean({ description: 'show which disks hold the data' }),
     damage: Flags.boolean({
       description: 'list the ranges with no good replica; each scrub lists up to 16 MiB per disk',
@@ -34,6 +40,14 @@ export default class VolumeShow extends ShoalCommand {
       return this.print(flags.json, value, () => parts().filter(Boolean).join('\n\n'))
     }
     const volume = await api.call('volume.show', { params })
-    this.print(flags.json, volume, () => formatVolume(volume))
+    const isMeasured = volume.attached !== null && (flags.io ?? !flags.json)
+    const [space, io] = await Promise.all([
+      api.call('volume.space', { params }).catch(() => null),
+      isMeasured
+        ? api.call('volume.io', { params, query: { window_ms: 500 } }).catch(() => null)
+        : null,
+    ])
+    const shown = { ...volume, space, io }
+    this.print(flags.json, shown, () => formatVolume(shown))
   }
 }

@@ -1,7 +1,16 @@
 // Renders the metrics that describe the whole cluster. Only the leader exports them, so that a sum over
 // all peers counts each object once.
 import type { StatusView } from '../../cluster/health/status.ts'
-import { type ClusterState, isActive, isInMaintenance, snapshotsOf } from '../../data/state.ts'
+import { lastScrubs } from '../../data/scrub-records.ts'
+import { snapshotLimitsInBytes } from '../../data/space-limits.ts'
+import {
+  type ClusterState,
+  isActive,
+  isInMaintenance,
+  snapshotsOf,
+  type VolumeRecord,
+} from '../../data/state.ts'
+import type { SpaceWatch } from '../../volume/space/watch.ts'
 
 /** The labels of a series, and its value. A series without a value is omitted. */
 export type Sample = [labels: Record<string, string | number>, value: number | null | undefined]
@@ -21,6 +30,7 @@ export function clusterLines(state: ClusterState, status: StatusView, nowMs: num
 }
 
 function memberLines(state: ClusterState, { peers, disks }: StatusView, nowMs: number): string[] {
+  const lastScrub = lastScrubs(state)
   const peerStates = ['up', 'suspect', 'down', 'draining', 'out']
   return [
     ...gauge(
@@ -33,6 +43,11 @@ function memberLines(state: ClusterState, { peers, disks }: StatusView, nowMs: n
       [{ state: 'down' }, disks.down],
       [{ state: 'leaving' }, disks.total - disks.in - disks.down],
     ]),
+    ...gauge(
+      'shoal_disk_scrub_age_seconds',
+      'Time since the last complete scrub of a disk.',
+      state.disks.map(({ id }) => [{ disk: id }, lastScrub(id) && (nowMs - lastScrub(id)!) / 1000]),
+    ),
     ...gauge(
       'shoal_peer_maintenance',
       'Whether a peer is in maintenance.',
@@ -88,5 +103,25 @@ function volumeLines(state: ClusterState, nowMs: number): string[] {
         return newest ? (nowMs - newest.created_ms) / 1000 : null
       }),
     ),
+  ]
+}
+
+/** Returns the lines of the space that the leader has measured. */
+export function spaceLines(state: ClusterState, watch: Pick<SpaceWatch, 'spaceOf'>): string[] {
+  const limitOf = snapshotLimitsInBytes(state)
+  const samples = (value: (volume: VolumeRecord) => Sample[1]) =>
+    state.volumes.filter(isActive).map((one): Sample => [{ volume: one.name }, value(one)])
+  return [
+    ...gauge(
+      'shoal_volume_used_bytes',
+      'Space of a volume and its snapshots, without redundancy.',
+      samples(one => watch.spaceOf(one.id)?.used),
+    ),
+    ...gauge(
+      'shoal_volume_snapshot_bytes',
+      'The part of it that only snapshots hold.',
+      samples(one => watch.spaceOf(one.id)?.snapshots),
+    ),
+    ...gauge('shoal_volume_snapshot_limit_bytes', 'The limit on that part.', samples(limitOf)),
   ]
 }

@@ -7,9 +7,10 @@ import type { TimeReport } from '../../data/protocol.ts'
 import { type ClusterState, peerName } from '../../data/state.ts'
 import type { DiskHealthMonitor } from '../../disk/health-monitor.ts'
 import { plannedCodes } from '../../monitoring/alerts/changes.ts'
+import type { SpaceWatch } from '../../volume/space/watch.ts'
 import { volumeViews } from '../../volume/volume-view.ts'
 import type { PeerState } from '../peer-state.ts'
-import { clusterLines, gauge } from './cluster-metrics.ts'
+import { clusterLines, gauge, spaceLines } from './cluster-metrics.ts'
 import { serviceLines } from './service-metrics.ts'
 import { coverageLines, siteLines } from './site-metrics.ts'
 
@@ -31,6 +32,7 @@ export async function controlMetrics(
   version: string,
   status: () => Promise<StatusView>,
   diskHealth: DiskHealthMonitor,
+  spaceWatch: SpaceWatch,
 ): Promise<string> {
   const lines = [
     '# HELP shoal_build_info Version of the control process.',
@@ -55,7 +57,8 @@ export async function controlMetrics(
     if (state && time) lines.push(...clockLines(state, time))
     const nowMs = await cluster.nowMs().catch(() => undefined)
     if (state && nowMs) lines.push(...siteLines(state, peer.peerId, nowMs))
-    if (state?.is_leader && found && nowMs) lines.push(...clusterLines(state, found, nowMs))
+    if (state?.is_leader && found && nowMs)
+      lines.push(...clusterLines(state, found, nowMs), ...spaceLines(state, spaceWatch))
     if (state && nowMs) lines.push(...coverageLines(state, nowMs))
   }
   const data = await cluster.data.request('metrics.get', {}).catch(() => ({ text: '' }))

@@ -50,6 +50,7 @@ import { Disks } from '../../disk/disks.ts'
 import { identifyDrive } from '../../disk/drive-identity.ts'
 import { DiskHealthMonitor } from '../../disk/health-monitor.ts'
 import { assessRemoval } from '../../disk/removal.ts'
+import { ScrubSchedule } from '../../disk/scrub-schedule.ts'
 import { readSmart } from '../../disk/smartctl.ts'
 import { runDoctor } from '../../doctor/doctor.ts'
 import { floatingOperations } from '../../failover/operations/operations.ts'
@@ -78,8 +79,11 @@ import { NbdExports } from '../../volume/nbd-exports.ts'
 import { RecycleBin } from '../../volume/recycle-bin.ts'
 import { Scrubs } from '../../volume/scrubs.ts'
 import { VolumeSearch } from '../../volume/search.ts'
+import { shrinkVolume } from '../../volume/shrink.ts'
 import { Schedules } from '../../volume/snapshots/schedules.ts'
 import { Snapshots } from '../../volume/snapshots/snapshots.ts'
+import { type ReadFreeSpace, SpaceLimiter } from '../../volume/space/limits.ts'
+import { SpaceWatch } from '../../volume/space/watch.ts'
 import { Transfers } from '../../volume/transfers/transfers.ts'
 import { type MeasureVolumes, measureVolumes } from '../../volume/usage.ts'
 import { Volumes } from '../../volume/volumes.ts'
@@ -130,7 +134,7 @@ export function buildServices(init: ServicesInit): Services {
   const versions = () => ({ control: version, data: peer.dataVersion, protocol: protocolMax })
   const capacity = new Capacity(cluster, { spaces, seen, usage })
   const volumes = new Volumes(cluster, seen, presenceOf, usage)
-  const snapshots = new Snapshots(cluster, { clock, random: systemRandom, selfId, whileFrozen })
+  const { snapshots, ...space } = spaceServices(init, capacity)
   const tasks = () => allTasks(cluster, peer, movement)
   const scrubs = async () => runningScrubs(peer, await cluster.data.request('disk.list', {}))
   return {
@@ -148,6 +152,7 @@ export function buildServices(init: ServicesInit): Services {
     conversions: new Conversions(cluster, { spaces, seen, usage, presenceOf }),
     flattens: new Flattens(cluster, { spaces, seen }),
     snapshots,
+    ...space,
     clones: new Clones(cluster, { snapshots, random: systemRandom, presenceOf }),
     schedules: new Schedules(cluster),
     ...transferServices(init, { volumes, snapshots, capacity, history: access.history }),
@@ -168,7 +173,7 @@ export function buildServices(init: ServicesInit): Services {
     map: async () => topologyMap(await cluster.state()),
     events: query => readEvents(cluster, query),
     slow: limit => cluster.data.request('slow.list', { limit }),
-    metrics: () => controlMetrics(cluster, peer, version, status, diskHealth),
+    metrics: () => controlMetrics(cluster, peer, version, status, diskHealth, space.spaceWatch),
     versions,
     settings: init.settings,
     cluster,
@@ -183,6 +188,20 @@ export function buildServices(init: ServicesInit): Services {
 async function readEvents(cluster: ClusterPort, { after, limit }: EventQuery) {
   const state = await cluster.state()
   return withNamedSubjects(state, state.events.filter(event => event.id > after).slice(-limit))
+}
+
+/** Creates the services that measure and limit the space of snapshots, and the one that they restrict. */
+function spaceServices({ cluster, clock, peer }: ServicesInit, capacity: Capacity) {
+  const readFreeSpace: ReadFreeSpace = state => capacity.freeSpace(state)
+  const spaceLimits = new SpaceLimiter(cluster, readFreeSpace)
+  const snapshots = new Snapshots(cluster, {
+    clock,
+    random: systemRandom,
+    selfId: () => peer.peerId,
+    refuseExcess: (state, volumes) => spaceLimits.refuseExcess(state, volumes),
+    whileFrozen,
+  })
+  return { snapshots, spaceLimits, spaceWatch: new SpaceWatch(cluster, clock, readFreeSpace) }
 }
 
 function transferServices(
@@ -208,7 +227,8 @@ function transferServices(
     sessions: transfers.sessions,
     availableBytes,
   }
-  return { transfers, sites: new SiteServices(context, dialPartner) }
+  const shrink: Services['shrink'] = request => shrinkVolume({ cluster, transfers }, request)
+  return { transfers, shrink, sites: new SiteServices(context, dialPartner) }
 }
 
 function attachmentServices({ cluster, config, paths, peer }: ServicesInit, forwarder: Forwarder) {
@@ -244,6 +264,7 @@ function monitoringServices(
   return {
     capacity,
     stats,
+    scrubSchedule: new ScrubSchedule(cluster, clock),
     alerts: new Alerts(cluster, { deliver, random: systemRandom, peerName: self.peerName }),
     trends: new TrendRecorder({
       cluster,

@@ -8,6 +8,7 @@ import type { Loop, Loops } from '../../common/loop.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { pendingConversionOf } from '../../data/pending-conversions.ts'
+import { refuseScheduledSnapshot } from '../../data/space-limits.ts'
 import type { ClusterState, VolumeRecord } from '../../data/state.ts'
 import { describeDelay, newIdentity } from '../../volume/snapshots/cut.ts'
 import { type Housekeeping, planHousekeeping } from '../../volume/snapshots/housekeeping.ts'
@@ -104,6 +105,7 @@ export class SnapshotScheduler {
       const times = { keep_ms: null, lock_ms, schedule_ms: every_ms }
       try {
         refuseFullIndex(state, volume.policy, usages)
+        refuseScheduledSnapshot(state, volume)
         await this.#cluster.propose({ type: 'begin_snapshots', snapshots, ...times })
       } catch (thrown) {
         if (!(thrown instanceof ShoalError)) throw thrown

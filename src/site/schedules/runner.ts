@@ -13,6 +13,7 @@ import {
   scheduleProgress,
   selectedVolumes,
 } from '../../data/named-schedules.ts'
+import { refuseScheduledSnapshot } from '../../data/space-limits.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { newIdentity } from '../../volume/snapshots/cut.ts'
 import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts'
@@ -158,6 +159,9 @@ export class ScheduleRunner {
         ? `${schedule.name}-${timeStamp(nowMs)}`
         : backupName(nowMs, systemRandom.hex(2))
     const labels = labelsOf(schedule, volumes.length)
+    // The limits on snapshot space never stop a backup.
+    if (schedule.target === null)
+      for (const volume of volumes) refuseScheduledSnapshot(state, volume)
     // A limit that was lowered later shortens the locks, but must not stop the schedule.
     const lock_ms = Math.min(schedule.lock_ms ?? 0, state.settings.longest_lock_ms) || null
     const freeze = schedule.freeze && volumes.some(one => one.attachments.length > 0)
@@ -171,7 +175,14 @@ export class ScheduleRunner {
       return
     }
     const names = volumes.map(one => `${one.name}@${name}`)
-    const wanted = { snapshots: names, keep_ms: null, lock_ms, labels, if_absent: true }
+    const wanted = {
+      snapshots: names,
+      keep_ms: null,
+      lock_ms,
+      labels,
+      if_absent: true,
+      force: true,
+    }
     try {
       await snapshots.create({ ...wanted, freeze }, this.#stop.signal)
     } catch (thrown) {

@@ -19,6 +19,8 @@ export interface SnapshotView {
   size: number
   /** The data written since the previous snapshot, in one replica; null if it was not measured. */
   used: number | null
+  /** What deleting only this snapshot would free; null if it was not measured. */
+  exclusive: number | null
   /** The snapshot was deleted, and is kept only for its clones. */
   deleted: boolean
   created_at: string
@@ -47,13 +49,12 @@ export interface ScheduleView {
 }
 
 /**
- * Builds the views of the snapshots of `volumes`, except for those that are still being taken. `used`
- * holds bytes by snapshot ID.
+ * Builds the views of the snapshots of `volumes`, except for those that are still being taken. Their
+ * space is not measured.
  */
 export function snapshotViews(
   state: ClusterState,
   volumes: readonly VolumeRecord[],
-  used: ReadonlyMap<number, number> = new Map(),
 ): SnapshotView[] {
   const clones = Map.groupBy(state.volumes, one => one.parent?.snapshot)
   const cloneName = (one: VolumeRecord) => (isActive(one) ? one.name : `${one.name} (deleted)`)
@@ -68,7 +69,8 @@ export function snapshotViews(
         identity: snapshot.identity,
         group: snapshot.group,
         size: snapshot.size_bytes,
-        used: used.get(snapshot.id) ?? null,
+        used: null,
+        exclusive: null,
         deleted: snapshot.state === 'deleted',
         created_at: new Date(snapshot.created_ms).toISOString(),
         expires_at: isoTime(snapshot.expires_ms),

@@ -32,6 +32,7 @@ import { differentError, isTaken, refuseDifferent } from '../if-absent.ts'
 import { type ListQuery, selectPage } from '../listing.ts'
 import { measureEach } from '../usage.ts'
 import { cutGroup, newIdentity } from './cut.ts'
+import { measureSpace } from './exclusive-space.ts'
 import { refuseIfConverting, refuseLongLock, refuseRepeated, refuseUndeletable } from './guards.ts'
 import { type SnapshotView, snapshotViews } from './snapshot-view.ts'
 import { measureSnapshots, readIndexUsage, refuseFullIndex } from './space.ts'
@@ -40,6 +41,8 @@ import { measureSnapshots, readIndexUsage, refuseFullIndex } from './space.ts'
 const cutTimeoutMs = 30_000
 /** Applications wait while their file system is frozen. */
 const frozenTimeoutMs = 10_000
+/** The most snapshots of one volume whose exclusive space a request measures. Each costs a pass over all. */
+const exclusiveMax = 500
 
 /** Parameters of `shoal snapshot create`. */
 export interface NewSnapshots {
@@ -50,6 +53,8 @@ export interface NewSnapshots {
   /** The time for which they cannot be deleted. */
   lock_ms: number | null
   freeze: boolean
+  /** Disregard the limits on the space of snapshots. */
+  force?: boolean | undefined
   labels?: Labels
   /** Accept snapshots of these names that were taken together, and have these labels. */
   if_absent?: boolean
@@ -61,6 +66,8 @@ export interface SnapshotsInit {
   random: Random
   /** Returns the ID of the local peer, or null while it belongs to no cluster. */
   selfId: () => number | null
+  /** @throws ShoalError `no_space` if the snapshots of one of the volumes hold too much. */
+  refuseExcess: (state: ClusterState, volumes: readonly VolumeRecord[]) => Promise<void>
   /** Runs `work` while the file systems on these local block devices are frozen. */
   whileFrozen: <T>(devices: string[], signal: AbortSignal, work: () => Promise<T>) => Promise<T>
 }
@@ -87,21 +94,65 @@ export class Snapshots {
     const volumes = volume === null ? all : [inBin ?? findSnapshotOwner(state, volume)]
     const views = snapshotViews(state, volumes).filter(one => withDeleted || !one.deleted)
     const page = selectPage(views, query)
-    if (query.usage === false) return page
-    const owners = new Set(page.map(one => one.volume_id))
-    const measured = await this.#measured(
-      state,
-      volumes.filter(one => owners.has(one.id)),
-    )
-    const used = new Map(measured.map(one => [one.id, one.used]))
-    return page.map(one => ({ ...one, used: used.get(one.id) ?? null }))
+    return query.usage === false ? page : this.measure(page)
   }
 
   async show(name: string, isMeasured = true): Promise<SnapshotView> {
     const state = await this.#cluster.state()
     const { volume, snapshot } = findSnapshot(state, name)
-    const all = isMeasured ? await this.#measured(state, [volume]) : snapshotViews(state, [volume])
-    return all.find(one => one.id === snapshot.id)!
+    const view = snapshotViews(state, [volume]).find(one => one.id === snapshot.id)!
+    return isMeasured ? (await this.measure([view]))[0]! : view
+  }
+
+  /** Adds the space to the views of snapshots. It stays null where it cannot be measured in time. */
+  async measure(views: readonly SnapshotView[]): Promise<SnapshotView[]> {
+    const state = await this.#cluster.state()
+    const byVolume = Map.groupBy(views, one => one.volume_id)
+    const volumes = state.volumes.filter(one => byVolume.has(one.id) && hasData(one))
+    const measured = await measureEach(this.#init.clock, volumes, async volume => {
+      const ids = byVolume
+        .get(volume.id)!
+        .slice(0, exclusiveMax)
+        .map(one => one.id)
+      const [written, space] = await Promise.all([
+        measureSnapshots(this.#cluster, state, volume),
+        measureSpace(
+          this.#cluster,
+          state,
+          volume,
+          ids.map(id => [id]),
+        ),
+      ])
+      return {
+        used: new Map(written),
+        exclusive: new Map(ids.map((id, at) => [id, space?.frees[at]])),
+      }
+    })
+    return views.map(one => ({
+      ...one,
+      used: measured.get(one.volume_id)?.used.get(one.id) ?? null,
+      exclusive: measured.get(one.volume_id)?.exclusive.get(one.id) ?? null,
+    }))
+  }
+
+  /** Returns the bytes that deleting these snapshots together would free; null if that is unknown. */
+  async spaceOf(names: readonly string[]): Promise<{ frees: number | null; is_estimate: boolean }> {
+    const state = await this.#cluster.state()
+    const byVolume = Map.groupBy(
+      names.map(name => findSnapshot(state, name)),
+      one => one.volume,
+    )
+    const measured = await measureEach(this.#init.clock, [...byVolume.keys()], volume =>
+      measureSpace(this.#cluster, state, volume, [
+        byVolume.get(volume)!.map(one => one.snapshot.id),
+      ]),
+    )
+    const all = [...measured.values()]
+    const frees = all.reduce((sum, one) => sum + one.frees[0]!, 0)
+    return {
+      frees: all.length < byVolume.size ? null : frees,
+      is_estimate: all.some(one => one.is_estimate),
+    }
   }
 
   /** Changes some labels of a snapshot. A null value removes the label. */
@@ -116,7 +167,7 @@ export class Snapshots {
   /**
    * Takes snapshots at one instant, all or none, and returns them once they are sealed. Aborting
    * `signal` abandons them unless they are sealed already.
-   * @throws ShoalError `exists` if a name is taken; `no_space` if an index is too full; `unavailable`
+   * @throws ShoalError `exists` if a name is taken; `no_space` if an index is too full or a limit is reached; `unavailable`
    *   if a volume cannot serve I/O; `conflict` if a file system cannot be frozen from this peer.
    */
   async create(
@@ -147,6 +198,7 @@ export class Snapshots {
     const usages = await readIndexUsage(this.#cluster)
     for (const policy of new Set(volumes.map(one => one.policy)))
       refuseFullIndex(state, policy, usages)
+    if (!wanted.force) await this.#init.refuseExcess(state, volumes)
     const { keep_ms, lock_ms } = wanted
     const snapshots = targets.map(({ volume, name }) => ({
       volume: volume.id,
@@ -206,14 +258,6 @@ export class Snapshots {
     if (isDryRun) return
     const ids = { volume: volume.id, snapshot: snapshot.id }
     await this.#cluster.propose({ type: 'rollback_volume', ...ids })
-  }
-
-  async #measured(state: ClusterState, volumes: readonly VolumeRecord[]): Promise<SnapshotView[]> {
-    const measurable = volumes.filter(one => hasData(one) && one.tree.snapshots.length > 0)
-    const measured = await measureEach(this.#init.clock, measurable, volume =>
-      measureSnapshots(this.#cluster, state, volume),
-    )
-    return snapshotViews(state, volumes, new Map([...measured.values()].flat()))
   }
 
   /** Returns the local devices of the volumes. A detached volume has nothing to freeze. */

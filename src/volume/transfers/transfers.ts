@@ -113,6 +113,24 @@ export class Transfers {
     if (isEncrypted(volume)) throw plaintextError(volume.name, 'its stream')
   }
 
+  /**
+   * Returns the first byte from `offset` on that holds data in a volume that is not in use, or null.
+   * The result stays true while the volume has the returned generation.
+   * @throws ShoalError `busy` if the volume is attached or exported meanwhile.
+   */
+  findData(volume: number, offset: number, signal: AbortSignal) {
+    return this.sessions.run(signal, async id => {
+      const lock = await this.sessions.export(id, volume)
+      const locked = await this.#ownedVolume(id, lock)
+      const exported = this.#exportOf(canonicalName(await this.#cluster.state(), locked))
+      const firstRange = (transfer: Transfer) => transfer.changes(exported, null, offset, 1)
+      const [first] = unwrap(await withTransfer(signal, firstRange))
+      await this.#ownedVolume(id, lock)
+      // The end of this attachment raises the generation once.
+      return { offset: first?.offset ?? null, generation: locked.generation + 1 }
+    })
+  }
+
   /** Runs `work` on a temporary export of a snapshot. */
   async #read<T>(
     source: Source,
@@ -261,7 +279,7 @@ export class Transfers {
     const all = state.exports.filter(one => one.volume === volume.id)
     const isAlone = all.every(one => transferOf(one) === id)
     if (isAlone && volume.attachments.every(one => one.via === 'export')) return volume
-    throw new ShoalError('busy', `${volume.name} was attached or exported during the receive`, {
+    throw new ShoalError('busy', `${volume.name} was attached or exported meanwhile`, {
       next: 'release the volume, and run the command again',
     })
   }

@@ -95,6 +95,23 @@ export function createToken(): Action {
   }
 }
 
+/** `shoal token renew` */
+export function renewToken(name: string): Action {
+  const hint = 'It cannot outlive your own token. For a longer life, run the command on a peer.'
+  return {
+    label: 'Renew',
+    title: `Renew token ${name}`,
+    role: 'admin',
+    fields: [{ name: 'ttl_ms', label: 'Lifetime', initial: defaults.apiToken.lifetime, hint }],
+    command: form => `shoal token renew ${name} --ttl ${form.word('ttl_ms')}`,
+    run: async (client, form) => {
+      const body = { ttl_ms: form.parse('ttl_ms', parsePositiveDuration) }
+      await client.call('token.renew', { params: { name }, body })
+      return `Renewed token ${name}`
+    },
+  }
+}
+
 /** `shoal token revoke` */
 export function revokeToken(name: string, isOwn: boolean): Action {
   return {

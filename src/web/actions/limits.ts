@@ -1,7 +1,8 @@
-// The actions that limit the I/O of a volume, and of each volume of a policy.
+// The actions that limit the I/O and the snapshots of a volume, and the I/O of each volume of a policy.
 import type { Reply } from '../../api/contract.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { type IoLimits, type LimitChanges, parseLimits } from '../../common/io-limits.ts'
+import { parseSnapshotLimit } from '../../common/space-limits.ts'
 import { formatSize } from '../../common/units.ts'
 import type { Action, Field, Form } from './action.ts'
 
@@ -47,6 +48,27 @@ export function limitVolume({ name, limits }: Reply<'volume.show'>): Action {
     run: async (client, form) => {
       await client.call('volume.limit', { params: { name }, body: changesOf(form) })
       return `Changed the limits of ${name}`
+    },
+  }
+}
+
+/** `shoal volume set --snapshot-space-max` */
+export function limitSnapshots(name: string): Action {
+  const hint = 'For example 100GiB, or 50% of the size. "none" returns to the limit of the policy.'
+  return {
+    label: 'Set space limit',
+    title: `Limit the snapshot space of ${name}`,
+    submitLabel: 'Apply',
+    role: 'operator',
+    description:
+      'Beyond it, schedules delete their oldest snapshots, and other new ones are refused.',
+    fields: [{ name: 'snapshot_space_max', label: 'Space that only snapshots hold', hint }],
+    command: form =>
+      `shoal volume set ${name} --snapshot-space-max ${form.word('snapshot_space_max')}`,
+    run: async (client, form) => {
+      const body = { snapshot_space_max: form.parse('snapshot_space_max', parseSnapshotLimit) }
+      await client.call('volume.limit_space', { params: { name }, body })
+      return `Changed the snapshot limit of ${name}`
     },
   }
 }

@@ -4,7 +4,7 @@ import { formatInterval, parsePositiveDuration } from '../../common/duration.ts'
 import { checkName, checkNewVolumeName } from '../../common/names.ts'
 import { parseRetention } from '../../common/retention.ts'
 import { Callout } from '../components/ui.tsx'
-import { showTime, someOf } from '../data/text.ts'
+import { show, showTime, someOf } from '../data/text.ts'
 import type { Action, Field } from './action.ts'
 import { exactly, volumesText } from './volumes.tsx'
 
@@ -104,7 +104,10 @@ export function deleteSnapshot({ id, name, clone_count }: Snapshot): Action {
     description: `This destroys snapshot ${name}. It cannot be undone.`,
     preview: async client => {
       await client.call('snapshot.delete', request(true))
-      if (clone_count === 0) return null
+      if (clone_count === 0) {
+        const { frees } = await client.call('snapshot.space', { query: { snapshot: [name] } })
+        return frees !== null && <Callout tone="info">This frees {show.size(frees)}.</Callout>
+      }
       return (
         <Callout tone="info">
           Its clones are not affected. Its space is freed when they are flattened or deleted.

@@ -3,6 +3,7 @@ import type { Reply } from '../../api/contract.ts'
 import { defaults } from '../../common/defaults.ts'
 import { formatInterval } from '../../common/duration.ts'
 import { checkNewVolumeName } from '../../common/names.ts'
+import { describeOversize } from '../../common/pool-size.ts'
 import { parseSize } from '../../common/units.ts'
 import { Callout, Facts } from '../components/ui.tsx'
 import type { ConsoleClient } from '../data/client.ts'
@@ -101,13 +102,28 @@ export function createVolume(status: Status): Action {
 
 /** `shoal volume resize` */
 export function resizeVolume(volume: Volume): Action {
-  const { name, size } = volume
+  const { name, size, policy } = volume
+  /** What the preview found for the size that is in the form. */
+  let excess: string | null = null
   return {
     label: 'Resize',
     title: `Resize ${name}`,
     role: 'operator',
-    description: `The volume has ${show.size(size)}. It can grow, also while it is in use, but it can never shrink.`,
+    description: `The volume has ${show.size(size)}. It can grow, also while it is in use. Only a range that was never written can be given back.`,
     fields: [{ name: 'size', label: 'New size', hint: sizeHint }],
+    preview: async (client, form) => {
+      const wanted = form.parse('size', parseSize)
+      const { capacity } = await client.call('policy.show', { params: { name: policy } })
+      excess = wanted > size && !volume.thick ? describeOversize(wanted, capacity) : null
+      return (
+        excess && (
+          <Callout tone="warn">
+            {show.size(wanted)} is {excess}.
+          </Callout>
+        )
+      )
+    },
+    confirm: () => excess && name,
     command: form => `shoal volume resize ${name} ${form.word('size')}`,
     run: async (client, form) => {
       const body = { size: form.parse('size', parseSize) }

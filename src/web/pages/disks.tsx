@@ -19,7 +19,7 @@ import {
   useMatch,
 } from '../components/ui.tsx'
 import { foundData, slowRefreshMs, useQuery, useSession, useStatus } from '../data/hooks.ts'
-import { counted, orDash, show } from '../data/text.ts'
+import { counted, orDash, show, showTime } from '../data/text.ts'
 
 type Disk = Reply<'disk.show'>
 
@@ -236,6 +236,7 @@ function Usage({ disk }: { disk: Disk }) {
     'Write latency': orDash(load?.write_us ?? disk.write_us, show.latency),
     'Read latency': orDash(load?.read_us, show.latency),
     Queued: orDash(load?.queued),
+    'Last scrub': orDash(disk.scrubbed_at, showTime),
     Labels: orDash(disk.labels.join(', ')),
   }
   return (

@@ -1,6 +1,6 @@
 // The tokens of the remote API.
 import type { Reply } from '../../api/contract.ts'
-import { createToken, revokeToken } from '../actions/cluster.tsx'
+import { createToken, renewToken, revokeToken } from '../actions/cluster.tsx'
 import { ActionButtons } from '../actions/dialog.tsx'
 import { type Column, PagedTable } from '../components/table.tsx'
 import { Card, PageHeader, StateBadge } from '../components/ui.tsx'
@@ -28,7 +28,10 @@ export function TokensPage() {
       header: 'Actions',
       class: 'buttons',
       cell: ({ name }) => (
-        <ActionButtons subject={name} actions={[revokeToken(name, name === user.name)]} />
+        <ActionButtons
+          subject={name}
+          actions={[renewToken(name), revokeToken(name, name === user.name)]}
+        />
       ),
     },
   ]

@@ -3,9 +3,10 @@
 import type { Reply } from '../../api/contract.ts'
 import { formatInterval } from '../../common/duration.ts'
 import { formatLimits } from '../../common/io-limits.ts'
+import { explainDelay } from '../../common/text/delay.ts'
 import { ActionButtons } from '../actions/dialog.tsx'
 import { createTarget } from '../actions/iscsi.ts'
-import { limitVolume } from '../actions/limits.ts'
+import { limitSnapshots, limitVolume } from '../actions/limits.ts'
 import { createNvmeExport } from '../actions/nvme.ts'
 import * as snapshots from '../actions/snapshots.tsx'
 import * as volumes from '../actions/volumes.tsx'
@@ -23,7 +24,7 @@ import {
   StateBadge,
 } from '../components/ui.tsx'
 import { foundData, slowRefreshMs, useQuery, useStatus } from '../data/hooks.ts'
-import { counted, orDash, show, showTiers, showTime } from '../data/text.ts'
+import { counted, orDash, sentence, show, showTiers, showTime } from '../data/text.ts'
 import { VolumeBackups } from './backups.tsx'
 
 type Volume = Reply<'volume.show'>
@@ -54,6 +55,7 @@ export function VolumePage({ name }: { name: string }) {
           <Properties volume={volume} />
           <Uses volume={volume} />
           {volume.exports.some(one => one.kind === 'iscsi') && <Target volume={name} />}
+          {volume.attached && <Latency name={name} />}
           <IoCharts volume={name} />
           <Snapshots volume={name} />
           <Schedules volume={volume} />
@@ -118,10 +120,16 @@ function describeAbsence({ cause, rebuild_ms, is_irreplaceable }: Absence): stri
 function Properties({ volume }: { volume: Volume }) {
   const { name, conversion, parent } = volume
   const space = (bytes: number) => `${volume.used_is_estimate ? 'About ' : ''}${show.size(bytes)}`
+  const parts = useQuery('volume.space', { params: { name } }, slowRefreshMs).data
+  const hasParts = parts && (volume.snapshots.length > 0 || parts.live < parts.used)
+  const part = (bytes: number) => `${parts?.is_estimate ? 'About ' : ''}${show.size(bytes)}`
   const labels = Object.entries(volume.labels)
   const facts = {
     Size: show.size(volume.size),
     Used: orDash(volume.used, space),
+    'Live data': hasParts ? part(parts.live) : false,
+    'Only in snapshots': hasParts ? part(parts.snapshots) : false,
+    'Being freed': parts?.freeing ? part(parts.freeing) : false,
     'Before compression': volume.logical !== volume.used && orDash(volume.logical, space),
     'On disks': orDash(volume.stored, space),
     Policy: conversion
@@ -137,6 +145,7 @@ function Properties({ volume }: { volume: Volume }) {
     Provisioning: volume.thick ? 'Thick' : 'Thin',
     Weight: String(volume.weight),
     Limits: formatLimits(volume.limits) || 'None',
+    'Snapshot limit': volume.snapshot_space_max ?? 'None',
     Protected: volume.protected ? 'Yes' : 'No',
     Created: showTime(volume.created_at),
   }
@@ -162,6 +171,29 @@ function Properties({ volume }: { volume: Volume }) {
             </dd>
           </div>
         )}
+      </Facts>
+    </Card>
+  )
+}
+
+/** Shows what the volume's requests wait for. It renders nothing while none completes. */
+function Latency({ name }: { name: string }) {
+  const io = useQuery('volume.io', { params: { name } }, slowRefreshMs).data
+  if (!io?.delay) return null
+  const { limit_us, queue_us, disks_us } = io.delay
+  const facts = {
+    Mean: show.latency(limit_us + queue_us + disks_us),
+    'At the limit': show.latency(limit_us),
+    Queued: show.latency(queue_us),
+    'Disks and network': show.latency(disks_us),
+  }
+  return (
+    <Card title="Latency">
+      <Facts facts={facts}>
+        <div class="whole">
+          <dt>Waits for</dt>
+          <dd>{sentence(explainDelay(io.delay, io.disk_write_us))}</dd>
+        </div>
       </Facts>
     </Card>
   )
@@ -251,7 +283,8 @@ const snapshotColumns: Column<Snapshot>[] = [
         <a href={`#/volumes?parent=${name}`}>{counted(clone_count, 'clone')}</a>
       ),
   },
-  { header: 'Used', class: 'number', cell: row => orDash(row.used, show.size) },
+  { header: 'Written', class: 'number wide', cell: row => orDash(row.used, show.size) },
+  { header: 'Frees', class: 'number', cell: row => orDash(row.exclusive, show.size) },
   {
     header: 'Actions',
     class: 'buttons',
@@ -276,7 +309,10 @@ function Snapshots({ volume }: { volume: string }) {
     slowRefreshMs,
   )
   return (
-    <Card title="Snapshots">
+    <Card
+      title="Snapshots"
+      aside={<ActionButtons subject={`of ${volume}`} actions={[limitSnapshots(volume)]} />}
+    >
       <Table
         query={query}
         columns={snapshotColumns}

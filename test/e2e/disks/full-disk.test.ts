@@ -35,8 +35,9 @@ test('a full pool reports ENOSPC, accepts overwrites and discards, and recovers 
   // One full disk is enough to cause ENOSPC. The other peers learn of it through gossip.
   const reportsFull = ({ reasons }: StatusResult) =>
     reasons.some(({ code }) => code === 'disk_full')
-  const { reasons } = await demo.waitFor('a disk_full warning', reportsFull)
+  const { reasons } = await demo.waitFor('the error disk_full', reportsFull)
   const reason = reasons.find(({ code }) => code === 'disk_full')
+  assert.is((await demo.status()).health, 'error')
   assert.match(reason!.message, 'is full: writes of new blocks fail')
   const shown = await demo.shoal('p1', 'disk', 'show', await ownDisk())
   assert.match(shown.stdout, /^kept_free_bytes:? +[1-9]/m, 'space is reserved for overwrites')

@@ -52,4 +52,14 @@ test('a scrub can be paused, resumed and cancelled', async () => {
   })
 })
 
+test('a snapshot shows what its deletion would free', async () => {
+  await pool.take('scrubbed@s')
+  const volume = await pool.open('scrubbed')
+  await volume.fill(0, MiB / 4, 2)
+  await volume.close()
+  await pool.until('the overwritten part is counted', async () => {
+    return (await pool.api('p2').call('snapshot.show', named('scrubbed@s'))).exclusive === MiB / 4
+  })
+})
+
 test.run()

@@ -113,8 +113,9 @@ export class SmallPool {
     assert.ok(await this.#ballast!.discard(this.#ballastBytes, end - this.#ballastBytes))
   }
 
+  /** Takes snapshots, however full the pool is. */
   take(...snapshots: string[]) {
-    const body = { snapshots, keep_ms: null, lock_ms: null, freeze: false }
+    const body = { snapshots, keep_ms: null, lock_ms: null, freeze: false, force: true }
     return this.api().call('snapshot.create', { body })
   }
 

@@ -127,7 +127,7 @@ status('reports a full disk on any peer, and distinguishes data from tables', ()
     of(change, { fullness: new Map([[2, full]]) })
   assert.is(reported('no').health, 'ok')
   const full = reported('data')
-  assert.is(full.health, 'warn')
+  assert.is(full.health, 'error')
   assert.match(full.reasons[0]!.message, 'disk 2 (/srv/disk2) is full: writes of new blocks')
   const tables = reported('tables').reasons
   assert.equal(

@@ -71,9 +71,16 @@ const scenarios: Record<string, Scenario> = {
     series: problem('degraded', 'warn'),
     firing: { '9m': [], '11m': ['ShoalHealthWarning'] },
   },
-  'a full disk': {
+  'a warning that maintenance explains': {
     series: {
-      ...problem('disk_full', 'warn'),
+      ...problem('degraded', 'warn'),
+      ...onPeers('shoal_health_planned', 'code="degraded"', '1x60'),
+    },
+    firing: { '30m': [] },
+  },
+  'lost blocks': {
+    series: {
+      ...problem('blocks_lost', 'warn'),
       'shoal_volume_errors_total{volume="db",op="write"}': '0+5x60',
     },
     firing: { '2m': ['ShoalClientsAffected', 'ShoalVolumeErrors'] },

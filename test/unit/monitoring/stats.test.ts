@@ -21,6 +21,7 @@ function volume(name: string, fast: number, slow = 0, inFlight = 0): VolumeCount
     write: { bytes: (fast + slow) * 4096, total_us: fast * 800 + slow * 30_000, buckets },
     errors: slow,
     in_flight: inFlight,
+    stages: { ops: 0, throttled_us: 0, queued_us: 0, members_us: 0, awaited_us: {} },
   }
 }
 
@@ -90,6 +91,21 @@ test('the tables are sorted by the selected figure', () => {
   assert.equal(order('peer', 'latency'), ['p2', 'p1'])
   assert.equal(order('disk', 'throughput'), ['2', '1'])
   assert.equal(order('disk', 'name'), ['1', '2'])
+})
+
+test('the largest part of the latency in the interval is named', () => {
+  const earlier = { ops: 5, throttled_us: 0, queued_us: 0, members_us: 9e6, awaited_us: { 1: 9e6 } }
+  const cause = (stages: Partial<VolumeCounters['stages']>) => {
+    const after = { ...earlier, ops: 15, members_us: 9.1e6, ...stages }
+    const readings = [earlier, after].map(one => [{ ...volume('db', one.ops), stages: one }])
+    const view = statsView([report('p1', readings[0]!, readings[1]!)], disk => `p${disk}`)
+    return formatTop(view, 'volume', 'name').split('  ').at(-1)!.trim()
+  }
+  assert.is(cause({ throttled_us: 6e6 }), 'limit')
+  assert.is(cause({ queued_us: 2e5 }), 'queue')
+  assert.is(cause({ awaited_us: { 1: 9.01e6, 2: 9e4 } }), 'disk 2 on p2')
+  assert.is(cause({ awaited_us: { 1: 9.05e6, 2: 5e4 } }), 'disks')
+  assert.is(cause(earlier), '-')
 })
 
 test('figures have three significant digits, also next to a change of unit', () => {

@@ -23,7 +23,7 @@ function add(series: Series, timeMs: number, iops: number[], space: Space | null
     ...idle.total,
     write: { ...idle.total.write, iops: rate, p99_us: rate },
   })
-  const volumes = iops.map((rate, id) => ({ name: `v${id}`, peer: 'p1', ...io(rate) }))
+  const volumes = iops.map((rate, id) => ({ name: `v${id}`, peer: 'p1', delay: null, ...io(rate) }))
   const stats = { ...idle, total: io(iops.reduce((sum, one) => sum + one, 0)), volumes }
   const volumeIds = new Map(volumes.map((one, id) => [one.name, id]))
   addSample(series, { timeMs, stats, volumeIds, space })

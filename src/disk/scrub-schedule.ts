@@ -1,0 +1,122 @@
+// Connects the background scrubs of this peer's disks with the cluster state. It passes the operator's
+// interval and window to the data process, which runs the scrubs, and records when each has finished.
+import type { Clock } from '../common/clock.ts'
+import {
+  closedMinutes,
+  formatDailyWindow,
+  minutesUntilOpen,
+  parseDailyWindow,
+} from '../common/daily-window.ts'
+import type { Loop, Loops } from '../common/loop.ts'
+import type { ClusterPort } from '../data/cluster-port.ts'
+import { transact } from '../data/documents.ts'
+import type { LocalDisk } from '../data/protocol.ts'
+import {
+  type DiskScrub,
+  diskScrubs,
+  scrubSettings,
+  scrubSettingsOf,
+} from '../data/scrub-records.ts'
+import type { ClusterState } from '../data/state.ts'
+
+/** It bounds how long a scrub continues after its window has closed. */
+const passMs = 30_000
+const passGapMs = 2_000
+/** The same scrub is reported with slightly different times, because two clocks are read for each. */
+const toleranceMs = 5_000
+/** A disk without a scrub gets its record after this time, which spares a new cluster the changes. */
+const firstRecordMs = 600_000
+
+/** The settings as `shoal cluster show` has them. Null is the default. */
+export interface ScrubSettingsView {
+  scrub_interval_ms: number | null
+  scrub_window: string | null
+}
+
+/** The service for the schedule of background scrubs. */
+export class ScrubSchedule {
+  readonly #cluster: ClusterPort
+  readonly #clock: Clock
+  readonly #startedMs: number
+
+  constructor(cluster: ClusterPort, clock: Clock) {
+    this.#cluster = cluster
+    this.#clock = clock
+    this.#startedMs = clock.monotonicMs()
+  }
+
+  /** Returns the loop. Wake it after a change of the cluster state or of a store. */
+  start(loops: Loops, isMember: () => boolean): Loop {
+    const pass = async () => {
+      if (isMember()) await this.pass()
+      return passMs
+    }
+    return loops.create({ task: 'schedule the scrubs', pass, retryMs: passMs, gapMs: passGapMs })
+  }
+
+  async show(): Promise<ScrubSettingsView> {
+    const { interval_ms, window } = scrubSettingsOf(await this.#cluster.state())
+    return { scrub_interval_ms: interval_ms ?? null, scrub_window: window ?? null }
+  }
+
+  /**
+   * Changes the settings that are given. Null restores the default.
+   * @throws ShoalError `usage` for an invalid window; `unsupported` at cluster level 1.
+   */
+  async set({
+    scrub_interval_ms: interval,
+    scrub_window: text,
+  }: Partial<ScrubSettingsView>): Promise<void> {
+    if (interval === undefined && text === undefined) return
+    const window = typeof text === 'string' ? formatDailyWindow(parseDailyWindow(text)) : text
+    const nowMs = await this.#cluster.nowMs()
+    await scrubSettings.update(this.#cluster, 'cluster', old => {
+      const isNewInterval = interval !== undefined && interval !== (old?.interval_ms ?? null)
+      const all = {
+        ...old,
+        ...(isNewInterval && { interval_ms: interval, changed_ms: nowMs }),
+        ...(window !== undefined && { window }),
+      }
+      return Object.fromEntries(Object.entries(all).filter(([, value]) => value !== null))
+    })
+  }
+
+  /** Sends the settings to the data process, and records the scrubs that it has finished. */
+  async pass(): Promise<void> {
+    const state = await this.#cluster.state(passMs)
+    // At level 1 there are no settings, and the data process may be too old for the request.
+    if (state.level < 2) return
+    const [local, nowMs] = await Promise.all([
+      this.#cluster.data.request('disk.list', {}),
+      this.#cluster.nowMs(),
+    ])
+    const settings = scrubSettingsOf(state)
+    const window = settings.window === undefined ? null : parseDailyWindow(settings.window)
+    await this.#cluster.data.request('disk.pace_scrubs', {
+      interval_ms: settings.interval_ms ?? null,
+      closed_minutes: window ? closedMinutes(window) : 0,
+      wait_ms: window ? 60_000 * minutesUntilOpen(window, nowMs) : 0,
+    })
+    const writes = (current: ClusterState) => this.#writes(current, local, nowMs)
+    if (writes(state).length > 0) await transact(this.#cluster, writes)
+  }
+
+  #writes(state: ClusterState, local: readonly LocalDisk[], nowMs: number) {
+    const records = diskScrubs.all(state)
+    const existing = new Set(state.disks.map(disk => `${disk.id}`))
+    const isSettled = this.#clock.monotonicMs() - this.#startedMs >= firstRecordMs
+    const newRecord = ({ disk_id, scrubbed_ago_ms: agoMs }: LocalDisk): DiskScrub | null => {
+      const old = records.get(`${disk_id}`)
+      if (agoMs === undefined)
+        return !old && isSettled ? { since_ms: nowMs, is_scrubbed: false } : null
+      const isKnown = old?.is_scrubbed && Math.abs(nowMs - agoMs - old.since_ms) < toleranceMs
+      return isKnown ? null : { since_ms: nowMs - agoMs, is_scrubbed: true }
+    }
+    const updates = local.flatMap(disk => {
+      const record = existing.has(`${disk.disk_id}`) ? newRecord(disk) : null
+      return record ? [diskScrubs.write(state, `${disk.disk_id}`, record)] : []
+    })
+    const removed = state.is_leader ? [...records.keys()].filter(id => !existing.has(id)) : []
+    return [...updates, ...removed.map(id => diskScrubs.write(state, id, undefined))]
+  }
+}
