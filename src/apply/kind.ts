@@ -47,7 +47,12 @@ export interface Kind<F extends Fields = Fields, Id extends keyof F = keyof F> {
   hasHiddenChange?(wanted: Entry<F, Id>, current: Entry<F, Id>, context: Context): Promise<boolean>
   create(wanted: Entry<F, Id>, context: Context): Step
   /** `changes` holds the keys that differ, and the write-only ones. */
-  change(current: Entry<F, Id>, changes: Values<F>, context: Context, wanted: Entry<F, Id>): Step
+  change(
+    current: Entry<F, Id>,
+    changes: Values<F>,
+    context: Context,
+    wanted: Entry<F, Id>,
+  ): Step | Promise<Step>
   remove(current: Entry<F, Id>, context: Context): Step
 }
 

@@ -96,7 +96,7 @@ export class Planner {
       ...subject,
       from,
       to,
-      ...kind.change(current, changes, context, wanted),
+      ...(await kind.change(current, changes, context, wanted)),
     }
   }
 

@@ -13,7 +13,7 @@ import { iscsiUri, targetOf } from '../data/iscsi.ts'
 import { fullName, parentOf, policiesReadBy, volumeWithId } from '../data/lookups.ts'
 import type { DataMethods } from '../data/protocol.ts'
 import { kindOf, serviceName, serviceOf, serviceUri } from '../data/services.ts'
-import { snapshotLimits } from '../data/space-limits.ts'
+import { snapshotLimits, volumeSpaceLimits } from '../data/space-limits.ts'
 import type { IscsiTarget } from '../data/state.ts'
 import {
   type ClusterState,
@@ -68,6 +68,8 @@ export interface VolumeView {
   own_limits: IoLimits
   /** The limit in force on what only its snapshots hold: a size, or a percentage of `size`. */
   snapshot_space_max: string | null
+  /** That limit, unless it comes from the policy. */
+  own_snapshot_space_max: string | null
   /** The share of a busy disk, relative to other volumes. */
   weight: number
   /** Whether all of its own data is encrypted. */
@@ -217,6 +219,8 @@ function viewOf(
     limits: limitsInForce(volume.limits, policy?.limits),
     own_limits: limitsInForce(volume.limits),
     snapshot_space_max: snapshotLimitOf(volume),
+    own_snapshot_space_max:
+      volumeSpaceLimits.get(state, `${volume.id}`)?.snapshot_space_max ?? null,
     weight: volume.weight ?? defaults.weight,
     encrypted: isEncrypted(volume) && volume.rekey?.kind !== 'plain',
     thick: volume.is_thick,

@@ -99,6 +99,7 @@ export const VolumeSchema = Type.Object({
   limits: LimitsSchema,
   own_limits: { ...LimitsSchema, description: '`limits` without those of the policy' },
   snapshot_space_max: SnapshotLimit,
+  own_snapshot_space_max: SnapshotLimit,
   weight: Type.Integer({ description: 'share of a busy disk, relative to other volumes' }),
   encrypted: Type.Boolean({ description: 'all of its own data is encrypted' }),
   thick: Type.Boolean({ description: 'space is reserved for all of its blocks' }),

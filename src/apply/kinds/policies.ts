@@ -1,12 +1,29 @@
 // The section `[[policy]]` of a cluster file.
+
 import type { ApiClient } from '../../api/client.ts'
 import { defaults } from '../../common/defaults.ts'
 import { widthMax } from '../../common/erasure-code.ts'
+import { parseOvercommit, parseSnapshotLimit } from '../../common/space-limits.ts'
 import * as is from '../fields.ts'
 import { defineKind, type Values } from '../kind.ts'
 
 /** The keys of the I/O limits, which volumes have too. */
 export const limitFields = { iops_max: is.orNone(is.count()), bandwidth_max: is.orNone(is.size) }
+
+/** A size, or a percentage of the volume's size. */
+export const snapshotSpace = is.textual(parseSnapshotLimit, limit => limit ?? 'none')
+
+/** Returns the risk of a new limit on snapshot space, at which schedules delete their oldest snapshots. */
+export function snapshotSpaceRisk(subject: string, limit: string | null | undefined): string[] {
+  return limit
+    ? [`limit the snapshots of ${subject} to ${limit}, beyond which scheduled ones are deleted`]
+    : []
+}
+
+const ratio: is.Field<number | null> = {
+  parse: raw => parseOvercommit(String(raw)),
+  format: value => value ?? 'none',
+}
 
 const fields = {
   name: is.name('policy'),
@@ -22,6 +39,8 @@ const fields = {
   reads: is.choice('lease', 'confirmed'),
   compress: is.flag,
   ...limitFields,
+  snapshot_space_max: snapshotSpace,
+  overcommit_max: ratio,
   allow_short: is.writeOnly(is.flag),
 }
 
@@ -52,10 +71,13 @@ export const policies = defineKind({
       reads: one.reads as Policy['reads'],
       compress: one.compresses,
       ...one.limits,
+      snapshot_space_max: one.snapshot_space_max,
+      overcommit_max: one.overcommit_max,
     })),
   create: (wanted, { api }) => ({
     run: async () => {
-      const { name, reads, compress, iops_max, bandwidth_max } = wanted
+      const { name, reads, compress, iops_max, bandwidth_max, snapshot_space_max, overcommit_max } =
+        wanted
       const body = {
         name,
         copies: wanted.replicas ?? null,
@@ -71,18 +93,27 @@ export const policies = defineKind({
         dry_run: false,
       }
       const created = await api.call('policy.create', { body })
-      const rest = { compress, iops_max, bandwidth_max, allow_short: wanted.allow_short }
+      const rest = {
+        compress,
+        iops_max,
+        bandwidth_max,
+        snapshot_space_max,
+        overcommit_max,
+        allow_short: wanted.allow_short,
+      }
       await update(api, name, reads === created.reads ? rest : { ...rest, reads })
     },
   }),
   change: (current, changes, { api }, wanted) => {
     const { name, replicas = 0 } = current
     const isWeaker = changes.replicas !== undefined && changes.replicas < replicas
-    const risk = `reduce policy ${name} from ${replicas} to ${changes.replicas} replicas`
+    const risks = snapshotSpaceRisk(`policy ${name}`, changes.snapshot_space_max)
+    if (isWeaker)
+      risks.push(`reduce policy ${name} from ${replicas} to ${changes.replicas} replicas`)
     // Otherwise the cluster would adjust it to the new number of replicas.
     const min_in_sync = changes.replicas === undefined ? changes.min_in_sync : wanted.min_in_sync
     return {
-      risk: isWeaker ? risk : undefined,
+      risk: risks.join('; ') || undefined,
       run: () => update(api, name, { ...changes, min_in_sync }),
     }
   },
@@ -113,4 +144,7 @@ async function update(api: ApiClient, name: string, changes: Policy): Promise<vo
     await api.call('policy.set_compression', { params, body: { compresses: compress } })
   if (iops_max !== undefined || bandwidth_max !== undefined)
     await api.call('policy.limit', { params, body: { iops_max, bandwidth_max } })
+  const { snapshot_space_max, overcommit_max } = changes
+  if (snapshot_space_max !== undefined || overcommit_max !== undefined)
+    await api.call('policy.limit_space', { params, body: { snapshot_space_max, overcommit_max } })
 }

@@ -1,12 +1,15 @@
 // The section `[[volume]]` of a cluster file.
+
 import type { ApiClient } from '../../api/client.ts'
 import { checkCompressible } from '../../common/compressible.ts'
 import { defaults } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkLabels, type Labels } from '../../common/labels.ts'
+import { describeOversize } from '../../common/pool-size.ts'
+import { formatSize } from '../../common/units.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, required, type Values } from '../kind.ts'
-import { limitFields, toleranceOf } from './policies.ts'
+import { limitFields, snapshotSpace, snapshotSpaceRisk, toleranceOf } from './policies.ts'
 
 const labelTable = is.table(is.text)
 
@@ -21,6 +24,7 @@ const fields = {
   compress: is.flag,
   protect: is.flag,
   ...limitFields,
+  snapshot_space_max: snapshotSpace,
   weight: is.count(1000),
   labels: { ...labelTable, parse: (raw: unknown) => checkLabels(labelTable.parse(raw, {})) },
 }
@@ -52,6 +56,7 @@ export const volumes = defineKind({
           compress: one.compressed,
           protect: one.protected,
           ...(one.own_limits ?? one.limits),
+          snapshot_space_max: one.own_snapshot_space_max,
         }
         ids.set(volume, one.id)
         return volume
@@ -83,7 +88,7 @@ export const volumes = defineKind({
     }
     return { run: async () => update(api, await api.call('volume.create', { body }), rest) }
   },
-  change: (current, changes, context) => {
+  change: async (current, changes, context) => {
     if (changes.compress) checkCompressible({ ...current, ...changes })
     if (changes.encrypt === false) {
       throw new ShoalError('refused', 'a volume cannot be decrypted', {
@@ -91,13 +96,8 @@ export const volumes = defineKind({
       })
     }
     const volume = { name: current.name, id: ids.get(current)!, labels: current.labels! }
-    const { policy } = changes
-    const isWeaker =
-      policy !== undefined && tolerance(policy, context) < tolerance(current.policy!, context)
     return {
-      risk: isWeaker
-        ? `move ${volume.name} to policy ${policy}, which survives fewer failures`
-        : undefined,
+      risk: (await risksOf(current, changes, context)).join('; ') || undefined,
       run: () => update(context.api, volume, changes),
     }
   },
@@ -107,6 +107,19 @@ export const volumes = defineKind({
       api.call('volume.delete', { params: { name: current.name }, ifId: ids.get(current) }),
   }),
 })
+
+async function risksOf(current: Volume, changes: Volume, context: Context): Promise<string[]> {
+  const { name, policy: oldPolicy } = current as Required<Volume>
+  const { policy, size } = changes
+  const risks = snapshotSpaceRisk(name, changes.snapshot_space_max)
+  if (policy !== undefined && tolerance(policy, context) < tolerance(oldPolicy, context))
+    risks.push(`move ${name} to policy ${policy}, which survives fewer failures`)
+  if (size === undefined) return risks
+  // The volume grows before it moves.
+  const { capacity } = await context.api.call('policy.show', { params: { name: oldPolicy } })
+  const excess = describeOversize(size, capacity)
+  return excess ? [...risks, `grow ${name} to ${formatSize(size)}, which is ${excess}`] : risks
+}
 
 function tolerance(policy: string, context: Context): number {
   return toleranceOf(context.require('policy', policy))
@@ -140,6 +153,9 @@ async function update(
     await api.call('volume.set_compression', { ...byName, body: { compressed: compress } })
   if (iops_max !== undefined || bandwidth_max !== undefined)
     await api.call('volume.limit', { ...byName, body: { iops_max, bandwidth_max } })
+  const { snapshot_space_max } = changes
+  if (snapshot_space_max !== undefined)
+    await api.call('volume.limit_space', { ...byName, body: { snapshot_space_max } })
   if (weight !== undefined) await api.call('volume.set_weight', { ...byName, body: { weight } })
   if (policy !== undefined)
     await api.call('volume.set_policy', { ...byId, body: { policy, dry_run: false } })

@@ -1,5 +1,6 @@
 // Tests the parser, the planner and the dump of cluster files against the API and the real state machine.
 // test/e2e/cluster/automation.long.test.ts covers the exports, the backups and the command itself.
+
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { keepsLess, retention } from '../../../src/apply/fields.ts'
@@ -9,6 +10,7 @@ import { formatChange, Planner, readInventory } from '../../../src/apply/plan.ts
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { digestOf } from '../gossip/fixtures.ts'
 
 const test = suite('cluster files')
 let fixture: ApiFixture
@@ -59,6 +61,8 @@ labels = { team = "shop", "docker.name" = "Db" }
 name = "two"
 replicas = 2
 iops_max = 1000
+snapshot_space_max = "50%"
+overcommit_max = 2.5
 [[host]]
 name = "esx"
 initiators = ["IQN.1998-01.com.vmware:B", "iqn.1998-01.com.vmware:a"]
@@ -110,6 +114,17 @@ test('whatever loses data or redundancy is a risk, and nothing else', async () =
   const move = '[[policy]]\nname="new"\nreplicas=1\n[[volume]]\nname="db"\npolicy="new"'
   assert.match((await risks(move))[0]!, 'survives fewer failures')
   assert.equal(await risks(move.replace('replicas=1', 'replicas=3')), [])
+  const volume = (line: string) => `[[volume]]\nname="db"\n${line}`
+  // The capacity is known only once the other peers have reported their disks.
+  for (const { id, peer } of fixture.data.state!.disks) {
+    const digest = digestOf(0)
+    const disk = { ...digest.disks[0]!, id, used_bytes: 0, free_bytes: 2 ** 30 }
+    fixture.peer.recordDigest(peer, { ...digest, disks: [disk] })
+  }
+  assert.match((await risks(volume('size="50TiB"')))[0]!, 'grow db to 50TiB, which is more than')
+  assert.match((await risks(volume('snapshot_space_max="1G"')))[0]!, 'scheduled ones are deleted')
+  assert.is((await apply(volume('snapshot_space_max="1G"'))).length, 1)
+  assert.is((await apply(volume('snapshot_space_max="none"'))).length, 1)
   assert.equal(await risks('', 'volume'), ['delete volume db with its snapshots'])
 })
 
