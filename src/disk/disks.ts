@@ -56,6 +56,8 @@ export interface NewDisk {
   wipe: boolean
   /** The disk already holds a store of this cluster, which is adopted unchanged. */
   existing?: boolean | undefined
+  /** The name of the peer from which an existing disk is taken over. */
+  from_peer?: string | undefined
   /**
    * Allocate most of a new file without writing it. Creation is faster, first writes are slower.
    */
@@ -196,7 +198,7 @@ export class Disks {
     if (wanted.log !== undefined) await this.#checkLog(wanted.log, wanted.path)
     const exists = stats !== undefined
     const isExisting = wanted.existing === true
-    if (exists && isExisting) return this.#adopt(wanted.path)
+    if (exists && isExisting) return this.#adopt(wanted)
     if (exists) await this.#refuseExistingData(wanted, stats.isBlockDevice())
     else if (wanted.size === null || isExisting) throw noSuchDisk(wanted.path)
     // An existing file may be extended, but is never truncated.
@@ -287,7 +289,13 @@ export class Disks {
   }
 
   /** Adopts an existing store: from another peer, after a restore from disks, or under a new path. */
-  async #adopt(path: string): Promise<DiskView> {
+  async #adopt({ path, from_peer }: NewDisk): Promise<DiskView> {
+    // The probe fails for a disk that this peer is serving, which the data process then refuses.
+    const found = (await this.#probe(path).catch(() => undefined))?.found
+    const state = await this.#cluster.state(0)
+    const known = found && diskOfStore(state, found)
+    if (known && known.peer !== this.#init.selfId() && !state.missing.includes(known.id))
+      requireFormerOwner(path, known, peerName(state, known.peer), from_peer)
     const request = { path, size: null, class: await classOfPath(path), wipe: false }
     const adding = this.#cluster.data.request('disk.add', { ...request, existing: true })
     const added = await adding.catch(thrown => {
@@ -539,6 +547,16 @@ function clusterDiskError(
     next: isAwaited
       ? `add it with its data: shoal disk add ${shellQuote(path)} --existing`
       : `if ${peer} is no longer connected to it, add it with its data: shoal disk add ${shellQuote(path)} --existing; or, to reuse it as a new disk, first run: shoal disk remove ${disk.id}`,
+  })
+}
+
+/** Nothing on a disk shows that it is an older copy, or that another machine still writes to it. */
+function requireFormerOwner(path: string, disk: DiskRecord, owner: string, named?: string): void {
+  if (named === owner) return
+  throw new ShoalError('refused', `${path} is disk ${disk.id} of ${owner}`, {
+    why: `data is lost if this is an older copy of the disk, or if ${owner} can still write to it`,
+    next: `if neither is so: shoal disk add ${shellQuote(path)} --existing --confirm ${owner}`,
+    data: { from_peer: owner },
   })
 }
 

@@ -110,6 +110,11 @@ export const diskRoutes = {
             description: 'adopt the store of this cluster that is already on the disk',
           }),
         ),
+        from_peer: Type.Optional(
+          Type.String({
+            description: 'with existing: the peer that can no longer write to the disk',
+          }),
+        ),
         reserve: Type.Optional(
           Type.Boolean({
             description:

@@ -75,7 +75,9 @@ export default class ClusterToken extends ShoalCommand {
       `next: before ${created.expires_at}, run shoal cluster join on the new peer and enter the token`,
     )
     if (!created.replaced) return
-    this.note('then add each of its disks there: shoal disk add PATH --existing')
+    this.note(
+      `then add each of its disks there: shoal disk add PATH --existing --confirm ${created.replaced}`,
+    )
     this.note(`finally: shoal peer remove ${created.replaced}`)
   }
 }

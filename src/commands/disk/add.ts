@@ -27,6 +27,7 @@ export default class DiskAdd extends ChangeCommand {
     '<%= config.bin %> disk add /srv/shoal/disk1 --size 10GiB',
     '<%= config.bin %> disk add /dev/sdb --wipe --confirm /dev/sdb',
     '<%= config.bin %> disk add /dev/sdb --existing',
+    '<%= config.bin %> disk add /dev/sdb --existing --confirm p3',
   ]
   static override args = {
     path: Args.string({ required: true, description: 'absolute path on the peer' }),
@@ -57,8 +58,8 @@ export default class DiskAdd extends ChangeCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(DiskAdd)
     if (flags['dry-run']) return this.preview(await this.#describeChange(args.path, flags), flags)
-    if (!flags.wipe && flags.confirm !== undefined)
-      throw new ShoalError('usage', '--confirm requires --wipe')
+    if (!flags.wipe && !flags.existing && flags.confirm !== undefined)
+      throw new ShoalError('usage', '--confirm requires --wipe or --existing')
     const api = this.client(flags)
     const own = flags['if-absent'] ? await findOwnDisk(api, args.path) : undefined
     if (own) {
@@ -78,6 +79,7 @@ export default class DiskAdd extends ChangeCommand {
       ...(flags.encrypt && { encrypt: true }),
       wipe: flags.wipe,
       existing: flags.existing,
+      ...(flags.existing && flags.confirm !== undefined && { from_peer: flags.confirm }),
     }).catch(thrown => {
       throw api.isLocal ? thrown : withTargetFlags(toShoalError(thrown), flags)
     })

@@ -59,7 +59,7 @@ test.after(() => demo.down())
 test('a disk that its peer serves is not adopted, nor is the name of that peer', async () => {
   const copy = join(drives, 'copy')
   cpSync((await disksOf('p3'))[0]!.path, copy)
-  const refused = await demo.shoal('p2', 'disk', 'add', copy, '--existing')
+  const refused = await demo.shoal('p2', 'disk', 'add', copy, '--existing', '--confirm', 'p3')
   assert.match(refused.stderr, /in use by peer p3/)
   rmSync(copy)
   assert.match((await demo.shoal('p1', 'cluster', 'token', '--replace', 'p3')).stderr, /is running/)
@@ -72,7 +72,11 @@ test('a former owner that returns with a copy of the disk closes it', () =>
     await demo.act('kill', 'p2')
     cpSync(disk!.path, moved)
     await untilDown('p2')
-    await demo.json('p1', 'disk', 'add', moved, '--existing')
+    assert.match(
+      (await demo.shoal('p1', 'disk', 'add', moved, '--existing')).stderr,
+      /--confirm p2/,
+    )
+    await demo.json('p1', 'disk', 'add', moved, '--existing', '--confirm', 'p2')
     await demo.act('start', 'p2')
     await qemuIo(single, 'read -P 0x51 0 128M')
     const onP2 = () => apiOf(demo.peer('p2').server).call('disk.show', { params: { id: disk!.id } })
@@ -99,7 +103,7 @@ test('a reinstalled machine keeps its name and its disks', () =>
     const env = { SHOAL_SERVER: `unix:${peerPaths(dir).apiSocket}` }
     for (const args of [
       ['cluster', 'join', token],
-      ...paths.map(path => ['disk', 'add', path, '--existing']),
+      ...paths.map(path => ['disk', 'add', path, '--existing', '--confirm', 'p3.lost']),
     ]) {
       const ran = await runShoal(args, { env })
       assert.is(ran.code, 0, ran.stderr)

@@ -1,8 +1,9 @@
 //! The commands that change the cluster state (`docs/internals/formats/meta.md`, section 2). Rule
 //! numbers refer to `docs/internals/protocol.md`.
 //!
-//! Each row of the table declares a command's tag, its fields in encoding order, and its handler in
-//! `apply/`. The JSON form, the binary codec and the dispatcher follow from the row, and `npm run fix`
+//! Each row of the table declares a command's tag, its fields in encoding order, and its handler: a
+//! method of a table, or of a type that `apply/handlers.rs` declares.
+//! The JSON form, the binary codec and the dispatcher follow from the row, and `npm run fix`
 //! generates the TypeScript type and `docs/internals/formats/meta-commands.md` from it.
 //!
 //! A command's tag is stored in the log and is permanent. A new row starts with `TAG since LEVEL`, and a
@@ -1399,7 +1400,8 @@ commands! {
         /// The changes, each of another document.
         writes: Vec<super::DocumentWrite>,
     } => cluster.documents.write(
-        writes, cluster.journal.index(), |id| cluster.volumes.contains_key(&id),
+        writes, cluster.journal.index(),
+        |id| cluster.volumes.get(&id).is_some_and(|volume| volume.reader.is_none()),
     );
 
     /// Gives a disk that is down, or whose peer is, to the peer that now has it (rule 48). Idempotent.

@@ -11,6 +11,9 @@
 //! 4. [`Opening`] writes the first log record of this start.
 //! 5. [`Store`] serves [`StoreOp`](shoal_types::StoreOp)s, and [`Scrub`] verifies its content.
 //!
+//! A write is durable once it is in the data log. In the background, a *fold* moves it to its place and
+//! indexes it, and a *checkpoint* frees the metadata log (`background`).
+//!
 //! A rescue stops after step 3, and reads through a [`ReadOnlyStore`].
 
 #![warn(missing_docs)]

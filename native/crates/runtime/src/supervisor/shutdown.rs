@@ -145,7 +145,11 @@ impl Shutdown {
     fn awaits_other_heads(&self) -> bool {
         let (meta, me) = (&self.context.meta, self.context.peer_id());
         let has_heads = |me| meta.read(|state| local::has_heads_elsewhere(state, me)) == Some(true);
-        self.is_cluster_wide && meta.shared().is_reachable() && me.is_some_and(has_heads)
+        let has_time = clock::now_ms() + LEAVE_TIMEOUT_MS + CLOSE_RESERVE_MS < self.deadline_ms;
+        self.is_cluster_wide
+            && has_time
+            && meta.shared().is_reachable()
+            && me.is_some_and(has_heads)
     }
 
     /// Announces the departure, unless no leader is reachable.

@@ -215,8 +215,7 @@ impl MemberHandler<'_> {
         Ok(Applied::Done)
     }
 
-    /// The former owner may still run a copy of the store, and heads may still write to that. The disk
-    /// therefore leaves each PG that others can serve, and returns to it by a resync under a new epoch.
+    /// The leader has already evicted the disk from the PGs that others serve (rule 48).
     pub(crate) fn adopt_disk(
         &mut self,
         (id, store): (DiskId, StoreUuid),
@@ -234,20 +233,10 @@ impl MemberHandler<'_> {
         if former == peer {
             return Ok(Applied::Done);
         }
-        let is_available =
-            |id| self.maintenance.is_disk_available(self.peers, self.disks, self.restored, id);
-        if is_available(id) {
-            return Err(Rejection::InUse {
-                what: Kind::Disk,
-                id: id.0,
-                by: Kind::Peer,
-                by_id: former.0,
-            });
+        if self.maintenance.is_disk_available(self.peers, self.disks, self.restored, id) {
+            let (what, by) = (Kind::Disk, Kind::Peer);
+            return Err(Rejection::InUse { what, id: id.0, by, by_id: former.0 });
         }
-        let unavailable = self.disks.keys().copied().filter(|id| !is_available(*id)).collect();
-        let results = self.placement.remove_everywhere(&[id].into(), &unavailable);
-        self.journal.touch_changed(&results);
-
         let was_given_up = self.maintenance.given_up.contains(&id);
         let disk = self.disks.disk_mut(self.journal, id);
         disk.peer = peer;
@@ -305,8 +294,8 @@ impl MemberHandler<'_> {
         Ok(Applied::Done)
     }
 
-    /// Cancels the peer's joins and marks it down. The leader has already evicted its disks from
-    /// the PGs that can spare them (`service/eviction/guard.rs`).
+    /// Cancels the peer's joins and marks it down. Unless it is idle, the leader has already evicted its
+    /// disks from the PGs that can spare them (rule 49).
     pub(crate) fn leave_peer(&mut self, id: PeerId, process: ProcessNonce) -> Outcome {
         let name = self.peers.peer(id)?.name.clone();
         let disks: BTreeSet<DiskId> = self.disks.disks_of(id).map(|disk| disk.id).collect();

@@ -1,6 +1,6 @@
 //! The state machine of one side of a mirror (`docs/internals/mirrors.md`). It decides which steps
 //! are allowed and which snapshots are held, and knows nothing of volumes. `apply/sites` carries
-//! out its decisions, and `tests/mirror_exploration.rs` explores two of them against each other.
+//! out its decisions, and `tests/state/mirror_exploration.rs` explores two of them against each other.
 
 use serde::{Deserialize, Serialize};
 use ts_rs::TS;

@@ -13,7 +13,7 @@ use crate::{ChangeLog, ClusterState, level};
 const VERSION_BEFORE_LEVELS: u16 = 26;
 
 /// The envelope at the first level. The size limit is far above the snapshot of any cluster within
-/// [`super::limits`].
+/// [`crate::limits`].
 const SNAPSHOT: Envelope =
     Envelope { magic: *b"SHST", version: VERSION_BEFORE_LEVELS + 1, body_max: 1 << 30 };
 

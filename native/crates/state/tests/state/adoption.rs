@@ -13,10 +13,6 @@ fn adopt(cluster: &Cluster, peer: u64) -> Command {
     Command::AdoptDisk { disk: DISK, store, peer: PeerId(peer), path: "/dev/moved".into() }
 }
 
-fn count_in_sync(cluster: &Cluster) -> usize {
-    cluster.state.placement().pgs().filter(|pg| pg.is_in_sync(DISK)).count()
-}
-
 #[test]
 fn only_the_registered_store_of_an_unavailable_disk_is_adopted() {
     let mut cluster = Cluster::new(3);
@@ -30,25 +26,4 @@ fn only_the_registered_store_of_an_unavailable_disk_is_adopted() {
     assert!(cluster.state.is_disk_available(DISK));
     assert_eq!(cluster.state.disks()[&DISK].state, MemberState::In);
     cluster.ok(Command::RemovePeer { peer: PeerId(3) });
-}
-
-#[test]
-fn an_adopted_disk_is_resynced_and_not_rebuilt() {
-    let mut cluster = Cluster::new(3);
-    cluster.ok(set_peer_state(PeerId(3), MemberState::Down));
-    cluster.ok(adopt(&cluster, 2));
-    assert_eq!(count_in_sync(&cluster), 0, "a copy of the store may still receive writes");
-    assert!(cluster.state.placement().pgs().all(|pg| !pg.member(DISK).unwrap().full));
-}
-
-#[test]
-fn an_adopted_disk_stays_in_sync_where_no_other_replica_is_available() {
-    let mut cluster = Cluster::new(4);
-    let before = count_in_sync(&cluster);
-    let Applied::Peer { peer } = cluster.ok(Command::AddPeer { peer: fixture::new_peer(5) }) else {
-        panic!("a peer has an ID");
-    };
-    (1..=4).for_each(|id| drop(cluster.ok(set_peer_state(PeerId(id), MemberState::Down))));
-    cluster.ok(adopt(&cluster, peer.0));
-    assert_eq!(count_in_sync(&cluster), before);
 }

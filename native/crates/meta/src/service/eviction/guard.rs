@@ -39,6 +39,7 @@ impl Guard<'_, '_> {
     pub fn examine(&mut self, from: PeerId, command: &mut Command) -> Decision {
         match command {
             Command::LeavePeer { peer, is_idle: false, .. } => self.guard_leaving(*peer),
+            Command::AdoptDisk { disk, peer, .. } => self.guard_adoption(*disk, *peer),
             // The former owner of an adopted disk knows only a copy of its store, or none (rule 48).
             Command::AnnounceStore { disk, .. } | Command::MarkStoreUnfit { disk }
                 if is_owned_elsewhere(self.leader.state, *disk, from) =>
@@ -75,6 +76,25 @@ impl Guard<'_, '_> {
         };
         if !only.is_empty() {
             let (reason, only) = (RemovalReason::Leaves, Some(only));
+            self.leader.outbox.propose(Command::PgRemove { target, reason, only });
+        }
+        Decision::Proceed
+    }
+
+    /// First evicts the disk from the PGs that others serve. Its former owner may still run a copy of
+    /// the store, to which heads with an old map write (rule 48).
+    fn guard_adoption(&mut self, disk: DiskId, peer: PeerId) -> Decision {
+        let (target, state) = (Target::Disk(disk), self.leader.state);
+        // The state machine then refuses the command, or has applied it before.
+        if state.is_disk_available(disk) || !is_owned_elsewhere(state, disk, peer) {
+            return Decision::Proceed;
+        }
+        let losses = losses_with(state, target, |_| 1);
+        let Some(only) = self.checks.safe_pgs(self.leader, losses, self.since_ms) else {
+            return Decision::Defer;
+        };
+        if !only.is_empty() {
+            let (reason, only) = (RemovalReason::Unverified, Some(only));
             self.leader.outbox.propose(Command::PgRemove { target, reason, only });
         }
         Decision::Proceed

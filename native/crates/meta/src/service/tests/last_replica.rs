@@ -251,6 +251,25 @@ fn an_idle_peer_stays_in_sync_at_its_shutdown() {
 }
 
 #[test]
+fn an_adopted_disk_is_evicted_only_where_another_replica_responds() {
+    for is_other_dead in [false, true] {
+        let mut cluster = TestCluster::new(1, 3);
+        pair(&mut cluster, 2, [2, 3]);
+        cluster.run_ms(SETTLED_MS);
+        let (disk, peer) = (DiskId(3), PeerId(1));
+        let store = cluster.state(1).disks()[&disk].store;
+        cluster.stop(3);
+        set_state(&mut cluster, None, 3, MemberState::Down);
+        if is_other_dead {
+            cluster.stop(2);
+        }
+        cluster.ok(1, Command::AdoptDisk { disk, store, peer, path: "/dev/moved".into() });
+        cluster.run_ms(1_000);
+        assert_eq!(in_sync(&cluster, 2).contains(&disk), is_other_dead);
+    }
+}
+
+#[test]
 fn the_former_owner_cannot_invalidate_an_adopted_disk() {
     let mut cluster = TestCluster::new(1, 3);
     let (disk, peer) = (DiskId(3), PeerId(2));

@@ -252,10 +252,13 @@ impl Stores {
         self.select(is_due).into_iter().for_each(|disk| self.start(disk));
     }
 
-    /// Makes an opened store reachable for all threads and configures it. Returns `false` if the
-    /// disk's entry was closed in the meantime.
+    /// Makes an opened store reachable for all threads and configures it. If the disk's entry was closed
+    /// in the meantime, it stops the store and returns `false`.
     pub(super) fn publish(&mut self, disk: DiskId, serving: Serving) -> bool {
-        let Some(entry) = self.get_mut(disk) else { return false };
+        let Some(entry) = self.get_mut(disk) else {
+            serving.sender.send(StoreMessage::Stop(sync_channel(1).0));
+            return false;
+        };
         let (sender, port) = (serving.sender.clone(), serving.port.clone());
         entry.set_serving(serving);
         self.context.open_stores.insert(disk, sender.clone());

@@ -5,7 +5,7 @@
 //! when one begins. Nothing that the previous root references is overwritten or freed until the new
 //! root is durable (docs/internals/store.md, rule 6).
 //!
-//! It runs beside folds and purges, which pause only while it lists the tables. Its pages may
+//! It runs beside folds, packs and purges, which pause only while it lists the tables. Its pages may
 //! therefore reflect later records too; replaying those again gives the same result.
 
 mod checksums;
@@ -40,7 +40,7 @@ const SLICE_PAGES: usize = if cfg!(test) { 1 } else { 16 };
 const FREED_PAGES: usize = if cfg!(test) { 2 } else { 1024 };
 
 enum Phase {
-    /// Listing the tables and the block counts in the root's body. Folds and purges pause.
+    /// Listing the tables and the block counts in the root's body. Folds, packs and purges pause.
     Tables(TableListing),
     /// Writing a new image of each index page that has changes, from this key on.
     Index(Key),
