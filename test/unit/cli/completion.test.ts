@@ -11,7 +11,7 @@ test('commands, flags and choices are completed, also without a daemon', async (
   const offered = async (line: string) =>
     (await complete(config, line.split(' '))).map(([word]) => word).join(' ')
   assert.is(await offered('vol'), 'volume')
-  assert.is(await offered('token '), 'create list revoke')
+  assert.is(await offered('token '), 'create list renew revoke')
   assert.is(await offered('token create x --ro'), '--role')
   assert.is(await offered('token create x --role '), 'mirror viewer operator admin')
   assert.is(await offered('peer maintenance --json --peer p2 p1 o'), 'on off')
