@@ -49,7 +49,7 @@ pub struct Integrity {
     corrupt: CorruptBlocks,
     /// The failing disks whose drain has to be proposed again.
     undrained: BTreeSet<DiskId>,
-    /// The disks with unrepaired blocks on which a repair has since succeeded. Only a check of the
+    /// The disks with unrepaired blocks on which a repair may since have succeeded. Only a check of the
     /// whole disk can show that none is left.
     to_recheck: BTreeSet<DiskId>,
 }
@@ -109,7 +109,10 @@ impl Integrity {
             self.drain(disk);
         }
         for disk in std::mem::take(&mut self.to_recheck) {
-            if self.pending_checks(disk).is_empty() {
+            if !self.pending_checks(disk).is_empty() {
+                // That check may have passed the blocks before their repair.
+                self.to_recheck.insert(disk);
+            } else if self.has_finding(disk) {
                 // It fails if the store has closed meanwhile, which leaves the finding in place.
                 _ = self.check_disk(disk, stores);
             }
@@ -199,8 +202,9 @@ impl Integrity {
         if request.layers.is_none() && *postponed > 0 {
             self.scrubs.schedule_repeat(disk);
         }
-        if request.layers.is_some() && *repaired > 0 && *postponed == 0 && self.is_unrepaired(disk)
-        {
+        // A clean result counts too, because a write or a resync replaces a corrupt block without a report.
+        let may_be_repaired = *repaired > 0 || *postponed == 0;
+        if request.layers.is_some() && may_be_repaired && self.is_unrepaired(disk) {
             self.to_recheck.insert(disk);
         }
         self.lost.report_lost(disk, lost, &mut self.reports);
@@ -241,7 +245,7 @@ impl Integrity {
             let found = state::ScrubResult { bad: postponed, postponed, ..Default::default() };
             self.reports.add_result(BACKGROUND_SCRUB, disk, found);
             self.scrubs.schedule_repeat(disk);
-        } else if repaired > 0 && postponed == 0 && self.has_finding(disk) {
+        } else if repaired > 0 && self.has_finding(disk) {
             self.to_recheck.insert(disk);
         }
         self.reports.flush();
