@@ -69,7 +69,8 @@ export async function exportSettings(api: ApiClient, name: string) {
     return { id, enabled, hosts, peers: peers.map(one => one.name), serving_peer }
   }
   if (!exports.some(one => one.uri.startsWith('nbds:'))) return exports
-  return (await api.call('nbd.show', { params })).paths.map(one => [one.id, one.hosts])
+  const { paths } = await api.call('nbd.show', { params })
+  return { exports, hosts: paths.map(one => [one.id, one.hosts]) }
 }
 
 /** Returns the settings of a share. */

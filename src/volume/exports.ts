@@ -45,8 +45,8 @@ export interface ExportSettings extends AttachSettings {
   reuse_name?: boolean | undefined
 }
 
-/** A new export. Until `name_held_until`, its clients must use the name with the ID. */
-export type CreatedExport = ExportView & { name_held_until?: string }
+/** An export. Until `name_held_until`, its clients must use the name with the ID. */
+export type HeldExport = ExportView & { name_held_until?: string }
 
 /** Dependencies of `Exports`. */
 export interface ExportsInit {
@@ -70,11 +70,11 @@ export class Exports {
     this.#init = init
   }
 
-  async list(): Promise<ExportView[]> {
+  async list(): Promise<HeldExport[]> {
     const state = await this.#cluster.state()
     const targets = state.iscsi.targets.map(one => targetAsExport(state, one))
     return [
-      ...state.exports.map(one => exportView(state, one)),
+      ...state.exports.map(one => ({ ...exportView(state, one), ...holdOf(state, one.volume) })),
       ...targets,
       ...nvmeExportViews(state),
     ]
@@ -90,7 +90,7 @@ export class Exports {
     volumeName: string,
     takeover = false,
     settings: ExportSettings = {},
-  ): Promise<CreatedExport> {
+  ): Promise<HeldExport> {
     const self = this.#init.selfId()
     refuseIfPeerRemoved(await this.#cluster.state(), self)
     return withAttachable(this.#cluster, volumeName, self, volume =>
@@ -102,7 +102,7 @@ export class Exports {
     volume: VolumeRecord,
     takeover: boolean,
     settings: ExportSettings,
-  ): Promise<CreatedExport> {
+  ): Promise<HeldExport> {
     const state = await this.#cluster.state()
     const self = this.#init.selfId()
     const volumeName = volume.name
@@ -130,14 +130,14 @@ export class Exports {
     if (settings.reuse_name) await reuseName(this.#cluster, nbdClaim(volume))
     await this.#untilServed(created.export_id, volume.id, volumeName)
     if (settings.own_socket) await this.#share(socket)
-    const name_held_until = heldUntil(await this.#cluster.state(), nbdClaim(volume))
+
     return {
       id: created.export_id,
       volume: volumeName,
       peer: peerName(state, self),
       kind: 'nbd',
       uri: nbdUri(canonicalName(state, servedBy(volume)), created.socket),
-      ...(name_held_until && { name_held_until }),
+      ...holdOf(await this.#cluster.state(), volume.id),
     }
   }
 
@@ -273,4 +273,10 @@ function lastingExports(state: ClusterState, volume: number): ExportRecord[] {
 
 function isUnavailable(thrown: unknown): boolean {
   return thrown instanceof ShoalError && ['unavailable', 'timeout'].includes(thrown.code)
+}
+
+function holdOf(state: ClusterState, id: number): { name_held_until?: string } {
+  const volume = state.held_names.length > 0 && state.volumes.find(one => one.id === id)
+  const name_held_until = volume && heldUntil(state, nbdClaim(volume))
+  return name_held_until ? { name_held_until } : {}
 }

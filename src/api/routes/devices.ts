@@ -6,7 +6,7 @@ import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
 import { ById, Default, Flag, Name, ReuseName } from './schemas.ts'
 import { askSessions } from './shares.ts'
-import { CreatedExportSchema, ExportSchema } from './volumes.ts'
+import { ExportSchema } from './volumes.ts'
 
 const DeviceSchema = Type.Object({
   volume: Type.String(),
@@ -107,7 +107,7 @@ export const deviceRoutes = {
         ),
         reuse_name: ReuseName,
       }),
-      reply: CreatedExportSchema,
+      reply: ExportSchema,
     },
     async ({ services, body }) => {
       await services.releases.prepareAttach(body.volume)

@@ -4,7 +4,7 @@ import { nbdPathStates } from '../../volume/nbd-exports.ts'
 import { define } from '../route.ts'
 import { grants, Names } from './iscsi.ts'
 import { Flag, Name, Nullable, ReuseName } from './schemas.ts'
-import { CreatedExportSchema } from './volumes.ts'
+import { ExportSchema } from './volumes.ts'
 
 const ByName = Type.Object({ name: Name })
 
@@ -49,7 +49,7 @@ export const nbdRoutes = {
         reuse_name: ReuseName,
       }),
       reply: Type.Object({
-        ...CreatedExportSchema.properties,
+        ...ExportSchema.properties,
         peer_count: Type.Integer({ description: 'how many peers export the volume with TLS' }),
       }),
     },

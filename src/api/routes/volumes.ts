@@ -26,11 +26,7 @@ export const ExportSchema = Type.Object({
   peer: Type.String(),
   kind: Type.String(),
   uri: Type.String(),
-})
 
-/** A new NBD export. */
-export const CreatedExportSchema = Type.Object({
-  ...ExportSchema.properties,
   name_held_until: Type.Optional(
     Type.String({ description: 'until then, the name without the ID is refused' }),
   ),
