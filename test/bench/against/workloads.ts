@@ -80,7 +80,9 @@ export async function runWorkloads(roots: string[], names: Workload[], sizes: Si
     return { demo, root, sizes, uri: '', sample: {} as Sample }
   })
   const needsData = names.some(name => name !== 'version' && name !== 'create')
-  const diskBytes = Math.max(2 ** 29, 2.5 * sizes.volumeBytes)
+  // The volumes of the earlier workloads still exist when a restore adds two more.
+  const volumesPerDisk = names.includes('restore') && names.length > 1 ? 3.5 : 2.5
+  const diskBytes = Math.max(2 ** 29, volumesPerDisk * sizes.volumeBytes)
   const disks = needsData ? ['--disk-size', `${diskBytes}`, '--fill-disks'] : []
   try {
     for (const { demo } of sides) await demo.up(...disks)
@@ -213,7 +215,12 @@ async function measureRestore({ demo, sizes }: Setup) {
   const source = { target: 'bench', volume: 'saved', snapshot: null }
   const body = { ...source, name: 'restored', policy: null, skip_damaged: false }
   await api.call('backup.restore', { body })
-  const isDone = async () => (await api.call('backup.status')).restores.length === 0
+  const isDone = async () => {
+    const [restore] = (await api.call('backup.status')).restores
+    if (restore?.error) throw new Error(`the restore failed: ${JSON.stringify(restore.error)}`)
+    return !restore
+  }
+
   const rate = await rateUntil({ ...sizes, volumeBytes }, isDone)
   for (const name of ['saved', 'restored']) {
     const recycled = await api.call('volume.delete', { params: { name } })
