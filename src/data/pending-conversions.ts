@@ -1,11 +1,18 @@
 // The changes of key or policy that wait until the snapshots of their volume are gone (decision 0072). While
 // one waits, no snapshot of the volume is taken. `ConversionStarter` does the work on the leader.
+import { queuedBackupOf } from './backup-queue.ts'
 import { Collection } from './documents.ts'
 import { isLocked } from './locks.ts'
 import { fullName } from './lookups.ts'
 import { readersOf } from './readers.ts'
 import { reservedVolumes } from './sites.ts'
-import { type ClusterState, expiryTimeMs, isActive, type VolumeRecord } from './state.ts'
+import {
+  type ClusterState,
+  expiryTimeMs,
+  isActive,
+  type SnapshotRecord,
+  type VolumeRecord,
+} from './state.ts'
 import { isTransferExport } from './transfer-exports.ts'
 
 /** A change to the policy with this ID, or else to a new key. */
@@ -44,10 +51,27 @@ export function snapshotObstacle(
   }
   if (reservedVolumes(state).has(volume.id))
     return { why: 'it is being restored', next: 'wait for that: shoal backup status' }
+  if (state.damage.some(one => one.volume === volume.id))
+    return {
+      why: 'it has lost blocks, of which a snapshot may have the last good version',
+      next: `repair them first: shoal volume show ${volume.name} --damage`,
+    }
+  const bases = state.sites.backups.map(job => job.base?.identity)
+  // A backup that has been completed or cancelled has left a base, or a snapshot with an expiry.
+  const isAwaited = (one: SnapshotRecord) =>
+    one.state !== 'deleted' &&
+    one.expires_ms === null &&
+    !bases.includes(one.identity) &&
+    (queuedBackupOf(one)?.groupSize ?? 1) > 1
   const isRead = (id: number) =>
     state.exports.some(one => one.volume === id && isTransferExport(one))
   for (const snapshot of volume.tree.snapshots) {
     const name = fullName({ volume, snapshot })
+    if (isAwaited(snapshot))
+      return {
+        why: `${name} is being backed up, and the backups of its group need it`,
+        next: `wait for that, or abandon it: shoal backup cancel ${volume.name}`,
+      }
     if (isLocked(snapshot, expiryTimeMs(state, nowMs)))
       return {
         why: `${name} is locked`,

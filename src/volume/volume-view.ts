@@ -74,6 +74,8 @@ export interface VolumeView {
   weight: number
   /** Whether all of its own data is encrypted. */
   encrypted: boolean
+  /** The ID of the key with which it is written. It is no secret. */
+  key_id: string | null
   /** Whether space is reserved for all of its blocks. */
   thick: boolean
   /** Whether the stores compress the volume's cold data. */
@@ -223,6 +225,7 @@ function viewOf(
       volumeSpaceLimits.get(state, `${volume.id}`)?.snapshot_space_max ?? null,
     weight: volume.weight ?? defaults.weight,
     encrypted: isEncrypted(volume) && volume.rekey?.kind !== 'plain',
+    key_id: volume.encryption.kind === 'encrypted' ? volume.encryption.key.id : null,
     thick: volume.is_thick,
     compressed: isCompressed(volume),
     protected: volume.protected,

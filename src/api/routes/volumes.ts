@@ -98,6 +98,7 @@ export const VolumeSchema = Type.Object({
   own_snapshot_space_max: SnapshotLimit,
   weight: Type.Integer({ description: 'share of a busy disk, relative to other volumes' }),
   encrypted: Type.Boolean({ description: 'all of its own data is encrypted' }),
+  key_id: Nullable(Type.String({ description: 'identifies the key with which it is written' })),
   thick: Type.Boolean({ description: 'space is reserved for all of its blocks' }),
   compressed: Type.Boolean({ description: 'the stores compress its cold data' }),
   protected: Type.Boolean({ description: 'deleting the volume is refused' }),

@@ -8,6 +8,7 @@ import { parseRetention } from '../../../src/common/retention.ts'
 import { queueLabels } from '../../../src/data/backup-queue.ts'
 import { coverageOf } from '../../../src/data/coverage.ts'
 import type { NamedSchedule } from '../../../src/data/named-schedules.ts'
+import { snapshotObstacle } from '../../../src/data/pending-conversions.ts'
 import type { VolumeRecord } from '../../../src/data/state.ts'
 import { planSchedules } from '../../../src/site/schedules/plan.ts'
 import { planHousekeeping } from '../../../src/volume/snapshots/housekeeping.ts'
@@ -235,6 +236,20 @@ test('late, stalled and failed snapshots are warnings', () => {
   assert.equal(statesAt(3.1), ['unprotected', 'failing', 'unprotected'])
   b.labels = {}
   assert.equal(codesAt(3.1), [])
+})
+
+test('a new key deletes no snapshot that a group backup or a lost block needs', () => {
+  const { state, a, settle } = world({ target: 't', group: true })
+  settle(0)
+  const why = () => snapshotObstacle(state, a, startMs)?.why ?? ''
+  assert.is(why(), '')
+  const [snapshot] = a.tree.snapshots
+  snapshot!.labels = queueLabels({ target: 't', groupSize: 2, is_full: false, limit: null })
+  assert.match(why(), 'the backups of its group')
+  snapshot!.expires_ms = startMs
+  assert.is(why(), '')
+  state.damage.push({ volume: a.id } as (typeof state.damage)[number])
+  assert.match(why(), 'lost blocks')
 })
 
 test.run()
