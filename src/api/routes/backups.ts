@@ -162,7 +162,11 @@ export const backupRoutes = {
           Type.Boolean({ description: 'put the bucket before the host of the endpoint' }),
         ),
         lock_ms: Type.Optional(
-          Interval('lock the backups that are kept for this long after each backup'),
+          Nullable(
+            Interval(
+              'lock the backups that are kept for this long after each backup; by default, as the replaced target did',
+            ),
+          ),
         ),
         as_of: Type.Optional(
           Type.String({

@@ -69,6 +69,6 @@ function requestOf(target: Entry<typeof fields, 'name'>, { readFile }: Context) 
       ? parseCredentials(read(target.credentials_file), process.env)
       : { access_key_id: null, secret_access_key: null }),
     key: read(target.encrypt ? required(target.key_file, 'key_file') : target.key_file),
-    lock_ms: target.immutable_for ?? undefined,
+    lock_ms: target.immutable_for,
   }
 }

@@ -2,6 +2,7 @@
 
 import { isIP } from 'node:net'
 import { normalize } from 'node:path'
+import { systemClock } from '../../common/clock.ts'
 import { formatInterval } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
@@ -22,6 +23,9 @@ import { Archive } from './archive.ts'
 import { type Bucket, DirectoryBucket } from './bucket.ts'
 import type { S3Access, S3Bucket } from './s3.ts'
 import { LockedBucket, PastBucket, pastError } from './versions.ts'
+
+/** A client that names the present time may have a clock that is this far ahead. */
+const clockSkewMs = 60_000
 
 /** A target without its secrets. */
 export interface TargetView {
@@ -49,8 +53,11 @@ export interface NewTarget {
   peer_credentials?: boolean
   proxy?: string
   virtual_hosted?: boolean
-  /** Makes the backups immutable for this time after each backup that still keeps them. */
-  lock_ms?: number
+  /**
+   * Makes the backups immutable for this time after each backup that still keeps them. By default, a bucket
+   * keeps the time of the target that it replaces.
+   */
+  lock_ms?: number | null
   /** Makes the target a read-only view of its bucket at this time, in RFC 3339 format. */
   as_of?: string
 }
@@ -83,8 +90,9 @@ export class Targets {
     const { targets } = state.sites
     if (wanted.proxy !== undefined || wanted.virtual_hosted || wanted.peer_credentials)
       requireLevel2(state, 'these options')
-    const versioning = parseVersioning(state, place, wanted)
-    if (!wanted.replace && targets.some(one => one.name === name)) {
+    const replaced = targets.find(one => one.name === name)
+    const versioning = parseVersioning(state, place, wanted, replaced)
+    if (replaced && !wanted.replace) {
       throw new ShoalError('exists', `backup target ${name} already exists`, {
         next: 'to change its address or its credentials, repeat the command with --replace',
       })
@@ -107,6 +115,7 @@ export class Targets {
     }
     const sealed = await secrets.seal(own)
     const target = { name, place, is_encrypted: own.key !== null, sealed, ...versioning }
+    if (replaced) refuseUnfitReplacement(state, replaced, target)
     const bucket = viewOf(await connect(place, own), target)
     if (bucket instanceof LockedBucket) await bucket.prove()
     if (bucket instanceof PastBucket && (await bucket.list('manifests/')).length === 0) {
@@ -116,7 +125,25 @@ export class Targets {
     }
     await new Archive(name, bucket, keyOf(own)).checkMarker(true)
     await cluster.propose({ type: 'set_backup_target', target })
+    if (replaced) await this.#reportShorterLock(replaced, target)
     return targetView(target)
+  }
+
+  async #reportShorterLock(
+    old: BackupTargetRecord,
+    { name, lock_ms }: BackupTargetRecord,
+  ): Promise<void> {
+    if (!old.lock_ms || (lock_ms ?? 0) >= old.lock_ms) return
+    const now = lock_ms
+      ? `now for ${formatInterval(lock_ms)}`
+      : 'now its locks are no longer extended'
+    await this.#context.cluster.propose({
+      type: 'record_event',
+      severity: 'warn',
+      code: 'backup_lock_reduced',
+      subject: `backup target ${name}`,
+      message: `backup target ${name} was immutable for ${formatInterval(old.lock_ms)}, and ${now}`,
+    })
   }
 
   async list(): Promise<TargetView[]> {
@@ -177,6 +204,20 @@ export function refuseUnfit(
   })
 }
 
+/** The schedules were accepted for the old lock, and for a target that takes backups. */
+function refuseUnfitReplacement(
+  state: ClusterState,
+  old: BackupTargetRecord,
+  target: BackupTargetRecord,
+): void {
+  if ((old.lock_ms ?? null) === target.lock_ms && target.as_of_ms === null) return
+  const own = state.sites.backups
+    .filter(job => job.target === old.name)
+    .flatMap(job => job.schedule ?? [])
+  const named = [...namedSchedules.all(state).values()].filter(one => one.target === old.name)
+  for (const { every_ms } of [...own, ...named]) refuseUnfit(target, every_ms)
+}
+
 /** The jobs of encrypted volumes were accepted without `--decrypt` because the target has a key. */
 function refuseDroppingKey(state: ClusterState, name: string): void {
   const { targets, backups } = state.sites
@@ -221,9 +262,19 @@ function viewOf(bucket: Bucket, { lock_ms, as_of_ms }: BackupTargetRecord): Buck
   return lock_ms ? new LockedBucket(bucket as S3Bucket, lock_ms) : bucket
 }
 
-function parseVersioning(state: ClusterState, place: BackupPlace, { lock_ms, as_of }: NewTarget) {
-  if (lock_ms === undefined && as_of === undefined) return { lock_ms: null, as_of_ms: null }
-  if (place.type !== 's3' || (lock_ms !== undefined && as_of !== undefined)) {
+function parseVersioning(
+  state: ClusterState,
+  place: BackupPlace,
+  { lock_ms, as_of }: NewTarget,
+  replaced: BackupTargetRecord | undefined,
+) {
+  if (!lock_ms && as_of === undefined) {
+    // New credentials must not end the protection.
+    const isInherited = lock_ms === undefined && place.type === 's3'
+    return { lock_ms: isInherited ? (replaced?.lock_ms ?? null) : null, as_of_ms: null }
+  }
+  requireLevel2(state, '--immutable-for and --as-of')
+  if (place.type !== 's3' || (lock_ms && as_of !== undefined)) {
     throw new ShoalError(
       'usage',
       '--immutable-for and --as-of need a bucket, and exclude each other',
@@ -237,6 +288,12 @@ function parseVersioning(state: ClusterState, place: BackupPlace, { lock_ms, as_
   const as_of_ms = /^\d{4}-\d\d-\d\d(T.*(Z|[+-]\d\d:\d\d))?$/.test(as_of)
     ? Date.parse(as_of)
     : Number.NaN
+  if (as_of_ms > systemClock.nowMs() + clockSkewMs) {
+    throw new ShoalError('usage', `${as_of} is in the future`, {
+      why: 'the target would show everything that is deleted or overwritten until then',
+      next: 'check the date and the zone of --as-of',
+    })
+  }
   if (as_of_ms >= 0) return { lock_ms: null, as_of_ms }
   throw new ShoalError('usage', `invalid time "${as_of}"`, {
     next: 'use a time with its zone, such as 2030-01-31T14:00:00Z',

@@ -237,6 +237,6 @@ function lockHeaders(endMs: number): Record<string, string> {
 function noLockError(why: string): ShoalError {
   return new ShoalError('refused', 'the bucket does not lock objects', {
     why,
-    next: 'create a bucket with object lock, at a provider that supports it; or omit --immutable-for',
+    next: 'create a bucket with object lock, at a provider that supports it; or use --immutable-for none',
   })
 }

@@ -17,7 +17,7 @@ export default class BackupTargetAdd extends ShoalCommand {
     'Keep copies outside the cluster: nothing can be restored without the key.\n\n' +
     'With --immutable-for, nothing can delete or change a backup for that time after each backup ' +
     'that still keeps it, not even the owner of the bucket. The bucket needs object lock, which ' +
-    'this command tests.'
+    'this command tests. With --replace, the time stays unless you name another.'
   static override examples = [
     '<%= config.bin %> backup target add offsite s3://backups/site-a --region eu-central-1 --key-file backup.key',
     '<%= config.bin %> backup target add vault s3://locked/site-a --key-file backup.key --immutable-for 14d',
@@ -63,7 +63,7 @@ export default class BackupTargetAdd extends ShoalCommand {
       helpValue: 'PATH',
     }),
     'immutable-for': Flags.string({
-      description: 'protect the backups with object lock for this time',
+      description: 'protect the backups with object lock for this time, or "none"',
       helpValue: 'DURATION',
     }),
     'as-of': Flags.string({
@@ -96,7 +96,7 @@ export default class BackupTargetAdd extends ShoalCommand {
       ...(flags['peer-credentials'] && { peer_credentials: true }),
       ...(flags.proxy !== undefined && { proxy: flags.proxy }),
       ...(flags['virtual-hosted'] && { virtual_hosted: true }),
-      ...(lock !== undefined && { lock_ms: parsePositiveDuration(lock) }),
+      ...(lock !== undefined && { lock_ms: lock === 'none' ? null : parsePositiveDuration(lock) }),
       ...(flags['as-of'] !== undefined && { as_of: flags['as-of'] }),
     }
     const api = this.client(flags)
