@@ -25,13 +25,12 @@ export default class BackupVerify extends ShoalCommand {
   static override args = {
     backup: Args.string({
       required: true,
-      description:
-        'TARGET/VOLUME for all of its backups, TARGET/VOLUME@SNAPSHOT, or TARGET with --every',
+      description: 'TARGET or TARGET/VOLUME for all of its backups, or TARGET/VOLUME@SNAPSHOT',
     }),
   }
   static override flags = {
     every: Flags.string({
-      description: 'verify the target now and then at this interval; "never" ends that',
+      description: 'verify the target in the background at this interval; "never" ends that',
       helpValue: 'DURATION',
     }),
     limit: Flags.string({
@@ -59,10 +58,12 @@ export default class BackupVerify extends ShoalCommand {
     const every_ms = flags.every === 'never' ? null : parsePositiveDuration(flags.every)
     const body = { every_ms, limit: parseLimit(flags.limit), restores: flags.restore }
     await api.call('backup_target.verify', { params: { name }, body })
+    const { verifications } = await api.call('backup.status')
+    const start = verifications.find(one => one.target === name)?.next_at ?? 'now'
     this.print(flags.json, { target: name, every_ms }, () =>
       every_ms === null
         ? `ended the periodic verification of ${name}`
-        : `verifying ${name} now and every ${flags.every}: shoal backup status`,
+        : `verifying ${name} every ${flags.every}, starting ${start}: shoal backup status`,
     )
   }
 
@@ -97,24 +98,32 @@ export default class BackupVerify extends ShoalCommand {
   }
 
   async #verify(api: ApiClient, name: string, isJson: boolean): Promise<void> {
-    const { target, volume, snapshot } = parseBackupName(name)
+    const { target, volume, snapshot } = /[/@]/.test(name)
+      ? parseBackupName(name)
+      : { target: name, volume: undefined, snapshot: null }
     const all = await api.call('backup.list', { params: { name: target }, query: { volume } })
     const end = all.find(one => one.snapshot === snapshot)
     const wanted = all.filter(
       one => snapshot === null || (one.chain === end?.chain && one.sequence <= end.sequence),
     )
     if (wanted.length === 0)
-      throw new ShoalError('not_found', `there is no backup ${name}`, {
-        next: `list the backups: shoal backup list ${target}`,
-      })
+      throw new ShoalError(
+        'not_found',
+        volume ? `there is no backup ${name}` : `${target} has no backups`,
+        {
+          next: `list the backups: shoal backup list ${target}`,
+        },
+      )
     const results = []
-    const broken = new Set<string>()
+    // The volume of each chain in which damage has been found.
+    const broken = new Map<string, string>()
     for (const backup of wanted) {
       const found = await api.call('backup.verify', {
-        body: { target, volume, snapshot: backup.snapshot },
+        body: { target, volume: backup.volume, snapshot: backup.snapshot },
       })
-      if (!found.ok || !found.base_listed) broken.add(backup.chain)
-      const restorable = !broken.has(backup.chain)
+      const chain = `${backup.volume}/${backup.chain}`
+      if (!found.ok || !found.base_listed) broken.set(chain, backup.volume)
+      const restorable = !broken.has(chain)
       results.push({ ...found, restorable })
       const fault = found.ok
         ? 'builds on a damaged backup'
@@ -131,7 +140,9 @@ export default class BackupVerify extends ShoalCommand {
     throw new ShoalError(
       'would_lose_data',
       `${results.filter(one => !one.restorable).length} of ${results.length} backups cannot be restored completely`,
-      { next: `take a new one: shoal backup create ${volume} --to ${target} --full` },
+      {
+        next: `take a new one: shoal backup create ${[...broken.values()][0]} --to ${target} --full`,
+      },
     )
   }
 }

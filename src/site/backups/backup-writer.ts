@@ -55,6 +55,7 @@ import {
   partKey,
   partPrefix,
 } from './layout.ts'
+import { missingBackup } from './missing.ts'
 import { mergeRanges, type Range } from './ranges.ts'
 import { jobScheduleOf } from './retention.ts'
 import { settingsOf } from './settings.ts'
@@ -185,7 +186,7 @@ export class BackupWriter {
     if (!id) {
       const planned = await planBackup(cluster, job, archive, all)
       const { volume, to } = planned.span
-      const stored_bytes = await withSnapshot(this.#context, planned.span, attempt.signal, source =>
+      const sizes = await withSnapshot(this.#context, planned.span, attempt.signal, source =>
         upload(
           { archive, source, limit: run.request.limit ?? limitOf(schedules), ...planned },
           attempt,
@@ -197,7 +198,8 @@ export class BackupWriter {
       id = planned.id
       await checkStored(archive, id, to)
       attempt.signal.throwIfAborted()
-      await archive.putManifest(manifestOf(state, job, planned, stored_bytes))
+      await archive.putManifest(manifestOf(state, job, planned, sizes))
+      if (id.sequence === 0) await this.#reportMissing(state, job, archive)
     }
     await protectBackups(cluster, archive, id, schedules)
     await this.#expire(schedules, archive, id)
@@ -239,6 +241,22 @@ export class BackupWriter {
     return true
   }
 
+  /** The new chain protects the volume again, but the operator must learn that its history may be gone. */
+  async #reportMissing(state: ClusterState, job: BackupJobRecord, archive: Archive): Promise<void> {
+    const { name } = volumeById(state, job.volume)
+    const isListed = (one: BackupId) => one.snapshot === job.base?.name
+    if (!job.base || (await archive.backups(name)).some(isListed)) return
+    const backup = await missingBackup(state, job, archive, await archive.backups(null))
+    if (backup === null) return
+    await this.#context.cluster.propose({
+      type: 'record_event',
+      severity: 'warn',
+      code: 'backup_missing',
+      subject: `backup target ${archive.name}`,
+      message: `the previous backup ${backup} has disappeared, so a full one was taken`,
+    })
+  }
+
   /** A failure is only reported, because a target that refuses deletions must still get backups. */
   async #expire(schedules: BackupSchedule[], archive: Archive, newest: BackupId): Promise<void> {
     if (schedules.length === 0) return
@@ -262,7 +280,7 @@ function manifestOf(
   state: ClusterState,
   job: BackupJobRecord,
   { id, span: { volume, from, to } }: { id: BackupId; span: Span },
-  stored_bytes: number,
+  { stored_bytes, data_bytes }: Sizes,
 ): Manifest {
   const groupSize = queuedBackupOf(to)?.groupSize ?? 1
   return {
@@ -280,6 +298,7 @@ function manifestOf(
     ...(groupSize > 1 && { group_size: groupSize }),
     volume_id: volume.id,
     snapshot_id: to.id,
+    data_bytes,
   }
 }
 
@@ -352,6 +371,8 @@ async function checkStored(archive: Archive, id: BackupId, to: SnapshotRecord): 
   })
 }
 
+type Sizes = Required<Pick<Manifest, 'stored_bytes' | 'data_bytes'>>
+
 interface Upload {
   archive: Archive
   id: BackupId
@@ -360,11 +381,11 @@ interface Upload {
   limit: number | null
 }
 
-/** Builds each part while the previous one is uploaded. Returns the bytes of all parts. */
+/** Builds each part while the previous one is uploaded. Returns the sizes of all parts together. */
 async function upload(
   { archive, id, span, source, limit }: Upload,
   attempt: Attempt,
-): Promise<number> {
+): Promise<Sizes> {
   const { signal } = attempt
   const [prefix, size] = [partPrefix(id, span.to.identity), span.to.size_bytes]
   const { parts, gaps } = await archive.parts(id, span.to.identity, size)
@@ -402,7 +423,7 @@ async function upload(
   }
   await uploading
   await archive.putChanges(id, span.to.identity, await listChanges(source, span, signal))
-  return stored
+  return { stored_bytes: stored, data_bytes: total }
 }
 
 /** Lists what a backup writes. The loss of a part affects only these ranges, not all that it covers. */

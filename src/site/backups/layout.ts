@@ -47,6 +47,8 @@ export interface Manifest extends BackupId {
   /** The IDs in its cluster, by which a restore recognizes a renamed volume and its latest name. */
   volume_id?: number
   snapshot_id?: number
+  /** The data in its parts, uncompressed. */
+  data_bytes?: number
 }
 
 /** An object with the changes in the bytes `start` to `end` of the volume. */
@@ -88,7 +90,7 @@ export function parseManifest(text: string | null, id: BackupId): Manifest | nul
     const found: Manifest = JSON.parse(text ?? '')
     const isValid =
       /^[0-9a-f]{32}$/.test(found.identity) &&
-      [found.size, found.stored_bytes].every(Number.isSafeInteger) &&
+      [found.size, found.stored_bytes, found.data_bytes ?? 0].every(Number.isSafeInteger) &&
       [512, 4096].includes(found.block_size) &&
       Number.isFinite(Date.parse(found.taken_at))
     return isValid && found.format === 1 && manifestKey(found) === manifestKey(id) ? found : null

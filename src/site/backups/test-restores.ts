@@ -47,8 +47,18 @@ export class TestRestores {
     const state = await cluster.state()
     const volume = volumeById(state, volumeId)
     const job = state.sites.backups.find(one => one.volume === volumeId && one.target === target)
-    const to = snapshotWith(volume, job?.base?.identity)
-    const id = (await archive.backups(volume.name)).find(one => one.snapshot === job?.base?.name)
+    if (!job) {
+      throw new ShoalError(
+        'not_found',
+        `this cluster has not backed ${volume.name} up to ${target}`,
+        {
+          why: 'a test restore is compared with the snapshot from which the backup was taken',
+          next: `check the objects instead: shoal backup verify ${target}/${volume.name}`,
+        },
+      )
+    }
+    const to = snapshotWith(volume, job.base?.identity)
+    const id = (await archive.backups(volume.name)).find(one => one.snapshot === job.base?.name)
     if (!to || !id) {
       throw new ShoalError('not_found', `no backup of ${volume.name} in ${target} can be tested`, {
         why: 'a test restore is compared with the snapshot of the newest backup, and one of the two is gone',

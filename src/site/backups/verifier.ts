@@ -6,13 +6,17 @@ import { verifyDueMs, verifyJobId } from '../../data/sites.ts'
 import type { ClusterState, VerifyJobRecord, VerifySchedule } from '../../data/state.ts'
 import { type Attempt, type Job, type SiteContext, timeStamp, whileTicking } from '../job.ts'
 import { type Archive, type Link, unpackPart } from './archive.ts'
+import { schedulesIn } from './backup-writer.ts'
 import { DamageLog } from './damage.ts'
 import { type BackupId, fullName, type Part, type Position, partPrefix } from './layout.ts'
+import { refuseMissing } from './missing.ts'
 import { clip, mergeRanges, type Range } from './ranges.ts'
 import { findTarget, type Targets } from './targets.ts'
 import type { TestRestores } from './test-restores.ts'
 
 const checkpointMs = 10_000
+/** The position of a pass that has read and restored everything. */
+const endPosition = 'end'
 
 /** The result of reading the objects of one backup, without those before it in its chain. */
 export interface VerifyView {
@@ -109,10 +113,19 @@ export class Verifier {
       attempt.hasAdvanced = true
     }
     await whileTicking(checkpointMs, checkpoint, async () => {
+      if (reading.position === endPosition) return
       await this.#readAll(archive, job.schedule.limit, reading, attempt)
       if (job.schedule.restores) await this.#restoreAll(job.target, reading)
+      reading.position = endPosition
     }).finally(() => checkpoint().catch(() => undefined))
     await new DamageLog(cluster, archive).forgetDeleted()
+    // The pass keeps failing, and so raises an alert, until each scheduled volume has a backup again.
+    const state = await cluster.state()
+    const schedulesOf = schedulesIn(state)
+    const jobs = state.sites.backups.filter(
+      one => one.target === job.target && schedulesOf(one).length > 0,
+    )
+    await refuseMissing(state, jobs, archive)
     attempt.signal.throwIfAborted()
     await cluster.propose(verifyStep(job.target, { step: 'finish' }))
   }

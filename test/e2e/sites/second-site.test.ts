@@ -120,7 +120,7 @@ test('the golden backup is restored, and a new manifest has the golden layout', 
     text.replace(/: "[^"]*"/g, ': TEXT').replace(/: \d+/g, ': NUMBER')
   const text = readFileSync(join(b.dir, 'backups', manifestKey(written!)), 'utf8')
   // Release 1.0 ignores the fields that were added since.
-  const added = ',\n  "volume_id": NUMBER,\n  "snapshot_id": NUMBER'
+  const added = ',\n  "volume_id": NUMBER,\n  "snapshot_id": NUMBER,\n  "data_bytes": NUMBER'
   assert.is(layoutOf(text), layoutOf(golden).replace('\n}', `${added}\n}`))
 })
 

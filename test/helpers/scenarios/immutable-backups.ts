@@ -142,8 +142,13 @@ async function checkSetup(rig: ImmutableRig): Promise<void> {
     await old.write('db0', image, round * MiB, noise(round, 8192))
     contents.set(await old.backUp('db0', 'vault'), Buffer.from(image))
   }
+  assert.match(await old.run('backup verify vault --every 7d'), /starting \d{4}-/)
   const tooRare = 'backup schedule add db0 --to vault --every 2w --keep 8w'
   assert.match(await old.run(tooRare, exitCode.conflict), 'locks')
+  const replace = rig.addTarget('vault', 'locked/site', '--replace')
+  assert.match(await old.run(`${replace} --immutable-for 1h`, exitCode.conflict), 'locks')
+  assert.match(await old.run(replace), 'immutable for 2w')
+  assert.match(await old.run('backup verify vault'), /^vault\/db0@.* ok/)
 }
 
 async function abuseToken(rig: ImmutableRig): Promise<void> {
@@ -165,7 +170,8 @@ async function abuseToken(rig: ImmutableRig): Promise<void> {
     (await failure(intruder.call('backup.delete', everything), 'refused')).message,
     'locked until',
   )
-  await old.run(rig.addTarget('vault', 'locked/site', '--replace'))
+  await old.run(rig.addTarget('vault', 'locked/site', '--replace --immutable-for none'))
+  assert.ok((await old.api.call('event.list')).some(one => one.code === 'backup_lock_reduced'))
   await intruder.call('backup.delete', everything)
   assert.equal(await list(old, 'vault'), [])
   await old.down()
@@ -204,4 +210,10 @@ async function checkRestores(rig: ImmutableRig, before: string): Promise<void> {
   assert.match(await fresh.run('backup create past0 --to past', exitCode.conflict), 'read-only')
   const early = rig.addTarget('early', 'locked/site', '--as-of 2020-01-01T00:00:00Z')
   assert.match(await fresh.run(early, exitCode.notFound), 'had no backups')
+  const late = rig.addTarget('late', 'locked/site', '--as-of 2999-01-01T00:00:00Z')
+  assert.match(await fresh.run(late, exitCode.usage), 'in the future')
+  assert.match(
+    await fresh.run('backup verify past/db0 --restore', exitCode.notFound),
+    'verify past/db0',
+  )
 }
