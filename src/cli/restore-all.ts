@@ -5,9 +5,10 @@ import type { Reply } from '../api/contract.ts'
 import { sleep } from '../common/clock.ts'
 import { ShoalError, toShoalError } from '../common/errors.ts'
 import { Progress } from '../common/text/progress.ts'
-import { type Backup, chooseAll, chooseGroup } from './restore-selection.ts'
+import { type Backup, chooseAll, chooseGroup, laterThanGroup } from './restore-selection.ts'
 
 const pollMs = 500
+const mixedGroupText = 'only a part of the group has been rolled back'
 
 /** The options that apply to every volume. */
 export interface RestoreOptions {
@@ -28,6 +29,8 @@ export interface VolumeRestore {
   backup: string | null
   state: 'running' | 'restored' | 'exists' | 'renamed' | 'incomplete' | 'failed'
   error: string | null
+  /** What the operator should know about the choice of the backup. */
+  warning?: string
 }
 
 /**
@@ -44,12 +47,16 @@ export async function startRestores(
   const backups = await listBackups(api, target, cluster)
   const { restores } = await api.call('backup.status')
   const all: VolumeRestore[] = []
-  for (const { backup, skip } of chooseAll(backups)) {
+  for (const { backup, skip, warning } of chooseAll(backups)) {
     const volume = backup.volume + options.suffix
     try {
       const running = restores.find(one => one.volume === volume)
       if (running) all.push(rowOf(running))
-      else if (!skip) all.push(await start(api, backup, cluster !== null, options))
+      else if (!skip)
+        all.push({
+          ...(await start(api, backup, cluster !== null, options)),
+          ...(warning && { warning }),
+        })
       else if (skip.state === 'failed' && (await exists(api, volume)))
         all.push({ volume, backup: null, state: 'exists', error: null })
       else all.push({ volume, backup: null, state: skip.state, error: skip.why })
@@ -91,9 +98,35 @@ export async function startGroupRestore(
     await Promise.allSettled(
       all.map(({ volume }) => api.call('backup.cancel', { body: { volume } })),
     )
-    throw thrown
+    // The rollback of a small volume may have ended before its cancellation.
+    const done: VolumeRestore[] = []
+    for (const one of options.rollback ? all : []) if (await hasSucceeded(api, one)) done.push(one)
+    if (done.length === 0) throw thrown
+    const { code, message } = toShoalError(thrown)
+    throw new ShoalError(code, mixedGroupText, {
+      why: message,
+      next: `correct that and repeat the command; or undo it: ${undoCommands(done)}`,
+    })
   }
+  const later = selector.snapshot === null ? laterThanGroup(backups, members) : undefined
+  if (later) all[0]!.warning = `${later.name} is newer, but belongs to no complete and intact group`
   return all
+}
+
+/** Returns the error for a group rollback that has failed for some volumes, or null if none has failed. */
+export function groupRollbackError(all: readonly VolumeRestore[]): ShoalError | null {
+  const failed = all.filter(one => one.state === 'failed').map(one => one.volume)
+  const done = all.filter(one => one.state === 'restored' || one.state === 'incomplete')
+  if (failed.length === 0 || done.length === 0) return null
+  const cancels = failed.map(volume => `shoal backup cancel ${volume}`).join('; ')
+  return new ShoalError('io', mixedGroupText, {
+    why: `the restore of ${failed.join(', ')} has failed, so the volumes must not be used together`,
+    next: `correct the cause, and it continues; or undo the rollback: ${cancels}; ${undoCommands(done)}`,
+  })
+}
+
+function undoCommands(done: readonly VolumeRestore[]): string {
+  return done.map(one => `shoal snapshot rollback ${one.snapshot}`).join('; ')
 }
 
 async function listBackups(

@@ -10,6 +10,8 @@ export type Backup = Reply<'backup.list'>[number]
 export interface Choice {
   backup: Backup
   skip: { state: 'renamed' | 'failed'; why: string } | null
+  /** Why it may not be consistent with the other volumes of its group, if so. */
+  warning?: string
 }
 
 /**
@@ -33,10 +35,30 @@ export function chooseAll(backups: readonly Backup[]): Choice[] {
     const { target, volume } = backup
     if (successorOf(backup) !== volume)
       return { backup, skip: { state: 'renamed', why: `it became ${successorOf(backup)}` } }
-    if (!torn.has(backup)) return { backup, skip: null }
+    if (!torn.has(backup)) return { backup, skip: null, ...warningOf(backup, groups, newest) }
     const why = `the newest backup of its group is incomplete; for the one before: shoal backup restore ${target}/${volume} --group`
     return { backup, skip: { state: 'failed', why } }
   })
+}
+
+/** A volume may have left its group, so a later backup of it is restored, and only reported. */
+function warningOf(backup: Backup, groups: Groups, newest: Backup[]): { warning?: string } {
+  const members = groups.membersOf(backup)
+  if (!members.includes(backup)) return {}
+  const later = members.filter(one => !newest.includes(one)).map(one => one.volume)
+  if (later.length === 0) return {}
+  return {
+    warning: `${backup.volume} is restored from an earlier instant than ${later.join(', ')} of its group; for one instant: shoal backup restore ${backup.name} --group`,
+  }
+}
+
+/** Returns the newest backup of a member of a group that is later than the group's, if there is one. */
+export function laterThanGroup(
+  backups: readonly Backup[],
+  members: readonly Backup[],
+): Backup | undefined {
+  const newestOf = ({ volume }: Backup) => backups.findLast(one => one.volume === volume)!
+  return members.map(newestOf).find(one => !members.includes(one))
 }
 
 /**

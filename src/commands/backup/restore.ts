@@ -9,6 +9,7 @@ import { parseBackupName } from '../../cli/parse/site-flags.ts'
 import {
   catchUp,
   followRestores,
+  groupRollbackError,
   hasSucceeded,
   startGroupRestore,
   startRestores,
@@ -167,8 +168,10 @@ export default class BackupRestore extends ShoalCommand {
     api: ApiClient,
     source: string,
     started: VolumeRestore[],
-    { wait, json }: { wait: boolean; json: boolean },
+    { wait, json, rollback }: { wait: boolean; json: boolean; rollback?: boolean },
   ): Promise<void> {
+    for (const { warning } of started) if (warning) this.note(`warning: ${warning}`)
+    const saved = { header: 'earlier content', value: (row: VolumeRestore) => row.snapshot ?? '' }
     const all = wait
       ? await followRestores(api, started, json ? null : `restore of ${source}`)
       : started
@@ -176,11 +179,14 @@ export default class BackupRestore extends ShoalCommand {
       renderTable(all, [
         { header: 'volume', value: row => row.volume },
         { header: 'backup', value: row => row.backup ?? '' },
+        ...(rollback ? [saved] : []),
         { header: 'state', value: row => [row.state, row.error].filter(Boolean).join(': ') },
       ]),
     )
     const failed = all.filter(one => one.state === 'failed' || one.state === 'incomplete')
     if (failed.length === 0) return
+    const mixed = rollback ? groupRollbackError(all) : null
+    if (mixed) throw mixed
     throw new ShoalError(
       'io',
       `${failed.length} of ${all.length} volumes were not restored completely`,

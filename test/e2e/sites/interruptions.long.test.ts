@@ -1,5 +1,5 @@
 // Tests that mirrors and backups get past a link that keeps breaking, and past a block that is lost.
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -98,6 +98,7 @@ test('a mirrored and scheduled volume gets a new key, and its protection continu
   await a.withExport(`secret@${kept}`, async () =>
     assert.match(await a.run(rekey, exitCode.conflict), 'attached or exported'),
   )
+  assert.match(await a.run(`${rekey} --dry-run`), new RegExp(`${kept}.*copy all data again`))
   await a.run(rekey)
   assert.not.equal(await keyOf(), oldKey)
   await a.assertContent('secret', image)
@@ -109,6 +110,54 @@ test('a mirrored and scheduled volume gets a new key, and its protection continu
   await until('the schedule', async () =>
     (await a.snapshotsOf('secret')).some(name => name.startsWith('auto')),
   )
+})
+
+test('a change of key that is cancelled does not pass for complete', async () => {
+  await a.run('volume create stale --size 1MiB --encrypt')
+  await a.run('snapshot create stale@one')
+  const sending = await a.api.call('transfer.send', {
+    body: { volume: 'stale', from: null, to: 'one', decrypt: true },
+  })
+  const rekey = 'volume set stale --rekey --delete-snapshots --confirm stale --wait'
+  const waiting = a.run(rekey, exitCode.conflict)
+  await until('the task', () =>
+    a.api.call('task.cancel', { params: { id: 'convert-stale' } }).then(() => true),
+  )
+  assert.match(await waiting, 'has its old key')
+  await a.api
+    .call('transfer.end', { params: { id: sending.id }, body: { complete: false } })
+    .catch(() => null)
+})
+
+test('a group is rolled back together, and the commands that undo a partial rollback work', async () => {
+  await a.run('volume create table --size 4MiB --encrypt')
+  await createVolume(a.api, 'log', 4 * MiB)
+  const names = ['table', 'log']
+  const [old, now] = [Buffer.alloc(4 * MiB), Buffer.alloc(4 * MiB)]
+  for (const name of names) await a.write(name, old, 0, noise(7, 8192))
+  await a.run('backup create table log --to vault --wait')
+  old.copy(now)
+  for (const name of names) await a.write(name, now, 4096, noise(8, 8192))
+  const folder = join(a.dir, 'vault/data/log')
+  const part = join(
+    folder,
+    readdirSync(folder, { recursive: true, encoding: 'utf8' }).find(one => one.endsWith('.age'))!,
+  )
+  const intact = readFileSync(part)
+  writeFileSync(part, Buffer.alloc(intact.length))
+  const rollback = 'backup restore vault/table --group --rollback --wait'
+  const [, undo] = /undo the rollback: (.*)/.exec(await a.run(rollback, exitCode.failed))!
+  const [cancel, back] = undo!.replaceAll('shoal ', '').split('; ')
+  await a.run(cancel!)
+  await a.run(`${back} --confirm table`)
+  for (const name of names) await a.assertContent(name, now)
+
+  writeFileSync(part, intact)
+  await a.run('backup verify vault/log')
+  const saved = (await a.run(rollback)).match(/\w+@before-restore\S+/g)!
+  assert.is(saved.length, 2)
+  for (const name of saved) await a.assertContent(name, now)
+  for (const name of names) await a.assertContent(name, old)
 })
 
 test('a change of policy that waits for a merge can be cancelled, and requested again', async () => {

@@ -1,7 +1,12 @@
 // Tests which backups `shoal backup restore --all` and `--group` choose.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { type Backup, chooseAll, chooseGroup } from '../../../src/cli/restore-selection.ts'
+import {
+  type Backup,
+  chooseAll,
+  chooseGroup,
+  laterThanGroup,
+} from '../../../src/cli/restore-selection.ts'
 
 const test = suite('selection of restores')
 
@@ -42,6 +47,18 @@ test('the volumes of a group are never restored from different instants', () => 
   assert.throws(() => group(torn, '2'), /incomplete or damaged/)
   assert.equal(chosen(backups('a@1 a@2 b@1 b@2', { group_size: 2 })), ['a@2', 'b@2'])
   assert.throws(() => group(backups('a@1 b@1')), /no complete group backup/)
+})
+
+test('a later backup of one member of a group is reported', () => {
+  const [a, b] = backups('a@1 b@1', { group_size: 2 }) as [Backup, Backup]
+  const all = [a, ...backups('a@2'), b]
+  assert.equal(chosen(all), ['a@2', 'b@1'])
+  assert.match(chooseAll(all)[1]!.warning!, 'b is restored from an earlier instant than a')
+  assert.not(chooseAll([a, b]).some(one => one.warning))
+  assert.equal(
+    [laterThanGroup(all, [a, b])?.name, laterThanGroup([a, b], [a, b])],
+    ['a@2', undefined],
+  )
 })
 
 test('a group with a damaged member is chosen only if damage is accepted', () => {
