@@ -346,12 +346,16 @@ export const backupRoutes = {
     {
       endpoint: 'POST /v1/backups/pin',
       needsVoter: true,
-      summary: 'Protect a backup, by default the newest, from retention and deletion, or end that',
+      summary: 'Protect a backup, by default the newest, and its group from deletion, or end that',
       body: Type.Object({ ...selector, pinned: Type.Boolean() }),
-      reply: Type.Object({ name: Type.String(), pinned: Type.Boolean() }),
+      reply: Type.Object({
+        name: Type.String(),
+        group: Type.Array(Type.String(), { description: 'the other backups of its group' }),
+        pinned: Type.Boolean(),
+      }),
     },
     async ({ services, body }) => ({
-      name: await services.sites.backups.pin(body, body.pinned),
+      ...(await services.sites.backups.pin(body, body.pinned)),
       pinned: body.pinned,
     }),
   ),

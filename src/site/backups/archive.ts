@@ -29,6 +29,7 @@ import {
   parseManifest,
   partPrefix,
   partsIn,
+  writerOf,
 } from './layout.ts'
 import type { Range } from './ranges.ts'
 
@@ -126,8 +127,9 @@ export class Archive {
         next: 'pass the key of these backups with --key-file, or choose another prefix',
       })
     }
+    const encrypted = this.#key ? 'encrypted with another key' : 'encrypted, and no key was given'
     return new ShoalError('refused', message, {
-      why: isPlain ? 'its backups are not encrypted' : 'its backups are encrypted with another key',
+      why: `its backups are ${isPlain ? 'not encrypted' : encrypted}`,
       next: isPlain
         ? 'omit --key-file, or choose another prefix'
         : 'pass the key of these backups with --key-file, or choose another prefix',
@@ -158,6 +160,16 @@ export class Archive {
       const exists = await this.bucket.get(this.#suffixed(manifestKey(id)), object)
       return exists ? parseManifest(object.text(), id) : null
     })
+  }
+
+  /** Returns the backups of other volumes that were captured at one instant with `id`. */
+  async othersInGroup(id: BackupId): Promise<BackupId[]> {
+    const [manifest] = await this.manifests([id])
+    if (!manifest?.group_size) return []
+    const namesakes = (await this.backups(null)).filter(one => one.snapshot === id.snapshot)
+    return namesakes.filter(
+      one => one.volume !== id.volume && writerOf(one.chain) === writerOf(id.chain),
+    )
   }
 
   async putManifest(manifest: Manifest): Promise<void> {
@@ -327,7 +339,9 @@ export class Archive {
     if (!isForced && (await locks.endOf(first!)) === endMs) {
       // An intruder could extend the first lock alone, and wait for the others to end.
       const sample = others[randomInt(Math.max(others.length, 1))] ?? first!
-      if (((await locks.endOf(sample)) ?? 0) >= endMs) return
+      // A pin extends only the start of a chain. The last manifest may just have been written.
+      const ends = await inParallel([sample, ...others.slice(-2)], key => locks.endOf(key))
+      if (ends.every(one => (one ?? 0) >= endMs)) return
     }
     await inParallel(others, key => locks.extend(key, endMs))
     await locks.extend(first!, endMs)

@@ -29,7 +29,7 @@ import type {
   VerifySchedule,
   VolumeRecord,
 } from '../../data/state.ts'
-import { isEncrypted } from '../../data/state.ts'
+import { isEncrypted, policyName } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
 import { choosePolicy, refuseTaken } from '../../volume/volumes.ts'
 import type { SiteContext } from '../job.ts'
@@ -51,6 +51,7 @@ import {
   writerOf,
 } from './layout.ts'
 import type { Range } from './ranges.ts'
+import { refuseOversized } from './restore-space.ts'
 import { damagedError, describeDamage, restoreStep } from './restorer.ts'
 import {
   defaultFullEveryMs,
@@ -252,17 +253,25 @@ export class Backups {
   }
 
   /**
-   * Pins a backup or removes its pin, and returns its name. Idempotent.
+   * Pins a backup and the others of its group, or removes their pins, and returns their names. Idempotent.
    * @throws ShoalError `refused` at level 1, whose peers would ignore the pin.
    */
-  async pin(selector: BackupSelector, isPinned: boolean): Promise<string> {
+  async pin(
+    selector: BackupSelector,
+    isPinned: boolean,
+  ): Promise<{ name: string; group: string[] }> {
     requireLevel2(await this.#context.cluster.state(), 'pins')
     const { archive, all, id } = await this.#find(selector)
-    if (isPinned) await archive.extendLocks(id, all, true)
-    await (isPinned
-      ? archive.addNote(id, 'pinned')
-      : archive.removeNotes(id, text => text === 'pinned'))
-    return fullName(selector.target, id)
+    const others = await archive.othersInGroup(id)
+    for (const one of [id, ...others]) {
+      if (isPinned)
+        await archive.extendLocks(one, one === id ? all : await archive.backups(one.volume), true)
+      await (isPinned
+        ? archive.addNote(one, 'pinned')
+        : archive.removeNotes(one, text => text === 'pinned'))
+    }
+    const nameOf = (one: BackupId) => fullName(selector.target, one)
+    return { name: nameOf(id), group: others.map(nameOf) }
   }
 
   /** Removes a schedule, and keeps its backups. The volume may be in the recycle bin. */
@@ -399,7 +408,8 @@ export class Backups {
 
   /**
    * Starts a restore. Its volume, whether new or existing, cannot be used until that is complete.
-   * @throws ShoalError `exists`; `would_lose_data` if objects are missing, unless they are to be skipped;
+   * @throws ShoalError `exists`; `would_lose_data` if objects are missing or a test restore has found wrong
+   *   content, unless damage is to be skipped; `no_space`;
    *   `conflict` if no backup is named, and the newest may be that of an unrelated volume;
    *   `refused` if the volume is to be encrypted, and the cluster has no key; the errors of `planInPlace`.
    */
@@ -419,6 +429,9 @@ export class Backups {
     await new DamageLog(this.#context.cluster, archive).addGaps(id, chain)
     if (!chain.isComplete && (!skip_damaged || chain.size === 0))
       throw damagedError(fullName(target, id), describeDamage(chain))
+    const notes = [...(await archive.notes(id))].filter(([sequence]) => sequence <= id.sequence)
+    if (!skip_damaged && notes.some(([, texts]) => texts.includes('differs')))
+      throw damagedError(fullName(target, id), 'a test restore has given the wrong content')
     const source = { target, ...id, skips_damage: skip_damaged }
     const destination = await (isInPlace
       ? this.#restoreInPlace(wanted, source, chain)
@@ -447,11 +460,14 @@ export class Backups {
     // Without compression, the volume may not fit where the original did.
     const essential: VolumeSettings = saved.compressed ? { compressed: true } : {}
     const settings = with_settings ? saved : essential
+    const chosen = choosePolicy(state, policy ?? settings.policy ?? null)
+    const isCompressed = saved.compressed === true
+    await refuseOversized(this.#context, chain, { name, policy: chosen.name, isCompressed })
     const volume = {
       name,
       size_bytes: chain.size,
       block_size: blockSizeOf(chain) ?? 512,
-      policy: choosePolicy(state, policy ?? settings.policy ?? null).id,
+      policy: chosen.id,
       ...(await newKey(cluster, encrypt ?? wasEncrypted(chain))),
     }
     const applied = dry_run
@@ -471,7 +487,16 @@ export class Backups {
     const needsKey = wasEncrypted(chain) && encrypt !== false
     const content = { size: chain.size, block_size: blockSizeOf(chain), needsKey }
     const now = { nowMs: await cluster.nowMs(), random: systemRandom }
-    const { volume, in_place } = planInPlace(await cluster.state(), name, content, now)
+    const state = await cluster.state()
+    const { volume, in_place } = planInPlace(state, name, content, now)
+    const policy = policyName(state, volume.policy)
+    // A thick volume writes into its reservation, which the cluster checks with the first snapshot.
+    if (!volume.is_thick)
+      await refuseOversized(this.#context, chain, {
+        name,
+        policy,
+        isCompressed: volume.is_compressed,
+      })
     if (!dry_run)
       await cluster.propose({ type: 'start_restore_in_place', volume: volume.id, source, in_place })
     return destinationOf(volume.name, in_place)

@@ -205,6 +205,34 @@ test('a test restore finds a backup whose objects are intact, but whose content 
     'is damaged',
   )
   assert.not((await site.api.call('backup.verify', { body })).ok)
+  await failure(startRestore('forged', null, 'wrong'), 'would_lose_data')
+})
+
+test('the disappearance of all backups of a volume fails the verification, and is reported', async () => {
+  await addTarget('wiped')
+  await createVolume(site.api, 'gone', MiB)
+  const rules = { every_ms: 365 * dayMs, keep_ms: 730 * dayMs, full_every_ms: null, limit: null }
+  await site.api.call('backup.schedule', { body: { volume: 'gone', target: 'wiped', ...rules } })
+  await until('the first backup', async () => (await jobOf('gone')).last !== null)
+  for (const folder of ['manifests', 'data'])
+    rmSync(join(site.dir, 'wiped', folder), { recursive: true })
+  const body = { every_ms: 365 * dayMs, limit: null, restores: false }
+  await site.api.call('backup_target.verify', { params: { name: 'wiped' }, body })
+  const pass = async () =>
+    (await site.api.call('backup.status')).verifications.find(one => one.target === 'wiped')!
+  await until('the end of an attempt', async () => (await pass()).state !== 'running')
+  assert.match((await pass()).error?.message ?? '', /wiped\/gone@.* has disappeared/)
+  assert.ok((await codes()).includes('backup_unverified'))
+  await site.backUp('gone', 'wiped')
+  // The backups under a former name have not disappeared.
+  await site.api.call('volume.rename', { params: { name: 'gone' }, body: { name: 'back' } })
+  await until('the pass', async () => (await pass()).state === 'idle')
+  await site.backUp('back', 'wiped')
+  const events = await site.api.call('event.list')
+  assert.is(
+    events.filter(one => one.code === 'backup_missing' && one.message.includes('wiped/')).length,
+    1,
+  )
 })
 
 test('all volumes of a target are restored with their settings, although one is damaged', async () => {
@@ -356,6 +384,15 @@ test('a backup is restored into its volume as a snapshot or a rollback, and a ca
   await site.api.call('backup.verify', { body: source })
 })
 
+test('a restore that cannot fit is refused before it fills the pool', async () => {
+  const path = join(directory, manifestKey((await list('live'))[0]!))
+  const manifest = JSON.parse(readFileSync(path, 'utf8'))
+  assert.is(manifest.data_bytes, 64 * KiB)
+  writeFileSync(path, JSON.stringify({ ...manifest, data_bytes: 256 * MiB }))
+  for (const name of ['huge', 'live@huge'])
+    await failure(startRestore('live', null, name), 'no_space')
+})
+
 test('a named schedule backs up a labelled group at one instant, and it is restored together', async () => {
   await addTarget('shop')
   const images = { data: Buffer.alloc(MiB), wal: Buffer.alloc(MiB) }
@@ -380,6 +417,13 @@ test('a named schedule backs up a labelled group at one instant, and it is resto
   await site.api.call('named_schedule.remove', { params: { name: 'shop' } })
   await site.run('backup restore shop/wal --group --suffix -2 --wait')
   for (const [name, image] of Object.entries(images)) await site.assertContent(`${name}-2`, image)
+  await site.api.call('backup.pin', {
+    body: { target: 'shop', volume: 'wal', snapshot: null, pinned: true },
+  })
+  assert.equal(
+    (await listed()).map(one => one.pinned),
+    [false, true, true],
+  )
 })
 
 test('a target without its marker is still restored from', async () => {

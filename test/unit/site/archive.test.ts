@@ -8,7 +8,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { parseAgeKey } from '../../../src/site/backups/age-key.ts'
 import { Archive } from '../../../src/site/backups/archive.ts'
-import { DirectoryBucket } from '../../../src/site/backups/bucket.ts'
+import { DirectoryBucket, type Locks } from '../../../src/site/backups/bucket.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { goldenKey, unpackGoldenTarget } from '../../helpers/fixtures/golden-backups.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
@@ -28,8 +28,8 @@ test.after.each(() => rmSync(dir, { recursive: true }))
 test('without the marker, the manifests decide whether a key fits', async () => {
   unpackGoldenTarget('encrypted', dir)
   rmSync(marker)
-  for (const key of [wrongKey, null])
-    assert.match((await failure(open(key).checkMarker(true), 'refused')).why!, 'another key')
+  assert.match((await failure(open(wrongKey).checkMarker(true), 'refused')).why!, 'another key')
+  assert.match((await failure(open(null).checkMarker(true), 'refused')).why!, 'no key was given')
   assert.not(existsSync(marker))
   await open(rightKey).checkMarker(false)
   assert.ok(existsSync(marker))
@@ -62,6 +62,25 @@ test('a chain that release 1.0 has marked is damaged until it is verified', asyn
   assert.equal(await intact(), [false, false])
   await archive.addNote(full!, 'verified-20300101-000000')
   assert.equal(await intact(), [true, false])
+})
+
+test('the locks of a whole chain are extended although a pin has extended its start', async () => {
+  unpackGoldenTarget('plain', dir)
+  const ends = new Map<string, number>()
+  const locks: Locks = {
+    nextEndMs: () => 1,
+    endOf: async key => ends.get(key) ?? null,
+    extend: async (key, endMs) => void ends.set(key, endMs),
+  }
+  const archive = new Archive('t', Object.assign(new DirectoryBucket(dir), { locks }), null)
+  const all = await archive.backups('gold')
+  // The check includes a random object.
+  for (let round = 0; round < 20; round++) {
+    ends.clear()
+    await archive.extendLocks(all[0]!, all, true)
+    await archive.extendLocks(all[1]!, all)
+    assert.equal(await archive.lockEnds(all), [1, 1])
+  }
 })
 
 test('a call that hangs times out, and no other starts until it has returned', async () => {
