@@ -89,6 +89,8 @@ export interface BackupObject {
     end: number,
     target: TransferExport | null,
   ): Promise<ObjectStatus | Failure>
+  /** Makes `unpack` use this memory. It waits while another object uses it. */
+  useBuffer(buffer: PartBuffer): void
   useConnections(pool: object): void
   /** A PUT sends the object, and a successful GET replaces it. */
   request(
@@ -104,6 +106,11 @@ export interface BackupObject {
   removeFile(root: string, key: string): Promise<ObjectStatus | Failure>
   /** Returns a number that changes while an operation on a file or a directory advances. */
   progress(): number
+  close(): void
+}
+
+/** The memory into which parts are decompressed, one after the other. */
+export interface PartBuffer {
   close(): void
 }
 
@@ -200,6 +207,7 @@ interface Addon {
     key: Buffer | null,
     limit: number | null,
   ) => BackupObject
+  PartBuffer: new () => PartBuffer
   /** The connections to one server, whose certificate one of `ca` must have issued. */
   HttpConnections: new (
     ca: string,

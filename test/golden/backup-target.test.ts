@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { native } from '../../src/native.ts'
 import { parseAgeKey } from '../../src/site/backups/age-key.ts'
 import { Archive, unpackPart } from '../../src/site/backups/archive.ts'
 import { DirectoryBucket } from '../../src/site/backups/bucket.ts'
@@ -28,9 +29,13 @@ for (const kind of ['plain', 'encrypted'] as const) {
     assert.equal([isComplete, size], [true, 6 * 2 ** 20])
     const names = all.map(manifestKey)
     const { signal } = new AbortController()
+    // A part must not be affected by what the one before has left in the buffer.
+    const buffer = new (native().PartBuffer)()
     for (const link of links) {
       for (const part of link.parts) {
-        assert.ok(await unpackPart(await archive.load(part), link, part, null, signal), part.key)
+        const object = await archive.load(part)
+        object!.useBuffer(buffer)
+        assert.ok(await unpackPart(object, link, part, null, signal), part.key)
         names.push(partKey(partPrefix(link.manifest!, link.identity!), part))
       }
     }

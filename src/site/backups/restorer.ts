@@ -7,7 +7,7 @@ import type { Command, RestoreStep } from '../../data/command.ts'
 import { canonicalName } from '../../data/held-names.ts'
 import { restoreJobId, snapshotWith, volumeById } from '../../data/sites.ts'
 import type { ClusterState, PlannedSnapshot, RestoreJobRecord } from '../../data/state.ts'
-import { type BackupObject, unwrap } from '../../native.ts'
+import { type BackupObject, native, unwrap } from '../../native.ts'
 import { Compression } from '../../volume/compression.ts'
 import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts'
 import {
@@ -276,15 +276,22 @@ async function* applySteps(
     work.catch(() => undefined)
     return work
   }
-  const write = async (step: Step) =>
-    step.part !== null && unpackPart(await loads.get(step)!, step.link, step.part, target, signal)
+  const buffers = Array.from({ length: parallelParts }, () => new (native().PartBuffer)())
+  /** The step that has used the same buffer before is complete. */
+  const write = async (step: Step, index: number) => {
+    if (step.part === null) return false
+    const object = await loads.get(step)!
+    object?.useBuffer(buffers[index % parallelParts]!)
+    return unpackPart(object, step.link, step.part, target, signal)
+  }
   try {
     for (const [index, step] of steps.entries()) {
       const ahead = steps.slice(index, index + parallelParts + 1)
       for (const one of ahead)
         if (one.part && !loads.has(one)) loads.set(one, started(archive.load(one.part)))
-      for (const one of ahead.slice(0, parallelParts))
-        if (one.link === step.link && !writes.has(one)) writes.set(one, started(write(one)))
+      for (const [offset, one] of ahead.slice(0, parallelParts).entries())
+        if (one.link === step.link && !writes.has(one))
+          writes.set(one, started(write(one, index + offset)))
       yield [step, await writes.get(step)!]
       loads.delete(step)
       writes.delete(step)
@@ -292,6 +299,7 @@ async function* applySteps(
   } finally {
     // The attempt must not end while one of its writes is in flight.
     await Promise.allSettled([...loads.values(), ...writes.values()])
+    for (const buffer of buffers) buffer.close()
   }
 }
 

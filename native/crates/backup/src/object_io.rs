@@ -64,14 +64,19 @@ impl HttpClient {
             self.0.run(request.body(()).map_err(io::Error::other)?)
         };
         let mut reply = reply.map_err(ureq::Error::into_io)?;
-        let body = reply.body_mut().with_config().limit(PART_BYTES_MAX).read_to_vec();
-        Ok((reply.status().as_u16(), body.map_err(ureq::Error::into_io)?))
+        let announced = reply.body().content_length().unwrap_or(0);
+        let mut body = Vec::with_capacity(announced.min(PART_BYTES_MAX) as usize);
+        reply.body_mut().with_config().limit(PART_BYTES_MAX).reader().read_to_end(&mut body)?;
+        Ok((reply.status().as_u16(), body))
     }
 }
 
 /// Reads a file, but not beyond the size of the largest object. Progress counts its bytes.
 pub fn read_file(job: &Job, path: &Path) -> io::Result<Vec<u8>> {
-    let (mut file, mut bytes) = (File::open(path)?.take(PART_BYTES_MAX), Vec::new());
+    let file = File::open(path)?;
+    // A buffer that grows is copied into new pages each time.
+    let mut bytes = Vec::with_capacity(file.metadata()?.len().min(PART_BYTES_MAX) as usize);
+    let mut file = file.take(PART_BYTES_MAX);
     while file.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut bytes)? > 0 {
         job.set_progress(bytes.len() as u64, 0);
     }

@@ -54,7 +54,8 @@ pub fn pack(
 }
 
 /// Verifies that `bytes` are the part for `range` of the snapshot `identity`, and then applies them
-/// to `export` if there is one.
+/// to `export` if there is one. The part is decompressed into `stream`, whose content is discarded.
+/// A caller that passes it again saves the kernel from zeroing new pages for every part.
 ///
 /// # Errors
 /// [`Error::Damaged`] if they are not, in which case nothing has been written; [`Error::Export`].
@@ -63,17 +64,18 @@ pub fn unpack(
     bytes: &[u8],
     (identity, range): (u128, Range<u64>),
     export: Option<&Export>,
+    stream: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let verify = || {
-        let mut stream = Vec::new();
-        decompressed(bytes).ok()?.take(PART_BYTES_MAX).read_to_end(&mut stream).ok()?;
+        stream.clear();
+        decompressed(bytes).ok()?.take(PART_BYTES_MAX).read_to_end(stream).ok()?;
         let reader = Reader::new(&stream[..]).ok()?;
         let is_expected =
             reader.manifest()?.origin.to == identity && reader.header().to == Some(label(range));
         send::forward(&Job::default(), reader, std::io::sink()).ok()?;
-        is_expected.then_some(stream)
+        is_expected.then_some(())
     };
-    let stream = verify().ok_or(Error::Damaged)?;
+    verify().ok_or(Error::Damaged)?;
     export.map_or(Ok(()), |export| {
         receive::apply(job, export, Reader::new(&stream[..])?, None, false).map(drop)
     })

@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use napi::bindgen_prelude::{Buffer, Either, Result};
@@ -74,6 +74,25 @@ impl HttpConnections {
     }
 }
 
+/// The memory into which parts are decompressed, one after the other.
+#[napi]
+#[derive(Default)]
+pub struct PartBuffer(Arc<Mutex<Vec<u8>>>);
+
+#[napi]
+impl PartBuffer {
+    #[napi(constructor)]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Frees the memory, of whose size the garbage collector knows nothing.
+    #[napi]
+    pub fn close(&mut self) {
+        *self = Self::default();
+    }
+}
+
 /// One object, in the form in which it is stored.
 #[napi]
 pub struct BackupObject {
@@ -81,6 +100,7 @@ pub struct BackupObject {
     key: Option<Arc<Identity>>,
     client: Option<HttpClient>,
     bytes: Arc<Mutex<Vec<u8>>>,
+    stream: Weak<Mutex<Vec<u8>>>,
 }
 
 #[napi]
@@ -91,13 +111,20 @@ impl BackupObject {
         let parse =
             |key: Buffer| Identity::new(&key).map(Arc::new).ok_or_else(|| failure(&"invalid key"));
         let job = Job::background(limit.map(|rate| rate as u64)).into();
-        Ok(Self { job, key: key.map(parse).transpose()?, client: None, bytes: Arc::default() })
+        let key = key.map(parse).transpose()?;
+        Ok(Self { job, key, client: None, bytes: Arc::default(), stream: Weak::new() })
     }
 
     /// Sets the connections that `request` uses.
     #[napi]
     pub fn use_connections(&mut self, connections: &HttpConnections) {
         self.client = Some(connections.0.clone());
+    }
+
+    /// Makes `unpack` use `buffer` instead of new memory. It waits while another object uses it.
+    #[napi]
+    pub fn use_buffer(&mut self, buffer: &PartBuffer) {
+        self.stream = Arc::downgrade(&buffer.0);
     }
 
     /// Makes a running `pack` or `unpack` fail, and frees the object.
@@ -152,9 +179,11 @@ impl BackupObject {
     ) -> Result<Either<ObjectStatus, TransferFailure>> {
         let identity = u128::from_str_radix(&identity, 16).map_err(|error| failure(&error))?;
         let (slot, key) = (self.bytes.clone(), self.key.clone());
+        let stream = self.stream.upgrade().unwrap_or_default();
         run(&self.job, move |job| {
             let (bytes, export) = (open(&slot, key.as_deref())?, export.map(Export::from));
-            shoal_backup::unpack(job, &bytes, (identity, start as u64..end as u64), export.as_ref())
+            let expected = (identity, start as u64..end as u64);
+            shoal_backup::unpack(job, &bytes, expected, export.as_ref(), &mut lock(&stream))
                 .map(|()| DONE)
         })
         .await

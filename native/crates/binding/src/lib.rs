@@ -9,7 +9,7 @@ mod eraser;
 mod rescue;
 mod transfer;
 
-pub use backup_object::{BackupObject, HttpConnections};
+pub use backup_object::{BackupObject, HttpConnections, PartBuffer};
 pub use eraser::Eraser;
 use mimalloc::MiMalloc;
 use napi::bindgen_prelude::{Error, Result, spawn_blocking};

@@ -31,7 +31,7 @@ pub fn backup_object(input: &[u8]) {
     let identity = Identity::new(&[7; 32]).expect("it has 32 bytes");
     let decrypted = identity.decrypt(input);
     let part = decrypted.as_deref().unwrap_or(input);
-    let _ = shoal_backup::unpack(&Job::default(), part, (1, 0..4096), None);
+    let _ = shoal_backup::unpack(&Job::default(), part, (1, 0..4096), None, &mut Vec::new());
 }
 
 /// The input is the record of a logical unit.
