@@ -214,6 +214,10 @@ class ShoalDriver(driver.VolumeDriver):
             return 'Cinder manages it already'
         if found['attachments'] or found['exports']:
             return 'it is attached or exported'
+        # Docker and Podman find a volume by this label, whatever its name, and prune it.
+        if 'docker.name' in found['labels']:
+            return ('it belongs to a container engine; first: '
+                    f'shoal volume label {found["name"]} --remove docker.name')
         return None
 
     def manage_existing_get_size(self, volume, existing_ref):
@@ -256,7 +260,7 @@ class ShoalDriver(driver.VolumeDriver):
         self._api.call('POST', path_of('volumes', found['name'], action), body, same_as(found))
 
     def get_manageable_volumes(self, cinder_volumes, marker, limit, offset, sort_keys, sort_dirs):
-        query = {'prefix': self.configuration.shoal_prefix, **CURRENT}
+        query = {'prefix': self.configuration.shoal_prefix, 'active': 'true', **CURRENT}
         owners, entries = self._owners(cinder_volumes), []
         for found in self._api.call('GET', '/v1/volumes', query=query):
             obstacle = self._obstacle(found, owners)

@@ -334,6 +334,15 @@ class Scenario(unittest.TestCase):
         adopted = adopt('volume-db0', volume_type_id=two)
         self.assertEqual((adopted.size, record_of(adopted)['size']), (2, 2 * GIB))
 
+    def test_no_adoption_from_docker_or_of_a_purged_volume(self):
+        shoal('volume', 'create', 'volume-web', '--size', '1GiB', '--label', 'docker.name=web')
+        self.assertRaisesRegex(exception.CinderException, 'docker.name', adopt, 'volume-web')
+        shoal('volume', 'clone', 'volume-web', 'volume-copy')
+        shoal('volume', 'delete', 'volume-web', '--purge', '--confirm', 'volume-web')
+        listed = MANAGER.get_manageable_volumes(CTX, None, 1000, 0, ['size'], ['asc'])
+        names = [one['reference']['source-name'] for one in listed]
+        self.assertEqual([name for name in names if 'web' in name or 'copy' in name], ['volume-copy'])
+
     def test_bad_input(self):
         def failure(specs, **columns):
             with self.assertRaises(exception.CinderException) as caught:
