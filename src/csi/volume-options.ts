@@ -9,6 +9,11 @@ import { CsiError, toCsiError } from './errors.ts'
 /** The names of the parameters that `parseOptions` reads. */
 export const optionParameters = ['encrypt', 'thick', 'compress', 'iopsMax', 'bandwidthMax']
 
+const limitParameters = {
+  iopsMax: { option: 'iops-max', example: '"5000"' },
+  bandwidthMax: { option: 'bandwidth-max', example: '200Mi' },
+} as const
+
 /** The options of a storage class. */
 export interface VolumeOptions {
   encrypt: boolean
@@ -26,17 +31,30 @@ export function parseOptions(parameters: Record<string, string>): VolumeOptions 
     if (text === 'true' || text === 'false') return text === 'true'
     throw new CsiError('INVALID_ARGUMENT', `${key} must be "true" or "false"`)
   }
-  // A new volume has no limit of its own that `none` could remove.
-  const limit = (key: string) => (parameters[key] === 'none' ? undefined : parameters[key])
   const options = {
     encrypt: flag('encrypt') ?? false,
     thick: flag('thick') ?? false,
     compress: flag('compress'),
-    limits:
-      parseLimits({ 'iops-max': limit('iopsMax'), 'bandwidth-max': limit('bandwidthMax') }) ?? {},
+    limits: { ...parseLimit('iopsMax', parameters), ...parseLimit('bandwidthMax', parameters) },
   }
   checkCompressible(options)
   return options
+}
+
+function parseLimit(key: keyof typeof limitParameters, parameters: Record<string, string>) {
+  const text = parameters[key]
+  // A new volume has no limit of its own that `none` could remove.
+  if (text === undefined || text === 'none') return null
+  const { option, example } = limitParameters[key]
+  try {
+    // Kubernetes writes the unit MiB as Mi.
+    return parseLimits({ [option]: text.replace(/i$/, 'iB') })
+  } catch {
+    throw new CsiError(
+      'INVALID_ARGUMENT',
+      `invalid ${key} "${text}"; use a value such as ${example}`,
+    )
+  }
 }
 
 /**

@@ -113,8 +113,7 @@ export class VolumeService implements Methods {
       params,
       query: current,
     })
-    // The volume of a snapshot may have been deleted, and its name reused.
-    const origin = 'volume_id' in found ? await this.#volumeWithId(found.volume_id) : found
+    const origin = 'volume_id' in found ? await this.#volumeOf(found) : found
     checkCompressible({ compress, encrypt: origin?.encrypted })
     await this.#checkPolicy(policy ?? origin?.policy ?? defaults.policyName, wanted)
     const body = { names: [name], size: chooseSize(range, found.size), ...common }
@@ -125,9 +124,12 @@ export class VolumeService implements Methods {
     return clone!
   }
 
-  async #volumeWithId(id: number): Promise<Volume | undefined> {
+  /** Only a list has a volume that was purged, and only `NAME~ID` finds one in the recycle bin. */
+  async #volumeOf({ volume, volume_id: id }: Reply<'snapshot.show'>): Promise<Volume | undefined> {
     const query = { ...current, after: id - 1, limit: 1 }
-    return (await this.#api.call('volume.list', { query })).find(one => one.id === id)
+    const [listed] = await this.#api.call('volume.list', { query })
+    const found = listed?.id === id ? listed : await orAbsent(this.#show(volume))
+    return found?.id === id ? found : undefined
   }
 
   /** It runs before the volume is created, so that a wrong storage class leaves nothing behind. */

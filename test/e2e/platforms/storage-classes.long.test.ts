@@ -95,6 +95,19 @@ test('a class that cannot be honoured leaves no volume', async () => {
   for (const name of ['a', 'b', 'c']) await failure(show(name), 'not_found')
 })
 
+test('the same holds for a snapshot whose claim was deleted, and after the purge', async () => {
+  const { id } = await create('gone', { policy: 'slow', encrypt: 'true' })
+  await demo.json('p1', 'snapshot', 'create', 'k8s-gone@s')
+  await new VolumeService(limited, 'k8s-').DeleteVolume({ volume_id: 'k8s-gone' })
+  const source = { volume: null, snapshot: { snapshot_id: `k8s-gone~${id}@s` } }
+  for (const isPurged of [false, true]) {
+    if (isPurged) await demo.json('p1', 'volume', 'purge', 'k8s-gone', '--confirm', 'k8s-gone')
+    const text = await refusal(create('d', { compress: 'true' }, source))
+    assert.match(text, /^INVALID_ARGUMENT.*encrypted/)
+    await failure(show('d'), 'not_found')
+  }
+})
+
 test('a copy whose space cannot be reserved stays in progress, so that it is not forgotten', async () => {
   const call = create('huge', { thick: 'true' }, copyOf('plain'), 4096)
   assert.match(await refusal(call), /^ABORTED: k8s-huge lacks an option/)

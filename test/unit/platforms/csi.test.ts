@@ -38,7 +38,8 @@ test('the options of a class are strict, and must go together', () => {
   const limits = { bandwidth_max: 2 ** 20 }
   assert.equal(options, { encrypt: false, thick: true, compress: null, limits })
   assert.throws(() => parseParameters({ encrypt: 'yes' }), /encrypt must be "true" or "false"/)
-  assert.throws(() => parseParameters({ iopsMax: '0' }), /invalid iops-max/)
+  assert.throws(() => parseParameters({ iopsMax: '0' }), /invalid iopsMax "0"/)
+  assert.equal(parseParameters({ bandwidthMax: '1Mi' }).options.limits, limits)
   assert.throws(
     () => parseParameters({ encrypt: 'true', compress: 'true' }),
     /cannot be compressed/,
