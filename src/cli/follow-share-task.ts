@@ -15,15 +15,21 @@ const pollMs = 500
  */
 export async function followShareTask(
   api: ApiClient,
-  { volume: name, id }: Reply<'share.check'>,
+  { volume: name, id, kind }: Reply<'share.check'>,
   note: (text: string) => void,
 ): Promise<NonNullable<Share['last_check']>> {
   for (let noted: string | undefined; ; await sleep(pollMs)) {
     // Unlike `share.show`, a list does not contact the serving peer.
     const share = (await api.call('share.list')).find(one => one.volume === name)
     const outcome = [share?.last_check, share?.last_trim].find(one => one?.id === id)
-    if (!outcome && share?.task?.id !== id)
-      throw new ShoalError('conflict', `share ${name} was disabled or deleted meanwhile`)
+    if (!outcome && share?.task?.id !== id) {
+      throw new ShoalError('conflict', `the ${kind} of share ${name} was cancelled`, {
+        why: share?.task
+          ? `a ${share.task.kind} has replaced it`
+          : 'the share was disabled or deleted',
+        next: 'shoal share list',
+      })
+    }
     const isStarting = share!.state === 'down' && share!.peers.some(one => one.state === 'starting')
     if (outcome?.result === 'failed')
       throw new ShoalError('io', `the maintenance of share ${name} failed on ${outcome.peer}`, {

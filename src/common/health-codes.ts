@@ -114,3 +114,8 @@ export function checkHealthCode(code: string): void {
     data: { invalid_field: 'code' },
   })
 }
+
+/** Returns the first of the findings that reports a disk on which writes fail for lack of space. */
+export function findFullDisk<T extends { code: string }>(findings: readonly T[]): T | undefined {
+  return findings.find(one => ['disk_full', 'disk_tables_full'].includes(one.code))
+}

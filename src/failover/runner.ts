@@ -63,6 +63,8 @@ export class ServiceRunner {
   /** The attachment that was prepared, once a step has seen it. */
   #generation: number | undefined
   #isWorking = false
+  /** Interrupts the last `prepare`, which can take hours. */
+  #preparation: AbortController | undefined
   #isDetaching = false
   /** Facts from before this time do not show the result of the last background operation. */
   #workEndedMs = Number.NEGATIVE_INFINITY
@@ -190,7 +192,9 @@ export class ServiceRunner {
       this.#stage = 'used'
       this.#generation = undefined
       this.#impairment = { error: null, untilMs: 0 }
-      await server.prepare(context).catch(thrown => this.#rethrowFromStart(thrown, facts))
+      this.#preparation = new AbortController()
+      const { signal } = this.#preparation
+      await server.prepare(context, signal).catch(thrown => this.#rethrowFromStart(thrown, facts))
       this.#timeouts = { count: 0, max: firstTimeoutsMax }
       if (this.#stage === 'used') this.#stage = 'prepared'
     })
@@ -210,6 +214,7 @@ export class ServiceRunner {
   async #release(facts: RunnerFacts): Promise<void> {
     const { server, detach, log } = this.#init
     this.#isReady = false
+    this.#preparation?.abort(new ShoalError('conflict', 'its start was interrupted'))
     // A machine that lacks the programs of a service cannot have served it.
     await server.withdraw().catch(thrown => {
       if (facts.isAttached) throw thrown

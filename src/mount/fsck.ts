@@ -20,6 +20,8 @@ export interface FsckRequest {
   repair: boolean
   /** Repair even if the journal cannot be replayed, which loses the changes in it. */
   discardJournal: boolean
+  /** Ends the running tool, and starts no other: the device may be taken away afterwards. */
+  signal: AbortSignal
 }
 
 interface Checker {
@@ -48,13 +50,15 @@ const xfsLogIsDirty = 2
  * Returns the state in which it has left the file system. Without `repair`, only the replay of the journal
  * writes to it. `repaired` means that a second check has found no error.
  * @throws ShoalError `unsupported` for another type or a missing tool; `refused` if a repair would lose
- *   the journal; `io` if a tool fails.
+ *   the journal; `io` if a tool fails; the reason of the signal, once the tool has exited.
  */
 export async function fsck(request: FsckRequest): Promise<'clean' | 'repaired' | 'damaged'> {
-  const { device, type, logPath, discardJournal } = request
+  const { device, type, logPath, discardJournal, signal } = request
+  signal.throwIfAborted()
   const checker = checkerFor(type)
   const log = openSync(logPath, 'w', 0o600)
-  const runWith = (options: string[]) => runLogged([checker.program, ...options, device], log)
+  const runWith = (options: string[]) =>
+    runLogged([checker.program, ...options, device], log, signal)
   const isClean = async () => {
     const status = await runWith(checker.check)
     if (status === 0 || checker.isDamage(status)) return status === 0
@@ -102,12 +106,18 @@ function journalError(): ShoalError {
 }
 
 /** The tool ends with this process, because it would keep the device from a successor. */
-async function runLogged(command: string[], log: number): Promise<number> {
+async function runLogged(command: string[], log: number, signal: AbortSignal): Promise<number> {
+  signal.throwIfAborted()
   writeSync(log, `$ ${command.join(' ')}\n`)
   const child = spawn('setpriv', ['--pdeathsig', 'KILL', ...command], {
     stdio: ['ignore', log, log],
   })
-  const [status, signal] = await once(child, 'exit')
-  if (status === null) throw new ShoalError('io', `${command[0]} was ended by ${signal}`)
+  // After SIGTERM, e2fsck writes what it has changed so far.
+  const stop = () => child.kill('SIGTERM')
+  signal.addEventListener('abort', stop)
+  const [status, killedBy] = await once(child, 'exit')
+  signal.removeEventListener('abort', stop)
+  signal.throwIfAborted()
+  if (status === null) throw new ShoalError('io', `${command[0]} was ended by ${killedBy}`)
   return status
 }

@@ -7,6 +7,7 @@ import type { ApiClient } from '../api/client.ts'
 import type { Reply } from '../api/contract.ts'
 import { poll } from '../common/clock.ts'
 import { type ErrorCode, outageCodes, ShoalError } from '../common/errors.ts'
+import { findFullDisk } from '../common/health-codes.ts'
 import { checkName, isSnapshotName, parseSnapshotName } from '../common/names.ts'
 import { makeDir } from '../common/os/make-dir.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
@@ -302,8 +303,7 @@ export class Mounter {
    * @throws ShoalError if the daemon cannot report the status.
    */
   async fullDiskFinding() {
-    const { reasons } = await this.#api.call('status.show')
-    return reasons.find(one => ['disk_full', 'disk_tables_full'].includes(one.code))
+    return findFullDisk((await this.#api.call('status.show')).reasons)
   }
 
   /** Returns null unless a disk is full. By the time ENOSPC reaches a tool, it may have become EIO. */

@@ -3,6 +3,8 @@
 import { json } from 'node:stream/consumers'
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { findFullDisk } from '../../common/health-codes.ts'
 import { candidateStates } from '../../data/services.ts'
 import { taskResults } from '../../data/share-records.ts'
 import type { AskSessions } from '../../failover/operations/lifecycle.ts'
@@ -203,8 +205,15 @@ export const shareRoutes = {
       }),
       reply: RequestedTaskSchema,
     },
-    input => {
+    async input => {
       const { services, params, body, signal } = input
+      // The owner would refuse too, but only after it has cut the clients off. A snapshot would also
+      // make the overwrites of the share fail.
+      const full = findFullDisk((await services.status()).reasons)
+      if (full) {
+        const message = `share ${params.name} cannot be checked while a disk is full`
+        throw new ShoalError('no_space', message, { why: full.message, next: full.next })
+      }
       const settings = { keep_ms: repairSnapshotMs, lock_ms: null, freeze: false }
       const takeSnapshot = (name: string) =>
         services.snapshots.create({ snapshots: [name], ...settings }, signal)

@@ -23,8 +23,8 @@ export interface Server {
   whyLimited?(): string | null
   /** Returns the requested work for which `prepare` must run again and cut the clients off, or null. */
   offlineWork?(context: ServiceContext): string | null
-  /** Attaches the volume, and makes it ready for `expose`. */
-  prepare(context: ServiceContext): Promise<void>
+  /** Attaches the volume, and makes it ready for `expose`. `signal` interrupts the `offlineWork`. */
+  prepare(context: ServiceContext, signal: AbortSignal): Promise<void>
   /** Lets clients in under the current settings, and returns whether they can connect yet. */
   expose(context: ServiceContext, sizeBytes: number): Promise<boolean>
   /** Returns why the clients of an exposed service get errors, with the remedy, or null. */

@@ -53,30 +53,31 @@ export class ShareMaintenance {
 
   /**
    * Performs a check or a repair on `device`, after `unmount`. A failure of either is its outcome.
-   * @throws ShoalError if the outcome cannot be recorded.
+   * @throws ShoalError if the outcome cannot be recorded; the reason of `signal`, and the request remains.
    */
   async check(
     context: ServiceContext,
     task: ShareTask,
     device: string,
     unmount: () => Promise<void>,
+    signal: AbortSignal,
   ): Promise<void> {
     const { file_system } = context.service.settings.protocol as ShareSettings
-    await this.#perform(context, task, async () => {
+    await this.#perform(context, task, signal, async () => {
       // Writes that fail would interrupt a repair, and the file system might not mount again (rule S5).
       const full = await this.#init.mounter.fullDiskFinding()
       if (full) throw new ShoalError('no_space', full.message, { next: full.next })
       await unmount()
       const type = (await probe(device))?.type ?? file_system
-      return withLock(this.#init.name, () => this.#fsck(task, device, type))
+      return withLock(this.#init.name, () => this.#fsck(task, device, type, signal))
     })
   }
 
-  async #fsck(task: ShareTask, device: string, type: string): Promise<Result> {
+  async #fsck(task: ShareTask, device: string, type: string, signal: AbortSignal): Promise<Result> {
     const { mountPoint: dir, logPath } = this.#init
     makeDir(dir)
     const mode = { repair: task.kind === 'repair', discardJournal: task.discards_journal }
-    const result = await fsck({ device, type, dir, logPath, ...mode })
+    const result = await fsck({ device, type, dir, logPath, signal, ...mode })
     const messages = {
       clean: 'the file system has no errors',
       damaged: `the file system has errors; see ${logPath}`,
@@ -91,7 +92,7 @@ export class ShareMaintenance {
     if (task?.kind !== 'trim' || this.#trim) return
     this.#trim = new AbortController()
     const { signal } = this.#trim
-    void this.#perform(context, task, () => trim(this.#init.mountPoint, signal), signal)
+    void this.#perform(context, task, signal, () => trim(this.#init.mountPoint, signal))
       .catch(err => this.#init.log.debug({ err }, 'a trim will be repeated'))
       .finally(() => {
         this.#trim = undefined
@@ -106,14 +107,14 @@ export class ShareMaintenance {
   async #perform(
     { state, service }: ServiceContext,
     { id }: ShareTask,
+    signal: AbortSignal,
     work: () => Promise<Result>,
-    signal?: AbortSignal,
   ): Promise<void> {
     const { cluster, log, name } = this.#init
     const { epoch } = service
     if (this.#last?.id !== id || this.#last.epoch !== epoch) {
       const result = await work().catch(failure)
-      signal?.throwIfAborted()
+      signal.throwIfAborted()
       log.info({ share: name, ...result }, 'the maintenance of a share has ended')
       this.#last = { id, epoch, result }
     }

@@ -98,7 +98,7 @@ export class ShareServer implements Server {
     return requestedCheck(context) ? 'it is checking the file system' : null
   }
 
-  async prepare(context: ServiceContext): Promise<void> {
+  async prepare(context: ServiceContext, signal: AbortSignal): Promise<void> {
     const { service } = context
     const { attach, mountParent } = this.#init
     if (!service.has_served) await this.#address.refuseIfInUse()
@@ -109,7 +109,13 @@ export class ShareServer implements Server {
     const task = requestedCheck(context)
     if (task) {
       await this.withdraw()
-      await this.#maintenance.check(context, task, await attach(), () => this.release(false))
+      await this.#maintenance.check(
+        context,
+        task,
+        await attach(),
+        () => this.release(false),
+        signal,
+      )
     }
     await this.#mount(context).catch(thrown => this.#rethrowFromMount(thrown))
     await this.#volume.createDirs()

@@ -1,12 +1,15 @@
 // Uses and maintains shares under a real daemon, with the user-space clients of libnfs and Samba. The cases
 // continue from each other. test/vm/services covers real devices, the kernel's clients and fail-over.
-import { chownSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { chownSync, existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { usageOf } from '../../../src/mount/bind-mounts.ts'
 import { before } from '../../helpers/before.ts'
+import { qemuIo } from '../../helpers/clients/qemu-io.ts'
+import { exportAt } from '../../helpers/cluster/api.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { isolate, ShareHost } from '../../helpers/shares/share-host.ts'
 import { until } from '../../helpers/until.ts'
 
@@ -88,6 +91,12 @@ test('a named stream is stored with its file', async () => {
   await windows('office', users.alice, 'write', 'newer.exe:Zone.Identifier', 'ZoneId=3')
   assert.is(await windows('office', users.audit, 'read', 'newer.exe:Zone.Identifier'), 'ZoneId=3')
   assert.is(await windows('office', users.audit, 'read', 'newer.exe'), 'MZ')
+  const oversized = windows('office', users.alice, 'write', 'older.exe:big', 'x'.repeat(70_000))
+  assert.match(
+    await failure(oversized),
+    'NTSTATUSError',
+    'one that does not fit is not cut silently',
+  )
 })
 
 test('clones of ext4 and XFS are served beside their origins, and diverge from them', async () => {
@@ -121,7 +130,7 @@ test('a trim frees the blocks of a deleted file', async () => {
 // Growing a mounted ext4 needs CAP_SYS_RESOURCE, which a container may lack.
 test('a share grows with its volume, and keeps its users', async () => {
   const dir = await host.dataDirOf('office')
-  await host.shoal('volume resize office 600MiB')
+  await host.shoal('volume resize office 600MiB --confirm office')
   await until('the growth', async () => (await usageOf(dir)).bytes.total > 500 * mib)
   assert.is(await windows('office', users.alice, 'read', 'newer.exe'), 'MZ')
 })
@@ -160,6 +169,37 @@ test('a share that cannot be mounted is repaired, and loses its journal only on 
   assert.match(await refusal('share check docs --repair'), 'add --discard-journal')
   assert.match(await host.shoal('share check docs --repair --discard-journal'), 'was repaired')
   await until('the server', async () => (await nfsRead('docs', 'file')) === passwd)
+})
+
+test('disabling a share ends its repair at once, so that the peer need not be fenced', async () => {
+  // The tool never ends by itself, as on a large file system.
+  writeFileSync('/run/slow-e2fsck', '#!/bin/sh\necho $$ >/run/e2fsck.pid\nexec sleep infinity\n', {
+    mode: 0o755,
+  })
+  await tool('mount', '--bind', '/run/slow-e2fsck', '/usr/sbin/e2fsck')
+  const repair = refusal('share check docs --repair --force')
+  await until('the tool', async () => readFileSync('/run/e2fsck.pid', 'utf8').endsWith('\n'))
+  await tool('umount', '--lazy', '/usr/sbin/e2fsck')
+  await host.shoal('share set docs --disable')
+  assert.not.ok(existsSync(`/proc/${readFileSync('/run/e2fsck.pid', 'utf8').trim()}`))
+  assert.match(await repair, 'the repair of share docs was cancelled')
+  await host.shoal('share set docs --enable')
+  await until('the server', async () => (await nfsRead('docs', 'file')) === passwd)
+})
+
+test('a full pool refuses a repair before it takes a snapshot or stops the server', async () => {
+  await host.shoal('volume create ballast --size 128MiB --policy one')
+  const { uri } = await exportAt(host.api, 'ballast', { limitMs: hangGuardMs })
+  await failure(qemuIo(uri, 'write -P 1 0 128M'))
+  await until('the finding', async () => (await codes()).includes('disk_full'))
+  const observe = async () => [
+    (await host.api.call('volume.show', { params: { name: 'office' } })).snapshots,
+    await tool('pgrep', '--oldest', 'smbd'),
+  ]
+  const before = await observe()
+  const stderr = await refusal('share check office --repair --force')
+  assert.equal(await observe(), before)
+  assert.match(stderr, 'cannot be checked while a disk is full')
 })
 
 test.run()

@@ -23,6 +23,8 @@ class Recorded {
   impairment: string | null = null
   isRepairable = false
   offlineWork: string | null = null
+  /** The signal of the last `prepare`. */
+  signal: AbortSignal | undefined
   /** The error of the last step. */
   error: string | null = null
   facts: Partial<RunnerFacts> = {}
@@ -44,10 +46,13 @@ class Recorded {
       whyImpaired: async () => this.impairment,
       isRepairable: async () => this.isRepairable,
       offlineWork: () => this.offlineWork,
-      prepare: record(
-        'prepare',
-        setDevice({ state: 'active', generation: 1, size_bytes: 2 ** 30 }),
-      ),
+      prepare: (_: ServiceContext, signal: AbortSignal) => {
+        this.signal = signal
+        return record(
+          'prepare',
+          setDevice({ state: 'active', generation: 1, size_bytes: 2 ** 30 }),
+        )()
+      },
       expose: record('expose', () => true),
       withdraw: record('withdraw', () => undefined),
       release: record('release', () => undefined),
@@ -130,6 +135,19 @@ test('a stopped file system is mounted again once that can work, and less often 
   assert.is(await repairsIn(240), 3, 'after 30, 60 and 120 s')
   one.impairment = null
   assert.equal([await repairsIn(600), one.error], [0, null])
+})
+
+test('offline work outlasts a silent leader, but not the loss of the service', async () => {
+  const one = await serving()
+  one.offlineWork = 'it is checking the file system'
+  one.behaviour.prepare = hang
+  await one.steps(2)
+  one.facts = { confirmation: 'expired' }
+  await one.steps(2)
+  assert.not.ok(one.signal!.aborted)
+  one.facts = { isOwner: false }
+  await one.steps(1)
+  assert.ok(one.signal!.aborted)
 })
 
 test('offline work prepares the volume again without a detach, and is named meanwhile', async () => {
