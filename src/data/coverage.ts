@@ -1,7 +1,6 @@
 // Determines how each volume is protected by schedules and mirrors, and whether that works, as a pure
 // function of the cluster state. `shoal schedule status`, the health findings and the metrics share it.
 import { formatDuration, formatInterval } from '../common/duration.ts'
-import { scheduleLabel } from '../common/labels.ts'
 import {
   type NamedSchedule,
   namedSchedules,
@@ -11,6 +10,8 @@ import {
   snapshotsBy,
   unitsOf,
 } from './named-schedules.ts'
+import { isOfOwnSchedule } from './own-schedules.ts'
+import { pendingConversionOf } from './pending-conversions.ts'
 import { hasMissedTwo, isMirrorLate, snapshotWith } from './sites.ts'
 import {
   type BackupJobRecord,
@@ -122,9 +123,7 @@ function ownProtections(
   nowMs: number,
 ): Protection[] {
   const snapshots = volume.schedules.map(({ every_ms }): Protection => {
-    const own = volume.tree.snapshots.filter(
-      one => one.schedule_ms === every_ms && !(scheduleLabel in one.labels),
-    )
+    const own = volume.tree.snapshots.filter(one => isOfOwnSchedule(one, every_ms))
     const verdict = stallOf(own, nowMs) ?? snapshotVerdict(own, every_ms, nowMs)
     return { kind: 'snapshot', name: `every ${formatInterval(every_ms)}`, ...verdict }
   })

@@ -1,10 +1,9 @@
 // Decides which snapshots are due and which have expired, as a pure function of the cluster state
 // and the time. The leader's `SnapshotScheduler` proposes the result. A stale plan is harmless: the
 // cluster rejects a name that is taken, and the deletion of a locked or attached snapshot.
-import { formatInterval } from '../../common/duration.ts'
-import { scheduleLabel } from '../../common/labels.ts'
 import { isLocked } from '../../data/locks.ts'
 import { hasKeptSnapshots } from '../../data/lookups.ts'
+import { isOfOwnSchedule, scheduledPrefix } from '../../data/own-schedules.ts'
 import { heldSnapshots, reservedVolumes } from '../../data/sites.ts'
 import {
   type ClusterState,
@@ -92,11 +91,6 @@ function dueSnapshots(
   })
 }
 
-/** Returns the text with which the names of a schedule's snapshots begin. */
-export function scheduledPrefix(everyMs: number): string {
-  return `auto-${formatInterval(everyMs)}-`
-}
-
 /** Returns a name with the time in UTC, as in `auto-1h-20300131-140000`. Names sort by time. */
 function scheduledName(everyMs: number, timeMs: number): string {
   const time = new Date(timeMs).toISOString().slice(0, 19)
@@ -116,7 +110,7 @@ function expiredSnapshots(volume: VolumeRecord, nowMs: number): SnapshotRecord[]
  * an outage does not age the existing ones out. The newest is always kept.
  */
 function surplusOf({ every_ms, keep }: ScheduleRecord, all: SnapshotRecord[]): SnapshotRecord[] {
-  const own = all.filter(one => one.schedule_ms === every_ms && !(scheduleLabel in one.labels))
+  const own = all.filter(one => isOfOwnSchedule(one, every_ms))
   const kept = new Set(
     keep.flatMap(([periodMs, count]) => {
       const periods = Map.groupBy(own, one => Math.floor(one.created_ms / periodMs))

@@ -8,7 +8,8 @@ import type { Loop, Loops } from '../../common/loop.ts'
 import { formatSize } from '../../common/units.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { isLocked } from '../../data/locks.ts'
-import { namedSchedules } from '../../data/named-schedules.ts'
+import { namedSchedules, selects } from '../../data/named-schedules.ts'
+import { isOfOwnSchedule } from '../../data/own-schedules.ts'
 import { readersOf } from '../../data/readers.ts'
 import { heldSnapshots, reservedVolumes } from '../../data/sites.ts'
 import {
@@ -190,12 +191,16 @@ function roughly(report: SpaceReport): string {
   )
 }
 
-/** The snapshots that wait for a backup, and the members of a group, do not count. */
-function isScheduled(state: ClusterState, { labels, schedule_ms }: SnapshotRecord): boolean {
-  const name = labels[scheduleLabel]
-  if (name === undefined) return schedule_ms !== null
+/**
+ * Returns whether a schedule would delete a snapshot in time anyway. Those that wait for a backup, and
+ * the members of a group, do not count.
+ */
+function isScheduled(state: ClusterState, volume: VolumeRecord, snapshot: SnapshotRecord): boolean {
+  const name = snapshot.labels[scheduleLabel]
+  if (name === undefined)
+    return volume.schedules.some(one => isOfOwnSchedule(snapshot, one.every_ms))
   const schedule = namedSchedules.get(state, name)
-  return schedule?.target === null && !schedule.group
+  return schedule?.target === null && !schedule.group && selects(state, schedule, volume)
 }
 
 /** Returns the scheduled snapshots that nothing depends on, oldest first. `nowMs` is the cluster time. */
@@ -209,7 +214,7 @@ function droppableSnapshots(
   const cloned = new Set(state.volumes.map(one => one.parent?.snapshot))
   return snapshotsOf(volume).filter(
     one =>
-      isScheduled(state, one) &&
+      isScheduled(state, volume, one) &&
       !isLocked(one, expiryTimeMs(state, nowMs)) &&
       !cloned.has(one.id) &&
       !held.has(`${volume.id}/${one.identity}`) &&

@@ -4,6 +4,7 @@ import { formatInterval } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { refuseIfAttached } from '../../data/held-elsewhere.ts'
 import { findSnapshot, findVolume } from '../../data/lookups.ts'
+import { scheduledPrefix } from '../../data/own-schedules.ts'
 import {
   type ClusterState,
   isActive,
@@ -12,7 +13,6 @@ import {
   type VolumeRecord,
 } from '../../data/state.ts'
 import { refuseIfReceiving } from '../../data/transfer-exports.ts'
-import { scheduledPrefix } from '../snapshots/housekeeping.ts'
 
 /** The identities of a stream's base, if it has one, and of its end snapshot. */
 export interface Identities {

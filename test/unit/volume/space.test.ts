@@ -11,6 +11,7 @@ import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.t
 
 const test = suite('space')
 const [MiB, GiB] = [2 ** 20, 2 ** 30]
+const hourMs = 3_600_000
 const db = { params: { name: 'db' } }
 let fixture: ApiFixture
 
@@ -33,21 +34,24 @@ test.before.each(async () => {
 test.after.each(() => fixture.close())
 
 const volume = () => fixture.data.state!.volumes[0]!
-const names = () => volume().tree.snapshots.map(one => one.name)
+const names = () => volume().tree.snapshots.map(one => one.name.replace('-1h-', ''))
 const reason = async (code: string) =>
   (await fixture.api.call('status.show')).reasons.find(one => one.code === code)
 
-/** Returns a chain with a snapshot on every layer but the top. Those named `auto…` are scheduled. */
+/**
+ * Returns a chain with a snapshot on every layer but the top. The volume's own schedule has taken those
+ * named `auto…`, and a named one those named `kept…`, which have lost their label.
+ */
 function chain(first: number, all: string[]): VolumeRecord['tree'] {
   const ids = [first, ...all.map((_, index) => first + index + 1)]
   const times = { created_ms: 1, expires_ms: null, locked_until_ms: null }
   const snapshots = all.map((name, index): SnapshotRecord => {
     const id = index + 1
-    const schedule_ms = name.startsWith('auto') ? 3_600_000 : null
+    const schedule_ms = /^(auto|kept)/.test(name) ? hourMs : null
     const identity = `${id}`.padStart(32, '0')
     const fields = {
       id,
-      name,
+      name: name.replace('auto', 'auto-1h-'),
       identity,
       group: id,
       layer: ids[index]!,
@@ -61,7 +65,10 @@ function chain(first: number, all: string[]): VolumeRecord['tree'] {
 }
 
 function giveSnapshots(...all: string[]): Promise<void> {
-  return fixture.mutate(() => Object.assign(volume(), { tree: chain(volume().lineage, all) }))
+  const schedules = [{ every_ms: hourMs, keep: [[hourMs, 24]], lock_ms: null }]
+  return fixture.mutate(() =>
+    Object.assign(volume(), { schedules, tree: chain(volume().lineage, all) }),
+  )
 }
 
 function limit(snapshot_space_max: string | null) {
@@ -95,6 +102,18 @@ test('at its limit a volume loses its oldest scheduled snapshots, and no others'
     `shoal_volume_snapshot_bytes{volume="db"} ${3 * MiB}\n`,
   )
   assert.is((await limit(null)).snapshot_space_max, '50%')
+})
+
+test('a limit spares a snapshot that was taken out of its schedule, or has outlived it', async () => {
+  await giveSnapshots('kept1', 'auto1', 'auto2', 'auto3')
+  await limit('3MiB')
+  await fixture.services.spaceWatch.pass()
+  assert.equal(names(), ['kept1', 'auto2', 'auto3'])
+  await giveSnapshots('auto1', 'auto2', 'auto3', 'auto4')
+  await fixture.api.call('schedule.remove', db)
+  await limit('2MiB')
+  await fixture.services.spaceWatch.pass()
+  assert.is(names().length, 4)
 })
 
 test('if dropping them cannot help, they stay, and new snapshots wait', async () => {
