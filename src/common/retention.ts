@@ -2,15 +2,18 @@
 import { formatInterval, parseDuration } from './duration.ts'
 import { ShoalError } from './errors.ts'
 
+/** A tier of a retention: the first point of each of `count` periods is kept. */
+export interface Tier {
+  period_ms: number
+  count: number
+}
+
 /**
  * Returns one tier per duration. The shortest duration keeps every snapshot; each longer one keeps a
  * snapshot per unit, so `7d` is one for each of seven days.
  * @throws ShoalError `usage`, also for minutes that were probably meant as months.
  */
-export function parseRetention(
-  text: string,
-  everyMs: number,
-): { period_ms: number; count: number }[] {
+export function parseRetention(text: string, everyMs: number): Tier[] {
   const parts = text
     .split(',')
     .map(part => part.trim())
@@ -63,4 +66,18 @@ export function parseBackupRetention(
 export function formatBackupRetention(rules: ReturnType<typeof parseBackupRetention>): string {
   const tiers = rules.tiers.map(one => `${one.count} x ${formatInterval(one.period_ms)}`)
   return [formatInterval(rules.keep_ms), ...tiers].join(', ')
+}
+
+/** Returns whether `next` might delete what `previous` keeps. */
+export function keepsLess(previous: Tier[], next: Tier[]): boolean {
+  const covers = (old: Tier, tier: Tier) =>
+    old.period_ms % tier.period_ms === 0 && tier.period_ms * tier.count >= old.period_ms * old.count
+  return previous.some(old => !next.some(tier => covers(old, tier)))
+}
+
+/** Describes the effect on the volumes that a schedule `shortens`, as in "This will ...", if there are any. */
+export function describeShortening(shortens: readonly string[]): string | undefined {
+  if (shortens.length === 0) return undefined
+  const others = shortens.length > 3 ? ` and ${shortens.length - 3} more volumes` : ''
+  return `delete older snapshots or backups of ${shortens.slice(0, 3).join(', ')}${others}`
 }

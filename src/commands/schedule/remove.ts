@@ -4,7 +4,9 @@ import { ifExistsFlag } from '../../cli/repeatable.ts'
 
 export default class NamedScheduleRemove extends ShoalCommand {
   static override summary = 'Remove a named schedule'
-  static override description = 'Its snapshots and backups are kept, and no longer expire.'
+  static override description =
+    'Its snapshots and backups are kept. If another schedule backs a volume up to the same target, ' +
+    'its backups expire as they would have; otherwise they no longer expire.'
   static override examples = ['<%= config.bin %> schedule remove nightly']
   static override args = { name: Args.string({ required: true, description: 'schedule name' }) }
   static override flags = ifExistsFlag

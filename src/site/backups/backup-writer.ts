@@ -57,7 +57,7 @@ import {
 } from './layout.ts'
 import { missingBackup } from './missing.ts'
 import { mergeRanges, type Range } from './ranges.ts'
-import { jobScheduleOf } from './retention.ts'
+import { jobScheduleOf, recordedRules } from './retention.ts'
 import { settingsOf } from './settings.ts'
 import type { Targets } from './targets.ts'
 
@@ -283,6 +283,7 @@ function manifestOf(
   { stored_bytes, data_bytes }: Sizes,
 ): Manifest {
   const groupSize = queuedBackupOf(to)?.groupSize ?? 1
+  const retention = recordedRules(schedulesIn(state)(job))
   return {
     format: 1,
     ...id,
@@ -295,6 +296,7 @@ function manifestOf(
     stored_bytes,
     ...(isEncrypted(volume) && { volume_encrypted: true }),
     settings: settingsOf(state, volume, job.schedule),
+    ...(retention.length > 0 && { retention }),
     ...(groupSize > 1 && { group_size: groupSize }),
     volume_id: volume.id,
     snapshot_id: to.id,

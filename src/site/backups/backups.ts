@@ -37,7 +37,7 @@ import { type JobView, jobView } from '../mirrors/mirror-view.ts'
 import type { Archive, Chain } from './archive.ts'
 import { backupDueMs, backupStep, isSuspended } from './backup-writer.ts'
 import { DamageLog, damagedIn } from './damage.ts'
-import { ownBackups } from './expiry.ts'
+import { ownBackups, refuseUnrecordedEnd } from './expiry.ts'
 import { planInPlace } from './in-place.ts'
 import {
   type BackupId,
@@ -284,6 +284,7 @@ export class Backups {
         next: 'list the schedules: shoal backup schedule list',
       })
     }
+    await refuseUnrecordedEnd(state, job, () => this.#targets.open(target))
     await this.#context.cluster.propose(backupStep(job, { step: 'schedule', schedule: null }))
   }
 

@@ -1,12 +1,16 @@
 // Deletes the backups that a schedule no longer keeps, and extends the locks of the others. `retention.ts`
 // decides which those are.
+import { ShoalError } from '../../common/errors.ts'
+import { keepsLess } from '../../common/retention.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import type { ClusterState } from '../../data/state.ts'
+import { backupSchedulesIn } from '../../data/named-schedules.ts'
+import { volumeById } from '../../data/sites.ts'
+import { type BackupJobRecord, type ClusterState, isActive } from '../../data/state.ts'
 import type { Archive } from './archive.ts'
 import type { Entry } from './catalog.ts'
 import { DamageLog, damagedIn } from './damage.ts'
 import { type BackupId, clusterTag, isFrom } from './layout.ts'
-import { expiredPositions, keptBackups, type RetentionRules } from './retention.ts'
+import { expiredPositions, keptBackups, type RetentionRules, tiersOf } from './retention.ts'
 
 /** Returns the backups of a volume to which retention applies: those that this cluster has written. */
 export async function ownBackups(
@@ -16,6 +20,37 @@ export async function ownBackups(
 ): Promise<Entry[]> {
   const all = await archive.catalog(volume, damagedIn(state, archive.name))
   return all.filter(one => one.chain.includes(clusterTag(state.cluster_id)))
+}
+
+/**
+ * Checks that the backups outlive the job's own schedule, which they do once a manifest has recorded it.
+ * @throws ShoalError `would_lose_data` if a named schedule would delete those of release 1.0 early.
+ */
+export async function refuseUnrecordedEnd(
+  state: ClusterState,
+  job: BackupJobRecord,
+  open: () => Promise<Archive>,
+): Promise<void> {
+  const [volume, named] = [volumeById(state, job.volume), backupSchedulesIn(state)(job)]
+  if (named.length === 0 || !isActive(volume)) return
+  if (
+    !keepsLess(
+      tiersOf(job.schedule!),
+      named.flatMap(one => one.keep),
+    )
+  )
+    return
+  const newest = (await ownBackups(state, await open(), volume.name)).at(-1)?.manifest
+  const isFromLevel1 = newest && newest.volume_id === undefined
+  if (!isFromLevel1) return
+  throw new ShoalError(
+    'would_lose_data',
+    `schedule ${named[0]!.name} would delete older backups of ${volume.name}`,
+    {
+      why: 'release 1.0 has taken them, and has not recorded for how long they are kept',
+      next: `record that with a new backup, then try again: shoal backup create ${volume.name} --to ${job.target} --wait`,
+    },
+  )
 }
 
 /**

@@ -1,5 +1,6 @@
 // The names and the manifests of the objects in a backup target, and what follows from them
 // (docs/internals/formats/backup-target.md). These are pure functions.
+import type { BackupSchedule } from '../../data/state.ts'
 import { timeStamp } from '../job.ts'
 import type { ObjectEntry } from './bucket.ts'
 import type { Range } from './ranges.ts'
@@ -28,6 +29,13 @@ export interface Changes {
   ranges: Range[]
 }
 
+/** The part of a schedule that selects the backups to keep. */
+export interface RetentionRules
+  extends Pick<BackupSchedule, 'every_ms' | 'keep_ms' | 'tiers' | 'keep_min'> {
+  /** Absent for the volume's own schedule. */
+  name?: string
+}
+
 /** The object that is written last, and makes a backup complete. Sizes are in bytes. */
 export interface Manifest extends BackupId {
   format: 1
@@ -42,6 +50,8 @@ export interface Manifest extends BackupId {
   /** Present if the volume was encrypted. A restore then encrypts the new volume by default. */
   volume_encrypted?: true
   settings?: VolumeSettings | undefined
+  /** The schedules that backed the volume up to this target at the time, if there were any. */
+  retention?: RetentionRules[]
   /** Present if this many volumes were captured at one instant. Their backups have the same name. */
   group_size?: number
   /** The IDs in its cluster, by which a restore recognizes a renamed volume and its latest name. */
@@ -84,6 +94,11 @@ export function backupsIn(entries: readonly ObjectEntry[]): BackupId[] {
     })
 }
 
+function isValidRetention({ every_ms, keep_ms, tiers }: RetentionRules): boolean {
+  const arePairs = (tiers ?? []).every(tier => tier.length === 2)
+  return arePairs && [every_ms, keep_ms, ...(tiers ?? []).flat()].every(Number.isSafeInteger)
+}
+
 /** Returns the manifest in `text`, or null if it is invalid or belongs to another backup. */
 export function parseManifest(text: string | null, id: BackupId): Manifest | null {
   try {
@@ -92,7 +107,8 @@ export function parseManifest(text: string | null, id: BackupId): Manifest | nul
       /^[0-9a-f]{32}$/.test(found.identity) &&
       [found.size, found.stored_bytes, found.data_bytes ?? 0].every(Number.isSafeInteger) &&
       [512, 4096].includes(found.block_size) &&
-      Number.isFinite(Date.parse(found.taken_at))
+      Number.isFinite(Date.parse(found.taken_at)) &&
+      (found.retention ?? []).every(isValidRetention)
     return isValid && found.format === 1 && manifestKey(found) === manifestKey(id) ? found : null
   } catch {
     return null

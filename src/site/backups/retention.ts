@@ -1,18 +1,22 @@
 // Decides which backups of one volume a schedule keeps. It never reads the present time: it counts the
 // periods that have a backup, so neither a pause nor a wrong clock makes a backup expire.
+import { isDeepStrictEqual } from 'node:util'
+import type { Tier } from '../../common/retention.ts'
 import type { NamedSchedule } from '../../data/named-schedules.ts'
 import type { BackupSchedule } from '../../data/state.ts'
 import type { Entry } from './catalog.ts'
-import { type Position, timeIn } from './layout.ts'
+import { type Position, type RetentionRules, timeIn } from './layout.ts'
 
-/** The rules by which a backup is kept. A `base` is one that a kept backup builds on. */
-export const keepReasons = ['pinned', 'recent', 'tier', 'minimum', 'base'] as const
+export type { RetentionRules }
+
+/**
+ * The rules by which a backup is kept. `other` is the retention of another schedule, which may have ended.
+ * A `base` is one that a kept backup builds on.
+ */
+export const keepReasons = ['pinned', 'recent', 'tier', 'minimum', 'other', 'base'] as const
 
 /** One of `keepReasons`. */
 export type KeepReason = (typeof keepReasons)[number]
-
-/** The part of a schedule that selects the backups to keep. */
-export type RetentionRules = Pick<BackupSchedule, 'every_ms' | 'keep_ms' | 'tiers' | 'keep_min'>
 
 /** The number of intact backups that is kept, unless the schedule names another. */
 export const defaultKeepMin = 3
@@ -26,8 +30,9 @@ export function defaultFullEveryMs({ keep_ms, tiers }: RetentionRules): number {
 }
 
 /** Returns what a named schedule means for the job of each of its volumes. */
-export function jobScheduleOf({ keep, ...named }: NamedSchedule): BackupSchedule {
+export function jobScheduleOf({ keep, ...named }: NamedSchedule): BackupSchedule & RetentionRules {
   const rules: RetentionRules = {
+    name: named.name,
     every_ms: named.every_ms,
     keep_ms: keep[0]!.period_ms * keep[0]!.count,
     tiers: keep.slice(1).map(one => [one.period_ms, one.count]),
@@ -35,6 +40,22 @@ export function jobScheduleOf({ keep, ...named }: NamedSchedule): BackupSchedule
   }
   const full_every_ms = named.full_every_ms ?? defaultFullEveryMs(rules)
   return { ...rules, full_every_ms, limit: named.limit }
+}
+
+/** Returns a retention as tiers, of which the first keeps everything. */
+export function tiersOf({ every_ms, keep_ms, tiers }: RetentionRules): Tier[] {
+  const further = (tiers ?? []).map(([period_ms, count]) => ({ period_ms, count }))
+  return [{ period_ms: every_ms, count: Math.ceil(keep_ms / every_ms) }, ...further]
+}
+
+/** Returns what a manifest records of the schedules under which its backup is taken. */
+export function recordedRules(schedules: readonly RetentionRules[]): RetentionRules[] {
+  return schedules.map(({ name, every_ms, keep_ms, tiers }) => ({
+    ...(name !== undefined && { name }),
+    every_ms,
+    keep_ms,
+    tiers: tiers ?? [],
+  }))
 }
 
 /** Returns the backups that any of the schedules keeps, each with its first reason. `all` are oldest first. */
@@ -51,6 +72,7 @@ export function keptBackups(
     ['recent', byRule(recent)],
     ['tier', byRule(firstOfTiers)],
     ['minimum', schedules.flatMap(rules => intact.slice(-(rules.keep_min ?? defaultKeepMin)))],
+    ['other', endedSchedules(all, schedules).flatMap(ended => keptByEnded(all, ended))],
   ]
   const kept = new Map<Entry, KeepReason>()
   for (const [reason, entries] of selected)
@@ -80,6 +102,47 @@ export function expiredPositions(
     const hasExpired = sequence === 0 || members.some(one => one.sequence >= sequence)
     return hasExpired ? [{ volume, chain, sequence }] : []
   })
+}
+
+/** A schedule that no longer covers the volume, and the index of the last backup that records it. */
+interface Ended {
+  rules: RetentionRules
+  last: number
+}
+
+/** Without any schedule nothing expires, and no lock is extended. */
+function endedSchedules(all: readonly Entry[], schedules: readonly RetentionRules[]): Ended[] {
+  if (schedules.length === 0) return []
+  const byName = new Map<string | undefined, Ended>()
+  for (const [last, { manifest }] of all.entries())
+    for (const rules of manifest?.retention ?? []) byName.set(rules.name, { rules, last })
+  for (const { name } of schedules) byName.delete(name)
+  return [...byName.values()]
+}
+
+/**
+ * Returns the backups that a schedule kept at its end, and that are not yet older than its retention
+ * (decision 0094). Periods cannot be counted here, because the other schedules may keep none of the later
+ * ones. The age refers to the oldest of the few newest backups, so one wrong time deletes nothing.
+ */
+function keptByEnded(all: readonly Entry[], { rules, last }: Ended): Entry[] {
+  const newest = all.filter(one => one.isIntact).slice(-defaultKeepMin)
+  const referenceMs = Math.min(...[...newest, all.at(-1)!].map(one => timeIn(one.snapshot)))
+  const within = (spanMs: number) => (one: Entry) => referenceMs - timeIn(one.snapshot) <= spanMs
+  const earlier = all.slice(0, last + 1)
+  const selected = new Set(
+    [earlier, earlier.filter(one => one.isIntact)].flatMap(entries => [
+      ...recent(entries, rules).filter(within(rules.keep_ms)),
+      ...(rules.tiers ?? []).flatMap(tier =>
+        firstOfTiers(entries, { ...rules, tiers: [tier] }).filter(within(tier[0] * tier[1])),
+      ),
+    ]),
+  )
+  const kept = earlier.filter(one => selected.has(one))
+  if (kept.length === 0) return []
+  // The rules must stay on record for as long as they keep a backup.
+  const isRecorded = kept.at(-1)!.manifest?.retention?.some(one => isDeepStrictEqual(one, rules))
+  return isRecorded ? kept : [...kept, all[last]!]
 }
 
 /** The newest period is not counted, because it has only just begun. */

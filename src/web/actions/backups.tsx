@@ -144,7 +144,7 @@ export function unscheduleBackups({ volume, target }: Reply<'backup.schedule'>):
     label: 'Remove schedule',
     title: `Stop backing ${volume} up to ${target}`,
     role: 'admin',
-    description: 'Its backups are kept, and no longer expire.',
+    description: 'Its backups are kept. They expire only while another schedule uses this target.',
     command: () => `shoal backup schedule remove ${volume} --to ${target}`,
     run: async client => {
       await client.call('backup.unschedule', { params: { volume, target } })

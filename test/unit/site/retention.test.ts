@@ -3,11 +3,12 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { parseBackupRetention } from '../../../src/common/retention.ts'
 import type { Entry } from '../../../src/site/backups/catalog.ts'
-import { nextChain } from '../../../src/site/backups/layout.ts'
+import { type Manifest, nextChain } from '../../../src/site/backups/layout.ts'
 import {
   expiredPositions,
   keptBackups,
   type RetentionRules,
+  recordedRules,
 } from '../../../src/site/backups/retention.ts'
 import { timeStamp } from '../../../src/site/job.ts'
 
@@ -18,11 +19,11 @@ const startMs = Date.parse('2030-01-03T00:00:00Z')
 /** A target with the daily backups of one volume. */
 class History {
   entries: (Entry & { day: number })[] = []
-  readonly #rules: RetentionRules
+  schedules: RetentionRules[]
   readonly #chainLength: number
 
   constructor(keepDays: number, chainLength: number, more: Partial<RetentionRules> = {}) {
-    this.#rules = { every_ms: dayMs, keep_ms: keepDays * dayMs, ...more }
+    this.schedules = [{ every_ms: dayMs, keep_ms: keepDays * dayMs, ...more }]
     this.#chainLength = chainLength
   }
 
@@ -46,7 +47,7 @@ class History {
       const entry = { volume: 'db', snapshot: name, manifest: null, day, ...position }
       this.entries.push({ ...entry, ...known, ...fields })
       const older = [...new Set(this.entries.map(one => one.chain))].slice(0, -1)
-      for (const start of expiredPositions('db', older, this.entries, [this.#rules]))
+      for (const start of expiredPositions('db', older, this.entries, this.schedules))
         this.entries = this.entries.filter(
           one => one.chain !== start.chain || one.sequence < start.sequence,
         )
@@ -61,6 +62,33 @@ const range = (first: number, last: number) =>
 test('every backup is kept for the whole time, with those that it builds on', () => {
   assert.equal(new History(5, 1).backUp(range(0, 20)).days, range(15, 20))
   assert.equal(new History(5, 4).backUp(range(0, 20)).days, range(12, 20))
+})
+
+test('the backups of a schedule that has ended stay until they are older than its retention', () => {
+  const recording = ({ schedules }: History) => ({
+    manifest: { retention: recordedRules(schedules) } as Manifest,
+  })
+  const short = { name: 'all', every_ms: dayMs, keep_ms: 2 * dayMs }
+  // Only the last backup has the record if release 1.0 has taken the others, and it then stays with them.
+  for (const [firstRecorded, expected] of [
+    [0, [14, 21, 28]],
+    [30, [14, 21, 28, 30]],
+  ] as const) {
+    const history = new History(2, 1, { tiers: [[7 * dayMs, 4]] })
+    history.backUp(range(0, firstRecorded - 1)).schedules.push(short)
+    history.backUp(range(firstRecorded, 30), recording(history)).schedules.shift()
+    assert.equal(history.backUp(range(31, 40), recording(history)).days, [...expected, 38, 39, 40])
+    assert.equal(history.backUp(range(41, 60), recording(history)).days, [58, 59, 60])
+  }
+})
+
+test('a schedule that is shortened does not keep its earlier retention', () => {
+  const history = new History(9, 1, { name: 'all' })
+  history.backUp(range(0, 9), {
+    manifest: { retention: recordedRules(history.schedules) } as Manifest,
+  })
+  history.schedules[0]!.keep_ms = 2 * dayMs
+  assert.equal(history.backUp([10]).days, [8, 9, 10])
 })
 
 test('a pause or a clock that jumps ahead counts as one interval', () => {

@@ -5,7 +5,9 @@ import { ifExistsFlag } from '../../../cli/repeatable.ts'
 
 export default class BackupScheduleRemove extends ShoalCommand {
   static override summary = 'Remove a backup schedule'
-  static override description = 'Its backups are kept, and no longer expire.'
+  static override description =
+    'Its backups are kept. If a named schedule backs the volume up to the same target, they expire ' +
+    'as they would have; otherwise they no longer expire.'
   static override examples = ['<%= config.bin %> backup schedule remove db0 --to offsite']
   static override args = { volume: Args.string({ required: true, description: 'volume name' }) }
   static override flags = { ...ifExistsFlag, to: targetFlag }
