@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { formatInterval, parsePositiveDuration } from '../common/duration.ts'
 import { ShoalError } from '../common/errors.ts'
 import { checkName } from '../common/names.ts'
-import { parseRetention } from '../common/retention.ts'
+import { parseRetention, type Tier } from '../common/retention.ts'
 import { formatExactSize, parseSize } from '../common/units.ts'
 
 /** An entry of the file, or its parsed form. */
@@ -120,12 +120,6 @@ export function writeOnly<T>(field: Field<T>): Field<T> {
   return { ...field, isWriteOnly: true }
 }
 
-/** A tier of a retention: the first point of each of `count` periods is kept. */
-export interface Tier {
-  period_ms: number
-  count: number
-}
-
 /**
  * The retention of a schedule whose interval is the key `every`, written as for `--keep`. The API can
  * create tiers that this text cannot express. They are a list such as `[{ period = "2h", count = 3 }]`.
@@ -159,11 +153,4 @@ function parsesTo(written: string, everyMs: number, tiers: Tier[]): boolean {
   } catch {
     return false
   }
-}
-
-/** Returns whether `next` might delete what `previous` keeps. */
-export function keepsLess(previous: Tier[], next: Tier[]): boolean {
-  const covers = (old: Tier, tier: Tier) =>
-    old.period_ms % tier.period_ms === 0 && tier.period_ms * tier.count >= old.period_ms * old.count
-  return previous.some(old => !next.some(tier => covers(old, tier)))
 }

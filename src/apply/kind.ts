@@ -15,6 +15,8 @@ export type Entry<F extends Fields, Id extends keyof F> = Values<F> & Required<P
 export interface Step {
   /** What would be lost, as in "This will ...". Such a step needs a confirmation. */
   risk?: string | undefined
+  /** What the operator may not expect, although nothing is lost. */
+  note?: string | undefined
   run: () => Promise<unknown>
 }
 
@@ -45,7 +47,7 @@ export interface Kind<F extends Fields = Fields, Id extends keyof F = keyof F> {
   adjust?(wanted: Entry<F, Id>, current: Entry<F, Id>): Values<F>
   /** Returns whether the write-only keys differ, for a kind that can find out. */
   hasHiddenChange?(wanted: Entry<F, Id>, current: Entry<F, Id>, context: Context): Promise<boolean>
-  create(wanted: Entry<F, Id>, context: Context): Step
+  create(wanted: Entry<F, Id>, context: Context): Step | Promise<Step>
   /** `changes` holds the keys that differ, and the write-only ones. */
   change(
     current: Entry<F, Id>,

@@ -70,7 +70,7 @@ export class Planner {
     const subject = { kind: kind.section, name }
     if (!current) {
       const to = pick(formatEntry(kind, entry), key => !kind.id.includes(key))
-      return { action: 'create', ...subject, from: {}, to, ...kind.create(entry, context) }
+      return { action: 'create', ...subject, from: {}, to, ...(await kind.create(entry, context)) }
     }
     const wanted = { ...entry, ...kind.adjust?.(entry, current) }
     const isWriteOnly = (key: string) => kind.fields[key]!.isWriteOnly === true

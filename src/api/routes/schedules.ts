@@ -48,6 +48,10 @@ const viewFields = {
   next_at: Type.String(),
 }
 
+const shortens = Type.Array(Type.String(), {
+  description: 'the volumes whose existing snapshots or backups are deleted earlier than before',
+})
+
 const CoverageSchema = Type.Object({
   volume: Type.String(),
   state: Type.Enum([...coverageStates], {
@@ -74,7 +78,7 @@ export const scheduleRoutes = {
       endpoint: 'POST /v1/named-schedules',
       summary: 'Add or replace a schedule of snapshots or backups',
       body: Type.Object({ ...scheduleFields, dry_run: Flag('only check, and list the volumes') }),
-      reply: Type.Object({ ...viewFields, changed: Type.Boolean() }),
+      reply: Type.Object({ ...viewFields, changed: Type.Boolean(), shortens }),
     },
     ({ services, body: { dry_run, ...schedule } }) =>
       services.sites.schedules.set(schedule, dry_run),

@@ -1,7 +1,9 @@
 // The section `[[schedule]]` of a cluster file: the schedules that select volumes by label or policy.
 import { defaults } from '../../common/defaults.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { describeShortening, keepsLess } from '../../common/retention.ts'
 import * as is from '../fields.ts'
-import { type Context, defineKind, type Entry, required } from '../kind.ts'
+import { type Context, defineKind, type Entry, required, type Step } from '../kind.ts'
 
 const fields = {
   name: is.name('schedule'),
@@ -23,6 +25,7 @@ const fields = {
 
 /** The number of intact backups that a schedule keeps by default. */
 const keepMinDefault = 3
+const undecidedCodes = ['not_found', 'refused', 'conflict', 'denied']
 
 /** The kind. */
 export const namedSchedules = defineKind({
@@ -49,23 +52,22 @@ export const namedSchedules = defineKind({
   create: (wanted, context) => {
     // A schedule that selects every volume must say so, with an empty list.
     if (!wanted.policy) required(wanted.labels, 'labels')
-    return { run: setSchedule(wanted, context) }
+    return setSchedule(wanted, context)
   },
-  change: (current, changes, context) => {
+  change: async (current, changes, context) => {
     const next = { ...current, ...changes }
     const hasLowerMin = (next.keep_min ?? keepMinDefault) < (current.keep_min ?? keepMinDefault)
-    const keepsLess = hasLowerMin || is.keepsLess(current.keep!, next.keep!)
-    return {
-      risk: keepsLess ? `shorten the retention of schedule ${current.name}` : undefined,
-      run: setSchedule(next, context),
-    }
+    const isShorter = hasLowerMin || keepsLess(current.keep!, next.keep!)
+    const step = await setSchedule(next, context)
+    return isShorter ? { ...step, risk: `shorten the retention of schedule ${current.name}` } : step
   },
   remove: ({ name }, { api }) => ({
     run: () => api.call('named_schedule.remove', { params: { name } }),
   }),
 })
 
-function setSchedule(wanted: Entry<typeof fields, 'name'>, { api }: Context) {
+/** A dry run finds the risk of the step, and its invalid values. */
+async function setSchedule(wanted: Entry<typeof fields, 'name'>, { api }: Context): Promise<Step> {
   const { name, labels = [], policy = null, at = null, time_zone = 'UTC', target = null } = wanted
   const { group = false, freeze = false, decrypt = false, keep_min = null, limit = null } = wanted
   const body = {
@@ -74,7 +76,13 @@ function setSchedule(wanted: Entry<typeof fields, 'name'>, { api }: Context) {
     keep: required(wanted.keep, 'keep'),
     lock_ms: wanted.lock_for ?? null,
     full_every_ms: wanted.full_every ?? null,
-    dry_run: false,
   }
-  return () => api.call('named_schedule.set', { body })
+  const send = (dry_run: boolean) => api.call('named_schedule.set', { body: { ...body, dry_run } })
+  const { shortens } = await send(true).catch(thrown => {
+    // An earlier step may create the target or remove the obstacle, and a viewer may plan.
+    const isUndecided = thrown instanceof ShoalError && undecidedCodes.includes(thrown.code)
+    if (isUndecided) return { shortens: [] }
+    throw thrown
+  })
+  return { risk: describeShortening(shortens), run: () => send(false) }
 }

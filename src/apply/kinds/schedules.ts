@@ -1,5 +1,6 @@
 // The sections of a cluster file that hold the schedules of single volumes: `[[snapshot_schedule]]` and
 // `[[backup_schedule]]`. A shorter retention deletes data, and therefore needs a confirmation.
+import { keepsLess } from '../../common/retention.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, type Entry, required } from '../kind.ts'
 
@@ -27,7 +28,7 @@ export const snapshotSchedules = defineKind({
   create: (wanted, context) => ({ run: scheduleSnapshots(wanted, context) }),
   change: (current, changes, context) => ({
     risk:
-      changes.keep && is.keepsLess(current.keep!, changes.keep)
+      changes.keep && keepsLess(current.keep!, changes.keep)
         ? `keep fewer snapshots of ${current.volume}`
         : undefined,
     run: scheduleSnapshots({ ...current, ...changes }, context),
@@ -86,9 +87,9 @@ export const backupSchedules = defineKind({
   create: (wanted, context) => ({ run: scheduleBackups(wanted, context) }),
   change: (current, changes, context) => {
     const { keep = current.keep!, keep_min = current.keep_min! } = changes
-    const keepsLess = is.keepsLess(current.keep!, keep) || keep_min < current.keep_min!
+    const isShorter = keepsLess(current.keep!, keep) || keep_min < current.keep_min!
     return {
-      risk: keepsLess ? `keep fewer backups of ${current.volume} in ${current.target}` : undefined,
+      risk: isShorter ? `keep fewer backups of ${current.volume} in ${current.target}` : undefined,
       // The operator has accepted an unencrypted target when this schedule was created.
       run: scheduleBackups({ decrypt: true, ...current, ...changes }, context),
     }

@@ -1,12 +1,12 @@
 import { Args, Flags } from '@oclif/core'
-import { ShoalCommand } from '../../cli/base-command.ts'
+import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { formatAction, formatTiming } from '../../cli/format/schedules.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { limitFlag, parseLimit } from '../../cli/parse/site-flags.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
-import { parseRetention } from '../../common/retention.ts'
+import { describeShortening, parseRetention } from '../../common/retention.ts'
 
 export default class NamedScheduleAdd extends ShoalCommand {
   static override summary = 'Take snapshots or backups of all volumes with a label or policy'
@@ -14,7 +14,7 @@ export default class NamedScheduleAdd extends ShoalCommand {
     'The schedule takes snapshots, or with --to backups. It captures each volume as soon as it ' +
     'matches, and then at the start of each interval. The first duration of --keep keeps ' +
     'everything, and each further one keeps one per unit. The command replaces a schedule of ' +
-    'the same name.\n\n' +
+    'the same name, and asks first if existing snapshots or backups would then be deleted early.\n\n' +
     'With --group, all volumes are captured at one instant, or none is. With --freeze, their ' +
     'mounted file systems are flushed first. Where that is not possible, the snapshot is taken ' +
     'without a freeze, and an event reports it.'
@@ -25,6 +25,7 @@ export default class NamedScheduleAdd extends ShoalCommand {
   ]
   static override args = { name: Args.string({ required: true, description: 'schedule name' }) }
   static override flags = {
+    ...confirmFlags,
     label: Flags.string({
       description: 'select the volumes with this label; if repeated, all must match',
       helpValue: 'KEY[=VALUE]',
@@ -98,16 +99,22 @@ export default class NamedScheduleAdd extends ShoalCommand {
       full_every_ms: toMs(flags['full-every']),
       limit: parseLimit(flags.limit),
       decrypt: flags.decrypt,
-      dry_run: flags['dry-run'],
     }
-    const set = await this.client(flags).call('named_schedule.set', { body })
-    const volumes = abbreviate(set.volumes, body.dry_run ? Infinity : 5) || 'no volume yet'
+    const [api, isDryRun] = [this.client(flags), flags['dry-run']]
+    const send = (dry_run: boolean) =>
+      api.call('named_schedule.set', { body: { ...body, dry_run } })
+    const plan = await send(true)
+    const risk = describeShortening(plan.shortens)
+    if (risk && isDryRun) this.note(`needs a confirmation: this would ${risk}`)
+    else if (risk) await this.confirmDestructive(risk, args.name, flags)
+    const set = isDryRun ? plan : await send(false)
+    const volumes = abbreviate(set.volumes, isDryRun ? Infinity : 5) || 'no volume yet'
     const text = `${formatAction(set)} every ${formatTiming(set)}, of ${volumes}`
     this.print(
       flags.json,
       set,
       () => `schedule ${set.name}${set.changed ? '' : ' is unchanged'}: ${text}`,
     )
-    if (body.dry_run) this.note('dry run: nothing was changed')
+    if (isDryRun) this.note('dry run: nothing was changed')
   }
 }

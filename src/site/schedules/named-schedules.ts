@@ -19,6 +19,7 @@ import { refuseLongLock } from '../../volume/snapshots/guards.ts'
 import { checkSchedules } from '../../volume/snapshots/schedules.ts'
 import { choosePolicy } from '../../volume/volumes.ts'
 import { findTarget, refuseUnfit, requireLevel2 } from '../backups/targets.ts'
+import { shortenedVolumes } from './losses.ts'
 
 /** Leaves room for the time in the names of its snapshots. */
 const nameLengthMax = 40
@@ -28,6 +29,13 @@ const schedulesMax = 256
 export interface NamedScheduleView extends NamedSchedule {
   volumes: string[]
   next_at: string
+}
+
+/** The effect of a change of a schedule. */
+export interface ScheduleChange {
+  changed: boolean
+  /** The volumes whose existing snapshots or backups are deleted earlier than before. */
+  shortens: string[]
 }
 
 /** The protection of one volume. Times are in ISO 8601. */
@@ -58,15 +66,13 @@ export class NamedSchedules {
    * @throws ShoalError `usage`; `not_found` for its target or policy; `refused` at level 1, or if it
    *   could not capture the volumes that it selects now.
    */
-  async set(
-    wanted: NamedSchedule,
-    isDryRun: boolean,
-  ): Promise<NamedScheduleView & { changed: boolean }> {
+  async set(wanted: NamedSchedule, isDryRun: boolean): Promise<NamedScheduleView & ScheduleChange> {
     const schedule = normalized(wanted)
     const state = await this.#cluster.state()
     const old = namedSchedules.get(state, schedule.name)
     const changed = JSON.stringify(old) !== JSON.stringify(schedule)
     if (changed) checkSchedule(state, schedule)
+    const shortens = changed ? shortenedVolumes(state, schedule) : []
     if (changed && !isDryRun) {
       await transact(this.#cluster, now => [
         namedSchedules.write(now, schedule.name, schedule),
@@ -74,7 +80,7 @@ export class NamedSchedules {
         scheduleProgress.write(now, schedule.name, undefined),
       ])
     }
-    return { ...viewOf(state, schedule, await this.#cluster.nowMs()), changed }
+    return { ...viewOf(state, schedule, await this.#cluster.nowMs()), changed, shortens }
   }
 
   /** Removes a schedule if it exists, and keeps its snapshots and backups. */

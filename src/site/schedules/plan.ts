@@ -133,7 +133,7 @@ function soleHolder(state: ClusterState, volumes: readonly VolumeRecord[]): numb
  * Returns the snapshots of each volume that no tier keeps. A group is kept or deleted as a whole, and
  * periods without a snapshot do not count.
  */
-function surplusSnapshots(
+export function surplusSnapshots(
   schedule: NamedSchedule,
   volumes: readonly VolumeRecord[],
 ): SnapshotRecord[][] {

@@ -9,7 +9,8 @@ import { queueLabels } from '../../../src/data/backup-queue.ts'
 import { coverageOf } from '../../../src/data/coverage.ts'
 import type { NamedSchedule } from '../../../src/data/named-schedules.ts'
 import { snapshotObstacle } from '../../../src/data/pending-conversions.ts'
-import type { VolumeRecord } from '../../../src/data/state.ts'
+import type { BackupJobRecord, VolumeRecord } from '../../../src/data/state.ts'
+import { shortenedVolumes } from '../../../src/site/schedules/losses.ts'
 import { planSchedules } from '../../../src/site/schedules/plan.ts'
 import { planHousekeeping } from '../../../src/volume/snapshots/housekeeping.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -82,7 +83,7 @@ function world(fields: Partial<NamedSchedule> = {}) {
     coverageOf(state, startMs + hour * hourMs).map(one => one.state)
   const codesAt = (hour: number) =>
     scheduleFindings(state, startMs + hour * hourMs).map(one => one.code)
-  return { state, a, b, c, store, settle, statesAt, codesAt }
+  return { state, schedule, a, b, c, store, settle, statesAt, codesAt }
 }
 
 const hoursOf = ({ tree }: VolumeRecord) => tree.snapshots.map(one => Number(one.name))
@@ -190,6 +191,45 @@ test('nothing is deleted while it is locked, while expiry is suspended, or by an
   assert.equal(planHousekeeping(state, startMs + 2 * hourMs).expire, [])
   settle(2)
   assert.equal(hoursOf(a), [0, 2])
+})
+
+test("a snapshot without its label is not taken over by the volume's own schedule", () => {
+  const { state, a, settle } = world()
+  for (const hour of [0, 1]) settle(hour)
+  for (const snapshot of a.tree.snapshots) snapshot.labels = {}
+  a.schedules = [{ every_ms: hourMs, keep: [[hourMs, 1]], lock_ms: null }]
+  assert.equal(planHousekeeping(state, startMs + hourMs).expire, [])
+})
+
+test('a replaced or revived schedule names the volumes that would lose snapshots', () => {
+  const { state, schedule, settle } = world({ keep: parseRetention('9h', hourMs) })
+  for (const hour of [0, 1, 2]) settle(hour)
+  const losing = (keep: string) =>
+    shortenedVolumes(state, { ...schedule, keep: parseRetention(keep, hourMs) })
+  assert.equal([losing('3h'), losing('2h')], [[], ['a', 'b']])
+  state.documents = []
+  assert.equal(losing('2h'), ['a', 'b'])
+})
+
+test('a shorter retention names the volumes whose backups no other schedule keeps', () => {
+  const { state, schedule, a, b, store } = world({ target: 't' })
+  const job = { target: 't', schedule: null, base: { identity: '1' } }
+  state.sites.backups = [a, b].map(({ id }) => ({ ...job, volume: id }) as BackupJobRecord)
+  const losing = (next: Partial<NamedSchedule>) => shortenedVolumes(state, { ...schedule, ...next })
+  assert.equal([losing({ keep_min: 5 }), losing({ keep_min: 1 })], [[], ['a', 'b']])
+  const keep = parseRetention('2h', hourMs)
+  a.labels = { ...a.labels, vip: '' }
+  assert.equal([losing({ keep }), losing({ keep, labels: ['vip'] })], [['a', 'b'], ['a']])
+  store('schedule/all', { ...schedule, name: 'all', labels: [] })
+  assert.equal(losing({ keep }), [])
+})
+
+test('a group that waits for a change of policy names the volume', () => {
+  const { state, b, store, settle } = world({ group: true })
+  settle(0)
+  store(`pending-conversion/${b.id}`, { policy: null })
+  assert.equal(settle(3), [])
+  assert.match(scheduleFindings(state, startMs + 3 * hourMs)[0]!.message, 'key of b changes')
 })
 
 test('only the newest snapshot waits for a backup job that does not advance', () => {
