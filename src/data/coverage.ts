@@ -36,7 +36,7 @@ export interface Protection {
   /** The name of a named schedule, or else a description such as `every 1h`. */
   name: string
   state: CoverageState
-  /** Explains `failing` and `overdue`. */
+  /** Explains `failing` and `overdue`, and a `pending` that has to wait. */
   why: string | null
   /** Whether the failure is that of a job, which has its own finding. */
   isJobFailure?: boolean
@@ -110,11 +110,18 @@ function namedProtections(
   return unitsOf(state, schedule).flatMap(volumes => {
     const failure = failures.find(one => one.volume === (schedule.group ? null : volumes[0]!.id))
     const why = obstacleOf(state, schedule, volumes) ?? failure?.message
+    const converting = volumes.find(one => one.conversion || pendingConversionOf(state, one))
     return volumes.map(volume => {
       const verdict: Verdict = why === undefined ? verdictOf(volume) : { state: 'failing', why }
-      return { volume, protection: { kind, name, ...verdict } }
+      return { volume, protection: { kind, name, ...explainedBy(converting, verdict) } }
     })
   })
+}
+
+/** A named schedule makes no attempt during a change of policy or key, so no failure names that cause. */
+function explainedBy(converting: VolumeRecord | undefined, verdict: Verdict): Verdict {
+  if (!converting || (verdict.state !== 'pending' && verdict.state !== 'overdue')) return verdict
+  return { ...verdict, why: `it waits while the policy or key of ${converting.name} changes` }
 }
 
 function ownProtections(

@@ -2,7 +2,8 @@
 // schedule stores a selector and no list of volumes, so everything here is a function of the cluster state.
 import type { Timing } from '../common/calendar.ts'
 import { matchesLabels, scheduleLabel } from '../common/labels.ts'
-import { Collection } from './documents.ts'
+import type { ClusterPort } from './cluster-port.ts'
+import { Collection, transact } from './documents.ts'
 import { hasUnacceptedGaps, reservedVolumes, volumeById } from './sites.ts'
 import {
   type BackupJobRecord,
@@ -114,4 +115,17 @@ export function unitsOf(state: ClusterState, schedule: NamedSchedule): VolumeRec
   const volumes = selectedVolumes(state, schedule)
   if (!schedule.group) return volumes.map(volume => [volume])
   return volumes.length > 0 ? [volumes] : []
+}
+
+/** Makes the schedules that select the policy `from` select it by its new name. */
+export async function followPolicyRename(
+  cluster: ClusterPort,
+  from: string,
+  to: string,
+): Promise<void> {
+  await transact(cluster, state =>
+    [...namedSchedules.all(state).values()]
+      .filter(one => one.policy === from)
+      .map(one => namedSchedules.write(state, one.name, { ...one, policy: to })),
+  )
 }

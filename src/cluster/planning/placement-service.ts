@@ -3,6 +3,7 @@
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { explainLock } from '../../data/locks.ts'
+import { followPolicyRename } from '../../data/named-schedules.ts'
 import { type ClusterState, peerName, policyName, width } from '../../data/state.ts'
 import {
   CAPACITY_DEFAULTS,
@@ -82,6 +83,8 @@ export class PlacementService {
         .catch(thrown => {
           throw index === 0 ? thrown : partlyApplied(thrown)
         })
+      if (change.type === 'policy_set' && command.type === 'set_policy' && change.change.name)
+        await followPolicyRename(this.#cluster, change.policy, change.change.name)
     }
     return plan
   }

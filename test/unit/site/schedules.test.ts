@@ -151,7 +151,8 @@ test('a volume is captured as soon as it matches, and keeps its snapshots when i
 })
 
 test('a policy narrows the selection', () => {
-  assert.equal(world({ policy: 'other' }).settle(0), [])
+  const { settle, codesAt } = world({ policy: 'other' })
+  assert.equal([settle(0), codesAt(0)], [[], ['schedule_failed']])
   assert.equal(world({ policy: 'default', labels: [] }).settle(0), ['a', 'b', 'c'])
 })
 
