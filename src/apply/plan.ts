@@ -17,10 +17,34 @@ export interface Change extends Step {
   to: Table
 }
 
-/** Reads all objects that a file can describe, including every acknowledged change. */
-export async function readInventory(api: ApiClient): Promise<Inventory> {
+/**
+ * Returns the sections that a plan depends on. A token may not be allowed to read the others.
+ * @throws ShoalError `usage` if an empty file would prune, because a failed pipe or template looks like one.
+ */
+export function neededSections(wanted: Inventory, pruned: readonly string[]): Set<string> {
+  const named = [...wanted].flatMap(([kind, entries]) =>
+    entries.flatMap(entry => [
+      kind.section,
+      ...(kind.references?.(entry) ?? []).map(([one]) => one),
+    ]),
+  )
+  if (named.length === 0 && pruned.length > 0) {
+    throw new ShoalError('usage', 'the file has no entries, so --prune would delete everything', {
+      next: 'check the file, or the command that writes it',
+    })
+  }
+  // The risks of a volume depend on its current policy, which the file need not name.
+  return new Set([...named, ...pruned, 'policy'])
+}
+
+/** Reads the objects of all `sections`, including every acknowledged change. */
+export async function readInventory(
+  api: ApiClient,
+  sections = new Set(kinds.map(kind => kind.section)),
+): Promise<Inventory> {
   await api.call('volume.list', { query: { current: true, usage: false, limit: 1 } })
-  return new Map(await Promise.all(kinds.map(async kind => [kind, await kind.read(api)] as const)))
+  const read = async (kind: Kind) => (sections.has(kind.section) ? kind.read(api) : [])
+  return new Map(await Promise.all(kinds.map(async kind => [kind, await read(kind)] as const)))
 }
 
 /** Plans the changes from one inventory to another. */

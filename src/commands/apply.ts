@@ -4,7 +4,7 @@ import { text as readText } from 'node:stream/consumers'
 import { Args, Flags } from '@oclif/core'
 import { located, parseFile } from '../apply/file.ts'
 import { kinds } from '../apply/kinds/index.ts'
-import { type Change, formatChange, Planner, readInventory } from '../apply/plan.ts'
+import { type Change, formatChange, neededSections, Planner, readInventory } from '../apply/plan.ts'
 import { confirmFlags, ShoalCommand } from '../cli/base-command.ts'
 import { ShoalError } from '../common/errors.ts'
 
@@ -47,14 +47,20 @@ export default class Apply extends ShoalCommand {
     const api = this.client(flags)
     const wanted = parseFile(args.file === '-' ? await readText(process.stdin) : read(args.file))
     const readFile = (path: string) => read(resolve(dirname(args.file), path))
-    const inventories = { wanted, current: await readInventory(api) }
-    const changes = await new Planner(inventories, flags.prune ?? [], { api, readFile }).plan()
+    const pruned = flags.prune ?? []
+    const current = await readInventory(api, neededSections(wanted, pruned))
+    const changes = await new Planner({ wanted, current }, pruned, { api, readFile }).plan()
+    for (const { note } of changes) if (note) this.note(note)
     const risks = changes.flatMap(one => one.risk ?? [])
     const dry_run = flags['dry-run'] === true
     const result = {
       changed: changes.length > 0,
       dry_run,
-      changes: changes.map(({ run: _, risk = null, ...one }) => ({ ...one, risk })),
+      changes: changes.map(({ run: _, risk = null, note = null, ...one }) => ({
+        ...one,
+        risk,
+        note,
+      })),
     }
     if (dry_run) {
       this.print(flags.json, result, () => changes.map(formatChange).join('\n'))

@@ -113,5 +113,6 @@ export function narrowToScope<Q extends { prefix?: string }>(caller: Caller, que
 function outOfScope({ token, prefix }: Caller, action: string): ShoalError {
   return new ShoalError('denied', `${action} is not allowed with this token`, {
     why: `token ${token} is limited to the volumes whose names begin with ${prefix}`,
+    next: 'use a token without a prefix',
   })
 }

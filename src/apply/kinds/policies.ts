@@ -25,12 +25,15 @@ const ratio: is.Field<number | null> = {
   format: value => value ?? 'none',
 }
 
+/** From the smallest to the largest. */
+const domains = ['disk', 'peer', 'rack', 'zone'] as const
+
 const fields = {
   name: is.name('policy'),
   replicas: is.count(7),
   ec: is.text,
   min_in_sync: is.count(widthMax),
-  domain: is.choice('disk', 'peer', 'rack', 'zone'),
+  domain: is.choice(...domains),
   class: is.choice('nvme', 'ssd', 'hdd', 'any'),
   max_per: is.table(is.count(16)),
   labels: is.set(is.text),
@@ -46,9 +49,20 @@ const fields = {
 
 type Policy = Values<typeof fields>
 
+/** Returns whether `next` survives fewer failures than `previous`, or only those of a smaller domain. */
+export function isWeaker(previous: Policy, next: Policy): boolean {
+  return toleranceOf(next) < toleranceOf(previous) || hasSmallerDomain(previous, next)
+}
+
 /** Returns the number of replicas or shards of a block that may be lost. */
-export function toleranceOf({ ec, replicas = defaults.copies }: Policy): number {
+function toleranceOf({ ec, replicas = defaults.copies }: Policy): number {
   return ec === undefined ? replicas - 1 : Number(ec.split('+')[1])
+}
+
+/** The domain of a single replica protects nothing. */
+function hasSmallerDomain(previous: Policy, next: Policy): boolean {
+  const rank = ({ domain = defaults.failureDomain }: Policy) => domains.indexOf(domain)
+  return toleranceOf(previous) > 0 && rank(next) < rank(previous)
 }
 
 /** The kind. */
@@ -106,10 +120,12 @@ export const policies = defineKind({
   }),
   change: (current, changes, { api }, wanted) => {
     const { name, replicas = 0 } = current
-    const isWeaker = changes.replicas !== undefined && changes.replicas < replicas
+    const hasFewer = changes.replicas !== undefined && changes.replicas < replicas
     const risks = snapshotSpaceRisk(`policy ${name}`, changes.snapshot_space_max)
-    if (isWeaker)
+    if (hasFewer)
       risks.push(`reduce policy ${name} from ${replicas} to ${changes.replicas} replicas`)
+    if (hasSmallerDomain(current, { ...current, ...changes }))
+      risks.push(`let one ${current.domain} hold several replicas or shards of policy ${name}`)
     // Otherwise the cluster would adjust it to the new number of replicas.
     const min_in_sync = changes.replicas === undefined ? changes.min_in_sync : wanted.min_in_sync
     return {

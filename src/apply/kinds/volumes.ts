@@ -9,7 +9,7 @@ import { describeOversize } from '../../common/pool-size.ts'
 import { formatSize } from '../../common/units.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, required, type Values } from '../kind.ts'
-import { limitFields, snapshotSpace, snapshotSpaceRisk, toleranceOf } from './policies.ts'
+import { isWeaker, limitFields, snapshotSpace, snapshotSpaceRisk } from './policies.ts'
 
 const labelTable = is.table(is.text)
 
@@ -33,6 +33,8 @@ type Volume = Values<typeof fields>
 
 /** The IDs of the volumes that were read, so that a step never acts on a successor of the same name. */
 const ids = new WeakMap<Volume, number>()
+/** The recycle bin, which is read once for each plan. */
+const recycled = new WeakMap<Context, Promise<{ former_name: string }[]>>()
 const goneStates = ['deleted', 'deleting', 'retained']
 
 /** The kind. */
@@ -68,7 +70,8 @@ export const volumes = defineKind({
     size: size && Math.max(size, current.size!),
     labels: labels && { ...driverLabels(current.labels!), ...labels },
   }),
-  create: (wanted, { api }) => {
+  create: async (wanted, context) => {
+    const { api } = context
     checkCompressible(wanted)
     const {
       name,
@@ -86,7 +89,10 @@ export const volumes = defineKind({
       size: required(size, 'size'),
       block_size: block_size ?? defaults.blockSize,
     }
-    return { run: async () => update(api, await api.call('volume.create', { body }), rest) }
+    return {
+      note: await recycledNote(context, name),
+      run: async () => update(api, await api.call('volume.create', { body }), rest),
+    }
   },
   change: async (current, changes, context) => {
     if (changes.compress) checkCompressible({ ...current, ...changes })
@@ -112,7 +118,8 @@ async function risksOf(current: Volume, changes: Volume, context: Context): Prom
   const { name, policy: oldPolicy } = current as Required<Volume>
   const { policy, size } = changes
   const risks = snapshotSpaceRisk(name, changes.snapshot_space_max)
-  if (policy !== undefined && tolerance(policy, context) < tolerance(oldPolicy, context))
+  const policyOf = (one: string) => context.require('policy', one)
+  if (policy !== undefined && isWeaker(policyOf(oldPolicy), policyOf(policy)))
     risks.push(`move ${name} to policy ${policy}, which survives fewer failures`)
   if (size === undefined) return risks
   // The volume grows before it moves.
@@ -121,8 +128,17 @@ async function risksOf(current: Volume, changes: Volume, context: Context): Prom
   return excess ? [...risks, `grow ${name} to ${formatSize(size)}, which is ${excess}`] : risks
 }
 
-function tolerance(policy: string, context: Context): number {
-  return toleranceOf(context.require('policy', policy))
+/** A file that was pruned by mistake, and is applied again, would otherwise seem to bring the data back. */
+async function recycledNote(context: Context, name: string): Promise<string | undefined> {
+  if (!recycled.has(context)) {
+    // A token with a prefix may not list the recycle bin.
+    recycled.set(
+      context,
+      context.api.call('volume.list_deleted').catch(() => []),
+    )
+  }
+  if (!(await recycled.get(context)!).some(one => one.former_name === name)) return undefined
+  return `the new ${name} is empty; the data of an earlier ${name} is in the recycle bin: shoal volume list --deleted`
 }
 
 /** Drivers find their volumes by labels such as `docker.name`, so those are never removed. */

@@ -11,6 +11,7 @@ import { keepsLess } from '../../../src/common/retention.ts'
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
 import { digestOf } from '../gossip/fixtures.ts'
 
 const test = suite('cluster files')
@@ -115,6 +116,12 @@ test('whatever loses data or redundancy is a risk, and nothing else', async () =
   const move = '[[policy]]\nname="new"\nreplicas=1\n[[volume]]\nname="db"\npolicy="new"'
   assert.match((await risks(move))[0]!, 'survives fewer failures')
   assert.equal(await risks(move.replace('replicas=1', 'replicas=3')), [])
+  assert.match(
+    (await risks('[[policy]]\nname="two"\ndomain="disk"'))[0]!,
+    'let one peer hold several',
+  )
+  const toDisks = move.replace('replicas=1', 'replicas=3\ndomain="disk"')
+  assert.match((await risks(toDisks))[0]!, 'survives fewer failures')
   const volume = (line: string) => `[[volume]]\nname="db"\n${line}`
   // The capacity is known only once the other peers have reported their disks.
   for (const { id, peer } of fixture.data.state!.disks) {
@@ -140,6 +147,7 @@ test('a mistake is reported with its place, before anything changes', async () =
     '[[volume]]\nname="db"\n[[volume]]\nname="db"': 'listed twice',
     '[[volume]]\nname="a"\nsize="1G"\npolicy="fats"': 'volume a: policy fats does not exist',
     '[[volume]]\nname="db"\nblock_size=512\n[[policy]]\nname="two"\nec="2+1"': 'ec cannot change',
+    '[[schedule]]\nname="s"\nlabels=[]\nevery="1d"\nkeep="7d"\nat="2:30"': 'invalid time of day',
     '[[host]]\nname="h"\nchap="one_way"': 'the key "secret_file" is missing',
   }
   for (const [text, expected] of Object.entries(cases)) assert.match(await refusal(text), expected)
@@ -158,6 +166,31 @@ test('only the named sections are pruned, and never the successor of a volume', 
   assert.is(await deletion!.run().catch(thrown => thrown.code), 'not_found')
   assert.equal(await apply('[[volume]]\nname = "old"', 'volume'), ['delete volume db'])
   assert.is((await fixture.api.call('volume.list_deleted')).length, 1)
+  const [creation] = await plan('[[volume]]\nname = "db"\nsize = "1GiB"')
+  assert.match(creation!.note!, 'recycle bin')
+})
+
+test('a plan reads only the sections that it needs, and an empty file prunes nothing', () => {
+  const needed = (text: string, ...pruned: string[]) => [...neededSections(parseFile(text), pruned)]
+  const exported = '[[iscsi_export]]\nvolume="db"\nhosts=["esx"]'
+  assert.equal(needed(exported, 'schedule'), [
+    'iscsi_export',
+    'volume',
+    'host',
+    'schedule',
+    'policy',
+  ])
+  assert.throws(() => needed('# The template has failed.', 'volume'), /has no entries/)
+})
+
+test('a schedule keeps its volumes when their policy is renamed', async () => {
+  const { api } = fixture
+  await apply('[[schedule]]\nname="s"\npolicy="two"\nevery="1d"\nkeep="7d"')
+  const rename = ['policy', 'set', 'two', '--rename', 'pair', '--server', api.socketPath]
+  assert.is((await runShoal(rename)).code, 0)
+  const [schedule] = await api.call('named_schedule.list')
+  assert.equal([schedule!.policy, schedule!.volumes], ['pair', ['old']])
+  assert.match(await fixture.services.metrics(), 'shoal_protection_volumes{state="pending"} 1\n')
 })
 
 test('every retention has a form that parses to the same tiers', () => {
