@@ -17,7 +17,16 @@ import type { MeasureVolumes } from './usage.ts'
 import { type StateOf, type VolumeView, volumeStates } from './volume-view.ts'
 
 /** The columns by which the volumes can be sorted. */
-export const sortKeys = ['name', 'state', 'size', 'used', 'iops', 'throughput', 'deleted'] as const
+export const sortKeys = [
+  'name',
+  'state',
+  'size',
+  'used',
+  'iops',
+  'throughput',
+  'p99_us',
+  'deleted',
+] as const
 
 /** Selects `limit` volumes after the first `offset`. */
 export interface SearchQuery {
@@ -40,6 +49,8 @@ export interface VolumeRow extends Pick<VolumeView, 'name' | 'state' | 'size' | 
   peers: string[]
   iops: number | null
   throughput: number | null
+  /** The 99th percentile of the latency of reads or of writes, whichever is higher. */
+  p99_us: number | null
   deleted_ms: number | null
   expires_ms: number | null
 }
@@ -126,6 +137,7 @@ export class VolumeSearch {
     io: Map<string, StatsView['volumes'][number]>,
   ): VolumeRow {
     const rates = io.get(record.name)
+    const latencies = [rates?.read.p99_us, rates?.write.p99_us].flatMap(one => one ?? [])
     return {
       id: record.id,
       name: record.name,
@@ -137,6 +149,7 @@ export class VolumeSearch {
       peers: peersOf(cluster, record),
       iops: rates ? Math.round(rates.read.iops + rates.write.iops) : null,
       throughput: rates ? rates.read.bytes_per_second + rates.write.bytes_per_second : null,
+      p99_us: latencies.length > 0 ? Math.max(...latencies) : null,
       deleted_ms: record.recycled?.deleted_ms ?? null,
       expires_ms: record.recycled?.expires_ms ?? null,
     }

@@ -96,8 +96,9 @@ export const scheduleRoutes = {
     {
       endpoint: 'GET /v1/coverage',
       summary: 'List how each volume is protected by schedules and mirrors, worst first',
+      query: Type.Object({ volume: Type.Optional(Type.String({ description: 'only this one' })) }),
       reply: Type.Array(CoverageSchema),
     },
-    ({ services }) => services.sites.schedules.coverage(),
+    ({ services, query }) => services.sites.schedules.coverage(query.volume),
   ),
 }

@@ -16,6 +16,7 @@ const RowSchema = Type.Object({
   peers: Type.Array(Type.String(), { description: 'where it is attached or exported' }),
   iops: Nullable(Type.Integer()),
   throughput: Nullable(Type.Integer({ description: 'bytes per second' })),
+  p99_us: Nullable(Type.Number({ description: 'latency of reads or writes, whichever is higher' })),
   deleted_ms: Nullable(Type.Integer()),
   expires_ms: Nullable(Type.Integer({ description: 'when it is purged from the recycle bin' })),
 })

@@ -60,6 +60,7 @@ export function deletedVolumeColumns(isExact: boolean): Column<Reply<'volume.sho
 interface Measurements {
   space?: Reply<'volume.space'>
   io?: Reply<'volume.io'> | null
+  coverage?: Reply<'named_schedule.coverage'>[number] | null
 }
 
 /** Formats the output of `volume show`. */
@@ -86,6 +87,7 @@ export function formatVolume(volume: Volume & Measurements): string {
     ...(volume.fenced.length > 0 ? [['fenced', formatFenced(volume)] as const] : []),
     ...volume.exports.map(one => [`export ${one.id}`, `${one.peer}  ${one.uri}`] as const),
     ...snapshotFields(volume),
+    ...coverageFields(volume),
     ...Object.entries(volume.labels).map(([key, value]) => ['label', `${key}=${value}`] as const),
     ['created', volume.created_at],
   ])
@@ -100,6 +102,16 @@ function spaceFields({ space, snapshots }: Volume & Measurements): [string, stri
     ['  snapshots', size(space.snapshots)],
   ]
   return space.freeing > 0 ? [...fields, ['  being freed', size(space.freeing)]] : fields
+}
+
+function coverageFields({ coverage }: Measurements): [string, string | null][] {
+  if (!coverage) return []
+  const { state, schedules, why, last_backup_at } = coverage
+  const summary = schedules.length === 0 ? 'none' : `${schedules.join(', ')}: ${state}`
+  return [
+    ['schedules', why === null ? summary : `${summary} (${why})`],
+    ['last backup', last_backup_at],
+  ]
 }
 
 function compressionFields(volume: Volume): [string, string][] {

@@ -41,13 +41,15 @@ export default class VolumeShow extends ShoalCommand {
     }
     const volume = await api.call('volume.show', { params })
     const isMeasured = volume.attached !== null && (flags.io ?? !flags.json)
-    const [space, io] = await Promise.all([
+    const [space, io, coverages] = await Promise.all([
       api.call('volume.space', { params }).catch(() => null),
       isMeasured
         ? api.call('volume.io', { params, query: { window_ms: 500 } }).catch(() => null)
         : null,
+      // A token with a prefix may not read this.
+      api.call('named_schedule.coverage', { query: { volume: args.name } }).catch(() => []),
     ])
-    const shown = { ...volume, space, io }
+    const shown = { ...volume, space, io, coverage: coverages[0] ?? null }
     this.print(flags.json, shown, () => formatVolume(shown))
   }
 }

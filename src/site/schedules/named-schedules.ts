@@ -92,11 +92,14 @@ export class NamedSchedules {
     return { changed }
   }
 
-  /** Lists the protection of all volumes, worst first. */
-  async coverage(): Promise<CoverageView[]> {
+  /** Lists the protection of all volumes, worst first, or only of the one called `name`. */
+  async coverage(name?: string): Promise<CoverageView[]> {
     const [state, nowMs] = await Promise.all([this.#cluster.state(), this.#cluster.nowMs()])
     const isoTime = (ms: number | null) => (ms === null ? null : new Date(ms).toISOString())
-    const views = coverageOf(state, nowMs).map(({ volume, protections, ...coverage }) => {
+    const wanted = coverageOf(state, nowMs).filter(
+      one => name === undefined || one.volume.name === name,
+    )
+    const views = wanted.map(({ volume, protections, ...coverage }) => {
       const worst = protections.find(one => one.state === coverage.state)
       return {
         volume: volume.name,

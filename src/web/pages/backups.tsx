@@ -24,11 +24,12 @@ const jobColumns: Column<Reply<'backup.create'>>[] = [
   {
     header: 'Schedule',
     class: 'wide',
-    cell: ({ schedule }) =>
-      orDash(
-        schedule,
-        one => `Every ${formatInterval(one.every_ms)}, kept for ${formatBackupRetention(one)}`,
-      ),
+    cell: ({ schedule, named_schedules }) => {
+      const own =
+        schedule &&
+        `Every ${formatInterval(schedule.every_ms)}, kept for ${formatBackupRetention(schedule)}`
+      return orDash([...named_schedules, ...(own ? [own] : [])].join('; '))
+    },
   },
   { header: 'Latest', class: 'wide short', cell: row => orDash(row.last?.started_at, showTime) },
   { header: 'Next', class: 'wide short', cell: row => orDash(row.next_at, showTime) },

@@ -45,15 +45,21 @@ const volumeColumns: Column<Row>[] = [
     ),
   },
   { header: 'State', sort: 'state', cell: row => <StateBadge state={row.state} /> },
-  { header: 'Policy', class: 'wide', cell: row => row.policy },
+  { header: 'Policy', class: 'wide short', cell: row => row.policy },
   { header: 'In use on', class: 'wide', cell: row => orDash(someOf(row.peers)) },
   ...sizeColumns,
-  { header: 'IOPS', class: 'number', sort: 'iops', cell: row => orDash(row.iops, show.count) },
+  { header: 'IOPS', class: 'number wide', sort: 'iops', cell: row => orDash(row.iops, show.count) },
   {
     header: 'Throughput',
     class: 'number wide',
     sort: 'throughput',
     cell: row => orDash(row.throughput, show.throughput),
+  },
+  {
+    header: 'Latency p99',
+    class: 'number',
+    sort: 'p99_us',
+    cell: row => orDash(row.p99_us, show.latency),
   },
 ]
 

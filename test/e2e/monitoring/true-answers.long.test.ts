@@ -44,6 +44,11 @@ for (const shared of [false, true]) {
     await until('another peer names the cause', async () =>
       /waits for +the I\/O limit/.test((await shoal(`volume show ${params.name}`)).stdout),
     )
+    await until('the list of the console has it first', async () => {
+      const query = { sort: 'p99_us', descending: true } as const
+      const [first] = (await api().call('volume.search', { query })).volumes
+      return first!.name === params.name && first!.p99_us! > 500_000
+    })
     isWriting = false
     await Promise.all(writers)
     socket.close()
