@@ -33,6 +33,7 @@ import {
   availabilityOf,
   displayState,
   type PolicyState,
+  volumesOf,
   volumesText,
   worstState,
 } from '../views.ts'
@@ -446,7 +447,8 @@ function policyFindings(view: View, availabilities: readonly Availability[]): Fi
   return state.policies.flatMap((policy, i) => {
     const availability = availabilities[i]!
     const advice = () => adviceFor(view, policy, lacksSpace)
-    if (availability.state === 'blocked') {
+    const isBeingBuilt = isUnusedAndGrowing(state, policy, availability)
+    if (availability.state === 'blocked' && !isBeingBuilt) {
       const lost = lostWritesFinding(state, policy)
       if (lost) return [lost]
       const recovering = recoveringFinding(state, policy, advice)
@@ -455,13 +457,23 @@ function policyFindings(view: View, availabilities: readonly Availability[]): Fi
       const isReported = blockingPeers(state, policy, presenceOf).length > 0
       return isReported ? [] : [blockedFinding(state, policy, availability, advice())]
     }
-    if (availability.state === 'degraded') {
+    if (availability.state === 'degraded' || isBeingBuilt) {
       const degraded = degradedFinding(state, policy, availability, advice())
       return [degraded, ...unprotectedFindings(state, policy, availability, degraded.next)]
     }
     if (availability.state === 'empty') return [emptyFinding(policy)]
     return []
   })
+}
+
+/** A policy without volumes requires its new replicas at once, as after a join. That blocks no client. */
+function isUnusedAndGrowing(
+  state: ClusterState,
+  policy: PolicyRecord,
+  availability: Availability,
+): boolean {
+  if (availability.state !== 'blocked' || availability.unreadable > 0) return false
+  return volumesOf(state, policy.id).length === 0 && downDisks(state).size === 0
 }
 
 function blockedFinding(

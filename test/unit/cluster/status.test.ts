@@ -31,6 +31,15 @@ status('a healthy cluster has no findings', () => {
   })
 })
 
+status('new replicas that block no volume are not an error', () => {
+  const healthWith = (volumes: number) =>
+    of(state => {
+      state.volumes.length = volumes
+      for (const pg of state.policies[0]!.pgs) Object.assign(pg, { members: [1], in_sync: [1] })
+    }).health
+  assert.equal([healthWith(0), healthWith(1)], ['warn', 'error'])
+})
+
 status('reports a last replica that lost writes, and suggests a volume recovery', () => {
   const found = of(state => {
     state.policies[0]!.min_in_sync = 1
