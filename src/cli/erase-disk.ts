@@ -22,14 +22,17 @@ export interface Erasable {
 export async function openForErasure(api: ApiClient, path: string): Promise<Erasable> {
   const eraser = open(path)
   const { size, foreign, clusterId, disk } = eraser.content()
-  if (foreign !== undefined) {
+  // The size counts whole blocks, so a short file has neither been inspected nor would it be overwritten.
+  if (foreign !== undefined || size === 0) {
     throw new ShoalError('refused', `${path} is not a disk of Shoal`, {
-      why: `it holds ${foreign}`,
+      why: size === 0 ? 'it is smaller than a block' : `it holds ${foreign}`,
       next: 'check the path; to erase it anyway, use shred or blkdiscard',
     })
   }
   const contents =
-    clusterId === undefined ? 'no readable store' : await describe(api, clusterId, disk!)
+    clusterId === undefined
+      ? 'no label, but may still hold data, like a removed disk'
+      : await describe(api, clusterId, disk!)
   const erase = (showsProgress: boolean) =>
     withProgress(eraser.erase(), eraser, showsProgress ? `erasure of ${path}` : null).catch(
       ({ message }: Error) => {

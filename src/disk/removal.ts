@@ -113,10 +113,11 @@ export function safeToRemove(
   if (lost > 0) return { safe: false, reasons }
   if (stuck > 0)
     reasons.push(`${stuck} placement groups have a replica on it that no other disk can take`)
+  const advice =
+    disk.state === 'draining'
+      ? `wait for the drain: shoal task show drain-disk-${disk.id}`
+      : `move them first: shoal disk drain ${disk.id}`
   if (degraded > stuck)
-    reasons.push(
-      `${degraded - stuck} placement groups have a replica on it; ` +
-        `move them first: shoal disk drain ${disk.id}`,
-    )
+    reasons.push(`${degraded - stuck} placement groups have a replica on it; ${advice}`)
   return { safe: reasons.length === 0, reasons }
 }

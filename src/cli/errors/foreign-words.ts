@@ -43,6 +43,7 @@ const phrases: Record<string, string[]> = {
   'shoal volume clone': ['clone', 'snapshot clone'],
   'shoal volume import': ['import'],
   'shoal volume list --deleted': ['trash', 'volume trash'],
+  'shoal volume restore': ['undelete', 'volume undelete'],
   'shoal volume purge': ['volume prune'],
   'shoal volume scrub, or shoal disk scrub': ['scrub', 'fsck', 'policy scrub'],
   'shoal attach': ['map', 'volume map', 'volume attach', 'device map'],

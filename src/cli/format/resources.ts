@@ -181,7 +181,7 @@ function formatFenced({ name, fenced, attachments }: Volume): string {
 
 /** Describes the replicas that a disk or peer holds, for the confirmation of its removal. */
 export function describeReplicas(holder: { groups: number; only_copies: number }): string {
-  if (holder.groups === 0) return 'it holds no data'
+  if (holder.groups === 0) return 'it holds no replicas'
   const held = `it holds replicas or shards of ${holder.groups} placement groups`
   if (holder.only_copies === 0) return `${held}, all of which have enough others in sync`
   return `${held}, ${holder.only_copies} of which cannot be read without it`

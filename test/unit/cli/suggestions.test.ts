@@ -38,6 +38,7 @@ test('the words of other systems lead to the right command', async () => {
     images: 'volume --help',
     health: 'status',
     'volume rm db': 'volume delete',
+    'volume undelete db': 'volume restore',
     'volume attach db': 'attach',
     'snapshot restore db@a': 'snapshot rollback',
     'snap ls': 'snapshot list',

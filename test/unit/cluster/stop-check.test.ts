@@ -128,6 +128,8 @@ stop('only an empty disk is safe to remove; otherwise the obstacle is named', ()
   addDisk(state, addPeer(state, 'p4'))
   assert.equal(check(4), { safe: true, reasons: [] })
   assert.match(check(3).reasons[0]!, 'move them first: shoal disk drain 3')
+  state.disks[2]!.state = 'draining'
+  assert.match(check(3).reasons[0]!, 'wait for the drain: shoal task show drain-disk-3')
   state.policies[0]!.pgs[0]!.in_sync = [3]
   assert.match(check(3).reasons[0]!, 'no other in-sync replica')
 })
