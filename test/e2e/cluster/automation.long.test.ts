@@ -2,7 +2,14 @@
 // takes the cluster apart as the guide describes.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdirSync, readFileSync, truncateSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs'
 import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { suite } from 'uvu'
@@ -14,6 +21,7 @@ import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { installedProgram } from '../../helpers/debian.ts'
 import { codeBlocks } from '../../helpers/guide.ts'
 import { runShoal, shoalPath } from '../../helpers/run-shoal.ts'
+import { until } from '../../helpers/until.ts'
 
 const test = suite('automation')
 const demo = new DemoCluster()
@@ -158,11 +166,77 @@ test('a file with exports and backups is applied, dumped, changed and pruned', a
   assert.equal([await outcome(`${prune} --confirm prod`), await outcome(prune)], [true, false])
 })
 
+test('a token with a prefix applies a file of its volumes, and an empty file prunes nothing', async () => {
+  writeFileSync(
+    inDir('limited'),
+    (await shoal('token create k8s --role operator --prefix k8s-')).stdout,
+  )
+  writeFileSync(inDir('ca.pem'), (await shoal('cluster ca')).stdout)
+  const { urls } = await apiOf(peers[0]!).call('remote.show')
+  const access = [
+    '--server',
+    urls[0]!,
+    '--token-file',
+    inDir('limited'),
+    '--ca-file',
+    inDir('ca.pem'),
+  ]
+  const apply = (name: string) =>
+    runShoal(['apply', '-', ...access], { input: `[[volume]]\nname = "${name}"\nsize = "8MiB"` })
+  assert.match((await apply('k8s-a')).stdout, 'create volume k8s-a')
+  assert.match((await apply('k8s-a')).stderr, 'nothing was changed')
+  assert.match((await apply('other')).stderr, 'use a token without a prefix')
+  assert.match(
+    String(await outcome('apply - --prune volume --confirm prod')),
+    /^usage: .*no entries/,
+  )
+})
+
+test('neither a shorter schedule nor the end of a longer one deletes backups unasked', async () => {
+  const add = (name: string, keep: string) =>
+    outcome(`schedule add ${name} --label team --to nas --every 52w --keep ${keep}`)
+  assert.equal([await add('long', '520w'), await add('short', '104w')], [true, true])
+  await until('the backup', async () =>
+    /schedules +.*long, short: ok\nlast backup +\d/.test((await shoal('volume show db0')).stdout),
+  )
+  const asked = /^confirmation_required: .*older snapshots or backups of db0/
+  assert.match(String(await add('long', '156w')), asked)
+  assert.is(await outcome('schedule remove long'), true)
+
+  const backUp = async () =>
+    assert.is((await shoal('backup create db0 --to nas --full --wait')).code, 0)
+  const manifests = () =>
+    readdirSync(inDir('nas/manifests/db0'), { recursive: true, encoding: 'utf8' })
+      .filter(one => one.endsWith('.json'))
+      .map(one => inDir(`nas/manifests/db0/${one}`))
+  // Release 1.0 wrote neither field.
+  for (const path of manifests()) {
+    const { volume_id: _, retention: __, ...old } = JSON.parse(readFileSync(path, 'utf8'))
+    writeFileSync(path, JSON.stringify(old))
+  }
+  assert.is((await shoal('backup schedule add db0 --to nas --every 52w --keep 520w')).code, 0)
+  const unschedule = () => outcome('backup schedule remove db0 --to nas')
+  assert.match(String(await unschedule()), /^would_lose_data: schedule short/)
+  await backUp()
+  assert.is(await unschedule(), true)
+
+  const kept = manifests()
+  const body = '--label team --to nas --every 1s --keep 1s --keep-min 1 --full-every 1s'
+  assert.is(await outcome(`schedule add short ${body} --confirm short`), true)
+  await until('a newer backup has expired', async () =>
+    /retention has deleted \d+ of the \d+ backups of db0/.test((await shoal('event list')).stdout),
+  )
+  assert.is(await outcome('schedule remove short'), true)
+  assert.equal(
+    kept.filter(one => !existsSync(one)),
+    [],
+  )
+})
+
 test('raw images of any length pass through the remote API', async () => {
   const image = Buffer.concat([Buffer.alloc(2 ** 21), Buffer.alloc(5001, 7)])
   writeFileSync(inDir('image'), image)
   writeFileSync(inDir('token'), (await shoal('token create far --role admin')).stdout)
-  writeFileSync(inDir('ca.pem'), (await shoal('cluster ca')).stdout)
   const { urls } = await apiOf(peers[0]!).call('remote.show')
   const server = `--server ${urls[0]} --token-file token --ca-file ca.pem`
   const run = (line: string) =>
@@ -190,6 +264,7 @@ test('the disks of an abandoned cluster are erased or reused', async () => {
   assert.match(String(await erase(second)), /^refused: this is disk \d of cluster prod/)
   await tool('mkfs.ext4', '-q', inDir('ext4'), '16M')
   assert.match(String(await erase(inDir('ext4'))), /^refused: .* is not a disk of Shoal/)
+  assert.match(String(await erase(inDir('secret'))), /^refused: .* is not a disk of Shoal/)
   for (const peer of [peers[0]!, peers[2]!]) await killPeer(peer)
   assert.is(await erase(first), true)
   assert.ok(readFileSync(first).equals(Buffer.alloc(256 * 2 ** 20)))

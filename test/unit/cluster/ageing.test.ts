@@ -40,6 +40,7 @@ test('a finished scrub is recorded once, and is overdue after two intervals and 
   assert.ok((await api.call('disk.show', { params: { id: 1 } })).scrubbed_at)
   assert.not(await reasonAfter(14.9, 'scrub_overdue'))
   assert.match((await reasonAfter(15.1, 'scrub_overdue'))!.message, /^disk 1 .* for 15d/)
+  assert.match(await services.metrics(), /^shoal_disk_scrub_age_seconds\{disk="1"\} 13046\d\d/m)
   data.localDisk = { scrubbed_ago_ms: data.time.time_ms! - startMs }
   await services.scrubSchedule.pass()
   assert.is(data.proposals.length, 1)
@@ -58,6 +59,10 @@ test('only a token that is in use warns before it expires, and renewing it ends 
   assert.not(await reasonAfter(15.9, 'token_expiring'))
   assert.match((await reasonAfter(16.1, 'token_expiring'))!.message, /^token scraper .* expires at/)
   assert.not(await reasonAfter(31, 'token_expiring'), 'it is no longer in use')
+  assert.match(
+    await fixture.services.metrics(),
+    /^shoal_token_expiry_seconds\{token="idle"\} -86[34]\d\d/m,
+  )
   await failure(tokens.authenticate(token), 'unauthorized')
   await tokens.uses.flush()
   assert.match((await reasonAfter(31, 'token_expiring'))!.message, /expired at/)

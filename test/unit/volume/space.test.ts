@@ -8,6 +8,7 @@ import type { SnapshotRecord, VolumeRecord } from '../../../src/data/state.ts'
 import { mergedStacks } from '../../../src/volume/snapshots/exclusive-space.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
 
 const test = suite('space')
 const [MiB, GiB] = [2 ** 20, 2 ** 30]
@@ -151,6 +152,17 @@ test('the limit on overcommitment covers every way in which volumes appear or gr
     () => fixture.services.recycleBin.restore('old', null),
   ])
     assert.match((await failure(request(), 'no_space')).why!, 'allows 3GiB')
+})
+
+test('the largest volume is listed first, and the snapshot to delete is completed', async () => {
+  await giveSnapshots('one', 'two')
+  await fixture.mutate(state =>
+    state.volumes.push({ ...makeVolume(9, 'large'), size_bytes: 2 * GiB }),
+  )
+  const env = { SHOAL_SERVER: fixture.api.socketPath }
+  const printed = async (line: string) => (await runShoal(line.split(' '), { env })).stdout
+  assert.match(await printed('volume list --sort size'), /^NAME.*\nlarge /)
+  assert.match(await printed('__complete snapshot delete db@t'), /^db@two\s*$/)
 })
 
 test('a limit needs a unit', () => {
