@@ -2,7 +2,7 @@
 //!
 //! The simulator must detect every mutant, which shows that it would also detect a real violation.
 //! Mutants exist only with the `mutants` feature and are enabled per thread. This list also covers
-//! those in the `meta` and `sim` crates.
+//! those in the `meta`, `wire` and `sim` crates.
 
 /// A deliberate bug. The prefixes H1 to H18 refer to the hazards in `docs/internals/protocol.md`,
 /// "What goes wrong".
@@ -339,6 +339,42 @@ pub enum Mutant {
     BlockGivenUpAtOnce,
     /// A sweep gives up a block that a member which is out of sync may have.
     BlockGivenUpWhileDegraded,
+    /// A silent connection starts no probes, so a failure is found only by the next periodic ones.
+    SilenceIgnored,
+    /// A path is marked down although no other path answers.
+    DownWithoutComparison,
+    /// A path is marked down by an answer that is older than its own probe.
+    DownByOldAnswer,
+    /// A path returns to use with its first answer.
+    NoHoldDown,
+    /// The hold-down time does not grow.
+    HoldDownConstant,
+    /// No relay is tried.
+    NoRelay,
+    /// A relay is tried for a peer whose host acknowledges the probes.
+    RelayForSlowPeer,
+    /// A relay stays in use after a direct path has returned.
+    RelayKept,
+    /// All connections use the first of the best paths.
+    NoSpreading,
+    /// A fallback network ranks with the replication networks.
+    FallbackPreferred,
+    /// A connection that leaves a dead path does not have its requests resent.
+    MoveWithoutResend,
+    /// Reports about a disk count although only the link to it has failed.
+    ReportsAcrossSplitCount,
+    /// The leader keeps the side that can serve less.
+    WorseSideKept,
+    /// A side is chosen although one end of the link may be dead.
+    SideChosenWithoutContact,
+    /// An exclusion ends after a time, whatever the state of the links.
+    ExclusionEndsByTimer,
+    /// An excluded peer keeps the leadership.
+    ExcludedLeaderStays,
+    /// The reconciler starts resyncs to an excluded peer.
+    ExcludedPeerResynced,
+    /// A peer whose every path is bad is not excluded.
+    BadPortIgnored,
     /// A gateway sends a write although its session is not fresh (rule G5).
     WriteWithoutPing,
     /// A session's freshness counts from the answer to a ping, not from its sending (rule G5).
@@ -392,7 +428,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 165] = [
+    pub const ALL: [Self; 183] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -553,6 +589,24 @@ impl Mutant {
         Self::SchedulerReorders,
         Self::ThrottleUnderLock,
         Self::RestoreAfterPurge,
+        Self::SilenceIgnored,
+        Self::DownWithoutComparison,
+        Self::DownByOldAnswer,
+        Self::NoHoldDown,
+        Self::HoldDownConstant,
+        Self::NoRelay,
+        Self::RelayForSlowPeer,
+        Self::RelayKept,
+        Self::NoSpreading,
+        Self::FallbackPreferred,
+        Self::MoveWithoutResend,
+        Self::ReportsAcrossSplitCount,
+        Self::WorseSideKept,
+        Self::SideChosenWithoutContact,
+        Self::ExclusionEndsByTimer,
+        Self::ExcludedLeaderStays,
+        Self::ExcludedPeerResynced,
+        Self::BadPortIgnored,
         Self::LevelRaisedEarly,
         Self::LevelOfAbsentPeerTrusted,
         Self::CommandAboveLevel,

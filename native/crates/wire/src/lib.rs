@@ -13,7 +13,6 @@ pub mod frame;
 pub mod hello;
 pub mod identity;
 pub mod link;
-mod mutants;
 pub mod paths;
 pub mod service;
 pub mod stream;
@@ -22,3 +21,4 @@ mod testing;
 pub mod trust;
 
 pub use cursor::Malformed;
+use shoal_engine::mutants;

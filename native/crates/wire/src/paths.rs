@@ -140,6 +140,15 @@ pub enum Fault {
     Slow,
 }
 
+/// The peers to which no path is good. The leader decides from these lists which peers replicate.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FaultyLinks {
+    /// Their hosts are silent on every path, and no relay answers.
+    pub unreachable: Vec<PeerId>,
+    /// Every path that could serve is lossy or slow, or the link fails again and again.
+    pub impaired: Vec<PeerId>,
+}
+
 /// The state and the measurements of one path.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Report {

@@ -1,4 +1,4 @@
-//! The measurements from which a path counts as lossy or slow.
+//! The measurements from which a path counts as lossy or slow, and a link as intermittent.
 
 use std::collections::VecDeque;
 
@@ -115,5 +115,39 @@ impl ProbeTimes {
     /// Returns whether the path carries less than about 130 Mbit/s.
     pub fn is_narrow(&self) -> bool {
         self.is_narrow
+    }
+}
+
+/// A link is intermittent after this many outages within the window, until it has been quiet.
+const OUTAGES_MIN: usize = 3;
+const OUTAGES_WINDOW_US: u64 = 60_000_000;
+const OUTAGES_QUIET_US: u64 = 20_000_000;
+
+/// The recent times at which no path to a peer answered any more.
+#[derive(Debug, Default)]
+pub(super) struct OutageMeter {
+    began_us: VecDeque<u64>,
+    is_out: bool,
+    is_intermittent: bool,
+}
+
+impl OutageMeter {
+    /// Records that the peer's host is silent. That is one outage until the peer answers.
+    pub fn on_silence(&mut self, now_us: u64) {
+        if std::mem::replace(&mut self.is_out, true) {
+            return;
+        }
+        self.began_us.retain(|at_us| now_us < at_us + OUTAGES_WINDOW_US);
+        self.began_us.push_back(now_us);
+        self.is_intermittent = self.began_us.len() >= OUTAGES_MIN;
+    }
+
+    pub fn on_answer(&mut self) {
+        self.is_out = false;
+    }
+
+    pub fn is_intermittent(&self, now_us: u64) -> bool {
+        let is_recent = |at_us: &u64| now_us < at_us + OUTAGES_QUIET_US;
+        self.is_intermittent && self.began_us.back().is_some_and(is_recent)
     }
 }

@@ -3,6 +3,7 @@
 
 use shoal_types::{PeerId, mutant};
 
+use super::meters::OutageMeter;
 use super::state::{Ending, Health, PROBE_TIMEOUT_US, PathState, Rank};
 use super::{Class, Command, Fault, Member, Move, Networks, Outcome, Path, Report, Status};
 use crate::hello::PROTOCOL_PATHS;
@@ -30,6 +31,7 @@ pub(super) struct PeerPaths {
     has_tried_relays: bool,
     /// Rotates through the candidates while relays fail.
     relays_tried: usize,
+    outages: OutageMeter,
     /// What [`Self::placement`] depended on at the last review.
     reviewed: Vec<(Path, Rank, bool)>,
 }
@@ -45,6 +47,7 @@ impl PeerPaths {
             is_suspected: false,
             has_tried_relays: false,
             relays_tried: 0,
+            outages: OutageMeter::default(),
             reviewed: Vec::new(),
         }
     }
@@ -169,6 +172,7 @@ impl PeerPaths {
             Outcome::Answered(answer) => {
                 state.on_answer(now_us, began_us, answer);
                 self.protocol = answer.protocol;
+                self.outages.on_answer();
             }
             Outcome::Silent => {
                 state.last = Some((began_us, Ending::Silent));
@@ -200,6 +204,9 @@ impl PeerPaths {
         let has_failed =
             |state: &PathState| matches!(state.ending(), Some(Ending::Silent | Ending::Failed));
         self.remove(|state| !state.is_direct() && (works || has_failed(state)), out);
+        if self.is_unreachable() {
+            self.outages.on_silence(now_us);
+        }
     }
 
     /// Returns whether the latest probe of a path has failed, although the peer has answered one on
@@ -299,6 +306,32 @@ impl PeerPaths {
     }
 
     // Reporting.
+
+    /// Returns whether nothing answers, and the peer's host is silent on a path that is meant to work.
+    pub fn is_unreachable(&self) -> bool {
+        let is_silent =
+            |state: &PathState| state.ending() == Some(Ending::Silent) && state.is_expected();
+        let is_untried = |state: &PathState| state.is_direct() && state.last.is_none();
+        self.allowed().any(is_silent)
+            && !self.allowed().any(|state| state.is_answering() || is_untried(state))
+    }
+
+    /// Returns whether the link is intermittent, or all paths that answer are lossy or slow.
+    pub fn is_impaired(&self, now_us: u64, fastest_us: u64) -> bool {
+        let mut answering = self.allowed().filter(|state| state.is_answering()).peekable();
+        let is_faulty = |state| self.fault_of(state, now_us, fastest_us).is_some();
+        self.outages.is_intermittent(now_us)
+            || (answering.peek().is_some() && answering.all(is_faulty))
+    }
+
+    /// Returns the best path if it is on a fallback network, although the peer has disks and an address
+    /// in a replication network.
+    pub fn fallback_in_use(&self) -> Option<&PathState> {
+        let has_better = self.direct().any(|state| state.class == Class::Replication);
+        let answering = self.allowed().filter(|state| state.is_answering());
+        let best = answering.min_by_key(|state| state.rank())?;
+        (self.may_relay && has_better && best.class == Class::Fallback).then_some(best)
+    }
 
     /// `fastest_us` is the shortest time of a large ping on any path of this process.
     pub fn reports(&self, now_us: u64, fastest_us: u64) -> impl Iterator<Item = Report> {

@@ -6,12 +6,14 @@ use std::net::IpAddr;
 use shoal_types::PeerId;
 
 use super::peer::PeerPaths;
-use super::{Command, Member, Move, Networks, Outcome, Path, Report, Route, Traffic};
+use super::{Command, FaultyLinks, Member, Move, Networks, Outcome, Path, Report, Route, Traffic};
 
 /// The interval between two probes of a path, in a small cluster.
 const INTERVAL_US_MIN: u64 = 2_000_000;
 /// The interval grows by this much per path, which limits a peer to four periodic probes per second.
 const INTERVAL_US_PER_PATH: u64 = 250_000;
+/// The speed that is assumed for a port which reports none, in Mbit/s.
+const SPEED_MBIT_DEFAULT: u32 = 1_000;
 
 /// The table of one process. After each call that takes `&mut self`, its owner calls [`Self::tick`].
 #[derive(Debug, Default)]
@@ -20,6 +22,20 @@ pub struct PathTable {
     networks: Networks,
     peers: BTreeMap<PeerId, PeerPaths>,
     commands: Vec<Command>,
+}
+
+/// The times between two rounds of probes. Unreachable peers have a budget of their own, because the
+/// leader must soon learn that a link works again.
+#[derive(Clone, Copy)]
+struct Intervals {
+    usual_us: u64,
+    unreachable_us: u64,
+}
+
+impl Intervals {
+    fn of(self, paths: &PeerPaths) -> u64 {
+        if paths.is_unreachable() { self.unreachable_us } else { self.usual_us }
+    }
 }
 
 impl PathTable {
@@ -86,10 +102,10 @@ impl PathTable {
 
     /// Runs the timers, and returns the work that has become due.
     pub fn tick(&mut self, now_us: u64) -> Vec<Command> {
-        let interval_us = self.interval_us();
+        let intervals = self.intervals();
         let mut cut_off = Vec::new();
         for (peer, paths) in &mut self.peers {
-            paths.tick(now_us, interval_us, &mut self.commands);
+            paths.tick(now_us, intervals.of(paths), &mut self.commands);
             cut_off.extend(paths.needs_relays().then_some(*peer));
         }
         for peer in cut_off {
@@ -106,13 +122,17 @@ impl PathTable {
 
     /// Returns when [`Self::tick`] has work next.
     pub fn next_deadline_us(&self) -> Option<u64> {
-        let interval_us = self.interval_us();
-        self.peers.values().map(|paths| paths.next_deadline_us(interval_us)).min()
+        let intervals = self.intervals();
+        self.peers.values().map(|paths| paths.next_deadline_us(intervals.of(paths))).min()
     }
 
-    fn interval_us(&self) -> u64 {
-        let paths: usize = self.peers.values().map(|paths| paths.allowed().count()).sum();
-        INTERVAL_US_MIN.max(paths as u64 * INTERVAL_US_PER_PATH)
+    fn intervals(&self) -> Intervals {
+        let among = |is_counted: fn(&PeerPaths) -> bool| {
+            let peers = self.peers.values().filter(|paths| is_counted(paths));
+            let paths: usize = peers.map(|paths| paths.allowed().count()).sum();
+            INTERVAL_US_MIN.max(paths as u64 * INTERVAL_US_PER_PATH)
+        };
+        Intervals { usual_us: among(|_| true), unreachable_us: among(PeerPaths::is_unreachable) }
     }
 
     /// Returns the peers that can relay, the nearest first.
@@ -146,8 +166,35 @@ impl PathTable {
 
     /// Describes every path, ordered by peer.
     pub fn reports(&self, now_us: u64) -> Vec<Report> {
-        let direct = self.peers.values().flat_map(PeerPaths::direct);
-        let fastest_us = direct.filter_map(|state| state.times.large_us()).min().unwrap_or(0);
+        let fastest_us = self.fastest_us();
         self.peers.values().flat_map(|paths| paths.reports(now_us, fastest_us)).collect()
+    }
+
+    /// Lists the peers to which no path is good.
+    pub fn faulty_links(&self, now_us: u64) -> FaultyLinks {
+        let (mut links, fastest_us) = (FaultyLinks::default(), self.fastest_us());
+        for (peer, paths) in &self.peers {
+            if paths.is_unreachable() {
+                links.unreachable.push(*peer);
+            }
+            if paths.is_impaired(now_us, fastest_us) {
+                links.impaired.push(*peer);
+            }
+        }
+        links
+    }
+
+    /// Returns the speed in Mbit/s of the slowest fallback network that stands in for a replication
+    /// network, or `None` if none does.
+    pub fn fallback_speed_mbit(&self) -> Option<u32> {
+        let in_use = self.peers.values().filter_map(PeerPaths::fallback_in_use);
+        let speeds = in_use.map(|state| state.route.as_ref().and_then(|route| route.speed_mbit));
+        speeds.map(|speed| speed.unwrap_or(SPEED_MBIT_DEFAULT)).min()
+    }
+
+    /// Returns the shortest time of a large ping on any direct path.
+    fn fastest_us(&self) -> u64 {
+        let direct = self.peers.values().flat_map(PeerPaths::direct);
+        direct.filter_map(|state| state.times.large_us()).min().unwrap_or(0)
     }
 }

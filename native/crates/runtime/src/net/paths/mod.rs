@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use shoal_types::PeerId;
-use shoal_wire::paths::{Member, Move, Networks, Path, PathTable, Report, Traffic};
+use shoal_wire::paths::{FaultyLinks, Member, Move, Networks, Path, PathTable, Report, Traffic};
 
 use monitor::MonitorMessage;
 pub use monitor::start_monitor;
@@ -125,6 +125,16 @@ impl Paths {
     /// Describes every path.
     pub fn reports(&self) -> Vec<Report> {
         self.table().reports(clock::now_us())
+    }
+
+    /// See [`PathTable::faulty_links`].
+    pub fn faulty_links(&self) -> FaultyLinks {
+        self.table().faulty_links(clock::now_us())
+    }
+
+    /// See [`PathTable::fallback_speed_mbit`].
+    pub fn fallback_speed_mbit(&self) -> Option<u32> {
+        self.table().fallback_speed_mbit()
     }
 
     /// Calls `notify`, on the monitor's thread, whenever a placement may have changed.

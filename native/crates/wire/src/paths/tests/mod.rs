@@ -217,3 +217,40 @@ fn subnets_are_parsed_and_matched() {
     assert!(contains("fd00::/64", "fd00::1") && contains("10.0.0.1/32", "10.0.0.1"));
     assert_eq!(["10.0.0.0", "10.0.0.0/33", "host/8"].map(Subnet::parse), [None; 3]);
 }
+
+#[test]
+fn a_link_is_faulty_only_if_no_path_and_no_relay_is_good() {
+    let mut model = Model::new(0, 1);
+    let faulty = |model: &Model| model.table.faulty_links(model.now_us);
+    let paths = [address(0, PEER), Path::Relay(PeerId(2)), Path::Relay(PeerId(3))];
+    for host in [Host::Paused, Host::Refusing, Host::Running] {
+        model.host = host;
+        model.run(5 * S);
+        assert_eq!(faulty(&model), FaultyLinks::default());
+    }
+    for outage in 1..=3 {
+        paths.iter().for_each(|path| model.cut(path));
+        model.run(3 * S);
+        assert_eq!(faulty(&model).unreachable, [PEER]);
+        model.repair();
+        model.run(5 * S);
+        assert_eq!(faulty(&model).unreachable, []);
+        assert_eq!(faulty(&model).impaired.is_empty(), outage < 3);
+    }
+    model.run(100 * S);
+    model.cut(&paths[0]);
+    model.run(S);
+    assert_eq!(faulty(&model), FaultyLinks::default(), "a relay works");
+}
+
+#[test]
+fn a_fallback_network_is_reported_while_it_stands_in() {
+    let mut model = Model::new(0, 2);
+    let subnets = |text| vec![Subnet::parse(text).unwrap()];
+    let (replication, fallback) = (subnets("10.0.0.0/24"), subnets("10.0.1.0/24"));
+    model.set_networks(Networks { replication, fallback });
+    assert_eq!(model.table.fallback_speed_mbit(), None);
+    model.cut(&address(0, PEER));
+    model.run(S);
+    assert_eq!(model.table.fallback_speed_mbit(), Some(1_000));
+}
