@@ -239,6 +239,7 @@ impl Supervisor {
         self.state_queries.tick(&mut self.startup);
         self.disks.tick_persistence();
         self.resyncs.tick();
+        self.disks.stores().set_fallback(self.context.dialer.paths().fallback_speed_mbit());
         self.disks.report_purges();
         self.liveness.tick();
         self.membership.update_join_gate();

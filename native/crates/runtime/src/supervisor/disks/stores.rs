@@ -392,6 +392,11 @@ impl Stores {
         self.resync_limits = limits;
     }
 
+    /// Limits resyncs to a share of the fallback network with this speed, or lifts that limit.
+    pub fn set_fallback(&self, speed_mbit: Option<u32>) {
+        self.peer_throttle.set_fallback(speed_mbit);
+    }
+
     /// Sends the stores the volumes to compress, if they have changed.
     pub(super) fn update_compression(&mut self) {
         if self.context.meta.read(|state| self.compression.update(state)) == Some(true) {

@@ -2,7 +2,8 @@
 //!
 //! All PGs of a store share one window of bytes in flight, because client writes queue behind
 //! resync traffic both here and at the source. Rebalancing is also rate-limited per disk and per
-//! peer; degraded PGs are exempt from those rates. While clients are active, all copying follows a
+//! peer; degraded PGs are exempt from those rates. On a fallback network, all copying is rate-limited
+//! unless a PG is urgent. While clients are active, all copying follows a
 //! [`DutyCycle`].
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
@@ -19,6 +20,10 @@ const BUCKET_DEPTH_US: u64 = 100_000;
 /// Bytes without progress for this long are attributed to a stalled source, and no longer count
 /// against the window.
 const STALL_US: u64 = 1_000_000;
+
+/// The share of a fallback network that resyncs may use. It also carries the clients' writes, and the
+/// traffic for which it exists.
+const FALLBACK_PERCENT: u64 = 25;
 
 /// The operator's rebalance rates, and the replica counts of each policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,9 +56,15 @@ impl PolicyWidth {
     }
 }
 
-/// The rate limit that all stores of a process share.
+/// The rate limits that all stores of a process share.
 #[derive(Clone, Default)]
-pub struct PeerThrottle(Arc<Mutex<Bucket>>);
+pub struct PeerThrottle(Arc<Mutex<PeerBuckets>>);
+
+#[derive(Default)]
+struct PeerBuckets {
+    rebalance: Bucket,
+    fallback: Bucket,
+}
 
 #[derive(Default)]
 struct Bucket {
@@ -97,13 +108,19 @@ pub(super) struct ResyncThrottle {
 }
 
 impl PeerThrottle {
-    fn with<R>(&self, then: impl FnOnce(&mut Bucket) -> R) -> R {
+    fn with<R>(&self, then: impl FnOnce(&mut PeerBuckets) -> R) -> R {
         then(&mut self.0.lock().expect("peer throttle poisoned"))
     }
 
     /// Sets the rate in bytes per second; 0 means unlimited.
     pub fn set(&self, rate: u64) {
-        self.with(|bucket| bucket.set(rate));
+        self.with(|buckets| buckets.rebalance.set(rate));
+    }
+
+    /// Sets the speed in Mbit/s of the fallback network that is in use, if one is.
+    pub fn set_fallback(&self, speed_mbit: Option<u32>) {
+        let bytes_per_second = u64::from(speed_mbit.unwrap_or(0)) * 125_000;
+        self.with(|buckets| buckets.fallback.set(bytes_per_second * FALLBACK_PERCENT / 100));
     }
 }
 
@@ -213,6 +230,9 @@ impl ResyncThrottle {
         let pending = self.degraded.pop_front().or_else(|| self.pop_rebalance(now_us))?;
         self.queued_bytes -= copied_bytes(&pending.request);
         self.duty_cycle.take(now_us, copied_bytes(&pending.request));
+        if self.urgent.is_empty() {
+            self.peer.with(|buckets| buckets.fallback.take(now_us, copied_bytes(&pending.request)));
+        }
         Some(pending)
     }
 
@@ -238,7 +258,7 @@ impl ResyncThrottle {
         let pending = self.rebalance.pop_front()?;
         let cost = copied_bytes(&pending.request);
         self.bucket.take(now_us, cost);
-        self.peer.with(|bucket| bucket.take(now_us, cost));
+        self.peer.with(|buckets| buckets.rebalance.take(now_us, cost));
         Some(pending)
     }
 
@@ -254,11 +274,17 @@ impl ResyncThrottle {
         if copying.saturating_sub(self.queued_bytes + self.stalled_bytes) >= self.window.bytes() {
             return Some(self.in_flight.1 + STALL_US);
         }
-        if !self.degraded.is_empty() {
-            return Some(self.duty_cycle.due_us());
+        let (rebalance_us, fallback_us) = self
+            .peer
+            .with(|buckets| (buckets.rebalance.free_at_us(), buckets.fallback.free_at_us()));
+        let mut due_us = self.duty_cycle.due_us();
+        if self.urgent.is_empty() {
+            due_us = due_us.max(fallback_us);
         }
-        let rates_us = self.bucket.free_at_us().max(self.peer.with(|bucket| bucket.free_at_us()));
-        Some(rates_us.max(self.duty_cycle.due_us()))
+        if self.degraded.is_empty() {
+            due_us = due_us.max(self.bucket.free_at_us()).max(rebalance_us);
+        }
+        Some(due_us)
     }
 }
 
@@ -370,6 +396,19 @@ mod tests {
         throttle.note(&[view(1, 2)]);
         assert_eq!(drain(&mut throttle, 1_000_000), 0, "the PG has become degraded");
         assert!(throttle.due_us(0).is_none());
+    }
+
+    #[test]
+    fn a_fallback_network_limits_degraded_pgs_unless_they_are_urgent() {
+        let peer = PeerThrottle::default();
+        peer.set_fallback(Some(100));
+        let mut throttle = throttle(0, &peer);
+        (0..80).for_each(|_| throttle.push(pending(2, 32)));
+        let took_us = drain(&mut throttle, 5_000_000);
+        assert!((3_100_000..3_400_000).contains(&took_us), "10 MiB at 25 Mbit/s: {took_us}");
+        throttle.note(&[PgView { members: vec![DiskId(1), OWN], ..view(2, 1) }]);
+        (0..80).for_each(|_| throttle.push(pending(2, 32)));
+        assert_eq!(drain(&mut throttle, 9_000_000), 0);
     }
 
     #[test]
