@@ -1,11 +1,14 @@
 // The checks of `shoal doctor` that need the cluster state: policies, memory budget, disks and
 // addresses. They are pure functions of the facts that doctor.ts collects.
+import { BlockList, isIPv4 } from 'node:net'
 import { defaultMinInSync } from '../common/defaults.ts'
 import { type ErasureCode, formatErasureCode } from '../common/erasure-code.ts'
-import { isLoopback } from '../common/host-port.ts'
+import { isLoopback, parseHostPort } from '../common/host-port.ts'
 import type { Layer } from '../common/os/device-stack.ts'
 import { formatExactSize, formatSize } from '../common/units.ts'
+import { networksOf } from '../data/networks.ts'
 import type { NarrowPath } from '../data/protocol.ts'
+import { shareHost } from '../data/services.ts'
 import { type ClusterState, type PolicyRecord, peerName, width } from '../data/state.ts'
 import type { FailedLink } from './attempts.ts'
 import { type Check, finding, ok } from './check.ts'
@@ -39,6 +42,7 @@ export function clusterChecks(facts: ClusterFacts): Check[] {
     checkFilePermissions(facts),
     checkAllocation(facts),
     checkAddresses(facts),
+    checkClientAddresses(facts),
     checkLinks(facts),
     checkMtu(facts),
   ]
@@ -171,4 +175,35 @@ function checkAddresses({ state, self }: ClusterFacts): Check {
       .map(one => `${one.role} ${one.address}`)
       .join(', '),
   )
+}
+
+/** Clients in a replication network compete with the replicas for its bandwidth. */
+function checkClientAddresses({ state, self }: ClusterFacts): Check {
+  const name = 'client addresses'
+  const familyOf = (host: string) => (isIPv4(host) ? 'ipv4' : 'ipv6')
+  const subnets = new BlockList()
+  for (const [host = '', bits] of networksOf(state).replication.map(one => one.split('/')))
+    subnets.addSubnet(host, Number(bits), familyOf(host))
+  const shared = clientHosts(state, self).filter(host => subnets.check(host, familyOf(host)))
+  if (shared.length === 0) return ok(name, 'none is in a network that was chosen for replication')
+  const message = `clients connect to ${shared.join(', ')}, in a network that was chosen for replication`
+  return finding('note', name, message, 'to separate the traffic, serve them on another network')
+}
+
+/** Returns the IP addresses of the peer's iSCSI portals, NBD exports, NVMe portals and shares. */
+function clientHosts(state: ClusterState, self: number): string[] {
+  const services = state.services.flatMap(({ settings: { candidates, protocol } }) =>
+    candidates.filter(one => one.peer === self).map(({ portal }) => ({ portal, protocol })),
+  )
+  const listening = [
+    ...state.iscsi.portals.filter(portal => portal.peer === self).map(portal => portal.address),
+    ...state.exports.flatMap(({ peer, endpoint }) =>
+      peer === self && endpoint.type === 'nbd_tls' ? endpoint.address : [],
+    ),
+    ...services.flatMap(({ portal }) => portal ?? []),
+  ]
+  const floating = services.flatMap(({ protocol }) =>
+    protocol.type === 'nvme' ? [] : shareHost(protocol),
+  )
+  return [...new Set([...listening.flatMap(one => parseHostPort(one)?.host ?? []), ...floating])]
 }

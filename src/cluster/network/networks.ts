@@ -4,27 +4,20 @@ import { BlockList, isIP } from 'node:net'
 import { ShoalError } from '../../common/errors.ts'
 import { parseHostPort } from '../../common/host-port.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { Collection } from '../../data/documents.ts'
-import type { NetworksParams, PathReport } from '../../data/protocol.ts'
+import {
+  type NetworkChoice,
+  networkChoiceName,
+  networkChoices,
+  networksOf,
+} from '../../data/networks.ts'
+import type { PathReport } from '../../data/protocol.ts'
 import { type ClusterState, type PeerRecord, peerName } from '../../data/state.ts'
-
-/** Subnets in CIDR notation. Without a replication subnet, every subnet but a fallback is one. */
-export type NetworkChoice = NetworksParams
 
 /** One row of `shoal peer links`: a path as the peer `from` measures it. Peers are given by name. */
 export interface LinkView extends Omit<PathReport, 'from' | 'to' | 'relay' | 'answered_ago_ms'> {
   from: string
   to: string
   relay: string | null
-}
-
-const choices = new Collection<NetworkChoice>('networks')
-const choiceName = 'cluster'
-
-/** Returns the choice in force. */
-export function networksOf(state: ClusterState): NetworkChoice {
-  const { replication = [], fallback = [] } = choices.get(state, choiceName) ?? {}
-  return { replication, fallback }
 }
 
 /** The operations on networks and paths. */
@@ -41,7 +34,7 @@ export class Networks {
    *   address in the networks.
    */
   async set(wanted: { [K in keyof NetworkChoice]: string[] | null }): Promise<NetworkChoice> {
-    await choices.update(this.#cluster, choiceName, (old, state) => {
+    await networkChoices.update(this.#cluster, networkChoiceName, (old, state) => {
       const { replication, fallback } = networksOf(state)
       const next = {
         replication: wanted.replication ?? replication,

@@ -2,11 +2,11 @@
 // state. It updates the device links, the networks and the registered addresses, repairs the disk list, and
 // releases removed disks. `Control` runs it in a loop.
 
-import { networksOf } from '../../cluster/network/networks.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { updatePeer } from '../../data/command.ts'
+import { networksOf } from '../../data/networks.ts'
 import type { Address } from '../../data/state.ts'
 import type { Devices } from '../../ublk/devices.ts'
 import type { DiskListRepair } from '../directory/disk-list-repair.ts'

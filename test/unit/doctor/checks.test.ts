@@ -7,6 +7,7 @@ import { sortBySeverity } from '../../../src/doctor/check.ts'
 import { type ClusterFacts, clusterChecks } from '../../../src/doctor/cluster-checks.ts'
 import { type Machine, readMachine } from '../../../src/doctor/machine.ts'
 import { machineChecks } from '../../../src/doctor/machine-checks.ts'
+import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const doctor = suite('doctor')
@@ -89,6 +90,19 @@ doctor('confirmed reads are recommended where clocks may stop', () => {
     state.policies[0]!.reads = 'confirmed'
   }
   assert.equal(clusterFindings(confirmed, { hypervisor: 'QEMU' }), [])
+})
+
+doctor('notes a client address in a replication network', () => {
+  const withPortalAt = (address: string) =>
+    clusterFindings(state => {
+      const body = JSON.stringify({ replication: ['10.0.1.0/24', 'fd00::/64'], fallback: [] })
+      const writes = [{ key: 'networks/cluster', expected: 0, volume: null, body }]
+      applyCommand(state, { type: 'write_documents', writes })
+      state.iscsi.portals.push({ peer: 1, address, report: null })
+    }).map(check => check.message)
+  assert.equal(withPortalAt('10.0.2.1:3260'), [])
+  assert.match(withPortalAt('10.0.1.1:3260').join(), /^clients connect to 10\.0\.1\.1, in a/)
+  assert.match(withPortalAt('[fd00::1]:3260').join(), 'fd00::1')
 })
 
 doctor('reports unsuitable policies, memory budgets, disks and addresses', () => {
