@@ -16,6 +16,7 @@ import type {
   DiskId,
   Domains,
   DriveRecord,
+  Exclusion,
   ExportEndpoint,
   ExportOwner,
   FailureDomain,
@@ -1646,6 +1647,12 @@ export type Command =
       path: string
     }
   | {
+      /** Replaces the list of the excluded peers. Only the leader may propose it. */
+      type: 'set_exclusions'
+      /** The new list. */
+      exclusions: Array<Exclusion>
+    }
+  | {
       /** Reduces the size of a volume that is not in use. The caller must have found no data beyond it. */
       type: 'shrink_volume'
       /** The volume to shrink. */
@@ -2317,6 +2324,7 @@ export type RemovalReason =
   | 'leaves'
   | 'unverified'
   | 'damaged'
+  | 'excluded'
 
 /** What became of a request. */
 export type RequestOutcome = 'started' | 'done' | 'refused' | 'failed'

@@ -643,6 +643,19 @@ export type EventRecord = {
   subject: string
 }
 
+/** The leader's decision to keep the replicas of a running peer out of sync (decision 0086). */
+export type Exclusion = {
+  /** The excluded peer. */
+  peer: PeerId
+  /** What is wrong with its links. */
+  cause: ExclusionCause
+  /** The peers at the other ends of those links, at the time of the decision. */
+  others: Array<PeerId>
+}
+
+/** The fault for which a peer is excluded. */
+export type ExclusionCause = 'partition' | 'bad_port'
+
 /** The protocol and address of an export. */
 export type ExportEndpoint =
   | {
@@ -714,6 +727,8 @@ export type FaultsRecord = {
   failing_disks: Array<DiskId>
   /** The commands whose handlers have panicked, one record per kind of command. */
   failed_commands: Array<FailedCommand>
+  /** The peers whose replicas are kept out of the in-sync sets because of their links, by ID. */
+  exclusions: Array<Exclusion>
 }
 
 /** An attachment that was taken over and whose device has not been detached yet. */

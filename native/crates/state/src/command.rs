@@ -1416,6 +1416,12 @@ commands! {
         path: String,
     } => cluster.member_handler().adopt_disk((*disk, *store), *peer, path);
 
+    /// Replaces the list of the excluded peers. Only the leader may propose it.
+    360 since 2 => SetExclusions {
+        /// The new list.
+        exclusions: Vec<crate::Exclusion>,
+    } => cluster.faults.set_exclusions(&mut cluster.journal, &cluster.peers, exclusions);
+
     /// Reduces the size of a volume that is not in use. The caller must have found no data beyond it.
     380 since 2 => ShrinkVolume {
         /// The volume to shrink.
@@ -1454,6 +1460,7 @@ impl Command {
                 | Self::PgRemove { .. }
                 | Self::NeverVote { .. }
                 | Self::SetCutOff { .. }
+                | Self::SetExclusions { .. }
                 | Self::SetLongestLease { .. }
                 | Self::CloseInventory {}
                 | Self::ConfirmTime {}

@@ -68,6 +68,8 @@ pub enum RemovalReason {
     Unverified,
     /// The replica has lost an index page, and needs a full rebuild.
     Damaged,
+    /// The disk's peer is excluded from replication because of its links.
+    Excluded,
 }
 
 /// The leader's reason to conclude that the previous head can no longer serve reads.
@@ -125,7 +127,7 @@ impl From<shoal_engine::insync::RemovalReason> for RemovalReason {
 codec_enum!(Target: u8 { 1 => Disk(disk), 2 => Peer(peer) });
 codec_enum!(RemovalReason: u8 {
     1 => SessionLapsed, 2 => StoreOut, 3 => IndependentReports, 4 => LeaderProbe, 5 => Ordered,
-    6 => Leaves, 7 => Unverified, 8 => Damaged,
+    6 => Leaves, 7 => Unverified, 8 => Damaged, 9 since 2 => Excluded,
 });
 codec_enum!(TakeBasis: u8 { 1 => Free, 2 => Own, 3 => LeaseOver, 4 => Confirmed });
 codec_struct!(AttachOptions { handover_from, boot, no_probe });

@@ -64,7 +64,7 @@ pub use records::drive::Drive;
 pub use records::event::{Event, Severity};
 pub use records::export::{Endpoint, Export, ExportOwner, Undo};
 pub use records::failed_commands::{CommandFailure, FailedCommand};
-pub use records::faults::{Faults, Incident};
+pub use records::faults::{Exclusion, ExclusionCause, Faults, Incident};
 pub use records::held_names::{HeldName, NameClaim, NameKind};
 pub use records::integrity::{
     BACKGROUND_SCRUB, BlockRange, DISK_CHECK_ID_MIN, Damage, DiskResult, Integrity, LostRange,

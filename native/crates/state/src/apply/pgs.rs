@@ -108,6 +108,7 @@ impl PgHandler<'_> {
             RemovalReason::Ordered => "on request",
             RemovalReason::Unverified => "it restarted, and is resynced as a precaution",
             RemovalReason::Damaged => "it lost an index page, and is rebuilt",
+            RemovalReason::Excluded => "its links to other peers are faulty",
             // The `peer_left` event covers this case.
             RemovalReason::Leaves => return,
         };

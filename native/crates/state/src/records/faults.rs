@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use shoal_types::{DiskId, PeerId};
 use ts_rs::TS;
 
-use crate::codec::codec_struct;
+use crate::codec::{codec_enum, codec_struct};
 use crate::{FailedCommand, Target};
 
 /// Failures within this time of an incident's first one belong to that incident, because one fault
@@ -33,6 +33,29 @@ pub struct Faults {
     pub failing_disks: BTreeSet<DiskId>,
     /// The commands whose handlers have panicked, one record per kind of command.
     pub failed_commands: Vec<FailedCommand>,
+    /// The peers whose replicas are kept out of the in-sync sets because of their links, by ID.
+    pub exclusions: Vec<Exclusion>,
+}
+
+/// The leader's decision to keep the replicas of a running peer out of sync (decision 0086).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+pub struct Exclusion {
+    /// The excluded peer.
+    pub peer: PeerId,
+    /// What is wrong with its links.
+    pub cause: ExclusionCause,
+    /// The peers at the other ends of those links, at the time of the decision.
+    pub others: BTreeSet<PeerId>,
+}
+
+/// The fault for which a peer is excluded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[serde(rename_all = "snake_case")]
+pub enum ExclusionCause {
+    /// Neither a path nor a relay connects it to some peers of the side that was kept.
+    Partition,
+    /// All of its paths to most peers are lossy, slow or intermittent.
+    BadPort,
 }
 
 /// One or more failures in quick succession. Lists of incidents are sorted by `began_ms`.
@@ -50,6 +73,11 @@ impl Faults {
     /// Returns whether `peer` is cut off from any disk.
     pub fn is_cut_off(&self, peer: PeerId) -> bool {
         self.cut_offs.iter().any(|(from, _)| *from == peer)
+    }
+
+    /// Returns the exclusion of `peer`, if it has one.
+    pub fn exclusion_of(&self, peer: PeerId) -> Option<&Exclusion> {
+        self.exclusions.iter().find(|one| one.peer == peer)
     }
 
     pub(crate) fn record_eviction(&mut self, target: Target, now_ms: u64) {
@@ -73,6 +101,7 @@ impl Faults {
     /// Cut-offs remain until the leader ends them.
     pub(crate) fn forget_peer(&mut self, peer: PeerId) {
         self.peer_evictions.retain(|incident| incident.id != peer.0);
+        self.exclusions.retain(|one| one.peer != peer);
     }
 
     /// Cut-offs remain until the leader ends them.
@@ -95,5 +124,10 @@ fn record(incidents: &mut Vec<Incident>, id: u64, now_ms: u64) {
     }
 }
 
-codec_struct!(Faults { peer_evictions, disk_evictions, failed_joins, cut_offs, failing_disks, failed_commands since 2 });
+codec_struct!(Faults {
+    peer_evictions, disk_evictions, failed_joins, cut_offs, failing_disks, failed_commands since 2,
+    exclusions since 2,
+});
+codec_struct!(Exclusion { peer, cause, others });
+codec_enum!(ExclusionCause: u8 { 1 => Partition, 2 => BadPort });
 codec_struct!(Incident { id, began_ms, last_ms });

@@ -3,14 +3,16 @@
 use shoal_types::{DiskId, PeerId};
 
 use crate::{
-    Applied, CommandFailure, Disks, FailedCommand, Fault, Faults, Journal, Kind, Outcome,
-    OutcomeCache, Peers, Rejection, Severity, check_text,
+    Applied, CommandFailure, Disks, Exclusion, ExclusionCause, FailedCommand, Fault, Faults,
+    Journal, Kind, Outcome, OutcomeCache, Peers, Rejection, Severity, check_text,
 };
 
 /// The number of kinds of command whose failures are kept.
 const FAILED_COMMANDS_MAX: usize = 16;
 /// A command that keeps failing causes another event only after this time without a failure.
 const FAILURE_EVENT_MS: u64 = 3_600_000;
+/// The number of other peers that the event of an exclusion names.
+const NAMES_SHOWN_MAX: usize = 4;
 
 impl Faults {
     pub(crate) fn report_failed_join(
@@ -60,6 +62,41 @@ impl Faults {
             let (code, message) = (CommandFailure::EVENT, failure.message());
             journal.push_event(Severity::Error, code, message, "cluster".into());
         }
+        Ok(Applied::Done)
+    }
+
+    /// Peers that have been removed since the leader's decision are left out.
+    pub(crate) fn set_exclusions(
+        &mut self,
+        journal: &mut Journal,
+        peers: &Peers,
+        wanted: &[Exclusion],
+    ) -> Outcome {
+        let name_of = |peer: &PeerId| peers.get(peer).map(|record| record.name.as_str());
+        let mut exclusions = Vec::new();
+        for (peer, record) in peers.iter() {
+            let (name, subject) = (&record.name, format!("peer {}", record.name));
+            let new = wanted.iter().find(|one| one.peer == *peer);
+            match (self.exclusion_of(*peer), new) {
+                (None, Some(Exclusion { cause, others, .. })) => {
+                    let names = others.iter().filter_map(name_of).take(NAMES_SHOWN_MAX);
+                    let names = names.collect::<Vec<_>>().join(", ");
+                    let why = match cause {
+                        ExclusionCause::Partition => format!("it cannot reach {names}"),
+                        ExclusionCause::BadPort => format!("its links to {names} are unreliable"),
+                    };
+                    let message = format!("{name} is excluded from replication: {why}");
+                    journal.push_event(Severity::Warn, "peer_excluded", message, subject);
+                }
+                (Some(_), None) => {
+                    let message = format!("{name} takes part in replication again");
+                    journal.push_event(Severity::Info, "peer_readmitted", message, subject);
+                }
+                (None, None) | (Some(_), Some(_)) => {}
+            }
+            exclusions.extend(new.cloned());
+        }
+        self.exclusions = exclusions;
         Ok(Applied::Done)
     }
 

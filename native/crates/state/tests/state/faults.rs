@@ -74,6 +74,24 @@ fn a_repeated_cut_off_records_one_event_in_each_direction() {
 }
 
 #[test]
+fn an_exclusion_records_one_event_in_each_direction() {
+    let mut cluster = Cluster::new(3);
+    let before = cluster.state.events().len();
+    let cause = ExclusionCause::Partition;
+    let of = |peer| Exclusion { peer: PeerId(peer), cause, others: [PeerId(1)].into() };
+    for exclusions in [vec![of(2)], vec![of(9), of(2), of(2)]] {
+        cluster.ok(Command::SetExclusions { exclusions });
+        assert_eq!(cluster.state.faults().exclusions, [of(2)]);
+    }
+    assert!(
+        ClusterState::decode(&cluster.state.encode()).unwrap().faults() == cluster.state.faults()
+    );
+    cluster.ok(Command::SetExclusions { exclusions: Vec::new() });
+    let codes = cluster.state.events().iter().skip(before).map(|event| &event.code);
+    assert!(codes.eq(["peer_excluded", "peer_readmitted"]));
+}
+
+#[test]
 fn a_removed_disk_leaves_no_record() {
     let mut cluster = Cluster::new(3);
     let Applied::Disk { disk } = cluster.ok(Command::AddDisk { disk: new_disk(1, 9) }) else {

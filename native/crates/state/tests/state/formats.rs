@@ -39,6 +39,7 @@ pub fn every_command() -> Vec<Command> {
         verification_commands(),
         document_commands(),
         adoption_commands(),
+        exclusion_commands(),
         upkeep_commands(),
     ]
     .concat()
@@ -547,6 +548,12 @@ fn document_commands() -> Vec<Command> {
 fn adoption_commands() -> Vec<Command> {
     let (disk, store, peer) = (DiskId(4), Hex([5; 16]), PeerId(6));
     vec![Command::AdoptDisk { disk, store, peer, path: "/dev/sdb".into() }]
+}
+
+fn exclusion_commands() -> Vec<Command> {
+    let (peer, others) = (PeerId(3), [PeerId(4)].into());
+    let exclusions = vec![Exclusion { peer, cause: ExclusionCause::BadPort, others }];
+    vec![Command::SetExclusions { exclusions }]
 }
 
 fn upkeep_commands() -> Vec<Command> {

@@ -41,7 +41,8 @@ pub fn peers(draw: &mut Draw<'_>) -> Command {
     let (peer, hash, state) = (draw.peer(), key(draw.below(2)), draw.one_of(STATES));
     let known = draw.any(draw.state.access().join_tokens().keys().copied());
     let hash = if draw.percent(70) { known.unwrap_or(hash) } else { hash };
-    match draw.below(17) {
+    match draw.below(18) {
+        17 => Command::SetExclusions { exclusions: vec![Exclusion { peer, cause: ExclusionCause::Partition, others: [draw.peer()].into() }] },
         0 => Command::AddPeer { peer: any_peer(draw) },
         1 | 2 => Command::RemovePeer { peer },
         3 => Command::UpdatePeer { peer, name: None, addresses: None, domains: None, state: Some(state), maintenance_until_ms: None },
