@@ -70,6 +70,7 @@ export const healthCodes: readonly string[] = [
   'peer_cloned',
   'peer_cut_off',
   'peer_down',
+  'peer_excluded',
   'peer_maintenance',
   'peer_silent',
   'placement_blocked',

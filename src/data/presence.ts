@@ -54,6 +54,15 @@ export function downDisks(state: ClusterState, self: number | null = null): Set<
 }
 
 /**
+ * Returns the disks of the peers that the leader has excluded because of their links. They may join only
+ * PGs that cannot be written without them.
+ */
+export function excludedDisks(state: ClusterState): Set<number> {
+  const peers = new Set(state.faults.exclusions.map(one => one.peer))
+  return new Set(state.disks.filter(disk => peers.has(disk.peer)).map(disk => disk.id))
+}
+
+/**
  * Returns the disks that are actually absent. A disk that is draining or out keeps serving until
  * its replacements are in sync and may hold the newest replica. Its recorded state does not change
  * when it fails, so the observations decide for such disks.

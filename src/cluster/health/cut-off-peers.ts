@@ -1,5 +1,6 @@
-// Finds peers that cannot reach a disk that other peers can reach (docs/decisions/0011). The leader
-// records this in the cluster state, and this module explains it in the status and volume views.
+// Finds peers that cannot reach a disk that other peers can reach (docs/decisions/0011), and those that
+// are excluded because of their links (0086). The leader records both in the cluster state, and this
+// module explains them in the status and volume views.
 import {
   type ClusterState,
   headPeer,
@@ -58,6 +59,29 @@ export function cutOffFindings(state: ClusterState): Finding[] {
         `peer that can reach both, which fences them on ${name}`,
     }
   })
+}
+
+/** Returns one `peer_excluded` warning for each excluded peer, unless it is down as well. */
+export function exclusionFindings(state: ClusterState): Finding[] {
+  const isUp = (id: number) => state.peers.some(peer => peer.id === id && peer.state !== 'down')
+  return state.faults.exclusions
+    .filter(({ peer }) => isUp(peer))
+    .map(({ peer, cause, others }) => {
+      const [name, names] = [
+        peerName(state, peer),
+        others.map(id => peerName(state, id)).join(', '),
+      ]
+      const why =
+        cause === 'partition'
+          ? `its link to ${names} has failed, and no peer relays it`
+          : `its links to ${names} are lossy, slow or intermittent`
+      return {
+        health: 'warn',
+        code: 'peer_excluded',
+        message: `${name} is excluded from replication: ${why}`,
+        next: `repair the network: shoal peer links ${name}; it is resynced once its links have been good for 10 s`,
+      }
+    })
 }
 
 function unreachableDisksByPeer(state: ClusterState): Map<number, Set<number>> {

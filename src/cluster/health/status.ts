@@ -4,7 +4,7 @@
 
 import { countPositions } from '../../common/shards.ts'
 import { policiesReadBy } from '../../data/lookups.ts'
-import { downDisks } from '../../data/presence.ts'
+import { downDisks, excludedDisks } from '../../data/presence.ts'
 import type { DataStatus, TaskProgress, TimeReport } from '../../data/protocol.ts'
 import {
   type Address,
@@ -42,7 +42,7 @@ import { alertTargetFindings } from './alert-findings.ts'
 import { blockedIoFindings, blockingPeers, effectivePolicyState } from './blocked-io.ts'
 import { clockFindings } from './clock-findings.ts'
 import { commandFindings } from './command-findings.ts'
-import { cutOffFindings, cutOffVolumes } from './cut-off-peers.ts'
+import { cutOffFindings, cutOffVolumes, exclusionFindings } from './cut-off-peers.ts'
 import {
   closedStoreFindings,
   damagedIndexFindings,
@@ -212,6 +212,7 @@ function reachabilityFindings(current: ClusterState, view: View): Finding[] {
     ...peerFindings(current, view),
     ...blockedIoFindings(state, view.presenceOf, view.isRunning),
     ...cutOffFindings(state),
+    ...exclusionFindings(state),
     ...linkFindings(state, view.pathFaults ?? new Map()),
     ...silentPeerFindings(view),
   ]
@@ -542,6 +543,7 @@ function adviceFor(
   lacksSpace: boolean,
 ): string {
   const away = downDisks(state)
+  const excluded = excludedDisks(state)
   const missing = new Set<number>()
   for (const { members, in_sync } of policy.pgs) {
     for (const disk of members) if (!in_sync.includes(disk) || away.has(disk)) missing.add(disk)
@@ -553,7 +555,7 @@ function adviceFor(
     const peer = state.peers.find(one => one.id === disk.peer)
     if (!missing.has(disk.id)) continue
     if (disk.state === 'out' || peer?.state === 'out') isRebuilding = true
-    else if (peer && peer.state !== 'in') peers.set(peer.id, peer)
+    else if (peer && (peer.state !== 'in' || excluded.has(disk.id))) peers.set(peer.id, peer)
     else if (disk.state === 'down') down.push(disk.id)
   }
   const isSelfDown = peers.delete(self)
@@ -561,7 +563,9 @@ function adviceFor(
   const areBack = peers.size + Number(isSelfDown) > 0 && others.every(peer => isRunning(peer.id))
   if (areBack && !state.reachable)
     return 'the replicas are resynced once this peer reaches a leader'
-  if (others.length > 0) return reachAdvice(others, isRunning)
+  // A peer that is excluded, but not down, holds a lease.
+  const runs = (id: number) => isRunning(id) || peers.get(id)?.state === 'in'
+  if (others.length > 0) return reachAdvice(others, runs)
   if (isSelfDown) return checkOwnNetwork
   if (down.length > 0) return `check the disks that are down: ${down.join(', ')}`
   if (lacksSpace) return makeRoomAdvice

@@ -11,6 +11,7 @@ import {
   needsFullRebuild,
 } from '../../common/shards.ts'
 import type { Command } from '../../data/command.ts'
+import { excludedDisks } from '../../data/presence.ts'
 import {
   type ClusterState,
   dataShards,
@@ -67,6 +68,7 @@ export function planJoins(
   limits: JoinLimits,
 ): Command[] {
   const load = new JoinLoad(state, limits)
+  const excluded = excludedDisks(state)
   const candidates = state.policies
     .flatMap(policy =>
       policy.pgs.flatMap((pg): Candidate[] => {
@@ -79,6 +81,7 @@ export function planJoins(
           presentDisks.has(disk) &&
           !delayed.withoutRoom.has(disk) &&
           !(delayed.suspended.has(disk) && isNewMember(pg, disk)) &&
+          !(excluded.has(disk) && inSync >= policy.min_in_sync) &&
           !(hasEnough && delayed.flapping.has(disk))
         const disk = joinersOf(policy, pg, presentDisks).find(mayJoin)
         return disk === undefined ? [] : [{ policy: policy.id, pg, disk, spare }]

@@ -46,6 +46,16 @@ const statesOf = (status: StatusView) => status.peers.map(peer => peer.state).jo
 const textOf = (status: StatusView) =>
   status.reasons.map(one => `${one.message}; ${one.next}`).join()
 
+test('asks to repair the links of an excluded peer, and not to start it or to wait', () => {
+  const status = statusOf(state => {
+    state.faults.exclusions = [{ peer: 3, cause: 'partition', others: [2] }]
+    for (const pg of state.policies[0]!.pgs) pg.in_sync = [1, 2]
+  })
+  assert.match(textOf(status), 'p3 is excluded from replication: its link to p2 has failed')
+  assert.match(textOf(status), 'repair the network to p3')
+  assert.not.match(textOf(status), /start|wait/)
+})
+
 test('names a link, the port that faulty links share, or their network', () => {
   assert.equal(messagesOf('relayed', ['12']), [
     'the link between p1 (eth1, 10.0.1.1) and p2 (eth1, 10.0.1.2) is down; another peer relays the traffic, which is slower',

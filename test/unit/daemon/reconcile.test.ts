@@ -435,6 +435,15 @@ reconcile('a disk without space is retried with backoff, while other members may
   assert.equal(joinsOf(planJoins(state, new Set([1, 2, 3]), delayed, limits)), [[0, 2]])
 })
 
+reconcile('an excluded peer joins only PGs that cannot be written without it', () => {
+  const state = threePeers()
+  state.policies[0]!.pgs = [makePg(0, [1, 2, 3], [1, 2]), makePg(1, [1, 3, 2], [1])]
+  state.faults.exclusions = [{ peer: 3, cause: 'partition', others: [1] }]
+  const none = new Set<number>()
+  const delayed = { withoutRoom: none, flapping: none, suspended: none }
+  assert.equal(joinsOf(planJoins(state, new Set([1, 2, 3]), delayed, limits)), [[1, 3]])
+})
+
 reconcile('no member joins from a last replica that lost writes', () => {
   const state = threePeers()
   const lostWrites = { disk: 1, out_at: 0, full: true }
