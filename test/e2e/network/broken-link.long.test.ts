@@ -1,5 +1,5 @@
 // The link between two peers fails permanently, while the leader still reaches both. The leader is a
-// witness, so no peer can relay the link (docs/decisions/0011).
+// witness, so no peer can relay the link (docs/decisions/0086).
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
@@ -9,10 +9,13 @@ import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
 import { PartitionHarness } from '../../helpers/scenarios/partition-harness.ts'
 import { sleep } from '../../helpers/sleep.ts'
+import { until } from '../../helpers/until.ts'
 
 const limitMs = 60_000
 /** How long the leader acts on a failure report. */
 const reportAgeMs = 5_000
+/** How long the links of an excluded peer must work before it is readmitted. */
+const readmissionMs = 10_000
 /** Long enough that no client fails over during the test. */
 const failoverMs = 600_000
 
@@ -35,26 +38,34 @@ test('with one volume in use, the unreachable replica is evicted and writes cont
   net.cutBoth(one, other)
   await sleep(1_000)
   await client.waitForReplies(100, limitMs)
+  assert.equal(await net.outOfSync('v0', leader), [other])
   net.heal()
   await net.waitHealthy(limitMs, leader)
 })
 
-test('with a volume on every peer, status reports the blocked ones, which can be moved', async () => {
+test('with a volume on every peer, one side continues, and the volume of the other can be moved', async () => {
   for (const name of net.names) if (!usedAt.includes(name)) await use(usedAt.length, name)
   await waitUntilStable(await net.leader())
-  // Determine the roles only now, because the leader may change on a busy machine.
+  // Determine the roles only now, because the leader may change on a busy machine. The sides are equal,
+  // so the one with the lower ID is kept.
   const [leader, one, other] = await roles()
   const { api } = net.peer(leader)
   const clientAt = (name: string) => harness.clients[usedAt.indexOf(name)]!
   const volumeAt = (name: string) => `v${usedAt.indexOf(name)}`
-  const [moving, bystander] = [clientAt(other), clientAt(leader)]
+  const moving = clientAt(other)
+  clientAt(one).longestStallMs = 0
   net.cutBoth(one, other)
-  for (const end = Date.now() + limitMs; ; await bystander.waitForReplies(100, limitMs)) {
-    assert.equal(await net.outOfSync(volumeAt(leader), leader), [])
-    const { health, volumes } = await api.call('status.show')
-    if (health === 'error' && volumes.blocked === 2) break
-    assert.ok(Date.now() < end, 'status does not report two blocked volumes')
-  }
+  await until('the status names the excluded peer and its blocked volume', async () => {
+    const { reasons, volumes } = await api.call('status.show')
+    const isNamed = reasons.some(({ message }) => message.startsWith(`${other} is excluded`))
+    return isNamed && volumes.blocked === 1
+  })
+  await clientAt(one).waitForReplies(100, limitMs)
+  console.log(`      a stall of ${clientAt(one).longestStallMs} ms`)
+  const { map_epoch } = await api.call('cluster.show')
+  await sleep(readmissionMs + reportAgeMs)
+  assert.is((await api.call('cluster.show')).map_epoch, map_epoch, 'the in-sync sets have changed')
+  assert.equal(await net.outOfSync(volumeAt(one), leader), [other])
   await moving.stop()
   const { uri } = await api.call('export.create', {
     body: { volume: volumeAt(other), kind: 'nbd' },
@@ -64,7 +75,6 @@ test('with a volume on every peer, status reports the blocked ones, which can be
   probe.socket.close()
 
   net.heal()
-  await clientAt(one).waitForReplies(100, limitMs)
   await net.waitHealthy(limitMs, leader)
   await Promise.all(harness.clients.map(client => client.stop()))
   await harness.history.expectLinearizable()

@@ -13,7 +13,9 @@ use crate::log_store::{
     Dir, DirLog, HardState, LogEntry, LogStore, MemDir, Payload, Position, ProposalBytes, Snapshot,
 };
 use crate::raft::{MessageKind, RaftMessage};
-use crate::service::{ProposeRefused, ReportKind, ServiceMessage, SkewedClock, TimeReport};
+use crate::service::{
+    LinkReport, ProposeRefused, ReportKind, ServiceMessage, SkewedClock, TimeReport,
+};
 
 fn entries() -> Vec<LogEntry> {
     let proposal =
@@ -92,6 +94,16 @@ fn messages() {
     });
     check("meta-log-delta.bin", &joined([signed, sealed]));
     for message in services() {
+        assert_eq!(ServiceMessage::decode(&message.encode()).unwrap(), message);
+    }
+}
+
+#[test]
+fn link_messages() {
+    let report = LinkReport { unreachable: vec![PeerId(2)], impaired: vec![PeerId(3), PeerId(4)] };
+    let messages = [ServiceMessage::Links { report }, ServiceMessage::LinksWanted {}];
+    check("meta-links-level-2.bin", &joined(messages.iter().map(ServiceMessage::encode)));
+    for message in messages {
         assert_eq!(ServiceMessage::decode(&message.encode()).unwrap(), message);
     }
 }

@@ -100,7 +100,7 @@ const MULTIPLE_REPORTERS_TIMEOUT_MS: u64 = 1_500;
 /// not at fault.
 const SINGLE_REPORTER_TIMEOUT_MS: u64 = 15_000;
 /// How long a single peer must be without a connection before it counts as isolated.
-const ISOLATION_TIMEOUT_MS: u64 = 10_000;
+pub const ISOLATION_TIMEOUT_MS: u64 = 10_000;
 
 /// Decides whether a disk should be evicted.
 ///

@@ -11,7 +11,8 @@ mod redundancy;
 
 pub use compare::{CompareOutcome, ReplicaState};
 pub use eviction::{
-    Evidence, Probe, RemovalReason, Report, Verdict, decide_removal, isolated_reporter,
+    Evidence, ISOLATION_TIMEOUT_MS, Probe, RemovalReason, Report, Verdict, decide_removal,
+    isolated_reporter,
 };
 pub use record::{
     InsyncError, JoiningRecord, MemberRecord, PgRecord, RECOVERY_JUMP, predates_recovery,

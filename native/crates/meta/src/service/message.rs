@@ -11,7 +11,7 @@ use shoal_types::{DiskId, HeadEpoch, VolumeId};
 
 use crate::follow::{FollowReply, FollowRequest};
 use crate::raft::MESSAGE_BYTES_MAX;
-use crate::service::TimeReport;
+use crate::service::{LinkReport, TimeReport};
 
 /// A message between two services, encoded as a level byte, a tag byte and the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -138,6 +138,13 @@ pub enum ServiceMessage {
     /// The sender's control process is unresponsive, so the sender could not plan rebuilds as the
     /// leader.
     ControlSilent {},
+    /// Reports the sender's faulty links to the leader.
+    Links {
+        /// It replaces the sender's previous report.
+        report: LinkReport,
+    },
+    /// Asks for `Links`, because another peer cannot reach the recipient.
+    LinksWanted {},
 }
 
 /// The reason why a proposal was not appended to the log.
@@ -217,6 +224,8 @@ codec_enum!(ServiceMessage: u8 {
     18 => Superseded { incarnation },
     19 => ControlSilent {},
     40 => NewerState { newer },
+    60 since 2 => Links { report },
+    61 since 2 => LinksWanted {},
 });
 codec_enum!(ProposeRefused: u8 {
     1 => NotLeader { leader }, 2 => Busy, 3 => TooLarge, 4 => LeaderOnly, 5 => Rejected { outcome },

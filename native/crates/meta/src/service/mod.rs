@@ -20,6 +20,7 @@ mod eviction;
 mod following;
 mod leader;
 mod leases;
+mod link_report;
 mod log_gossip;
 mod message;
 mod proposals;
@@ -41,6 +42,8 @@ use self::eviction::Eviction;
 use self::following::Following;
 use self::leader::Leader;
 use self::leases::{LeaseClient, SessionTable};
+pub use self::link_report::LinkReport;
+use self::link_report::LinkReporter;
 use self::log_gossip::LogGossip;
 pub use self::log_gossip::LogTraffic;
 pub use self::message::{ProposeRefused, ServiceMessage};
@@ -83,6 +86,7 @@ pub struct MetaService<S> {
     sessions: SessionTable,
     lease: LeaseClient,
     eviction: Eviction,
+    link_reporter: LinkReporter,
     voter_tracker: VoterTracker,
     local_log: LocalLog<S>,
     watchdog: ControlWatchdog,
@@ -107,6 +111,7 @@ impl<S: LogStore> MetaService<S> {
             sessions: SessionTable::default(),
             lease: LeaseClient::default(),
             eviction: Eviction::default(),
+            link_reporter: LinkReporter::default(),
             voter_tracker: VoterTracker::default(),
             local_log: LocalLog::new(),
             watchdog: ControlWatchdog::default(),
@@ -182,6 +187,7 @@ impl<S: LogStore> MetaService<S> {
             self.append_own_proposals()?;
         }
         self.drive_sessions()?;
+        self.send_link_report()?;
         self.drive_evictions()?;
         self.drive_deferred()?;
         if let Some(mut leader) = Leader::of(&mut self.cx, &mut self.sessions) {
@@ -191,6 +197,7 @@ impl<S: LogStore> MetaService<S> {
         }
         self.voter_tracker.tick(&mut self.cx, &self.sessions, &self.clock)?;
         self.watchdog.tick(&mut self.cx, &self.sessions)?;
+        self.link_reporter.hand_over_if_excluded(&mut self.cx, &self.sessions)?;
         self.drive_following();
         self.settle()
     }
@@ -331,6 +338,17 @@ impl<S: LogStore> MetaService<S> {
         self.settle()
     }
 
+    /// Replaces the list of this peer's faulty links. The service reports it to the leader for as long
+    /// as it is not empty.
+    pub fn set_links(&mut self, report: LinkReport, now: Now) -> Result<(), Fatal> {
+        self.cx.set_time(now);
+        if !self.link_reporter.set(report) {
+            return Ok(());
+        }
+        self.send_link_report()?;
+        self.settle()
+    }
+
     /// Delivers the result of an [`Output::Probe`].
     pub fn record_probe(&mut self, disk: DiskId, probe: Probe, now: Now) -> Result<(), Fatal> {
         self.cx.set_time(now);
@@ -430,6 +448,11 @@ impl<S: LogStore> MetaService<S> {
                     self.drive_evictions()?;
                 }
             }
+            M::Links { report } => self.eviction.record_links(from, report, cx.now_ms()),
+            M::LinksWanted {} => {
+                self.link_reporter.request();
+                self.send_link_report()?;
+            }
             M::Blamed { disk } => cx.outbox.push(Output::Blamed { disk }),
             M::Follow { request } => self.on_follow(from, request),
             M::Followed { reply } => self.on_followed(from, reply)?,
@@ -453,6 +476,15 @@ impl<S: LogStore> MetaService<S> {
             M::NewerState { newer } => self.on_newer_state(from, newer)?,
             M::Key { seed } => self.key_request.on_key(cx, from, seed),
         }
+        Ok(())
+    }
+
+    fn send_link_report(&mut self) -> Result<(), Fatal> {
+        let Some((leader, report)) = self.link_reporter.take_due(&self.cx) else { return Ok(()) };
+        if leader == self.peer() {
+            return self.handle(leader, ServiceMessage::Links { report });
+        }
+        self.cx.send(leader, ServiceMessage::Links { report });
         Ok(())
     }
 

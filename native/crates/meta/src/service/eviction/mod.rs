@@ -2,32 +2,38 @@
 //!
 //! The leader collects failure reports, probes the reported disks itself, and passes the evidence
 //! to `shoal_engine::insync::decide_removal`. Before any replica is dropped, it verifies that the
-//! remaining ones are serving.
+//! remaining ones are serving. If links have failed instead of disks, it excludes peers from
+//! replication (`exclusions`).
 
 mod cut_off;
+mod exclusions;
 mod guard;
+mod link_map;
 mod reports;
 mod session_expiry;
+mod sides;
 mod slow_disks;
 mod store_checks;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::{
-    Evidence, Probe, RemovalReason as EngineReason, Verdict, decide_removal, isolated_reporter,
+    Evidence, ISOLATION_TIMEOUT_MS, Probe, RemovalReason as EngineReason, Verdict, decide_removal,
+    isolated_reporter,
 };
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId};
 
 pub use self::guard::Decision;
 
 use self::cut_off::CutOffRecorder;
+use self::exclusions::Exclusions;
 use self::guard::{Guard, losses_with};
 use self::reports::FailureReports;
 use self::session_expiry::{ExpiredPeers, mark_unresponsive_disk};
 use self::slow_disks::SlowDisks;
 use self::store_checks::StoreChecks;
 use crate::service::leader::Leader;
-use crate::service::{Output, ReportKind, ServiceMessage};
+use crate::service::{LinkReport, Output, ReportKind, ServiceMessage};
 use shoal_local::{Sources, alternative_sources};
 use shoal_state::hex::ProposalId;
 use shoal_state::{ClusterState, Command, Proposal, RemovalReason, Target};
@@ -50,6 +56,7 @@ pub struct Eviction {
     deferred: BTreeMap<ProposalId, DeferredProposal>,
     expired_peers: ExpiredPeers,
     cut_offs: CutOffRecorder,
+    exclusions: Exclusions,
 }
 
 impl Eviction {
@@ -57,16 +64,19 @@ impl Eviction {
     pub fn on_role_change(&mut self) {
         self.reports = FailureReports::default();
         self.cut_offs = CutOffRecorder::default();
+        self.exclusions = Exclusions::default();
     }
 
     /// Closes the case that proposal `id` resolves, if any.
     pub fn on_applied(&mut self, id: ProposalId) {
         self.reports.close(id);
+        self.exclusions.on_finished(id);
     }
 
     /// Reopens the case that proposal `id` was meant to resolve, if any.
     pub fn on_not_proposed(&mut self, id: ProposalId) {
         self.reports.reopen(id);
+        self.exclusions.on_finished(id);
     }
 
     /// Returns whether any disk is reported as failed.
@@ -100,6 +110,11 @@ impl Eviction {
         }
     }
 
+    /// Records the faulty links of `reporter`.
+    pub fn record_links(&mut self, reporter: PeerId, report: LinkReport, now_ms: u64) {
+        self.exclusions.record_links(reporter, report, now_ms);
+    }
+
     /// Records the result of a probe, and returns whether to evaluate now. Many stores may be probed at
     /// once, and each evaluation scans all PGs, so it waits for the last result or the next tick.
     pub fn record_probe(&mut self, disk: DiskId, probe: Probe, now_ms: u64) -> bool {
@@ -120,8 +135,9 @@ impl Eviction {
         }
     }
 
-    /// Evicts the slow disks, and records which peers are cut off from a disk.
+    /// Evicts the slow disks and the excluded peers, and records which peers are cut off from a disk.
     pub fn tick(&mut self, leader: &mut Leader<'_>) {
+        self.exclusions.tick(leader, &self.reports, &mut self.store_checks);
         self.slow_disks.evict(leader, &mut self.store_checks);
         self.cut_offs.record(leader, &self.reports);
     }
@@ -265,7 +281,7 @@ impl Eviction {
         }
     }
 
-    /// Weighs the evidence about `disk`, and records whether a single reporter is cut off from it.
+    /// Weighs the evidence about `disk`, and records which reporters are cut off from it.
     fn verdict(&mut self, leader: &Leader<'_>, disk: DiskId, owner: PeerId) -> Verdict {
         let (state, now_ms, case) = (leader.state, leader.now.boot_ms, self.reports.case(disk));
         let report_age_ms_max = leader.config.report_age_ms;
@@ -286,11 +302,22 @@ impl Eviction {
             serves_others: users_of(state, disk).any(|peer| !case.has_reporter(peer)),
             now_ms,
         };
+        let mut cut_off: BTreeSet<PeerId> = isolated_reporter(&evidence).into_iter().collect();
+        let mut counted = reports.clone();
+        if matches!(evidence.probe, Probe::Unknown | Probe::Reached) {
+            let is_lasting = evidence.reported_for_ms >= ISOLATION_TIMEOUT_MS;
+            let exclusions = &self.exclusions;
+            counted.retain(|report| !exclusions.explains(leader, report.reporter, owner));
+            let reporters = reports.iter().map(|report| report.reporter);
+            cut_off.extend(
+                reporters.filter(|peer| exclusions.is_cut_off(leader, *peer, owner, is_lasting)),
+            );
+        }
         // Without a conclusive probe, the previous assessment stands.
         if evidence.probe != Probe::Unknown {
-            self.reports.case_mut(disk).set_cut_off(isolated_reporter(&evidence));
+            self.reports.case_mut(disk).set_cut_off(cut_off);
         }
-        decide_removal(&evidence)
+        decide_removal(&Evidence { reports: &counted, ..evidence })
     }
 
     fn blame(&mut self, leader: &mut Leader<'_>, disk: DiskId, reporter: PeerId) {

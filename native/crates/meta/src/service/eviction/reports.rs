@@ -1,7 +1,7 @@
 //! The evidence that the leader has collected about each reported disk: the reports of peers and
 //! the results of its own probes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::{Probe, Report};
 use shoal_state::hex::ProposalId;
@@ -37,8 +37,8 @@ pub struct Case {
     /// The eviction that was proposed and has not been applied yet.
     proposal: Option<ProposalId>,
     blamed_ms: Option<u64>,
-    /// The only peer that cannot reach the disk.
-    cut_off: Option<PeerId>,
+    /// The peers that cannot reach the disk, although others can.
+    cut_off: BTreeSet<PeerId>,
 }
 
 impl Case {
@@ -91,8 +91,8 @@ impl Case {
         throttle(&mut self.blamed_ms, now_ms, retry_ms)
     }
 
-    pub fn set_cut_off(&mut self, peer: Option<PeerId>) {
-        self.cut_off = peer;
+    pub fn set_cut_off(&mut self, peers: BTreeSet<PeerId>) {
+        self.cut_off = peers;
     }
 
     pub fn set_proposal(&mut self, id: ProposalId) {
@@ -143,9 +143,19 @@ impl FailureReports {
         open.map(|(disk, _)| *disk).collect()
     }
 
-    /// Iterates over the peers that are the only ones unable to reach a disk.
+    /// Iterates over the peers that cannot reach a disk which others do reach.
     pub fn cut_off(&self) -> impl Iterator<Item = (PeerId, DiskId)> {
-        self.cases.iter().filter_map(|(disk, case)| Some((case.cut_off?, *disk)))
+        self.cases.iter().flat_map(|(disk, case)| case.cut_off.iter().map(|peer| (*peer, *disk)))
+    }
+
+    /// Iterates over the peers whose heads wait for a disk that does not respond, each with that disk.
+    pub fn stalls(&self) -> impl Iterator<Item = (PeerId, DiskId)> {
+        self.cases.iter().flat_map(|(disk, case)| {
+            let stalled = case.reports.iter().filter(|(_, (_, kind))| {
+                matches!(kind, ReportKind::Unreachable | ReportKind::Silent)
+            });
+            stalled.map(|(peer, _)| (*peer, *disk))
+        })
     }
 
     pub fn add(&mut self, reporter: PeerId, disk: DiskId, kind: ReportKind, now_ms: u64) {

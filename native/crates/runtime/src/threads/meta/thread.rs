@@ -11,11 +11,14 @@ use shoal_meta::hex::{Hex, ProposalId};
 use shoal_meta::log_delta::DeltaVerdict;
 use shoal_meta::log_store::{DirLog, FsDir, LogError, LogStore};
 use shoal_meta::raft::{self, Fatal};
-use shoal_meta::service::{MetaService, Now, Output, ServiceConfig, ServiceInit, TickSchedule};
+use shoal_meta::service::{
+    LinkReport, MetaService, Now, Output, ServiceConfig, ServiceInit, TickSchedule,
+};
 use shoal_meta::state::{Branch, ClusterState, Command, Severity};
 use shoal_types::{DiskId, PeerId};
 use shoal_wire::hello::Purpose;
 use shoal_wire::identity::PublicKey;
+use shoal_wire::paths::FaultyLinks;
 
 use super::handle::{Done, MetaError, MetaShared, Proposed, Service};
 use super::link_check::LinkCheck;
@@ -175,10 +178,16 @@ impl MetaThread {
         self.peers.tick(now_us, &mut self.conns);
         self.queries.tick(now_us, &mut self.conns);
         if self.pace.is_due(clock::now_ms()) {
+            self.report_links();
             self.drive(|service| service.tick(now()));
             self.call_absent();
             self.cache_state();
         }
+    }
+
+    fn report_links(&mut self) {
+        let FaultyLinks { unreachable, impaired } = self.start.dialer.paths().faulty_links();
+        self.drive(|service| service.set_links(LinkReport { unreachable, impaired }, now()));
     }
 
     fn call_absent(&mut self) {
@@ -278,6 +287,7 @@ impl MetaThread {
             MetaMessage::PathsChanged => {
                 self.peers.review_at(0);
                 self.queries.review_at(0);
+                self.report_links();
             }
             MetaMessage::MembersChanged => self.conns.close_revoked(),
             MetaMessage::Reconnect => self.conns.close_all(),

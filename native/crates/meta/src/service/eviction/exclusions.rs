@@ -1,0 +1,215 @@
+//! Excludes running peers from replication because of their links (`docs/internals/paths.md`): one side
+//! of a partition that no relay bridges, or a peer whose every path is bad.
+//!
+//! The exclusions are in the cluster state, so a new leader upholds them. An excluded peer is evicted
+//! from the PGs that can spare it, and its reports about the others prove nothing. It is readmitted
+//! when its links have been good for a while. Every eviction is safe (rule 18), so only liveness
+//! depends on this module.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_engine::insync::PgRecord;
+use shoal_state::hex::ProposalId;
+use shoal_state::{Command, Exclusion, ExclusionCause, RemovalReason, Target};
+use shoal_types::{DiskId, MapEpoch, PeerId, mutant};
+
+use super::guard::needed_by_policy;
+use super::link_map::LinkMap;
+use super::reports::FailureReports;
+use super::sides::{Severed, choose_losers};
+use super::store_checks::{Loss, StoreChecks};
+use crate::service::leader::Leader;
+use crate::service::link_report::REPEAT_MS;
+use crate::service::{LinkReport, ServiceMessage};
+
+/// How long the links of an excluded peer must be good before it is readmitted.
+const READMIT_AFTER_MS: u64 = 10_000;
+/// The interval between two searches for replicas to evict, unless the map changes.
+const EVICT_INTERVAL_MS: u64 = 2_000;
+
+/// What the leader knows about links in its current term.
+#[derive(Debug, Default)]
+pub struct Exclusions {
+    links: LinkMap,
+    /// The peers whose every path is bad, with the peers at the other ends.
+    bad_ports: BTreeMap<PeerId, BTreeSet<PeerId>>,
+    /// When the links of each excluded peer were last faulty, or were first checked.
+    faulty_ms: BTreeMap<PeerId, u64>,
+    /// The change of the exclusions that has not been applied yet.
+    proposal: Option<ProposalId>,
+    ask_at_ms: u64,
+    /// When the eviction that waits for probes began.
+    evicting_since_ms: Option<u64>,
+    /// The time and the map of the last search for replicas to evict.
+    searched: Option<(u64, MapEpoch)>,
+}
+
+impl Exclusions {
+    pub fn record_links(&mut self, from: PeerId, report: LinkReport, now_ms: u64) {
+        self.links.record(from, report, now_ms);
+    }
+
+    /// Records that proposal `id` was applied or dropped.
+    pub fn on_finished(&mut self, id: ProposalId) {
+        if self.proposal.take_if(|own| *own == id).is_some() {
+            self.searched = None;
+        }
+    }
+
+    /// Returns whether the network explains why `reporter` gets no replies from a disk of `owner`, so
+    /// that its report is no evidence against the disk.
+    pub fn explains(&self, leader: &Leader<'_>, reporter: PeerId, owner: PeerId) -> bool {
+        mutant!(ReportsAcrossSplitCount => return false);
+        let is_suspect = |peer| is_excluded(leader, peer) || self.bad_ports.contains_key(&peer);
+        let is_in_contact = !leader.is_expired(owner)
+            && (owner == leader.config.peer
+                || !leader.sessions.is_overdue(owner, leader.now.boot_ms));
+        is_in_contact
+            && (self.links.is_down(reporter, owner) || (is_suspect(reporter) && !is_suspect(owner)))
+    }
+
+    /// Returns whether the heads of `reporter` will wait for a disk of `owner` until a link is repaired.
+    /// That is certain once its side has lost, and otherwise if the reports are lasting.
+    pub fn is_cut_off(
+        &self,
+        leader: &Leader<'_>,
+        reporter: PeerId,
+        owner: PeerId,
+        is_lasting: bool,
+    ) -> bool {
+        self.links.is_settled(reporter, owner) && (is_lasting || is_excluded(leader, reporter))
+    }
+
+    /// Changes the exclusions, or else evicts the replicas of the excluded peers.
+    pub fn tick(
+        &mut self,
+        leader: &mut Leader<'_>,
+        reports: &FailureReports,
+        checks: &mut StoreChecks,
+    ) {
+        self.links.expire(leader.now.boot_ms);
+        let current = &leader.state.faults().exclusions;
+        self.faulty_ms.retain(|peer, _| is_excluded(leader, *peer));
+        if self.links.is_empty() && current.is_empty() {
+            return self.bad_ports.clear();
+        }
+        let peers = leader.state.peers().keys().copied();
+        let present: BTreeSet<PeerId> = peers.filter(|peer| !leader.is_expired(*peer)).collect();
+        self.bad_ports = self.links.bad_ports(&present);
+        self.ask_for_reports(leader, &present);
+        if self.proposal.is_some() {
+            return;
+        }
+        let kept = present.into_iter().filter(|peer| !is_excluded(leader, *peer)).collect();
+        let mut exclusions = current.clone();
+        exclusions.retain(|one| !self.may_readmit(one.peer, &kept, leader.now.boot_ms));
+        if exclusions.len() == current.len() {
+            exclusions.extend(self.find_new(leader, &kept, reports));
+        }
+        if exclusions.len() != current.len() {
+            self.proposal = Some(leader.outbox.propose(Command::SetExclusions { exclusions }));
+        } else if !current.is_empty() {
+            self.evict(leader, checks);
+        }
+    }
+
+    /// Asks the peers that others cannot reach for a report, which shows that they are running.
+    fn ask_for_reports(&mut self, leader: &mut Leader<'_>, present: &BTreeSet<PeerId>) {
+        if leader.now.boot_ms < self.ask_at_ms {
+            return;
+        }
+        self.ask_at_ms = leader.now.boot_ms + REPEAT_MS;
+        let unreachable: BTreeSet<PeerId> = self.links.down().map(|(_, to)| to).collect();
+        let own = leader.config.peer;
+        for peer in unreachable.intersection(present).filter(|peer| **peer != own) {
+            leader.send(*peer, ServiceMessage::LinksWanted {});
+        }
+    }
+
+    fn may_readmit(&mut self, peer: PeerId, kept: &BTreeSet<PeerId>, now_ms: u64) -> bool {
+        let is_faulty = self.bad_ports.contains_key(&peer)
+            || kept.iter().any(|other| self.links.is_down(peer, *other));
+        mutant!(ExclusionEndsByTimer => let is_faulty = false);
+        let faulty_ms = self.faulty_ms.entry(peer).or_insert(now_ms);
+        if is_faulty {
+            *faulty_ms = now_ms;
+        }
+        now_ms >= *faulty_ms + READMIT_AFTER_MS
+    }
+
+    /// Returns the further peers to exclude. A faulty link that stalls no head costs no replica.
+    fn find_new(
+        &self,
+        leader: &Leader<'_>,
+        kept: &BTreeSet<PeerId>,
+        reports: &FailureReports,
+    ) -> Vec<Exclusion> {
+        let with_owner = |(reporter, disk)| Some((reporter, leader.state.disks().get(&disk)?.peer));
+        let mut stalls: BTreeSet<_> = reports.stalls().filter_map(with_owner).collect();
+        stalls.retain(|(reporter, owner)| kept.contains(reporter) && kept.contains(owner));
+        let with_bad_port =
+            stalls.iter().find_map(|(_, owner)| self.bad_ports.get_key_value(owner));
+        if let Some((&peer, others)) = with_bad_port {
+            return vec![Exclusion {
+                peer,
+                cause: ExclusionCause::BadPort,
+                others: others.clone(),
+            }];
+        }
+        if !stalls.iter().any(|(reporter, owner)| self.links.is_settled(*reporter, *owner)) {
+            return Vec::new();
+        }
+        let mut severed = Severed::new();
+        for (a, b) in self.links.down() {
+            if kept.contains(&a) && kept.contains(&b) && self.links.severed_for_ms(a, b).is_some() {
+                severed.entry(a).or_default().insert(b);
+                severed.entry(b).or_default().insert(a);
+            }
+        }
+        let is_usable = |peer| kept.contains(&peer);
+        let losers = choose_losers(leader.state, leader.config.peer, &severed, is_usable);
+        let losers = losers.unwrap_or_default();
+        let exclude = |peer: &PeerId| {
+            let others = severed[peer].difference(&losers).copied().collect();
+            Exclusion { peer: *peer, cause: ExclusionCause::Partition, others }
+        };
+        losers.iter().map(exclude).collect()
+    }
+
+    /// Evicts the excluded peers from the PGs in which the others have enough replicas for a write.
+    fn evict(&mut self, leader: &mut Leader<'_>, checks: &mut StoreChecks) {
+        let (state, now_ms) = (leader.state, leader.now.boot_ms);
+        let is_fresh =
+            |(at_ms, epoch)| epoch == state.map_epoch() && now_ms < at_ms + EVICT_INTERVAL_MS;
+        if self.searched.is_some_and(is_fresh) {
+            return;
+        }
+        let since_ms = *self.evicting_since_ms.get_or_insert(now_ms);
+        let owner_of = |disk: DiskId| state.disks()[&disk].peer;
+        let leaves = |disk| state.faults().exclusion_of(owner_of(disk)).is_some();
+        let needed = needed_by_policy(state);
+        let mut commands = Vec::new();
+        for &Exclusion { peer, .. } in &state.faults().exclusions {
+            let takes_part = |record: &&PgRecord| {
+                let joiner = record.joining.map(|joining| joining.disk);
+                record.in_sync.iter().copied().chain(joiner).any(|disk| owner_of(disk) == peer)
+            };
+            let records = state.tables().values().flat_map(|table| table.records());
+            let loss = |record| Loss::of(state, record, leaves, needed(record.pg.policy));
+            let losses = records.filter(takes_part).map(loss).collect();
+            // The search is repeated when the probes have finished.
+            let Some(only) = checks.safe_pgs(leader, losses, since_ms) else { return };
+            if !only.is_empty() {
+                let (target, reason) = (Target::Peer(peer), RemovalReason::Excluded);
+                commands.push(Command::PgRemove { target, reason, only: Some(only) });
+            }
+        }
+        commands.into_iter().for_each(|command| _ = leader.outbox.propose(command));
+        self.evicting_since_ms = None;
+        self.searched = Some((now_ms, state.map_epoch()));
+    }
+}
+
+fn is_excluded(leader: &Leader<'_>, peer: PeerId) -> bool {
+    leader.state.faults().exclusion_of(peer).is_some()
+}

@@ -1,0 +1,102 @@
+//! The leader's picture of the links between the peers, from their reports. A link has no direction,
+//! because TCP needs both: it is faulty if either end reports it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_types::{PeerId, mutant};
+
+use crate::service::LinkReport;
+
+/// A peer's series of reports ends after a gap of this length.
+const GAP_MS_MAX: u64 = 1_500;
+/// A link must be down for this long, while both of its ends report, before a side is chosen. Until
+/// then a relay may be found, and a report may be left over from an outage of the other end.
+const SETTLE_MS: u64 = 2_000;
+
+/// An uninterrupted series of one peer's reports.
+#[derive(Debug)]
+struct Series {
+    first_ms: u64,
+    last_ms: u64,
+    /// When the series first listed each peer that it lists now.
+    unreachable: BTreeMap<PeerId, u64>,
+    impaired: BTreeSet<PeerId>,
+}
+
+/// The current reports, by their sender.
+#[derive(Debug, Default)]
+pub struct LinkMap(BTreeMap<PeerId, Series>);
+
+impl LinkMap {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn record(&mut self, from: PeerId, report: LinkReport, now_ms: u64) {
+        let old = self.0.remove(&from).filter(|old| now_ms <= old.last_ms + GAP_MS_MAX);
+        let since_ms = |peer| old.as_ref().and_then(|old| old.unreachable.get(&peer).copied());
+        let listed = report.unreachable.into_iter().filter(|peer| *peer != from);
+        let series = Series {
+            first_ms: old.as_ref().map_or(now_ms, |old| old.first_ms),
+            last_ms: now_ms,
+            unreachable: listed.map(|peer| (peer, since_ms(peer).unwrap_or(now_ms))).collect(),
+            impaired: report.impaired.into_iter().collect(),
+        };
+        self.0.insert(from, series);
+    }
+
+    /// Drops the series that have ended.
+    pub fn expire(&mut self, now_ms: u64) {
+        self.0.retain(|_, series| now_ms <= series.last_ms + GAP_MS_MAX);
+    }
+
+    /// Iterates over the links that are down, as the reporter and the peer that it cannot reach.
+    pub fn down(&self) -> impl Iterator<Item = (PeerId, PeerId)> {
+        self.0.iter().flat_map(|(from, series)| series.unreachable.keys().map(|to| (*from, *to)))
+    }
+
+    fn down_since_ms(&self, a: PeerId, b: PeerId) -> Option<u64> {
+        let since_ms = |from, to| self.0.get(&from)?.unreachable.get(&to).copied();
+        since_ms(a, b).into_iter().chain(since_ms(b, a)).min()
+    }
+
+    pub fn is_down(&self, a: PeerId, b: PeerId) -> bool {
+        self.down_since_ms(a, b).is_some()
+    }
+
+    /// Returns for how long a link has been down while both of its ends have reported. That proves a
+    /// fault of the link, and not of one end.
+    pub fn severed_for_ms(&self, a: PeerId, b: PeerId) -> Option<u64> {
+        let since_ms = self.down_since_ms(a, b)?;
+        mutant!(SideChosenWithoutContact => return Some(SETTLE_MS));
+        let (a, b) = (self.0.get(&a)?, self.0.get(&b)?);
+        a.last_ms.min(b.last_ms).checked_sub(since_ms.max(a.first_ms).max(b.first_ms))
+    }
+
+    pub fn is_settled(&self, a: PeerId, b: PeerId) -> bool {
+        self.severed_for_ms(a, b).is_some_and(|ms| ms >= SETTLE_MS)
+    }
+
+    /// Returns each peer whose links to at least two and to most of the `present` peers are impaired,
+    /// with those peers. If that is true of more than a third of them, the network itself is at fault,
+    /// and none is returned.
+    pub fn bad_ports(&self, present: &BTreeSet<PeerId>) -> BTreeMap<PeerId, BTreeSet<PeerId>> {
+        mutant!(BadPortIgnored => return BTreeMap::new());
+        let mut ends: BTreeMap<PeerId, BTreeSet<PeerId>> = BTreeMap::new();
+        for (from, series) in &self.0 {
+            for (own, other) in series.impaired.iter().flat_map(|to| [(from, to), (to, from)]) {
+                if present.contains(other) {
+                    ends.entry(*own).or_default().insert(*other);
+                }
+            }
+        }
+        ends.retain(|peer, others| {
+            let all = present.len() - usize::from(present.contains(peer));
+            others.len() >= 2 && others.len() * 2 > all
+        });
+        if ends.len() > (present.len() / 3).max(1) {
+            ends.clear();
+        }
+        ends
+    }
+}

@@ -1,0 +1,94 @@
+//! Each peer's part in the exclusion of peers with faulty links (`docs/internals/paths.md`). It reports
+//! its own links to the leader, and gives the leadership up if it is excluded itself.
+
+use shoal_state::codec::codec_struct;
+use shoal_state::{ClusterState, MemberState};
+use shoal_types::{PeerId, mutant};
+
+use super::voters::successor;
+use crate::log_store::LogStore;
+use crate::raft::Fatal;
+use crate::service::context::Context;
+use crate::service::leases::SessionTable;
+
+/// The interval at which a report is repeated, and at which the leader asks for one.
+pub const REPEAT_MS: u64 = 300;
+/// The cluster level from which peers report their links.
+const LEVEL_MIN: u32 = 2;
+/// The interval between two attempts to hand the leadership over.
+const HAND_OVER_RETRY_MS: u64 = 1_000;
+
+/// The peers to which one peer has no good path.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LinkReport {
+    /// Their hosts are silent on every path, and no relay answers.
+    pub unreachable: Vec<PeerId>,
+    /// Every path to them is lossy, slow or intermittent.
+    pub impaired: Vec<PeerId>,
+}
+
+codec_struct!(LinkReport { unreachable, impaired });
+
+/// This peer's current report, and when it is due.
+#[derive(Debug, Default)]
+pub struct LinkReporter {
+    report: LinkReport,
+    /// The report has changed or was requested, so it is due even if it is empty.
+    is_urgent: bool,
+    repeat_at_ms: u64,
+    hand_over_at_ms: u64,
+}
+
+impl LinkReporter {
+    /// Replaces the report, and returns whether it has changed.
+    pub fn set(&mut self, report: LinkReport) -> bool {
+        let has_changed = report != self.report;
+        self.report = report;
+        self.is_urgent |= has_changed;
+        has_changed
+    }
+
+    pub fn request(&mut self) {
+        self.is_urgent = true;
+    }
+
+    /// Returns the leader and the report for it, if one is due.
+    pub fn take_due<S: LogStore>(&mut self, cx: &Context<S>) -> Option<(PeerId, LinkReport)> {
+        let state = cx.state().filter(|state| state.level() >= LEVEL_MIN)?;
+        let is_repeated = self.report != LinkReport::default() && cx.now_ms() >= self.repeat_at_ms;
+        if !self.is_urgent && !is_repeated {
+            return None;
+        }
+        let leader = cx.leader()?;
+        let mut report = self.report.clone();
+        report.unreachable.retain(|peer| is_of_interest(state, *peer));
+        self.repeat_at_ms = cx.now_ms() + REPEAT_MS;
+        let is_urgent = std::mem::take(&mut self.is_urgent);
+        (is_urgent || report != LinkReport::default()).then_some((leader, report))
+    }
+
+    /// The side that was kept has the only replicas that are in sync, but cannot get leases from a
+    /// leader on the other side.
+    pub fn hand_over_if_excluded<S: LogStore>(
+        &mut self,
+        cx: &mut Context<S>,
+        sessions: &SessionTable,
+    ) -> Result<(), Fatal> {
+        mutant!(ExcludedLeaderStays => return Ok(()));
+        let is_excluded =
+            |peer| cx.state().is_some_and(|state| state.faults().exclusion_of(peer).is_some());
+        if !cx.is_leader() || !is_excluded(cx.config.peer) || cx.now_ms() < self.hand_over_at_ms {
+            return Ok(());
+        }
+        let suits = |peer| !is_excluded(peer) && !self.report.unreachable.contains(&peer);
+        let Some(to) = successor(cx, sessions, |_, peer| suits(peer)) else { return Ok(()) };
+        self.hand_over_at_ms = cx.now_ms() + HAND_OVER_RETRY_MS;
+        cx.replica.node.as_mut().expect("a leader has a node").transfer_leadership(to)
+    }
+}
+
+/// That a peer which is down is unreachable matters only for the end of its exclusion.
+fn is_of_interest(state: &ClusterState, peer: PeerId) -> bool {
+    let is_up = state.peers().get(&peer).is_some_and(|one| one.state != MemberState::Down);
+    is_up || state.faults().exclusion_of(peer).is_some()
+}
