@@ -62,7 +62,7 @@ jobs:
       - name: Run seeds that no earlier night has run
         run: |
           first=$((100000000 + GITHUB_RUN_NUMBER * 100000))
-          scripts/sim --with "$WORKLOAD,calm,liveness" --seeds "$first..$((first + 99999))" --for 30m --keep-going
+          scripts/sim --with "$WORKLOAD,calm,liveness,paths" --seeds "$first..$((first + 99999))" --for 30m --keep-going
         env:
           WORKLOAD: ${{ matrix.workload }}
 

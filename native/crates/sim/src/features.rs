@@ -69,6 +69,8 @@ pub struct Features {
     pub(crate) calm: bool,
     /// The liveness check follows the final checks.
     pub(crate) liveness: bool,
+    /// Peers are connected by paths that fail separately, and run the production path table.
+    pub(crate) paths: bool,
     /// Members compare chunks as a scrub does, and finally restore one that a replica has lost.
     pub(crate) audits: bool,
     /// Half of the reads are queries of the block status.
@@ -102,10 +104,11 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 5] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 6] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
+            ("paths", &mut self.paths),
             ("audits", &mut self.audits),
             ("block-status", &mut self.block_status),
             ("no-verification", &mut self.no_verification),
@@ -128,7 +131,8 @@ impl FromStr for Features {
                 (_, Some(workload)) => features.workload = workload,
                 ("mixed", _) => features.mixed = true,
                 ("all", _) => {
-                    features = Self { mixed: true, calm: true, liveness: true, ..features }
+                    features =
+                        Self { mixed: true, calm: true, liveness: true, paths: true, ..features }
                 }
                 _ => return Err(FeatureError::Unknown(name.to_owned())),
             }
@@ -156,7 +160,7 @@ mod tests {
     #[test]
     fn a_seed_of_all_features_is_replayed_by_the_printed_names() {
         let all: Features = "all".parse().expect("valid");
-        assert_eq!(all.of_seed(13).to_string(), "erasure,calm,liveness");
+        assert_eq!(all.of_seed(13).to_string(), "erasure,calm,liveness,paths");
         for seed in 0..11 {
             let features = all.of_seed(seed);
             assert_eq!(features.to_string().parse::<Features>().expect("valid"), features);

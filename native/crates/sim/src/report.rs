@@ -25,6 +25,12 @@ pub struct Report {
     calm_periods: u64,
     /// Calm periods throughout which some peer was isolated.
     pub calm_periods_with_isolation: u64,
+    path_runs: u64,
+    moves: u64,
+    /// Connections that moved to a relay.
+    pub moves_to_relays: u64,
+    /// Peers that were excluded because of their links.
+    pub exclusions: u64,
     no_space: u64,
     ops_failed: u64,
     recoveries: u64,
@@ -61,6 +67,10 @@ impl Report {
         counts.exemptions.iter().for_each(|used| *self.exemptions.entry(*used).or_default() += 1);
         self.calm_periods += counts.calm_periods;
         self.calm_periods_with_isolation += counts.calm_periods_with_isolation;
+        self.path_runs += counts.path_runs;
+        self.moves += counts.moves;
+        self.moves_to_relays += counts.moves_to_relays;
+        self.exclusions += counts.exclusions;
         self.no_space += counts.no_space;
         self.ops_failed += counts.ops_failed;
         self.recoveries += counts.recoveries;
@@ -155,6 +165,14 @@ impl fmt::Display for Report {
             "{} disks restored with their peer, {} clones refused, {} erased chunks repaired",
             self.restored_disks, self.refused_clones, self.repaired_chunks
         )?;
+        if self.path_runs > 0 {
+            let Self { path_runs, moves, moves_to_relays, exclusions, .. } = self;
+            writeln!(
+                f,
+                "{path_runs} seeds with path faults: {moves} connections moved, {moves_to_relays} of \
+                 them to a relay; {exclusions} peers excluded"
+            )?;
+        }
         if self.calm_periods > 0 {
             let (all, isolating) = (self.calm_periods, self.calm_periods_with_isolation);
             writeln!(f, "{all} calm periods, {isolating} of them with isolated peers")?;

@@ -121,6 +121,14 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::ReservationAfterView, "options", 0),
     (Mutant::SchedulerReorders, "options", 11),
     (Mutant::PositionNotCompared, "thick", 1356),
+    // These need a trial of path faults.
+    (Mutant::NoRelay, "paths", 363),
+    (Mutant::MoveWithoutResend, "paths", 363),
+    (Mutant::WorseSideKept, "paths", 123),
+    (Mutant::ExclusionEndsByTimer, "paths", 123),
+    (Mutant::ExcludedPeerResynced, "paths", 52),
+    (Mutant::ExcludedLeaderStays, "paths", 52),
+    (Mutant::BadPortIgnored, "paths", 41),
     // No seed is known that detects these with rule 34.
     (Mutant::H15OutAtOfJoiner, "plain,no-verification", 58),
     (Mutant::RefusedWriteAccepted, "plain,no-verification", 956),
@@ -153,7 +161,7 @@ const DETECTED_BY_WALK: &[Mutant] = &[
     Mutant::TombstonesSkipped,
 ];
 
-/// Mutants that tests of the engine or the metadata service detect.
+/// Mutants that tests of the engine, the path table or the metadata service detect.
 const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::H6AcksAcrossEpochs,
     Mutant::CurrentReplicaIgnored,
@@ -200,6 +208,17 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::DirectReadSkipsPending,
     Mutant::ThrottleUnderLock,
     Mutant::RestoreAfterPurge,
+    Mutant::SilenceIgnored,
+    Mutant::DownWithoutComparison,
+    Mutant::DownByOldAnswer,
+    Mutant::NoHoldDown,
+    Mutant::HoldDownConstant,
+    Mutant::RelayForSlowPeer,
+    Mutant::RelayKept,
+    Mutant::NoSpreading,
+    Mutant::FallbackPreferred,
+    Mutant::ReportsAcrossSplitCount,
+    Mutant::SideChosenWithoutContact,
     Mutant::LevelRaisedEarly,
     Mutant::LevelOfAbsentPeerTrusted,
     Mutant::CommandAboveLevel,

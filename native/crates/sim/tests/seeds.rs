@@ -333,6 +333,12 @@ fn audits_find_no_difference_under_faults_and_restore_an_erased_chunk() {
 }
 
 #[test]
+fn seeds_with_path_faults_pass() {
+    let report = run_seeds("paths", sample(123..124, 320));
+    assert!(report.moves_to_relays > 0 && report.exclusions > 0);
+}
+
+#[test]
 fn a_connected_majority_serves_in_calm_periods() {
     let report = run_seeds("mixed,calm", sample(0..3, 220));
     assert!(report.calm_periods_with_isolation > 0);

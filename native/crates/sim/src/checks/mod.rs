@@ -20,7 +20,7 @@ mod time;
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::PgRecord;
-use shoal_types::{DiskId, MapEpoch, PgId};
+use shoal_types::{DiskId, MapEpoch, PeerId, PgId};
 
 use crate::context::Context;
 use audits::Audits;
@@ -56,6 +56,7 @@ pub struct Checks {
     /// The map epoch and the disks of the newest state that was observed.
     map_epoch: Option<MapEpoch>,
     known_disks: BTreeSet<DiskId>,
+    excluded: BTreeSet<PeerId>,
     /// The records of the oracle when they were last observed.
     oracle_records: BTreeMap<PgId, PgRecord>,
 }

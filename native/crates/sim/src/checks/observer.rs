@@ -71,6 +71,10 @@ impl Checks {
             return self.guarantees.review.observe_superseded(state);
         }
         let summary = StateSummary::of(state, self.map_epoch);
+        let excluded: BTreeSet<PeerId> =
+            state.faults().exclusions.iter().map(|one| one.peer).collect();
+        cx.counts.exclusions += excluded.difference(&self.excluded).count() as u64;
+        self.excluded = excluded;
         let is_recovery = summary.index - index > INDEX_STEP_MAX;
         self.guarantees.review.observe(state, is_recovery, self.histories.now());
         self.guarantees.review.check_held_volumes(peer, is_recovery, cx);

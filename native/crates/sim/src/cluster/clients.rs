@@ -76,6 +76,11 @@ impl Clients {
         !self.in_flight.values().any(|d| writes(d) && overlaps(d))
     }
 
+    /// Returns when the oldest unanswered request began.
+    pub fn oldest_start_us(&self) -> Option<u64> {
+        self.in_flight.values().next().map(|pending| pending.start_us)
+    }
+
     pub fn oldest(&self) -> String {
         format!("{:?}", self.in_flight.values().next())
     }

@@ -1,18 +1,21 @@
 //! The connections to members. Like TCP, a connection retransmits while its link is blocked, until
 //! it is detected as broken. Messages in flight on a broken connection are lost or arrive late.
+//! With the feature `paths`, each connection is on one path, and moves as its peer's table decides.
 
 use std::collections::BTreeMap;
 
 use shoal_engine::head::HeadEvent;
 use shoal_engine::member::MemberEvent;
-use shoal_types::{BlockState, DiskId, Reply, Request};
+use shoal_types::{BlockState, DiskId, Reply, Request, mutant};
 
-use crate::context::{Context, Event, Requester};
+use crate::context::{Context, Event, Requester, Via, report_silence};
 
 /// Interval between two connection attempts.
 const RECONNECT_US: u64 = 50_000;
 /// Interval between two retransmissions over a blocked link.
 const RESEND_US: u64 = 25_000;
+/// The time after which TCP gives a silent path up (`TCP_USER_TIMEOUT`).
+const SILENCE_US_MAX: u64 = 5_000_000;
 
 #[derive(Default)]
 pub struct Connections {
@@ -33,6 +36,10 @@ struct Connection {
     boot_id: u64,
     /// Whether an [`Event::Connection`] is scheduled.
     check_scheduled: bool,
+    /// Its path, if the link has paths.
+    via: Option<Via>,
+    /// Since when its path, or its dial, has delivered nothing.
+    silent_since_us: Option<u64>,
 }
 
 impl Connections {
@@ -92,7 +99,9 @@ impl Connections {
             let link = self.next_link;
             self.next_link += 1;
             let boot_id = cx.disks[&disk].boot_id;
-            let fresh = Connection { link, up, boot_id, check_scheduled: !up };
+            let (via, silent_since_us) = (dial(requester, disk, cx), None);
+            let fresh =
+                Connection { link, up, boot_id, check_scheduled: !up, via, silent_since_us };
             self.open.insert((requester, disk), fresh);
             if !up {
                 notify_connection(requester, disk, false, cx);
@@ -152,8 +161,10 @@ impl Connections {
             return None;
         }
         let from = requester_peer(requester, cx);
-        if from.is_some_and(|from| !cx.net.carries(from, cx.plan.peer_of(disk))) {
+        let via = self.open.get(&(requester, disk)).and_then(|connection| connection.via);
+        if from.is_some_and(|from| !cx.net.carries_on(from, cx.plan.peer_of(disk), via)) {
             if current {
+                self.note_silence(requester, disk, cx);
                 cx.schedule(RESEND_US, retry(request));
             }
             return None;
@@ -173,7 +184,7 @@ impl Connections {
 
     /// Returns a reply that arrives now. Otherwise it is lost or postponed.
     pub fn accept_reply(
-        &self,
+        &mut self,
         requester: Requester,
         disk: DiskId,
         link: u64,
@@ -186,10 +197,13 @@ impl Connections {
             return None;
         }
         let retry = |reply| Event::ToRequester { requester, disk, link, request_id, reply };
-        if !cx.net.carries(cx.plan.peer_of(disk), to) {
+        let connection = self.open.get_mut(&(requester, disk)).expect("it is current");
+        if !cx.net.carries_on(cx.plan.peer_of(disk), to, connection.via) {
+            self.note_silence(requester, disk, cx);
             cx.schedule(RESEND_US, retry(reply));
             return None;
         }
+        connection.silent_since_us = None;
         if let Some(wait) = cx.remaining_pause_us(to) {
             cx.defer(wait, retry(reply));
             return None;
@@ -215,7 +229,10 @@ impl Connections {
         if !self.open.contains_key(&(requester, disk)) {
             return;
         }
-        let reachable = can_connect(requester, disk, cx);
+        let reachable = match &self.open[&(requester, disk)] {
+            open @ Connection { up: true, via: Some(_), .. } => survives(open, requester, disk, cx),
+            _ => can_connect(requester, disk, cx),
+        };
         let handshake_ok = can_handshake(requester, disk, cx);
         let boot_id = cx.disks[&disk].boot_id;
         let link = self.next_link;
@@ -228,15 +245,75 @@ impl Connections {
                 connection.up = true;
                 connection.link = link;
                 connection.boot_id = boot_id;
+                connection.via = dial(requester, disk, cx);
+                connection.silent_since_us = None;
                 self.next_link += 1;
                 notify_connection(requester, disk, true, cx);
             }
             (false, false) => {
                 connection.check_scheduled = true;
                 cx.schedule(RECONNECT_US, Event::Connection { requester, disk });
+                if cx.disks[&disk].member.is_some() {
+                    self.note_silence(requester, disk, cx);
+                }
             }
             (true, true) => {}
         }
+    }
+
+    /// Reports a connection to its peer's path table, once for each time that it falls silent.
+    fn note_silence(&mut self, requester: Requester, disk: DiskId, cx: &mut Context) {
+        let (from, to) = (requester_peer(requester, cx), cx.plan.peer_of(disk));
+        let Some(from) = from.filter(|from| cx.net.paths.exist_between(*from, to)) else { return };
+        let connection = self.open.get_mut(&(requester, disk)).expect("it has just been used");
+        if connection.silent_since_us.is_none() {
+            connection.silent_since_us = Some(cx.now_us);
+            report_silence(from, to, cx);
+            if connection.up {
+                cx.schedule(SILENCE_US_MAX, Event::Connection { requester, disk });
+            }
+        }
+    }
+
+    pub fn is_on_a_path(&self, requester: Requester, disk: DiskId) -> bool {
+        self.open.get(&(requester, disk)).is_some_and(|one| one.up && one.via.is_some())
+    }
+
+    /// Returns since when the connection that has been silent the longest is so.
+    pub fn silent_since_us(&self) -> Option<u64> {
+        self.open.values().filter_map(|connection| connection.silent_since_us).min()
+    }
+
+    /// Moves the connections of `peer` to the paths that its table wants. Returns `false` if a dial failed.
+    pub fn review(&mut self, peer: u64, cx: &mut Context) -> bool {
+        let mut is_complete = true;
+        for (&(requester, disk), connection) in &mut self.open {
+            if !connection.up || requester_peer(requester, cx) != Some(peer) {
+                continue;
+            }
+            let Some(via) = connection.via else { continue };
+            let (to, slot) = (cx.plan.peer_of(disk), Some(slot_of(disk)));
+            let Some((wanted, is_urgent)) = cx.net.paths.placement(peer, to, via, slot) else {
+                continue;
+            };
+            if !cx.net.works(peer, to, Some(wanted)) || !cx.is_awake(to) {
+                is_complete = false;
+                continue;
+            }
+            connection.via = Some(wanted);
+            connection.silent_since_us = None;
+            cx.counts.moves += 1;
+            cx.counts.moves_to_relays += u64::from(matches!(wanted, Via::Relay(_)));
+            // A connection on a path that works is drained first, which its requester does not notice.
+            if is_urgent {
+                connection.link = self.next_link;
+                self.next_link += 1;
+                mutant!(MoveWithoutResend => continue);
+                notify_connection(requester, disk, false, cx);
+                notify_connection(requester, disk, true, cx);
+            }
+        }
+        is_complete
     }
 
     /// Schedules a check of the connection, which models a timeout.
@@ -282,6 +359,26 @@ fn can_connect(requester: Requester, disk: DiskId, cx: &Context) -> bool {
     let Some(from) = requester_peer(requester, cx) else { return false };
     let up = cx.disks.get(&disk).is_some_and(|d| d.member.is_some());
     up && cx.net.is_connected(from, cx.plan.peer_of(disk))
+}
+
+fn slot_of(disk: DiskId) -> usize {
+    disk.0 as usize
+}
+
+fn dial(requester: Requester, disk: DiskId, cx: &Context) -> Option<Via> {
+    cx.net.dial(requester_peer(requester, cx)?, cx.plan.peer_of(disk), slot_of(disk))
+}
+
+/// Returns whether a connection on a path outlasts a check. The failure of a path takes TCP's full
+/// timeout, whereas that of a whole link breaks the connection early, as in runs without paths.
+fn survives(connection: &Connection, requester: Requester, disk: DiskId, cx: &Context) -> bool {
+    let Some(from) = requester_peer(requester, cx) else { return false };
+    let to = cx.plan.peer_of(disk);
+    let has_timed_out =
+        connection.silent_since_us.is_some_and(|since_us| cx.now_us >= since_us + SILENCE_US_MAX);
+    cx.disks[&disk].member.is_some()
+        && (cx.net.works(from, to, connection.via)
+            || (cx.net.works(from, to, None) && !has_timed_out))
 }
 
 /// Returns whether the handshake of a new connection would succeed.

@@ -99,6 +99,9 @@ impl SimCluster {
             HeadCommand::Complete { op_id, result, .. } => {
                 self.clients.on_completed(op_id, result, &mut self.checks, cx)
             }
+            // As in the runtime, a connection that has moved to another path is no reason for a report.
+            HeadCommand::ReportUnreachable { disk, reason: ReportReason::Disconnected }
+                if self.connections.is_on_a_path(Requester::Head(id), disk) => {}
             HeadCommand::ReportUnreachable { disk, reason } => {
                 if reason == ReportReason::LostWrites {
                     cx.fail(format!("{disk} was wrongly reported to have lost writes"));

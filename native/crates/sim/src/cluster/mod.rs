@@ -6,6 +6,7 @@
 //!
 //! - `clients` chooses requests and checks their replies.
 //! - `connections` and `shared_links` carry the messages to members and between forwarders and heads.
+//! - `monitors` runs each peer's path table.
 //! - `ports` has the timers and the queues of each member, and `metadata` those of each service.
 //! - `crate::supervisor` decides about stores, joins and shutdowns.
 
@@ -14,6 +15,7 @@ mod connections;
 mod heads;
 mod members;
 mod metadata;
+mod monitors;
 mod ports;
 mod sequencing;
 mod services;
@@ -31,6 +33,7 @@ use crate::checks::Checks;
 use crate::context::{Context, Event, PerPeer, Requester};
 use crate::supervisor::{Reporter, Shutdown, Stores};
 use clients::Submission;
+use monitors::Monitors;
 use ports::Ports;
 use sequencing::LocalHeads;
 
@@ -49,6 +52,7 @@ pub struct SimCluster {
     pub ports: Ports,
     pub meta: Metadata,
     stores: Stores,
+    pub monitors: Monitors,
     /// Runs with the oracle have none.
     processes: PerPeer<Process>,
 }
@@ -90,6 +94,7 @@ impl SimCluster {
             ports: Ports::default(),
             meta: Metadata::new(nodes),
             stores: Stores::new(nodes),
+            monitors: Monitors::new(cx.plan.peers),
             processes: PerPeer::new(nodes, |peer| Process::new(cx.nodes[peer].nonce)),
         }
     }
@@ -97,6 +102,7 @@ impl SimCluster {
     pub fn crash_peer(&mut self, peer: u64, cx: &mut Context) {
         cx.peers[peer].alive = false;
         cx.peers[peer].paused_until_us = 0;
+        cx.net.paths.stop(peer);
         for head in cx.heads_on(peer) {
             self.drop_head(head, cx);
         }
@@ -131,6 +137,7 @@ impl SimCluster {
         }
         cx.peers[peer].alive = true;
         cx.peers[peer].boot_id += 1;
+        self.monitors.start(peer, cx);
         self.checks.atlas.restore_peer_snapshot(peer, cx);
         if cx.has_services() {
             self.start_service(peer, cx);
@@ -199,6 +206,12 @@ impl SimCluster {
             Event::Bounce { peer, boot_id } => self.bounce_peer(peer, boot_id, cx),
             Event::RetryComparisons { disk, boot_id } => self.retry_comparisons(disk, boot_id, cx),
             Event::ServeScheduled { disk, boot_id } => self.serve_scheduled(disk, boot_id, cx),
+            Event::Path { peer, boot_id, event } => {
+                let links = self.monitors.handle(peer, boot_id, event, &mut self.connections, cx);
+                if let Some(report) = links {
+                    self.drive(peer, cx, |service, now| service.set_links(report, now));
+                }
+            }
             _ => unreachable!("the simulation handles {event:?}"),
         }
     }

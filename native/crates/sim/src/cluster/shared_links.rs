@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use shoal_engine::shared::{FromHead, SharedEvent, ToHead};
 
-use crate::context::{Context, Endpoint, ServiceEvent, SharedTask, id_of};
+use crate::context::{Context, Endpoint, ServiceEvent, SharedTask, id_of, watch_route};
 
 /// Interval between two retransmissions over a blocked link.
 const RESEND_US: u64 = 25_000;
@@ -111,6 +111,7 @@ impl SharedLinks {
         let Pipe { endpoint, peer, stalled_until_us, ref queue } = *link.pipe(to_head);
         let (sent_us, _) = *queue.front()?;
         let is_blocked = !is_broken && !cx.net.carries(from, peer);
+        watch_route(from, peer, cx);
         if is_blocked && sent_us + TIMEOUT_US < now_us {
             self.break_link(id, cx);
         }

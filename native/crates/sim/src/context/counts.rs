@@ -25,6 +25,14 @@ pub struct Counts {
     pub calm_periods: u64,
     /// Calm periods throughout which some peer was isolated.
     pub calm_periods_with_isolation: u64,
+    /// Connections to members that moved to another path.
+    pub moves: u64,
+    /// Those of them that moved to a relay.
+    pub moves_to_relays: u64,
+    /// Peers that the leader excluded because of their links.
+    pub exclusions: u64,
+    /// 1 if a path failed in the run, and 0 otherwise.
+    pub path_runs: u64,
     /// Members that entered an in-sync set.
     pub joins: u64,
     /// Members that left an in-sync set.

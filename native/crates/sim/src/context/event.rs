@@ -10,6 +10,8 @@ use shoal_types::{
     DiskId, HeadEpoch, LayerId, PeerId, PgEpoch, PgId, PgView, Reply, Request, VolumeId,
 };
 
+use super::{Cut, Via};
+
 /// The sender of a request to a member: a head, or another member that resyncs or repairs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Requester {
@@ -143,6 +145,35 @@ pub enum Event {
     DiscardDisk {
         disk: DiskId,
     },
+    /// An event for the monitor of a peer's paths.
+    Path {
+        peer: u64,
+        boot_id: u64,
+        event: PathEvent,
+    },
+    PathFault,
+    /// Ends a fault of paths, and with it any refusal of the relays.
+    RepairPaths {
+        cuts: Vec<Cut>,
+    },
+}
+
+/// An event for the monitor of one peer's paths.
+#[derive(Clone, Debug)]
+pub enum PathEvent {
+    Tick,
+    /// A connection to that peer has had no acknowledgement for several round trips.
+    Silence {
+        to: u64,
+    },
+    /// The packets of the probe with this serial number arrive, or are retransmitted.
+    Probe {
+        to: u64,
+        via: Via,
+        serial: u64,
+    },
+    /// The dials that move the peer's connections finish.
+    Review,
 }
 
 impl Event {
@@ -160,9 +191,10 @@ impl Event {
             | Self::MemberInput { disk, boot_id, .. } => (disk.0, *boot_id, 0),
             Self::HeadTick { head } | Self::HeadInput { head, .. } => (*head, 0, 0),
             Self::ToCluster { peer, .. } => (*peer, 0, 0),
-            Self::ToPeer { peer, boot_id, .. } | Self::Bounce { peer, boot_id } => {
-                (*peer, *boot_id, 0)
-            }
+            Self::ToPeer { peer, boot_id, .. }
+            | Self::Bounce { peer, boot_id }
+            | Self::Path { peer, boot_id, .. } => (*peer, *boot_id, 0),
+            Self::RepairPaths { cuts } => (cuts.len() as u64, 0, 0),
             Self::Client { volume, client } => (volume.0, *client, 0),
             Self::Renew { peer } | Self::Restart { peer } => (*peer, 0, 0),
             Self::DiscardDisk { disk } => (disk.0, 0, 0),
@@ -170,7 +202,9 @@ impl Event {
             Self::SwapBack { a, b } => (a.0, b.0, 0),
             Self::Heal { from: a, to: b } | Self::CutOff { peer: a, for_us: b } => (*a, *b, 0),
             Self::Service { peer, boot_id, event } => (*peer, *boot_id, event.number()),
-            Self::Reconcile | Self::CloneTick | Self::Fault | Self::Create => (0, 0, 0),
+            Self::Reconcile | Self::CloneTick | Self::Fault | Self::PathFault | Self::Create => {
+                (0, 0, 0)
+            }
         };
         (discriminant(self), a, b, c)
     }

@@ -11,6 +11,7 @@ mod event;
 mod heads;
 mod network;
 mod nodes;
+mod paths;
 mod peers;
 mod queue;
 
@@ -31,10 +32,11 @@ use queue::Queue;
 pub use committed::{GROWS_BY_MAX, UNUSED, USED_MAX, VolumeRecord};
 pub use counts::Counts;
 pub use disks::{DiskState, uuid_of};
-pub use event::{Event, Requester, ServiceEvent, SharedTask, ToCluster, ToPeer};
+pub use event::{Event, PathEvent, Requester, ServiceEvent, SharedTask, ToCluster, ToPeer};
 pub use heads::{Endpoint, HeadProcess};
 pub use network::ForcedTakeover;
 pub use nodes::{CLUSTER, Handshake, Node, Service, WALL_START_MS};
+pub use paths::{Cut, Via, report_silence, silence_us, watch_route};
 pub use peers::{PerPeer, id_of, number_of};
 
 /// A longer event queue indicates unbounded growth.
@@ -68,6 +70,8 @@ pub struct Context {
     pub idling: bool,
     /// The liveness check has begun. The fault atlas no longer protects any replica then.
     pub is_checking_liveness: bool,
+    /// A trial of path faults is running, which nothing else may disturb.
+    pub is_in_trial: bool,
     /// During a calm period, the peers that are connected and that have to serve.
     pub core: Option<Vec<u64>>,
     /// The PGs that have lost more than their redundancy covers, each with the cause. The operator
@@ -94,7 +98,7 @@ impl Context {
             now_us: 0,
             trace: Trace::new(verbose),
             counts: Counts::default(),
-            net: Network::new(plan.peers),
+            net: Network::new(&plan),
             heads: BTreeMap::new(),
             endpoints: BTreeMap::new(),
             committed: CommittedState::new(&plan),
@@ -104,6 +108,7 @@ impl Context {
             healing: false,
             idling: false,
             is_checking_liveness: false,
+            is_in_trial: false,
             core: None,
             beyond_redundancy: BTreeMap::new(),
             may_lack_space: plan.can_run_full(),
@@ -179,7 +184,7 @@ impl Context {
 
     /// Draws the latency of one message, in microseconds.
     pub fn delay(&mut self) -> u64 {
-        if self.rng.permille(self.plan.late_permille) && !self.healing {
+        if self.rng.permille(self.plan.late_permille) && !self.healing && !self.is_in_trial {
             return self.rng.range(50_000, 900_000);
         }
         self.rng.range(20, 20 + self.plan.delay_us_max)

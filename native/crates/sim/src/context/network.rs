@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_types::VolumeId;
 
+use super::paths::{Paths, Via};
+use crate::plan::Plan;
+
 /// A message size above that of an acknowledgement and below that of a state update.
 const LONG_BYTES: usize = 128;
 /// Extra latency of a long message.
 const LONG_MESSAGE_DELAY_US: u64 = 1_500_000;
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Network {
     /// Directed links (from, to) that drop all traffic.
     blocked: BTreeSet<(u64, u64)>,
@@ -23,11 +26,13 @@ pub struct Network {
     /// Until this time, all messages between metadata services are dropped.
     pub meta_outage_until_us: u64,
     pub forced_takeover: Option<ForcedTakeover>,
+    /// The paths of which each link consists. Without the feature `paths`, there are no networks.
+    pub paths: Paths,
 }
 
 impl Network {
-    pub fn new(peers: u64) -> Self {
-        Self { voters: peers, ..Self::default() }
+    pub fn new(plan: &Plan) -> Self {
+        Self { voters: plan.peers, paths: Paths::new(plan), ..Self::default() }
     }
 
     pub fn block(&mut self, from: u64, to: u64) {
@@ -47,15 +52,58 @@ impl Network {
     pub fn unblock_all(&mut self) {
         self.clogged.clear();
         self.blocked.clear();
+        self.paths.cuts.clear();
+        self.paths.do_relays_refuse = false;
     }
 
-    pub fn carries(&self, from: u64, to: u64) -> bool {
+    /// Returns whether no fault blocks the link as a whole.
+    pub fn is_open(&self, from: u64, to: u64) -> bool {
         let is_isolated = self.isolated.contains(&from) || self.isolated.contains(&to);
         from == to || !is_isolated && !self.blocked.contains(&(from, to))
     }
 
+    /// Returns whether a message passes on the path that the peers' common connection takes.
+    pub fn carries(&self, from: u64, to: u64) -> bool {
+        self.carries_on(from, to, self.paths.route(from, to))
+    }
+
+    /// Returns whether a message passes on a path, or on the link if that has no paths.
+    pub fn carries_on(&self, from: u64, to: u64, via: Option<Via>) -> bool {
+        match via {
+            None => self.is_open(from, to),
+            Some(Via::Network(network)) => {
+                self.is_open(from, to) && !self.paths.cuts.contains(&(from, to, network))
+            }
+            Some(Via::Relay(relay)) => {
+                self.paths.is_relaying(relay)
+                    && self.has_direct_path(from, relay)
+                    && self.has_direct_path(relay, to)
+            }
+        }
+    }
+
+    /// Returns whether a path carries both directions, as TCP needs.
+    pub fn works(&self, a: u64, b: u64, via: Option<Via>) -> bool {
+        self.carries_on(a, b, via) && self.carries_on(b, a, via)
+    }
+
+    pub fn has_direct_path(&self, a: u64, b: u64) -> bool {
+        (0..self.paths.networks).any(|network| self.works(a, b, Some(Via::Network(network))))
+    }
+
+    /// Returns the path on which a dial succeeds, if the link has paths and the table offers one.
+    pub fn dial(&self, from: u64, to: u64, slot: usize) -> Option<Via> {
+        let order = self.paths.dial_order(from, to, slot);
+        order.into_iter().find(|via| self.works(from, to, Some(*via)))
+    }
+
+    /// Returns whether `a` can open a connection to `b`.
     pub fn is_connected(&self, a: u64, b: u64) -> bool {
-        self.carries(a, b) && self.carries(b, a)
+        if self.paths.exist_between(a, b) {
+            self.dial(a, b, 0).is_some()
+        } else {
+            self.works(a, b, None)
+        }
     }
 
     /// Returns the extra latency of a message that is sent now over a clogged link.

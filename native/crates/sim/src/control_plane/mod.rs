@@ -13,7 +13,7 @@ use shoal_engine::insync::PgRecord;
 use shoal_meta::local;
 use shoal_meta::service::SessionState;
 use shoal_meta::state::{ClusterState, Command, JoinItem, MemberState, RemovalReason, Target};
-use shoal_types::{DiskId, PeerId, PgEpoch, PgId};
+use shoal_types::{DiskId, PeerId, PgEpoch, PgId, mutant};
 
 use crate::cluster::SimCluster;
 use crate::context::Context;
@@ -128,7 +128,7 @@ impl ControlPlane {
     ) -> Option<Command> {
         cx.plan.scenario.rebuild_after_us?;
         let input = PlanInput { state, presence, replicas: cx.plan.replicas };
-        let moves = !cx.healing && cx.rng.percent(MOVES_PERCENT);
+        let moves = !cx.healing && !cx.is_in_trial && cx.rng.percent(MOVES_PERCENT);
         self.placement.plan(&input, &mut cx.rng);
         if moves {
             self.placement.move_one(state, &mut cx.rng);
@@ -210,13 +210,23 @@ fn joins(state: &ClusterState, present: &BTreeSet<DiskId>) -> Option<Command> {
             return None;
         }
         let out = |m: &&shoal_engine::insync::MemberRecord| {
-            !record.is_in_sync(m.disk) && present.contains(&m.disk)
+            !record.is_in_sync(m.disk)
+                && present.contains(&m.disk)
+                && !is_held_out(state, record, m.disk)
         };
         let disk = record.members.iter().find(out)?.disk;
         Some(JoinItem { pg: record.pg, disk, expected: record.epoch })
     });
     let items: Vec<JoinItem> = items.collect();
     (!items.is_empty()).then_some(Command::PgJoin { items })
+}
+
+/// Returns whether the disk's peer is excluded, and the PG can be written without it.
+fn is_held_out(state: &ClusterState, record: &PgRecord, disk: DiskId) -> bool {
+    mutant!(ExcludedPeerResynced => return false);
+    let min_in_sync = usize::from(state.policies()[&record.pg.policy].min_in_sync);
+    state.faults().exclusion_of(state.disks()[&disk].peer).is_some()
+        && record.count(record.in_sync.iter().copied()) >= min_in_sync
 }
 
 fn is_away((state, _): (SessionState, u64)) -> bool {

@@ -6,6 +6,7 @@ mod consensus;
 mod disk;
 mod last_replica;
 mod link;
+mod paths;
 
 use crate::cluster::{Connections, SimCluster};
 use crate::context::{Context, Event};
@@ -23,6 +24,7 @@ pub use disk::{
 };
 pub use last_replica::fault_last_replica_down;
 pub use link::{cut_off, fault_clogged_link, fault_cut_off};
+pub use paths::{cuts_between, inject_path_fault, random_cuts, repair_paths, split_around};
 
 pub fn fault_crash(cluster: &mut SimCluster, cx: &mut Context) -> bool {
     let all = cx.rng.percent(8);

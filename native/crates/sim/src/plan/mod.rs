@@ -5,6 +5,7 @@
 mod erasure;
 mod keys;
 mod packing;
+mod paths;
 mod recovery;
 mod reversals;
 mod scenario;
@@ -19,6 +20,7 @@ use crate::features::{Features, Workload};
 use scenario::Scenario;
 
 pub use erasure::PolicyPlan;
+pub use paths::{PathPlan, Trial};
 pub use shared::SharedPlan;
 pub use snapshots::SnapshotPlan;
 
@@ -100,6 +102,8 @@ pub struct Plan {
     /// How often a store is asked to pack its volumes at once, in percent of its rounds of I/O. At 0,
     /// no volume is compressed.
     pub pack_percent: u64,
+    /// Set by the feature `paths`.
+    pub paths: Option<PathPlan>,
 }
 
 /// Relative weights of the faults that every scenario can use. A weight of 0 disables the fault.
@@ -132,6 +136,9 @@ impl Plan {
     /// Derives the plan of `seed`.
     pub fn with_features(features: Features, seed: u64) -> Self {
         let mut plan = Self::new(features.workload(), seed);
+        if features.paths {
+            plan = plan.with_paths(features.workload().generator_seed(seed));
+        }
         plan.audits = features.audits;
         plan.allocations |= features.block_status;
         if features.no_verification {
@@ -284,6 +291,7 @@ impl Plan {
             scheduler_window: None,
             encrypts_disks: false,
             pack_percent: 0,
+            paths: None,
             layout: None,
             second_policy: None,
         }

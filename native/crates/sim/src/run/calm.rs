@@ -12,7 +12,7 @@ use super::{HEAL_US, Simulation};
 use crate::Exemption;
 use crate::checks::{Atlas, needs_damaged_replica};
 use crate::cluster::Clients;
-use crate::context::{Context, number_of};
+use crate::context::{Context, VolumeRecord, number_of};
 use crate::operator::{attach, keep_attached, keep_shared, observe_volume, operate_keys};
 
 /// The shortest calm period.
@@ -36,7 +36,7 @@ impl Simulation {
                 self.set_isolated(BTreeSet::new(), cx);
             }
             self.pass(CHECK_US, cx);
-            match find_unserved(&self.cluster.clients, &self.cluster.checks.atlas, cx) {
+            match find_unserved(&self.cluster.clients, &self.cluster.checks.atlas, |_| true, cx) {
                 None if cx.now_us >= began_us + CALM_US_MIN => {
                     cx.counts.calm_periods += 1;
                     cx.counts.calm_periods_with_isolation += u64::from(!cx.net.isolated.is_empty());
@@ -152,13 +152,18 @@ fn has_quorum_without(isolated: &BTreeSet<u64>, cx: &Context) -> bool {
     voters.iter().filter(can_vote).count() * 2 > voters.len()
 }
 
-/// Describes a PG in which some volume has had no read or no write answered.
-fn find_unserved(clients: &Clients, atlas: &Atlas, cx: &Context) -> Option<String> {
+/// Describes a PG in which one of the volumes that `is_due` selects has had no read or no write answered.
+pub fn find_unserved(
+    clients: &Clients,
+    atlas: &Atlas,
+    is_due: impl Fn(&VolumeRecord) -> bool,
+    cx: &Context,
+) -> Option<String> {
     let answered = clients.answered.iter();
     let served: BTreeSet<_> = answered
         .map(|&(volume, block, is_write)| (volume, cx.pg_of(volume, block), is_write))
         .collect();
-    for (volume, record) in &cx.committed.volumes {
+    for (volume, record) in cx.committed.volumes.iter().filter(|(_, record)| is_due(record)) {
         for block in (0..record.used).map(|at| at * cx.plan.stride) {
             let pg = cx.pg_of(*volume, block);
             let is_protected = atlas.is_write_protected(*volume, 0, u64::MAX, cx);

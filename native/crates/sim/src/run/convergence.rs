@@ -40,6 +40,7 @@ impl Convergence {
             return false;
         }
         if !is_recovered(cx)
+            || has_exclusions(cx)
             || !cluster.checks.snapshots.are_snapshots_settled(cx)
             || !cluster.checks.ledger.are_fences_complete(cx)
         {
@@ -150,6 +151,10 @@ pub fn is_quiescent(snapshots: &Snapshots, control: &ControlPlane, cx: &Context)
         && cx.may_lack_space
         && cx.heads.values().any(|head| head.head.status().sub_requests_in_flight > 0);
     is_served && is_tidy && !is_sweeping && (cx.may_lack_space || is_settled)
+}
+
+fn has_exclusions(cx: &Context) -> bool {
+    cx.newest(|state| !state.faults().exclusions.is_empty()) == Some(true)
 }
 
 fn has_heads(cx: &Context) -> bool {

@@ -7,6 +7,7 @@ mod calm;
 mod convergence;
 mod fault_table;
 mod liveness;
+mod path_trials;
 mod way_out;
 
 use shoal_types::VolumeId;
@@ -15,7 +16,9 @@ use crate::checks::check_bounds;
 use crate::cluster::SimCluster;
 use crate::context::{Context, Event, ServiceEvent};
 use crate::control_plane::ControlPlane;
-use crate::faults::{Clones, LogLosses, check_stall, cut_off, swap_back};
+use crate::faults::{
+    Clones, LogLosses, check_stall, cut_off, inject_path_fault, repair_paths, swap_back,
+};
 use crate::operator::{
     Admissions, Operator, Recovery, SnapshotOperator, ThickOperator, advance_deletion, end_drains,
     keep_attached, keep_shared, observe_volume, operate_keys, pursue_forced_takeover,
@@ -73,6 +76,7 @@ impl Simulation {
     }
 
     fn start(&mut self, cx: &mut Context) {
+        (0..cx.admitted_peers).for_each(|peer| self.cluster.monitors.start(peer, cx));
         if cx.has_services() {
             cx.counts.service_runs = 1;
             self.bootstrap(cx);
@@ -86,6 +90,9 @@ impl Simulation {
         cx.schedule(1_000, Event::Reconcile);
         let first = cx.rng.below(cx.plan.fault_every_us * 2);
         cx.schedule(first, Event::Fault);
+        if let Some(paths) = cx.plan.paths {
+            cx.schedule(paths.fault_every_us, Event::PathFault);
+        }
     }
 
     /// Creates the cluster, injects faults, heals it, waits for convergence and runs the final checks.
@@ -111,8 +118,9 @@ impl Simulation {
     }
 
     fn run_faults(&mut self, has_calm_periods: bool, cx: &mut Context) {
-        let mut until_us = cx.plan.faults_until_us;
-        let mut calm_at_us = if has_calm_periods { CALM_EVERY_US } else { u64::MAX };
+        let trial_us = self.run_path_trial(cx);
+        let mut until_us = cx.plan.faults_until_us + trial_us;
+        let mut calm_at_us = if has_calm_periods { CALM_EVERY_US + trial_us } else { u64::MAX };
         // A run in which few requests get through is extended, up to three times its length.
         let max_us = until_us * 3;
         while cx.is_running()
@@ -211,6 +219,8 @@ impl Simulation {
             Event::CutOff { peer, for_us } => {
                 cut_off(peer, for_us, &mut self.cluster.connections, cx)
             }
+            Event::PathFault => inject_path_fault(cx),
+            Event::RepairPaths { cuts } => repair_paths(&cuts, cx),
             Event::CloneTick => self.clones.tick(&self.cluster.meta, cx),
             Event::Create if self.cluster.clients.is_stopped() => {}
             Event::Create if cx.has_services() => {

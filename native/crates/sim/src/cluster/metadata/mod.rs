@@ -12,7 +12,7 @@ use shoal_meta::service::Output;
 use shoal_meta::state::{Command, Outcome, Rejection, SpaceNeed, Voters};
 use shoal_types::{DiskId, PeerId, PgId, VolumeId};
 
-use crate::context::{Context, PerPeer, ServiceEvent, id_of, number_of};
+use crate::context::{Context, PerPeer, ServiceEvent, id_of, number_of, watch_route};
 use crate::supervisor::{Answer, Continuation};
 
 /// Minimum interval between two saves of a peer's cached state.
@@ -305,6 +305,7 @@ pub fn is_delivered(peer: u64, from: PeerId, cx: &mut Context) -> bool {
     let sender = number_of(from);
     let carried =
         cx.net.carries(sender, peer) || cx.net.is_partially_healed(sender, peer, cx.now_us);
+    watch_route(sender, peer, cx);
     if (in_outage || !carried) && cx.rng.percent(20) {
         // The sender sometimes notices the failed delivery later.
         let (after, from_here) = (cx.rng.below(500_000), id_of(peer));
