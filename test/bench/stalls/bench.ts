@@ -148,6 +148,19 @@ export class StallBench {
     return { ...sample, parts: { 'evictions and resyncs': (await epoch()) - before } }
   }
 
+  /** Returns the name of the evicted peer for each eviction since the time `sinceMs`. */
+  async evictedSince(sinceMs: number): Promise<string[]> {
+    const api = this.#api(witness)
+    const names = new Map<string, string>([
+      ...(await api.call('peer.list')).map(peer => [`peer ${peer.id}`, peer.name] as const),
+      ...(await api.call('disk.list')).map(disk => [`disk ${disk.id}`, disk.peer] as const),
+    ])
+    const events = await api.call('event.list', { query: {} })
+    return events
+      .filter(event => event.code === 'member_removed' && event.time_ms >= sinceMs)
+      .map(({ subject }) => names.get(subject) ?? subject.replace(/^peer /, ''))
+  }
+
   /** Measures large sequential writes on `user`. */
   streamed(user: string): Promise<Sample> {
     const settings = ['--rw=write', '--bs=256k', '--iodepth=8', '--size=64M', '--time_based=1']

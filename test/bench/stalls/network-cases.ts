@@ -4,8 +4,6 @@ import { until } from '../../helpers/until.ts'
 import type { StallBench } from './bench.ts'
 import type { Case, Sample } from './cases.ts'
 
-/** The duration of a load that spans the naming of a lossy or slow port. */
-const namingSeconds = 60
 const portMbit = 100
 const [first, second] = ['10.77.0.0/24', '10.78.0.0/24']
 
@@ -28,7 +26,7 @@ export const networkCases: Case[] = [
     measure: async bench => {
       await bench.useNetworks([first], [second])
       bench.faults.failSwitch(1)
-      const longestMs = await timed(() => named(bench, 'path_down'))
+      const longestMs = await timed(() => named(bench, /path_down/))
       bench.faults.repair()
       await bench.restartAll()
       return { longestMs }
@@ -46,19 +44,27 @@ export const networkCases: Case[] = [
   },
   {
     ...{ key: 'lossy', name: 'one port loses 1 % of its packets', aim: 'p99 42, and named' },
-    measure: bench => badPort(bench, 'link_lossy', name => bench.faults.losePackets(name, 0.01)),
+    measure: bench =>
+      badPort(bench, /link_lossy/, 50, name => bench.faults.losePackets(name, 0.01)),
   },
   {
     ...{ key: 'slow', name: `one port runs at ${portMbit} Mbit/s`, aim: 'named, no eviction' },
-    measure: bench => badPort(bench, 'link_slow', name => bench.faults.limitRate(name, portMbit)),
+    measure: bench =>
+      badPort(bench, /link_slow/, 35, name => bench.faults.limitRate(name, portMbit)),
   },
   {
     ...{ key: 'mtu', name: 'one of two ports of a peer drops large packets', networks: 2 },
     aim: 'named, no eviction',
     measure: async bench => {
       await bench.useNetworks([first], [second])
-      return badPort(bench, 'path_down', name => bench.faults.dropLargePackets(name))
+      return badPort(bench, /path_down/, 15, name => bench.faults.dropLargePackets(name))
     },
+  },
+  {
+    ...{ key: 'mtu-only', name: 'the only port of a peer drops large packets' },
+    aim: 'named, no other peer evicted',
+    measure: bench =>
+      badPort(bench, /peer_excluded|peer_down/, 30, name => bench.faults.dropLargePackets(name)),
   },
   {
     ...{ key: 'spread', name: `two links of ${portMbit} Mbit/s`, networks: 2 },
@@ -76,27 +82,31 @@ export const networkCases: Case[] = [
   },
 ]
 
-/** Writes at depth 1 while the port of another member has a fault. */
+/** Writes at depth 1 for `seconds`, while the port of another member has a fault that `code` names. */
 async function badPort(
   bench: StallBench,
-  code: string,
+  code: RegExp,
+  seconds: number,
   act: (name: string) => void,
 ): Promise<Sample> {
   const victim = await bench.member()
+  const began = Date.now()
   let namedMs = 0
   const inject = async () => {
     act(victim)
     namedMs = await timed(() => named(bench, code))
   }
-  const sample = await bench.verified(inject, { away: victim, seconds: namingSeconds, depth: 1 })
+  const sample = await bench.verified(inject, { away: victim, seconds, depth: 1 })
+  const others = (await bench.evictedSince(began)).filter(name => name !== victim).length
   await bench.restartAll()
-  return { ...sample, parts: { ...sample.parts, p99: sample.p99Ms!, 'named after': namedMs } }
+  const parts = { 'evictions of other peers': others, p99: sample.p99Ms!, 'named after': namedMs }
+  return { ...sample, parts: { ...sample.parts, ...parts } }
 }
 
-function named(bench: StallBench, code: string): Promise<void> {
+function named(bench: StallBench, code: RegExp): Promise<void> {
   return until(`the status reports ${code}`, async () => {
     const { reasons } = await bench.net.peer('p1').api.call('status.show')
-    return reasons.some(reason => reason.code === code)
+    return reasons.some(reason => code.test(reason.code))
   })
 }
 
