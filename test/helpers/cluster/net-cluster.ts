@@ -61,6 +61,8 @@ export interface NetOptions {
   isMesh?: boolean
   /** The setting `data.lease`. */
   lease?: string
+  /** The executable of each peer that does not run this checkout. */
+  programs?: Record<string, string>
 }
 
 /** A cluster whose network a test can partition. */
@@ -189,7 +191,8 @@ export class NetCluster {
   async start(name: string, prefix: string[] = this.#prefix): Promise<void> {
     const { dir, namespace, api } = this.peer(name)
     const log = openSync(peerPaths(dir).controlLog, 'a')
-    const inside = ['netns', 'exec', namespace, ...prefix, shoalPath, 'daemon', 'run', '--dir', dir]
+    const program = this.#options.programs?.[name] ?? shoalPath
+    const inside = ['netns', 'exec', namespace, ...prefix, program, 'daemon', 'run', '--dir', dir]
     const noBackoff = this.#options.resyncBackoff === false && {
       [envName('reconcile.resync_backoff_max')]: '0s',
     }
