@@ -12,7 +12,6 @@ export const endpoints = {
   'cluster.revoke_token': 'DELETE /v1/cluster/tokens/:id',
   'cluster.show': 'GET /v1/cluster',
   'cluster.recover': 'POST /v1/cluster/recover',
-  'cluster.finish_recovery': 'POST /v1/cluster/finish-recovery',
   'cluster.recover_from_disks': 'POST /v1/cluster/recover-from-disks',
   'cluster.set': 'POST /v1/cluster/settings',
   'cluster.upgrade': 'POST /v1/cluster/upgrade',

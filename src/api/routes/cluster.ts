@@ -20,26 +20,12 @@ const JoinedSchema = Type.Object({
   warning: AddressWarning,
 })
 
-const Names = (description: string) => Type.Array(Type.String(), { description })
-const Ids = (description: string) => Type.Array(Type.Integer(), { description })
-
-const ReviewSchema = Type.Object({
-  is_open: Type.Boolean({ description: 'whether there was a recovery to finish' }),
-  findings: Type.Integer(),
-  newer: Type.Array(
-    Type.Object({
-      peer: Type.String(),
-      time_ms: Type.Integer(),
-      volumes: Names('some of the volumes that the state describes differently'),
-      stale_groups: Type.Integer(),
-    }),
-    { description: 'peers that have a newer state' },
-  ),
-  changed: Names('volumes whose layers on the disks differ from the cluster state'),
-  held: Names('changed volumes that are not served until the recovery is finished'),
-  unknown: Ids('volumes that the disks hold and the cluster state does not list'),
-  withheld: Ids('disks that stay closed because they have newer data'),
-  absent: Names('peers that are down, and may have a newer state'),
+const RecoveredSchema = Type.Object({
+  incarnation: Type.Integer(),
+  index: Type.Integer({ description: 'log index of the newest state that is present' }),
+  time_ms: Type.Integer({ description: 'time of the last change in that state' }),
+  absent_peers: Type.Array(Type.String(), { description: 'peers that have not answered' }),
+  absent_disks: Type.Array(Type.Integer(), { description: 'disks that may hold a newer state' }),
 })
 
 const StoppingSchema = Type.Object({
@@ -288,31 +274,12 @@ export const clusterRoutes = {
       endpoint: 'POST /v1/cluster/recover',
       worksWithoutQuorum: true,
       summary: 'Recover the cluster from this peer after a majority of voters is permanently lost',
-      body: Type.Object({ name: Name }),
-      reply: Type.Object({ incarnation: Type.Integer() }),
+      body: Type.Object({ name: Name, dry_run: Flag('only show what is present') }),
+      reply: RecoveredSchema,
     },
     ({ services, caller, body }) => {
       requireLocalCaller({ caller, services }, 'recovering the cluster')
-      return services.membership.recover(body.name)
-    },
-  ),
-  'cluster.finish_recovery': define(
-    {
-      endpoint: 'POST /v1/cluster/finish-recovery',
-      summary: 'Review or finish a cluster recovery, which discards what its state does not know',
-      body: Type.Object({
-        accept: OrNull(
-          Type.Integer({
-            minimum: 0,
-            description: 'the `findings` of an earlier reply; without it, nothing is changed',
-          }),
-        ),
-      }),
-      reply: ReviewSchema,
-    },
-    ({ services, caller, body }) => {
-      if (body.accept !== null) requireLocalCaller({ caller, services }, 'finishing a recovery')
-      return services.membership.finishRecovery(body.accept)
+      return services.membership.recover(body)
     },
   ),
   'cluster.recover_from_disks': define(
@@ -331,7 +298,10 @@ export const clusterRoutes = {
       reply: RestoredSchema,
       worksWithoutCluster: true,
     },
-    ({ services, body }) => services.membership.recoverFromDisks(body),
+    ({ services, caller, body }) => {
+      requireLocalCaller({ caller, services }, 'recovering the cluster')
+      return services.membership.recoverFromDisks(body)
+    },
   ),
   'cluster.set': define(
     {

@@ -30,7 +30,7 @@ export function keyFindings(state: ClusterState, nowMs: number): Finding[] {
       health: 'error',
       code: 'volume_key_lost',
       message: `${name} cannot be read: it got a new key after the state that the cluster was recovered from`,
-      next: `adopt a newer state if shoal status names one; otherwise restore a backup, and: shoal volume delete ${name}`,
+      next: `restore a backup, and: shoal volume delete ${name}`,
     })
   }
   return findings

@@ -73,7 +73,6 @@ import { writeOffAdvice } from './offline-advice.ts'
 import { keyFindings, reservationFindings } from './option-findings.ts'
 import { type DiskQueues, overloadFindings } from './overload.ts'
 import { rebuildForecast } from './rebuild-forecast.ts'
-import { ownNewerStateFinding, recoveryFindings } from './recovery-findings.ts'
 import { singleReplicaFindings } from './redundancy-findings.ts'
 import { removedDriveFindings } from './removed-drives.ts'
 import type { FlapBackoff } from './resync-backoff.ts'
@@ -233,7 +232,6 @@ export function clusterStatus(reported: StatusInput): StatusView {
   const consensus = voterFindings(current, input.self, input, input.addresses)
   const others = [
     ...(input.ownFindings ?? []),
-    ...recoveryFindings(state),
     ...reachabilityFindings(current, input),
     ...loopFindings(state, input.loopFailures ?? new Map(), input.presenceOf),
     ...commandFindings(state, input.time?.time_ms ?? state.time_ms),
@@ -257,7 +255,7 @@ export function clusterStatus(reported: StatusInput): StatusView {
   // A refused clone opens no disk and has a stale state, so any other advice would be wrong.
   const own = state.duplicate ? consensus : [...consensus, ...withRecycleBinAdvice(state, others)]
   const now = { nowMs: input.time?.time_ms ?? state.time_ms, presenceOf: input.presenceOf }
-  const findings = state.has_newer_state ? [ownNewerStateFinding] : withMaintenance(state, own, now)
+  const findings = withMaintenance(state, own, now)
   return {
     health: worst(findings.map(finding => finding.health)),
     reasons: findings.map(toReason),
@@ -334,7 +332,7 @@ function volumeCounts(
   const states = state.volumes
     .filter(isActive)
     .map(volume =>
-      cutOff.has(volume.id) || state.recovery?.held.includes(volume.id)
+      cutOff.has(volume.id)
         ? 'blocked'
         : worstState(policiesReadBy(state, volume).map(id => ofPolicy.get(id)!)),
     )
@@ -351,7 +349,6 @@ function peerFindings(state: ClusterState, { self, isRunning }: View): Finding[]
   return state.peers
     .filter(peer => peer.state === 'down')
     .filter(peer => !hasMissingDisks(state, peer.id))
-    .filter(peer => !state.recovery?.newer.some(one => one.peer === peer.id))
     .map(peer => (isRunning(peer.id) ? isolatedFinding(peer, self) : downFinding(state, peer)))
 }
 
@@ -416,8 +413,8 @@ function missingDiskFindings(state: ClusterState): Finding[] {
 }
 
 function unreportedDiskFindings(state: ClusterState): Finding[] {
-  // With a newer state, the cluster waits for the operator instead.
-  if (!state.unreported?.length || state.recovery?.newer.length) return []
+  // The cluster waits for missing disks without a limit, and they have their own findings.
+  if (!state.unreported?.length || state.missing.length > 0) return []
   const names = state.unreported.map(id => `disk ${id}`).join(', ')
   return [
     {

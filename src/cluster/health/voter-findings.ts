@@ -107,9 +107,7 @@ const onlyLogLost: Finding = {
   message:
     'this peer is the only voter, and its consensus log is missing or older than the state on its ' +
     'disks or on other peers; its directory may have been restored from a backup',
-  next:
-    'run shoal cluster recover on the peer with the newest state: the one with the highest map ' +
-    'epoch in shoal cluster show',
+  next: 'start all other peers, then run here: shoal cluster recover',
 }
 
 function leaderFindings(state: ClusterState, liveness: Liveness): Finding[] {
@@ -169,7 +167,7 @@ function doubleRecoveryFindings(state: ClusterState): Finding[] {
       message: `the cluster was recovered twice, independently here and on ${other}; ${stopped}`,
       next:
         'choose the side whose data you want to keep, and run shoal cluster recover there again; the ' +
-        'other side then follows it and loses its own writes since then',
+        'other side then follows it, and its disks stay closed until you wipe them',
     },
   ]
 }

@@ -5,13 +5,12 @@ import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { type NetworkChoice, networksOf } from '../../data/networks.ts'
-import type { RestoredCluster } from '../../data/protocol.ts'
+import type { RecoveredCluster, RestoredCluster } from '../../data/protocol.ts'
 import type { Address } from '../../data/state.ts'
 import { peerName, type SettingsRecord } from '../../data/state.ts'
 import type { PresenceOf } from '../views.ts'
 import { joinTokenId } from './join-tokens.ts'
 import { type LeavingView, leavingView } from './leave.ts'
-import { finishRecovery, type ReviewView } from './recovery-review.ts'
 import { describeFaultTolerance, votersView } from './voters.ts'
 
 /** The name, addresses and failure domains with which the local peer registers. */
@@ -173,21 +172,17 @@ export class Membership {
 
   /**
    * Recovers from a permanent loss of the quorum. The data process exits and restarts as the only
-   * voter of the next incarnation.
+   * voter of the next incarnation. A dry run only reports what is present.
    */
-  async recover(name: string): Promise<{ incarnation: number }> {
-    const recovered = await this.#cluster.data.request('cluster.recover', { name })
+  async recover(wanted: { name: string; dry_run: boolean }): Promise<RecoveredCluster> {
+    const recovered = await this.#cluster.data.request('cluster.recover', wanted)
     this.#cluster.invalidate()
     return recovered
   }
 
-  /** See `finishRecovery`. */
-  finishRecovery(accepted: number | null): Promise<ReviewView> {
-    return finishRecovery(this.#cluster, accepted)
-  }
-
   /**
-   * Restores the cluster from the state saved on its disks, after all peers lost their directories.
+   * Restores the cluster from the state saved on its disks, after all peers lost their directories or
+   * a recovery has missed that state.
    */
   async recoverFromDisks(wanted: RestoreRequest): Promise<RestoredCluster> {
     const { peerName: peer_name, addresses, domains } = this.#self

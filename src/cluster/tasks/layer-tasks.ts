@@ -140,7 +140,6 @@ function conditionOf(state: ClusterState, sweep: Sweep): [string, string] {
 }
 
 function describeStall(state: ClusterState, sweep: Sweep): string | null {
-  if (state.recovery) return 'the cluster recovery is not finished: shoal cluster finish-recovery'
   const obstacle =
     sweep.volume.conversion?.phase === 'reversing' && reversalObstacle(state, sweep.volume)
   if (obstacle) return `${obstacle.why}; ${obstacle.next}`

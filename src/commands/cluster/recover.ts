@@ -9,6 +9,7 @@ import { readRecoveryFile } from '../../cli/recovery-file.ts'
 import { parseErasureCode } from '../../common/erasure-code.ts'
 import { ShoalError } from '../../common/errors.ts'
 
+type Recovered = Reply<'cluster.recover'>
 type Restored = Reply<'cluster.recover_from_disks'>
 
 interface RestoreFlags {
@@ -21,30 +22,27 @@ interface RestoreFlags {
 export default class ClusterRecover extends ShoalCommand {
   static override summary = 'Recover the cluster after permanently losing its voters'
   static override description =
-    'Use this command only if a majority of voters will never return. The cluster continues ' +
-    "from this peer's state as a new incarnation, with this peer as its only voter. The " +
-    'other surviving peers follow automatically. Run it on exactly one survivor, the one ' +
-    'with the highest map epoch in shoal cluster show.\n\n' +
-    'Start all surviving peers first. Each disk reports the replicas that it holds, and ' +
-    'every volume continues from the newest replicas that are present. Nothing that this ' +
-    "peer's state does not know is discarded until shoal cluster finish-recovery. If shoal " +
-    'status reports a peer with a newer state, run this command again on that peer to adopt ' +
-    'it. A volume with the erasure code K+M needs K of its newest shards in ' +
-    'every placement group, and stays blocked until they are present or it is recovered with ' +
+    'Use this command only if a majority of voters will never return. Start all surviving ' +
+    'peers, and run it on exactly one of them. The cluster continues as a new incarnation from ' +
+    'the newest state that any present peer or disk has, with this peer as its only voter. The ' +
+    'other surviving peers follow automatically.\n\n' +
+    'Each disk reports the replicas that it holds, and every volume continues from the newest ' +
+    'replicas that are present. A volume with the erasure code K+M needs K of its newest shards ' +
+    'in every placement group, and stays blocked until they are present or it is recovered with ' +
     'shoal volume recover.\n\n' +
-    'Warning: the most recent decisions of the lost voters, such as the creation of a ' +
-    'volume, may be lost. If the lost voters return and cannot reach this peer, two clusters ' +
-    'will serve the same volumes.\n\n' +
+    'Warning: changes that only absent peers and disks know of are lost; --dry-run lists those ' +
+    'peers and disks. If such a disk returns, it stays closed and unchanged. To continue from its ' +
+    'state instead, and discard everything since the recovery, name it with --from-disks on its ' +
+    'peer. If the lost voters return and cannot reach this peer, two clusters will serve the same ' +
+    'volumes.\n\n' +
     'If the directories of all peers are lost but the disks survive, use --from-disks on a ' +
-    'peer that belongs to no cluster, and name every disk of the cluster on that peer. The ' +
-    'newest state found on the disks is restored, and this peer becomes the only member. ' +
-    'Other peers then join with a token and add their disks with shoal disk add PATH ' +
-    '--existing; a replica is used again once its disk is back. Volumes stay blocked until ' +
-    'all replicas that were in sync are back, so remove permanently lost disks with shoal ' +
-    'disk remove ID --force.\n\n' +
-    'Warning: the restored state may lack the changes of the last few seconds, and a disk ' +
-    'that was not named may hold a newer state.'
+    'peer that belongs to no cluster, and name every disk of the cluster on that peer. Choose ' +
+    'the peer on which --dry-run shows the highest index. It becomes the only member. Other peers ' +
+    'then join with a token and add their disks with shoal disk add PATH --existing. Volumes ' +
+    'stay blocked until all disks are back, so remove permanently lost ones with shoal disk ' +
+    'remove ID --force.'
   static override examples = [
+    '<%= config.bin %> cluster recover --dry-run',
     '<%= config.bin %> cluster recover --confirm prod',
     '<%= config.bin %> cluster recover --from-disks /dev/sdb --from-disks /dev/sdc --dry-run',
     '<%= config.bin %> cluster recover --from-disks /dev/sdb --from-disks /dev/sdc --confirm prod',
@@ -69,8 +67,7 @@ export default class ClusterRecover extends ShoalCommand {
       dependsOn: ['from-disks'],
     }),
     'dry-run': Flags.boolean({
-      description: 'with --from-disks, only show what would be restored',
-      dependsOn: ['from-disks'],
+      description: 'only show the state from which the cluster would continue, and what is absent',
     }),
   }
 
@@ -79,8 +76,14 @@ export default class ClusterRecover extends ShoalCommand {
     const api = this.client(flags)
     const disks = flags['from-disks']
     if (disks !== undefined) return this.#fromDisks(api, disks, flags)
-    const { name, voters, map_epoch } = await api.call('cluster.show')
-    this.note(`voters: ${voters.join(', ')}; this peer has map epoch ${map_epoch}`)
+    const { name, voters } = await api.call('cluster.show')
+    this.note(`voters: ${voters.join(', ')}`)
+    // The search takes as long as a failed election, so it is not repeated for a script.
+    if (flags['dry-run'] || (flags.confirm === undefined && process.stdin.isTTY)) {
+      const found = await api.call('cluster.recover', { body: { name, dry_run: true } })
+      if (flags['dry-run']) return this.print(flags.json, found, () => formatPresentState(found))
+      this.note(formatPresentState(found))
+    }
     const devices = (await api.call('volume.list')).flatMap(({ name, attached }) =>
       attached === null || attached.via === 'export' ? [] : [`${name} on ${attached.peer}`],
     )
@@ -93,15 +96,16 @@ export default class ClusterRecover extends ShoalCommand {
     await this.#noteShards(api)
     const action = 'permanently abandon the other voters and their most recent decisions'
     await this.confirmDestructive(action, name, flags)
-    const recovered = await api.call('cluster.recover', { body: { name } })
+    const recovered = await api.call('cluster.recover', { body: { name, dry_run: false } })
     this.print(
       flags.json,
       recovered,
-      () => `recovered the cluster from this peer as incarnation ${recovered.incarnation}`,
+      () =>
+        `${formatPresentState(recovered)}\nrecovered the cluster as incarnation ${recovered.incarnation}`,
     )
     this.note(
-      'next: check shoal status; when no further peer will return, run shoal cluster ' +
-        'finish-recovery, and remove the lost peers (shoal peer list, shoal peer remove PEER)',
+      'next: check shoal status; when no further peer will return, remove the lost peers ' +
+        '(shoal peer list, shoal peer remove PEER)',
     )
   }
 
@@ -135,14 +139,22 @@ export default class ClusterRecover extends ShoalCommand {
     this.print(
       flags.json,
       restored,
-      () =>
-        `recovered cluster ${restored.name} as incarnation ${restored.incarnation}, with only this peer`,
+      () => `recovered cluster ${restored.name} as incarnation ${restored.incarnation}`,
     )
     this.note(
-      'next, for each other peer: run shoal cluster token here, then run shoal cluster join on ' +
-        'that peer, and shoal disk add PATH --existing for each of its disks; finally: shoal cluster finish-recovery',
+      'next: check shoal status; for each peer that is no longer a member, run shoal cluster ' +
+        'token here, then run shoal cluster join on that peer, and shoal disk add PATH --existing ' +
+        'for each of its disks',
     )
   }
+}
+
+function formatPresentState({ index, time_ms, absent_peers, absent_disks }: Recovered): string {
+  const lines = [`newest state: index ${index}, last change ${new Date(time_ms).toISOString()}`]
+  if (absent_peers.length > 0) lines.push(`absent peers: ${absent_peers.join(', ')}`)
+  if (absent_disks.length > 0)
+    lines.push(`absent disks: ${absent_disks.join(', ')}; changes that only they hold are lost`)
+  return lines.join('\n')
 }
 
 function formatRestoredState(found: Restored): string {

@@ -18,7 +18,7 @@ export function planReversals(state: ClusterState, spaces: DiskSpaces): Command[
     !volume.is_thick &&
     reversalObstacle(state, volume) === null &&
     pgsOf(state, volume.policy).some(pg => pg.members.some(isFull))
-  return state.recovery ? [] : state.volumes.filter(mustReverse).map(cancelConversion)
+  return state.volumes.filter(mustReverse).map(cancelConversion)
 }
 
 /** Whether the copy of the volume's conversion has stopped for lack of space. */

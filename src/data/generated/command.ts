@@ -35,7 +35,6 @@ import type {
   MirrorRole,
   MirrorSettings,
   NameClaim,
-  NewerState,
   PeerId,
   PgEpoch,
   PolicyId,
@@ -718,9 +717,9 @@ export type Command =
       peer: PeerId
       /** The path on that peer. */
       path: string
-      /** The newest epoch that the store has installed for each PG. */
+      /** The newest epoch that the store has installed for each PG. Only level 1 uses it. */
       epochs: Array<[PgId, PgEpoch]>
-      /** The layers that the store holds. */
+      /** The layers that the store holds. Only level 1 uses it. */
       layers: HeldLayers
     }
   | {
@@ -755,7 +754,7 @@ export type Command =
       lost_writes: boolean
       /** The replicas that the store holds. */
       copies: Array<HeldReplica>
-      /** The layers that the store holds. */
+      /** The splits of the store's replicas, and at level 1 its layers. */
       layers: HeldLayers
     }
   | {
@@ -1157,16 +1156,13 @@ export type Command =
       limits: IoLimits
     }
   | {
-      /** Records that a peer has a newer state than the one that the cluster was recovered from (rule 38). */
+      /** Records that a peer has a newer state than the recovered one. Only release 1.0 proposes it. */
       type: 'report_newer_state'
       /** What that state has and this one lacks. */
       newer: NewerState
     }
   | {
-      /**
-       * Ends the review of a cluster recovery, and discards what the state does not know (rule 37).
-       * Idempotent.
-       */
+      /** Ends the review of a recovery at level 1. Only release 1.0 proposes it. */
       type: 'finish_recovery'
       /** The number of findings that the operator has seen, for compare-and-set. */
       findings: number
@@ -1745,8 +1741,8 @@ export type Fault =
 export type FenceReason = 'ordered' | 'lease_over' | 'unresponsive'
 
 /**
- * The layers on one disk, each with its volume, and the splits that they are stored under. A disk
- * reports them after a cluster recovery.
+ * The splits that the replicas on one disk are stored under, which it reports after a cluster recovery.
+ * Only level 1 uses its layers.
  */
 export type HeldLayers = {
   /** The layers that are open. */
@@ -2022,6 +2018,20 @@ export type NewSnapshot = {
   identity: string
   /** At most 32 labels, as for a volume. */
   labels?: { [key in string]: string }
+}
+
+/** A state that is newer than the one from which the cluster was recovered. */
+export type NewerState = {
+  /** The peer that has it. */
+  peer: PeerId
+  /** Its log index. */
+  index: number
+  /** Its cluster time, in ms since the Unix epoch. */
+  time_ms: number
+  /** The names of at most 32 volumes that it describes differently. */
+  volumes: Array<string>
+  /** The number of PGs that have continued from replicas which it knows to be stale. */
+  stale_pgs: number
 }
 
 /** The outcome of a command, in the form that the control process receives. */

@@ -47,7 +47,6 @@ import type {
   PgRecord,
   PolicyId,
   PolicyRecord,
-  RecoveryReview,
   RivalPeer,
   ScrubRecord,
   SettingsRecord,
@@ -763,8 +762,6 @@ export type LocalStatus = {
   lost_log: boolean
   /** A peer that continues from a different recovery of the cluster. */
   rival: RivalPeer | null
-  /** Whether this peer does not follow a recovery, because that started from an older state. */
-  has_newer_state: boolean
   /** Whether the cluster has removed this peer. The state is then the last one that it received. */
   removed: boolean
   /** Set if this process was refused as a clone of a running peer. It then serves nothing. */
@@ -950,12 +947,22 @@ export type Proposed = {
 export type RecoverClusterParams = {
   /** The name of the cluster, which guards against recovering the wrong one. */
   name: string
+  /** Whether to report what is present without recovering the cluster. */
+  dry_run?: boolean
 }
 
 /** The result of `cluster.recover`. */
 export type RecoveredCluster = {
-  /** The new incarnation of the cluster. */
+  /** The current incarnation in a dry run, otherwise the new one. */
   incarnation: number
+  /** The log index of the newest state that is present, from which the cluster continues. */
+  index: number
+  /** The cluster time of that state, in milliseconds since the Unix epoch. */
+  time_ms: number
+  /** The names of the peers that have not answered. */
+  absent_peers: Array<string>
+  /** The disks whose state no present peer has read. */
+  absent_disks: Array<DiskId>
 }
 
 /** A registration for persistent reservations. */
@@ -1204,7 +1211,7 @@ export type RestoredCluster = {
   unknown: Array<string>
   /** The disks that could not be read, each with the reason. */
   unreadable: Array<string>
-  /** The new ID of this peer. Absent in a dry run. */
+  /** The ID of this peer in the restored cluster. Absent in a dry run. */
   peer_id?: PeerId
 }
 
@@ -1556,8 +1563,6 @@ export type StateView = {
   unreported: Array<DiskId> | null
   /** The faults on which backoffs and other decisions are based. */
   faults: FaultsRecord
-  /** The findings of a cluster recovery that the operator has not finished. */
-  recovery: RecoveryReview | null
   /** The PGs that have lost blocks of existing volumes. */
   losses: Array<LossRecord>
   /** The most recent events, oldest first. */

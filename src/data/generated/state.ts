@@ -312,8 +312,6 @@ export type ClusterState = {
   lost_log: boolean
   /** A peer that continues from a different recovery of the cluster. */
   rival: RivalPeer | null
-  /** Whether this peer does not follow a recovery, because that started from an older state. */
-  has_newer_state: boolean
   /** Whether the cluster has removed this peer. The state is then the last one that it received. */
   removed: boolean
   /** Set if this process was refused as a clone of a running peer. It then serves nothing. */
@@ -412,8 +410,6 @@ export type ClusterState = {
   unreported: Array<DiskId> | null
   /** The faults on which backoffs and other decisions are based. */
   faults: FaultsRecord
-  /** The findings of a cluster recovery that the operator has not finished. */
-  recovery: RecoveryReview | null
   /** The PGs that have lost blocks of existing volumes. */
   losses: Array<LossRecord>
   /** The most recent events, oldest first. */
@@ -1119,20 +1115,6 @@ export type NameClaim = {
 /** A kind of name that clients use when they reconnect. */
 export type NameKind = 'nbd' | 'iscsi' | 'share'
 
-/** A state that is newer than the one from which the cluster was recovered. */
-export type NewerState = {
-  /** The peer that has it. */
-  peer: PeerId
-  /** Its log index. */
-  index: number
-  /** Its cluster time, in ms since the Unix epoch. */
-  time_ms: number
-  /** The names of at most 32 volumes that it describes differently. */
-  volumes: Array<string>
-  /** The number of PGs that have continued from replicas which it knows to be stale. */
-  stale_pgs: number
-}
-
 /** The settings of an NVMe-oF subsystem. */
 export type NvmeSettings = {
   /** The NVMe qualified name, which is unique within the cluster. */
@@ -1309,16 +1291,6 @@ export type PortalReport = {
  */
 export type ReadMode = 'lease' | 'confirmed'
 
-/** The state from which a recovery started. */
-export type RecoveryBase = {
-  /** Its incarnation. */
-  incarnation: number
-  /** Its log index. */
-  index: number
-  /** A checksum of its volumes and of the members of its PGs. */
-  digest: number
-}
-
 /** A recovery point: one snapshot of each volume of a mirror, taken at the same instant. */
 export type RecoveryPoint = {
   /** The identity of the first volume's snapshot. See [`member_identity`] for the others. */
@@ -1327,22 +1299,6 @@ export type RecoveryPoint = {
   taken_ms: number
   /** Whether the sender had been demoted, so that no write follows it. */
   is_final: boolean
-}
-
-/** An unfinished cluster recovery. */
-export type RecoveryReview = {
-  /** The state from which each unfinished recovery started, oldest first. */
-  bases: Array<RecoveryBase>
-  /** The peers that keep a newer state instead of following the recovery, by ascending ID. */
-  newer: Array<NewerState>
-  /** The volumes whose layers on the disks differ from those in the state. */
-  changed: Array<VolumeId>
-  /** The changed volumes that have not been served since the recovery. They get no head. */
-  held: Array<VolumeId>
-  /** The volumes that disks hold and that the state does not list. */
-  unknown: Array<VolumeId>
-  /** The disks that reported late with newer data. They stay closed, so that no resync overwrites it. */
-  withheld: Array<DiskId>
 }
 
 /** The stay of a deleted volume in the recycle bin. */

@@ -32,7 +32,9 @@ test('neither side asks to start the other, and a recovery is refused', async ()
       return reasons.some(one => one.message.startsWith(message)) && !/start|recover/.test(advice)
     })
   }
-  const recovery = net.peer(other).api.call('cluster.recover', { body: { name: 'net' } })
+  const recovery = net
+    .peer(other)
+    .api.call('cluster.recover', { body: { name: 'net', dry_run: false } })
   const refusal = await recovery.then(String, (error: Error) => error.message)
   assert.match(refusal, `p3 reports that the cluster is running and ${leader} leads it`)
   net.heal()

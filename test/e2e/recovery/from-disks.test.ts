@@ -3,11 +3,11 @@
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
 import { apiOf, createPolicy, createVolume, exportAt } from '../../helpers/cluster/api.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
-import { waitForStateBackups } from '../../helpers/cluster/state-backups.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 const test = suite('recovery from a disk')
@@ -23,7 +23,9 @@ test('the volumes return with every acknowledged write', async () => {
   await createVolume(api(), 'v', 2 ** 24, 'one')
   const uri = await exportUri()
   await qemuIo(uri, 'write -P 1 0 1M')
-  await waitForStateBackups(demo)
+  // No periodic backup has this snapshot, so only the one that precedes the next write can.
+  const body = { snapshots: ['v@last'], keep_ms: null, lock_ms: null, freeze: false }
+  await api().call('snapshot.create', { body })
   await qemuIo(uri, 'write -P 2 1M 4k')
   await demo.killAtOnce('p1')
 
@@ -34,6 +36,7 @@ test('the volumes return with every acknowledged write', async () => {
   const disk = join(dir, 'disks', 'disk1')
   await demo.json('p1', 'cluster', 'recover', '--from-disks', disk, '--confirm', 'demo')
   await qemuIo(await exportUri(), 'read -P 1 0 1M', 'read -P 2 1M 4k', 'write -P 3 2M 4k')
+  assert.is((await api().call('snapshot.list')).length, 1)
 })
 
 test.run()

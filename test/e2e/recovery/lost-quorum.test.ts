@@ -28,7 +28,7 @@ test('a survivor recovers the cluster alone, and the others follow it when they 
   )
   const wrong = await demo.shoal('p1', 'cluster', 'recover', '--confirm', 'other')
   assert.is.not(wrong.code, 0)
-  const recovered = await demo.json<{ incarnation: number }>(
+  const recovered = await demo.json<{ incarnation: number; absent_peers: string[] }>(
     'p1',
     'cluster',
     'recover',
@@ -36,11 +36,11 @@ test('a survivor recovers the cluster alone, and the others follow it when they 
     'demo',
   )
   assert.is(recovered.incarnation, 2)
+  assert.equal(recovered.absent_peers.sort(), ['p2', 'p3'])
   const alone = await demo.waitForCluster('p1 to lead', 'p1', ({ leader }) => leader === 'p1')
   assert.equal(alone.voters, ['p1'])
   const events = await demo.json<{ code: string }[]>('p1', 'event', 'list')
   assert.ok(events.some(event => event.code === 'cluster_recovered'))
-  await demo.finishRecovery('p1')
   await demo.act('start', 'p2')
   await demo.act('start', 'p3')
   await demo.waitForCluster(

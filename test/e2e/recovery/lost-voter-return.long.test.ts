@@ -121,7 +121,7 @@ async function recoverAt(peer: string): Promise<void> {
   await until('there is no leader', async () => (await show(peer, 'leader')) === null)
   await demo.json(peer, 'cluster', 'recover', '--confirm', 'demo')
   await until('the survivor leads', async () => (await show(peer, 'leader')) === peer)
-  await demo.finishRecovery(peer)
+  await demo.waitForInventory(peer)
 }
 
 function waitUntilFollowing(peer: string): Promise<void> {

@@ -95,7 +95,6 @@ test('the other peers rejoin with their existing disks, and no data is lost', as
   }
   const twice = await demo.shoal('p3', 'disk', 'add', diskOf('p3'), '--existing')
   assert.is.not(twice.code, 0)
-  await demo.finishRecovery('p2')
   const status = await demo.waitFor('health ok', isHealthy, hangGuardMs, 'p2')
   assert.equal(status.peers.map(peer => peer.name).sort(), names, 'the old peer records are gone')
   const { uri } = await demo.json<{ uri: string }>('p3', 'export', 'create', 'demo', '--nbd')

@@ -1,9 +1,11 @@
-// Recovers the cluster from a survivor that has missed a change of policy, a rollback, a resize and a
-// new volume. A peer that has them returns later. It must keep them until the operator adopts its state.
+// Recovers the cluster on a survivor that has missed a change of policy, a rollback, a resize and a new
+// volume. A disk that has them returns later. It must stay unchanged until the operator continues from it.
+import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { until } from '../../helpers/until.ts'
 
 const test = suite('stale survivor')
 const demo = new DemoCluster()
@@ -24,9 +26,17 @@ async function io(volume: string, ...commands: string[]): Promise<void> {
   await demo.json('p2', 'export', 'delete', String(created.id))
 }
 
-function waitForReason(code: string, peer: string, isPresent = true) {
-  const isShown = (reasons: { code: string }[]) => reasons.some(one => one.code === code)
-  return demo.waitFor(code, ({ reasons }) => isShown(reasons) === isPresent, undefined, peer)
+/** Waits until the disk of `peer` stays closed for a reason that matches. */
+async function waitUntilClosed(peer: string, reason: RegExp): Promise<void> {
+  await until(`the disk of ${peer} to stay closed`, async () => {
+    const { stdout } = await demo.shoal(peer, 'disk', 'show', await diskOf(peer), '--json')
+    return reason.test(stdout)
+  })
+}
+
+async function diskOf(peer: string): Promise<string> {
+  const disks = await demo.json<{ id: number; peer: string }[]>(peer, 'disk', 'list')
+  return String(disks.find(disk => disk.peer === peer)!.id)
 }
 
 test('the survivor misses four changes', async () => {
@@ -56,26 +66,36 @@ test('the survivor misses four changes', async () => {
   await demo.killAtOnce('p2', 'p3')
 })
 
-test('a peer with the newer state is reported, and does not follow', async () => {
+test('a disk that was absent from the recovery stays closed, and names what it has changed', async () => {
   await demo.act('start', 'p1')
   await demo.json('p1', 'cluster', 'recover', '--confirm', 'demo')
-  await waitForReason('recovery_unfinished', 'p1')
-  await waitForReason('disks_unreported', 'p1', false)
+  await demo.waitForCluster('p1 to lead', 'p1', ({ leader }) => leader === 'p1')
+  await demo.waitForInventory('p1')
   await demo.act('start', 'p2')
-  const { reasons } = await waitForReason('newer_state', 'p1')
-  assert.match(reasons.find(one => one.code === 'newer_state')!.message, 'moved, rolled, new')
-  await waitForReason('newer_state', 'p2')
+  await waitUntilClosed('p2', /newer state of these volumes.*moved, rolled/)
 })
 
-test('recovering from that peer restores all of them', async () => {
-  await demo.json('p2', 'cluster', 'recover', '--confirm', 'demo')
+test('recovering from that disk restores all changes', async () => {
+  const disk = join(demo.peer('p2').dir, 'disks', 'disk1')
+  await demo.json('p2', 'cluster', 'recover', '--from-disks', disk, '--confirm', 'demo')
   await demo.act('start', 'p3')
   await demo.waitForCluster('p1 to follow', 'p1', ({ incarnation }) => incarnation === 3)
-  await demo.finishRecovery('p2')
-  await demo.waitHealthy()
+  await waitUntilClosed('p1', /served in another recovery/)
+  await demo.waitForInventory('p2')
   await io('moved', 'read -P 0x11 0 1M', 'read -P 0x12 1M 1M')
   await io('rolled', 'read -P 0x21 0 1M', 'read -P 0x23 6M 1M')
   await io('new', 'read -P 0x31 0 1M')
+})
+
+test('the disk that served in the abandoned recovery can be wiped and added again', async () => {
+  const id = await diskOf('p1')
+  await demo.json('p1', 'disk', 'remove', id, '--force', '--allow-degraded', '--confirm', id)
+  const disk = join(demo.peer('p1').dir, 'disks', 'disk1')
+  await until('the disk to be added', async () => {
+    const { code } = await demo.shoal('p1', 'disk', 'add', disk, '--wipe', '--confirm', disk)
+    return code === 0
+  })
+  await demo.waitHealthy()
 })
 
 test.run()

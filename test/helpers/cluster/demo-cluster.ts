@@ -160,13 +160,11 @@ export class DemoCluster {
     throw new Error(`timed out after ${limitMs} ms waiting for ${what}; last status: ${last}`)
   }
 
-  /** Finishes the cluster recovery at `peer`, once the disks have reported. */
-  async finishRecovery(peer: string): Promise<void> {
+  /** Waits until the recovered cluster has selected its replicas, as `peer` sees it. */
+  async waitForInventory(peer: string): Promise<void> {
     const hasReported = ({ reasons }: StatusResult) =>
-      reasons.some(one => one.code === 'recovery_unfinished') &&
       reasons.every(one => one.code !== 'disks_unreported' && one.code !== 'no_leader')
     await this.waitFor('the reports of the disks', hasReported, hangGuardMs, peer)
-    await this.json(peer, 'cluster', 'finish-recovery', '--confirm', 'demo')
   }
 
   waitHealthy(limitMs = hangGuardMs): Promise<StatusResult> {

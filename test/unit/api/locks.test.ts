@@ -45,10 +45,9 @@ test('a token cannot admit a peer, overwrite a disk or force a removal', async (
     () => admin.call('disk.add', { body: { ...disk, wipe: false } }),
     () => admin.call('disk.remove', { params: { id: 3 }, query: { force: true } }),
     () => admin.call('peer.remove', { params: { name: 'p3' }, query: { allow_degraded: true } }),
-    () => admin.call('cluster.recover', { body: { name: 'test' } }),
+    () => admin.call('cluster.recover', { body: { name: 'test', dry_run: false } }),
     () => admin.call('volume.recover', { params: db, body: { accept: 'plan' } }),
     () => admin.call('policy.recover', { params: { name: 'default' }, body: { accept: 'plan' } }),
-    () => admin.call('cluster.finish_recovery', { body: { accept: 0 } }),
     () => admin.call('time.step', { body: { mode: 'accept', by_ms: dayMs } }),
   ]
   for (const call of calls) assert.match((await failure(call(), 'denied')).next!, 'on a peer')

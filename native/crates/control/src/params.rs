@@ -69,6 +69,10 @@ pub struct JoinClusterParams {
 pub struct RecoverClusterParams {
     /// The name of the cluster, which guards against recovering the wrong one.
     pub name: String,
+    /// Whether to report what is present without recovering the cluster.
+    #[serde(default)]
+    #[ts(as = "Option<bool>", optional)]
+    pub dry_run: bool,
 }
 
 /// The parameters of `cluster.recover_from_disks`.

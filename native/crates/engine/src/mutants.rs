@@ -50,22 +50,20 @@ pub enum Mutant {
     MergeWithoutRedirect,
     /// A live volume's head epoch and watermarks go with its last layer on a disk.
     RowsGoWithLayer,
-    /// A cluster recovery ignores the layers that the survivor does not know.
-    RecoveryForgetsLayer,
-    /// A disk that reports late after a cluster recovery removes a layer that is in use again.
-    LateDiskDropsLayer,
-    /// A recovered cluster merges layers before the operator has finished the recovery.
-    SweepDuringReview,
-    /// A recovered cluster purges the volumes that it does not know before the recovery is finished.
-    UnknownVolumePurged,
-    /// A recovered cluster serves a volume whose layers on the disks contradict its state.
-    ChangedVolumeServed,
-    /// A peer follows a recovery that has missed a part of its state.
-    NewerStateDiscarded,
-    /// A recovery from a newer state continues from the replicas that served after the first recovery.
-    AbandonedReplicaWins,
-    /// A recovered cluster serves zeros for a volume whose data the lost voters had purged.
-    VanishedVolumeReadsZeros,
+    /// A store opens and writes a layer that its saved cluster state does not know.
+    LayerNotWrittenAhead,
+    /// A store accepts the writes of a merge that its saved cluster state does not order.
+    MergeNotWrittenAhead,
+    /// A store purges a layer that its saved cluster state still uses.
+    PurgeNotWrittenAhead,
+    /// A store completes a resync before it has saved the state on which its source has acted.
+    JoinNotWrittenAhead,
+    /// A store acts on any cluster state before it has saved it.
+    StateNotWrittenAhead,
+    /// A recovery continues from the state of its own peer, although a present one is newer.
+    NewerStateIgnored,
+    /// A disk serves although it has acted on a newer state than the recovered one.
+    NewerDiskServes,
     /// The head of a reader whose record was removed receives newer views, and continues to read.
     RemovedReaderContinues,
     /// A forwarded write gives up its lock when it is answered, not when it is confirmed.
@@ -317,20 +315,10 @@ pub enum Mutant {
     PartlyLostRowZeroed,
     /// Blocks beyond the end of the volume count as lost.
     LostBeyondEnd,
-    /// A late report after a recovery adds a layer that has been purged since.
-    PurgedLayerAdopted,
     /// A read that is in flight at the end of a reversal does not look into the old layer.
     ReadMissesNewBottom,
-    /// A recovered cluster continues a conversion from an old layer that a disk has purged.
-    PurgedSourceCopied,
-    /// A stale replica that has purged a layer in use gets only the writes since its eviction.
-    PurgedReplicaResynced,
-    /// A head continues to merge two layers after a late report has put a third between them.
-    MergeAcrossAdoptedLayer,
     /// A Raft member without a leader keeps polling a peer that has none either.
     LeaderlessPeersPollEachOther,
-    /// A recovered cluster purges deleted volumes and dropped layers before the recovery is finished.
-    PurgeDuringReview,
     /// A write is repeated without end if a full member holds the same data in compressed form.
     RefusedSameDataRepeated,
     /// A shard without a checksum is repaired from a row that is being written.
@@ -428,7 +416,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 183] = [
+    pub const ALL: [Self; 177] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -448,14 +436,13 @@ impl Mutant {
         Self::SweepWithoutLock,
         Self::MergeWithoutRedirect,
         Self::RowsGoWithLayer,
-        Self::RecoveryForgetsLayer,
-        Self::LateDiskDropsLayer,
-        Self::SweepDuringReview,
-        Self::UnknownVolumePurged,
-        Self::ChangedVolumeServed,
-        Self::NewerStateDiscarded,
-        Self::AbandonedReplicaWins,
-        Self::VanishedVolumeReadsZeros,
+        Self::LayerNotWrittenAhead,
+        Self::MergeNotWrittenAhead,
+        Self::PurgeNotWrittenAhead,
+        Self::JoinNotWrittenAhead,
+        Self::StateNotWrittenAhead,
+        Self::NewerStateIgnored,
+        Self::NewerDiskServes,
         Self::RemovedReaderContinues,
         Self::UnlockBeforeConfirm,
         Self::ServeBeforeResend,
@@ -567,13 +554,8 @@ impl Mutant {
         Self::LostBlockSkipped,
         Self::PartlyLostRowZeroed,
         Self::LostBeyondEnd,
-        Self::PurgedLayerAdopted,
         Self::ReadMissesNewBottom,
-        Self::PurgedSourceCopied,
-        Self::PurgedReplicaResynced,
-        Self::MergeAcrossAdoptedLayer,
         Self::LeaderlessPeersPollEachOther,
-        Self::PurgeDuringReview,
         Self::RefusedSameDataRepeated,
         Self::RepairFromChangingRow,
         Self::BlockGivenUpAtOnce,

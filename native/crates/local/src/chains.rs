@@ -1,12 +1,12 @@
 //! Derives from the cluster state the layers that each head serves, and what the stores must know
 //! about them. Rule numbers refer to `docs/internals/snapshots.md`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_engine::head::{Ancestor, Chain, CutOrder, HeadEvent, Placement};
 use shoal_engine::member::VolumeChains;
-use shoal_state::{ClusterState, HeldLayers, Parent, Policy, ReversalStep, StateCursor, Volume};
+use shoal_state::{ClusterState, Parent, Policy, ReversalStep, StateCursor, Volume};
 use shoal_types::{
     ChainEpoch, HeadEpoch, LayerId, LayerSet, LineageId, PgView, PolicyId, VolumeId, mutant,
 };
@@ -146,28 +146,6 @@ impl ChainCache {
     }
 }
 
-/// Returns the layers that a store must reset before it serves, because the cluster uses them although
-/// the store has deleted them or holds them for another volume (rule S16).
-///
-/// `state` must include the store's announcement. A replica that has purged a root is either rebuilt, or
-/// its volume is marked as lost (`docs/internals/protocol.md`, rule 39).
-pub fn layers_to_reset(state: &ClusterState, store: &HeldLayers) -> Vec<LayerId> {
-    if state.incarnation() == 1 {
-        return Vec::new();
-    }
-    let trees = state.volumes().values().filter(|volume| !volume.is_tombstone());
-    let owners: BTreeMap<LayerId, &Volume> = trees
-        .flat_map(|volume| volume.layers_in_use().map(move |(layer, _)| (layer, volume)))
-        .collect();
-    let live = store.live.iter().map(|held| (held, false));
-    let held = live.chain(store.deleted.iter().map(|held| (held, true)));
-    held.filter_map(|(&(volume, layer), is_deleted)| {
-        let owner = owners.get(&layer)?;
-        (owner.id != volume || is_deleted).then_some(layer)
-    })
-    .collect()
-}
-
 /// Keeps the chain of one head up to date.
 #[derive(Clone, Debug)]
 pub struct ChainTracker {
@@ -227,26 +205,10 @@ impl ChainTracker {
             let is_same = old.live == chain.live && has_same_pgs && old.lost == chain.lost;
             return (!is_same).then_some(HeadEvent::Revoked);
         }
-        if state.review().is_none() && inserts_layer(&old, &chain) {
-            return Some(HeadEvent::Revoked);
-        }
         self.policies.insert(volume.policy);
         // While a recovery withholds views, no head has been granted that could use an old one.
         let needs_views = !has_same_pgs && !state.inventory().is_open;
         let views = if needs_views { self.views(state) } else { Vec::new() };
         Some(HeadEvent::Chain { chain: Box::new(chain), views })
     }
-}
-
-/// Returns whether a late report has added a layer beneath others. A merge that has begun would move
-/// newer blocks below that layer, so a new head has to begin again (rule S22).
-fn inserts_layer(old: &Chain, new: &Chain) -> bool {
-    mutant!(MergeAcrossAdoptedLayer => return false);
-    // A reversal puts the old root beneath a new top, but its head has drained for that (rule E19).
-    let lineage = |chain: &Chain| chain.placement.map(|(placement, _)| placement.lineage);
-    if lineage(old) != lineage(new) {
-        return false;
-    }
-    let Some(highest) = old.live.last() else { return false };
-    new.live.iter().any(|layer| layer < highest && old.live.binary_search(layer).is_err())
 }

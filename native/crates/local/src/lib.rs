@@ -19,8 +19,9 @@ mod sources;
 mod store_views;
 mod stores;
 mod views;
+mod write_ahead;
 
-pub use chains::{ChainCache, ChainTracker, chain_of, layers_to_reset, volume_chains};
+pub use chains::{ChainCache, ChainTracker, chain_of, volume_chains};
 pub use compression::{CompressedVolumes, CompressionTracker};
 pub use disks::{
     has_heads_elsewhere, is_owned_elsewhere, leave, new_disk, resize, set_initial_weight,
@@ -48,6 +49,7 @@ pub use stores::{
     restart_join, restart_pg, set_disk_state, set_down, set_peer_state,
 };
 pub use views::{changed_views, views_of, views_to_publish};
+pub use write_ahead::{Released, SavedState, WriteAhead};
 
 use shoal_engine::mutants;
 

@@ -12,7 +12,7 @@ use shoal_state::{
     Applied, ClusterState, Command, InSyncItem, JoinItem, MemberState, Outcome, PgOutcome,
     Rejection, RemovalReason, StateCursor, Target, Volume, VolumeState,
 };
-use shoal_types::{DiskId, LayerId, PeerId, PgEpoch, PgId, VolumeId, mutant};
+use shoal_types::{DiskId, LayerId, PeerId, PgEpoch, PgId, VolumeId};
 
 /// The symptom of a failed disk, as the reporter sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -200,14 +200,11 @@ pub fn set_peer_state(peer: PeerId, state: MemberState) -> Command {
 /// Iterates over the dropped layers, and the layers of deleted volumes, that `disk` has yet to purge.
 ///
 /// The root of a deleted volume comes last. A store deletes in order, so one report covers them all.
-/// There are none during a review, because a clone that the survivor missed may depend on them (rule 37).
 pub fn layers_to_purge(
     state: &ClusterState,
     disk: DiskId,
 ) -> impl Iterator<Item = (VolumeId, LayerId)> + '_ {
-    let may_purge = state.review().is_none();
-    mutant!(PurgeDuringReview => let may_purge = true);
-    state.volumes().busy().filter(move |_| may_purge).flat_map(move |volume| {
+    state.volumes().busy().flat_map(move |volume| {
         let whole = awaits_purge_on(volume, disk).then(|| volume.tree.stored().rev());
         let dropped = volume
             .tree
@@ -260,46 +257,21 @@ pub struct DeletedVolumes {
     cursor: Option<StateCursor>,
     volumes: BTreeSet<VolumeId>,
     layers: BTreeSet<LayerId>,
-    /// What the disks held when they were opened during an unfinished recovery.
-    deferred: Option<Box<Self>>,
 }
 
 impl DeletedVolumes {
     /// Returns the volumes and layers that are not in `state`, and remembers those that are.
     ///
     /// The candidates are the contents of `self` from the previous call, `found` (present on local
-    /// disks) and `dropped` (already dropped by local disks). After a cluster recovery, absence
-    /// does not prove deletion: the survivor may have missed the creation, and the operator may
-    /// recover again from another peer. So `found` is put aside until the recovery is finished (rule
-    /// 37), and what was remembered from an earlier incarnation is ignored.
+    /// disks) and `dropped` (already dropped by local disks). What was remembered from an earlier
+    /// incarnation is ignored.
     pub fn take_deleted(
         &mut self,
         state: &ClusterState,
         mut found: Self,
         dropped: impl IntoIterator<Item = LayerId>,
     ) -> Self {
-        let incarnation = state.incarnation();
-        if let Some(deferred) = self.deferred.take()
-            && self.incarnation == incarnation
-        {
-            found.extend(*deferred);
-        }
-        let is_reviewing = state.review().is_some();
-        mutant!(UnknownVolumePurged => let is_reviewing = false);
-        let deferred = is_reviewing.then(|| Box::new(std::mem::take(&mut found)));
-        let gone = self.compare_with(state, found, dropped);
-        self.deferred = deferred;
-        gone
-    }
-
-    fn compare_with(
-        &mut self,
-        state: &ClusterState,
-        mut found: Self,
-        dropped: impl IntoIterator<Item = LayerId>,
-    ) -> Self {
         let (incarnation, newest) = (state.incarnation(), state.counters().volume);
-        // An adopted layer does not advance the counter, so what disks hold is compared in full.
         let is_complete = self.add_created(state) && found.layers.is_empty();
         let count = |volume: &Volume| volume.stored_layers().count();
         let seen = if is_complete {
@@ -321,7 +293,7 @@ impl DeletedVolumes {
             let layers = state.volumes().values().flat_map(Volume::stored_layers).collect();
             let volumes = state.volumes().keys().copied().collect();
             let cursor = Some(state.cursor());
-            *self = Self { incarnation, seen, cursor, volumes, layers, deferred: None };
+            *self = Self { incarnation, seen, cursor, volumes, layers };
         }
         found.volumes.retain(|volume| !self.volumes.contains(volume));
         found.layers.retain(|layer| !self.layers.contains(layer));
@@ -357,8 +329,6 @@ impl DeletedVolumes {
 
     /// Builds the set from the volumes of a running store. A resync or a comparison can bring it one
     /// that this peer has never known, if a cluster recovery has missed its creation.
-    ///
-    /// Its layers are not compared, because a recovered cluster may still adopt one that it lacks.
     pub fn on_running_disk(volumes: BTreeSet<VolumeId>) -> Self {
         Self { volumes, ..Self::default() }
     }

@@ -148,7 +148,7 @@ fn missed_layers(disks: &DiskSet, volume: &Volume) -> Vec<LayerId> {
     layers
 }
 
-/// Puts missed layers on top, as a cluster recovery does (rule S15), unless their key is unknown (rule K8).
+/// Puts missed layers on top, unless their key is unknown (rule K8).
 fn with_missed_layers(known: &LayerSet, missed: &[LayerId]) -> LayerSet {
     let readable = missed.iter().take_while(|layer| !Counters::is_rekeyed(**layer));
     let ranges = known.ranges().iter().copied().chain(readable.map(|layer| (*layer, *layer)));

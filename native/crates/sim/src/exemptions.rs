@@ -34,10 +34,12 @@ macro_rules! exemptions {
 exemptions! {
     /// A sector fell back, because a recovery or the operator continued from a stale replica.
     StaleReplica: "fell back to a stale replica", 25;
-    /// A sector fell back, because a recovery missed a change of its volume.
+    /// A sector fell back, because a recovery missed a rollback or conversion of its volume.
     MissedChange: "fell back by a missed change", 15;
-    /// The lost voters had deleted a volume's data, and the operator cleared that loss.
-    VanishedVolume: "vanished volume", 10;
+    /// A disk that was absent from a recovery had a newer state, so the operator wiped it.
+    LateDiskWiped: "late disk wiped", 25;
+    /// Such a disk was needed, so the operator deleted the volumes that it had changed.
+    VolumesGivenUp: "volumes given up for a late disk", 35;
     /// A write of a fenced head appeared, because a recovery counted an evicted replica as in sync.
     FencedWriteAppeared: "fenced write appeared", 5;
     /// A lost voter returned and found a quorum. The results of its heads were ignored.

@@ -1,4 +1,4 @@
-//! Runs regression seeds, known failures, a sample of other seeds, and determinism checks. Use
+//! Runs regression seeds, a sample of other seeds, and determinism checks. Use
 //! `scripts/sim --seeds A..B` to run more.
 
 use std::ops::Range;
@@ -240,18 +240,11 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("compression", 56_010_813),
     // Thick volumes left a flatten no space, in a plan that does not otherwise run full.
     ("options", 56_011_887),
-];
-
-/// A recovery has missed the deletion of a snapshot, whose layer was merged or purged meanwhile. The
-/// snapshot returns with newer data or zeros (`docs/internals/simulator.md`, "Known failures").
-const UNDELETED_SNAPSHOT: &str = "undeleted snapshot";
-
-/// Seeds that fail because a recovery has to infer what its survivor missed, each with the start of its
-/// message. One that passes becomes a regression seed.
-const KNOWN_FAILURES: &[(&str, u64, &str)] = &[
-    ("recovery", 3, UNDELETED_SNAPSHOT),
-    // It also shows that the former voters may purge a volume after a second recovery has begun.
-    ("options", 51_415, UNDELETED_SNAPSHOT),
+    // A recovery missed the deletion of a snapshot, which returned with newer data or zeros.
+    ("recovery", 3),
+    ("options", 51_415),
+    // Readers of snapshots kept the operator from deleting the volumes that held late disks closed.
+    ("recovery,calm,liveness", 1001),
 ];
 
 /// Returns `fixed`, or in the long tier `count` seeds that no other commit has tested.
@@ -295,14 +288,6 @@ fn regression_seeds_pass() {
     let count = if is_long() { usize::MAX } else { NEWEST_REGRESSION_SEEDS };
     for (features, seed) in REGRESSION_SEEDS.iter().rev().take(count) {
         assert_passes(features, *seed);
-    }
-}
-
-#[test]
-fn known_failures_still_fail() {
-    for (features, seed, message) in KNOWN_FAILURES {
-        let failure = run_one(features, *seed).failure.unwrap_or_else(|| "it passes".to_owned());
-        assert!(failure.starts_with(message), "--with {features} --seed {seed}: {failure}");
     }
 }
 
@@ -355,7 +340,7 @@ fn seeds_with_shared_volumes_pass() {
 }
 
 #[test]
-fn seeds_with_reviewed_recoveries_pass() {
+fn seeds_with_hard_recoveries_pass() {
     assert!(run_seeds("recovery", sample(4..7, 200)).to_string().contains("recovered cluster"));
 }
 

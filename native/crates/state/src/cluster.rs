@@ -168,7 +168,7 @@ impl ClusterState {
         &self.restored
     }
 
-    /// Returns the review of a cluster recovery that the operator has not finished.
+    /// Returns the review of a recovery at level 1 that the operator has not finished.
     pub fn review(&self) -> Option<&RecoveryReview> {
         self.history.review.as_ref()
     }

@@ -502,9 +502,9 @@ commands! {
         peer: PeerId,
         /// The path on that peer.
         path: String,
-        /// The newest epoch that the store has installed for each PG.
+        /// The newest epoch that the store has installed for each PG. Only level 1 uses it.
         epochs: Vec<(PgId, PgEpoch)>,
-        /// The layers that the store holds.
+        /// The layers that the store holds. Only level 1 uses it.
         layers: HeldLayers,
     } => cluster.recovery_handler().return_disk((*disk, *store), *peer, path, epochs, layers);
 
@@ -540,7 +540,7 @@ commands! {
         /// The replicas that the store holds.
         #[serde(rename = "copies")]
         replicas: Vec<HeldReplica>,
-        /// The layers that the store holds.
+        /// The splits of the store's replicas, and at level 1 its layers.
         layers: HeldLayers,
     } => cluster.recovery_handler().report_replicas(
         (*disk, *store), *log_position, *lost_writes, replicas, layers,
@@ -923,14 +923,13 @@ commands! {
         limits: IoLimits,
     } => cluster.pg_handler().set_policy_limits(*policy, *limits);
 
-    /// Records that a peer has a newer state than the one that the cluster was recovered from (rule 38).
+    /// Records that a peer has a newer state than the recovered one. Only release 1.0 proposes it.
     117 => ReportNewerState {
         /// What that state has and this one lacks.
         newer: NewerState,
     } => cluster.history.report_newer_state(&mut cluster.journal, &cluster.peers, newer);
 
-    /// Ends the review of a cluster recovery, and discards what the state does not know (rule 37).
-    /// Idempotent.
+    /// Ends the review of a recovery at level 1. Only release 1.0 proposes it.
     118 => FinishRecovery {
         /// The number of findings that the operator has seen, for compare-and-set.
         findings: u64,

@@ -36,6 +36,7 @@ mod tables;
 mod validate;
 mod view;
 
+pub use apply::NewerDisk;
 pub use change_log::Touched;
 pub use changes::{StateChanges, StateCursor};
 pub use cluster::{ClusterState, Genesis};

@@ -4,7 +4,7 @@
 use shoal_engine::head::SweepTask;
 use shoal_engine::insync::PgRecord;
 
-use shoal_types::{DiskId, LayerId, PeerId, PgId, PolicyId, VolumeId};
+use shoal_types::{DiskId, PeerId, PgId, PolicyId, VolumeId};
 
 use crate::{
     ClusterState, Command, Disk, Export, FloatingService, HostAccess, NameClaim, PgTable, ReadMode,
@@ -105,20 +105,14 @@ impl ClusterState {
         self.history.check_inventory_closed()
     }
 
-    /// Returns whether the volume, or one that it reads from, waits for the end of the review.
+    /// Returns whether the volume, or one that it reads from, waits for the end of a recovery at
+    /// level 1.
     pub fn is_held(&self, volume: &Volume) -> bool {
         self.history.is_held(&self.volumes, volume)
     }
 
-    /// Returns the merge or flatten that the volume's head may run now. During a review there is none:
-    /// it could overwrite a snapshot that the survivor missed, or stop short of a missed resize.
+    /// Returns the merge or flatten that the volume's head may run now.
     pub fn permitted_sweep(&self, volume: &Volume) -> Option<SweepTask> {
         self.history.permitted_sweep(&self.losses, volume)
-    }
-
-    /// Returns the highest layer ID up to which this state is complete. An unfinished recovery has
-    /// already skipped IDs.
-    pub fn newest_known_layer(&self) -> LayerId {
-        self.history.newest_known_layer(&self.journal)
     }
 }

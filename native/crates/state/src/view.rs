@@ -12,8 +12,8 @@ use crate::hex::{ClusterId, PublicKey};
 use crate::{
     Alerts, ApiEndpoint, ApiToken, ClockRecord, ClusterKeys, ClusterState, Damage, Disk,
     DiskResult, Disks, Document, Drive, Event, Export, Faults, FloatingService, HeldName, Iscsi,
-    Loss, MoveRates, Movement, Peer, PgJson, Placement, Policy, RecoveryReview, Rules, Scrub,
-    Settings, Sites, SnapshotGroup, TaskControls, Token, Volume,
+    Loss, MoveRates, Movement, Peer, PgJson, Placement, Policy, Rules, Scrub, Settings, Sites,
+    SnapshotGroup, TaskControls, Token, Volume,
 };
 
 /// A copy of the cluster state. Lists are sorted by ID, and times are in ms of cluster time.
@@ -107,8 +107,6 @@ pub struct StateView {
     pub unreported: Option<BTreeSet<DiskId>>,
     /// The faults on which backoffs and other decisions are based.
     pub faults: Faults,
-    /// The findings of a cluster recovery that the operator has not finished.
-    pub recovery: Option<RecoveryReview>,
     /// The PGs that have lost blocks of existing volumes.
     pub losses: Vec<Loss>,
     /// The most recent events, oldest first.
@@ -267,7 +265,6 @@ impl ClusterState {
             missing: self.restored.missing.clone(),
             unreported: inventory.is_open.then(|| inventory.unreported.clone()),
             faults: self.faults.clone(),
-            recovery: self.history.review.clone(),
             losses: self.losses.records.clone(),
             events: Vec::new(),
             scrubs: self.integrity.scrubs.clone(),

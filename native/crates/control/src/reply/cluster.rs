@@ -46,8 +46,16 @@ pub struct CreatedToken {
 /// The result of `cluster.recover`.
 #[derive(Clone, Debug, Serialize, TS)]
 pub struct RecoveredCluster {
-    /// The new incarnation of the cluster.
+    /// The current incarnation in a dry run, otherwise the new one.
     pub incarnation: u32,
+    /// The log index of the newest state that is present, from which the cluster continues.
+    pub index: u64,
+    /// The cluster time of that state, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    /// The names of the peers that have not answered.
+    pub absent_peers: Vec<String>,
+    /// The disks whose state no present peer has read.
+    pub absent_disks: Vec<DiskId>,
 }
 
 /// The newest state backup that `cluster.recover_from_disks` found, and the disks that it read.
@@ -75,7 +83,7 @@ pub struct RestoredCluster {
     pub unknown: Vec<String>,
     /// The disks that could not be read, each with the reason.
     pub unreadable: Vec<String>,
-    /// The new ID of this peer. Absent in a dry run.
+    /// The ID of this peer in the restored cluster. Absent in a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[ts(optional)]
     pub peer_id: Option<PeerId>,
@@ -144,8 +152,6 @@ pub struct LocalStatus {
     pub lost_log: bool,
     /// A peer that continues from a different recovery of the cluster.
     pub rival: Option<RivalPeer>,
-    /// Whether this peer does not follow a recovery, because that started from an older state.
-    pub has_newer_state: bool,
     /// Whether the cluster has removed this peer. The state is then the last one that it received.
     pub removed: bool,
     /// Set if this process was refused as a clone of a running peer. It then serves nothing.

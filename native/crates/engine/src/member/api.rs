@@ -131,12 +131,6 @@ pub enum MemberEvent {
         /// The deleted layer.
         layer: LayerId,
     },
-    /// A recovered cluster uses a layer that this store has deleted, or holds for another volume. The
-    /// layer becomes empty, and can be opened again. It must precede all requests (rule S16).
-    ResetLayer {
-        /// The layer to reset.
-        layer: LayerId,
-    },
     /// The cluster has forgotten a volume, and this member has forgotten all of its layers.
     ForgetVolume {
         /// The deleted volume.

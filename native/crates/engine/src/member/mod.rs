@@ -130,7 +130,6 @@ impl Member {
             MemberEvent::EmptyPg { pg, epoch } => self.on_empty_pg(pg, epoch),
             MemberEvent::RemovedFromPg { pg, epoch } => self.on_removed_from_pg(pg, epoch),
             MemberEvent::ForgetLayer { layer } => volumes.forget_layer(layer, replicas, outbox),
-            MemberEvent::ResetLayer { layer } => volumes.reset_layer(layer, replicas, outbox),
             MemberEvent::ForgetVolume { volume } => volumes.forget_volume(volume, replicas, outbox),
             // A scrub may have listed the block before a split.
             MemberEvent::Repair { pg, layer, block }

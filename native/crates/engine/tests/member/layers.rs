@@ -75,21 +75,6 @@ fn a_head_epoch_that_goes_with_a_layer_is_detected() {
     a_live_volume_keeps_its_head_epoch_when_its_only_local_layer_is_dropped();
 }
 
-/// Rule S16: the disk deleted the layer under voters that were lost since.
-#[test]
-fn a_deleted_layer_can_be_opened_after_a_reset() {
-    let mut harness = Harness::new(true);
-    let layer = LayerId(99);
-    let open = Request::OpenLayer { volume: V, layer, head_epoch: HeadEpoch(3) };
-
-    assert_eq!(harness.refused(open.clone()), Refusal::Deleted);
-
-    harness.event(MemberEvent::ResetLayer { layer });
-    assert_eq!(harness.store(Ok(StoreReply::Done)), StoreOp::ForgetLayer { layer });
-    harness.request(open);
-    assert_eq!(harness.store(Ok(StoreReply::Done)), StoreOp::OpenLayer { volume: V, layer });
-}
-
 /// A head of a deleted volume may reach a member that has forgotten the volume and restarted.
 #[test]
 fn a_watermark_of_an_unknown_volume_is_not_stored() {

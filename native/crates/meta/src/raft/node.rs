@@ -52,6 +52,12 @@ pub enum Fatal {
          (shoal cluster recover) or from the disks (shoal cluster recover --from-disks)"
     )]
     SoleVoterLogDamaged(LogError),
+    /// Release 1.0 has recovered the cluster, and only that release can complete the recovery.
+    #[error(
+        "the cluster has an unfinished recovery of Shoal 1.0; run that version on this peer, bring \
+         back or remove every lost disk, run shoal cluster finish-recovery, and then upgrade"
+    )]
+    UnfinishedRecovery,
 }
 
 /// The reason why a request was not added to the log.
@@ -469,25 +475,10 @@ impl<S: LogStore> RaftNode<S> {
         self.log
     }
 
-    /// Returns the state with all log entries applied, including uncommitted ones, because a lost
-    /// quorum may have committed them. Returns `None` if there is no state, or if the log diverges
-    /// from `committed`.
-    pub fn state_with_log(&self, committed: Option<&ClusterState>) -> Option<ClusterState> {
-        let mut state = self.state()?.clone();
-        if let Some(committed) = committed.filter(|committed| committed.index() > state.index()) {
-            state = self.replay_until(state, committed.index())?;
-            if state.encode() != committed.encode() {
-                return None;
-            }
-        }
-        let newest_layer = state.newest_known_layer();
-        state = self.replay_until(state, u64::MAX)?;
-        state.distrust_layers_after(newest_layer);
-        Some(state)
-    }
-
-    fn replay_until(&self, state: ClusterState, index: u64) -> Option<ClusterState> {
-        let entries = self.raw.store().after(state.index(), index, usize::MAX)?;
+    /// Returns the state with all log entries applied. The only voter commits them all in the end.
+    pub fn state_with_log(&self) -> Option<ClusterState> {
+        let state = self.state()?.clone();
+        let entries = self.raw.store().after(state.index(), u64::MAX, usize::MAX)?;
         Some(replay(state, entries))
     }
 

@@ -33,20 +33,6 @@ impl<S: LogStore> Replica<S> {
         self.node.as_ref().and_then(RaftNode::state)
     }
 
-    /// Returns the newest state including uncommitted log entries, from which a recovery would start.
-    /// `closed` is that of a log which was closed earlier.
-    pub fn state_with_log(&self, closed: Option<&ClusterState>) -> Option<ClusterState> {
-        let followed = self.follower.state();
-        // A state that other peers committed takes precedence over a longer log that they never
-        // accepted.
-        let from_raft = self.node.as_ref().and_then(|node| node.state_with_log(followed));
-        let is_same = |logged: &&ClusterState| {
-            followed.is_some_and(|own| own.incarnation() == logged.incarnation())
-        };
-        let others = closed.filter(is_same).into_iter().chain(followed).cloned();
-        from_raft.into_iter().chain(others).max_by_key(ClusterState::index)
-    }
-
     /// Returns the Raft node if it leads and has applied everything that earlier leaders committed.
     pub fn established_leader(&self) -> Option<&RaftNode<S>> {
         self.node.as_ref().filter(|node| node.is_established_leader())

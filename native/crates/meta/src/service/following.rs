@@ -200,10 +200,6 @@ impl<S: LogStore> MetaService<S> {
             return Ok(());
         }
         let (now_ms, config) = (self.cx.now_ms(), self.cx.config);
-        if self.declines_recovery(from, &reply) {
-            self.following.asked = Some((from, now_ms + config.follow_hold_ms));
-            return Ok(());
-        }
         if reply.is_empty() && self.following.is_long_leaderless(&self.cx) {
             self.following.attempt += 1;
         }

@@ -1,6 +1,8 @@
 //! The messages that services exchange, over one mutually authenticated connection per pair of
 //! peers (`docs/internals/formats/meta.md`, section 5).
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use shoal_local::ReportKind;
 use shoal_state::codec::{DecodeError, Reader, codec_enum, encode_lowest};
@@ -125,7 +127,21 @@ pub enum ServiceMessage {
         /// The sender's incarnation.
         incarnation: u32,
     },
-    /// The sender does not follow the recipient's recovery, because it has a newer state.
+    /// Asks for the newest state of the recipient and its disks, before a recovery (rule 38).
+    Survey {
+        /// Whether the reply should carry that state, and not only its index.
+        wants_state: bool,
+    },
+    /// Replies to `Survey`.
+    Surveyed {
+        /// The log index of the state.
+        index: u64,
+        /// The disks that the sender has read.
+        disks: BTreeSet<DiskId>,
+        /// The encoded state, or nothing.
+        state: Bytes,
+    },
+    /// A peer of release 1.0 does not follow an unfinished recovery. It is ignored.
     NewerState {
         /// What the recovery lacks.
         newer: NewerState,
@@ -224,6 +240,8 @@ codec_enum!(ServiceMessage: u8 {
     18 => Superseded { incarnation },
     19 => ControlSilent {},
     40 => NewerState { newer },
+    50 since 2 => Survey { wants_state },
+    51 since 2 => Surveyed { index, disks, state },
     60 since 2 => Links { report },
     61 since 2 => LinksWanted {},
 });

@@ -49,8 +49,8 @@ pub use self::log_gossip::LogTraffic;
 pub use self::message::{ProposeRefused, ServiceMessage};
 use self::proposals::{Pending, Proposals};
 use self::reads::{Purpose, Reads};
-pub use self::recovery::RivalRecovery;
-use self::recovery::{InventoryWait, Recovery};
+use self::recovery::{InventoryWait, Recovery, Survey};
+pub use self::recovery::{RecoveryBase, RivalRecovery};
 pub use self::schedule::TickSchedule;
 use self::schedule::Ticks;
 use self::voters::{ControlWatchdog, KeyRequest, LocalLog, VoterTracker, successor};
@@ -92,6 +92,7 @@ pub struct MetaService<S> {
     watchdog: ControlWatchdog,
     key_request: KeyRequest,
     recovery: Recovery,
+    survey: Survey,
     inventory: InventoryWait,
 }
 
@@ -117,6 +118,7 @@ impl<S: LogStore> MetaService<S> {
             watchdog: ControlWatchdog::default(),
             key_request: KeyRequest::default(),
             recovery: Recovery::default(),
+            survey: Survey::default(),
             inventory: InventoryWait::default(),
         };
         service.local_log.init(&mut service.cx, init.log, init.has_log)?;
@@ -199,6 +201,7 @@ impl<S: LogStore> MetaService<S> {
         self.watchdog.tick(&mut self.cx, &self.sessions)?;
         self.link_reporter.hand_over_if_excluded(&mut self.cx, &self.sessions)?;
         self.drive_following();
+        self.survey.tick(&mut self.cx);
         self.settle()
     }
 
@@ -471,9 +474,12 @@ impl<S: LogStore> MetaService<S> {
                 self.watchdog.record_report(from, cx.now_ms())
             }
             M::KeyWanted {} if cx.is_voter(from) => cx.outbox.push(Output::KeyWanted { from }),
-            M::ControlSilent {} | M::KeyWanted {} => {}
+            M::ControlSilent {} | M::KeyWanted {} | M::NewerState { .. } => {}
             M::Superseded { incarnation } => self.on_superseded(from, incarnation),
-            M::NewerState { newer } => self.on_newer_state(from, newer)?,
+            M::Survey { wants_state } => self.survey.answer(cx, from, wants_state),
+            M::Surveyed { index, disks, state } => {
+                self.survey.on_answer(cx, from, (index, disks), &state);
+            }
             M::Key { seed } => self.key_request.on_key(cx, from, seed),
         }
         Ok(())
@@ -543,6 +549,9 @@ impl<S: LogStore> MetaService<S> {
         self.run_consensus()?;
         while self.voter_tracker.continue_change(&mut self.cx, &self.sessions, &self.clock)? {
             self.run_consensus()?;
+        }
+        if self.state().is_some_and(ClusterState::has_unfinished_recovery) {
+            return Err(Fatal::UnfinishedRecovery);
         }
         self.track_role();
         if !self.recovery.is_superseded(&self.cx) {

@@ -427,6 +427,7 @@ impl Supervisor {
             StoreNotice::PgEmptied { pg, epoch } => {
                 self.resyncs.restart_abandoned(JoinItem { pg, disk, expected: epoch })
             }
+            StoreNotice::StateWanted => self.disks.on_state_wanted(disk),
             StoreNotice::MapRefused(refused) => self.disks.on_backup_refused(disk, refused),
             StoreNotice::Stalled => self.disks.on_stalled(disk),
             StoreNotice::BackingFull(is_full) => self.disks.on_backing_full(disk, is_full),

@@ -15,7 +15,7 @@ use shoal_types::placement_hash::pg_index;
 use shoal_types::{DiskId, HeadEpoch, PgId, PolicyId, VolumeId};
 
 use super::losses::{Dependencies, Loss, Losses};
-use super::review::Review;
+use super::missed_changes::MissedChanges;
 use crate::Exemption;
 use crate::context::{Context, Node};
 use crate::history::value::SECTORS;
@@ -39,7 +39,7 @@ pub struct Guarantees {
     policies: BTreeSet<(VolumeId, PolicyId)>,
     /// The voters are about to be lost, or have been lost and not recovered yet.
     is_loss_under_way: bool,
-    pub review: Review,
+    pub changes: MissedChanges,
     pub losses: Losses,
 }
 
@@ -156,7 +156,7 @@ impl Guarantees {
         let volumes: BTreeSet<VolumeId> = cx.committed.volumes.keys().copied().collect();
         let records = &cx.committed.records;
         self.recoveries = recoveries;
-        self.losses.begin_recovery(recoveries, self.review.missed_since().unwrap_or(now), now);
+        self.losses.begin_recovery(recoveries, self.changes.missed_since().unwrap_or(now), now);
         known.iter().for_each(|record| self.compare(&records[&record.pg], record, &volumes, now));
         self.is_inventory_open = true;
         cx.note(|| format!("PGs at risk: {:?}, {:?}", self.unresolved, self.losses));
@@ -214,7 +214,7 @@ impl Guarantees {
 
     /// Returns the losses that may affect a sector of the volume, oldest first.
     pub fn losses_of(&self, volume: VolumeId, sector: u64, cx: &Context) -> Vec<Loss> {
-        let sources: Vec<VolumeId> = self.review.sources(volume).collect();
+        let sources: Vec<VolumeId> = self.changes.sources(volume).collect();
         let extent = sector / SECTORS / u64::from(cx.plan.blocks_per_extent);
         let placements = self.policies.iter().filter(|(of, _)| sources.contains(of));
         let pg_in = |&(of, policy): &(VolumeId, PolicyId)| PgId {
@@ -222,8 +222,8 @@ impl Guarantees {
             index: pg_index(of, extent, cx.pg_count(policy)),
         };
         let pgs = placements.map(pg_in).chain([cx.pg_of(volume, sector / SECTORS)]).collect();
-        let is_missed = self.review.missed_by_each_recovery(volume, cx);
-        self.losses.of(&Dependencies { volume, sources, pgs, is_missed })
+        let is_missed = self.changes.missed_by_each_recovery(volume);
+        self.losses.of(&Dependencies { volume, pgs, is_missed })
     }
 
     /// Returns whether the head predates the last recovery and the sector's PG has been at risk, so

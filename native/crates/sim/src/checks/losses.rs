@@ -29,8 +29,6 @@ pub struct Losses {
     recoveries: Vec<Recovery>,
     /// The PGs that the operator has continued from a stale replica.
     promotions: Vec<(PgId, Loss)>,
-    /// The time at which the operator first cleared the loss of each vanished volume.
-    cleared: BTreeMap<VolumeId, u64>,
 }
 
 #[derive(Debug)]
@@ -49,10 +47,8 @@ struct Recovery {
 /// What the data of one sector depends on.
 pub struct Dependencies {
     pub volume: VolumeId,
-    /// The volume and its ancestors.
-    pub sources: Vec<VolumeId>,
     pub pgs: BTreeSet<PgId>,
-    /// For each recovery, whether it has missed a change of one of the sources.
+    /// For each recovery, whether it has missed a change of the volume or of an ancestor.
     pub is_missed: Vec<bool>,
 }
 
@@ -111,11 +107,6 @@ impl Losses {
             .push((record.pg, Loss { cause, since, start: now, end: None, recovery: 0 }));
     }
 
-    /// Records that the operator clears the loss of a vanished volume, which then reads as zeros.
-    pub fn add_cleared(&mut self, volume: VolumeId, now: u64) {
-        self.cleared.entry(volume).or_insert(now);
-    }
-
     /// Returns whether the operator has promoted a replica of the PG since this time.
     pub fn is_promoted_since(&self, pg: PgId, time: u64) -> bool {
         self.promotions.iter().any(|(of, loss)| *of == pg && loss.start >= time)
@@ -151,10 +142,6 @@ impl Losses {
         }
         let promotions = self.promotions.iter().filter(|(pg, _)| sector.pgs.contains(pg));
         losses.extend(promotions.map(|(_, loss)| *loss));
-        for start in sector.sources.iter().filter_map(|source| self.cleared.get(source)) {
-            let cause = Exemption::VanishedVolume;
-            losses.push(Loss { cause, since: 0, start: *start, end: None, recovery: 0 });
-        }
         losses.sort_by_key(|loss| loss.start);
         losses
     }

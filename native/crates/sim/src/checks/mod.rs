@@ -9,13 +9,14 @@ mod histories;
 mod keys;
 mod leaks;
 mod losses;
+mod missed_changes;
 mod observer;
 mod replicas;
 mod reservations;
-mod review;
 mod shared;
 mod snapshots;
 mod time;
+mod write_ahead;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,9 +38,9 @@ pub use guarantees::{check_epochs_are_new, recoveries_before};
 pub use histories::{Histories, OpKind, PendingOp, Timeline, sector_values};
 pub use leaks::{check_bounds, check_nothing_leaks, find_stray_block};
 pub use replicas::{check_members_agree, check_states_agree, read_stored, stored_blocks};
-pub use review::Review;
 pub use snapshots::reads::is_snapshot_read;
 pub use snapshots::{Snapshots, is_open_reader};
+pub use write_ahead::SavedStates;
 
 #[derive(Default)]
 pub struct Checks {
@@ -52,6 +53,7 @@ pub struct Checks {
     pub reservations: Reservations,
     pub grants: Grants,
     pub audits: Audits,
+    pub saved_states: SavedStates,
     time: TimeOrigin,
     /// The map epoch and the disks of the newest state that was observed.
     map_epoch: Option<MapEpoch>,

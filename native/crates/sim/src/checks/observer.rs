@@ -63,12 +63,11 @@ impl StateSummary {
 impl Checks {
     /// Updates the committed state if `peer` has applied a newer one.
     pub fn observe_state(&mut self, peer: u64, cx: &mut Context) {
-        self.guarantees.review.check_may_follow(peer, cx);
         let index = cx.committed.index;
         let state = cx.nodes[peer].state();
         let Some(state) = state.filter(|state| state.index() != index) else { return };
         if state.index() < index {
-            return self.guarantees.review.observe_superseded(state);
+            return self.guarantees.changes.observe_superseded(state);
         }
         let summary = StateSummary::of(state, self.map_epoch);
         let excluded: BTreeSet<PeerId> =
@@ -76,8 +75,7 @@ impl Checks {
         cx.counts.exclusions += excluded.difference(&self.excluded).count() as u64;
         self.excluded = excluded;
         let is_recovery = summary.index - index > INDEX_STEP_MAX;
-        self.guarantees.review.observe(state, is_recovery, self.histories.now());
-        self.guarantees.review.check_held_volumes(peer, is_recovery, cx);
+        self.guarantees.changes.observe(state, self.histories.now());
         cx.committed.index = summary.index;
         self.map_epoch = Some(summary.map_epoch);
         if is_recovery {

@@ -2,10 +2,12 @@
 //! stores, the network and the cluster state.
 
 use shoal_engine::member::{MemberEvent, MemberOutput};
+use shoal_meta::local::{Released, WriteAhead};
 use shoal_meta::state::JoinItem;
 use shoal_types::{DiskId, StoreError};
 
 use super::SimCluster;
+use crate::checks::SavedStates;
 use crate::context::{Context, Event, Requester, ToCluster};
 use crate::supervisor::restart_abandoned;
 
@@ -34,8 +36,17 @@ impl SimCluster {
     }
 
     pub fn member_event(&mut self, id: DiskId, event: MemberEvent, cx: &mut Context) {
+        if let Some(event) = self.ports.pass_gate(id, event, WriteAhead::admit_event, cx) {
+            self.run_member(id, event, cx);
+        }
+    }
+
+    pub(super) fn run_member(&mut self, id: DiskId, event: MemberEvent, cx: &mut Context) {
         if let MemberEvent::View(view) = &event {
             self.ports.on_view(id, view);
+        }
+        if cx.disks[&id].member.is_some() {
+            SavedStates::check_event(id, &event, cx);
         }
         let mut outputs = Vec::new();
         let Some(member) = &mut cx.disk(id).member else { return };
@@ -44,7 +55,24 @@ impl SimCluster {
             self.ports.schedule_retry(id, cx);
         }
         for output in outputs {
-            self.member_output(id, output, cx);
+            self.checks.saved_states.note_output(id, &output, cx);
+            if let Some(output) = self.ports.pass_gate(id, output, WriteAhead::admit_output, cx) {
+                self.member_output(id, output, cx);
+            }
+        }
+    }
+
+    /// Continues the work that has waited for a cluster state.
+    pub(super) fn on_state_saved(&mut self, id: DiskId, boot_id: u64, cx: &mut Context) {
+        for work in self.ports.on_state_saved(id, boot_id, cx) {
+            match work {
+                Released::Request(to, request) => {
+                    let admitted = self.ports.submit_request(id, to, request, cx);
+                    admitted.into_iter().for_each(|event| self.run_member(id, event, cx));
+                }
+                Released::Order(order) => self.run_member(id, order, cx),
+                Released::Output(output) => self.member_output(id, output, cx),
+            }
         }
     }
 
@@ -86,6 +114,7 @@ impl SimCluster {
                 self.connections.send_request(Requester::Member(id), disk, request_id, request, cx);
             }
             MemberOutput::JoinDone { pg, join_at, source } => {
+                self.checks.saved_states.check_join_done(id, pg, cx);
                 let message = ToCluster::JoinDone { disk: id, boot_id, pg, join_at, source };
                 self.ports.keep_join_message(id, pg, message.clone());
                 self.send_to_cluster(peer, message, cx);
@@ -111,18 +140,13 @@ impl SimCluster {
             MemberOutput::ChunkDiffered { pg, outcome, .. } => {
                 self.checks.audits.check_difference(id, pg, outcome, cx)
             }
-            MemberOutput::StoreLost { .. } => self.store_lost(id, cx),
+            // docs/internals/protocol.md, "Disks that fail".
+            MemberOutput::StoreLost { .. } => {
+                cx.disk(id).failed = true;
+                self.send_to_cluster(peer, ToCluster::DiskOut { disk: id, for_us: 0 }, cx);
+                schedule_restart(peer, cx);
+            }
         }
-    }
-
-    /// Reports a failed store and schedules a restart of its peer (docs/internals/protocol.md,
-    /// "Disks that fail").
-    fn store_lost(&mut self, id: DiskId, cx: &mut Context) {
-        cx.disk(id).failed = true;
-        let peer = cx.plan.peer_of(id);
-        self.send_to_cluster(peer, ToCluster::DiskOut { disk: id, for_us: 0 }, cx);
-        let (boot_id, wait) = (cx.peers[peer].boot_id, cx.rng.range(100_000, 6_000_000));
-        cx.schedule(wait, Event::Bounce { peer, boot_id });
     }
 
     pub(super) fn commit(&mut self, id: DiskId, boot_id: u64, cx: &mut Context) {
@@ -174,4 +198,10 @@ impl SimCluster {
         let delay = cx.delay() + cx.clog(peer, cx.net.voters);
         cx.schedule(delay, Event::ToCluster { peer, message });
     }
+}
+
+/// Restarts a peer soon, which reopens its failed store.
+fn schedule_restart(peer: u64, cx: &mut Context) {
+    let (boot_id, wait) = (cx.peers[peer].boot_id, cx.rng.range(100_000, 6_000_000));
+    cx.schedule(wait, Event::Bounce { peer, boot_id });
 }

@@ -172,8 +172,8 @@ impl SimCluster {
                     self.connections.accept_request(disk, requester, link, request_id, request, cx)
                 {
                     let to = self.ports.expect_reply(disk, requester, link, request_id);
-                    let admitted = self.ports.submit_request(disk, to, request, cx);
-                    admitted.into_iter().for_each(|event| self.member_event(disk, event, cx));
+                    let admitted = self.ports.receive_request(disk, to, request, cx);
+                    admitted.into_iter().for_each(|event| self.run_member(disk, event, cx));
                 }
             }
             Event::ToRequester { requester, disk, link, request_id, reply } => {

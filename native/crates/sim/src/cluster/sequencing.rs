@@ -177,7 +177,6 @@ impl SimCluster {
     fn execute_action(&mut self, peer: u64, volume: VolumeId, action: Action, cx: &mut Context) {
         match action {
             Action::StartHead(key, config) => {
-                self.checks.guarantees.review.check_may_sweep(peer, &config.chain, cx);
                 self.connect_device(peer, volume, cx);
                 let head = WaitingHead { config, events: Vec::new(), forwarder: None };
                 self.processes[peer].heads.waiting.insert(key, head);
@@ -239,7 +238,6 @@ impl SimCluster {
         let heads = &mut self.processes[peer].heads;
         if let Some(id) = heads.id_of(key) {
             if let HeadEvent::Chain { chain, .. } = &event {
-                self.checks.guarantees.review.check_may_sweep(peer, chain, cx);
                 self.checks.keys.on_chain_sent(peer, id, volume, chain, cx);
             }
             return self.head_event(id, event, cx);

@@ -54,6 +54,12 @@ impl SimCluster {
             ServiceEvent::Retry => self.sequence(peer, Input::Tick, cx),
             ServiceEvent::Shutdown => self.advance_shutdown(peer, cx),
             ServiceEvent::Shared(task) => self.run_shared_task(task, cx),
+            ServiceEvent::ConfirmState { disk, boot_id } => {
+                if cx.disks[&disk].boot_id == boot_id {
+                    self.start_barrier(peer, BarrierPurpose::WriteAhead { disk, boot_id }, cx);
+                }
+            }
+            ServiceEvent::StateSaved { disk, boot_id } => self.on_state_saved(disk, boot_id, cx),
             ServiceEvent::LoseLog { .. } | ServiceEvent::Recover => {
                 unreachable!("the simulation handles {event:?}")
             }
@@ -70,6 +76,7 @@ impl SimCluster {
             });
         }
         self.meta.cache_state(peer, cx);
+        self.ports.save_changed_state(peer, &self.stores, cx);
         self.tick_supervisor(peer, cx);
     }
 

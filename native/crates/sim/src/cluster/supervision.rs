@@ -103,6 +103,9 @@ impl SimCluster {
             // as a separate event after the remaining notifications.
             BarrierPurpose::Recover if is_newest => {}
             BarrierPurpose::Recover => cx.schedule_service_event(peer, 0, ServiceEvent::Recover),
+            BarrierPurpose::WriteAhead { disk, boot_id } => {
+                self.ports.on_state_confirmed((disk, boot_id), is_newest, &self.stores, cx)
+            }
             BarrierPurpose::View { head, pg, refresh_id } => {
                 let volume = cx.heads.get(&head).map(|head| head.volume);
                 if is_newest
@@ -178,12 +181,9 @@ impl SimCluster {
                 self.member_event(disk, MemberEvent::Chains(chains.clone()), cx);
             }
             let events = self.stores.purge_layers(peer, disk, cx);
-            if !events.is_empty() {
-                self.checks.guarantees.review.check_may_purge(peer, cx);
-            }
             self.send_to_members(events, cx);
         }
-        let events = self.stores.forget_deleted(peer, &self.checks.guarantees.review, cx);
+        let events = self.stores.forget_deleted(peer, cx);
         self.send_to_members(events, cx);
     }
 
@@ -238,16 +238,14 @@ impl SimCluster {
     pub fn open_disk(&mut self, id: DiskId, cx: &mut Context) {
         if cx.disks[&id].member.is_none() && !cx.is_disk_removed(id) {
             self.reset_disk(id, cx);
+            cx.offer_saved_state(id);
             let step = self.stores.open(id, &self.checks, cx);
             self.execute(cx.plan.peer_of(id), step, cx);
         }
     }
 
     fn serve(&mut self, peer: u64, disk: DiskId, cx: &mut Context) {
-        let Some(reset) = self.stores.create_member(disk, cx) else { return };
-        for layer in reset {
-            self.member_event(disk, MemberEvent::ResetLayer { layer }, cx);
-        }
+        let Some(()) = self.stores.create_member(disk, cx) else { return };
         if self.processes[peer].is_current {
             let views = cx.read(peer, |state| local::views_to_publish(state, None)).flatten();
             self.send_views_to_disk(peer, disk, &views.unwrap_or_default(), cx);

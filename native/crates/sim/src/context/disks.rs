@@ -2,6 +2,7 @@
 
 use shoal_engine::member::{Member, MemberEvent, Recovered};
 use shoal_meta::hex::{Hex, StoreUuid};
+use shoal_meta::state::NewerDisk;
 use shoal_types::DiskId;
 
 use super::Context;
@@ -32,6 +33,8 @@ pub struct DiskState {
     pub is_dead: bool,
     /// The operator has wiped the disk, even if a PG needs it, and it has not been reformatted yet.
     pub is_discarded: bool,
+    /// Why the last attempt to open the store left it closed, after a cluster recovery (rule 39).
+    pub closed_as: Option<NewerDisk>,
 }
 
 impl DiskState {
@@ -49,12 +52,22 @@ impl DiskState {
             unfit_proposed: false,
             is_dead: false,
             is_discarded: false,
+            closed_as: None,
         }
     }
 
     /// Returns whether a fault replaced the content that the member wrote.
     pub fn is_content_replaced(&self) -> bool {
         self.original.is_some() || self.swapped || self.is_dead || self.is_discarded
+    }
+
+    /// Wipes the disk at the operator's request.
+    pub fn discard(&mut self) {
+        self.is_discarded = true;
+        self.original = None;
+        self.old_image = None;
+        self.closed_as = None;
+        self.store.wipe();
     }
 
     /// Replaces the disk by a blank one.
@@ -79,6 +92,26 @@ impl Context {
     pub fn is_serving(&self, disk: DiskId) -> bool {
         let state = &self.disks[&disk];
         state.member.is_some() && !state.failed && !self.is_disk_removed(disk)
+    }
+
+    /// Reports to the peer's service which state a disk holds, before its store opens (rule 38).
+    pub fn offer_saved_state(&mut self, id: DiskId) {
+        let (saved, is_swapped) = (self.disks[&id].store.saved_state(), self.disks[&id].swapped);
+        if !is_swapped && let Some(service) = &mut self.nodes[self.plan.peer_of(id)].service {
+            service.record_disk_state(id, saved.as_deref());
+        }
+    }
+
+    /// Compares the state on the disk with that of its peer. Returns whether the store must stay closed.
+    pub fn keeps_closed(&mut self, id: DiskId) -> bool {
+        let (saved, own) =
+            (self.disks[&id].store.saved_state(), self.nodes[self.plan.peer_of(id)].state());
+        let reason = saved.zip(own).and_then(|(saved, own)| own.check_late_disk(id, &saved).err());
+        if let Some(reason) = &reason {
+            self.note(|| format!("{id} stays closed: {reason}"));
+        }
+        self.disk(id).closed_as = reason;
+        self.disks[&id].closed_as.is_some()
     }
 
     pub fn member_event_soon(&mut self, disk: DiskId, event: MemberEvent) {

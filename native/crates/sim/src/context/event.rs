@@ -345,6 +345,16 @@ pub enum ServiceEvent {
     /// Recovers the cluster from this peer's state.
     Recover,
     Shared(SharedTask),
+    /// Repeats the read barrier for a store that waits for a current state.
+    ConfirmState {
+        disk: DiskId,
+        boot_id: u64,
+    },
+    /// The oldest cluster state that the store is writing may have become durable.
+    StateSaved {
+        disk: DiskId,
+        boot_id: u64,
+    },
 }
 
 impl ServiceEvent {
@@ -363,6 +373,8 @@ impl ServiceEvent {
             Self::Shutdown => 11,
             Self::Recover => 12,
             Self::Shared(_) => 13,
+            Self::ConfirmState { disk, .. } => 14 + (disk.0 << 8),
+            Self::StateSaved { disk, .. } => 15 + (disk.0 << 8),
         }
     }
 }

@@ -36,6 +36,8 @@ pub use thick::ThickOperator;
 pub struct Operator {
     /// Volumes that the operator intends to delete.
     to_delete: BTreeSet<VolumeId>,
+    /// Those among them that must not return from the recycle bin.
+    given_up: BTreeSet<VolumeId>,
     /// Number of names generated so far.
     names: u64,
 }

@@ -43,7 +43,7 @@ impl Operator {
             return;
         }
         if self.to_delete.contains(&volume) {
-            let must_go = cx.healing || cluster.checks.guarantees.review.is_forfeited(volume, cx);
+            let must_go = cx.healing || self.given_up.contains(&volume);
             if must_go || cx.rng.percent(60) {
                 cluster.propose_anywhere(Command::PurgeVolume { volume, expected }, cx);
             }

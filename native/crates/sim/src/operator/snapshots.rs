@@ -59,7 +59,7 @@ impl SnapshotOperator {
         {
             cluster.propose_anywhere(command, cx);
         }
-        manage_readers(cluster, cx);
+        manage_readers(operator, cluster, cx);
         read_snapshots(cluster, cx);
     }
 
@@ -79,9 +79,7 @@ impl SnapshotOperator {
         {
             return cluster.propose_anywhere(Command::ConvertVolume { volume, policy }, cx);
         }
-        // A recovery that misses a new key makes the volume unreadable (rule K8).
-        let may_rekey = cx.plan.scenario.weights.lost_voters == 0;
-        if let Some(key) = cluster.checks.keys.new_volume_key(if may_rekey { 20 } else { 0 }, cx) {
+        if let Some(key) = cluster.checks.keys.new_volume_key(20, cx) {
             return cluster.propose_anywhere(Command::RekeyVolume { volume, key }, cx);
         }
         let own = cluster.checks.snapshots.snapshots_of(volume);
@@ -257,21 +255,23 @@ fn open_readers(cx: &Context) -> Vec<Volume> {
     cx.newest(of).unwrap_or_default()
 }
 
-/// Attaches the snapshots that have unread blocks and sometimes others, and detaches the rest.
-fn manage_readers(cluster: &mut SimCluster, cx: &mut Context) {
+/// Attaches the snapshots that have unread blocks and sometimes others, and detaches the rest. An
+/// attached snapshot would keep a volume that the operator has given up from being deleted.
+fn manage_readers(operator: &Operator, cluster: &mut SimCluster, cx: &mut Context) {
     let (readers, unread) = (open_readers(cx), cluster.checks.snapshots.readable(true));
     let snapshot_of = |reader: &Volume| reader.parent.expect("a reader has a parent").snapshot;
     for reader in &readers {
         let (volume, peer) = (reader.id, reader.reader.expect("only readers are listed"));
         let is_wanted = unread.contains(&snapshot_of(reader));
-        let is_fenced = cluster.is_fenced_at(number_of(peer), volume);
+        let must_close = cluster.is_fenced_at(number_of(peer), volume)
+            || reader.parent.is_some_and(|parent| operator.given_up.contains(&parent.volume));
         if reader.attachments.is_empty() {
             let (via, read_only, queues, takeover) = (Via::Ublk, true, 1, None);
             let options = Default::default();
             let attach =
                 Command::Attach { volume, peer, via, read_only, queues, takeover, options };
             cluster.propose_anywhere(attach, cx);
-        } else if is_fenced || (cx.healing && !is_wanted) || (!cx.healing && cx.rng.percent(3)) {
+        } else if must_close || (cx.healing && !is_wanted) || (!cx.healing && cx.rng.percent(3)) {
             close_reader(reader, cluster, cx);
         }
     }
@@ -283,6 +283,7 @@ fn manage_readers(cluster: &mut SimCluster, cx: &mut Context) {
     let may_open = readers.len() < READERS_MAX && cx.rng.percent(50);
     if let Some(snapshot) = cx.rng.pick(&candidates).copied()
         && may_open
+        && !operator.given_up.contains(&cluster.checks.snapshots.volume_of(snapshot))
     {
         let (volume, peer) =
             (cluster.checks.snapshots.volume_of(snapshot), id_of(cx.random_peer()));

@@ -87,8 +87,11 @@ pub struct Plan {
     pub snapshots: Option<SnapshotPlan>,
     /// Set if the operator shares the volumes.
     pub shared: Option<SharedPlan>,
-    /// Whether the operator reviews each cluster recovery, instead of finishing it at once.
-    pub reviews_recoveries: bool,
+    /// Whether recoveries may start on an outdated peer or from the disks alone, and lost voters return.
+    pub has_hard_recoveries: bool,
+    /// Whether the stores write the cluster state ahead (rule 37). Only a recovery reads it, and only
+    /// calm periods check for delays, so other runs omit it.
+    pub writes_state_ahead: bool,
     /// Relative weight of the operator's splits of PGs among the faults.
     pub split_weight: u64,
     /// Whether most volumes are encrypted, and reads avoid loaded replicas.
@@ -140,6 +143,8 @@ impl Plan {
             plan = plan.with_paths(features.workload().generator_seed(seed));
         }
         plan.audits = features.audits;
+        plan.writes_state_ahead =
+            plan.scenario.recovers || (plan.scenario.services && features.calm);
         plan.allocations |= features.block_status;
         if features.no_verification {
             plan.verify_replicas = false;
@@ -156,7 +161,7 @@ impl Plan {
             Workload::Erasure => Self::with_erasure_coding(seed),
             Workload::Reversals => Self::with_reversals(seed),
             Workload::Shared => Self::with_shared_volumes(seed),
-            Workload::Recovery => Self::with_reviewed_recoveries(seed),
+            Workload::Recovery => Self::with_hard_recoveries(seed),
             Workload::Compression => Self::with_packing(seed),
             Workload::Splits => Self::with_splits(seed),
             Workload::Keys => Self::with_keys(seed),
@@ -284,7 +289,8 @@ impl Plan {
             scenario: Scenario::default(),
             snapshots: None,
             shared: None,
-            reviews_recoveries: false,
+            has_hard_recoveries: false,
+            writes_state_ahead: false,
             split_weight: 0,
             has_keys: false,
             has_thick_volumes: false,

@@ -1,5 +1,5 @@
-//! The plans of the seeds in which the operator reviews each cluster recovery. The survivor may have
-//! missed any change of a volume, and a peer with a newer state may return.
+//! The plans of the seeds with the hardest cluster recoveries. The operator may choose an outdated
+//! survivor, all peers may lose their state, and a peer with a newer one may return late.
 //! Some of them share their volumes, and one in eight does so on full disks instead.
 
 use shoal_types::rng::SeededRng;
@@ -7,7 +7,7 @@ use shoal_types::rng::SeededRng;
 use super::{Plan, Workload};
 
 impl Plan {
-    pub(super) fn with_reviewed_recoveries(seed: u64) -> Self {
+    pub(super) fn with_hard_recoveries(seed: u64) -> Self {
         let mut rng = SeededRng::new(seed ^ 0x7265_7669);
         let mut plans =
             std::iter::repeat_with(|| Self::new(Workload::Snapshots, rng.below(1 << 29)));
@@ -21,7 +21,7 @@ impl Plan {
         }
         let is_suitable = |plan: &Self| plan.scenario.recovers && plan.peers >= 3;
         let mut plan = plans.find(is_suitable).expect("the iterator is endless");
-        plan.reviews_recoveries = true;
+        plan.has_hard_recoveries = true;
         plan.scenario.weights.resize = rng.below(4);
         plan.snapshots.iter_mut().for_each(|snapshots| snapshots.has_branches = true);
         match rng.below(4) {

@@ -13,8 +13,7 @@ impl Plan {
         let mut rng = SeededRng::new(seed ^ 0x7265_7672);
         let base = BASES[seed as usize % BASES.len()];
         let mut plans = std::iter::repeat_with(|| Self::new(base, rng.below(1 << 26)));
-        // A recovery may miss the end of a reversal (docs/internals/erasure-coding.md, "Limits").
-        let converts = |plan: &Self| plan.second_policy.is_some() && !plan.scenario.recovers;
+        let converts = |plan: &Self| plan.second_policy.is_some();
         let mut plan = plans.find(converts).expect("the iterator is endless");
         let snapshots = plan.snapshots.as_mut().expect("the snapshot operator converts volumes");
         snapshots.snapshots_max = 0;

@@ -35,15 +35,10 @@ impl Plan {
         if is_static && !plan.production_store && rng.percent(25) {
             plan = plan.with_little_space(&mut rng);
         }
-        if plan.scenario.recovers {
-            // A merge ends at the size that the survivor knows (docs/internals/snapshots.md, "Limits").
-            plan.scenario.weights.resize = 0;
-        }
         plan.snapshots = Some(SnapshotPlan {
             action_percent: rng.range(3, 20),
             snapshots_max: rng.range(1, 6) as usize,
-            // A recovery cannot determine on which snapshot a missed rollback was based.
-            has_branches: !plan.scenario.recovers && rng.percent(70),
+            has_branches: rng.percent(70),
             controls_tasks: seed % 4 == 3,
             reverses_conversions: false,
             stalled_supervisor_weight: rng.below(4),

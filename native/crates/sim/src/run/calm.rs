@@ -83,9 +83,9 @@ impl Simulation {
     fn needs_operator(&self, cx: &Context) -> bool {
         let is_blocked =
             |pg| !cx.committed.records[pg].is_served_by(|disk| !cx.disks[&disk].is_discarded);
-        let is_reviewing = cx.newest(|state| state.review().is_some()) == Some(true);
+        let has_closed_disk = cx.disks.values().any(|disk| disk.closed_as.is_some());
         let is_recovering = self.recovery.is_under_way()
-            || is_reviewing
+            || has_closed_disk
             || !self.cluster.checks.guarantees.is_inventory_closed();
         is_recovering || cx.beyond_redundancy.keys().any(is_blocked) || needs_damaged_replica(cx)
     }

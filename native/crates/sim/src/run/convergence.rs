@@ -81,7 +81,7 @@ impl Simulation {
     }
 
     pub fn check_end(&mut self, cx: &mut Context) {
-        let changed_snapshot = self.cluster.checks.find_changed_snapshot(cx);
+        self.cluster.checks.check_snapshots_after_losses(cx);
         self.check_histories(cx);
         if cx.failure().is_some() {
             return;
@@ -93,10 +93,6 @@ impl Simulation {
         check_states_agree(cx);
         if cx.failure().is_none() {
             check_nothing_leaks(cx);
-        }
-        // It may be a known failure, which must not hide another.
-        if let Some(violation) = changed_snapshot {
-            cx.fail(violation);
         }
     }
 
@@ -200,6 +196,5 @@ fn scrub_block(
 /// Returns whether all peers have adopted the last recovery and all disks serve again.
 fn is_recovered(cx: &Context) -> bool {
     let is_open = cx.disks.values().all(|disk| disk.member.is_some());
-    let is_finished = || cx.newest(|state| state.review().is_none()) == Some(true);
-    !cx.plan.scenario.recovers || is_open && cx.has_one_incarnation() && is_finished()
+    !cx.plan.scenario.recovers || is_open && cx.has_one_incarnation()
 }

@@ -287,11 +287,7 @@ pub fn discard_disk(id: DiskId, cluster: &mut SimCluster, cx: &mut Context) {
     if cx.peers[peer].alive {
         cluster.crash_for(peer, 1_000, 500_000, cx);
     }
-    let disk = cx.disk(id);
-    disk.is_discarded = true;
-    disk.original = None;
-    disk.old_image = None;
-    disk.store.wipe();
+    cx.disk(id).discard();
     for pg in cx.pgs() {
         if cx.committed.records[&pg].is_in_sync(id) {
             cx.beyond_redundancy.entry(pg).or_insert(Exemption::RestoredDiskWiped);

@@ -8,8 +8,10 @@ pub mod model;
 mod production;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use shoal_engine::member::Recovered;
+use shoal_meta::state::ClusterState;
 use shoal_types::rng::SeededRng;
 use shoal_types::{
     BlockState, DiskId, LayerId, PgEpoch, PgId, Reservation, StoreError, StoreOp, StoreReply,
@@ -46,6 +48,9 @@ pub enum OpenError {
     Damaged(String),
 }
 
+/// The cluster state on a disk. It is kept beside the medium, whose disks are too small for it.
+pub type SavedCopy = Option<Arc<ClusterState>>;
+
 pub enum SimStore {
     Model(Box<ModelStore>),
     Production(Box<ProductionStore>),
@@ -54,7 +59,7 @@ pub enum SimStore {
 /// The content of a disk at one instant.
 pub enum Snapshot {
     Model(Box<ModelStore>),
-    Production(Medium),
+    Production(Medium, SavedCopy),
 }
 
 impl Snapshot {
@@ -62,7 +67,7 @@ impl Snapshot {
     pub fn durable(&self) -> Option<&Image> {
         match self {
             Self::Model(model) => Some(model.durable()),
-            Self::Production(_) => None,
+            Self::Production(..) => None,
         }
     }
 }
@@ -206,7 +211,9 @@ impl SimStore {
     pub fn snapshot(&self) -> Snapshot {
         match self {
             Self::Model(model) => Snapshot::Model(model.clone()),
-            Self::Production(disk) => Snapshot::Production(disk.snapshot()),
+            Self::Production(disk) => {
+                Snapshot::Production(disk.snapshot(), disk.saved_state.clone())
+            }
         }
     }
 
@@ -214,7 +221,10 @@ impl SimStore {
     pub fn restore(&mut self, snapshot: Snapshot) {
         match (self, snapshot) {
             (Self::Model(model), Snapshot::Model(old)) => *model = old,
-            (Self::Production(disk), Snapshot::Production(medium)) => disk.restore(medium),
+            (Self::Production(disk), Snapshot::Production(medium, saved)) => {
+                disk.restore(medium);
+                disk.saved_state = saved;
+            }
             _ => unreachable!("the snapshot is of another kind of store"),
         }
     }
@@ -257,6 +267,7 @@ impl SimStore {
 
     /// Erases the disk, including its superblock.
     pub fn wipe(&mut self) {
+        self.set_saved_state(None);
         match self {
             Self::Model(model) => model.wipe(),
             Self::Production(disk) => disk.restore(Medium::default()),
@@ -265,9 +276,24 @@ impl SimStore {
 
     /// Formats a new store for the disk. Its log starts beyond the old store's position, `beyond`.
     pub fn format(&mut self, id: DiskId, beyond: u64) {
+        self.set_saved_state(None);
         match self {
             Self::Model(model) => model.format(id, beyond),
             Self::Production(disk) => disk.format(id, beyond),
+        }
+    }
+
+    pub fn saved_state(&self) -> SavedCopy {
+        match self {
+            Self::Model(model) => model.saved_state.clone(),
+            Self::Production(disk) => disk.saved_state.clone(),
+        }
+    }
+
+    pub fn set_saved_state(&mut self, state: SavedCopy) {
+        match self {
+            Self::Model(model) => model.saved_state = state,
+            Self::Production(disk) => disk.saved_state = state,
         }
     }
 

@@ -34,6 +34,7 @@ const FORMAT_POSITION_JUMP: u64 = 1 << 46;
 
 #[derive(Clone, Debug)]
 pub struct ModelStore {
+    pub saved_state: super::SavedCopy,
     /// The disk that the superblock names; `None` if the disk is blank.
     disk: Option<DiskId>,
     durable: Image,
@@ -55,7 +56,17 @@ impl ModelStore {
         let pending = VecDeque::new();
         let corrupt = BTreeSet::new();
         let armed = Vec::new();
-        Self { disk: Some(disk), durable, newest, pending, capacity, corrupt, armed, fenced: false }
+        Self {
+            disk: Some(disk),
+            durable,
+            newest,
+            pending,
+            capacity,
+            corrupt,
+            armed,
+            fenced: false,
+            saved_state: None,
+        }
     }
 
     pub fn open(&mut self, id: DiskId) -> Result<Recovered, OpenError> {

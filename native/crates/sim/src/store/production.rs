@@ -40,6 +40,7 @@ const COLD_AFTER_MS: u64 = 300;
 type Done = (u64, Result<StoreReply, StoreError>);
 
 pub struct ProductionStore {
+    pub saved_state: super::SavedCopy,
     device_bytes: u64,
     medium: Medium,
     /// The medium as it was before the last open, if it was damaged then.
@@ -76,6 +77,7 @@ pub struct ProductionStore {
 impl ProductionStore {
     pub fn new(disk: DiskId, device_bytes: u64, is_encrypted: bool) -> Self {
         let mut fresh = Self {
+            saved_state: None,
             device_bytes,
             medium: Medium::default(),
             before_start: None,

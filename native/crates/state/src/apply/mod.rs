@@ -18,6 +18,8 @@ mod sites;
 mod tasks;
 mod volumes;
 
+pub use recovery::NewerDisk;
+
 use crate::records::request_history::Eviction;
 use crate::{
     Applied, ClusterState, Command, ConfChange, Fault, Kind, Outcome, Proposal, Rejection,

@@ -37,7 +37,7 @@ pub struct Loss {
 
 impl Loss {
     /// Returns the size in bytes that the volume of this lineage had, or `None` if it has lost nothing.
-    fn size_of(&self, lineage: LineageId) -> Option<u64> {
+    pub(crate) fn size_of(&self, lineage: LineageId) -> Option<u64> {
         Some(self.lineages.range((lineage, 0)..=(lineage, u64::MAX)).next_back()?.1)
     }
 

@@ -171,8 +171,8 @@ pub struct Schedule {
     pub lock_ms: Option<u64>,
 }
 
-/// The layers on one disk, each with its volume, and the splits that they are stored under. A disk
-/// reports them after a cluster recovery.
+/// The splits that the replicas on one disk are stored under, which it reports after a cluster recovery.
+/// Only level 1 uses its layers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
 pub struct HeldLayers {
     /// The layers that are open.
@@ -185,11 +185,11 @@ pub struct HeldLayers {
 }
 
 impl HeldLayers {
-    /// Lists the layers that a store has recovered.
+    /// Lists the splits of a store that has been opened.
     pub fn of(store: &Recovered) -> Self {
         let pgs = store.pgs.iter().filter(|(_, epoch)| *epoch != PgEpoch::ZERO);
         let splits = pgs.map(|(pg, epoch)| (*pg, epoch.splits())).collect();
-        Self { live: store.layers.clone(), deleted: store.deleted_layers.clone(), splits }
+        Self { splits, ..Self::default() }
     }
 }
 

@@ -370,6 +370,11 @@ impl Volume {
         self.tree.live().map(|layer| (layer, self.policy)).chain(old)
     }
 
+    /// Returns whether the disks must keep layers of it: it is neither a reader nor a tombstone.
+    pub fn has_data(&self) -> bool {
+        self.reader.is_none() && !self.is_tombstone()
+    }
+
     /// Returns the attachment of `peer`, if it has one.
     pub fn attachment_of(&self, peer: PeerId) -> Option<Attachment> {
         self.attachments.iter().find(|attachment| attachment.peer == peer).copied()

@@ -118,7 +118,7 @@ fn recovery_history(view: &StateView) -> RecoveryHistory {
         unreported: view.unreported.clone().unwrap_or_default(),
         ..RecoveryInventory::default()
     };
-    RecoveryHistory { inventory, review: view.recovery.clone(), ..RecoveryHistory::default() }
+    RecoveryHistory { inventory, ..RecoveryHistory::default() }
 }
 
 fn counters(view: &StateView) -> Counters {

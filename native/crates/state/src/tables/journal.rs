@@ -216,6 +216,12 @@ impl Journal {
         self.touch_pgs(results.iter().filter(changed).map(|r| r.pg));
     }
 
+    /// Raises level 1 to 2 for a recovery, whose records level 1 cannot hold. A test that acts as the
+    /// first release stays at its level.
+    pub(crate) fn leave_first_level(&mut self) {
+        self.level = self.level.max(level::supported().min(2));
+    }
+
     pub(crate) fn set_cluster_level(&mut self, level: u32) -> Outcome {
         if level <= self.level {
             let (expected, current) = (u64::from(level), u64::from(self.level));

@@ -1,7 +1,8 @@
-//! What other commands must ask and tell the records of a recovery and of lost data.
+//! What other commands must ask and tell the records of a recovery and of lost data. A review, and the
+//! adoption of layers, exist only at level 1 (`apply/recovery/first_level`).
 
 use shoal_engine::head::SweepTask;
-use shoal_types::{LayerId, VolumeId, mutant};
+use shoal_types::{LayerId, VolumeId};
 
 use crate::records::recovery::review::NAMES_MAX;
 use crate::{
@@ -32,7 +33,6 @@ impl RecoveryHistory {
 
     /// Returns whether the volume, or one that it reads from, waits for the end of the review.
     pub fn is_held(&self, volumes: &Volumes, volume: &Volume) -> bool {
-        mutant!(ChangedVolumeServed => return false);
         let Some(review) = &self.review else { return false };
         let mut sources = volumes.ancestors(volume).map(|parent| parent.volume).chain([volume.id]);
         sources.any(|id| review.held.contains(&id))
@@ -41,7 +41,6 @@ impl RecoveryHistory {
     /// Returns the merge or flatten that the volume's head may run now. During a review there is none:
     /// it could overwrite a snapshot that the survivor missed, or stop short of a missed resize.
     pub fn permitted_sweep(&self, losses: &Losses, volume: &Volume) -> Option<SweepTask> {
-        mutant!(SweepDuringReview => return volume.next_sweep());
         let is_blocked = self.review.is_some() || losses.is_reversal_blocked(volume);
         if is_blocked { None } else { volume.next_sweep() }
     }
@@ -52,19 +51,17 @@ impl RecoveryHistory {
         layer > self.inventory.newest_layer && layer.0 <= journal.counters.layer
     }
 
-    /// Keeps a late report from bringing back a layer that has left its tree permanently (rule S16). A
+    /// Keeps a late report from bringing back a layer that has left its tree permanently. A
     /// disk that is no longer a member was not asked to purge it, and may still hold it.
     pub(crate) fn retire_layer(&mut self, journal: &Journal, layer: LayerId) {
-        mutant!(PurgedLayerAdopted => return);
         let awaits_reports = self.inventory.newest_layer != LayerId::default();
         if awaits_reports && self.is_missed(journal, layer) && journal.predates_recovery(layer) {
             self.inventory.adopted.insert(layer);
         }
     }
 
-    /// Returns whether a head may have written to the volume's layers since the recovery (rule S16).
+    /// Returns whether a head may have written to the volume's layers since the recovery.
     pub(crate) fn has_resumed(&self, id: VolumeId) -> bool {
-        mutant!(LateDiskDropsLayer => return false);
         self.inventory.resumed.contains(&id)
     }
 

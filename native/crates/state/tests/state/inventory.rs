@@ -1,6 +1,6 @@
 //! Tests of the inventory of replicas after a cluster recovery.
 
-use shoal_local::{layers_to_reset, views_to_publish};
+use shoal_local::views_to_publish;
 use shoal_state::fixture;
 use shoal_state::fixture::{Cluster, POLICY};
 use shoal_state::hex::Hex;
@@ -8,6 +8,7 @@ use shoal_state::*;
 use shoal_types::pg::HeldReplica;
 use shoal_types::{DiskId, LayerId, PeerId, PgEpoch, PgId, VolumeId};
 
+use super::first_level_recovery::in_first_release;
 use super::snapshots::{self, record, take_head};
 
 /// The minimum distance by which a reformat advances the log position.
@@ -132,45 +133,16 @@ fn a_late_disk_reports_before_it_serves() {
     assert_eq!(in_sync(&cluster), [1], "too late: others may have read and written since");
 }
 
-/// The lost voters gave layer 2 to volume 1. Each case uses up that ID without committing.
-#[test]
-fn a_missed_layer_is_adopted_although_an_uncommitted_command_took_its_id() {
-    let tails: [fn(&mut Cluster, VolumeId); 3] = [
-        |_, _| {},
-        |cluster, other| {
-            cluster.ok(fixture::attach(other, 1, None));
-            cluster.begin_snapshot(&[other], "pending");
-        },
-        |cluster, volume| _ = cluster.ok(Command::DeleteVolume { volume }),
-    ];
-    for (case, tail) in tails.into_iter().enumerate() {
-        let mut cluster = Cluster::new(3);
-        let committed = cluster.state.newest_known_layer();
-        let other = cluster.create_volume("other");
-        tail(&mut cluster, other);
-        cluster.state.distrust_layers_after(committed);
-        cluster.state = cluster.state.recover_from(PeerId(1), fixture::key(77), 0);
-
-        let (volume, missed) = (VolumeId(1), LayerId(2));
-        let mut command = report(1, 100, 1);
-        let Command::ReportReplicas { layers, .. } = &mut command else { unreachable!() };
-        layers.live = vec![(volume, LayerId(1)), (volume, missed)];
-        cluster.ok(command);
-        let state = ClusterState::decode(&cluster.state.encode()).expect("the trees are valid");
-        assert_eq!(state.volumes()[&volume].tree.top, missed, "case {case}");
-        assert!(!state.volumes()[&other].tree.stores(missed), "case {case}");
-    }
-}
-
-/// Recovers a cluster whose volume has one snapshot. Returns it with the report of a disk on which
+/// Recovers a cluster whose volume has one snapshot, as release 1.0 does.
+/// Returns it with the report of a disk on which
 /// the lost voters had the top layer merged and deleted. The other two disks have reported.
 fn recovered_before_a_merge() -> (Cluster, HeldLayers) {
-    let (mut before, volume) = (Cluster::new(3), VolumeId(1));
+    let (mut before, volume) = (in_first_release(|| Cluster::new(3)), VolumeId(1));
     snapshots::serve(&mut before, volume);
     let group = before.begin_snapshot(&[volume], "a");
     snapshots::report(&mut before, volume, LayerReport::Cut { group });
     let mut after = Cluster::empty();
-    let state = before.state.recover_from(PeerId(1), fixture::key(77), 0);
+    let state = in_first_release(|| before.state.recover_from(PeerId(1), fixture::key(77), 0));
     after.state = ClusterState::decode(&state.encode_for_disk()).unwrap();
     after.ok(Command::FinishRecovery { findings: 0 });
     after.ok(report(1, 100, 5));
@@ -195,24 +167,16 @@ fn a_layer_that_a_disk_has_deleted_leaves_the_tree_before_the_first_head() {
     cluster.ok(Command::CloseInventory {});
     cluster.ok(report_layers(3, &held));
     assert_eq!(record(&cluster, volume).tree.layer(layer), None);
-    assert_eq!(layers_to_reset(&cluster.state, &held), []);
 }
 
-/// Rule S16.
 #[test]
-fn a_late_disk_resets_a_layer_that_may_have_been_written_since_the_recovery() {
+fn a_late_disk_cannot_drop_a_layer_that_may_have_been_written_since_the_recovery() {
     let (mut cluster, held) = recovered_before_a_merge();
     let (volume, layer) = held.deleted[0];
     cluster.ok(Command::CloseInventory {});
     take_head(&mut cluster, volume);
     cluster.ok(report_layers(3, &held));
     assert_eq!(record(&cluster, volume).tree.top, layer);
-    assert_eq!(layers_to_reset(&cluster.state, &held), [layer]);
-
-    let root = held.live[0].1;
-    let misassigned =
-        HeldLayers { live: vec![(VolumeId(2), layer)], deleted: held.live, splits: vec![] };
-    assert_eq!(layers_to_reset(&cluster.state, &misassigned), [layer, root], "and a purged root");
 }
 
 #[test]
@@ -243,27 +207,6 @@ fn a_layer_that_was_purged_since_the_recovery_is_not_adopted_from_a_late_disk() 
     assert!(!record(&cluster, volume).tree.stores(layer));
     cluster.ok(report_layers(2, &HeldLayers { live: missed, ..HeldLayers::default() }));
     assert!(!record(&cluster, volume).tree.stores(layer), "its members would refuse to open it");
-}
-
-#[test]
-fn the_mutants_of_rule_s16_are_detected() {
-    use shoal_engine::mutants::{Mutant, enable};
-    let tests: [(Mutant, fn()); 2] = [
-        (
-            Mutant::LateDiskDropsLayer,
-            a_late_disk_resets_a_layer_that_may_have_been_written_since_the_recovery,
-        ),
-        (
-            Mutant::PurgedLayerAdopted,
-            a_layer_that_was_purged_since_the_recovery_is_not_adopted_from_a_late_disk,
-        ),
-    ];
-    for (mutant, test) in tests {
-        enable(Some(mutant));
-        let result = std::panic::catch_unwind(test);
-        enable(None);
-        assert!(result.is_err(), "{mutant:?} is not detected");
-    }
 }
 
 /// Rule 47. Disk 2 was down during the split, and has missed the writes that followed.

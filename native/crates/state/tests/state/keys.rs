@@ -10,7 +10,8 @@ use shoal_state::hex::{Hex, KeyId};
 use shoal_state::*;
 use shoal_types::{LayerId, PeerId, VolumeId};
 
-use super::review::{needs_rule, recover_with_layers};
+use super::first_level_recovery::recover_with_layers;
+use super::mutants::needs_rule;
 use super::snapshots::{record, report, serve};
 
 const VOLUME: VolumeId = VolumeId(1);
@@ -58,7 +59,7 @@ fn a_volume_is_encrypted_by_a_conversion() {
 }
 
 #[test]
-fn a_recovery_that_has_missed_a_new_key_never_reads_the_volume() {
+fn a_first_level_recovery_that_has_missed_a_new_key_never_reads_the_volume() {
     let root = record(&encrypting(), VOLUME).tree.top;
     let with_layer = |layer| recover_with_layers(&[(VOLUME, LayerId(1)), (VOLUME, layer)]);
     assert_eq!(keys(&with_layer(root)).0, LayerKey::Lost);

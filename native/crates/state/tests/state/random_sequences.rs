@@ -15,6 +15,7 @@ use shoal_state::*;
 use shoal_types::PeerId;
 use shoal_types::checksum::crc32c;
 
+use super::first_level_recovery::in_first_release;
 use super::properties::{check_invariants, check_monotonic};
 use super::random::Generator;
 use crate::golden;
@@ -35,7 +36,13 @@ fn restore(state: ClusterState) -> Option<ClusterState> {
 fn disturb(generator: &mut Generator, state: &mut ClusterState) {
     let peer = PeerId(1 + generator.random.below(5));
     let next = state.index() + 1;
+    // Release 1.0 stays at its level, and its recoveries behave differently.
+    let is_first = state.level() == level::FIRST && next.is_multiple_of(2);
     match generator.random.below(1_000) {
+        0 if is_first => *state = in_first_release(|| recover(state.clone())),
+        1 if is_first => {
+            *state = in_first_release(|| restore(state.clone())).unwrap_or_else(|| state.clone())
+        }
         0 => *state = recover(state.clone()),
         1 => *state = restore(state.clone()).unwrap_or_else(|| state.clone()),
         2..=4 => drop(state.apply_conf_change(next, ConfChange::AddLearner { peer })),
@@ -152,8 +159,10 @@ fn the_first_level_behaves_as_in_its_release() {
                     let (id, time_ms) = (Hex::from_u128(id), state.time_ms() + 10);
                     drop(state.apply(state.index() + 1, &Proposal { id, time_ms, command }));
                 }
-                (1, None) => state = recover(state),
-                (2, None) => state = restore(state).expect("release 1.0 restored it"),
+                (1, None) => state = in_first_release(|| recover(state)),
+                (2, None) => {
+                    state = in_first_release(|| restore(state)).expect("release 1.0 restored it")
+                }
                 _ => panic!("step {id} of sequence {number} is malformed"),
             }
             assert_eq!(crc32c(&state.encode()), expected, "sequence {number}, {id}: {command:?}");

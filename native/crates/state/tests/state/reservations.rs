@@ -6,7 +6,7 @@ use shoal_state::fixture::{Cluster, begin_snapshots};
 use shoal_state::*;
 use shoal_types::{DiskId, Reservation, VolumeId};
 
-use super::review::needs_rule;
+use super::mutants::needs_rule;
 use super::snapshots::record;
 
 const VOLUME: VolumeId = VolumeId(1);

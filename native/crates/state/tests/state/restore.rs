@@ -6,6 +6,8 @@ use shoal_state::hex::Hex;
 use shoal_state::*;
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId, VolumeId};
 
+use super::first_level_recovery::in_first_release;
+
 const NOW_MS: u64 = 50_000;
 
 /// Restores the cluster from a disk's copy of the state, on a new peer that reuses a lost peer's
@@ -17,6 +19,15 @@ fn restored(before: &Cluster) -> (Cluster, PeerId) {
     let mut cluster = Cluster::empty();
     cluster.state = ClusterState::decode(&state.encode()).unwrap();
     (cluster, id)
+}
+
+/// Creates a cluster of this size, and restores it, both as release 1.0 does.
+fn restored_at_first_level(peers: u64) -> (Cluster, Cluster, PeerId) {
+    in_first_release(|| {
+        let before = Cluster::new(peers);
+        let (after, me) = restored(&before);
+        (before, after, me)
+    })
 }
 
 fn pg(index: u32) -> PgId {
@@ -59,6 +70,7 @@ fn the_new_peer_is_the_only_voter_and_lost_peers_keep_their_missing_disks() {
     assert!(me.0 > 1_000_000);
     assert_eq!(state.voters().voters, [me].into());
     assert_eq!(state.restored().missing.len(), 4);
+    assert_eq!(state.inventory().unreported.len(), 4, "they report as after any recovery");
     let name = |peer: u64| state.peers()[&PeerId(peer)].name.as_str();
     assert_eq!((name(1), name(4), name(me.0)), ("p1.lost", "p4.lost", "p1"));
     let dead = state.peers().values().filter(|peer| peer.id != me);
@@ -83,8 +95,7 @@ fn the_new_peer_is_the_only_voter_and_lost_peers_keep_their_missing_disks() {
 
 #[test]
 fn only_the_operator_evicts_a_missing_disk() {
-    let before = Cluster::new(3);
-    let (mut after, me) = restored(&before);
+    let (before, mut after, me) = restored_at_first_level(3);
     after.ok(returned(1, me, epochs(&before, 0)));
     let gone = DiskId(2);
     for target in [Target::Disk(gone), Target::Peer(PeerId(2))] {
@@ -104,10 +115,9 @@ fn only_the_operator_evicts_a_missing_disk() {
 
 /// Disk 1 was evicted from every PG after the restored state was saved.
 #[test]
-fn a_stale_replica_is_detected_in_any_order_of_return() {
-    let before = Cluster::new(3);
+fn at_level_1_a_stale_replica_is_detected_in_any_order_of_return() {
     for order in [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]] {
-        let (mut after, me) = restored(&before);
+        let (before, mut after, me) = restored_at_first_level(3);
         for disk in order {
             let ahead = if disk == 1 { 0 } else { 1 };
             after.ok(returned(disk, me, epochs(&before, ahead)));
@@ -124,10 +134,9 @@ fn a_stale_replica_is_detected_in_any_order_of_return() {
 
 /// An event reports the cases that epochs cannot decide.
 #[test]
-fn pgs_that_changed_twice_or_moved_entirely_are_reported() {
-    let before = Cluster::new(4);
+fn at_level_1_pgs_that_changed_twice_or_moved_entirely_are_reported() {
     let doubt = |ahead: [u32; 4]| {
-        let (mut after, me) = restored(&before);
+        let (before, mut after, me) = restored_at_first_level(4);
         for (disk, ahead) in (1..).zip(ahead) {
             after.ok(returned(disk, me, epochs(&before, ahead)));
         }
@@ -143,9 +152,8 @@ fn pgs_that_changed_twice_or_moved_entirely_are_reported() {
 }
 
 #[test]
-fn epochs_older_than_the_restored_state_are_ignored() {
-    let before = Cluster::new(3);
-    let (mut after, me) = restored(&before);
+fn at_level_1_epochs_older_than_the_restored_state_are_ignored() {
+    let (before, mut after, me) = restored_at_first_level(3);
     after.ok(returned(1, me, vec![]));
     after.ok(returned(2, me, epochs(&before, 0)));
     after.ok(returned(
@@ -282,9 +290,8 @@ fn a_disk_marked_out_by_the_operator_is_no_longer_missing() {
 }
 
 #[test]
-fn a_layer_that_the_restored_state_lacks_becomes_the_top() {
-    let (mut cluster, volume) = (Cluster::new(3), VolumeId(1));
-    let (mut after, me) = restored(&cluster);
+fn at_level_1_a_layer_that_the_restored_state_lacks_becomes_the_top() {
+    let ((mut cluster, mut after, me), volume) = (restored_at_first_level(3), VolumeId(1));
     let mut command = returned(1, me, epochs(&cluster, 0));
     cluster.begin_snapshot(&[volume], "missed");
     let tree = &cluster.state.volumes()[&volume].tree;

@@ -8,7 +8,7 @@ use shoal_state::hex::Hex;
 use shoal_state::*;
 use shoal_types::{HeadEpoch, PeerId, SnapshotId, VolumeId};
 
-use super::review::needs_rule;
+use super::mutants::needs_rule;
 
 const VOLUME: VolumeId = VolumeId(1);
 

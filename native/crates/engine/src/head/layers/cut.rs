@@ -62,13 +62,7 @@ impl Cutter {
         let layers = &mut cx.layers;
         match (order, &mut self.cut) {
             (None, _) => layers.write_to(layers.top()),
-            (Some(order), Some(cut)) => {
-                if order.layer > cut.order.layer {
-                    // A recovery has adopted a layer above the written one (rule S15).
-                    layers.write_to(layers.written().max(order.layer));
-                }
-                cut.order = order;
-            }
+            (Some(order), Some(cut)) => cut.order = order,
             (Some(order), None) => {
                 let stage = CutStage::Waiting;
                 self.cut = Some(Cut { order, stage, hold: None, report_at_us: 0 });

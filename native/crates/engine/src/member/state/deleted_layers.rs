@@ -60,7 +60,7 @@ impl DeletedLayers {
     }
 
     /// Stops rejecting a layer that is forgotten.
-    pub fn remove_forgotten(&mut self, layer: LayerId) {
+    fn remove_forgotten(&mut self, layer: LayerId) {
         // A layer that this store never had is forgotten without a volume.
         let Some(Some(volume)) = self.forgotten.remove(&layer) else { return };
         let layers = self.volumes.get_mut(&volume).expect("counted with its layers");

@@ -213,13 +213,6 @@ impl Volumes {
         outbox.submit(Job::Background, op);
     }
 
-    /// Frees the blocks of `layer` and keeps no record of it, so that a head or a resync can open it.
-    pub fn reset_layer(&mut self, layer: LayerId, replicas: &mut Replicas, outbox: &mut Outbox) {
-        self.forget_layer(layer, replicas, outbox);
-        self.deleted_layers.remove_forgotten(layer);
-        assert!(!self.deleted_layers.contains(layer), "a layer that was reset can be opened");
-    }
-
     /// Drops what is left of a volume that the cluster has forgotten, which would otherwise stay
     /// and spread to joiners.
     ///

@@ -17,8 +17,8 @@ const STORES_OPEN_LEASES: u64 = 15;
 pub struct InventoryWait {
     /// When the leader last proposed to close the inventory.
     close_proposed_ms: u64,
-    /// When the leader last kept the inventory open for a peer with a newer state.
-    awaited_newer_ms: u64,
+    /// When the leader last kept the inventory open for a missing disk.
+    awaited_missing_ms: u64,
 }
 
 impl InventoryWait {
@@ -30,12 +30,12 @@ impl InventoryWait {
         if !state.inventory().is_open || now_ms < self.close_proposed_ms + leader.config.retry_ms {
             return;
         }
-        // Nothing has been served yet, so the operator can still adopt the newer state without a loss.
-        if state.review().is_some_and(|review| !review.newer.is_empty()) {
-            self.awaited_newer_ms = now_ms;
+        // After a restore from disks, the operator brings each disk back or removes it.
+        if !state.restored().missing.is_empty() {
+            self.awaited_missing_ms = now_ms;
             return;
         }
-        let since_ms = leader.sessions.led_since_ms().max(self.awaited_newer_ms);
+        let since_ms = leader.sessions.led_since_ms().max(self.awaited_missing_ms);
         let leases = (now_ms - since_ms) / leader.config.lease_ms;
         let may_report = |disk: &DiskId| {
             let owner = state.disks().get(disk).map(|disk| disk.peer);

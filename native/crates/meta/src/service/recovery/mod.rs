@@ -2,13 +2,14 @@
 //! independent recoveries that conflict (`docs/internals/formats/meta.md`, "Incarnations").
 
 mod inventory;
-mod newer_state;
+mod survey;
 
 use shoal_types::PeerId;
 
 pub use self::inventory::InventoryWait;
+pub use self::survey::{RecoveryBase, Survey};
 use crate::log_store::{LogError, LogStore};
-use crate::raft::{Fatal, RaftNode};
+use crate::raft::Fatal;
 use crate::service::context::Context;
 use crate::service::{MetaService, Now, Output, ServiceMessage};
 use shoal_state::{Branch, ClusterState};
@@ -20,11 +21,6 @@ pub struct Recovery {
     /// is older.
     superseded_by: u32,
     rival: Option<RivalRecovery>,
-    /// The highest incarnation that this peer has declined to follow.
-    declined: u32,
-    /// The state with all log entries at the time when this peer stepped down and closed its log. After
-    /// a restart, it may not know that the last ones were committed.
-    last_logged: Option<ClusterState>,
 }
 
 impl Recovery {
@@ -49,17 +45,8 @@ pub struct RivalRecovery {
 }
 
 impl<S: LogStore> MetaService<S> {
-    /// Returns the state from which a recovery on this peer would start, including uncommitted log
-    /// entries, and the last Raft term. Returns `None` if the peer has no state.
-    pub fn recovery_base(&self) -> Option<(ClusterState, u64)> {
-        let term = self.cx.replica.node.as_ref().map_or(0, RaftNode::term);
-        let mut newest = self.cx.replica.state_with_log(self.recovery.last_logged.as_ref())?;
-        newest.abandon_until(self.recovery.declined);
-        Some((newest, term))
-    }
-
     /// Processes a message from a peer that connected with an earlier incarnation. Such a peer may
-    /// only request the state or report a newer one; any other message is answered with `Superseded`.
+    /// only request the state; any other message is answered with `Superseded`.
     pub fn receive_from_old_incarnation(
         &mut self,
         from: PeerId,
@@ -69,9 +56,6 @@ impl<S: LogStore> MetaService<S> {
         self.cx.set_time(now);
         match (ServiceMessage::decode(bytes), self.state().map(ClusterState::incarnation)) {
             (Ok(ServiceMessage::Follow { request }), Some(_)) => self.on_follow(from, request),
-            (Ok(ServiceMessage::NewerState { newer }), Some(_)) => {
-                self.on_newer_state(from, newer)?
-            }
             // The sender has caught up since it connected. Two such peers would otherwise exchange
             // `Superseded` forever.
             (Ok(ServiceMessage::Superseded { incarnation }), Some(own)) if incarnation >= own => {
@@ -123,9 +107,6 @@ impl<S: LogStore> MetaService<S> {
     /// Stops voting and gives up the lease, so that nothing is served under the old incarnation.
     fn step_down(&mut self, to_incarnation: u32) {
         self.recovery.supersede(to_incarnation);
-        if let Some(node) = &self.cx.replica.node {
-            self.recovery.last_logged = node.state_with_log(self.cx.replica.follower.state());
-        }
         self.local_log.close(&mut self.cx);
         self.lease.invalidate();
     }

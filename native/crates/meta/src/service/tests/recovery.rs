@@ -1,13 +1,13 @@
 //! Tests of cluster recovery from one survivor, and of old voters that return afterwards.
 
 use shoal_state::hex::Hex;
-use shoal_state::{Applied, ClusterState, Command, ConfChange, fixture};
+use shoal_state::{Applied, ClusterState, Command, ConfChange, fixture, level};
 use shoal_types::{DiskId, PeerId, PolicyId};
 
 use super::cluster::TestCluster;
 use crate::log_store::DirLog;
-use crate::raft::bootstrap_recovered;
-use crate::service::{Output, ServiceMessage};
+use crate::raft::{Fatal, bootstrap_recovered};
+use crate::service::{Output, RecoveryBase, ServiceMessage};
 
 fn lost_two_of_three(seed: u64) -> TestCluster {
     let mut cluster = TestCluster::new(seed, 4);
@@ -22,7 +22,7 @@ fn lost_two_of_three(seed: u64) -> TestCluster {
 
 /// Recovers as the runtime does: stops the peer, writes the next incarnation and restarts it.
 fn recover(cluster: &mut TestCluster, survivor: u64) -> ClusterState {
-    let (state, term) =
+    let RecoveryBase { state, term, .. } =
         cluster.services[&survivor].recovery_base().expect("the survivor has a state");
     cluster.services.remove(&survivor);
     let (peer, now_ms) = (PeerId(survivor), cluster.now().wall_ms);
@@ -82,54 +82,66 @@ fn a_peer_that_never_voted_can_recover_the_cluster() {
     cluster.compare();
 }
 
-/// Recovers from peer 3, which has missed a new volume, and then starts peer 2, which has not.
-fn recovered_from_a_stale_survivor(seed: u64) -> TestCluster {
-    let mut cluster = TestCluster::new(seed, 3);
+/// Leaves the peers 3 and 4 without a quorum. Returns the last state, with a peer that they have missed.
+fn stale_survivors(seed: u64, level: u32) -> (TestCluster, ClusterState) {
+    let mut cluster = TestCluster::at_level(seed, 4, level);
     cluster.add_voter(2);
     cluster.add_voter(3);
     cluster.run_ms(6_000);
-    cluster.stop(3);
-    let (name, policy, labels) = ("missed".to_owned(), PolicyId(1), [].into());
-    cluster.ok(
-        2,
-        Command::CreateVolume {
-            name,
-            size_bytes: 4096,
-            block_size: 512,
-            policy,
-            labels,
-            shared: false,
-            key: None,
-        },
-    );
-    cluster.stop(1);
-    cluster.stop(2);
-    cluster.start(3);
+    cluster.known.insert(4, cluster.state(4).clone());
+    [3, 4].into_iter().for_each(|peer| cluster.stop(peer));
+    cluster.ok(2, Command::AddPeer { peer: fixture::new_peer(9) });
+    let newest = cluster.state(2).clone();
+    [1, 2].into_iter().for_each(|peer| cluster.stop(peer));
+    [3, 4].into_iter().for_each(|peer| cluster.start(peer));
+    (cluster, newest)
+}
+
+fn survey(cluster: &mut TestCluster, peer: u64) -> RecoveryBase {
+    let now = cluster.now();
+    cluster.services.get_mut(&peer).unwrap().begin_survey(now).unwrap();
+    cluster.collect(peer);
+    cluster.run_ms(3_000);
+    cluster.services[&peer].recovery_base().unwrap()
+}
+
+#[test]
+fn a_recovery_starts_from_the_newest_state_on_any_present_disk() {
+    for (owner, level) in [(3, level::NEWEST), (4, level::NEWEST), (4, level::FIRST)] {
+        let (mut cluster, newest) = stale_survivors(21, level);
+        assert!(survey(&mut cluster, 3).state.index() < newest.index());
+        cluster.services.get_mut(&owner).unwrap().record_disk_state(DiskId(owner), Some(&newest));
+        let base = survey(&mut cluster, 3);
+        assert_eq!(base.state.encode(), newest.encode());
+        assert_eq!(base.absent_peers, [1, 2, 5].map(PeerId));
+        assert_eq!(base.absent_disks, [1, 2, 7 - owner].map(DiskId));
+        recover(&mut cluster, 3);
+        cluster.run_until("the follower follows", all_recovered);
+        assert_eq!(cluster.state(4).peers().len(), 5);
+    }
+}
+
+#[test]
+fn the_state_of_another_recovery_is_ignored() {
+    let (mut cluster, newest) = stale_survivors(22, level::NEWEST);
     recover(&mut cluster, 3);
-    cluster.start(2);
-    cluster.run_until("the newer state is reported", |c| {
-        c.state(3).review().is_some_and(|review| review.newer.len() == 1)
-    });
-    cluster.run_ms(60_000);
-    assert_eq!(cluster.services[&2].declined_incarnation(), Some(2));
-    assert!(cluster.state(3).inventory().is_open, "nothing is served until the operator decides");
-    cluster
+    let rival = newest.recover_from(PeerId(2), fixture::key(78), 0);
+    let rival = rival.recover_from(PeerId(2), fixture::key(78), 1);
+    cluster.services.get_mut(&3).unwrap().record_disk_state(DiskId(3), Some(&rival));
+    assert_eq!(survey(&mut cluster, 3).state.incarnation(), 2);
 }
 
 #[test]
-fn a_newer_state_is_reported_and_can_be_adopted() {
-    let mut cluster = recovered_from_a_stale_survivor(21);
-    recover(&mut cluster, 2);
-    cluster.run_until("the first survivor follows", |c| c.state(3).incarnation() == 3);
-    assert!(cluster.state(3).volumes().volume_by_name("missed").is_some());
-}
-
-#[test]
-fn a_peer_with_a_newer_state_follows_once_the_recovery_is_finished() {
-    let mut cluster = recovered_from_a_stale_survivor(22);
-    cluster.ok(3, Command::FinishRecovery { findings: 1 });
-    cluster.run_until("it follows", all_recovered);
-    assert!(cluster.state(2).volumes().volume_by_name("missed").is_none());
+fn this_version_does_not_run_an_unfinished_recovery_of_the_first_release() {
+    let mut cluster = TestCluster::at_level(23, 1, level::FIRST);
+    let RecoveryBase { state, term, .. } = cluster.services[&1].recovery_base().unwrap();
+    cluster.stop(1);
+    level::act_as(level::FIRST);
+    let recovered = state.recover_from(PeerId(1), fixture::key(77), 0);
+    let mut log = DirLog::open(cluster.dirs[&1].clone(), recovered.cluster_id(), 1);
+    bootstrap_recovered(&mut log, &recovered, term).unwrap();
+    cluster.levels.clear();
+    assert!(matches!(cluster.try_start(1), Err(Fatal::UnfinishedRecovery)));
 }
 
 /// Otherwise it would commit different entries at used indexes, and its follower would not notice.
@@ -157,7 +169,7 @@ fn the_only_voter_with_a_rolled_back_log_waits_for_the_operator() {
     cluster.stop(1);
     cluster.dirs.insert(1, older);
     cluster.start(1);
-    let end = cluster.services[&2].recovery_base().unwrap().0;
+    let end = cluster.services[&2].recovery_base().unwrap().state;
     assert!(
         cluster.services[&1].is_log_older_than((1, end.index()), true),
         "its disks would show the rollback"
@@ -179,7 +191,7 @@ fn a_returning_disk_does_not_depose_the_only_voter() {
     let mut cluster = TestCluster::new(12, 2);
     cluster.stop(1);
     cluster.start(1);
-    let end = cluster.services[&1].recovery_base().unwrap().0.index();
+    let end = cluster.services[&1].node().unwrap().state_with_log().unwrap().index();
     let outlives =
         |c: &TestCluster, index, before| c.services[&1].is_log_older_than((1, index), before);
     assert!(!outlives(&cluster, end, true) && outlives(&cluster, end + 1, true));
@@ -305,7 +317,7 @@ fn lost_voters_yield_to_a_survivor_that_was_not_a_voter() {
 }
 
 #[test]
-fn uncommitted_entries_of_the_survivor_are_kept() {
+fn uncommitted_entries_of_the_survivor_are_dropped() {
     let mut cluster = TestCluster::new(5, 3);
     cluster.add_voter(2);
     cluster.add_voter(3);
@@ -314,9 +326,8 @@ fn uncommitted_entries_of_the_survivor_are_kept() {
     cluster.isolated = (1..=3).filter(|peer| *peer != leader).collect();
     cluster.propose(leader, Command::AddPeer { peer: fixture::new_peer(9) });
     let applied = cluster.state(leader).index();
-    let (state, _) = cluster.services[&leader].recovery_base().unwrap();
-    assert!(state.index() > applied);
-    assert!(state.peers().values().any(|peer| peer.name == "p9"));
+    let state = cluster.services[&leader].recovery_base().unwrap().state;
+    assert_eq!(state.index(), applied, "the lost voters may have committed something else");
 }
 
 /// The operator ran a recovery on both sides of a partition.
@@ -383,7 +394,7 @@ fn committed_state_takes_precedence_over_a_longer_log() {
     (1..=5).filter(|peer| ![old, left].contains(peer)).for_each(|peer| cluster.stop(peer));
     cluster.isolated.clear();
     cluster.run_until("it follows", |c| c.state(old).volumes().volume_by_name("decided").is_some());
-    let (base, _) = cluster.services[&old].recovery_base().unwrap();
+    let base = cluster.services[&old].recovery_base().unwrap().state;
     assert!(base.volumes().volume_by_name("decided").is_some(), "a committed volume was lost");
 }
 

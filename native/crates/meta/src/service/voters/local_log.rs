@@ -87,7 +87,10 @@ impl<S: LogStore> LocalLog<S> {
                 } else {
                     cx.replica.node = Some(node);
                 }
-                let newest = cx.replica.node.as_ref().and_then(|_| cx.replica.state_with_log(None));
+                let newest = cx.replica.node.as_ref().and_then(|node| {
+                    let cached = cx.replica.follower.state().cloned();
+                    node.state_with_log().into_iter().chain(cached).max_by_key(ClusterState::index)
+                });
                 let alone = newest.filter(|state| state.voters().is_only(cx.config.peer));
                 self.sole_voter_end =
                     alone.map(|state| (u64::from(state.incarnation()), state.index()));

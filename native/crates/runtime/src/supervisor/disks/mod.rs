@@ -7,6 +7,7 @@
 mod discovery;
 mod failed_stores;
 mod health;
+mod late_disks;
 mod log_device;
 mod media;
 mod medium_watch;
@@ -97,6 +98,8 @@ pub enum DiskEvent {
         disk: DiskId,
         succeeded: bool,
     },
+    /// The read barrier for the stores that wait for a state has ended, with success or not.
+    StateConfirmed(bool),
     MediumChecked(MediumCheck),
     ResizeEnded(Box<Resize>),
     PurgeReported(PurgeResult),
@@ -188,6 +191,7 @@ impl Disks {
             DiskEvent::DownProposed { disk, succeeded } => {
                 self.health.on_proposed(disk, succeeded, &self.stores);
             }
+            DiskEvent::StateConfirmed(is_ok) => self.backup.on_confirmed(is_ok, &self.stores),
             DiskEvent::MediumChecked(check) => self.on_medium_checked(&check),
             DiskEvent::ResizeEnded(resize) => {
                 if let Some((disk, size_bytes)) = self.resizes.finish(*resize, &mut self.stores) {
@@ -426,6 +430,11 @@ impl Disks {
     /// The store has listed its volumes.
     pub fn on_contents(&mut self, disk: DiskId, contents: BTreeSet<VolumeId>) {
         self.purges.on_contents(disk, contents, &self.stores);
+    }
+
+    /// The store waits for a current cluster state.
+    pub fn on_state_wanted(&mut self, disk: DiskId) {
+        self.backup.on_wanted(disk);
     }
 
     /// The store has no room for the backup of the cluster state.

@@ -416,7 +416,6 @@ impl Provisioner {
             let done = move |result| ProvisionEvent::Adopted { found, responder, result };
             return self.context.propose(command, done);
         }
-        self.warn_of_newer_state(&found);
         if let Err(error) = self.context.files.add_disk(disk, &found.path) {
             return responder.answer(Err(io_error(error)));
         }
@@ -430,23 +429,6 @@ impl Provisioner {
             reply,
             stores,
         );
-    }
-
-    /// Records an event if the disk has a newer backup than the one the cluster was restored from.
-    fn warn_of_newer_state(&self, found: &DiskBackup) {
-        let Ok(backup) = &found.state else { return };
-        let restored = self.context.meta.read(|s| (s.incarnation(), s.restored().index));
-        let Some((incarnation, index)) = restored else { return };
-        if backup.incarnation() + 1 != incarnation || backup.index() <= index {
-            return;
-        }
-        let disk = found.identity.disk;
-        let message = format!(
-            "{disk} has a newer cluster state (index {}) than the one that the cluster was \
-             restored from ({index}): the changes between them are lost",
-            backup.index()
-        );
-        self.context.record_disk_event(disk, Severity::Warn, "newer_state_seen", message);
     }
 
     // Removing.

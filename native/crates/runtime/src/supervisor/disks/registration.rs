@@ -19,9 +19,9 @@ use std::sync::mpsc::{SyncSender, channel};
 
 use shoal_meta::hex::StoreUuid;
 use shoal_meta::local;
-use shoal_meta::state::{ClusterState, Command, Fault, HeldLayers, Rejection, Severity};
+use shoal_meta::state::{ClusterState, Command, Rejection, Severity};
 use shoal_store::MapOrder;
-use shoal_types::{DiskId, LayerId, PgEpoch, PgId};
+use shoal_types::{DiskId, PgId};
 use shoal_wire::hello::Purpose;
 
 use super::discovery::{Duplicates, identity_of};
@@ -59,8 +59,6 @@ pub enum Verdict {
 pub struct Restrictions {
     /// The PGs whose replicas on this store must not be used.
     pub unfit_pgs: Vec<PgId>,
-    /// The layers that a recovered cluster uses differently (docs/internals/snapshots.md, rule S16).
-    pub layers_to_reset: Vec<LayerId>,
 }
 
 /// A store that has made its first write, and waits for its [`Restrictions`].
@@ -71,7 +69,6 @@ pub struct Announcement {
     pub position: u64,
     /// Whether its verdict was [`Verdict::Fit`].
     pub is_fit: bool,
-    pub layers: HeldLayers,
     pub reply: Reply<Restrictions>,
 }
 
@@ -86,8 +83,6 @@ pub enum RegistrationError {
     LostWrites(SourceError),
     #[error("the peers that have its data are just coming back")]
     SourcesReturning,
-    #[error("it has newer data than the recovered cluster, and is left unchanged: shoal status")]
-    Withheld,
 }
 
 impl RegistrationError {
@@ -139,15 +134,9 @@ pub enum Suspect {
 
 /// The requests of store threads, and the results of the steps that serve them.
 pub enum RegistrationEvent {
-    /// Request: decide whether the store can be trusted. `epochs` are those of its complete
-    /// replicas, and `backup` is the version of the cluster state on the disk.
-    Verify {
-        candidate: Candidate,
-        path: String,
-        epochs: Vec<(PgId, PgEpoch)>,
-        layers: HeldLayers,
-        backup: Option<MapOrder>,
-    },
+    /// Request: decide whether the store can be trusted. `backup` is the version of the cluster
+    /// state on the disk.
+    Verify { candidate: Candidate, path: String, backup: Option<MapOrder> },
     /// Request: propose `command`, which lists the store's replicas after a cluster recovery.
     ReportInventory { command: Command, reply: Reply<()> },
     /// Request: record the log position after the store's first write.
@@ -209,11 +198,11 @@ pub(super) fn handle(
     use RegistrationEvent as E;
     let mut registrar = Registrar { context, stores };
     match event {
-        E::Verify { candidate, path, epochs, layers, backup } => {
+        E::Verify { candidate, path, backup } => {
             if backup.is_some_and(|backup| backups.is_newer_than_log(candidate.disk, backup)) {
                 return candidate.answer(Ok(Verdict::HasNewerState));
             }
-            registrar.verify(candidate, path, epochs, layers);
+            registrar.verify(candidate, path);
         }
         E::Returned { candidate, was_complete, result } => match result {
             Ok(Ok(_)) => registrar.query_position(candidate, was_complete),
@@ -227,9 +216,6 @@ pub(super) fn handle(
         }
         E::InventoryReported { reply, result } => match result {
             Ok(Ok(_)) => answer(&reply, Ok(())),
-            Ok(Err(Rejection::Invalid { fault: Fault::Held, .. })) => {
-                answer(&reply, Err(RegistrationError::Withheld));
-            }
             other => answer(&reply, Err(RegistrationError::proposal("report its replicas", other))),
         },
         E::Announce(store) => {
@@ -268,20 +254,14 @@ struct Registrar<'a> {
 
 impl Registrar<'_> {
     /// If the cluster was restored from its disks without this one, the disk is returned first.
-    /// Which replicas are valid depends on the epochs that this store had installed.
-    fn verify(
-        &self,
-        candidate: Candidate,
-        path: String,
-        epochs: Vec<(PgId, PgEpoch)>,
-        layers: HeldLayers,
-    ) {
+    fn verify(&self, candidate: Candidate, path: String) {
         let (disk, store) = (candidate.disk, candidate.uuid);
         if self.context.meta.read(|state| state.restored().missing.contains(&disk)) != Some(true) {
             return self.query_position(candidate, false);
         }
         let Some(peer) = self.context.peer_id() else { return };
         let was_complete = self.is_complete(disk);
+        let (epochs, layers) = Default::default();
         let command = Command::ReturnDisk { disk, store, peer, path, epochs, layers };
         self.context.propose(command, move |result| RegistrationEvent::Returned {
             candidate,
@@ -340,10 +320,10 @@ impl Registrar<'_> {
             Ok(Err(Rejection::Stale { .. })) if !store.is_fit => {}
             other => return Err(RegistrationError::proposal("announce the store", other)),
         }
-        let restrictions = self.context.meta.read(|state| Restrictions {
-            unfit_pgs: local::invalid_replicas(state, store.disk),
-            layers_to_reset: local::layers_to_reset(state, &store.layers),
-        });
+        let restrictions = self
+            .context
+            .meta
+            .read(|state| Restrictions { unfit_pgs: local::invalid_replicas(state, store.disk) });
         restrictions.ok_or(RegistrationError::NoCluster)
     }
 

@@ -1,7 +1,7 @@
-//! The backup of the cluster state on every disk, from which a cluster is restored when the
-//! directories of all peers are lost. [`StateBackup`] sends the state to the stores after changes
-//! and at shutdown, and [`read`] reads it back. The state contains no key in the clear. On an encrypted
-//! disk, it is sealed with the cluster key (docs/internals/encryption.md, rule K7).
+//! The backup of the cluster state on every disk, from which a cluster is recovered. [`StateBackup`]
+//! sends the state to a store that waits for it (docs/internals/protocol.md, rule 37), and to all stores
+//! after changes and at shutdown. [`read`] reads it back. The state contains no key in the clear. On an
+//! encrypted disk, it is sealed with the cluster key (docs/internals/encryption.md, rule K7).
 
 use std::cell::LazyCell;
 use std::collections::{HashMap, HashSet};
@@ -9,11 +9,13 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use shoal_keys::Key;
 use shoal_meta::codec::DecodeError;
 use shoal_meta::hex::{Hex, KeyId};
+use shoal_meta::local::SavedState;
 use shoal_meta::state::{ClusterState, Severity};
 use shoal_store::layout::{CELL_BYTES, Layout};
 use shoal_store::{Identity, MapHeader, MapOrder, MapRefused, Probe, SlotHeader};
@@ -21,14 +23,14 @@ use shoal_types::DiskId;
 use shoal_types::buffer::AlignedBuf;
 use tracing::warn;
 
-use super::Stores;
 use super::media::describe;
+use super::{DiskEvent, Stores};
 use crate::disk::{DiskFile, probe_disk};
 use crate::os::{clock, random};
 use crate::supervisor::Context;
-use crate::threads::store::StoreMessage;
+use crate::threads::store::{StateToSave, StoreMessage};
 
-/// The shortest interval between two backups.
+/// The shortest interval between two backups for which no store waits.
 const MIN_INTERVAL_MS: u64 = 2_000;
 /// The limit on the average write rate per disk, which makes backups of a large state rarer.
 const BYTES_PER_MS: u64 = 1_024;
@@ -49,6 +51,10 @@ pub(super) struct StateBackup {
     unopened: HashSet<DiskId>,
     /// The last refusal of each disk, for as long as it applies.
     refusals: HashMap<DiskId, MapRefused>,
+    /// The stores that wait for the next read barrier.
+    wanted: HashSet<DiskId>,
+    /// Those that wait for the barrier in flight, if there is one.
+    confirming: Option<HashSet<DiskId>>,
 }
 
 impl StateBackup {
@@ -60,6 +66,8 @@ impl StateBackup {
             next_refresh_ms: 0,
             unopened: HashSet::new(),
             refusals: HashMap::new(),
+            wanted: HashSet::new(),
+            confirming: None,
         }
     }
 
@@ -72,6 +80,34 @@ impl StateBackup {
         self.sent = MapOrder::default();
         self.unopened.remove(&disk);
         self.refusals.remove(&disk);
+        self.wanted.remove(&disk);
+        self.confirming.iter_mut().for_each(|disks| _ = disks.remove(&disk));
+    }
+
+    /// A store waits for a current state.
+    pub fn on_wanted(&mut self, disk: DiskId) {
+        self.wanted.insert(disk);
+        self.confirm();
+    }
+
+    fn confirm(&mut self) {
+        if self.confirming.is_none() && !self.wanted.is_empty() {
+            self.confirming = Some(std::mem::take(&mut self.wanted));
+            self.context.barrier(|result| DiskEvent::StateConfirmed(result.is_ok()));
+        }
+    }
+
+    /// The read barrier has ended. Stores that still get no state are served by a later tick.
+    pub fn on_confirmed(&mut self, has_succeeded: bool, stores: &Stores) {
+        let mut waiting = self.confirming.take().unwrap_or_default();
+        waiting.retain(|disk| stores.running().any(|(running, _)| running == *disk));
+        if has_succeeded {
+            self.send(stores, &mut waiting, true);
+        }
+        if waiting.is_empty() {
+            self.confirm();
+        }
+        self.wanted.extend(waiting);
     }
 
     /// Returns whether this peer is the only voter and its consensus log is older than the backup
@@ -82,6 +118,7 @@ impl StateBackup {
 
     /// Writes a backup if one is due.
     pub fn tick(&mut self, stores: &Stores) {
+        self.confirm();
         let now_ms = clock::now_ms();
         if now_ms < self.next_allowed_ms || stores.is_empty() {
             return;
@@ -94,28 +131,47 @@ impl StateBackup {
 
     /// Sends the current state to every running store.
     pub fn write(&mut self, stores: &Stores) {
-        let encode = |state: &ClusterState| (version_of(state), state.encode_for_disk());
-        let Some((order, body)) = self.context.meta.read(encode) else { return };
-        let (now_ms, body) = (clock::now_ms(), Bytes::from(body));
+        let mut disks = stores.running().map(|(disk, _)| disk).collect();
+        let Some((order, bytes)) = self.send(stores, &mut disks, false) else { return };
+        let now_ms = clock::now_ms();
         self.sent = order;
-        self.next_allowed_ms = now_ms + MIN_INTERVAL_MS.max(body.len() as u64 / BYTES_PER_MS);
+        self.next_allowed_ms = now_ms + MIN_INTERVAL_MS.max(bytes / BYTES_PER_MS);
         self.next_refresh_ms = now_ms + REFRESH_INTERVAL_MS;
         self.refusals.retain(|_, refusal| match *refusal {
             MapRefused::NoRegion => true,
-            MapRefused::TooLarge { max_bytes, .. } => body.len() as u64 > max_bytes,
+            MapRefused::TooLarge { max_bytes, .. } => bytes > max_bytes,
         });
-        let is_encrypted = |disk| {
-            let has_key = |state: &ClusterState| Some(state.disks().get(&disk)?.key.is_some());
-            self.context.meta.read(has_key).flatten().unwrap_or(true)
-        };
+    }
+
+    /// Sends the state to the stores on `disks`, and removes those that got it from the set. Returns its
+    /// version and its size in bytes.
+    fn send(
+        &self,
+        stores: &Stores,
+        disks: &mut HashSet<DiskId>,
+        is_current: bool,
+    ) -> Option<(MapOrder, u64)> {
+        let copy = |state: &ClusterState| SavedState::may_save(state).then(|| state.clone());
+        let state = self.context.meta.read(copy)??;
+        let (order, summary) = (version_of(&state), Arc::new(SavedState::of(&state)));
+        let body = Bytes::from(state.encode_for_disk());
         let sealed = LazyCell::new(|| self.seal(&body));
-        for (disk, store) in stores.running() {
-            match if is_encrypted(disk) { sealed.clone() } else { Some(body.clone()) } {
-                Some(body) => store.send(StoreMessage::SaveMap { order, body }),
-                // This peer reports the key once it has it, which changes the state.
-                None => warn!(%disk, "the backup of the cluster state waits for the cluster key"),
+        disks.retain(|&disk| {
+            if stores.get(disk).is_none_or(|entry| entry.predates(state.incarnation())) {
+                return true;
             }
-        }
+            let is_encrypted = state.disks().get(&disk).is_none_or(|disk| disk.key.is_some());
+            let Some(body) = (if is_encrypted { sealed.clone() } else { Some(body.clone()) })
+            else {
+                // This peer reports the key once it has it, which changes the state.
+                warn!(%disk, "the backup of the cluster state waits for the cluster key");
+                return true;
+            };
+            let state = StateToSave { order, body, summary: summary.clone(), is_current };
+            stores.send(disk, StoreMessage::SaveMap(state));
+            false
+        });
+        Some((order, body.len() as u64))
     }
 
     fn seal(&self, body: &[u8]) -> Option<Bytes> {

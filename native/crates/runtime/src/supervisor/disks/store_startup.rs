@@ -20,10 +20,11 @@ use shoal_store::{
 };
 use shoal_types::buffer::BufferPool;
 use shoal_types::cipher::Cipher;
-use shoal_types::{DiskId, LayerId, PgEpoch, PgId};
+use shoal_types::{DiskId, LayerId, PgId};
 
 use super::DiskEvent;
 use super::discovery::DiskSearch;
+use super::late_disks::DiskState;
 use super::registration::{
     Announcement, Candidate, Reformat, RegistrationEvent, Reply, Restrictions, Verdict,
 };
@@ -36,6 +37,7 @@ use crate::os::clock;
 use crate::ring::Tag;
 use crate::ring::{Mailbox, Reactor, Sender, mailbox};
 use crate::supervisor::{Event, EventSender, Keyring};
+use crate::threads::meta::MetaHandle;
 use crate::threads::store::{
     self as store_thread, DirectReads, PeerThrottle, StoreMessage, StoreParts, StoreThread,
 };
@@ -53,6 +55,7 @@ pub(super) struct StoreStartup {
     pub keys: Arc<Keyring>,
     pub log_marks: LogMarks,
     pub events: EventSender,
+    pub meta: MetaHandle,
     pub book: Arc<AddressBook>,
     pub dialer: Arc<Dialer>,
     /// The other running stores of this peer.
@@ -148,7 +151,8 @@ impl StoreStartup {
     fn register(&self, path: &Path, recovered: UnregisteredStore) -> Option<RegisteredStore> {
         let disk = self.disk;
         let UnregisteredStore { file, found, figures, mut reactor } = recovered;
-        let is_fit = match self.fetch_verdict(path, &found)? {
+        let saved = DiskState::read((disk, &file), found.saved_map(), &self.keys.all(), &self.meta);
+        let is_fit = match self.fetch_verdict(path, &found, &saved)? {
             Verdict::Fit => true,
             Verdict::Unfit => false,
             Verdict::NeedsReformat => {
@@ -184,23 +188,20 @@ impl StoreStartup {
 
         let uuid = Hex(store.identity().store_uuid);
         let position = store.log_position();
-        let layers = HeldLayers::of(&member_state(&store, vec![]));
         let restrictions = self.call(|reply| {
-            RegistrationEvent::Announce(Announcement {
-                disk,
-                uuid,
-                position,
-                is_fit,
-                layers,
-                reply,
-            })
+            RegistrationEvent::Announce(Announcement { disk, uuid, position, is_fit, reply })
         })?;
         Some(RegisteredStore { file, store, figures, reactor, is_fit, restrictions })
     }
 
     /// Asks the cluster whether the store can be trusted. After a cluster recovery, the store first
     /// reports its replicas, so that each PG continues from the best ones.
-    fn fetch_verdict(&self, path: &Path, found: &RecoveredStore) -> Option<Verdict> {
+    fn fetch_verdict(
+        &self,
+        path: &Path,
+        found: &RecoveredStore,
+        saved: &DiskState,
+    ) -> Option<Verdict> {
         let disk = self.disk;
         let uuid = found.identity().store_uuid;
         let position = found.log_position();
@@ -210,15 +211,18 @@ impl StoreStartup {
         let verify = |reply| RegistrationEvent::Verify {
             candidate: Candidate { disk, uuid: store, position, lost_writes, reply },
             path: path.display().to_string(),
-            epochs: replica_epochs(found),
-            layers: HeldLayers::of(&held),
             backup: found.saved_map(),
         };
+        let check =
+            || saved.check(&self.meta).map_err(|why| self.report_lost(why, Retry::Soon)).ok();
+        check()?;
         let verdict = self.call(verify)?;
         if !matches!(verdict, Verdict::NeedsInventory) {
             return Some(verdict);
         }
 
+        // This peer may only just have learned of the recovery.
+        check()?;
         let replicas = held.replicas(|pg| found.newest_stamp(pg));
         let layers = HeldLayers::of(&held);
         let command = Command::ReportReplicas {
@@ -248,15 +252,11 @@ impl StoreStartup {
         inbox: Mailbox<StoreMessage>,
     ) {
         let RegisteredStore { file, store, figures, reactor, is_fit, restrictions } = registered;
-        let Restrictions { unfit_pgs, layers_to_reset } = restrictions;
+        let Restrictions { unfit_pgs } = restrictions;
         let disk = self.disk;
         let state = member_state(&store, unfit_pgs);
-        let mut deleted_layers: HashSet<_> =
+        let deleted_layers: HashSet<_> =
             state.deleted_layers.iter().map(|(_, layer)| *layer).collect();
-        for layer in layers_to_reset {
-            deleted_layers.remove(&layer);
-            sender.send(StoreMessage::ResetLayer(layer));
-        }
         let position = Arc::new(AtomicU64::new(store.log_position()));
         let pgs = state.pgs.clone();
         let file = Arc::new(file);
@@ -391,13 +391,6 @@ pub(super) fn recover(
 
 fn is_blank(file: &DiskFile) -> bool {
     probe_disk(file).is_ok_and(|found| matches!(found, Probe::Empty | Probe::Unfinished))
-}
-
-/// Returns the epoch of each complete replica. A store also has epochs for PGs that it has dropped
-/// or was still joining, but those are not replicas, however recent they are.
-fn replica_epochs(store: &Store) -> Vec<(PgId, PgEpoch)> {
-    let replicas = member_state(store, vec![]).replicas(|_| PgEpoch::ZERO);
-    replicas.into_iter().filter(|r| !r.is_partial).map(|r| (r.pg, r.until)).collect()
 }
 
 /// Extracts the durable state that the engine's member starts from.

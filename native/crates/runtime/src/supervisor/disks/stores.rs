@@ -36,9 +36,8 @@ use crate::threads::store::{PeerThrottle, PolicyWidth, StoreMessage, ThrottleSet
 
 /// The longest wait for the threads of closing stores.
 const CLOSE_TIMEOUT_MS: u64 = 3_000;
-/// How old a view must be before a store drops a PG that the view excludes it from. The disks back
-/// up the cluster state every two seconds, and a state that is restored from them must not name a
-/// member that has dropped its replica.
+/// How old a view must be before a store drops a PG that the view excludes it from. Until then, a
+/// cluster that is recovered without the PG's new members can still continue from the replica.
 const DEPARTED_PG_GRACE_MS: u64 = 60_000;
 
 /// The mailboxes of the open stores, for threads other than the supervisor.
@@ -174,6 +173,7 @@ impl Stores {
             keys: self.context.keys.clone(),
             log_marks: self.context.files.log_marks(),
             events: self.context.events.clone(),
+            meta: self.context.meta.clone(),
             book: self.context.book.clone(),
             dialer: self.context.dialer.clone(),
             local_stores: others.map(|(other, sender)| (other, sender.clone())).collect(),
@@ -404,12 +404,8 @@ impl Stores {
         }
     }
 
-    /// Frees the space of the PGs that have moved away from a store. The state of an unfinished recovery
-    /// may merely have missed that they moved here.
+    /// Frees the space of the PGs that have moved away from a store.
     pub(super) fn drop_departed_pgs(&mut self) {
-        if self.context.meta.read(|state| state.review().is_none()) != Some(true) {
-            return;
-        }
         let now_ms = clock::now_ms();
         for entry in self.entries.values_mut() {
             let Some(sender) = entry.sender().cloned() else { continue };

@@ -1,6 +1,7 @@
 //! `cluster.recover_from_disks`: restores the cluster from the newest backup on the given disks.
-//! This peer becomes the only member of a new incarnation. The request is only valid on a peer that
-//! belongs to no cluster, because a member recovers from its own state.
+//! A peer that belongs to no cluster becomes the only member of a new incarnation. A member may only
+//! name disks that stay closed because a recovery has missed their state (docs/internals/protocol.md,
+//! rule 39), and then repeats that recovery from it.
 
 use std::path::PathBuf;
 
@@ -10,13 +11,14 @@ use shoal_meta::hex::Hex;
 use shoal_meta::local;
 use shoal_meta::log_store::{DirLog, FsDir};
 use shoal_meta::raft::bootstrap_recovered;
+use shoal_meta::service::RecoveryBase;
 use shoal_meta::state::{ClusterState, NewPeer};
 use shoal_types::PeerId;
 
-use super::{RecoveryEvent, backup_selection};
+use super::{RecoveryEvent, backup_selection, quorum_loss};
 use crate::os::clock;
 use crate::supervisor::disks::state_backup::{self, BackupError, DiskBackup, version_of};
-use crate::supervisor::errors::{internal_error, io_error, meta_error, rejected};
+use crate::supervisor::errors::{internal_error, io_error, meta_error, no_cluster, rejected};
 use crate::supervisor::keys::requests as keys;
 use crate::supervisor::membership::credentials;
 use crate::supervisor::peer_files::generate_key;
@@ -45,6 +47,35 @@ impl DiskScan {
         scan
     }
 
+    /// Returns the newest state, and its description for the operator.
+    fn select(
+        &self,
+        request: &params::RestoreClusterParams,
+    ) -> Result<(&ClusterState, reply::RestoredCluster), ControlError> {
+        let state = backup_selection::choose_to_restore(&self.found).map_err(|error| {
+            let message = [&[error.to_string()], &self.unreadable[..]].concat().join("; ");
+            ControlError::new(ErrorCode::Refused, message)
+        })?;
+        quorum_loss::check_finished(state)?;
+        if !request.without_keys {
+            self.check_keys(state)?;
+        }
+        if !request.dry_run && request.name.as_deref() != Some(state.name()) {
+            let message = format!("these disks belong to the cluster named {}", state.name());
+            return Err(ControlError::bad_request(message));
+        }
+        Ok((state, backup_selection::summarize(&self.found, state, &self.unreadable)))
+    }
+
+    /// Stores the keys that `state` uses in this peer's directory.
+    fn store_keys(&self, context: &Context, state: &ClusterState) -> Result<(), ControlError> {
+        let is_used = |key: &&Key| state.keys().in_use().any(|id| id.0 == key.id());
+        for key in self.keys.iter().filter(is_used) {
+            context.keys.store(key.clone()).map_err(io_error)?;
+        }
+        Ok(())
+    }
+
     /// Checks that the keys open the newest state, and the volumes and disks of `state`.
     fn check_keys(&self, state: &ClusterState) -> Result<(), ControlError> {
         let hides_newer = |error: &&BackupError| error.hides_newer_than(version_of(state));
@@ -70,10 +101,13 @@ pub fn start(
     request: params::RestoreClusterParams,
     responder: Responder<reply::RestoredCluster>,
 ) {
-    if context.peer_id().is_some() {
-        let message = "this peer belongs to a cluster and has its state: use 'shoal cluster \
-                       recover' without --from-disks";
-        return responder.answer(Err(ControlError::new(ErrorCode::Exists, message)));
+    let me = context.peer_id();
+    let has_unreported = |state: &ClusterState| {
+        let unreported = state.inventory().unreported.iter();
+        unreported.filter_map(|id| state.disks().get(id)).any(|disk| Some(disk.peer) == me)
+    };
+    if me.is_some() && context.meta.read(has_unreported) != Some(true) {
+        return responder.answer(Err(has_own_state()));
     }
     let keys = match request.keys.iter().map(keys::parse).collect::<Result<Vec<_>, _>>() {
         Ok(given) => [given, context.keys.all()].concat(),
@@ -85,35 +119,51 @@ pub fn start(
     });
 }
 
+fn has_own_state() -> ControlError {
+    let message = "this peer belongs to a cluster and has its state: use 'shoal cluster recover' \
+                   without --from-disks";
+    ControlError::new(ErrorCode::Exists, message)
+}
+
+/// On a member: returns the state of a disk that stays closed, as the base of another recovery.
+pub(super) fn select_newer(
+    context: &Context,
+    request: &params::RestoreClusterParams,
+    scan: &DiskScan,
+) -> Result<(RecoveryBase, reply::RestoredCluster), ControlError> {
+    let (state, summary) = scan.select(request)?;
+    let own = context.meta.shared().recovery_base().ok_or_else(no_cluster)?;
+    let is_closed =
+        |disk: &DiskBackup| own.state.check_late_disk(disk.identity.disk, state).is_err();
+    if own.state.cluster_id() != state.cluster_id() || !scan.found.iter().any(is_closed) {
+        return Err(has_own_state());
+    }
+    quorum_loss::check_membership(context, state)?;
+    if !request.dry_run {
+        scan.store_keys(context, state)?;
+    }
+    let mut state = state.clone();
+    state.abandon_until(own.state.incarnation());
+    Ok((RecoveryBase { state, ..own }, summary))
+}
+
+/// On a peer that belongs to no cluster: restores the cluster.
 pub(super) fn on_disks_read(
     context: &Context,
     request: &params::RestoreClusterParams,
     responder: Responder<reply::RestoredCluster>,
     scan: &DiskScan,
 ) -> Followup {
-    let state = match backup_selection::choose_to_restore(&scan.found) {
-        Ok(state) => state,
-        Err(error) => {
-            let message = [&[error.to_string()], &scan.unreadable[..]].concat().join("; ");
-            responder.answer(Err(ControlError::new(ErrorCode::Refused, message)));
-            return Followup::None;
-        }
+    let (state, summary) = match scan.select(request) {
+        Ok(selected) => selected,
+        Err(error) => return super::answer(responder, Err(error)),
     };
-    if let (Err(error), false) = (scan.check_keys(state), request.without_keys) {
-        responder.answer(Err(error));
-        return Followup::None;
-    }
-    let summary = backup_selection::summarize(&scan.found, state, &scan.unreadable);
     if request.dry_run {
-        responder.answer(Ok(summary));
-        return Followup::None;
+        return super::answer(responder, Ok(summary));
     }
     match restore(context, request, state, scan) {
         Ok(peer) => Followup::reconcile_then(RecoveryEvent::Entered { responder, summary, peer }),
-        Err(error) => {
-            responder.answer(Err(error));
-            Followup::None
-        }
+        Err(error) => super::answer(responder, Err(error)),
     }
 }
 
@@ -125,10 +175,6 @@ fn restore(
     backup: &ClusterState,
     scan: &DiskScan,
 ) -> Result<PeerId, ControlError> {
-    if request.name.as_deref() != Some(backup.name()) {
-        let message = format!("these disks belong to the cluster named {}", backup.name());
-        return Err(ControlError::bad_request(message));
-    }
     let files = &context.files;
     let identity = files.identity().map_err(internal_error)?;
     let authority = generate_key().map_err(internal_error)?;
@@ -147,9 +193,7 @@ fn restore(
     // Files from an interrupted `cluster init` or restore belong to no cluster.
     files.forget_cluster().map_err(io_error)?;
     files.replace_authority(&authority).map_err(internal_error)?;
-    for key in scan.keys.iter().filter(|key| state.keys().in_use().any(|id| id.0 == key.id())) {
-        context.keys.store(key.clone()).map_err(io_error)?;
-    }
+    scan.store_keys(context, &state)?;
     let dir = FsDir::open(files.meta_dir()).map_err(io_error)?;
     let mut log = DirLog::open(dir, state.cluster_id(), me.0);
     bootstrap_recovered(&mut log, &state, 0).map_err(io_error)?;

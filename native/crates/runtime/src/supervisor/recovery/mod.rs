@@ -1,13 +1,15 @@
 //! Disaster recovery, which starts a new incarnation of the cluster on this peer at the operator's
-//! request. [`quorum_loss`] continues from this peer's state after a majority of the voters is
-//! permanently lost. [`from_disks`] continues from the backups on the disks after the directories
-//! of all peers are lost. Neither keeps state between events.
+//! request. [`quorum_loss`] continues from the newest state of the present peers and disks after a
+//! majority of the voters is permanently lost. [`from_disks`] continues from the newest state of the
+//! given disks. Neither keeps state between events.
 
 pub mod backup_selection;
 pub mod from_disks;
 pub mod quorum_loss;
 
-use shoal_control::{Responder, params, reply};
+use serde::Serialize;
+use shoal_control::{ControlError, Responder, params, reply};
+use shoal_meta::service::RecoveryBase;
 use shoal_types::PeerId;
 
 use super::disks::Disks;
@@ -21,6 +23,7 @@ pub enum RecoveryEvent {
     QuorumTested {
         responder: Responder<reply::RecoveredCluster>,
         has_rival: bool,
+        dry_run: bool,
         result: Result<(), MetaError>,
         voters: Vec<reply::VoterAnswer>,
     },
@@ -52,18 +55,31 @@ pub fn handle(
     devices: &mut impl HeadObserver,
     disks: &mut Disks,
 ) -> Followup {
+    let member = Member { context, heads, devices, disks };
     match event {
-        RecoveryEvent::QuorumTested { responder, has_rival, result, voters } => {
-            if let Err(error) = quorum_loss::check(context, has_rival, &result, &voters) {
-                responder.answer(Err(error));
-                return Followup::None;
+        RecoveryEvent::QuorumTested { responder, has_rival, dry_run, result, voters } => {
+            let checked = quorum_loss::check(context, has_rival, &result, &voters);
+            match checked.and_then(|()| quorum_loss::survey(context)) {
+                Ok((base, summary)) if !dry_run => member.recover(base, responder, |incarnation| {
+                    reply::RecoveredCluster { incarnation, ..summary }
+                }),
+                other => answer(responder, other.map(|(_, summary)| summary)),
             }
-            heads.fence_all(devices);
-            quorum_loss::recover(context, responder, disks);
-            Followup::Exit
+        }
+        RecoveryEvent::DisksRead { request, responder, scan } if context.peer_id().is_none() => {
+            from_disks::on_disks_read(context, &request, responder, &scan)
         }
         RecoveryEvent::DisksRead { request, responder, scan } => {
-            from_disks::on_disks_read(context, &request, responder, &scan)
+            match from_disks::select_newer(context, &request, &scan) {
+                Ok((base, summary)) if !request.dry_run => {
+                    member.recover(base, responder, |incarnation| reply::RestoredCluster {
+                        incarnation,
+                        peer_id: context.peer_id(),
+                        ..summary
+                    })
+                }
+                other => answer(responder, other.map(|(_, summary)| summary)),
+            }
         }
         RecoveryEvent::Entered { responder, summary, peer } => {
             context.barrier(move |result| {
@@ -81,4 +97,35 @@ pub fn handle(
             Followup::None
         }
     }
+}
+
+/// The components of a peer that recovers the cluster to which it belongs.
+struct Member<'a, D> {
+    context: &'a Context,
+    heads: &'a mut Heads,
+    devices: &'a mut D,
+    disks: &'a mut Disks,
+}
+
+impl<D: HeadObserver> Member<'_, D> {
+    /// Begins the incarnation that follows `base`. `reply` is given its number.
+    fn recover<T: Serialize>(
+        self,
+        base: RecoveryBase,
+        responder: Responder<T>,
+        reply: impl FnOnce(u32) -> T,
+    ) -> Followup {
+        if let Err(error) = quorum_loss::preflight(self.context, &base.state) {
+            return answer(responder, Err(error));
+        }
+        self.heads.fence_all(self.devices);
+        // This waits until the reply is written, which the exit would not.
+        responder.answer_and_flush(quorum_loss::recover(self.context, base, self.disks).map(reply));
+        Followup::Exit
+    }
+}
+
+fn answer<T: Serialize>(responder: Responder<T>, result: Result<T, ControlError>) -> Followup {
+    responder.answer(result);
+    Followup::None
 }

@@ -1,8 +1,9 @@
 //! `cluster.recover`: makes this peer the only voter of a new incarnation. Only the operator can
 //! know that the other voters are permanently gone, and the request is refused while they answer.
 //!
-//! The heads are fenced, consensus and the stores stop, and the new state is written. The process
-//! then exits, and its next start belongs to the new incarnation.
+//! The recovery starts from the newest committed state of all present peers and disks
+//! (docs/internals/protocol.md, rule 38). The heads are fenced, consensus and the stores stop, and the
+//! new state is written. The process then exits, and its next start belongs to the new incarnation.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -12,7 +13,8 @@ use std::sync::mpsc::sync_channel;
 use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
 use shoal_meta::hex::Hex;
 use shoal_meta::log_store::{DirLog, FsDir};
-use shoal_meta::raft::bootstrap_recovered;
+use shoal_meta::raft::{Fatal, bootstrap_recovered};
+use shoal_meta::service::RecoveryBase;
 use shoal_meta::state::ClusterState;
 use shoal_wire::identity::SecretKey;
 use tracing::error;
@@ -55,11 +57,18 @@ pub fn start(
         return responder.answer(Err(ControlError::bad_request(message)));
     }
     let has_rival = context.meta.shared().rival().is_some();
-    let events = context.events.clone();
+    let (events, dry_run) = (context.events.clone(), request.dry_run);
+    context.meta.send(MetaMessage::BeginSurvey);
     // The voters are asked last, so that the leases of a leader that has just died have expired.
     context.barrier(move |result| {
         Event::AskVoters(Box::new(move |voters| {
-            events.post(RecoveryEvent::QuorumTested { responder, has_rival, result, voters });
+            events.post(RecoveryEvent::QuorumTested {
+                responder,
+                has_rival,
+                dry_run,
+                result,
+                voters,
+            });
         }))
     });
 }
@@ -93,42 +102,78 @@ pub(super) fn check(
             Err(ControlError::new(ErrorCode::Conflict, message))
         }
         Err(error @ (MetaError::Removed | MetaError::Duplicate(_))) => Err(meta_error(error)),
-        _ => preflight(context).map_err(io_error),
+        _ => Ok(()),
     }
+}
+
+/// Returns what the recovery starts from, and its description for the operator.
+pub(super) fn survey(
+    context: &Context,
+) -> Result<(RecoveryBase, reply::RecoveredCluster), ControlError> {
+    let base = context.meta.shared().recovery_base().ok_or_else(no_cluster)?;
+    let state = &base.state;
+    check_finished(state)?;
+    check_membership(context, state)?;
+    let summary = reply::RecoveredCluster {
+        incarnation: state.incarnation(),
+        index: state.index(),
+        time_ms: state.time_ms(),
+        absent_peers: base.absent_peers.iter().map(|id| state.peers()[id].name.clone()).collect(),
+        absent_disks: base.absent_disks.clone(),
+    };
+    Ok((base, summary))
+}
+
+/// Checks that this version can continue from `state`, which may come from a disk.
+pub(super) fn check_finished(state: &ClusterState) -> Result<(), ControlError> {
+    if state.has_unfinished_recovery() {
+        return Err(ControlError::new(ErrorCode::Refused, Fatal::UnfinishedRecovery.to_string()));
+    }
+    Ok(())
+}
+
+/// Checks that this peer is a member in `state`, which may be newer than its own.
+pub(super) fn check_membership(
+    context: &Context,
+    state: &ClusterState,
+) -> Result<(), ControlError> {
+    let key = context.files.identity().map_err(io_error)?.public();
+    let own = context.peer_id().and_then(|me| state.peers().get(&me));
+    if own.is_some_and(|own| own.public_key.0 == key.0) {
+        return Ok(());
+    }
+    let message = "this peer is not a member in the newest state of the cluster";
+    Err(ControlError::new(ErrorCode::Refused, message)
+        .with_next("run this command on another peer"))
 }
 
 /// Tries the steps that can fail before any head is fenced, because a fenced device fails all I/O
 /// until it is detached.
-fn preflight(context: &Context) -> Result<(), RecoveryError> {
-    let (state, _) = context.meta.shared().recovery_base().ok_or(RecoveryError::NoCluster)?;
-    let files = &context.files;
-    files.identity()?;
-    files.require_cluster()?;
-    obtain_authority_key(context, &state)?;
-    let dir = files.meta_dir();
-    let log_bytes = fs::metadata(dir.join("log")).map_or(0, |file| file.len() as usize);
-    check_free_space(&dir, 2 * state.encode().len() + log_bytes)
-        .map_err(|error| RecoveryError::NoSpace { dir, error })
+pub(super) fn preflight(context: &Context, state: &ClusterState) -> Result<(), ControlError> {
+    let prepare = || {
+        context.files.require_cluster()?;
+        obtain_authority_key(context, state)?;
+        let dir = context.files.meta_dir();
+        let log_bytes = fs::metadata(dir.join("log")).map_or(0, |file| file.len() as usize);
+        check_free_space(&dir, 2 * state.encode().len() + log_bytes)
+            .map_err(|error| RecoveryError::NoSpace { dir, error })
+    };
+    prepare().map_err(io_error)
 }
 
-/// Writes the new state and replies. The heads must be fenced, and the process must exit next.
+/// Writes the state that follows `base`, and returns its incarnation. The heads must be fenced, and the
+/// process must exit next.
 pub(super) fn recover(
     context: &Context,
-    responder: Responder<reply::RecoveredCluster>,
+    base: RecoveryBase,
     disks: &mut Disks,
-) {
-    let latest = context.meta.shared().recovery_base();
+) -> Result<u32, ControlError> {
     let (answer, stopped) = sync_channel(1);
     context.meta.send(MetaMessage::Stop { answer });
     // An error means that the thread has already ended.
     let _ = stopped.recv();
     disks.close_all();
-    let incarnation = latest
-        .ok_or_else(no_cluster)
-        .and_then(|(state, term)| begin_incarnation(context, state, term).map_err(io_error));
-    // This waits until the reply is written, which the exit would not.
-    responder
-        .answer_and_flush(incarnation.map(|incarnation| reply::RecoveredCluster { incarnation }));
+    begin_incarnation(context, base.state, base.term).map_err(io_error)
 }
 
 fn begin_incarnation(

@@ -133,10 +133,10 @@ impl SentStates {
 fn tag_of(state: &ClusterState, status: &reply::LocalStatus) -> String {
     let (cluster, incarnation, index) = (state.cluster_id(), state.incarnation(), state.index());
     let reply::LocalStatus { leader, is_leader, reachable, log_fault, lost_log, .. } = status;
-    let reply::LocalStatus { rival, removed, duplicate, has_newer_state, .. } = status;
+    let reply::LocalStatus { rival, removed, duplicate, .. } = status;
     format!(
         "{cluster}.{incarnation}.{index}.{leader:?}.{is_leader}.{reachable}.{log_fault:?}.\
-         {lost_log}.{rival:?}.{removed}.{duplicate:?}.{has_newer_state}"
+         {lost_log}.{rival:?}.{removed}.{duplicate:?}"
     )
 }
 
@@ -152,7 +152,6 @@ fn local_status(context: &Context) -> reply::LocalStatus {
         log_fault: shared.log_fault(),
         lost_log: shared.lost_log(),
         rival: rival.map(|one| reply::RivalPeer { peer: one.peer, yields: one.has_stepped_down }),
-        has_newer_state: shared.has_newer_state(),
         removed: context.is_removed(),
         duplicate: shared.duplicate().map(|both| reply::DuplicatePeer {
             running: both.running.to_string(),

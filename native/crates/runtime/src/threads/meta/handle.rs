@@ -9,7 +9,8 @@ use shoal_meta::local;
 use shoal_meta::log_delta::LogDelta;
 use shoal_meta::log_store::{DirLog, FsDir};
 use shoal_meta::service::{
-    LogTraffic, MetaService, ReportKind, RivalRecovery, SessionState, TimeReport, Unavailable,
+    LogTraffic, MetaService, RecoveryBase, ReportKind, RivalRecovery, SessionState, TimeReport,
+    Unavailable,
 };
 use shoal_meta::state::{ClusterState, Command, Outcome};
 use shoal_store::MapOrder;
@@ -114,8 +115,8 @@ impl MetaShared {
         self.final_state.lock().unwrap_or_else(PoisonError::into_inner).as_deref().map(read)
     }
 
-    /// Returns the starting point of a cluster recovery: the newest state and the log's term.
-    pub fn recovery_base(&self) -> Option<(ClusterState, u64)> {
+    /// Returns the starting point of a cluster recovery.
+    pub fn recovery_base(&self) -> Option<RecoveryBase> {
         self.with(Service::recovery_base).flatten()
     }
 
@@ -170,11 +171,6 @@ impl MetaShared {
     /// Returns a peer that descends from a different recovery of the cluster, if one was seen.
     pub fn rival(&self) -> Option<RivalRecovery> {
         self.with(Service::rival).flatten()
-    }
-
-    /// Returns whether this peer keeps a newer state instead of following a recovery of the cluster.
-    pub fn has_newer_state(&self) -> bool {
-        self.with(Service::declined_incarnation).flatten().is_some()
     }
 
     /// Returns the deltas that this peer has to publish as the leader.

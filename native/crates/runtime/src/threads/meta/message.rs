@@ -34,6 +34,10 @@ pub enum MetaMessage {
     /// A local disk holds a newer state than the log of this peer, the sole voter. The thread saves
     /// that state, sets the log aside and exits the process.
     StaleLog { disk: DiskId, state: Box<ClusterState> },
+    /// A local disk has been read. A recovery may start from its state.
+    DiskRead { disk: DiskId, state: Option<Box<ClusterState>> },
+    /// Asks all peers for their newest states, in preparation for a recovery.
+    BeginSurvey,
     /// Sends a query or reply to another peer's data process, without delivery guarantee.
     SendToPeer { to: PeerId, message: PeerMessage },
     /// Another peer has connected, for consensus or for queries.

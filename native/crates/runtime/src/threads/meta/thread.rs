@@ -280,6 +280,8 @@ impl MetaThread {
                 self.queries.send(clock::now_us(), to, message, &mut self.conns);
             }
             MetaMessage::StaleLog { disk, state } => self.exit_with_stale_log(disk, &state),
+            MetaMessage::DiskRead { disk, state } => self.record_disk_state(disk, state.as_deref()),
+            MetaMessage::BeginSurvey => self.drive(|service| service.begin_survey(now())),
             MetaMessage::Accepted(established) => self.on_accepted(*established),
             MetaMessage::Dialled { peer, purpose, result } => {
                 self.on_dialled(peer, purpose, result);
@@ -302,6 +304,13 @@ impl MetaThread {
             }),
             MetaMessage::Stop { answer } => self.stop_request = Some(answer),
         }
+    }
+
+    fn record_disk_state(&mut self, disk: DiskId, state: Option<&ClusterState>) {
+        self.drive(|service| {
+            service.record_disk_state(disk, state);
+            Ok(())
+        });
     }
 
     fn on_removed(&mut self) {

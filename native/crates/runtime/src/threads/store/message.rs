@@ -7,7 +7,7 @@ use std::sync::mpsc::SyncSender;
 
 use bytes::Bytes;
 use shoal_engine::member::{JoinFailure, ResyncNeeded, VolumeChains};
-use shoal_meta::local::CompressedVolumes;
+use shoal_meta::local::{CompressedVolumes, SavedState};
 use shoal_meta::state::DiskClass;
 use shoal_store::{BadBlock, Budget, GrowError, MapOrder, MapRefused, Stats};
 use shoal_types::split::PgMapping;
@@ -59,8 +59,8 @@ pub enum StoreMessage {
     CancelScrub(u64),
     /// Replaces the set of lost blocks for which this store holds a current replica.
     WatchLost(BTreeSet<BadBlock>),
-    /// Saves the encoded cluster state on the disk.
-    SaveMap { order: MapOrder, body: Bytes },
+    /// Saves the cluster state on the disk.
+    SaveMap(StateToSave),
     /// Deletes a layer's data. [`StoreNotice::LayerDeleted`] follows.
     DeleteLayer(VolumeId, LayerId),
     /// The chain epochs of all volumes, which must precede the deletions of the same cluster state.
@@ -73,8 +73,6 @@ pub enum StoreMessage {
     EmptyPg { pg: PgId, epoch: PgEpoch },
     /// Drops what the member still records about a deleted layer.
     ForgetLayer(LayerId),
-    /// Empties a layer that a recovered cluster uses differently, so that it can be opened again.
-    ResetLayer(LayerId),
     /// Drops what the member still records about a deleted volume.
     ForgetVolume(VolumeId),
     /// Requests [`StoreNotice::Contents`].
@@ -93,6 +91,15 @@ pub enum StoreMessage {
     CountStacks(Arc<StackQuery>, Vec<PgId>),
     /// Finishes the work in progress, signals the sender and ends the thread.
     Stop(SyncSender<()>),
+}
+
+/// A cluster state for the backup on a disk.
+pub struct StateToSave {
+    pub order: MapOrder,
+    pub body: Bytes,
+    pub summary: Arc<SavedState>,
+    /// Whether it answers [`StoreNotice::StateWanted`].
+    pub is_current: bool,
 }
 
 impl LocalStore for Sender<StoreMessage> {
@@ -132,6 +139,8 @@ pub struct StoreReport {
 /// An event that a store thread reports to the supervisor.
 #[derive(Debug)]
 pub enum StoreNotice {
+    /// Work waits for a state that is read after a read barrier (docs/internals/protocol.md, rule 37).
+    StateWanted,
     /// The store refused to save the cluster state.
     MapRefused(MapRefused),
     /// The join that started at epoch `join_at` has copied everything from `source`.

@@ -25,6 +25,7 @@ mod slow_ssd_detector;
 mod stack_counts;
 mod stall_detector;
 mod verification;
+mod write_ahead;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,6 +35,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use shoal_engine::member::{Member, MemberEvent, MemberOutput, ReplyTo};
 use shoal_engine::scheduler::Scheduler;
+use shoal_meta::local::WriteAhead;
 use shoal_meta::state::DISK_CHECK_ID_MIN;
 use shoal_store::{BadBlock, Budget, Device, DiskIo, GrowError, IoKind, Output, Store};
 use shoal_types::buffer::BufferPool;
@@ -50,7 +52,7 @@ pub(crate) use join_clock::RunningJoin;
 use latency::Latency;
 use lost_blocks::LostBlockWatcher;
 use mean_queue::MeanQueue;
-pub(crate) use message::{StoreMessage, StoreNotice, StoreReport};
+pub(crate) use message::{StateToSave, StoreMessage, StoreNotice, StoreReport};
 pub use open::{RING_ENTRIES, begin, format, recover};
 use resync_source_throttle::SourceThrottle;
 pub(crate) use resync_throttle::{PeerThrottle, PolicyWidth, ThrottleSettings};
@@ -90,6 +92,7 @@ pub(crate) struct StoreThread {
     links: Links,
     routes: Routes,
     scheduler: Scheduler,
+    write_ahead: WriteAhead,
     direct_reads: DirectReads,
     busy_poll: BusyPoll,
     notices: NoticeSink,
@@ -160,6 +163,7 @@ impl StoreThread {
             links: parts.links,
             routes: Routes::default(),
             scheduler: Scheduler::default(),
+            write_ahead: WriteAhead::default(),
             direct_reads: parts.direct_reads,
             busy_poll: BusyPoll::new(parts.poll_us),
             notices: parts.notices,
@@ -402,11 +406,7 @@ impl StoreThread {
             StoreMessage::TimeScrubs(timing) => self.scrubs.set_timing(timing),
             StoreMessage::CancelScrub(id) => self.cancel_scrub(id),
             StoreMessage::WatchLost(blocks) => self.lost.watch(blocks),
-            StoreMessage::SaveMap { order, body } => {
-                if let Err(refused) = self.store.save_map(order, &body) {
-                    self.notify(StoreNotice::MapRefused(refused));
-                }
-            }
+            StoreMessage::SaveMap(state) => self.save_state(state),
             StoreMessage::Chains(chains) => self.member_events.push(MemberEvent::Chains(chains)),
             StoreMessage::DeleteLayer(volume, layer) => {
                 self.member_events.push(MemberEvent::DeleteLayer { volume, layer });
@@ -419,9 +419,6 @@ impl StoreThread {
             }
             StoreMessage::ForgetLayer(layer) => {
                 self.member_events.push(MemberEvent::ForgetLayer { layer });
-            }
-            StoreMessage::ResetLayer(layer) => {
-                self.member_events.push(MemberEvent::ResetLayer { layer });
             }
             StoreMessage::ForgetVolume(volume) => {
                 self.member_events.push(MemberEvent::ForgetVolume { volume });
@@ -468,11 +465,15 @@ impl StoreThread {
             self.take_conn_events();
             self.take_link_events();
             self.serve_resync_reads();
+            self.release_saved();
             self.serve_scheduled();
             let before = self.member_events.len();
             self.run_member();
             let moved = self.run_store();
             if before == 0 && !moved && self.member_events.is_empty() {
+                if self.write_ahead.begin_round() {
+                    self.notify(StoreNotice::StateWanted);
+                }
                 self.links.flush();
                 self.routes.flush_local(self.disk);
                 self.conns.flush(&mut self.reactor, &mut self.conn_events);
@@ -492,7 +493,7 @@ impl StoreThread {
                     let to = self.routes.insert(Route::Remote { conn, wire_id, flow });
                     self.on_request(to, request);
                 }
-                Some(ConnEvent::Closed { conn, .. }) => self.routes.forget(conn),
+                Some(ConnEvent::Closed { conn, .. }) => self.on_closed(conn),
                 Some(
                     ConnEvent::Reply { .. }
                     | ConnEvent::Service { .. }
@@ -506,6 +507,12 @@ impl StoreThread {
     }
 
     fn on_request(&mut self, to: ReplyTo, request: Request) {
+        if let Some(request) = self.write_ahead.admit_request(to, request) {
+            self.schedule(to, request);
+        }
+    }
+
+    fn schedule(&mut self, to: ReplyTo, request: Request) {
         if resync_throttle::copied_bytes(&request) > 0 {
             self.direct_reads.on_resync_read(self.now_us);
             return self.source_throttle.push(to, request);
@@ -567,12 +574,22 @@ impl StoreThread {
         let mut events = std::mem::take(&mut self.member_events);
         let mut outputs = std::mem::take(&mut self.member_outputs);
         for event in events.drain(..) {
-            self.member.handle(event, &mut outputs);
-            outputs.drain(..).for_each(|output| self.execute(output));
+            if let Some(event) = self.write_ahead.admit_event(event) {
+                self.deliver(event, &mut outputs);
+            }
         }
         events.append(&mut self.member_events);
         self.member_events = events;
         self.member_outputs = outputs;
+    }
+
+    fn deliver(&mut self, event: MemberEvent, outputs: &mut Vec<MemberOutput>) {
+        self.member.handle(event, outputs);
+        for output in outputs.drain(..) {
+            if let Some(output) = self.write_ahead.admit_output(output) {
+                self.execute(output);
+            }
+        }
     }
 
     fn execute(&mut self, output: MemberOutput) {

@@ -63,6 +63,15 @@ impl Routes {
         self.routes.remove(to.0 as usize).route
     }
 
+    /// Removes the route of `to` if its connection has closed, and returns whether it has.
+    pub fn remove_if_closed(&mut self, to: ReplyTo) -> bool {
+        let is_closed = matches!(self.routes[to.0 as usize].route, Route::Closed);
+        if is_closed {
+            self.take(to);
+        }
+        is_closed
+    }
+
     /// Queues a reply to a thread of this process.
     pub fn queue_local(&mut self, port: ReplyPort, reply: LocalReply) {
         match self.local_replies.iter_mut().find(|(other, _)| Arc::ptr_eq(other, &port)) {

@@ -59,8 +59,6 @@ struct Taken {
     is_trusted: bool,
     /// The value of each sampled sector in that read.
     content_after_loss: BTreeMap<u64, u64>,
-    /// Its deletion was committed. A recovery that misses that brings it back.
-    was_deleted: bool,
 }
 
 impl Taken {
@@ -127,13 +125,11 @@ impl Checks {
                         exists: true,
                         is_trusted: true,
                         content_after_loss: BTreeMap::new(),
-                        was_deleted: false,
                     }
                 });
                 taken.exists = one.state == SnapshotState::Sealed;
             }
         }
-        self.snapshots.taken.values_mut().for_each(|taken| taken.was_deleted |= !taken.exists);
         self.snapshots.is_idle = is_idle(state, cx.may_lack_space);
         self.observe_rollbacks(peer, cx);
     }
@@ -148,7 +144,7 @@ impl Checks {
         rollbacks.retain(|(id, _)| state.cached_outcome(*id).is_none());
         for taken in done.iter().map(|(_, snapshot)| &taken[snapshot]) {
             let Some(volume) = state.volumes().get(&taken.timeline.0) else { continue };
-            self.guarantees.review.note_rollback(state.index(), volume.id);
+            self.guarantees.changes.note_rollback(state.index(), volume.id);
             self.histories.roll_back(volume.id, volume.head.epoch);
             self.histories.start_from(volume.id, (taken.timeline, taken.span.1), &taken.content);
             cx.counts.add_fault("volume rollback");
@@ -157,11 +153,7 @@ impl Checks {
 
     /// Checks that the snapshots from before a loss are unchanged, as far as that loss does not explain
     /// it. A sector that was not read before the loss becomes part of the snapshot's content.
-    ///
-    /// Returns the first violation. That of a snapshot whose deletion a recovery has missed is a known
-    /// failure, so any other takes precedence.
-    pub fn find_changed_snapshot(&mut self, cx: &mut Context) -> Option<String> {
-        let mut violations = Vec::new();
+    pub fn check_snapshots_after_losses(&mut self, cx: &mut Context) {
         for (id, taken) in &mut self.snapshots.taken {
             let Taken { timeline, span, .. } = *taken;
             for (sector, value) in std::mem::take(&mut taken.content_after_loss) {
@@ -176,20 +168,14 @@ impl Checks {
                 ) {
                     (Some(loss), _) => cx.exempt(loss.cause),
                     (None, None) => _ = taken.content.insert(sector, value),
-                    (None, Some(known)) => {
-                        let kind =
-                            if taken.was_deleted { "undeleted snapshot" } else { "snapshot" };
-                        let violation = format!(
-                            "{kind} {id:?} of volume {} holds {value} in sector {sector}, which was \
-                             {known} during {span:?}, after {losses:?}",
-                            timeline.0
-                        );
-                        violations.push((taken.was_deleted, violation));
-                    }
+                    (None, Some(known)) => cx.fail(format!(
+                        "snapshot {id:?} of volume {} holds {value} in sector {sector}, which was \
+                         {known} during {span:?}, after {losses:?}",
+                        timeline.0
+                    )),
                 }
             }
         }
-        violations.into_iter().min().map(|(_, violation)| violation)
     }
 
     /// Adds each sector of each snapshot to the history of its volume, as a read.

@@ -65,6 +65,11 @@ pub enum BarrierPurpose {
     Startup,
     /// The operator wants to recover the cluster from this peer.
     Recover,
+    /// A store waits for a current state.
+    WriteAhead {
+        disk: DiskId,
+        boot_id: u64,
+    },
     View {
         head: u64,
         pg: PgId,

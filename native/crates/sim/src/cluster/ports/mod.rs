@@ -2,6 +2,7 @@
 //! the latency of its disk.
 
 mod scheduling;
+mod write_ahead;
 
 use std::collections::BTreeMap;
 
@@ -11,6 +12,7 @@ use shoal_types::{DiskId, PgId, PgView, Reply};
 use super::connections::Connections;
 use crate::context::{Context, Event, Requester, ToCluster};
 use scheduling::Scheduling;
+use write_ahead::Gate;
 
 /// Factor by which the latency of a slow disk grows.
 const SLOW_DISK_FACTOR: u64 = 50;
@@ -24,6 +26,8 @@ pub struct Ports(BTreeMap<DiskId, Port>);
 struct Port {
     /// The queues in front of the member, in runs that have them.
     scheduling: Option<Scheduling>,
+    /// What waits for a cluster state, in runs that write it ahead.
+    gate: Option<Gate>,
     /// The requester, link and request ID of each unanswered request.
     replies: BTreeMap<u64, (Requester, u64, u64)>,
     last_reply: u64,
@@ -101,11 +105,13 @@ impl Ports {
 
     pub fn reset(&mut self, id: DiskId, cx: &Context) {
         let (port, scheduling) = (self.port(id), cx.plan.scheduler_window.map(Scheduling::new));
-        *port = Port { scheduling, last_reply: port.last_reply, ..Port::default() };
+        let gate = cx.plan.writes_state_ahead.then(Gate::default);
+        *port = Port { scheduling, gate, last_reply: port.last_reply, ..Port::default() };
     }
 
     pub fn stop(&mut self, id: DiskId) {
         self.port(id).scheduling = None;
+        self.port(id).gate = None;
     }
 
     pub fn answer(

@@ -1,22 +1,27 @@
 //! Loss of the voters, followed by `shoal cluster recover`. A majority of the voters permanently
 //! lose their logs, and the operator recovers the cluster from a survivor, in the same steps as the
 //! supervisor. The other peers must adopt the new incarnation by themselves.
+//!
+//! If all peers lose their state, the cluster continues from the newest one on its disks. Unlike with
+//! `--from-disks`, the peers keep their identities.
 
-mod review;
+mod late_disks;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_meta::hex::Hex;
 use shoal_meta::log_store::{DirLog, MemDir};
 use shoal_meta::raft::bootstrap_recovered;
-use shoal_meta::service::MetaService;
-use shoal_meta::state::{ClusterState, Command, Proposal};
+use shoal_meta::service::{MetaService, RecoveryBase};
+use shoal_meta::state::ClusterState;
+use shoal_types::DiskId;
 
 use super::Operator;
 use super::commands::{eviction, key};
 use crate::checks::{Checks, check_epochs_are_new};
 use crate::cluster::{BarrierPurpose, SimCluster};
 use crate::context::{CLUSTER, Context, Event, Handshake, id_of};
+use crate::store::SavedCopy;
+use late_disks::treat_closed_disks;
 
 /// Maximum number of times that one run loses its voters.
 const LOSSES_MAX: u64 = 3;
@@ -40,10 +45,8 @@ pub struct Recovery {
     attempt_at_us: u64,
     /// The newest incarnation of the cluster.
     incarnation: u32,
-    /// The newest incarnation whose review the operator has decided to finish.
-    finishing: u32,
-    /// Whether the operator has decided to adopt a newer state, and has not done so yet.
-    is_adopting: bool,
+    /// The log index on each disk when the last attempt began.
+    saved_at_attempt: BTreeMap<DiskId, u64>,
 }
 
 impl Recovery {
@@ -95,9 +98,16 @@ impl Recovery {
             return;
         }
         cx.note(|| format!("peers {lost:?} lose their logs; peer {spared} is spared"));
-        let returns = cx.plan.reviews_recoveries && cx.rng.percent(70);
+        let returns = cx.plan.has_hard_recoveries && cx.rng.percent(70);
         cx.kept_off = if returns { lost.first().copied() } else { None };
-        lost.into_iter().for_each(|peer| self.lose_metadata(peer, cluster, cx));
+        let saved = cx.plan.disks_of(spared).into_iter().filter_map(|disk| intact_state(disk, cx));
+        let has_disk_state = saved.map(|state| state.incarnation()).max() == Some(self.incarnation);
+        if cx.plan.has_hard_recoveries && has_disk_state && cx.rng.percent(25) {
+            cx.note(|| "all peers lose their state".to_owned());
+            (0..cx.plan.peers).for_each(|peer| self.lose_metadata(peer, true, cluster, cx));
+        } else {
+            lost.into_iter().for_each(|peer| self.lose_metadata(peer, false, cluster, cx));
+        }
         let after = cx.rng.range(100_000, 8_000_000);
         self.attempt_at_us = cx.now_us + after;
     }
@@ -114,7 +124,13 @@ impl Recovery {
         incarnation == Some(self.incarnation)
     }
 
-    fn lose_metadata(&mut self, peer: u64, cluster: &mut SimCluster, cx: &mut Context) {
+    fn lose_metadata(
+        &mut self,
+        peer: u64,
+        loses_cache: bool,
+        cluster: &mut SimCluster,
+        cx: &mut Context,
+    ) {
         if cx.kept_off == Some(peer) {
             if cx.peers[peer].alive {
                 cluster.crash_peer(peer, cx);
@@ -125,7 +141,7 @@ impl Recovery {
         if cx.peers[peer].alive {
             cluster.crash_for(peer, 1_000, 10_000_000, cx);
         }
-        let forgets_all = cx.rng.percent(50);
+        let forgets_all = loses_cache || cx.rng.percent(50);
         let node = &mut cx.nodes[peer];
         node.dir = MemDir::new();
         node.cached_state.take_if(|_| forgets_all);
@@ -134,7 +150,9 @@ impl Recovery {
 
     /// Runs in each reconciliation pass: triggers a loss that is due, and attempts the recovery.
     pub fn advance(&mut self, operator: &mut Operator, cluster: &mut SimCluster, cx: &mut Context) {
-        self.review_recovery(operator, cluster, cx);
+        if !self.is_under_way() {
+            treat_closed_disks(operator, cluster, cx);
+        }
         let (now_us, healing) = (cx.now_us, cx.healing);
 
         self.due.take_if(|_| healing);
@@ -149,8 +167,13 @@ impl Recovery {
         if self.lost.is_empty() || self.attempt_at_us > now_us {
             return;
         }
-        if let Some(survivor) = self.best_survivor(cx) {
+        if self.lost.len() as u64 == cx.plan.peers {
+            self.recover_from_disks(cluster, cx);
+        } else if let Some(survivor) = self.choose_survivor(cx) {
             self.attempt_at_us = now_us + RETRY_US;
+            let index = |disk: &DiskId| Some((*disk, intact_state(*disk, cx)?.index()));
+            self.saved_at_attempt = cx.disks.keys().filter_map(index).collect();
+            cluster.drive(survivor, cx, MetaService::begin_survey);
             cluster.start_barrier(survivor, BarrierPurpose::Recover, cx);
         }
     }
@@ -158,13 +181,8 @@ impl Recovery {
     /// Ends a loss that the quorum has survived, because a change of the voters was in flight, and
     /// starts the peer that was kept off. No recovery is possible or needed then.
     fn end_harmless_loss(&mut self, cx: &mut Context) {
-        // Only a review waits for the end of a loss.
-        if !cx.plan.reviews_recoveries || self.lost.is_empty() {
-            return;
-        }
         let voters = cx.voters();
-
-        if voters.iter().all(|voter| !self.lost.contains(voter)) {
+        if !voters.is_empty() && voters.iter().all(|voter| !self.lost.contains(voter)) {
             self.lost.clear();
             if let Some(peer) = cx.kept_off.take() {
                 cx.schedule(0, Event::Restart { peer });
@@ -172,31 +190,72 @@ impl Recovery {
         }
     }
 
-    /// Picks the running survivor with the newest state, as the operator is instructed to. It must
-    /// know of all earlier recoveries.
-    fn best_survivor(&self, cx: &Context) -> Option<u64> {
-        let (lost, incarnation) = (&self.lost, self.incarnation);
-        let survivors = (0..cx.plan.peers).filter(|p| !lost.contains(p) && cx.is_awake(*p));
-        let is_newest = |peer: &u64| cx.read(*peer, ClusterState::incarnation) == Some(incarnation);
-        survivors.filter(is_newest).max_by_key(|peer| cx.read(*peer, ClusterState::map_epoch))
+    /// Picks a running survivor that knows of all earlier recoveries. It need not have the newest state.
+    fn choose_survivor(&self, cx: &mut Context) -> Option<u64> {
+        let prefers_oldest = cx.plan.has_hard_recoveries && cx.rng.percent(50);
+        let survivors = (0..cx.plan.peers).filter(|p| !self.lost.contains(p) && cx.is_awake(*p));
+        let is_newest =
+            |peer: &u64| cx.read(*peer, ClusterState::incarnation) == Some(self.incarnation);
+        let (survivors, age) =
+            (survivors.filter(is_newest), |p: &u64| cx.read(*p, ClusterState::index));
+        if prefers_oldest { survivors.min_by_key(age) } else { survivors.max_by_key(age) }
     }
 
+    /// Continues from what the peer's survey has found.
     pub fn recover(&mut self, peer: u64, cluster: &mut SimCluster, cx: &mut Context) {
-        if self.lost.is_empty() && !self.is_adopted(peer, cx) {
+        let base = cx.nodes[peer].service.as_ref().and_then(MetaService::recovery_base);
+        let is_usable = |base: &RecoveryBase| {
+            base.state.incarnation() == self.incarnation
+                && base.state.peers().contains_key(&id_of(peer))
+        };
+        let Some(base) = base.filter(|base| is_usable(base) && !self.lost.is_empty()) else {
             return;
+        };
+        self.check_base_is_newest(&base, cx);
+        cx.nodes[peer].cached_state = cx.read(peer, ClusterState::encode);
+        self.restart_from(peer, base.state, base.term, cluster, cx);
+    }
+
+    /// Checks that no disk which the survey reports as present had a newer state than it has found.
+    fn check_base_is_newest(&self, base: &RecoveryBase, cx: &mut Context) {
+        let is_newer = |(disk, index): &(&DiskId, &u64)| {
+            let held = intact_state(**disk, cx).map_or(0, |state| state.index());
+            base.state.disks().contains_key(*disk)
+                && !base.absent_disks.contains(disk)
+                && held.min(**index) > base.state.index()
+        };
+        if let Some((disk, index)) = self.saved_at_attempt.iter().find(is_newer) {
+            cx.fail(format!("the recovery ignores the state with index {index} on {disk}"));
         }
+    }
+
+    /// Continues from the newest state on the disks of the running peers, on the peer that has it.
+    fn recover_from_disks(&mut self, cluster: &mut SimCluster, cx: &mut Context) {
+        let present = cx.disks.keys().filter(|disk| cx.is_awake(cx.plan.peer_of(**disk)));
+        let states =
+            present.filter_map(|disk| Some((cx.plan.peer_of(*disk), intact_state(*disk, cx)?)));
+        let Some((peer, saved)) = states.max_by_key(|(_, state)| state.index()) else { return };
+        if saved.incarnation() == self.incarnation && saved.peers().contains_key(&id_of(peer)) {
+            let state =
+                ClusterState::decode(&saved.encode_for_disk()).expect("it was just encoded");
+            cx.counts.add_fault("recovered from disks");
+            self.restart_from(peer, state, 0, cluster, cx);
+        }
+    }
+
+    fn restart_from(
+        &mut self,
+        peer: u64,
+        base: ClusterState,
+        term: u64,
+        cluster: &mut SimCluster,
+        cx: &mut Context,
+    ) {
         // Fence all local heads, because writes that they acknowledged from now on could be lost.
         cluster.fence_all_heads(peer, cx);
-        let legacy = cx.nodes[peer].service.as_ref().and_then(MetaService::recovery_base);
-        let Some((state, term)) = legacy else { return };
-        let last = cx.read(peer, ClusterState::encode);
-        cx.nodes[peer].cached_state = last;
-        let applied = cx.read(peer, ClusterState::index).unwrap_or_default();
-        let is_adoption = state.incarnation() < self.incarnation;
-        cluster.checks.guarantees.review.assess_missed_changes(&state, applied, is_adoption, cx);
-        self.is_adopting = false;
+        cluster.checks.guarantees.changes.assess(&base, cx);
         cluster.crash_peer(peer, cx);
-        self.begin_incarnation(peer, state, term, &mut cluster.checks, cx);
+        self.begin_incarnation(peer, base, term, &mut cluster.checks, cx);
         let down = cx.rng.range(1_000, RESTART_US_MAX);
         cx.schedule(down, Event::Restart { peer });
     }
@@ -211,25 +270,15 @@ impl Recovery {
     ) {
         let (survivor, time_ms) = (id_of(peer), cx.now_of(peer).wall_ms);
         let mut known = Vec::new();
-        for (policy, table) in state.tables() {
-            // The survivor's log may end with a split that was never committed.
-            checks.observe_pg_count(*policy, table.len() as u32, cx);
+        for table in state.tables().values() {
             known
                 .extend(table.records().flat_map(|one| cx.finest_records(one, table.len() as u32)));
         }
-        let mut state = state.recover_from(survivor, key(98), time_ms);
-        if !cx.plan.reviews_recoveries {
-            let (id, command) = (
-                Hex::from_u128(u128::MAX - u128::from(state.index())),
-                Command::FinishRecovery { findings: 0 },
-            );
-            let finished = state.apply(state.index() + 1, &Proposal { id, time_ms, command });
-            finished.expect("no disk has reported yet");
-        }
+        let state = state.recover_from(survivor, key(98), time_ms);
         let incarnation = state.incarnation();
         cx.note(|| format!("recovered by peer {peer}, as incarnation {incarnation}"));
         check_epochs_are_new(&state, cx);
-        checks.guarantees.review.check_ids_are_new(&state, cx);
+        checks.guarantees.changes.check_ids_are_new(&state, cx);
         checks.guarantees.assess_recovery(&known, incarnation - 1, checks.histories.now(), cx);
         checks.snapshots.note_loss();
         let mut log = DirLog::open(cx.nodes[peer].dir.clone(), CLUSTER, survivor.0);
@@ -249,6 +298,12 @@ impl Recovery {
             cx.schedule(after, Event::Restart { peer });
         }
     }
+}
+
+/// Returns the state on a disk whose content no fault has replaced.
+fn intact_state(disk: DiskId, cx: &Context) -> SavedCopy {
+    let state = &cx.disks[&disk];
+    if state.is_content_replaced() { None } else { state.store.saved_state() }
 }
 
 /// Evicts replicas without the `partitioned` peer's knowledge.

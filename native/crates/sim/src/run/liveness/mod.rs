@@ -190,6 +190,5 @@ pub fn delete_everything(operator: &mut Operator, cluster: &mut SimCluster, cx: 
 fn is_empty(state: &ClusterState) -> bool {
     state.volumes().is_empty()
         && state.snapshot_groups().is_empty()
-        && state.review().is_none()
         && *state.losses() == Default::default()
 }

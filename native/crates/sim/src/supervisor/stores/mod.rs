@@ -12,7 +12,6 @@ use shoal_types::{DiskId, LayerId, PgView};
 
 use super::Step;
 use super::reporter::purged;
-use crate::checks::Review;
 use crate::context::{Context, PerPeer};
 
 /// Time for which a store keeps the data of a PG after leaving it.
@@ -93,9 +92,6 @@ impl Stores {
     /// Drops the data of the PGs that the peer's disks have left.
     pub fn drop_left_pgs(&mut self, peer: u64, cx: &mut Context) -> Events {
         let mut events = Vec::new();
-        if cx.read(peer, |state| state.review().is_some()) == Some(true) {
-            return events;
-        }
         let now_ms = cx.now_of(peer).boot_ms;
         for disk in cx.plan.disks_of(peer) {
             for (pg, epoch) in self.entry(disk).view_tracker.take_left(now_ms, RETENTION_MS) {
@@ -122,7 +118,7 @@ impl Stores {
 
     /// Makes the members forget volumes that all disks have purged and that the state no longer
     /// lists.
-    pub fn forget_deleted(&mut self, peer: u64, review: &Review, cx: &mut Context) -> Events {
+    pub fn forget_deleted(&mut self, peer: u64, cx: &Context) -> Events {
         let requested = self.peers[peer].deleting.iter().map(|(_, layer)| *layer);
         let (mut dropped, mut found) = (requested.collect::<Vec<_>>(), DeletedVolumes::default());
         for disk in cx.plan.disks_of(peer) {
@@ -138,7 +134,6 @@ impl Stores {
         volumes.sort_unstable();
         let mut events = Vec::new();
         for layer in layers {
-            review.check_may_forget(peer, layer, cx);
             events.extend(self.forget_layer(peer, layer, cx));
         }
         for disk in cx.plan.disks_of(peer) {

@@ -5,7 +5,7 @@ use shoal_engine::insync::PgRecord;
 use shoal_engine::member::{Member, MemberConfig};
 use shoal_meta::local::{self, DeletedVolumes, StoreViewTracker};
 use shoal_meta::state::{ClusterState, Command, HeldLayers, Rejection};
-use shoal_types::{DiskId, LayerId};
+use shoal_types::DiskId;
 
 use super::Stores;
 use crate::Exemption;
@@ -57,6 +57,9 @@ impl Stores {
         match result {
             Ok(Err(Rejection::Stale { current, .. })) if current <= position => {
                 begin(disk, boot_id, cx)
+            }
+            Ok(Err(Rejection::InventoryPending { .. })) if cx.keeps_closed(disk) => {
+                retry_open(disk, cx)
             }
             // The cluster was recovered and is collecting replica reports.
             Ok(Err(Rejection::InventoryPending { .. })) => self.report_replicas(disk, cx),
@@ -136,6 +139,7 @@ impl Stores {
             Ok(_) if cx.disks[&id].store.may_have_lost_writes() => {
                 self.revert_faults_and_open(id, cx)
             }
+            Ok(_) if cx.keeps_closed(id) => retry_open(id, cx),
             Ok(recovered) => {
                 self.entry(id).opened = Some(recovered);
                 self.query_position(id, cx)
@@ -185,18 +189,16 @@ impl Stores {
         }
     }
 
-    /// Starts the member of an accepted store. Returns the layers that it has to reset.
-    pub fn create_member(&mut self, disk: DiskId, cx: &mut Context) -> Option<Vec<LayerId>> {
+    /// Starts the member of an accepted store. Returns `None` if there is none.
+    pub fn create_member(&mut self, disk: DiskId, cx: &mut Context) -> Option<()> {
         let (peer, verify_replicas) = (cx.plan.peer_of(disk), cx.plan.verify_replicas);
         let entry = self.entry(disk);
         let mut recovered = entry.opened.take()?;
-        let held = HeldLayers::of(&recovered);
-        let reset = cx.read(peer, |state| local::layers_to_reset(state, &held)).unwrap_or_default();
         recovered.unfit_pgs =
             cx.read(peer, |state| local::invalid_replicas(state, disk)).unwrap_or_default();
         entry.view_tracker = StoreViewTracker::at_start(&recovered.pgs);
         let deleted = recovered.deleted_layers.iter().map(|(_, layer)| *layer);
-        entry.dropped = deleted.filter(|layer| !reset.contains(layer)).collect();
+        entry.dropped = deleted.collect();
         entry.found = DeletedVolumes::on_disk(
             recovered.heads.iter().map(|(volume, _)| *volume),
             recovered.layers.iter().map(|(_, layer)| *layer),
@@ -211,7 +213,7 @@ impl Stores {
             .set_free_blocks(state.store.free_blocks());
         self.peers[peer].deleting.retain(|(of, _)| *of != disk);
         cx.counts.recoveries += u64::from(cx.is_set_up);
-        Some(reset.into_iter().collect())
+        Some(())
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::{CompareOutcome, ReplicaState};
 use shoal_types::pg::HeldReplica;
-use shoal_types::{DiskId, PgEpoch, PgId, mutant};
+use shoal_types::{DiskId, PgEpoch, PgId};
 
 use crate::apply::handlers::RecoveryHandler;
 use crate::hex::StoreUuid;
@@ -53,13 +53,9 @@ impl RecoveryHandler<'_> {
             let waiting = inventory.waiting.clone();
             self.compare_replicas(waiting);
         }
-        self.record_held_volumes(id, layers);
-        self.adopt_layers(layers);
-        if !self.history.inventory.is_open {
-            self.mark_vanished_volumes();
+        if self.is_first_level() {
+            self.infer_from_layers(id, layers);
         }
-        self.adopt_conversions(id, layers);
-        self.history.inventory.end_adoption();
         Ok(Applied::Done)
     }
 
@@ -70,8 +66,10 @@ impl RecoveryHandler<'_> {
         }
         let records = self.placement.pgs();
         self.compare_replicas(records.map(|record| record.pg).collect());
-        self.mark_vanished_volumes();
-        self.history.inventory.end_adoption();
+        if self.is_first_level() {
+            self.mark_vanished_volumes();
+            self.history.inventory.end_adoption();
+        }
         Ok(Applied::Done)
     }
 
@@ -93,7 +91,6 @@ impl RecoveryHandler<'_> {
                 .filter(|disk| record.has_valid_data(*disk))
                 .collect();
             let diverged = inventory.diverged_members(record);
-            mutant!(AbandonedReplicaWins => let diverged = Vec::new());
             let state = |disk| {
                 if diverged.contains(&disk) {
                     ReplicaState::Invalid

@@ -1,22 +1,26 @@
-//! Disaster recovery: restarts a cluster that permanently lost its quorum from the state of one
-//! survivor.
+//! Disaster recovery: restarts a cluster that permanently lost its quorum from the state of the
+//! newest peer or disk that is present (rules 37 to 39).
 //!
 //! That state may lack the last entries that the lost voters committed. To avoid reusing any value
 //! that they assigned, the incarnation is raised and the log index, all epochs and all IDs skip
 //! ahead.
 
-mod adopt;
+mod first_level;
 mod inventory;
+mod late_disks;
 mod restore;
-mod review;
+
+use std::collections::BTreeMap;
 
 use shoal_engine::insync::RECOVERY_JUMP;
-use shoal_types::{HeadEpoch, LayerId, PeerId, mutant};
+use shoal_types::{HeadEpoch, PeerId, VolumeId, mutant};
 
 use crate::apply::handlers::RecoveryHandler;
 use crate::hex::PublicKey;
-use crate::records::recovery::history::JUMP;
-use crate::{Branch, ClusterState, RecoveryInventory, Severity, Volume};
+use crate::records::recovery::history::{Ancestor, JUMP};
+use crate::{Branch, ClusterState, RecoveryInventory, Severity, level};
+pub use late_disks::NewerDisk;
+use late_disks::fingerprint;
 
 /// The same bound for head epochs. Heads, like members, recognize a recovery by a jump of this
 /// size.
@@ -25,7 +29,7 @@ const EPOCH_JUMP: u32 = RECOVERY_JUMP;
 impl ClusterState {
     /// Returns the first state of the next incarnation, with `survivor` as its only voter.
     /// `time_ms` is the wall clock in ms since the Unix epoch. It only orders rival recoveries, and
-    /// does not advance the cluster time.
+    /// does not advance the cluster time. A cluster at level 1 continues at level 2.
     ///
     /// # Panics
     /// If `survivor` is not a peer of the cluster, or if a 32-bit counter overflows.
@@ -36,39 +40,36 @@ impl ClusterState {
         time_ms: u64,
     ) -> Self {
         self.authority_key = authority_key;
+        self.journal.leave_first_level();
         self.recovery_handler().begin_incarnation(survivor, time_ms);
         self
     }
 
     /// Prepares a recovery that replaces all incarnations up to `newest`, which descend from an older
-    /// state than this one (rule 38).
+    /// state than this one (rule 39).
     pub fn abandon_until(&mut self, newest: u32) {
         self.history.abandons = newest.saturating_sub(self.journal.incarnation());
-    }
-
-    /// Prepares a recovery from a state that includes uncommitted commands. The lost voters may
-    /// have assigned the layer IDs above `committed` differently (rule S15).
-    pub fn distrust_layers_after(&mut self, committed: LayerId) {
-        if self.history.newest_known_layer(&self.journal) != committed {
-            self.history.inventory.newest_layer = committed;
-        }
     }
 }
 
 impl RecoveryHandler<'_> {
     fn begin_incarnation(&mut self, survivor: PeerId, time_ms: u64) {
         assert!(self.peers.contains_key(&survivor), "the survivor is a member");
-        self.begin_review();
         let skipped = std::mem::take(&mut self.history.abandons);
+        self.unblock_shards();
+        if self.is_first_level() {
+            self.begin_review();
+            self.begin_first_level_inventory(skipped);
+        } else {
+            self.begin_inventory();
+        }
         // The certificates depend on the old authority, and the lost voters may have revoked tokens.
         self.access.reset_api();
         // A reservation key that the lost voters have preempted may be back.
         self.iscsi.targets.iter_mut().for_each(|target| target.is_enabled = false);
         self.history.branch = Branch::new(self.journal.time_ms().max(time_ms), survivor);
-        self.unblock_shards();
         // The inventory may find replicas of these PGs.
         self.losses.restarts.clear();
-        self.begin_inventory(skipped);
         self.peers.make_only_voter(survivor);
         self.maintenance.voted.insert(survivor);
         self.maintenance.never_vote.remove(&survivor);
@@ -91,24 +92,19 @@ impl RecoveryHandler<'_> {
         self.journal.push_event(Severity::Error, "cluster_recovered", message, "cluster".into());
     }
 
-    fn begin_inventory(&mut self, skipped: u32) {
-        let (old, newest_layer) =
-            (&self.history.inventory, self.history.newest_known_layer(self.journal));
-        // The diverged replicas of an inventory that never closed are still there.
-        let unresolved = if old.is_open && old.abandoned > 0 { old.abandoned + 1 } else { 0 };
-        // A restore from disks needs no inventory, because each disk reports its epochs when it
-        // returns.
-        let inventory = if self.restored.missing.is_empty() {
-            RecoveryInventory::begin(self.disks.keys().copied(), newest_layer)
-        } else {
-            RecoveryInventory { newest_layer, ..Default::default() }
-        };
-        let was_served = |v: &&Volume| {
-            v.reader.is_none() && !v.is_tombstone() && !v.head.epoch.0.is_multiple_of(EPOCH_JUMP)
-        };
-        let unseen = self.volumes.values().filter(was_served).map(|volume| volume.id).collect();
-        self.history.inventory =
-            RecoveryInventory { unseen, abandoned: unresolved + skipped, ..inventory };
+    fn begin_inventory(&mut self) {
+        let (index, volumes) = (self.journal.index(), self.fingerprints());
+        self.history.add_ancestor(Ancestor { branch: self.history.branch, index, volumes });
+        self.history.inventory = RecoveryInventory::begin(self.disks.keys().copied());
+    }
+
+    fn is_first_level(&self) -> bool {
+        self.journal.level() == level::FIRST
+    }
+
+    fn fingerprints(&self) -> BTreeMap<VolumeId, u32> {
+        let volumes = self.volumes.values().filter(|volume| volume.has_data());
+        volumes.map(|volume| (volume.id, fingerprint(volume, self.losses))).collect()
     }
 
     /// Withdraws the marks of an unfinished comparison, because the next one repeats it.

@@ -1,14 +1,11 @@
 //! Restores a cluster whose peers all lost their directories, from the copy of the state that each
 //! disk keeps (`cluster recover --from-disks`).
 //!
-//! That copy may be outdated: a member that it lists as in sync may have been evicted since and
-//! lack acknowledged writes. Therefore a disk that has not returned is never evicted automatically,
-//! and heads wait for the whole in-sync set. Each returning store reports its installed epochs. If
-//! one is newer than the restored state, the in-sync members with an older epoch are stale.
+//! The disks return one by one, on peers that have joined again. The inventory stays open until each
+//! has returned or was removed, and then selects the replicas as after any recovery (rule 32).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use shoal_engine::insync::PgRecord;
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId};
 
 use crate::apply::handlers::RecoveryHandler;
@@ -51,6 +48,7 @@ impl ClusterState {
         authority_key: PublicKey,
         time_ms: u64,
     ) -> Result<(Self, PeerId), Rejection> {
+        self.journal.leave_first_level();
         let id = self.recovery_handler().replace_lost_peers(peer)?;
         Ok((self.recover_from(id, authority_key, time_ms), id))
     }
@@ -60,14 +58,14 @@ impl RecoveryHandler<'_> {
     /// Marks all peers as lost and all disks as missing, and adds `peer`. Returns its ID.
     fn replace_lost_peers(&mut self, peer: NewPeer) -> Result<PeerId, Rejection> {
         peer.check()?;
-        let records = self.placement.pgs();
         *self.restored = RestoreProgress {
             missing: self.disks.keys().copied().collect(),
             lost_peers: self.peers.keys().copied().collect(),
-            index: self.journal.index(),
-            base_epochs: records.map(|record| (record.pg, record.epoch)).collect(),
-            newer_epochs: BTreeMap::new(),
+            ..RestoreProgress::default()
         };
+        if self.is_first_level() {
+            self.record_base_epochs();
+        }
         self.peers.clear_voters();
         self.end_all_attachments();
         self.mark_lost_peers();
@@ -75,7 +73,6 @@ impl RecoveryHandler<'_> {
         if let Some(other) = self.peers.values().find(taken) {
             return Err(Rejection::Exists { what: Kind::Peer, id: other.id.0 });
         }
-        self.history.inventory.newest_layer = self.history.newest_known_layer(self.journal);
         // Other peers may have joined after the state was saved, so their IDs must be skipped
         // first.
         self.jump_ids();
@@ -118,56 +115,6 @@ impl RecoveryHandler<'_> {
         }
     }
 
-    /// Counts the PGs that may lack acknowledged writes. Either no in-sync member has the newest
-    /// installed epoch, or the PG changed more than once after the state was saved. In the latter
-    /// case a member may have been evicted and been joining again, which its epoch does not reveal.
-    fn pgs_in_doubt(&self) -> usize {
-        let restored = &self.restored;
-        let in_doubt = |pg: &&PgId| {
-            let newest = restored.newest(**pg);
-            let is_current = |disk: &DiskId| restored.newer_epoch(**pg, *disk) == newest;
-            let next = restored.base_epochs.get(*pg).map(|at| at.next());
-            let is_served = |record: &PgRecord| {
-                record.count_in_sync(|disk| is_current(&disk)) >= record.needed()
-            };
-            newest > next || !self.placement.pg(**pg).is_some_and(is_served)
-        };
-        restored.newer_epochs.keys().filter(in_doubt).count()
-    }
-
-    /// Evicts the returned in-sync members whose epoch is older than that of another in-sync
-    /// member, and returns their PGs.
-    fn evict_stale_members(&mut self) -> Vec<PgId> {
-        let restored = &self.restored;
-        let mut stale = Vec::new();
-        for pg in restored.newer_epochs.keys() {
-            let Some(record) = self.placement.pg(*pg) else {
-                continue;
-            };
-            let newest = restored.newest(*pg);
-            let is_current = |disk: &&DiskId| restored.newer_epoch(*pg, **disk) == newest;
-            let has_returned = |disk: &&DiskId| !restored.missing.contains(*disk);
-            if record.count_in_sync(|disk| is_current(&&disk)) < record.needed() {
-                continue;
-            }
-            let old = record.in_sync.iter().filter(has_returned).filter(|disk| !is_current(disk));
-            stale.extend(old.map(|disk| (*pg, *disk)));
-        }
-        for (pg, disk) in &stale {
-            let record = self.placement.pg_mut(*pg).expect("just seen");
-            // The time of the original eviction is unknown, so the replica needs a full rebuild.
-            record.mark_full(*disk).expect("in sync is a member");
-        }
-        if !stale.is_empty() {
-            let message = format!(
-                "{} replicas were already stale when the cluster was lost and will be rebuilt",
-                stale.len()
-            );
-            self.journal.push_event(Severity::Warn, "stale_copies", message, "cluster".into());
-        }
-        stale.into_iter().map(|(pg, _)| pg).collect()
-    }
-
     pub(crate) fn return_disk(
         &mut self,
         (id, store): (DiskId, StoreUuid),
@@ -189,40 +136,25 @@ impl RecoveryHandler<'_> {
         }
         self.peers.peer(peer)?.check_may_have_disks()?;
         check_text(Kind::Disk, path)?;
-        self.pg_handler().adopt_splits(layers);
-        let epochs = self.placement.for_current_pgs(layers, epochs.iter().copied());
-        let mut changed = self.record_installed_epochs(id, &epochs);
         self.restored.missing.remove(&id);
-        self.record_held_volumes(id, layers);
-        self.adopt_layers(layers);
-        self.move_disk(id, peer, path);
-        changed.extend(self.evict_stale_members());
-        self.mark_vanished_volumes();
-        self.adopt_conversions(id, layers);
-        self.journal.touch_pgs(changed.into_iter());
+        if self.is_first_level() {
+            self.return_with_epochs(id, (peer, path), epochs, layers);
+        } else {
+            self.move_disk(id, peer, path);
+        }
         self.member_handler().forget_lost_peers();
         if self.restored.missing.is_empty() {
-            self.end_restore();
+            let message = "all disks have returned".to_owned();
+            self.journal.push_event(Severity::Info, "disks_returned", message, "cluster".into());
+            if self.is_first_level() {
+                self.report_pgs_in_doubt();
+            }
+            *self.restored = Default::default();
         }
         Ok(Applied::Done)
     }
 
-    fn end_restore(&mut self) {
-        let in_doubt = self.pgs_in_doubt();
-        *self.restored = Default::default();
-        self.history.inventory.end_adoption();
-        let message = "all disks have returned".to_owned();
-        self.journal.push_event(Severity::Info, "disks_returned", message, "cluster".into());
-        if in_doubt > 0 {
-            let message = format!(
-                "{in_doubt} placement groups changed after the restored state was saved; \
-                 their latest writes may be missing"
-            );
-            self.journal.push_event(Severity::Error, "copies_in_doubt", message, "cluster".into());
-        }
-    }
-
-    fn move_disk(&mut self, id: DiskId, peer: PeerId, path: &str) {
+    pub(super) fn move_disk(&mut self, id: DiskId, peer: PeerId, path: &str) {
         let disk = self.disks.disk_mut(self.journal, id);
         disk.peer = peer;
         path.clone_into(&mut disk.path);
@@ -232,35 +164,6 @@ impl RecoveryHandler<'_> {
         self.maintenance.disks_down.remove(&id);
         let message = format!("disk {} ({path}) has returned", id.0);
         self.journal.push_event(Severity::Info, "disk_returned", message, format!("disk {}", id.0));
-    }
-
-    /// Records the disk's epochs that are newer than the restored state, and returns the PGs that
-    /// changed. Where the disk was evicted only after the restore, it is unknown how many writes it
-    /// had already missed, so its replica is marked for a full rebuild.
-    fn record_installed_epochs(
-        &mut self,
-        id: DiskId,
-        epochs: &[(PgId, PgEpoch)],
-    ) -> BTreeSet<PgId> {
-        for (pg, epoch) in epochs {
-            if self.restored.base_epochs.get(pg).is_some_and(|at| epoch > at) {
-                self.restored.newer_epochs.entry(*pg).or_default().insert(id, *epoch);
-            }
-        }
-        let mut changed = BTreeSet::new();
-        for record in self.placement.pgs_mut() {
-            let at = self.restored.base_epochs.get(&record.pg).copied();
-            let is_in_sync = record.is_in_sync(id);
-            // A member that was in sync at the restore is evicted as of the restored epoch (see
-            // `PgRecord::skip_epochs`).
-            let left_since = |out: PgEpoch| at.is_some_and(|at| out >= at);
-            let Some(member) = record.member(id) else { continue };
-            if !is_in_sync && !member.full && left_since(member.out_at) {
-                record.mark_full(id).expect("it is a member");
-                changed.insert(record.pg);
-            }
-        }
-        changed
     }
 }
 

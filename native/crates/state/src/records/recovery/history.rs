@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use shoal_types::PeerId;
+use shoal_types::{PeerId, VolumeId};
 
 use crate::codec::{Codec, DecodeError, Reader, Writer, codec_struct};
 use crate::hex::PublicKey;
@@ -18,13 +18,34 @@ pub struct RecoveryHistory {
     /// identifies it, so that it can be notified.
     pub removed: BTreeMap<PeerId, PublicKey>,
     pub inventory: RecoveryInventory,
+    /// Only a recovery at level 1 has one.
     pub review: Option<RecoveryReview>,
     /// The number of later incarnations that a recovery from this state abandons. It is set only in
     /// the base of that recovery.
     pub abandons: u32,
+    /// The states from which the last recoveries began, oldest first.
+    pub ancestors: Vec<Ancestor>,
+}
+
+/// The number of recoveries across which a disk can return.
+const ANCESTORS_MAX: usize = 8;
+
+/// The state from which a recovery began. A disk that returns later is compared with it (rule 39).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ancestor {
+    pub branch: Branch,
+    /// Its log index.
+    pub index: u64,
+    /// The fingerprint of each volume that had data.
+    pub volumes: BTreeMap<VolumeId, u32>,
 }
 
 impl RecoveryHistory {
+    pub fn add_ancestor(&mut self, ancestor: Ancestor) {
+        self.ancestors.push(ancestor);
+        self.ancestors.drain(..self.ancestors.len().saturating_sub(ANCESTORS_MAX));
+    }
+
     pub fn remove(&mut self, peer: PeerId, key: PublicKey) {
         // A peer that was lost in a restore already has its real key recorded here.
         self.removed.entry(peer).or_insert(key);
@@ -53,7 +74,8 @@ impl Codec for Branch {
 /// epoch.
 pub(crate) const JUMP: u64 = 1 << 32;
 
-codec_struct!(RecoveryHistory { branch, removed, inventory, review, abandons });
+codec_struct!(RecoveryHistory { branch, removed, inventory, review, abandons, ancestors since 2 });
+codec_struct!(Ancestor { branch, index, volumes });
 
 /// Identifies the recovery that the cluster descends from; 0 if it was never recovered.
 ///

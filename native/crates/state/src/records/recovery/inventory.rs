@@ -13,7 +13,8 @@ use shoal_types::{DiskId, LayerId, PgEpoch, PgId, VolumeId};
 
 use crate::codec::codec_struct;
 
-/// The progress of the inventory. It is empty in normal operation.
+/// The progress of the inventory. It is empty in normal operation. The fields from `newest_layer` on
+/// belong to level 1 (`apply/recovery/first_level`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryInventory {
     /// Whether the cluster is still waiting for reports. The leader closes the inventory.
@@ -32,16 +33,16 @@ pub struct RecoveryInventory {
     /// assigned higher ones.
     pub newest_layer: LayerId,
     /// The volumes that have had a head since the recovery. A disk that reports late must not take
-    /// a layer from them (rule S16).
+    /// a layer from them.
     pub resumed: BTreeSet<VolumeId>,
-    /// The volumes that have had a head, and of which no disk has reported a known layer (rule 39).
+    /// The volumes that have had a head, and of which no disk has reported a known layer.
     pub unseen: BTreeSet<VolumeId>,
     /// The layers that were adopted from reports, or purged since the recovery. They do not count as
     /// known, and no later report adds them.
     pub adopted: BTreeSet<LayerId>,
     /// The disks that have purged the root of each volume, until the replicas have been chosen.
     pub purged: BTreeMap<VolumeId, BTreeSet<DiskId>>,
-    /// The number of incarnations that the recovery has abandoned for a newer state (rule 38).
+    /// The number of incarnations that the recovery has abandoned for a newer state.
     pub abandoned: u32,
 }
 
@@ -76,9 +77,9 @@ impl DiskReport {
 
 impl RecoveryInventory {
     /// Starts an inventory of `disks`. It is closed from the start if there are none.
-    pub fn begin(disks: impl Iterator<Item = DiskId>, newest_layer: LayerId) -> Self {
+    pub fn begin(disks: impl Iterator<Item = DiskId>) -> Self {
         let unreported: BTreeSet<DiskId> = disks.collect();
-        Self { is_open: !unreported.is_empty(), unreported, newest_layer, ..Self::default() }
+        Self { is_open: !unreported.is_empty(), unreported, ..Self::default() }
     }
 
     /// Returns what `disk` has reported about its replica of `pg`.

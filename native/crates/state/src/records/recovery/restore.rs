@@ -6,7 +6,8 @@ use shoal_types::{DiskId, PeerId, PgEpoch, PgId};
 
 use crate::codec::codec_struct;
 
-/// The progress of a restore from disks. It is empty in normal operation.
+/// The progress of a restore from disks. It is empty in normal operation. The fields from `index` on
+/// belong to level 1 (`apply/recovery/first_level`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestoreProgress {
     /// Disks that no peer has reported yet.

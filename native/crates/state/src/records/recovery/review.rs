@@ -1,8 +1,5 @@
-//! What a recovered cluster has learned about the changes that its survivor missed
-//! (`docs/internals/protocol.md`, rules 37 to 39).
-//!
-//! A review lasts from `cluster recover` until the operator finishes the recovery. Meanwhile nothing
-//! that the state does not know is purged or overwritten. `apply/recovery/review.rs` records the findings.
+//! What a cluster that was recovered at level 1 has learned about the changes that its survivor missed.
+//! Only `apply/recovery/first_level` writes these records.
 
 use std::collections::BTreeSet;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use shoal_engine::insync::{InsyncError, PgRecord};
-use shoal_types::{DiskId, PgEpoch, PgId, PolicyId, mutant};
+use shoal_types::{DiskId, PgEpoch, PgId, PolicyId};
 
 use crate::records::disk::SAME_LOG_CELLS;
 use crate::{
@@ -118,14 +118,13 @@ impl Placement {
 
     /// Marks the stale replicas of a disk `full`, because it has purged a layer that is in use. A resync
     /// would omit the blocks from before its eviction. A PG that no other member serves keeps the
-    /// replica, which may have the last data of other volumes (rule S21).
+    /// replica, which may have the last data of other volumes.
     pub(crate) fn require_rebuild(
         &mut self,
         journal: &mut Journal,
         policy: PolicyId,
         disk: DiskId,
     ) {
-        mutant!(PurgedReplicaResynced => return);
         let mut changed = Vec::new();
         for record in self.tables.get_mut(&policy).into_iter().flat_map(|one| one.records_mut()) {
             let is_stale = record.member(disk).is_some() && !record.is_in_sync(disk);

@@ -1,10 +1,7 @@
-//! Tests of the review after a cluster recovery (rules 37 to 39).
+//! Tests of a recovery by release 1.0, whose log entries must still be applied in the same way
+//! (decision 0083).
 
-use shoal_engine::head::HeadEvent;
-use shoal_engine::mutants::{Mutant, enable};
-use shoal_local::{
-    ChainTracker, DeletedVolumes, chain_of, invalid_replicas, layers_to_reset, must_purge_layer,
-};
+use shoal_local::invalid_replicas;
 use shoal_state::fixture::{self, Cluster, POLICY};
 use shoal_state::hex::Hex;
 use shoal_state::*;
@@ -17,23 +14,23 @@ const VOLUME: VolumeId = VolumeId(1);
 const ROOT: (VolumeId, LayerId) = (VOLUME, LayerId(1));
 const PG: PgId = PgId { policy: POLICY, index: 0 };
 
-/// Returns whether `holds` is true, and false with the mutant.
-pub(super) fn needs_rule(mutant: Mutant, holds: impl Fn() -> bool) -> bool {
-    enable(Some(mutant));
-    let mutated = holds();
-    enable(None);
-    holds() && !mutated
+/// Runs `work` as release 1.0 does.
+pub(super) fn in_first_release<T>(work: impl FnOnce() -> T) -> T {
+    level::act_as(level::FIRST);
+    let result = work();
+    level::act_as(level::NEWEST);
+    result
 }
 
 fn served() -> Cluster {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = in_first_release(|| Cluster::new(3));
     serve(&mut cluster, VOLUME);
     cluster
 }
 
 fn recover(state: &ClusterState) -> Cluster {
     let mut after = Cluster::empty();
-    let state = state.clone().recover_from(PeerId(1), fixture::key(77), 0);
+    let state = in_first_release(|| state.clone().recover_from(PeerId(1), fixture::key(77), 0));
     // Drop the outcome cache, because the fixture numbers its proposals from 1 again.
     after.state = ClusterState::decode(&state.encode_for_disk()).unwrap();
     after
@@ -70,7 +67,7 @@ fn finish(cluster: &mut Cluster) {
 fn a_volume_with_an_unknown_layer_is_held_until_the_recovery_is_finished() {
     let changed = || recover_with_layers(&[ROOT, (VOLUME, LayerId(2))]);
     let held = Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Held });
-    assert!(needs_rule(Mutant::ChangedVolumeServed, || changed().attach(VOLUME, 1) == held));
+    assert_eq!(changed().attach(VOLUME, 1), held);
     assert!(recover_with_layers(&[ROOT]).attach(VOLUME, 1).is_ok(), "an unchanged one is served");
 
     let mut cluster = changed();
@@ -82,48 +79,28 @@ fn a_volume_with_an_unknown_layer_is_held_until_the_recovery_is_finished() {
 }
 
 #[test]
-fn no_layer_is_merged_until_the_recovery_is_finished() {
-    let mut cluster = recover_with_layers(&[ROOT, (VOLUME, LayerId(2))]);
-    let sweep =
-        |cluster: &Cluster| chain_of(&cluster.state, record(cluster, VOLUME)).unwrap().sweep;
-    assert!(needs_rule(Mutant::SweepDuringReview, || sweep(&cluster).is_none()));
+fn a_recovery_is_unfinished_until_the_operator_ends_it_and_every_disk_has_reported() {
+    let mut cluster = recover(&served().state);
+    (1..=2).for_each(|disk| _ = cluster.ok(report(disk, 1, &[ROOT, (VolumeId(2), LayerId(2))])));
+    cluster.ok(Command::CloseInventory {});
+    assert_eq!(cluster.state.review().unwrap().unknown, [VolumeId(2)].into());
     finish(&mut cluster);
-    assert!(sweep(&cluster).is_some());
+    assert!(cluster.state.has_unfinished_recovery());
+    cluster.ok(report(3, 1, &[ROOT]));
+    assert!(!cluster.state.has_unfinished_recovery());
 }
 
 #[test]
-fn an_unknown_volume_is_purged_only_when_the_recovery_is_finished() {
-    let (volume, layer) = (VolumeId(2), LayerId(2));
-    let mut cluster = recover_with_layers(&[ROOT, (volume, layer)]);
-    assert_eq!(cluster.state.review().unwrap().unknown, [volume].into());
-    let found = || DeletedVolumes::on_disk([VOLUME, volume], [ROOT.1, layer]);
-    let is_kept = |tracker: &mut DeletedVolumes| {
-        tracker.take_deleted(&cluster.state, found(), []).into_parts() == (vec![], vec![])
-    };
-    assert!(needs_rule(Mutant::UnknownVolumePurged, || is_kept(&mut DeletedVolumes::default())));
-
-    let mut tracker = DeletedVolumes::default();
-    assert!(is_kept(&mut tracker));
-    finish(&mut cluster);
-    let gone = tracker.take_deleted(&cluster.state, DeletedVolumes::default(), []);
-    assert_eq!(gone.into_parts(), (vec![layer], vec![volume]));
-}
-
-#[test]
-fn a_deleted_volume_is_purged_only_when_the_recovery_is_finished() {
-    let mut cluster = recover(&Cluster::new(3).state);
-    cluster.ok(Command::DeleteVolume { volume: VOLUME });
-    let is_purged = |cluster: &Cluster| must_purge_layer(&cluster.state, DiskId(1), ROOT.1);
-    assert!(needs_rule(Mutant::PurgeDuringReview, || !is_purged(&cluster)));
-    finish(&mut cluster);
-    assert!(is_purged(&cluster));
+fn a_recovery_by_this_version_leaves_the_first_level() {
+    let state = served().state.recover_from(PeerId(1), fixture::key(77), 0);
+    assert_eq!((state.level(), state.has_unfinished_recovery()), (2, false));
 }
 
 #[test]
 fn a_volume_that_no_disk_holds_any_more_is_lost() {
     let lost_pgs = |cluster: Cluster| cluster.state.losses().of(record(&cluster, VOLUME).lineage);
     let is_lost = || !lost_pgs(recover_with_layers(&[(VOLUME, LayerId(2))])).is_empty();
-    assert!(needs_rule(Mutant::VanishedVolumeReadsZeros, is_lost));
+    assert!(is_lost());
     assert!(lost_pgs(recover_with_layers(&[ROOT])).is_empty());
 
     let mut cluster = recover(&served().state);
@@ -171,7 +148,7 @@ fn a_conversion_is_complete_if_a_disk_has_purged_its_old_layer() {
         cluster
     };
     let is_complete = || record(&recovered(), VOLUME).conversion.is_none();
-    assert!(needs_rule(Mutant::PurgedSourceCopied, is_complete));
+    assert!(is_complete());
     assert_eq!(recovered().state.review().unwrap().held, [VOLUME].into());
 }
 
@@ -185,8 +162,6 @@ fn a_conversion_that_has_resumed_rebuilds_a_late_disk_without_its_old_layer() {
     cluster.ok(report_purged(3, &[new]));
     assert!(record(&cluster, VOLUME).conversion.is_some());
     assert!(invalid_replicas(&cluster.state, DiskId(3)).contains(&PG));
-    let held = HeldLayers { deleted: vec![ROOT], ..HeldLayers::default() };
-    assert_eq!(layers_to_reset(&cluster.state, &held), [ROOT.1]);
 }
 
 #[test]
@@ -198,26 +173,8 @@ fn a_late_disk_that_has_purged_a_root_is_rebuilt() {
         cluster.ok(late);
         invalid_replicas(&cluster.state, DiskId(3)).len() == 8
     };
-    assert!(needs_rule(Mutant::PurgedReplicaResynced, || is_rebuilt(report_purged(3, &[]))));
+    assert!(is_rebuilt(report_purged(3, &[])));
     assert!(!is_rebuilt(report(3, 1, &[ROOT])));
-}
-
-#[test]
-fn a_head_is_revoked_if_a_late_disk_adds_a_layer_beneath_its_top() {
-    let is_revoked = || {
-        let mut cluster = recover(&served().state);
-        (1..=2).for_each(|disk| _ = cluster.ok(report(disk, 1, &[ROOT])));
-        cluster.ok(Command::CloseInventory {});
-        finish(&mut cluster);
-        serve(&mut cluster, VOLUME);
-        cluster.begin_snapshot(&[VOLUME], "a");
-        let volume = record(&cluster, VOLUME);
-        let chain = chain_of(&cluster.state, volume).unwrap();
-        let mut tracker = ChainTracker::new(volume, volume.generation, chain);
-        cluster.ok(report(3, 1, &[ROOT, (VOLUME, LayerId(2))]));
-        matches!(tracker.update(&cluster.state, None).unwrap(), HeadEvent::Revoked)
-    };
-    assert!(needs_rule(Mutant::MergeAcrossAdoptedLayer, is_revoked));
 }
 
 #[test]
@@ -236,28 +193,6 @@ fn a_late_disk_with_newer_writes_stays_closed_until_the_recovery_is_finished() {
 }
 
 #[test]
-fn a_state_is_newer_only_if_following_would_lose_something() {
-    let mut newer = served();
-    let mut recovered = recover(&newer.state);
-    let describe = |newer: &Cluster, of: &Cluster| newer.state.newer_than(&of.state, PeerId(2));
-    newer.ok(Command::RequestScrub { volume: VOLUME });
-    assert_eq!(describe(&newer, &recovered), None);
-
-    let (target, reason) = (Target::Disk(DiskId(1)), RemovalReason::Ordered);
-    newer.ok(Command::PgRemove { target, reason, only: None });
-    assert_eq!(describe(&newer, &recovered), None, "the inventory finds the newest replicas");
-    recovered.ok(report(1, 1, &[ROOT]));
-    recovered.ok(Command::CloseInventory {});
-    assert_eq!(describe(&newer, &recovered).unwrap().stale_pgs, 8);
-
-    newer.create_volume("missed");
-    assert_eq!(describe(&newer, &recovered).unwrap().volumes, ["missed"]);
-    assert!(needs_rule(Mutant::NewerStateDiscarded, || describe(&newer, &recovered).is_some()));
-    finish(&mut recovered);
-    assert_eq!(describe(&newer, &recovered), None);
-}
-
-#[test]
 fn an_adopted_state_continues_from_the_replicas_that_did_not_serve_the_first_recovery() {
     let mut newer = served().state;
     let first = recover(&newer).state;
@@ -272,5 +207,5 @@ fn an_adopted_state_continues_from_the_replicas_that_did_not_serve_the_first_rec
         let record = cluster.state.pg(PG).unwrap();
         record.in_sync == [DiskId(2)] && !record.has_valid_data(DiskId(1))
     };
-    assert!(needs_rule(Mutant::AbandonedReplicaWins, continues_from_the_untouched));
+    assert!(continues_from_the_untouched());
 }

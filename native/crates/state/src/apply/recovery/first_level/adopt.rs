@@ -1,13 +1,10 @@
-//! Brings the layer trees up to date with the disks after a cluster recovery (rule S15).
-//!
-//! The survivor may have missed a snapshot. Every write since then is in a layer that it does not
-//! know. A PG accepts no write before one of its replicas has reported, so it is never too late to
-//! add the layer.
+//! Adds the layers that the disks report to the trees of the volumes, and removes those that a disk has
+//! deleted.
 
 use std::collections::BTreeSet;
 
 use shoal_engine::insync::PgRecord;
-use shoal_types::{DiskId, LayerId, VolumeId, mutant};
+use shoal_types::{DiskId, LayerId, VolumeId};
 
 use crate::apply::handlers::RecoveryHandler;
 use crate::{Counters, DroppedLayer, Encryption, HeldLayers, ReversalStep, Severity, Volume};
@@ -15,7 +12,6 @@ use crate::{Counters, DroppedLayer, Encryption, HeldLayers, ReversalStep, Severi
 impl RecoveryHandler<'_> {
     /// Applies the report that a disk makes before it first serves in a recovered cluster.
     pub(crate) fn adopt_layers(&mut self, held: &HeldLayers) {
-        mutant!(RecoveryForgetsLayer => return);
         // A deleted layer is adopted only to be dropped, so that the other disks purge it too.
         let deleted = held.deleted.iter().filter(|(volume, _)| !self.history.has_resumed(*volume));
         for (volume, layer) in held.live.iter().chain(deleted).copied().collect::<Vec<_>>() {
@@ -24,10 +20,9 @@ impl RecoveryHandler<'_> {
         held.deleted.iter().for_each(|&(volume, layer)| self.drop_deleted_layer(volume, layer));
     }
 
-    /// Stops reading the old layer of a conversion from a disk that has purged it (rule S21). Call it
+    /// Stops reading the old layer of a conversion from a disk that has purged it. Call it
     /// after the disk's replicas have been compared, unless the inventory is still open.
     pub(crate) fn adopt_conversions(&mut self, disk: DiskId, held: &HeldLayers) {
-        mutant!(PurgedSourceCopied => return);
         for &(id, layer) in &held.deleted {
             let conversion = self.volumes.get(&id).and_then(|volume| volume.conversion);
             let Some(conversion) = conversion.filter(|one| one.old_layer() == Some(layer)) else {
@@ -138,7 +133,7 @@ impl RecoveryHandler<'_> {
     }
 
     /// Has all disks purge a missed layer that no volume knows. A later report could otherwise add it
-    /// to the tree, and the disk that has deleted it would refuse every merge into it (rule S16).
+    /// to the tree, and the disk that has deleted it would refuse every merge into it.
     fn drop_unknown_layer(&mut self, id: VolumeId, layer: LayerId) {
         let is_known =
             self.volumes.values().flat_map(Volume::stored_layers).any(|one| one == layer);

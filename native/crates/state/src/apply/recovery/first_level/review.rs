@@ -1,61 +1,14 @@
-//! Records what the survivor of a cluster recovery has missed, and ends the review of those findings
-//! (`docs/internals/protocol.md`, rules 37 to 39).
+//! Records what the survivor has missed, and ends the review of those findings.
 
 use std::collections::BTreeSet;
 
 use shoal_engine::insync::PgRecord;
 use shoal_types::pg::HeldReplica;
 use shoal_types::placement_hash::pg_index;
-use shoal_types::{BLOCK_BYTES, DiskId, LayerId, PeerId, VolumeId, mutant};
+use shoal_types::{BLOCK_BYTES, DiskId, LayerId, VolumeId};
 
 use crate::apply::handlers::RecoveryHandler;
-use crate::records::recovery::review::NAMES_MAX;
-use crate::{
-    Applied, ClusterState, HeldLayers, Kind, NewerState, Outcome, RecoveryBase, Rejection, Severity,
-};
-
-impl ClusterState {
-    /// Describes what `recovered` lacks of this state, which `peer` has. Returns `None` if the peer
-    /// loses nothing by following the recovery, or if the operator has accepted the loss (rule 38).
-    pub fn newer_than(&self, recovered: &Self, peer: PeerId) -> Option<NewerState> {
-        mutant!(NewerStateDiscarded => return None);
-        let mut bases = recovered.review()?.bases.iter();
-        let base = bases.find(|base| base.incarnation == self.journal.incarnation())?;
-        if self.journal.index() <= base.index {
-            return None;
-        }
-        let stale_pgs = self.count_stale_pgs(recovered);
-        if stale_pgs == 0 && self.volumes.digest(&self.placement) == base.digest {
-            return None;
-        }
-        let volumes = self.differing_volumes(recovered).take(NAMES_MAX).cloned().collect();
-        Some(NewerState {
-            peer,
-            index: self.journal.index(),
-            time_ms: self.journal.time_ms(),
-            volumes,
-            stale_pgs,
-        })
-    }
-
-    /// An open inventory has chosen no replicas yet, and finds the newest ones by itself (rule 32).
-    fn count_stale_pgs(&self, recovered: &Self) -> u64 {
-        let is_stale = |own: &&PgRecord| {
-            let Some(chosen) = recovered.pg(own.pg) else { return false };
-            own.is_served_by(|_| true) && !own.is_served_by(|disk| chosen.is_in_sync(disk))
-        };
-        let records = self.placement.pgs();
-        if recovered.inventory().is_open { 0 } else { records.filter(is_stale).count() as u64 }
-    }
-
-    fn differing_volumes<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a String> {
-        let (own, mut others) = (self.volumes.definitions(), other.volumes.definitions());
-        others.retain(|id, _| id.0 <= self.journal.counters.volume);
-        let ids: BTreeSet<VolumeId> = own.keys().chain(others.keys()).copied().collect();
-        let differing = ids.into_iter().filter(move |id| own.get(id) != others.get(id));
-        differing.map(|id| &self.volumes.get(&id).unwrap_or_else(|| &other.volumes[&id]).name)
-    }
-}
+use crate::{Applied, HeldLayers, Kind, Outcome, RecoveryBase, Rejection, Severity};
 
 impl RecoveryHandler<'_> {
     pub(crate) fn finish_recovery(&mut self, expected: u64) -> Outcome {
@@ -135,7 +88,7 @@ impl RecoveryHandler<'_> {
     }
 
     /// Marks the volumes as lost whose data is gone from the replicas that their PGs continue from. The
-    /// lost voters deleted or moved them, and they must not read as zeros (rule 39).
+    /// lost voters deleted or moved them, and they must not read as zeros.
     pub(crate) fn mark_vanished_volumes(&mut self) {
         let purged = std::mem::take(&mut self.history.inventory.purged);
         for (id, disks) in &purged {
@@ -145,7 +98,6 @@ impl RecoveryHandler<'_> {
                 .iter()
                 .for_each(|disk| self.placement.require_rebuild(self.journal, policy, *disk));
         }
-        mutant!(VanishedVolumeReadsZeros => return);
         let inventory = &self.history.inventory;
         let has_reported = |disk: &DiskId| {
             !inventory.unreported.contains(disk) && !self.restored.missing.contains(disk)

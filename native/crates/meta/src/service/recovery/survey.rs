@@ -1,0 +1,157 @@
+//! Finds the newest committed state of all present peers and disks, from which a recovery starts
+//! (`docs/internals/protocol.md`, rule 38).
+//!
+//! Every peer keeps the newest state that it has found on its own disks. The recovering peer asks all
+//! others for their log index, and fetches the state of the one that is furthest ahead.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use shoal_state::{ClusterState, level};
+use shoal_types::{DiskId, PeerId, mutant};
+
+use crate::log_store::LogStore;
+use crate::raft::{Fatal, RaftNode};
+use crate::service::context::Context;
+use crate::service::{MetaService, Now, ServiceMessage};
+
+/// The states that this peer knows of besides its own.
+#[derive(Debug, Default)]
+pub struct Survey {
+    /// A state from a disk or another peer, for as long as it is newer than this peer's. Nothing but a
+    /// recovery acts on it.
+    found: Option<ClusterState>,
+    /// The local disks that this process has read.
+    disks: BTreeSet<DiskId>,
+    /// The log index and the disks of each peer that has answered the last survey.
+    answers: BTreeMap<PeerId, (u64, BTreeSet<DiskId>)>,
+    /// The highest log index whose state was requested since the peers were last asked.
+    fetching: u64,
+    next_ms: u64,
+    until_ms: u64,
+}
+
+/// What a recovery on this peer would start from.
+#[derive(Debug)]
+pub struct RecoveryBase {
+    /// The newest committed state that is present.
+    pub state: ClusterState,
+    /// The last Raft term of this peer.
+    pub term: u64,
+    /// The peers of that state which have not answered.
+    pub absent_peers: Vec<PeerId>,
+    /// Its disks that no present peer has read. Each may hold a newer state.
+    pub absent_disks: Vec<DiskId>,
+}
+
+impl Survey {
+    fn newest<'a, S: LogStore>(&'a self, cx: &'a Context<S>) -> Option<&'a ClusterState> {
+        mutant!(NewerStateIgnored => return cx.state());
+        self.found.iter().chain(cx.state()).max_by_key(|state| state.index())
+    }
+
+    fn newest_index<S: LogStore>(&self, cx: &Context<S>) -> u64 {
+        self.newest(cx).map_or(0, ClusterState::index)
+    }
+
+    /// Keeps `state` if it continues this peer's. That of another branch belongs to another recovery.
+    fn offer<S: LogStore>(&mut self, cx: &Context<S>, state: &ClusterState) {
+        let continues =
+            |own: &ClusterState| own.cluster_id() == state.cluster_id() && state.descends_from(own);
+        if self.newest(cx).is_some_and(continues) {
+            self.found = Some(state.clone());
+        }
+    }
+
+    /// Asks all peers again while a survey runs, because their disks may still be opening.
+    pub fn tick<S: LogStore>(&mut self, cx: &mut Context<S>) {
+        self.found.take_if(|found| found.index() <= cx.applied_index());
+        let (now_ms, me) = (cx.now_ms(), cx.config.peer);
+        if now_ms < self.next_ms || now_ms >= self.until_ms {
+            return;
+        }
+        self.next_ms = now_ms + 2 * cx.config.retry_ms;
+        self.fetching = 0;
+        let peers = self.newest(cx).into_iter().flat_map(|state| state.peers().keys().copied());
+        for peer in peers.filter(|peer| *peer != me).collect::<Vec<_>>() {
+            send(cx, peer, ServiceMessage::Survey { wants_state: false });
+        }
+    }
+
+    pub fn answer<S: LogStore>(&self, cx: &mut Context<S>, to: PeerId, wants_state: bool) {
+        if !cx.is_member(to) {
+            return;
+        }
+        let Some(newest) = self.newest(cx) else { return };
+        let state = if wants_state { newest.encode().into() } else { Bytes::new() };
+        let (index, disks) = (newest.index(), self.disks.clone());
+        send(cx, to, ServiceMessage::Surveyed { index, disks, state });
+    }
+
+    pub fn on_answer<S: LogStore>(
+        &mut self,
+        cx: &mut Context<S>,
+        from: PeerId,
+        (index, disks): (u64, BTreeSet<DiskId>),
+        state: &[u8],
+    ) {
+        if cx.now_ms() >= self.until_ms {
+            return;
+        }
+        self.answers.insert(from, (index, disks));
+        // An answer without a state does not decode.
+        if let Ok(state) = ClusterState::decode(state) {
+            self.offer(cx, &state);
+        } else if index > self.newest_index(cx).max(self.fetching) {
+            self.fetching = index;
+            send(cx, from, ServiceMessage::Survey { wants_state: true });
+        }
+    }
+}
+
+/// Level 1 lacks these messages, but its clusters are recovered too. A peer of release 1.0 ignores them,
+/// and counts as absent.
+fn send<S: LogStore>(cx: &mut Context<S>, to: PeerId, message: ServiceMessage) {
+    cx.outbox.send(to, &message, level::supported());
+}
+
+impl<S: LogStore> MetaService<S> {
+    /// Reports that a local disk has been read, with the state on it if it has one.
+    pub fn record_disk_state(&mut self, disk: DiskId, saved: Option<&ClusterState>) {
+        // Without a state of its own, this peer cannot tell the history to which the disk's belongs.
+        if self.state().is_none() {
+            return;
+        }
+        self.survey.disks.insert(disk);
+        if let Some(saved) = saved {
+            self.survey.offer(&self.cx, saved);
+        }
+    }
+
+    /// Starts asking all peers for their newest states. The survey outlasts a read barrier that starts
+    /// with it and fails, after which the caller takes [`Self::recovery_base`].
+    pub fn begin_survey(&mut self, now: Now) -> Result<(), Fatal> {
+        self.cx.set_time(now);
+        self.survey.answers.clear();
+        self.survey.next_ms = 0;
+        self.survey.until_ms = self.cx.now_ms() + 2 * self.cx.config.deadline_ms;
+        self.survey.tick(&mut self.cx);
+        self.settle()
+    }
+
+    /// Returns what a recovery would start from, or `None` if the peer has no state.
+    pub fn recovery_base(&self) -> Option<RecoveryBase> {
+        let (survey, state) = (&self.survey, self.survey.newest(&self.cx)?.clone());
+        // A peer whose newer state has not arrived counts as absent.
+        let answer = |peer: &PeerId| survey.answers.get(peer).filter(|one| one.0 <= state.index());
+        let is_absent = |peer: &PeerId| *peer != self.peer() && answer(peer).is_none();
+        let others = survey.answers.keys().filter_map(answer).flat_map(|(_, disks)| disks);
+        let read: BTreeSet<&DiskId> = others.chain(&survey.disks).collect();
+        Some(RecoveryBase {
+            term: self.node().map_or(0, RaftNode::term),
+            absent_peers: state.peers().keys().copied().filter(is_absent).collect(),
+            absent_disks: state.disks().keys().copied().filter(|id| !read.contains(id)).collect(),
+            state,
+        })
+    }
+}
