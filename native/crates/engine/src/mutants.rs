@@ -166,6 +166,22 @@ pub enum Mutant {
     FencedHeadNotReleased,
     /// The restart of a failed resync is requested only once, even if the request fails.
     JoinRestartedOnce,
+    /// A store is registered although its log ends before the recorded position.
+    OldImageAccepted,
+    /// A store is given up although the other replicas of its data are unreachable.
+    ReformatWithoutSources,
+    /// A store is reformatted although a PG could not evict it.
+    ReformatBeforeEviction,
+    /// A damaged store is marked unfit although it has the last replica of a PG.
+    DamagedLastReplicaMarked,
+    /// The log of a reformatted store starts from the beginning.
+    NewLogBelowOld,
+    /// A store that fails to open is reported before other replicas are known to serve.
+    LateStoreEvicted,
+    /// The purge of a layer is reported only once, even if the report fails.
+    PurgeReportedOnce,
+    /// A peer that shuts down is evicted even if nothing is written to it.
+    IdlePeerEvicted,
     /// A leader grants leases without confirming that it is still the leader.
     LeaseUnconfirmed,
     /// A new leader does not wait for the leases of its predecessor to expire.
@@ -416,7 +432,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 177] = [
+    pub const ALL: [Self; 185] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -494,6 +510,14 @@ impl Mutant {
         Self::FencedDeviceReattached,
         Self::FencedHeadNotReleased,
         Self::JoinRestartedOnce,
+        Self::OldImageAccepted,
+        Self::ReformatWithoutSources,
+        Self::ReformatBeforeEviction,
+        Self::DamagedLastReplicaMarked,
+        Self::NewLogBelowOld,
+        Self::LateStoreEvicted,
+        Self::PurgeReportedOnce,
+        Self::IdlePeerEvicted,
         Self::LeaseUnconfirmed,
         Self::OlderLeasesForgotten,
         Self::LostLogVotes,

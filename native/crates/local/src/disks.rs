@@ -1,9 +1,9 @@
-//! Commands for adding and resizing a local disk, and for leaving with all of them. A new disk is
-//! first registered with weight 0, and receives its weight once its store is serving.
+//! Commands for adding and resizing a local disk. A new disk is first
+//! registered with weight 0, and receives its weight once its store is serving.
 
-use shoal_state::hex::{ProcessNonce, StoreUuid};
+use shoal_state::hex::StoreUuid;
 use shoal_state::limits::WEIGHT_MAX;
-use shoal_state::{ClusterState, Command, DiskClass, MemberState, NewDisk};
+use shoal_state::{ClusterState, Command, DiskClass, NewDisk};
 use shoal_types::{BLOCK_BYTES, DiskId, PeerId};
 
 /// One part in this many of a disk is reserved for deletes, folds and metadata.
@@ -80,26 +80,4 @@ pub fn resize(state: &ClusterState, disk: DiskId, size_bytes: u64) -> Option<Com
 pub fn is_owned_elsewhere(state: &ClusterState, disk: DiskId, me: PeerId) -> bool {
     state.disks().get(&disk).is_some_and(|record| record.peer != me)
         && !state.restored().missing.contains(&disk)
-}
-
-/// Returns whether a peer other than `me` is up and owns a head, so that it may write to any disk.
-pub fn has_heads_elsewhere(state: &ClusterState, me: PeerId) -> bool {
-    let is_up = |id| state.peers().get(&id).is_some_and(|peer| peer.state != MemberState::Down);
-    let mut owners = state.volumes().busy().filter_map(|volume| volume.head.owner);
-    owners.any(|owner| owner.peer != me && is_up(owner.peer))
-}
-
-/// Returns the command that announces the orderly shutdown of `peer`. `is_written` says whether one of
-/// its stores has just received a write.
-///
-/// An eviction spares the next write a wait, but makes the replicas stale even if no write follows. A
-/// cluster whose peers stop one after the other would then depend on the last one (rule 49).
-pub fn leave(
-    state: &ClusterState,
-    peer: PeerId,
-    process: ProcessNonce,
-    is_written: bool,
-) -> Command {
-    let is_busy = is_written && has_heads_elsewhere(state, peer);
-    Command::LeavePeer { peer, process, is_idle: state.level() >= 2 && !is_busy }
 }

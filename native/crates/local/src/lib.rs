@@ -10,6 +10,7 @@ mod disks;
 mod heads;
 mod integrity;
 mod keys;
+mod lifecycle;
 mod process_gate;
 mod reservations;
 mod resync_backoff;
@@ -23,17 +24,15 @@ mod write_ahead;
 
 pub use chains::{ChainCache, ChainTracker, chain_of, volume_chains};
 pub use compression::{CompressedVolumes, CompressionTracker};
-pub use disks::{
-    has_heads_elsewhere, is_owned_elsewhere, leave, new_disk, resize, set_initial_weight,
-};
+pub use disks::{is_owned_elsewhere, new_disk, resize, set_initial_weight};
 pub use heads::{detach_missing_devices, head_config, head_reads};
 pub use integrity::{
     lost_blocks_on, pending_scrubs, recovered_blocks, unreported_losses, volume_block,
 };
 pub use keys::{KeyStep, key_steps, keys_of, may_hold_keys, unwrap_path};
+pub use lifecycle::*;
 pub use process_gate::{Admission, ProcessGate};
 pub use reservations::ReservationPlanner;
-pub use resync_backoff::ResyncBackoff;
 pub use sequencer::{
     Action, HeadEntry, HeadKey, HeadSequencer, HeadState, Input, PeerView, Purpose,
     SequencerTiming, VolumeInput,
@@ -42,11 +41,9 @@ pub use shared::Ticket;
 pub use sources::{Sources, alternative_sources};
 pub use store_views::{StoreUpdate, StoreViewTracker};
 pub use stores::{
-    DeletedVolumes, ReportKind, admitted_pgs, blocked_by, cancel_join, drain_failing_disk,
-    evict_for_resync, evict_unverified, has_changed, has_invalid_last_replica, has_left,
-    invalid_replicas, is_announced, is_fully_evicted, is_joining, is_rebuilt, join_epoch,
-    last_in_sync, layers_to_purge, must_purge_layer, purge_report, rebuild_damaged, report_kind,
-    restart_join, restart_pg, set_disk_state, set_down, set_peer_state,
+    DeletedVolumes, ReportKind, admitted_pgs, blocked_by, drain_failing_disk, has_changed,
+    invalid_replicas, is_fully_evicted, is_rebuilt, last_in_sync, layers_to_purge,
+    must_purge_layer, report_kind, restart_pg, set_disk_state, set_down, set_peer_state,
 };
 pub use views::{changed_views, views_of, views_to_publish};
 pub use write_ahead::{Released, SavedState, WriteAhead};

@@ -68,3 +68,35 @@ pub fn alternative_sources(state: &ClusterState, disk: DiskId) -> BTreeSet<Sourc
         |record: &&PgRecord| record.has_valid_data(disk) && !record.is_indispensable(disk);
     records.filter(loses_copy).map(|record| Sources::of(record, |other| other != disk, 1)).collect()
 }
+
+/// Returns the disks of all [`alternative_sources`].
+pub(crate) fn sources_to_probe(state: &ClusterState, disk: DiskId) -> BTreeSet<DiskId> {
+    alternative_sources(state, disk).iter().flat_map(Sources::disks).collect()
+}
+
+/// Checks that the `reached` stores can serve each PG that would lose a replica with `disk`. An error
+/// tells the operator which disks are missing.
+///
+/// Only a connection to the store itself counts. The cluster state may be outdated, above all after
+/// a power failure of the whole cluster, and a member that it lists as in sync may never return.
+pub(crate) fn check_sources(
+    state: &ClusterState,
+    disk: DiskId,
+    reached: &BTreeSet<DiskId>,
+) -> Result<(), String> {
+    let mut by_pg = alternative_sources(state, disk).into_iter();
+    let Some(sources) = by_pg.find(|sources| !sources.suffice(|one| reached.contains(&one))) else {
+        return Ok(());
+    };
+    let missing: BTreeSet<DiskId> = sources.disks().filter(|one| !reached.contains(one)).collect();
+    let ids: Vec<String> = missing.iter().map(|one| one.0.to_string()).collect();
+    let problem = match &ids[..] {
+        [] => "no other replica is in sync".to_owned(),
+        [id] => format!("disk {id} has its data, but is unreachable"),
+        _ => format!("disks {} have its data, but are unreachable", ids.join(", ")),
+    };
+    Err(format!(
+        "{problem}; bring back whatever can be brought back; if it is permanently gone, remove it \
+         with --force, then run: shoal volume recover VOLUME"
+    ))
+}

@@ -7,7 +7,6 @@ use shoal_engine::head::ReportReason;
 use shoal_engine::insync::PgRecord;
 use shoal_engine::member::ResyncNeeded;
 use shoal_state::codec::codec_enum;
-use shoal_state::hex::ProcessNonce;
 use shoal_state::{
     Applied, ClusterState, Command, InSyncItem, JoinItem, MemberState, Outcome, PgOutcome,
     Rejection, RemovalReason, StateCursor, Target, Volume, VolumeState,
@@ -347,12 +346,6 @@ impl DeletedVolumes {
     pub fn into_parts(self) -> (Vec<LayerId>, Vec<VolumeId>) {
         (self.layers.into_iter().collect(), self.volumes.into_iter().collect())
     }
-}
-
-/// Returns whether an earlier process of `peer` shut down cleanly and [`Command::ReturnPeer`] has
-/// not been committed since.
-pub fn has_left(state: &ClusterState, peer: PeerId, process: ProcessNonce) -> bool {
-    state.maintenance().left.get(&peer).is_some_and(|by| *by != process)
 }
 
 /// Returns whether no replica on `disk` awaits a full rebuild. The store may then serve in all its

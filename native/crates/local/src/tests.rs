@@ -11,6 +11,7 @@ use shoal_state::{
 use shoal_types::{DiskId, PeerId, PgId, VolumeId};
 
 use super::heads::orphaned_heads;
+use super::stores::{cancel_join, evict_unverified, join_epoch, restart_join};
 use super::*;
 
 const V: VolumeId = VolumeId(1);

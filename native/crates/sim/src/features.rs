@@ -73,6 +73,8 @@ pub struct Features {
     pub(crate) paths: bool,
     /// Members compare chunks as a scrub does, and finally restore one that a replica has lost.
     pub(crate) audits: bool,
+    /// Peers shut down more often, with all of their steps, and report the stores that they cannot open.
+    pub(crate) lifecycle: bool,
     /// Half of the reads are queries of the block status.
     pub(crate) block_status: bool,
     /// Members do not verify their replicas after a start (rule 34). This only serves to detect
@@ -104,12 +106,13 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 6] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 7] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
             ("paths", &mut self.paths),
             ("audits", &mut self.audits),
+            ("lifecycle", &mut self.lifecycle),
             ("block-status", &mut self.block_status),
             ("no-verification", &mut self.no_verification),
         ]
@@ -131,8 +134,14 @@ impl FromStr for Features {
                 (_, Some(workload)) => features.workload = workload,
                 ("mixed", _) => features.mixed = true,
                 ("all", _) => {
-                    features =
-                        Self { mixed: true, calm: true, liveness: true, paths: true, ..features }
+                    features = Self {
+                        mixed: true,
+                        calm: true,
+                        liveness: true,
+                        paths: true,
+                        lifecycle: true,
+                        ..features
+                    }
                 }
                 _ => return Err(FeatureError::Unknown(name.to_owned())),
             }
@@ -160,7 +169,7 @@ mod tests {
     #[test]
     fn a_seed_of_all_features_is_replayed_by_the_printed_names() {
         let all: Features = "all".parse().expect("valid");
-        assert_eq!(all.of_seed(13).to_string(), "erasure,calm,liveness,paths");
+        assert_eq!(all.of_seed(13).to_string(), "erasure,calm,liveness,paths,lifecycle");
         for seed in 0..11 {
             let features = all.of_seed(seed);
             assert_eq!(features.to_string().parse::<Features>().expect("valid"), features);

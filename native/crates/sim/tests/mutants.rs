@@ -163,10 +163,18 @@ const DETECTED_BY_WALK: &[Mutant] = &[
     Mutant::TombstonesSkipped,
 ];
 
-/// Mutants that tests of the engine, the path table or the metadata service detect.
+/// Mutants that tests of the engine, the path table, the metadata service or `local` detect.
 const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::H6AcksAcrossEpochs,
     Mutant::CurrentReplicaIgnored,
+    Mutant::OldImageAccepted,
+    Mutant::ReformatWithoutSources,
+    Mutant::ReformatBeforeEviction,
+    Mutant::DamagedLastReplicaMarked,
+    Mutant::NewLogBelowOld,
+    Mutant::LateStoreEvicted,
+    Mutant::PurgeReportedOnce,
+    Mutant::IdlePeerEvicted,
     Mutant::PartialReplicaTrusted,
     Mutant::RestoredJoinResumed,
     Mutant::AuditOverwritesWrite,

@@ -5,10 +5,11 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use shoal_control::reply::VoterAnswer;
 use shoal_control::{ControlError, Event as ControlEvent, PreparedReply, Responder};
+use shoal_meta::local::ResyncInput;
 use shoal_types::DiskId;
 
 use super::devices::DeviceEvent;
-use super::disks::{DiskEvent, ResyncEvent};
+use super::disks::DiskEvent;
 use super::integrity::IntegrityEvent;
 use super::membership::MembershipEvent;
 use super::recovery::RecoveryEvent;
@@ -35,7 +36,7 @@ pub enum Event {
         succeeded: bool,
     },
     Disk(DiskEvent),
-    Resync(ResyncEvent),
+    Resync(ResyncInput),
     Volume(VolumeEvent),
     Export(ExportEvent),
     Device(DeviceEvent),
@@ -99,7 +100,7 @@ macro_rules! impl_into_event {
 
 impl_into_event!(
     Disk(DiskEvent),
-    Resync(ResyncEvent),
+    Resync(ResyncInput),
     Volume(VolumeEvent),
     Export(ExportEvent),
     Device(DeviceEvent),

@@ -15,7 +15,7 @@
 //! | [`keys`] | the cluster keys of this peer | |
 //! | [`membership`] | this peer's credentials, and the admission of other peers | |
 //! | [`recovery`] | starting a new incarnation of the cluster | heads, disks |
-//! | [`shutdown`] | the orderly shutdown | heads, devices, disks |
+//! | [`shutdown`] | the orderly shutdown, and the return after it | heads, devices, disks |
 //! | [`rpc`] | the control protocol and status reports | all |
 //!
 //! Work that blocks or needs consensus runs on another thread, and its result returns as a typed
@@ -45,10 +45,9 @@ use std::time::Duration;
 
 use shoal_control::Event as ControlEvent;
 use shoal_engine::head::{HeadCommand, ReportReason};
-use shoal_engine::member::JoinFailure;
-use shoal_meta::local::{self, VolumeInput};
+use shoal_meta::local::{self, Resync, ResyncInput, VolumeInput};
 use shoal_meta::state::{ClusterState, InSyncItem, JoinItem, StateCursor};
-use shoal_types::{DiskId, MapEpoch, StoreError};
+use shoal_types::{DiskId, MapEpoch};
 use shoal_wire::hello::Duplicate;
 use tracing::warn;
 
@@ -227,9 +226,7 @@ impl Supervisor {
             self.gateways.reconcile(&self.heads);
             self.keys.reconcile();
         }
-        if !self.shutdown.has_begun() {
-            self.membership.announce_return(self.disks.stores());
-        }
+        self.shutdown.announce_return(self.disks.stores());
         self.integrity.tick(self.disks.stores());
         let reporter = Reporter::new(&self.context, &self.disks, &self.heads, &self.integrity);
         self.peer_queries.finish_due(&reporter);
@@ -386,10 +383,10 @@ impl Supervisor {
             // A full disk is not a failed one. In-sync members refuse writes at admission, and a
             // joining member has to wait for space.
             HeadCommand::ReportUnreachable { disk, reason: ReportReason::Full { pg } } => {
-                self.resyncs.abandon(disk, pg, JoinFailure::Store(StoreError::NoSpace));
+                self.resyncs.handle(ResyncInput::Full(disk, pg));
             }
             HeadCommand::ReportUnreachable { disk, reason: ReportReason::Behind { pg } } => {
-                self.resyncs.request(disk, pg);
+                self.resyncs.handle(ResyncInput::Behind(disk, pg));
             }
             HeadCommand::ReportUnreachable { disk, reason } => {
                 self.context.meta.report(disk, reason);
@@ -415,17 +412,17 @@ impl Supervisor {
     fn on_store_notice(&mut self, disk: DiskId, notice: StoreNotice) {
         match notice {
             StoreNotice::JoinDone { pg, join_at, source } => {
-                self.resyncs.complete(InSyncItem { pg, disk, join_at, source });
+                self.resyncs.handle(ResyncInput::Done(InSyncItem { pg, disk, join_at, source }));
             }
             StoreNotice::JoinFailed { pg, join_at, reason } => {
-                self.resyncs.on_failed(disk, pg, join_at, reason);
+                self.resyncs.handle(ResyncInput::Failed(Resync { disk, pg, join_at }, reason));
             }
-            StoreNotice::ResyncNeeded(replicas) => self.resyncs.evict_unverified(disk, &replicas),
-            StoreNotice::Damaged(pgs, volumes) => self.resyncs.rebuild_damaged(disk, &pgs, volumes),
+            StoreNotice::ResyncNeeded(replicas) => self.resyncs.evict_unverified(disk, replicas),
+            StoreNotice::Damaged(pgs, volumes) => self.resyncs.rebuild_damaged(disk, pgs, volumes),
             StoreNotice::LayerDeleted { layer } => self.disks.on_layer_deleted(disk, layer),
             StoreNotice::Contents(contents) => self.disks.on_contents(disk, contents),
             StoreNotice::PgEmptied { pg, epoch } => {
-                self.resyncs.restart_abandoned(JoinItem { pg, disk, expected: epoch })
+                self.resyncs.handle(ResyncInput::Emptied(JoinItem { pg, disk, expected: epoch }));
             }
             StoreNotice::StateWanted => self.disks.on_state_wanted(disk),
             StoreNotice::MapRefused(refused) => self.disks.on_backup_refused(disk, refused),

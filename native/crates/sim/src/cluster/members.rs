@@ -2,14 +2,13 @@
 //! stores, the network and the cluster state.
 
 use shoal_engine::member::{MemberEvent, MemberOutput};
-use shoal_meta::local::{Released, WriteAhead};
+use shoal_meta::local::{Released, ResyncInput, WriteAhead};
 use shoal_meta::state::JoinItem;
-use shoal_types::{DiskId, StoreError};
+use shoal_types::{DiskId, StoreError, StoreOp};
 
 use super::SimCluster;
 use crate::checks::SavedStates;
 use crate::context::{Context, Event, Requester, ToCluster};
-use crate::supervisor::restart_abandoned;
 
 /// A store with more free blocks than this has no reason to refuse any request of the simulator.
 const FULL_BLOCKS_MAX: u32 = 256;
@@ -104,6 +103,9 @@ impl SimCluster {
             MemberOutput::Store { token, op } => {
                 self.checks.atlas.record_write(id, &op);
                 self.checks.reservations.check_reserved(id, &op, cx);
+                if matches!(op, StoreOp::Write { .. } | StoreOp::Assign(_) | StoreOp::Raise(_)) {
+                    cx.disk(id).written_us = cx.now_us;
+                }
                 cx.disk(id).store.submit(token, op);
                 self.ports.schedule_commit(id, cx);
             }
@@ -133,8 +135,11 @@ impl SimCluster {
                 self.send_to_cluster(peer, ToCluster::LayerPurged { disk: id, layer }, cx)
             }
             MemberOutput::PgEmptied { pg, epoch } => {
-                let step = restart_abandoned(peer, JoinItem { pg, disk: id, expected: epoch }, cx);
-                self.execute(peer, step, cx);
+                self.resync(
+                    peer,
+                    ResyncInput::Emptied(JoinItem { pg, disk: id, expected: epoch }),
+                    cx,
+                );
             }
             MemberOutput::RepairEnded { .. } => {}
             MemberOutput::ChunkDiffered { pg, outcome, .. } => {

@@ -8,7 +8,7 @@
 //! - `connections` and `shared_links` carry the messages to members and between forwarders and heads.
 //! - `monitors` runs each peer's path table.
 //! - `ports` has the timers and the queues of each member, and `metadata` those of each service.
-//! - `crate::supervisor` decides about stores, joins and shutdowns.
+//! - `crate::supervisor` executes the life cycle of the stores.
 
 mod clients;
 mod connections;
@@ -27,11 +27,12 @@ use shoal_engine::head::HeadEvent;
 use shoal_engine::member::MemberEvent;
 use shoal_engine::shared::SharedEvent;
 use shoal_meta::hex::ProcessNonce;
+use shoal_meta::local::Resyncs;
 use shoal_types::{MapEpoch, VolumeId};
 
 use crate::checks::Checks;
 use crate::context::{Context, Event, PerPeer, Requester};
-use crate::supervisor::{Reporter, Shutdown, Stores};
+use crate::supervisor::{Health, Shutdown, Stores};
 use clients::Submission;
 use monitors::Monitors;
 use ports::Ports;
@@ -60,7 +61,8 @@ pub struct SimCluster {
 /// What the supervisor of a peer loses in a crash.
 struct Process {
     heads: LocalHeads,
-    reporter: Reporter,
+    health: Health,
+    resyncs: Resyncs,
     shutdown: Shutdown,
     /// The map epoch whose views the heads and members have received.
     published_epoch: Option<MapEpoch>,
@@ -74,8 +76,9 @@ impl Process {
     fn new(nonce: ProcessNonce) -> Self {
         Self {
             heads: LocalHeads::new(nonce),
-            reporter: Reporter::default(),
-            shutdown: Shutdown::default(),
+            health: Health::default(),
+            resyncs: Resyncs::default(),
+            shutdown: Shutdown::new(nonce),
             published_epoch: None,
             is_current: false,
             is_barrier_pending: false,

@@ -48,7 +48,7 @@ impl SimCluster {
             }
             ServiceEvent::Open { disk } => self.open_disk(disk, cx),
             ServiceEvent::BackoffEnded { disk } => {
-                let step = self.processes[peer].reporter.end_backoff(peer, disk, cx);
+                let step = self.processes[peer].health.end_backoff(peer, disk, cx);
                 self.execute(peer, step, cx);
             }
             ServiceEvent::Retry => self.sequence(peer, Input::Tick, cx),

@@ -2,18 +2,15 @@
 //! its heads and members, and executes the steps that `crate::supervisor` returns.
 
 use shoal_engine::head::{HeadEvent, ReportReason};
-use shoal_engine::member::MemberEvent;
-use shoal_meta::local::{self, Input, VolumeInput};
+use shoal_meta::local::{self, Input, Restrictions, ResyncInput, VolumeInput};
 use shoal_meta::state::ClusterState;
-use shoal_types::{DiskId, PgView, mutant};
+use shoal_types::{DiskId, PgView};
 
 use super::SimCluster;
 use super::metadata::{BarrierPurpose, Notification};
 use super::shared::excuse_endpoints;
 use crate::context::{Context, Event, ServiceEvent, ToCluster, id_of};
-use crate::supervisor::{
-    Answer, Continuation, Step, cancel_join, on_joined, restart_abandoned, restart_join,
-};
+use crate::supervisor::{Answer, Continuation, Step, resync_input, resync_step};
 
 /// The interval at which a shutdown is advanced.
 const SHUTDOWN_STEP_US: u64 = 20_000;
@@ -47,42 +44,44 @@ impl SimCluster {
         result: Answer,
         cx: &mut Context,
     ) {
-        let step = match continuation {
-            Continuation::Nothing | Continuation::Admitted => None,
+        match continuation {
+            Continuation::Nothing | Continuation::Admitted => {}
             Continuation::Volume(volume, purpose) => {
                 let result = result.map_err(|error| format!("{error:?}"));
-                return self.on_answered(peer, volume, purpose, result, cx);
+                self.on_answered(peer, volume, purpose, result, cx);
             }
-            Continuation::Joined(item) => on_joined(peer, item, result, cx),
-            Continuation::ReplicasReported { .. }
-            | Continuation::PositionQueried { .. }
-            | Continuation::Announced { .. }
-            | Continuation::Unfit { .. }
-            | Continuation::Purged { .. } => {
-                self.stores.on_reply(peer, continuation, result, &self.checks, cx)
+            Continuation::Resync(request) => {
+                self.resync(peer, ResyncInput::Answered(request, result.ok()), cx);
+            }
+            // The member has restarted since the proposal.
+            Continuation::Registration { disk, boot_id } if cx.disks[&disk].boot_id != boot_id => {}
+            Continuation::Registration { disk, .. } => {
+                let step = self.stores.on_answer(disk, result, &self.checks, cx);
+                self.execute(peer, step, cx);
+            }
+            Continuation::Purged(report) => {
+                let steps = self.stores.on_purge_reported(peer, report, cx);
+                self.execute(peer, steps, cx);
             }
             Continuation::DiskStateSet { disk } => {
-                self.processes[peer].reporter.on_disk_state_set(disk);
+                self.processes[peer].health.on_disk_state_set(disk);
                 if result.is_err() {
                     self.sync_disk_states(peer, cx);
                 }
-                None
             }
-            Continuation::Restarted { disk, pg, join_at } => {
-                mutant!(JoinRestartedOnce => return);
-                restart_join(peer, disk, pg, join_at, cx)
-            }
-            Continuation::Cancelled { disk, pg, join_at } => {
-                cancel_join(peer, disk, pg, join_at, cx)
-            }
-            Continuation::Emptied(item) => restart_abandoned(peer, item, cx),
             Continuation::DiskRemoved { disk } if matches!(result, Ok(Ok(_))) => {
-                return self.crash_member(disk, cx);
+                self.crash_member(disk, cx);
             }
-            Continuation::DiskRemoved { .. } => None,
-            Continuation::Left => return self.processes[peer].shutdown.on_left(cx),
-            Continuation::Returned => return self.processes[peer].shutdown.on_returned(),
-        };
+            Continuation::DiskRemoved { .. } => {}
+            Continuation::Left => {
+                self.processes[peer].shutdown.departure.on_leave_answered(cx.now_us);
+            }
+            Continuation::Returned => self.processes[peer].shutdown.departure.on_return_answered(),
+        }
+    }
+
+    pub(super) fn resync(&mut self, peer: u64, input: ResyncInput, cx: &mut Context) {
+        let step = resync_step(&mut self.processes[peer].resyncs, peer, input, cx);
         self.execute(peer, step, cx);
     }
 
@@ -164,6 +163,8 @@ impl SimCluster {
         if cx.disks[&disk].member.is_none() {
             return;
         }
+        let chains = self.stores.update_chains(peer, cx);
+        self.execute(peer, [Step::Send(chains)], cx);
         self.checks.reservations.send_reservations(peer, disk, cx);
         self.ports.send_weights(peer, disk, cx);
         for event in self.stores.adopt_views(peer, disk, views, cx) {
@@ -172,19 +173,8 @@ impl SimCluster {
     }
 
     fn sync_deletions(&mut self, peer: u64, cx: &mut Context) {
-        let chains = cx.read(peer, local::volume_chains).map(std::sync::Arc::new);
-        for disk in cx.plan.disks_of(peer) {
-            if cx.disks[&disk].member.is_none() {
-                continue;
-            }
-            if let Some(chains) = &chains {
-                self.member_event(disk, MemberEvent::Chains(chains.clone()), cx);
-            }
-            let events = self.stores.purge_layers(peer, disk, cx);
-            self.send_to_members(events, cx);
-        }
-        let events = self.stores.forget_deleted(peer, cx);
-        self.send_to_members(events, cx);
+        let events = self.stores.reconcile_purges(peer, cx);
+        self.execute(peer, [Step::Send(events)], cx);
     }
 
     pub(super) fn submit_to_service(&mut self, peer: u64, message: ToCluster, cx: &mut Context) {
@@ -202,22 +192,22 @@ impl SimCluster {
             // The disk is marked down so that no join starts on it. The report comes first, because
             // writes wait for the eviction.
             ToCluster::DiskOut { disk, for_us } => {
-                let kind = local::report_kind(ReportReason::StoreFenced);
-                self.drive(peer, cx, |service, now| service.report(disk, kind, now));
-                let step = self.processes[peer].reporter.set_down(peer, disk, true, cx);
+                self.execute(peer, [Step::Report(disk)], cx);
+                let step = self.processes[peer].health.set_down(peer, disk, true, cx);
                 self.execute(peer, step, cx);
-                self.processes[peer].reporter.begin_backoff(peer, disk, for_us, cx);
+                self.processes[peer].health.begin_backoff(peer, disk, for_us, cx);
             }
-            _ => {
-                let step = self.processes[peer].reporter.on_request(peer, message, cx);
-                self.execute(peer, step, cx);
+            ToCluster::LayerPurged { disk, layer } => {
+                let steps = self.stores.on_layer_deleted(disk, layer, cx);
+                self.execute(peer, steps, cx);
             }
+            _ => self.resync(peer, resync_input(message), cx),
         }
     }
 
     fn sync_disk_states(&mut self, peer: u64, cx: &mut Context) {
         for disk in cx.plan.disks_of(peer) {
-            let step = self.processes[peer].reporter.correct_disk_state(peer, disk, cx);
+            let step = self.processes[peer].health.correct_disk_state(peer, disk, cx);
             self.execute(peer, step, cx);
         }
     }
@@ -244,60 +234,73 @@ impl SimCluster {
         }
     }
 
-    fn serve(&mut self, peer: u64, disk: DiskId, cx: &mut Context) {
-        let Some(()) = self.stores.create_member(disk, cx) else { return };
+    fn serve(&mut self, peer: u64, disk: DiskId, restrictions: Restrictions, cx: &mut Context) {
+        self.stores.create_member(disk, restrictions, cx);
         if self.processes[peer].is_current {
             let views = cx.read(peer, |state| local::views_to_publish(state, None)).flatten();
             self.send_views_to_disk(peer, disk, &views.unwrap_or_default(), cx);
             self.sync_deletions(peer, cx);
         }
-        let step = self.processes[peer].reporter.set_down(peer, disk, false, cx);
+        let step = self.processes[peer].health.set_down(peer, disk, false, cx);
         self.execute(peer, step, cx);
     }
 
     pub(super) fn advance_shutdown(&mut self, peer: u64, cx: &mut Context) {
-        let is_drained = self.processes[peer].heads.entries().is_empty();
-        let step = self.processes[peer].shutdown.advance(peer, is_drained, cx);
-        self.execute(peer, step, cx);
-        if self.processes[peer].shutdown.is_closing() {
+        let has_heads = !self.processes[peer].heads.entries().is_empty();
+        let steps = self.processes[peer].shutdown.advance(peer, has_heads, cx);
+        self.execute(peer, steps, cx);
+        if self.processes[peer].shutdown.departure.has_begun() {
             cx.schedule_service_event(peer, SHUTDOWN_STEP_US, ServiceEvent::Shutdown);
         }
     }
 
-    pub(super) fn execute(&mut self, peer: u64, step: Option<Step>, cx: &mut Context) {
-        match step {
-            None => {}
-            Some(Step::Propose(command, continuation)) => {
-                self.propose_then(peer, command, continuation, cx)
-            }
-            Some(Step::Open(disk)) => self.open_disk(disk, cx),
-            Some(Step::Serve(disk)) => self.serve(peer, disk, cx),
-            Some(Step::Send(events)) => self.send_to_members(events, cx),
-            Some(Step::HandOverLeadership) => {
-                self.drive(peer, cx, |service, now| service.hand_over_leadership(now).map(drop));
-            }
-            // The lease is released only after the heads have stopped serving reads.
-            Some(Step::Exit) => {
-                cx.heads_on(peer).into_iter().for_each(|head| _ = self.drop_head(head, cx));
-                self.drive(peer, cx, |service, now| service.end_session(now));
-                self.crash_peer(peer, cx);
-                let long = !cx.healing && cx.rng.percent(40);
-                let down = cx.rng.range(1_000, if long { 10_000_000 } else { 1_000_000 });
-                cx.schedule(down, Event::Restart { peer });
+    pub(super) fn execute(
+        &mut self,
+        peer: u64,
+        steps: impl IntoIterator<Item = Step>,
+        cx: &mut Context,
+    ) {
+        for step in steps {
+            match step {
+                Step::Propose(command, continuation) => {
+                    self.propose_then(peer, command, continuation, cx)
+                }
+                Step::Open(disk) => self.open_disk(disk, cx),
+                Step::Serve(disk, restrictions) => self.serve(peer, disk, restrictions, cx),
+                Step::Send(events) => {
+                    events.into_iter().for_each(|(disk, event)| self.member_event(disk, event, cx));
+                }
+                Step::Report(disk) => {
+                    let kind = local::report_kind(ReportReason::StoreFenced);
+                    self.drive(peer, cx, |service, now| service.report(disk, kind, now));
+                }
+                Step::HandOverLeadership => {
+                    self.drive(peer, cx, |service, now| {
+                        service.hand_over_leadership(now).map(drop)
+                    });
+                }
+                // The lease is released only after the heads have stopped serving reads.
+                Step::Exit => {
+                    cx.heads_on(peer).into_iter().for_each(|head| _ = self.drop_head(head, cx));
+                    self.drive(peer, cx, |service, now| service.end_session(now));
+                    self.crash_peer(peer, cx);
+                    let long = !cx.healing && cx.rng.percent(40);
+                    let down = cx.rng.range(1_000, if long { 10_000_000 } else { 1_000_000 });
+                    cx.schedule(down, Event::Restart { peer });
+                }
             }
         }
-    }
-
-    fn send_to_members(&mut self, events: Vec<(DiskId, MemberEvent)>, cx: &mut Context) {
-        events.into_iter().for_each(|(disk, event)| self.member_event(disk, event, cx));
     }
 
     pub(super) fn tick_supervisor(&mut self, peer: u64, cx: &mut Context) {
-        for (disk, pg, join_at) in self.processes[peer].reporter.take_due_joins(peer, cx) {
-            let step = restart_join(peer, disk, pg, join_at, cx);
-            self.execute(peer, step, cx);
+        for due in self.processes[peer].resyncs.take_due(cx.now_of(peer).boot_ms) {
+            self.resync(peer, due, cx);
         }
-        let step = self.processes[peer].shutdown.sync_return(peer, cx);
+        if self.processes[peer].is_current {
+            let steps = self.stores.report_losses(peer, &mut self.processes[peer].health, cx);
+            self.execute(peer, steps, cx);
+        }
+        let step = self.processes[peer].shutdown.announce_return(peer, cx);
         self.execute(peer, step, cx);
         // Without shared volumes, only a refused head needs a tick.
         if cx.plan.shared.is_some() && !self.meta.is_stalled(peer, cx.now_us) {
@@ -308,7 +311,7 @@ impl SimCluster {
     /// Makes the peer's stores drop the PGs that they have left.
     pub fn drop_left_data(&mut self, peer: u64, cx: &mut Context) {
         let events = self.stores.drop_left_pgs(peer, cx);
-        self.send_to_members(events, cx);
+        self.execute(peer, [Step::Send(events)], cx);
     }
 
     /// Compares the contents of the peer's running stores with its state, if that is due.
@@ -321,7 +324,7 @@ impl SimCluster {
 
     /// Begins a graceful shutdown. Returns `false` if the peer cannot begin one now.
     pub fn shut_down(&mut self, peer: u64, cx: &mut Context) -> bool {
-        if !cx.is_awake(peer) || self.processes[peer].shutdown.is_closing() {
+        if !cx.is_awake(peer) || self.processes[peer].shutdown.departure.has_begun() {
             return false;
         }
         let drain_us = self.processes[peer].shutdown.begin(cx);

@@ -17,6 +17,8 @@ pub struct DiskState {
     pub boot_id: u64,
     /// The store failed, and stays out of service until its process restarts.
     pub failed: bool,
+    /// The time of the last write.
+    pub written_us: u64,
     /// Until this time, I/O is slow.
     pub slow_until_us: u64,
     /// Until this time, no I/O completes.
@@ -44,6 +46,7 @@ impl DiskState {
             member: None,
             boot_id: 0,
             failed: false,
+            written_us: 0,
             slow_until_us: 0,
             stalled_until_us: 0,
             swapped: false,
@@ -54,6 +57,11 @@ impl DiskState {
             is_discarded: false,
             closed_as: None,
         }
+    }
+
+    /// Returns whether the store has received a write within the last two seconds.
+    pub fn is_written(&self, now_us: u64) -> bool {
+        now_us < self.written_us + 2_000_000
     }
 
     /// Returns whether a fault replaced the content that the member wrote.
@@ -100,18 +108,6 @@ impl Context {
         if !is_swapped && let Some(service) = &mut self.nodes[self.plan.peer_of(id)].service {
             service.record_disk_state(id, saved.as_deref());
         }
-    }
-
-    /// Compares the state on the disk with that of its peer. Returns whether the store must stay closed.
-    pub fn keeps_closed(&mut self, id: DiskId) -> bool {
-        let (saved, own) =
-            (self.disks[&id].store.saved_state(), self.nodes[self.plan.peer_of(id)].state());
-        let reason = saved.zip(own).and_then(|(saved, own)| own.check_late_disk(id, &saved).err());
-        if let Some(reason) = &reason {
-            self.note(|| format!("{id} stays closed: {reason}"));
-        }
-        self.disk(id).closed_as = reason;
-        self.disks[&id].closed_as.is_some()
     }
 
     pub fn member_event_soon(&mut self, disk: DiskId, event: MemberEvent) {

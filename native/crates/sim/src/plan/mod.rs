@@ -78,6 +78,8 @@ pub struct Plan {
     pub verify_replicas: bool,
     /// Whether members compare chunks as a scrub does. Only the feature `audits` sets it.
     pub audits: bool,
+    /// The addition `lifecycle`, in a run with metadata services.
+    pub has_full_lifecycle: bool,
     /// Relative weight of the fault that restores a whole peer from a snapshot.
     pub peer_rollback_weight: u64,
     /// Relative weights of the kinds of faults.
@@ -145,6 +147,8 @@ impl Plan {
         plan.audits = features.audits;
         plan.writes_state_ahead =
             plan.scenario.recovers || (plan.scenario.services && features.calm);
+        plan.has_full_lifecycle = features.lifecycle && plan.scenario.services;
+        plan.scenario.weights.graceful_shutdown += 2 * u64::from(plan.has_full_lifecycle);
         plan.allocations |= features.block_status;
         if features.no_verification {
             plan.verify_replicas = false;
@@ -284,6 +288,7 @@ impl Plan {
             resync_delay_us_max: 1,
             verify_replicas: true,
             audits: false,
+            has_full_lifecycle: false,
             peer_rollback_weight: 0,
             weights: Weights::wide(rng),
             scenario: Scenario::default(),

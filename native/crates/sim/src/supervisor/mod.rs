@@ -1,21 +1,22 @@
-//! A model of the supervisor, apart from its sequencing of heads: the life cycle of the stores, the
-//! reports about them, and the graceful shutdown. It shares the decision functions in
-//! `shoal_meta::local`.
+//! Connects the production life cycle of stores (`shoal_meta::local`) to the simulated disks, as the
+//! supervisor connects it to real ones. Only `health` makes decisions of its own.
 //!
 //! Its parts send nothing themselves. Each returns a [`Step`], which `SimCluster::execute` carries
 //! out.
 
-mod reporter;
+mod health;
+mod resyncs;
 mod shutdown;
 mod stores;
 
 use shoal_engine::member::MemberEvent;
-use shoal_meta::local::Purpose;
+use shoal_meta::local::{PurgeReport, Purpose, Restrictions, ResyncRequest};
 use shoal_meta::service::Unavailable;
-use shoal_meta::state::{Command, InSyncItem, JoinItem, Outcome};
-use shoal_types::{DiskId, LayerId, PgEpoch, PgId, VolumeId};
+use shoal_meta::state::{Command, Outcome};
+use shoal_types::{DiskId, VolumeId};
 
-pub use reporter::{Reporter, cancel_join, on_joined, restart_abandoned, restart_join};
+pub use health::Health;
+pub use resyncs::{resync_input, resync_step};
 pub use shutdown::Shutdown;
 pub use stores::Stores;
 
@@ -29,8 +30,10 @@ pub enum Step {
     /// Opens the store again at once.
     Open(DiskId),
     /// Starts the member of a store that the cluster has accepted.
-    Serve(DiskId),
+    Serve(DiskId, Restrictions),
     Send(Vec<(DiskId, MemberEvent)>),
+    /// Reports to the leader that the store is out of service.
+    Report(DiskId),
     HandOverLeadership,
     Exit,
 }
@@ -41,16 +44,10 @@ pub enum Continuation {
     Nothing,
     Admitted,
     Volume(VolumeId, Purpose),
-    Joined(InSyncItem),
-    Emptied(JoinItem),
-    ReplicasReported { disk: DiskId, boot_id: u64 },
-    PositionQueried { disk: DiskId, boot_id: u64 },
-    Announced { disk: DiskId, boot_id: u64 },
-    Unfit { disk: DiskId, boot_id: u64 },
-    Purged { disk: DiskId, layer: LayerId },
-    Restarted { disk: DiskId, pg: PgId, join_at: PgEpoch },
+    Resync(ResyncRequest),
+    Registration { disk: DiskId, boot_id: u64 },
+    Purged(PurgeReport),
     DiskStateSet { disk: DiskId },
-    Cancelled { disk: DiskId, pg: PgId, join_at: PgEpoch },
     Left,
     Returned,
     DiskRemoved { disk: DiskId },

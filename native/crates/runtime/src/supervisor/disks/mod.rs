@@ -2,19 +2,18 @@
 //! steps that involve several of them. Other components only get read access to [`Stores`].
 //!
 //! A store opens in four steps, all driven by its own thread (`store_startup`): it locates the disk
-//! (`discovery`), recovers the store, has the cluster verify it (`registration`), and then serves.
+//! (`discovery`), recovers the store, has the cluster verify it ([`local::Registration`]), and then
+//! serves.
 
 mod discovery;
 mod failed_stores;
 mod health;
-mod late_disks;
 mod log_device;
 mod media;
 mod medium_watch;
 mod memory;
 mod provisioning;
 mod purges;
-mod registration;
 mod resizing;
 mod resyncs;
 pub mod rollback_detection;
@@ -27,12 +26,13 @@ mod volume_settings;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::mpsc::SyncSender;
 
 use shoal_control::reply::StoreStatus;
 use shoal_control::{Empty, Responder, params, reply};
-use shoal_meta::local;
+use shoal_meta::local::{self, PurgeReport};
 use shoal_meta::state::Severity;
-use shoal_store::MapRefused;
+use shoal_store::{MapOrder, MapRefused};
 use shoal_types::{DiskId, LayerId, PgView, VolumeId};
 use tracing::{error, info};
 
@@ -42,10 +42,9 @@ pub use media::describe;
 use medium_watch::{MediumCheck, MediumFault, MediumWatch};
 pub use memory::DEFAULT_MEMORY_BYTES;
 use provisioning::{ProvisionEvent, Provisioner};
-use purges::{PurgeResult, Purges};
-use registration::{RegistrationEvent, SourceProbe};
+use purges::Purger;
 use resizing::{Resize, Resizes};
-pub use resyncs::{ResyncEvent, Resyncs};
+pub use resyncs::Resyncs;
 use state_backup::StateBackup;
 pub use store_entry::StoreEntry;
 use store_entry::{Retry, StoreState};
@@ -86,7 +85,26 @@ pub enum DiskEvent {
         path: PathBuf,
     },
     /// The other replicas of a lost store have been probed.
-    LostStoreProbed(SourceProbe),
+    LostStoreProbed {
+        disk: DiskId,
+        reached: BTreeSet<DiskId>,
+    },
+    /// A store's thread asks whether its backup of the cluster state is newer than this peer's log.
+    BackupFound {
+        disk: DiskId,
+        version: MapOrder,
+        reply: SyncSender<bool>,
+    },
+    /// The store is damaged and stays as it is, because it has the last replica of a PG.
+    LastReplicaDamaged {
+        disk: DiskId,
+        reason: String,
+    },
+    /// The store was replaced by an empty one.
+    Reformatted {
+        disk: DiskId,
+        reason: String,
+    },
     /// The proposal of a new disk size has completed.
     Resized {
         disk: DiskId,
@@ -102,8 +120,7 @@ pub enum DiskEvent {
     StateConfirmed(bool),
     MediumChecked(MediumCheck),
     ResizeEnded(Box<Resize>),
-    PurgeReported(PurgeResult),
-    Registration(RegistrationEvent),
+    PurgeReported(PurgeReport),
     Provision(ProvisionEvent),
 }
 
@@ -123,7 +140,7 @@ pub struct Disks {
     health: HealthMonitor,
     backup: StateBackup,
     settings: volume_settings::VolumeSettings,
-    purges: Purges,
+    purges: Purger,
     hotplug: HotplugWatch,
     watch: MediumWatch,
     resizes: Resizes,
@@ -137,7 +154,7 @@ impl Disks {
             health: HealthMonitor::new(context.clone()),
             backup: StateBackup::new(context.clone()),
             settings: Default::default(),
-            purges: Purges::new(context.clone()),
+            purges: Purger::new(context.clone()),
             hotplug: HotplugWatch::new(),
             watch: MediumWatch::default(),
             resizes: Resizes::default(),
@@ -182,9 +199,14 @@ impl Disks {
                 self.stores.on_moved(disk, path);
                 self.stores.start(disk);
             }
-            DiskEvent::LostStoreProbed(probe) => {
-                failed_stores::on_probed(&self.context, &probe, &mut self.stores);
+            DiskEvent::LostStoreProbed { disk, reached } => self.stores.on_probed(disk, &reached),
+            DiskEvent::BackupFound { disk, version, reply } => {
+                let _ = reply.send(self.backup.is_newer_than_log(disk, version));
             }
+            DiskEvent::LastReplicaDamaged { disk, reason } => {
+                self.stores.keep_damaged(disk, reason)
+            }
+            DiskEvent::Reformatted { disk, reason } => self.stores.on_reformatted(disk, &reason),
             DiskEvent::Resized { disk, size_bytes, result } => {
                 self.on_resized(disk, size_bytes, result);
             }
@@ -198,9 +220,9 @@ impl Disks {
                     self.report_size(disk, size_bytes);
                 }
             }
-            DiskEvent::PurgeReported(result) => self.purges.on_reported(result),
-            DiskEvent::Registration(event) => {
-                registration::handle(&self.context, event, &mut self.stores, &self.backup);
+            DiskEvent::PurgeReported(report) => {
+                let purges = &mut self.purges.progress;
+                self.context.meta.shared().read_optional(|state| purges.on_reported(state, report));
             }
             DiskEvent::Provision(event) => self.provisioner.handle(event, &mut self.stores),
         }
@@ -241,7 +263,7 @@ impl Disks {
         if !self.stores.publish(disk, opened.serving) {
             return;
         }
-        self.purges.on_store_opened(disk, opened.deleted_layers, opened.contents);
+        self.purges.progress.on_store_opened(disk, opened.deleted_layers, opened.contents);
         observer.on_store_opened(disk);
         self.backup.on_store_opened(disk);
         self.settings.on_store_opened(disk);
@@ -386,8 +408,7 @@ impl Disks {
 
     /// Reports to the cluster which deleted volumes the stores have purged, and looks for leftovers.
     pub fn report_purges(&mut self) {
-        self.purges.report();
-        self.purges.list_contents(&self.stores);
+        self.purges.tick(&self.stores);
     }
 
     // Requests of the control process.
@@ -424,7 +445,7 @@ impl Disks {
 
     /// The store has durably deleted a layer.
     pub fn on_layer_deleted(&mut self, disk: DiskId, layer: LayerId) {
-        self.purges.on_layer_deleted(disk, layer);
+        self.purges.progress.on_layer_deleted(disk, layer);
     }
 
     /// The store has listed its volumes.

@@ -42,11 +42,6 @@ impl LogMarks {
         decode(&bytes, store)
     }
 
-    /// Returns whether a log that ends at `log_end` lacks writes that the store had made durable.
-    pub fn shows_loss(&self, disk: DiskId, store: &[u8; 16], log_end: u64) -> bool {
-        self.read(disk, store).is_some_and(|mark| log_end < mark)
-    }
-
     fn open(&self, disk: DiskId) -> io::Result<File> {
         fs::create_dir_all(&self.dir)?;
         OpenOptions::new().write(true).create(true).truncate(false).open(self.path(disk))
@@ -168,10 +163,10 @@ mod tests {
     const STORE: [u8; 16] = [3; 16];
 
     #[test]
-    fn a_log_that_ends_before_its_mark_lost_writes() {
+    fn the_mark_follows_the_log_every_second_and_at_its_end() {
         let dir = std::env::temp_dir().join(format!("shoal-marks-{}", std::process::id()));
         let marks = LogMarks::new(&dir);
-        assert!(!marks.shows_loss(DISK, &STORE, 0), "there is no mark yet");
+        assert_eq!(marks.read(DISK, &STORE), None, "there is no mark yet");
         let mut writer = LogMarkWriter::default();
         let position = Arc::new(AtomicU64::new(500));
         writer.watch(&marks, DISK, STORE, position.clone()).unwrap();
@@ -181,9 +176,7 @@ mod tests {
         writer.tick(MARK_INTERVAL_MS + 1);
         assert_eq!(marks.read(DISK, &STORE), Some(500), "not due yet");
         writer.tick(2 * MARK_INTERVAL_MS);
-        // An image from after the last opening, and a log that only lost its last batch.
-        assert!(marks.shows_loss(DISK, &STORE, 501) && marks.shows_loss(DISK, &STORE, 899));
-        assert!(!marks.shows_loss(DISK, &STORE, 900) && !marks.shows_loss(DISK, &STORE, 901));
+        assert_eq!(marks.read(DISK, &STORE), Some(900));
         position.store(940, Ordering::Relaxed);
         writer.finish(DISK);
         assert_eq!(marks.read(DISK, &STORE), Some(940), "the end is marked at once");

@@ -6,12 +6,11 @@ use std::sync::Weak;
 
 use shoal_control::reply::StoreStatus;
 use shoal_control::{ControlError, ErrorCode, Responder, reply};
-use shoal_meta::local::{StoreUpdate, StoreViewTracker};
+use shoal_meta::local::{LossTracker, StoreUpdate, StoreViewTracker};
 use shoal_meta::state::ClusterState;
 use shoal_store::{Identity, RecoveryStats};
 use shoal_types::{Backoff, DiskId, PgEpoch, PgId, PgView};
 
-use super::failed_stores::LossTracker;
 use crate::disk::{DiskFile, Shrinkage};
 use crate::os::clock;
 use crate::ring::Sender;

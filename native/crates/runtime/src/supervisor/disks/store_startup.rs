@@ -1,5 +1,5 @@
-//! The beginning of a store's thread: it locates the disk, recovers the store, registers it with
-//! the cluster, and then runs it. Everything here blocks. Results reach the supervisor as
+//! The beginning of a store's thread: it locates the disk, recovers the store, executes the steps of
+//! its [`Registration`], and then runs it. Everything here blocks. Results reach the supervisor as
 //! [`DiskEvent`]s.
 
 use std::collections::HashSet;
@@ -12,32 +12,32 @@ use std::sync::mpsc::sync_channel;
 
 use shoal_engine::member::{Member, MemberConfig, Recovered};
 use shoal_meta::hex::Hex;
-use shoal_meta::local::DeletedVolumes;
-use shoal_meta::state::{Command, HeldLayers};
+use shoal_meta::local::{
+    DeletedVolumes, FoundStore, Refusal, Registration, RegistrationInput as Input,
+    RegistrationStep as Step, Restrictions, StateOnDisk,
+};
+use shoal_meta::state::{Command, Outcome};
 use shoal_store::{
     Budget, Identity, LayerState, Params, Probe, RecoveredStore, RecoveryError, RecoveryStats,
     Store,
 };
 use shoal_types::buffer::BufferPool;
 use shoal_types::cipher::Cipher;
-use shoal_types::{DiskId, LayerId, PgId};
+use shoal_types::{DiskId, LayerId, PeerId, PgId};
 
 use super::DiskEvent;
-use super::discovery::DiskSearch;
-use super::late_disks::DiskState;
-use super::registration::{
-    Announcement, Candidate, Reformat, RegistrationEvent, Reply, Restrictions, Verdict,
-};
+use super::discovery::{DiskSearch, identity_of};
+use super::failed_stores::Prober;
 use super::rollback_detection::LogMarks;
 use super::store_entry::{Medium, MediumSizes, Retry, Serving};
-use super::{log_device, state_backup};
+use super::{log_device, media, state_backup};
 use crate::disk::{DiskCipher, DiskFile, probe_disk};
 use crate::net::{AddressBook, Dialer, LinkMessage, Links, ReplyPort};
 use crate::os::clock;
 use crate::ring::Tag;
 use crate::ring::{Mailbox, Reactor, Sender, mailbox};
 use crate::supervisor::{Event, EventSender, Keyring};
-use crate::threads::meta::MetaHandle;
+use crate::threads::meta::{MetaHandle, MetaMessage};
 use crate::threads::store::{
     self as store_thread, DirectReads, PeerThrottle, StoreMessage, StoreParts, StoreThread,
 };
@@ -51,11 +51,13 @@ const RESYNC_WINDOW_BYTES: u32 = 4 << 20;
 /// What a store's thread needs to open and run the store.
 pub(super) struct StoreStartup {
     pub disk: DiskId,
+    pub peer: PeerId,
+    pub meta: MetaHandle,
+    pub prober: Prober,
     pub budget: Budget,
     pub keys: Arc<Keyring>,
     pub log_marks: LogMarks,
     pub events: EventSender,
-    pub meta: MetaHandle,
     pub book: Arc<AddressBook>,
     pub dialer: Arc<Dialer>,
     /// The other running stores of this peer.
@@ -87,14 +89,22 @@ pub(super) struct UnregisteredStore {
     reactor: Reactor<Tag>,
 }
 
-/// A store that the cluster has accepted.
-struct RegisteredStore {
+impl UnregisteredStore {
+    /// Makes the first write. An error describes why the disk cannot be written.
+    fn begin(self) -> Result<BegunStore, String> {
+        let Self { file, found, figures, mut reactor } = self;
+        let begun = store_thread::begin(&file, found, &mut reactor).map_err(|e| e.to_string())?;
+        let store = begun.map_err(|error| error.to_string())?;
+        Ok(BegunStore { file, store, figures, reactor })
+    }
+}
+
+/// A store that has made its first write.
+struct BegunStore {
     file: DiskFile,
     store: Box<Store>,
     figures: RecoveryStats,
     reactor: Reactor<Tag>,
-    is_fit: bool,
-    restrictions: Restrictions,
 }
 
 /// Why a store could not be recovered from its disk.
@@ -127,132 +137,146 @@ impl StoreStartup {
         };
         let (store, cipher) = (&search.identity, search.cipher.clone());
         let recovered = match recover(&path, store, cipher, self.budget, inbox.wake_fd()) {
-            Ok(recovered) => recovered,
+            Ok(recovered) => Ok(recovered),
+            Err(OpenError::Damaged { reason }) => Err(reason),
             Err(OpenError::Failed { reason, retry }) => return self.report_lost(reason, retry),
-            Err(OpenError::Damaged { reason }) => {
-                return self.events.post(RegistrationEvent::Damaged(Reformat {
-                    disk,
-                    path,
-                    reason,
-                }));
-            }
         };
-        if let Some(registered) = self.register(&path, recovered) {
-            self.serve(registered, sender, inbox);
+        if let Some((begun, restrictions)) = self.register(search, &path, recovered) {
+            self.serve(begun, restrictions, sender, inbox);
         }
     }
 
-    /// Registers the store (docs/internals/protocol.md, rule 30). Nothing is written until the
-    /// cluster has confirmed that this is the newest state of the disk. Nothing is served until the
-    /// cluster has recorded the log position after the first write, which marks every earlier
-    /// image of the disk as outdated.
-    ///
-    /// Returns `None` if the store cannot serve. The supervisor has then been notified.
-    fn register(&self, path: &Path, recovered: UnregisteredStore) -> Option<RegisteredStore> {
-        let disk = self.disk;
-        let UnregisteredStore { file, found, figures, mut reactor } = recovered;
-        let saved = DiskState::read((disk, &file), found.saved_map(), &self.keys.all(), &self.meta);
-        let is_fit = match self.fetch_verdict(path, &found, &saved)? {
-            Verdict::Fit => true,
-            Verdict::Unfit => false,
-            Verdict::NeedsReformat => {
-                drop((file, found, reactor));
-                let reason = "it lost writes, or is an older image".to_owned();
-                let reformat = Reformat { disk, path: path.to_owned(), reason };
-                self.events.post(RegistrationEvent::RolledBack(reformat));
-                return None;
-            }
-            Verdict::Duplicated(duplicates) => {
-                drop((file, found, reactor));
-                self.events.post(duplicates.resolve());
-                return None;
-            }
-            Verdict::HasNewerState => {
-                match state_backup::read_open_disk(&file, &self.keys.all()) {
-                    Ok(state) => self.events.post(RegistrationEvent::NewerState { disk, state }),
-                    Err(error) => self.report_failed(error),
-                }
-                return None;
-            }
-            // The cluster was recovered once more after the replicas had been reported.
-            Verdict::NeedsInventory => {
-                self.report_failed("the cluster was just recovered");
-                return None;
-            }
+    /// Reads the cluster state on the disk, and offers it for recoveries (rule 38).
+    fn describe(&self, recovered: &UnregisteredStore) -> FoundStore {
+        let (disk, store) = (self.disk, &recovered.found);
+        let state = state_backup::read_open_disk(&recovered.file, &self.keys.all()).ok();
+        let saved = match (&state, store.saved_map()) {
+            (Some(state), _) => StateOnDisk::Readable(Arc::from(state.clone())),
+            (None, Some(version)) => StateOnDisk::Unreadable(version.index),
+            (None, None) => StateOnDisk::Absent,
         };
-        let unwritable = |error: &dyn Display| {
-            self.report_lost(format!("{}: {error}", path.display()), Retry::AfterHotplug);
-        };
-        let begun = store_thread::begin(&file, found, &mut reactor).map_err(|e| unwritable(&e));
-        let store = begun.ok()?.map_err(|error| unwritable(&error)).ok()?;
-
-        let uuid = Hex(store.identity().store_uuid);
-        let position = store.log_position();
-        let restrictions = self.call(|reply| {
-            RegistrationEvent::Announce(Announcement { disk, uuid, position, is_fit, reply })
-        })?;
-        Some(RegisteredStore { file, store, figures, reactor, is_fit, restrictions })
-    }
-
-    /// Asks the cluster whether the store can be trusted. After a cluster recovery, the store first
-    /// reports its replicas, so that each PG continues from the best ones.
-    fn fetch_verdict(
-        &self,
-        path: &Path,
-        found: &RecoveredStore,
-        saved: &DiskState,
-    ) -> Option<Verdict> {
-        let disk = self.disk;
-        let uuid = found.identity().store_uuid;
-        let position = found.log_position();
-        let lost_writes = self.log_marks.shows_loss(disk, &uuid, position);
-        let store = Hex(uuid);
-        let held = member_state(found, vec![]);
-        let verify = |reply| RegistrationEvent::Verify {
-            candidate: Candidate { disk, uuid: store, position, lost_writes, reply },
-            path: path.display().to_string(),
-            backup: found.saved_map(),
-        };
-        let check =
-            || saved.check(&self.meta).map_err(|why| self.report_lost(why, Retry::Soon)).ok();
-        check()?;
-        let verdict = self.call(verify)?;
-        if !matches!(verdict, Verdict::NeedsInventory) {
-            return Some(verdict);
+        if !matches!(saved, StateOnDisk::Unreadable(_)) {
+            self.meta.send(MetaMessage::DiskRead { disk, state });
         }
-
-        // This peer may only just have learned of the recovery.
-        check()?;
-        let replicas = held.replicas(|pg| found.newest_stamp(pg));
-        let layers = HeldLayers::of(&held);
-        let command = Command::ReportReplicas {
-            disk,
-            store,
-            log_position: position,
-            lost_writes,
-            replicas,
-            layers,
-        };
-        self.call(|reply| RegistrationEvent::ReportInventory { command, reply })?;
-        self.call(verify)
+        let (uuid, held) = (Hex(store.identity().store_uuid), member_state(store, vec![]));
+        FoundStore::new(uuid, store.log_position(), &held, |pg| store.newest_stamp(pg), saved)
     }
 
-    /// Sends a request to the supervisor and waits for the reply. An error is reported as a failure
-    /// to open the store.
-    fn call<T>(&self, request: impl FnOnce(Reply<T>) -> RegistrationEvent) -> Option<T> {
+    /// Returns whether this peer is the only voter, and started from an older cluster state than the
+    /// disk's backup.
+    fn has_newer_state(&self, recovered: &UnregisteredStore) -> bool {
+        let Some(version) = recovered.found.saved_map() else { return false };
         let (reply, response) = sync_channel(1);
-        self.events.post(request(reply));
-        response.recv().ok()?.map_err(|error| self.report_failed(error)).ok()
+        self.events.post(DiskEvent::BackupFound { disk: self.disk, version, reply });
+        // Without a reply, the process is exiting.
+        response.recv() == Ok(true)
+    }
+
+    /// Makes the process exit, and restart with the cluster state from the disk.
+    fn adopt_state(&self, recovered: &UnregisteredStore) {
+        match state_backup::read_open_disk(&recovered.file, &self.keys.all()) {
+            Ok(state) => self.meta.send(MetaMessage::StaleLog { disk: self.disk, state }),
+            Err(error) => self.report_failed(error),
+        }
+    }
+
+    /// Executes the registration of a store that was recovered, or has the given damage.
+    ///
+    /// Returns `None` if the store does not serve. The supervisor has then been notified.
+    fn register(
+        &self,
+        search: &DiskSearch,
+        path: &Path,
+        recovered: Result<UnregisteredStore, String>,
+    ) -> Option<(BegunStore, Restrictions)> {
+        let disk = self.disk;
+        let found = recovered.as_ref().map(|one| self.describe(one)).map_err(String::clone);
+        let log_mark = self.log_marks.read(disk, &search.identity.store_uuid).unwrap_or(0);
+        let mut registration =
+            Registration::new(disk, self.peer, path.display().to_string(), found, log_mark);
+        let (mut unwritten, mut begun, mut input) = (recovered.ok(), None, Input::Start);
+        let event = loop {
+            let step = self.meta.shared().read_optional(|state| registration.advance(state, input));
+            input = match step {
+                Step::CompareWithLog => {
+                    let recovered = unwritten.as_ref().expect("it was recovered");
+                    if self.has_newer_state(recovered) {
+                        self.adopt_state(recovered);
+                        return None;
+                    }
+                    Input::LogIsCurrent
+                }
+                Step::Propose(command) => Input::Answered(self.propose(command)),
+                Step::FindDuplicates(position) => match search.find_duplicates(position) {
+                    Some(duplicates) => {
+                        unwritten = None;
+                        break duplicates.resolve();
+                    }
+                    None => Input::Unique,
+                },
+                Step::Probe(sources) => Input::Reached(self.prober.probe(sources)),
+                Step::Begin => match unwritten.take().expect("it was recovered").begin() {
+                    Ok(one) => Input::Begun(begun.insert(one).store.log_position()),
+                    Err(error) => {
+                        let reason = format!("{}: {error}", path.display());
+                        break DiskEvent::Lost { disk, reason, retry: Retry::AfterHotplug };
+                    }
+                },
+                Step::Serve(restrictions) => return Some((begun.expect("it began"), restrictions)),
+                Step::Reformat { beyond, reason } => {
+                    unwritten = None;
+                    break self.reformat(search, path, beyond, reason);
+                }
+                Step::Refuse(Refusal::Undecided, reason) => {
+                    break DiskEvent::OpenFailed { disk, reason };
+                }
+                Step::Refuse(Refusal::Damaged | Refusal::Newer(_), reason) => {
+                    break DiskEvent::Lost { disk, reason, retry: Retry::Soon };
+                }
+                Step::Refuse(Refusal::LastReplica, reason) => {
+                    break DiskEvent::LastReplicaDamaged { disk, reason };
+                }
+            };
+        };
+        // The supervisor may open the disk again at once.
+        drop((unwritten, begun));
+        self.events.post(event);
+        None
+    }
+
+    /// Proposes a command and waits until this peer has applied it.
+    fn propose(&self, command: Command) -> Result<Outcome, String> {
+        let (reply, response) = sync_channel(1);
+        self.meta.propose(Hex(crate::os::random::bytes()), command, move |result| {
+            let _ = reply.send(result);
+        });
+        let result = response.recv().map_err(|_| "this process is exiting")?;
+        result.map(|proposed| proposed.outcome).map_err(|error| error.to_string())
+    }
+
+    fn reformat(&self, search: &DiskSearch, path: &Path, beyond: u64, reason: String) -> DiskEvent {
+        let disk = self.disk;
+        let Some(Some(identity)) = self.meta.read(|state| identity_of(state, disk)) else {
+            return DiskEvent::OpenFailed { disk, reason };
+        };
+        match media::reformat(path, identity, search.cipher.clone(), beyond) {
+            Ok(()) => DiskEvent::Reformatted { disk, reason },
+            Err(error) => {
+                let reason = format!("{reason}; {}", error.message);
+                DiskEvent::Lost { disk, reason, retry: Retry::Soon }
+            }
+        }
     }
 
     fn serve(
         self,
-        registered: RegisteredStore,
+        begun: BegunStore,
+        restrictions: Restrictions,
         sender: Sender<StoreMessage>,
         inbox: Mailbox<StoreMessage>,
     ) {
-        let RegisteredStore { file, store, figures, reactor, is_fit, restrictions } = registered;
-        let Restrictions { unfit_pgs } = restrictions;
+        let BegunStore { file, store, figures, reactor } = begun;
+        let Restrictions { is_fit, unfit_pgs } = restrictions;
         let disk = self.disk;
         let state = member_state(&store, unfit_pgs);
         let deleted_layers: HashSet<_> =

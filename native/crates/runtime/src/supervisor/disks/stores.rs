@@ -1,7 +1,7 @@
 //! The table of this peer's stores. [`Stores`] starts and stops their threads, connects them to the
 //! other threads, and sends them their views, memory budgets and resync limits.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::AtomicU64;
@@ -22,6 +22,7 @@ use shoal_types::{DiskId, PgView};
 use tracing::{info, warn};
 
 use super::discovery::{DiskSearch, ScanCache, identity_of};
+use super::failed_stores::Prober;
 use super::memory;
 use super::rollback_detection::LogMarkWriter;
 use super::store_entry::{Medium, MediumSizes, Retry, Serving, StoreEntry, StoreState};
@@ -157,7 +158,7 @@ impl Stores {
     /// Starts the thread that opens the store and then runs it.
     pub(super) fn start(&mut self, disk: DiskId) {
         let incarnation = self.context.meta.read(|state| state.incarnation());
-        let Some(incarnation) = incarnation else { return };
+        let Some((incarnation, peer)) = incarnation.zip(self.context.peer_id()) else { return };
         let Some(entry) = self.get_mut(disk) else { return };
         entry.begin_opening(incarnation);
         if let Err(missing) = self.cipher_of(disk) {
@@ -169,6 +170,8 @@ impl Stores {
         let others = self.running().filter(|(other, _)| *other != disk);
         let startup = StoreStartup {
             disk,
+            peer,
+            prober: Prober::new(&self.context),
             budget: self.budgets()[&disk],
             keys: self.context.keys.clone(),
             log_marks: self.context.files.log_marks(),
@@ -188,7 +191,7 @@ impl Stores {
     }
 
     /// Collects what another thread needs to locate the disk.
-    pub(super) fn search_for(&self, disk: DiskId) -> Option<DiskSearch> {
+    fn search_for(&self, disk: DiskId) -> Option<DiskSearch> {
         let last_path = self.get(disk)?.path().to_owned();
         let me = self.context.peer_id();
         let (identity, registered) = self.context.meta.read(|state| {
@@ -205,7 +208,7 @@ impl Stores {
     }
 
     /// Returns the cipher of the disk's store, or `None` if it is not encrypted.
-    pub(super) fn cipher_of(&self, disk: DiskId) -> Result<Option<Cipher>, MissingKey> {
+    fn cipher_of(&self, disk: DiskId) -> Result<Option<Cipher>, MissingKey> {
         let cipher = self.context.meta.read(|state| self.context.keys.disk_cipher(state, disk));
         cipher.unwrap_or(Ok(None))
     }
@@ -229,6 +232,29 @@ impl Stores {
         self.fail(disk, reason, retry);
         if let Some(entry) = self.get_mut(disk) {
             entry.loss_mut().on_lost();
+        }
+    }
+
+    /// Records that a damaged store is left unchanged. Only the first attempt becomes an event.
+    pub(super) fn keep_damaged(&mut self, disk: DiskId, reason: String) {
+        if self.get(disk).is_some_and(|entry| !entry.loss().is_lost()) {
+            let message = format!("{disk} cannot be opened, and is left unchanged: {reason}");
+            self.context.record_disk_event(disk, Severity::Error, "store_damaged", message);
+        }
+        self.on_lost(disk, reason, Retry::Soon);
+    }
+
+    pub(super) fn on_reformatted(&mut self, disk: DiskId, reason: &str) {
+        let message = format!("{disk} is damaged ({reason}) and is rebuilt from other replicas");
+        self.context.record_disk_event(disk, Severity::Error, "store_rebuilt", message);
+        self.start(disk);
+    }
+
+    /// The other replicas of a lost store have been probed.
+    pub(super) fn on_probed(&mut self, disk: DiskId, reached: &BTreeSet<DiskId>) {
+        if let Some(entry) = self.entries.get_mut(&disk) {
+            let loss = entry.loss_mut();
+            self.context.meta.read(|state| loss.on_probed(state, disk, reached, clock::now_ms()));
         }
     }
 

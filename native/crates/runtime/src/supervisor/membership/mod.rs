@@ -15,8 +15,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 
 use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
 use shoal_meta::hex::Hex;
-use shoal_meta::local;
-use shoal_meta::state::{AddressRole, ClusterState, Command, Genesis, NewPeer, Peer, Severity};
+use shoal_meta::state::{AddressRole, ClusterState, Genesis, NewPeer, Peer, Severity};
 use shoal_types::PeerId;
 use shoal_wire::hello::Duplicate;
 use shoal_wire::identity::PublicKey;
@@ -32,7 +31,7 @@ pub use credentials::{install_credentials, update_incarnation, update_protocols}
 pub use startup_sync::StartupSync;
 
 use super::context::ProposalResult;
-use super::disks::{StoreEntry, Stores};
+use super::disks::Stores;
 use super::errors::{already_member, internal_error, io_error, meta_error, no_cluster, rejected};
 use super::peer_files::{FileError, generate_key};
 use super::{Context, Followup};
@@ -40,10 +39,6 @@ use crate::net::PeerAddress;
 use crate::os::clock;
 use crate::threads::meta::{ClusterFile, MetaMessage};
 use crate::threads::store::StoreMessage;
-
-/// How long a returning peer waits for a store to open. After that its disk may have stalled, and
-/// the peer's other disks return without it.
-const STORE_OPEN_TIMEOUT_MS: u64 = 20_000;
 
 /// The messages from the listener, worker threads and consensus to [`Membership`].
 pub enum MembershipEvent {
@@ -60,8 +55,6 @@ pub enum MembershipEvent {
     /// All components have reconciled with the outcome of an admission, so the joiner's key is
     /// trusted by the time it gets its reply.
     AdmissionDone { reply: SyncSender<JoinReply>, outcome: JoinReply },
-    /// The proposal that announces this peer's return has completed.
-    ReturnProposed,
     /// The listener has refused the process `nonce`, because `peer` is already running elsewhere.
     CloneRefused { peer: PeerId, nonce: u64, addresses: Duplicate },
 }
@@ -70,19 +63,13 @@ pub enum MembershipEvent {
 pub struct Membership {
     context: Rc<Context>,
     authority: AuthorityKey,
-    is_announcing_return: bool,
     /// The nonce of the last clone of each peer that was reported.
     reported_clones: HashMap<PeerId, u64>,
 }
 
 impl Membership {
     pub fn new(context: Rc<Context>) -> Self {
-        Self {
-            context,
-            authority: Default::default(),
-            is_announcing_return: false,
-            reported_clones: HashMap::new(),
-        }
+        Self { context, authority: Default::default(), reported_clones: HashMap::new() }
     }
 
     pub fn handle(&mut self, event: MembershipEvent) -> Followup {
@@ -107,8 +94,6 @@ impl Membership {
             }
             // The joiner may have timed out.
             MembershipEvent::AdmissionDone { reply, outcome } => drop(reply.send(outcome)),
-            // After a failure, the next tick proposes again.
-            MembershipEvent::ReturnProposed => self.is_announcing_return = false,
             MembershipEvent::CloneRefused { peer, nonce, addresses } => {
                 self.report_clone(peer, nonce, addresses);
             }
@@ -278,27 +263,6 @@ impl Membership {
     /// Stores an authority key that another voter has sent.
     pub fn receive_authority_key(&mut self, seed: &Hex<32>) {
         self.authority.receive(&self.context, seed);
-    }
-
-    /// If an earlier process of this peer shut down in order, announces the peer's return once its
-    /// stores are open.
-    pub fn announce_return(&mut self, stores: &Stores) {
-        if self.is_announcing_return {
-            return;
-        }
-        let Some(peer) = self.context.peer_id() else { return };
-        let (meta, process, now_ms) =
-            (&self.context.meta, Hex(self.context.process), clock::now_ms());
-        let is_awaited = |entry: &StoreEntry| {
-            entry.is_opening() && now_ms < entry.attempt_started_ms() + STORE_OPEN_TIMEOUT_MS
-        };
-        if !stores.iter().any(|(_, entry)| is_awaited(entry))
-            && meta.shared().is_reachable()
-            && meta.read(|state| local::has_left(state, peer, process)) == Some(true)
-        {
-            self.is_announcing_return = true;
-            self.context.propose(Command::ReturnPeer { peer }, |_| MembershipEvent::ReturnProposed);
-        }
     }
 
     fn report_clone(&mut self, peer: PeerId, nonce: u64, addresses: Duplicate) {

@@ -17,7 +17,7 @@ use shoal_meta::local::{
     Action, HeadEntry, HeadSequencer, HeadState, Input, PeerView, Purpose, SequencerTiming,
     VolumeInput, keys_of,
 };
-use shoal_meta::state::DiskClass;
+use shoal_meta::state::{ClusterState, DiskClass};
 use shoal_types::{DiskId, PgId, PgView, VolumeId};
 
 use super::export_sockets::ExportSockets;
@@ -273,16 +273,12 @@ impl Heads {
     fn run(&mut self, input: Input, observer: &mut impl HeadObserver) -> Followup {
         let me = self.context.peer_id();
         let now_us = clock::now_us();
-        let mut input = Some(input);
-        let sequencer = &mut self.sequencer;
-        let mut handle = |view: PeerView<'_>| Some(sequencer.handle(view, input.take()?));
-        let actions = self
-            .context
-            .meta
-            .read(|state| handle(PeerView { me, state: Some(state), now_us }))
-            .unwrap_or_else(|| handle(PeerView { me, state: None, now_us }));
+        let handle = |state: Option<&ClusterState>| {
+            self.sequencer.handle(PeerView { me, state, now_us }, input)
+        };
+        let actions = self.context.meta.shared().read_optional(handle);
         let mut followup = Followup::None;
-        for (volume, action) in actions.into_iter().flatten() {
+        for (volume, action) in actions {
             match action {
                 Action::Ready => observer.on_head_ready(volume, self),
                 Action::FenceDevice(generation) => observer.on_head_fenced(volume, generation),

@@ -75,6 +75,11 @@ impl MetaShared {
         self.with(|service| service.state().map(read)).flatten()
     }
 
+    /// Like [`Self::read`], but also runs `read` if there is no state.
+    pub fn read_optional<R>(&self, read: impl FnOnce(Option<&ClusterState>) -> R) -> R {
+        self.update(|service| read(service.as_deref().and_then(Service::state)))
+    }
+
     pub(super) fn update<R>(&self, update: impl FnOnce(&mut Option<Box<Service>>) -> R) -> R {
         update(&mut self.service.lock().unwrap_or_else(PoisonError::into_inner))
     }

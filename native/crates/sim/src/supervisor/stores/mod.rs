@@ -1,17 +1,18 @@
 //! The stores of all peers. `opening` takes a store as far as the start of its member. This module
-//! then derives from the cluster state what the member has to adopt, drop and forget.
+//! then sends the member its views, and executes the orders and reports of [`Purges`].
 
 mod opening;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use shoal_engine::member::{Member, MemberEvent, Recovered};
-use shoal_meta::local::{self, DeletedVolumes, StoreUpdate, StoreViewTracker};
-use shoal_meta::state::ClusterState;
+use shoal_meta::local::{
+    LossTracker, PurgeOrder, PurgeReport, Purges, Registration, StoreUpdate, StoreViewTracker,
+};
+use shoal_meta::state::Volume;
 use shoal_types::{DiskId, LayerId, PgView};
 
-use super::Step;
-use super::reporter::purged;
+use super::{Continuation, Step};
 use crate::context::{Context, PerPeer};
 
 /// Time for which a store keeps the data of a PG after leaving it.
@@ -21,7 +22,7 @@ const LISTING_INTERVAL_US: u64 = 1_000_000;
 
 pub struct Stores {
     disks: BTreeMap<DiskId, StoreEntry>,
-    peers: PerPeer<Deletions>,
+    peers: PerPeer<Process>,
 }
 
 #[derive(Default)]
@@ -30,20 +31,20 @@ struct StoreEntry {
     opened: Option<Recovered>,
     /// The cluster incarnation in which the store was opened.
     opened_in: u32,
-    /// Layers that the store has deleted but may not forget yet.
-    dropped: BTreeSet<LayerId>,
-    /// Volumes and layers found at open that have not been compared with the cluster state yet.
-    found: DeletedVolumes,
+    registration: Option<Registration>,
+    /// The registration has found the store damaged or outdated, and it was closed.
+    is_suspect: bool,
+    /// The registration's last proposal is `MarkStoreUnfit`.
+    is_marking: bool,
     /// The views that the member has received.
     view_tracker: StoreViewTracker,
 }
 
-/// The deletions that one process has ordered.
+/// What a peer loses in a crash.
 #[derive(Default)]
-struct Deletions {
-    /// Layers that members were instructed to delete.
-    deleting: BTreeSet<(DiskId, LayerId)>,
-    forgotten: DeletedVolumes,
+struct Process {
+    purges: Purges,
+    losses: BTreeMap<DiskId, LossTracker>,
     /// When the stores next list their contents.
     next_listing_us: u64,
 }
@@ -52,7 +53,7 @@ type Events = Vec<(DiskId, MemberEvent)>;
 
 impl Stores {
     pub fn new(peers: u64) -> Self {
-        Self { disks: BTreeMap::new(), peers: PerPeer::new(peers, |_| Deletions::default()) }
+        Self { disks: BTreeMap::new(), peers: PerPeer::new(peers, |_| Process::default()) }
     }
 
     fn entry(&mut self, disk: DiskId) -> &mut StoreEntry {
@@ -60,33 +61,50 @@ impl Stores {
     }
 
     pub fn on_peer_crashed(&mut self, peer: u64) {
-        self.peers[peer] = Deletions::default();
+        self.peers[peer] = Process::default();
     }
 
     pub fn on_member_crashed(&mut self, disk: DiskId) {
         self.entry(disk).opened = None;
     }
 
-    fn on_purged(&mut self, peer: u64, disk: DiskId, layer: LayerId, cx: &Context) -> Option<Step> {
-        let is_forgotten = |state: &ClusterState| {
-            state
-                .volumes()
-                .values()
-                .flat_map(|volume| volume.stored_layers())
-                .all(|other| other != layer)
-        };
-        if cx.read(peer, is_forgotten) == Some(true) {
-            return Some(Step::Send(self.forget_layer(peer, layer, cx)));
+    pub fn on_layer_deleted(&mut self, disk: DiskId, layer: LayerId, cx: &Context) -> Vec<Step> {
+        let peer = cx.plan.peer_of(disk);
+        self.peers[peer].purges.on_layer_deleted(disk, layer);
+        self.report_purges(peer, cx)
+    }
+
+    /// If the report has completed the purge, the stores get their order to forget the layer twice.
+    /// That must be harmless, and recorded seeds depend on it.
+    pub fn on_purge_reported(&mut self, peer: u64, report: PurgeReport, cx: &Context) -> Vec<Step> {
+        let (state, layer) = (cx.nodes[peer].state(), report.layer);
+        self.peers[peer].purges.on_reported(state, report);
+        let mut steps = self.report_purges(peer, cx);
+        let volumes = state.into_iter().flat_map(|state| state.volumes().values());
+        if state.is_some() && volumes.flat_map(Volume::stored_layers).all(|other| other != layer) {
+            let forget = |disk| (disk, MemberEvent::ForgetLayer { layer });
+            steps.push(Step::Send(cx.plan.disks_of(peer).into_iter().map(forget).collect()));
         }
-        if cx.read(peer, |state| local::must_purge_layer(state, disk, layer)) == Some(true) {
-            return purged(peer, disk, layer, cx);
-        }
-        if self.peers[peer].deleting.remove(&(disk, layer)) {
-            // If the cluster waits for this disk again, the deletion and its confirmation are
-            // repeated.
-            self.entry(disk).dropped.insert(layer);
-        }
-        None
+        steps
+    }
+
+    fn report_purges(&mut self, peer: u64, cx: &Context) -> Vec<Step> {
+        let reports = cx.read(peer, |state| self.peers[peer].purges.take_reports(state));
+        let propose = |(command, report)| Step::Propose(command, Continuation::Purged(report));
+        reports.into_iter().flatten().map(propose).collect()
+    }
+
+    /// Returns the chains that the peer's members lack.
+    pub fn update_chains(&mut self, peer: u64, cx: &Context) -> Events {
+        let orders = cx.read(peer, |state| self.peers[peer].purges.update_chains(state));
+        orders.into_iter().flatten().map(member_event).collect()
+    }
+
+    /// Returns what the peer's members have to delete and to forget.
+    pub fn reconcile_purges(&mut self, peer: u64, cx: &Context) -> Events {
+        let is_running = |disk| cx.disks[&disk].member.is_some();
+        let orders = cx.read(peer, |state| self.peers[peer].purges.reconcile(state, is_running));
+        orders.into_iter().flatten().map(member_event).collect()
     }
 
     /// Drops the data of the PGs that the peer's disks have left.
@@ -108,48 +126,13 @@ impl Stores {
             return false;
         }
         self.peers[peer].next_listing_us = cx.now_us + LISTING_INTERVAL_US;
-        for disk in cx.plan.disks_of(peer) {
+        let purges = &mut self.peers[peer].purges;
+        for disk in purges.listable_stores() {
             if let Some(contents) = cx.disks[&disk].member.as_ref().map(Member::contents) {
-                self.entry(disk).found.extend(DeletedVolumes::on_running_disk(contents));
+                purges.on_contents(disk, contents);
             }
         }
         true
-    }
-
-    /// Makes the members forget volumes that all disks have purged and that the state no longer
-    /// lists.
-    pub fn forget_deleted(&mut self, peer: u64, cx: &Context) -> Events {
-        let requested = self.peers[peer].deleting.iter().map(|(_, layer)| *layer);
-        let (mut dropped, mut found) = (requested.collect::<Vec<_>>(), DeletedVolumes::default());
-        for disk in cx.plan.disks_of(peer) {
-            let entry = self.entry(disk);
-            found.extend(std::mem::take(&mut entry.found));
-            dropped.extend(entry.dropped.iter().copied());
-        }
-        let Some(state) = cx.nodes[peer].state() else { return Vec::new() };
-        let gone = self.peers[peer].forgotten.take_deleted(state, found, dropped);
-        let (mut layers, mut volumes) = gone.into_parts();
-        // Sort for a deterministic order.
-        layers.sort_unstable();
-        volumes.sort_unstable();
-        let mut events = Vec::new();
-        for layer in layers {
-            events.extend(self.forget_layer(peer, layer, cx));
-        }
-        for disk in cx.plan.disks_of(peer) {
-            events
-                .extend(volumes.iter().map(|&volume| (disk, MemberEvent::ForgetVolume { volume })));
-        }
-        events
-    }
-
-    fn forget_layer(&mut self, peer: u64, layer: LayerId, cx: &Context) -> Events {
-        let forget = |disk| {
-            self.peers[peer].deleting.remove(&(disk, layer));
-            self.entry(disk).dropped.remove(&layer);
-            (disk, MemberEvent::ForgetLayer { layer })
-        };
-        cx.plan.disks_of(peer).into_iter().map(forget).collect()
     }
 
     /// Returns whether the store is open, and was opened before this incarnation of the cluster.
@@ -178,14 +161,14 @@ impl Stores {
         events.extend(admitted.into_iter().map(|(pg, epoch)| MemberEvent::Admit { pg, epoch }));
         events
     }
+}
 
-    /// Orders a member to delete the layers that it has to purge, once each.
-    pub fn purge_layers(&mut self, peer: u64, disk: DiskId, cx: &Context) -> Events {
-        let layers = cx.nodes[peer]
-            .state()
-            .into_iter()
-            .flat_map(|state| local::layers_to_purge(state, disk));
-        let new = layers.filter(|(_, layer)| self.peers[peer].deleting.insert((disk, *layer)));
-        new.map(|(volume, layer)| (disk, MemberEvent::DeleteLayer { volume, layer })).collect()
-    }
+fn member_event((disk, order): (DiskId, PurgeOrder)) -> (DiskId, MemberEvent) {
+    let event = match order {
+        PurgeOrder::Chains(chains) => MemberEvent::Chains(chains),
+        PurgeOrder::DeleteLayer(volume, layer) => MemberEvent::DeleteLayer { volume, layer },
+        PurgeOrder::ForgetLayer(layer) => MemberEvent::ForgetLayer { layer },
+        PurgeOrder::ForgetVolume(volume) => MemberEvent::ForgetVolume { volume },
+    };
+    (disk, event)
 }

@@ -1,208 +1,187 @@
-//! Opens, announces and reformats a peer's stores, in the same order as the supervisor. See
-//! `docs/internals/protocol.md`, rule 30 and "Damaged stores".
+//! Executes the [`Registration`] of each store, and the reports of those that stay closed. The fault
+//! atlas intervenes here if a store whose replicas are needed would be given up.
+
+use std::collections::BTreeSet;
 
 use shoal_engine::insync::PgRecord;
-use shoal_engine::member::{Member, MemberConfig};
-use shoal_meta::local::{self, DeletedVolumes, StoreViewTracker};
-use shoal_meta::state::{ClusterState, Command, HeldLayers, Rejection};
+use shoal_engine::member::{Member, MemberConfig, Recovered};
+use shoal_meta::local::{
+    self, DeletedVolumes, FoundStore, LossStep, Refusal, Registration, RegistrationInput as Input,
+    RegistrationStep, Restrictions, StateOnDisk, StoreViewTracker,
+};
+use shoal_meta::state::{ClusterState, Command};
 use shoal_types::DiskId;
 
 use super::Stores;
 use crate::Exemption;
 use crate::checks::Checks;
-use crate::context::{Context, ServiceEvent, uuid_of};
+use crate::context::{Context, ServiceEvent, id_of, uuid_of};
 use crate::store::OpenError;
-use crate::supervisor::{Answer, Continuation, Step};
+use crate::supervisor::{Answer, Continuation, Health, Step};
 
 /// Delay before a store that could not be announced is reopened.
 const REOPEN_DELAY_US: u64 = 400_000;
 
 impl Stores {
-    /// Reports the store's replicas to a recovered cluster, which compares them before the store
-    /// serves.
-    fn report_replicas(&self, disk: DiskId, cx: &Context) -> Option<Step> {
-        let state = &cx.disks[&disk];
-        let recovered = self.disks.get(&disk)?.opened.as_ref()?;
-        let copies = recovered.replicas(|pg| state.store.newest_stamp(pg));
-        let (store, position, lost_writes) = (uuid_of(disk), state.store.position(), false);
-        let continuation = Continuation::ReplicasReported { disk, boot_id: state.boot_id };
-        let command = Command::ReportReplicas {
-            disk,
-            store,
-            log_position: position,
-            lost_writes,
-            replicas: copies,
-            layers: HeldLayers::of(recovered),
-        };
-        Some(Step::Propose(command, continuation))
-    }
-
-    fn query_position(&mut self, disk: DiskId, cx: &Context) -> Option<Step> {
-        let incarnation = cx.read(cx.plan.peer_of(disk), ClusterState::incarnation);
-        self.entry(disk).opened_in = incarnation.unwrap_or_default();
-        let boot_id = cx.disks[&disk].boot_id;
-        // Position 0 is never ahead, so it is rejected, and the rejection has the recorded
-        // position.
-        announce_position(disk, 0, Continuation::PositionQueried { disk, boot_id })
-    }
-
-    fn on_position_queried(
-        &mut self,
-        disk: DiskId,
-        result: Answer,
-        checks: &Checks,
-        cx: &mut Context,
-    ) -> Option<Step> {
-        let (position, boot_id) = (cx.disks[&disk].store.position(), cx.disks[&disk].boot_id);
-        match result {
-            Ok(Err(Rejection::Stale { current, .. })) if current <= position => {
-                begin(disk, boot_id, cx)
-            }
-            Ok(Err(Rejection::InventoryPending { .. })) if cx.keeps_closed(disk) => {
-                retry_open(disk, cx)
-            }
-            // The cluster was recovered and is collecting replica reports.
-            Ok(Err(Rejection::InventoryPending { .. })) => self.report_replicas(disk, cx),
-            Ok(Err(Rejection::Stale { .. } | Rejection::Invalid { .. })) => {
-                cx.note(|| format!("{disk} has an older image"));
-                cx.disk(disk).store.close();
-                self.mark_unfit(disk, checks, cx)
-            }
-            _ => retry_open(disk, cx),
-        }
-    }
-
-    /// Proposes to mark a store as unfit if other members hold its data, and otherwise reverts the
-    /// fault. After a first proposal the fault cannot be reverted, because the command may commit
-    /// at any time, whatever the reply was.
-    fn mark_unfit(&mut self, disk: DiskId, checks: &Checks, cx: &mut Context) -> Option<Step> {
-        let state = &cx.disks[&disk];
-        let is_final = state.unfit_proposed || state.is_dead || state.is_discarded;
-        if !is_final && !checks.may_lose(disk, cx) {
-            return self.revert_faults_and_open(disk, cx);
-        }
-        let peer = cx.plan.peer_of(disk);
-        if !are_sources_served(peer, disk, cx) {
-            return retry_open(disk, cx);
-        }
-        cx.disk(disk).unfit_proposed = true;
-        let boot_id = cx.disks[&disk].boot_id;
-        Some(Step::Propose(Command::MarkStoreUnfit { disk }, Continuation::Unfit { disk, boot_id }))
-    }
-
-    /// Reformats the store only after it is durably marked and evicted from all in-sync sets.
-    fn on_unfit(&mut self, disk: DiskId, result: Answer, cx: &mut Context) -> Option<Step> {
-        let is_last = |state: &ClusterState| local::has_invalid_last_replica(state, disk);
-        match result {
-            Ok(outcome) if local::is_fully_evicted(&outcome) => reformat(disk, cx),
-            Ok(Ok(_)) if cx.read(cx.plan.peer_of(disk), is_last) == Some(true) => {
-                self.open_unfit(disk, cx)
-            }
-            // Other members serve, but the cluster state does not show that yet.
-            Ok(Ok(_)) => retry_open(disk, cx),
-            // The disk's peer was removed meanwhile.
-            Ok(Err(_)) if cx.is_disk_removed(disk) => None,
-            Ok(Err(reason)) => {
-                cx.fail(format!("{disk} cannot be marked unfit: {reason:?}"));
-                None
-            }
-            Err(_) => retry_open(disk, cx),
-        }
-    }
-
-    /// Opens an unfit store unchanged. It serves no PG in which it lost writes. A store that cannot
-    /// be opened is retried later.
-    fn open_unfit(&mut self, disk: DiskId, cx: &mut Context) -> Option<Step> {
-        note_last_replicas_lost(disk, cx);
-        // An older image was taken from a running store, so discard the operations that were in
-        // flight.
-        cx.disks.get_mut(&disk).expect("every peer has its disk").store.crash(&mut cx.rng);
-        match cx.disk(disk).store.open(disk) {
-            Ok(recovered) => {
-                let boot_id = cx.disks[&disk].boot_id;
-                self.entry(disk).opened = Some(recovered);
-                begin(disk, boot_id, cx)
-            }
-            Err(_) => retry_open(disk, cx),
-        }
-    }
-
-    /// Reverts the faults of a disk whose replicas are needed, and continues opening it.
-    fn revert_faults_and_open(&mut self, disk: DiskId, cx: &mut Context) -> Option<Step> {
-        self.entry(disk).opened = Some(cx.revert_faults(disk)?);
-        self.query_position(disk, cx)
-    }
-
-    /// Opens a store. It is not written to until its log position was compared with the cluster's.
+    /// Recovers a store, and begins its registration.
     pub fn open(&mut self, id: DiskId, checks: &Checks, cx: &mut Context) -> Option<Step> {
-        match cx.disk(id).store.open(id) {
-            Ok(_) if cx.disks[&id].store.may_have_lost_writes() => {
-                self.revert_faults_and_open(id, cx)
-            }
-            Ok(_) if cx.keeps_closed(id) => retry_open(id, cx),
-            Ok(recovered) => {
-                self.entry(id).opened = Some(recovered);
-                self.query_position(id, cx)
-            }
+        let found = match cx.disk(id).store.open(id) {
+            Ok(_) if cx.disks[&id].store.may_have_lost_writes() => Ok(cx.revert_faults(id)?),
+            Ok(recovered) => Ok(recovered),
+            Err(OpenError::Damaged(reason)) => Err(reason),
             Err(OpenError::OtherDisk { found }) => {
                 cx.reject_foreign_store(id, found);
-                None
+                self.on_lost(id, cx.plan.has_full_lifecycle, cx);
+                return None;
             }
-            Err(OpenError::Damaged(reason)) => {
-                cx.note(|| format!("{id} is damaged: {reason}"));
-                cx.disk(id).store.close();
-                self.mark_unfit(id, checks, cx)
-            }
-        }
+        };
+        self.register(id, found, checks, cx)
     }
 
-    /// Handles the reply to a proposal about a store.
-    pub fn on_reply(
+    fn register(
         &mut self,
-        peer: u64,
-        continuation: Continuation,
-        result: Answer,
+        disk: DiskId,
+        found: Result<Recovered, String>,
         checks: &Checks,
         cx: &mut Context,
     ) -> Option<Step> {
-        match continuation {
-            // The member has restarted since the proposal.
-            Continuation::ReplicasReported { disk, boot_id }
-            | Continuation::PositionQueried { disk, boot_id }
-            | Continuation::Announced { disk, boot_id }
-            | Continuation::Unfit { disk, boot_id }
-                if cx.disks[&disk].boot_id != boot_id =>
-            {
-                None
+        let (entry, store) = (self.entry(disk), &cx.disks[&disk].store);
+        let found = found.map(|recovered| {
+            let held = entry.opened.insert(recovered);
+            let saved = store.saved_state().map_or(StateOnDisk::Absent, StateOnDisk::Readable);
+            let newest_stamp = |pg| store.newest_stamp(pg);
+            FoundStore::new(uuid_of(disk), store.position(), held, newest_stamp, saved)
+        });
+        let peer = id_of(cx.plan.peer_of(disk));
+        entry.registration = Some(Registration::new(disk, peer, disk.to_string(), found, 0));
+        entry.is_suspect = false;
+        cx.disk(disk).closed_as = None;
+        self.advance(disk, Input::Start, checks, cx)
+    }
+
+    /// Handles the reply to a proposal of the current registration.
+    pub fn on_answer(
+        &mut self,
+        disk: DiskId,
+        answer: Answer,
+        checks: &Checks,
+        cx: &mut Context,
+    ) -> Option<Step> {
+        let is_marking = std::mem::take(&mut self.entry(disk).is_marking);
+        if is_marking && matches!(answer, Ok(Err(_))) && !cx.is_disk_removed(disk) {
+            cx.fail(format!("{disk} cannot be marked unfit: {answer:?}"));
+        }
+        let answer = answer.map_err(|error| format!("{error:?}"));
+        self.advance(disk, Input::Answered(answer), checks, cx)
+    }
+
+    fn advance(
+        &mut self,
+        disk: DiskId,
+        input: Input,
+        checks: &Checks,
+        cx: &mut Context,
+    ) -> Option<Step> {
+        let (peer, entry) = (cx.plan.peer_of(disk), self.entry(disk));
+        let registration = entry.registration.as_mut().expect("the store is being opened");
+        let input = match registration.advance(cx.nodes[peer].state(), input) {
+            RegistrationStep::Propose(command) => return Some(self.propose(disk, command, cx)),
+            RegistrationStep::FindDuplicates(_) => {
+                cx.note(|| format!("{disk} is damaged, or has an older image"));
+                cx.disk(disk).store.close();
+                if !may_give_up(disk, checks, cx) {
+                    let recovered = cx.revert_faults(disk)?;
+                    return self.register(disk, Ok(recovered), checks, cx);
+                }
+                entry.is_suspect = true;
+                Input::Unique
             }
-            Continuation::ReplicasReported { disk, .. } => match result {
-                Ok(Ok(_)) => self.query_position(disk, cx),
-                _ => retry_open(disk, cx),
-            },
-            Continuation::PositionQueried { disk, .. } => {
-                self.on_position_queried(disk, result, checks, cx)
+            // The restart of a single voter from the state on its disks is not simulated.
+            RegistrationStep::CompareWithLog => Input::LogIsCurrent,
+            RegistrationStep::Probe(sources) => Input::Reached(reach(peer, sources, cx)),
+            RegistrationStep::Begin => {
+                if entry.is_suspect {
+                    let Some(recovered) = reopen(disk, cx) else { return retry_open(disk, cx) };
+                    entry.opened = Some(recovered);
+                }
+                cx.disk(disk).store.begin();
+                Input::Begun(cx.disks[&disk].store.position())
             }
-            Continuation::Announced { disk, .. } => on_announced(disk, result, cx),
-            Continuation::Unfit { disk, .. } => self.on_unfit(disk, result, cx),
-            Continuation::Purged { disk, layer } => self.on_purged(peer, disk, layer, cx),
-            _ => unreachable!("the proposal does not concern a store"),
+            RegistrationStep::Serve(restrictions) => return Some(Step::Serve(disk, restrictions)),
+            RegistrationStep::Reformat { beyond, .. } => return Some(reformat(disk, beyond, cx)),
+            RegistrationStep::Refuse(refusal, reason) => {
+                cx.note(|| format!("{disk} stays closed: {reason}"));
+                match refusal {
+                    Refusal::Undecided => {}
+                    Refusal::Damaged => self.on_lost(disk, cx.plan.has_full_lifecycle, cx),
+                    Refusal::Newer(reason) => {
+                        cx.disk(disk).closed_as = Some(reason);
+                        self.on_lost(disk, cx.plan.has_full_lifecycle, cx);
+                    }
+                    Refusal::LastReplica => {
+                        note_last_replicas_lost(disk, cx);
+                        self.on_lost(disk, true, cx);
+                    }
+                }
+                return retry_open(disk, cx);
+            }
+        };
+        self.advance(disk, input, checks, cx)
+    }
+
+    fn propose(&mut self, disk: DiskId, command: Command, cx: &mut Context) -> Step {
+        let entry = self.entry(disk);
+        entry.is_marking = matches!(command, Command::MarkStoreUnfit { .. });
+        cx.disk(disk).unfit_proposed |= entry.is_marking;
+        if let Command::AnnounceStore { log_position: 0, .. } = command {
+            entry.opened_in =
+                cx.read(cx.plan.peer_of(disk), ClusterState::incarnation).unwrap_or(0);
+        }
+        Step::Propose(
+            command,
+            Continuation::Registration { disk, boot_id: cx.disks[&disk].boot_id },
+        )
+    }
+
+    /// Most losses are tracked only with the addition `lifecycle`, because their reports would change
+    /// the recorded seeds.
+    fn on_lost(&mut self, disk: DiskId, is_tracked: bool, cx: &Context) {
+        if is_tracked {
+            self.peers[cx.plan.peer_of(disk)].losses.entry(disk).or_default().on_lost();
         }
     }
 
-    /// Starts the member of an accepted store. Returns `None` if there is none.
-    pub fn create_member(&mut self, disk: DiskId, cx: &mut Context) -> Option<()> {
+    /// Returns the steps that are due for the peer's lost stores. Its state must be current.
+    pub fn report_losses(&mut self, peer: u64, health: &mut Health, cx: &Context) -> Vec<Step> {
+        let Some(state) = cx.nodes[peer].state() else { return Vec::new() };
+        let (now_ms, mut steps) = (cx.now_of(peer).boot_ms, Vec::new());
+        for (&disk, loss) in &mut self.peers[peer].losses {
+            match loss.advance(state, disk, now_ms) {
+                Some(LossStep::Probe(sources)) => {
+                    loss.on_probed(state, disk, &reach(peer, sources, cx), now_ms);
+                }
+                Some(LossStep::Report) => steps.push(Step::Report(disk)),
+                None => continue,
+            }
+            steps.extend(health.set_down(peer, disk, true, cx));
+        }
+        steps
+    }
+
+    /// Starts the member of an accepted store.
+    pub fn create_member(&mut self, disk: DiskId, restrictions: Restrictions, cx: &mut Context) {
         let (peer, verify_replicas) = (cx.plan.peer_of(disk), cx.plan.verify_replicas);
         let entry = self.entry(disk);
-        let mut recovered = entry.opened.take()?;
-        recovered.unfit_pgs =
-            cx.read(peer, |state| local::invalid_replicas(state, disk)).unwrap_or_default();
+        let opened = entry.opened.take().expect("the store was recovered");
+        let recovered = Recovered { unfit_pgs: restrictions.unfit_pgs, ..opened };
         entry.view_tracker = StoreViewTracker::at_start(&recovered.pgs);
-        let deleted = recovered.deleted_layers.iter().map(|(_, layer)| *layer);
-        entry.dropped = deleted.collect();
-        entry.found = DeletedVolumes::on_disk(
+        let deleted = recovered.deleted_layers.iter().map(|(_, layer)| *layer).collect();
+        let contents = DeletedVolumes::on_disk(
             recovered.heads.iter().map(|(volume, _)| *volume),
             recovered.layers.iter().map(|(_, layer)| *layer),
         );
+        self.peers[peer].purges.on_store_opened(disk, deleted, contents);
+        self.peers[peer].losses.entry(disk).or_default().on_opened();
         let config =
             MemberConfig { disk, admit_all_pgs: false, verify_replicas, copy_window_bytes: 4096 };
         let state = cx.disk(disk);
@@ -211,25 +190,23 @@ impl Stores {
             .member
             .insert(Member::new(config, recovered))
             .set_free_blocks(state.store.free_blocks());
-        self.peers[peer].deleting.retain(|(of, _)| *of != disk);
         cx.counts.recoveries += u64::from(cx.is_set_up);
-        Some(())
     }
 }
 
-fn announce_position(disk: DiskId, session: u64, continuation: Continuation) -> Option<Step> {
-    let command = Command::AnnounceStore { disk, store: uuid_of(disk), log_position: session };
-    Some(Step::Propose(command, continuation))
+/// Returns `false` if the faults of the disk have to be reverted, because its replicas are needed. That
+/// is impossible once `MarkStoreUnfit` was proposed, which may commit at any time.
+fn may_give_up(disk: DiskId, checks: &Checks, cx: &Context) -> bool {
+    let state = &cx.disks[&disk];
+    state.unfit_proposed || state.is_dead || state.is_discarded || checks.may_lose(disk, cx)
 }
 
-/// Lets the store serve once the cluster has recorded the position of the first record of its
-/// run.
-fn on_announced(disk: DiskId, result: Answer, cx: &mut Context) -> Option<Step> {
-    let session = cx.disks[&disk].store.position();
-    match result {
-        Ok(outcome) if local::is_announced(&outcome, session) => Some(Step::Serve(disk)),
-        _ => retry_open(disk, cx),
-    }
+/// Opens an unfit store unchanged, because a PG has no other replica.
+fn reopen(disk: DiskId, cx: &mut Context) -> Option<Recovered> {
+    note_last_replicas_lost(disk, cx);
+    // An older image was taken from a running store, so discard the operations that were in flight.
+    cx.disks.get_mut(&disk).expect("every peer has its disk").store.crash(&mut cx.rng);
+    cx.disk(disk).store.open(disk).ok()
 }
 
 fn retry_open(disk: DiskId, cx: &mut Context) -> Option<Step> {
@@ -238,16 +215,14 @@ fn retry_open(disk: DiskId, cx: &mut Context) -> Option<Step> {
     None
 }
 
-/// Returns whether each PG of the disk has another source that serves. As in the supervisor,
-/// the disk's replicas are only given up then.
-fn are_sources_served(peer: u64, disk: DiskId, cx: &Context) -> bool {
-    let serves = |one: &DiskId| {
-        let (owner, state) = (cx.plan.peer_of(*one), &cx.disks[one]);
+/// Returns those of the stores to which `peer` can connect.
+fn reach(peer: u64, mut disks: BTreeSet<DiskId>, cx: &Context) -> BTreeSet<DiskId> {
+    disks.retain(|disk| {
+        let (owner, state) = (cx.plan.peer_of(*disk), &cx.disks[disk]);
         let is_up = cx.is_awake(owner);
         is_up && cx.net.is_connected(peer, owner) && state.member.is_some() && !state.failed
-    };
-    let pgs = cx.read(peer, |state| local::alternative_sources(state, disk));
-    pgs.is_some_and(|pgs| pgs.iter().all(|sources| sources.suffice(|one| serves(&one))))
+    });
+    disks
 }
 
 /// Records the PGs that the disk's loss has blocked, because their other members left while the
@@ -268,16 +243,12 @@ fn note_last_replicas_lost(disk: DiskId, cx: &mut Context) {
     }
 }
 
-fn begin(disk: DiskId, boot_id: u64, cx: &mut Context) -> Option<Step> {
-    cx.disk(disk).store.begin();
-    let position = cx.disks[&disk].store.position();
-    announce_position(disk, position, Continuation::Announced { disk, boot_id })
-}
-
-fn reformat(disk: DiskId, cx: &mut Context) -> Option<Step> {
-    let peer = cx.plan.peer_of(disk);
-    let session = cx.read(peer, |s| s.disks().get(&disk).map(|d| d.log_position));
-    let Some(Some(session)) = session else { return retry_open(disk, cx) };
+fn reformat(disk: DiskId, beyond: u64, cx: &mut Context) -> Step {
+    // A recovery may have replaced the state in which the disk was evicted.
+    let last = cx.read(cx.plan.peer_of(disk), |state| local::last_in_sync(state, disk));
+    if last > Some(0) && !cx.plan.scenario.recovers {
+        cx.fail(format!("{disk} is reformatted, although it has the last replica of a PG"));
+    }
     cx.note(|| format!("{disk} is reformatted"));
     let state = cx.disk(disk);
     state.original = None;
@@ -285,6 +256,6 @@ fn reformat(disk: DiskId, cx: &mut Context) -> Option<Step> {
     state.unfit_proposed = false;
     state.is_dead = false;
     state.is_discarded = false;
-    state.store.format(disk, session);
-    Some(Step::Open(disk))
+    state.store.format(disk, beyond);
+    Step::Open(disk)
 }

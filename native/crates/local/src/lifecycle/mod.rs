@@ -1,0 +1,21 @@
+//! The life cycle of a peer's stores, from their registration to the shutdown. Each type takes the
+//! cluster state and the time, and returns what has to be done. The supervisor executes that with
+//! threads and disks, and the simulator with its models of them.
+
+mod departure;
+mod lost_store;
+mod purges;
+mod registration;
+mod resyncs;
+
+pub use departure::{Activity, Departure, DepartureStep};
+pub use lost_store::{LossStep, LossTracker};
+pub use purges::{PurgeOrder, PurgeReport, Purges};
+pub use registration::{
+    FoundStore, Refusal, Registration, RegistrationInput, RegistrationStep, Restrictions,
+    StateOnDisk,
+};
+pub use resyncs::{Resync, ResyncAction, ResyncInput, ResyncRequest, Resyncs};
+
+#[cfg(test)]
+mod tests;
