@@ -330,6 +330,11 @@ fn a_connected_majority_serves_in_calm_periods() {
 }
 
 #[test]
+fn seeds_with_the_full_life_cycle_pass() {
+    assert!(run_seeds("lifecycle", sample(9..10, 200)).to_string().contains("idle shutdown"));
+}
+
+#[test]
 fn seeds_with_snapshots_pass() {
     assert!(run_seeds("snapshots", sample(1..4, 200)).to_string().contains("snapshot read"));
 }

@@ -6,6 +6,7 @@ mod bootstrap;
 mod calm;
 mod convergence;
 mod fault_table;
+mod idle_stops;
 mod liveness;
 mod path_trials;
 mod way_out;
@@ -101,6 +102,12 @@ impl Simulation {
         self.run_faults(features.calm, cx);
         if cx.is_running() {
             self.heal(cx);
+            self.converge_and_check(cx);
+        }
+        // A restart repairs differences between replicas, so the checks both precede and follow these.
+        if cx.plan.has_full_lifecycle && cx.is_running() {
+            self.stop_idle_peers(cx);
+            self.cluster.clients.repeat_final_reads();
             self.converge_and_check(cx);
         }
         if features.liveness && cx.is_running() && cx.has_services() {
