@@ -182,6 +182,10 @@ pub enum Mutant {
     PurgeReportedOnce,
     /// A peer that shuts down is evicted even if nothing is written to it.
     IdlePeerEvicted,
+    /// An adopted disk stays in sync, although its former owner may run a copy of its store.
+    AdoptedDiskKept,
+    /// The leader accepts what the former owner of an adopted disk reports about its store.
+    FormerOwnerTrusted,
     /// A leader grants leases without confirming that it is still the leader.
     LeaseUnconfirmed,
     /// A new leader does not wait for the leases of its predecessor to expire.
@@ -432,7 +436,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 185] = [
+    pub const ALL: [Self; 187] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -518,6 +522,8 @@ impl Mutant {
         Self::LateStoreEvicted,
         Self::PurgeReportedOnce,
         Self::IdlePeerEvicted,
+        Self::AdoptedDiskKept,
+        Self::FormerOwnerTrusted,
         Self::LeaseUnconfirmed,
         Self::OlderLeasesForgotten,
         Self::LostLogVotes,

@@ -74,7 +74,7 @@ pub struct Features {
     /// Members compare chunks as a scrub does, and finally restore one that a replica has lost.
     pub(crate) audits: bool,
     /// Peers shut down more often, with all of their steps, and report the stores that they cannot open.
-    /// After the final checks, each peer restarts.
+    /// After the final checks, each peer restarts and a disk moves.
     pub(crate) lifecycle: bool,
     /// Half of the reads are queries of the block status.
     pub(crate) block_status: bool,

@@ -175,6 +175,8 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::LateStoreEvicted,
     Mutant::PurgeReportedOnce,
     Mutant::IdlePeerEvicted,
+    Mutant::AdoptedDiskKept,
+    Mutant::FormerOwnerTrusted,
     Mutant::PartialReplicaTrusted,
     Mutant::RestoredJoinResumed,
     Mutant::AuditOverwritesWrite,

@@ -73,6 +73,11 @@ impl SimCluster {
                 self.crash_member(disk, cx);
             }
             Continuation::DiskRemoved { .. } => {}
+            Continuation::FormerOwnerReported { disk } => {
+                if matches!(result, Ok(Ok(_))) {
+                    cx.fail(format!("the former owner of {disk} has marked it unfit"));
+                }
+            }
             Continuation::Left => {
                 self.processes[peer].shutdown.departure.on_leave_answered(cx.now_us);
             }

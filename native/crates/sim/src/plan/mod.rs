@@ -13,6 +13,8 @@ mod shared;
 mod snapshots;
 mod splits;
 
+use std::collections::BTreeMap;
+
 use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, LayerId, Layout, VolumeId};
 
@@ -80,6 +82,8 @@ pub struct Plan {
     pub audits: bool,
     /// The addition `lifecycle`, in a run with metadata services.
     pub has_full_lifecycle: bool,
+    /// The present peer of each disk that the operator has moved.
+    pub moved_disks: BTreeMap<DiskId, u64>,
     /// Relative weight of the fault that restores a whole peer from a snapshot.
     pub peer_rollback_weight: u64,
     /// Relative weights of the kinds of faults.
@@ -289,6 +293,7 @@ impl Plan {
             verify_replicas: true,
             audits: false,
             has_full_lifecycle: false,
+            moved_disks: BTreeMap::new(),
             peer_rollback_weight: 0,
             weights: Weights::wide(rng),
             scenario: Scenario::default(),
@@ -346,11 +351,15 @@ impl Plan {
     }
 
     pub fn disks_of(&self, peer: u64) -> Vec<DiskId> {
-        (0..self.scenario.disks_per_peer).map(|at| self.disk_of(peer, at)).collect()
+        let own = (0..self.scenario.disks_per_peer).map(|at| self.disk_of(peer, at));
+        let unmoved = own.filter(|disk| !self.moved_disks.contains_key(disk));
+        let moved = self.moved_disks.iter().filter(|(_, owner)| **owner == peer);
+        unmoved.chain(moved.map(|(disk, _)| *disk)).collect()
     }
 
     pub fn peer_of(&self, disk: DiskId) -> u64 {
-        (disk.0 - 1) / self.scenario.disks_per_peer
+        let first = (disk.0 - 1) / self.scenario.disks_per_peer;
+        self.moved_disks.get(&disk).copied().unwrap_or(first)
     }
 
     /// Returns whether disks can run out of space.

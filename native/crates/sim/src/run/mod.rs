@@ -5,6 +5,7 @@
 mod bootstrap;
 mod calm;
 mod convergence;
+mod disk_moves;
 mod fault_table;
 mod idle_stops;
 mod liveness;
@@ -107,6 +108,8 @@ impl Simulation {
         // A restart repairs differences between replicas, so the checks both precede and follow these.
         if cx.plan.has_full_lifecycle && cx.is_running() {
             self.stop_idle_peers(cx);
+            self.converge(cx);
+            self.move_a_disk(cx);
             self.cluster.clients.repeat_final_reads();
             self.converge_and_check(cx);
         }

@@ -246,7 +246,7 @@ fn evacuate(operator: &mut Operator, cluster: &mut SimCluster, cx: &mut Context)
 }
 
 /// Reads or overwrites these blocks, if the volume has a head.
-fn submit(
+pub fn submit(
     blocks: (VolumeId, Range<u64>),
     is_write: bool,
     cluster: &mut SimCluster,

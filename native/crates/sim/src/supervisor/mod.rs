@@ -48,6 +48,7 @@ pub enum Continuation {
     Registration { disk: DiskId, boot_id: u64 },
     Purged(PurgeReport),
     DiskStateSet { disk: DiskId },
+    FormerOwnerReported { disk: DiskId },
     Left,
     Returned,
     DiskRemoved { disk: DiskId },

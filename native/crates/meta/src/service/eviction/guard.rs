@@ -9,7 +9,7 @@ use shoal_state::{
     Applied, ClusterState, Command, Fault, Kind, MemberState, Outcome, PgMembers, PgOutcome,
     PgRefused, PgResult, Rejection, RemovalReason, Target,
 };
-use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId};
+use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId, mutant};
 
 use super::store_checks::{Loss, StoreChecks};
 use crate::service::leader::Leader;
@@ -44,6 +44,7 @@ impl Guard<'_, '_> {
             Command::AnnounceStore { disk, .. } | Command::MarkStoreUnfit { disk }
                 if is_owned_elsewhere(self.leader.state, *disk, from) =>
             {
+                mutant!(FormerOwnerTrusted => return Decision::Proceed);
                 let by_id = self.leader.state.disks()[disk].peer.0;
                 Decision::Reply(Err(Rejection::InUse {
                     what: Kind::Disk,
@@ -84,6 +85,7 @@ impl Guard<'_, '_> {
     /// First evicts the disk from the PGs that others serve. Its former owner may still run a copy of
     /// the store, to which heads with an old map write (rule 48).
     fn guard_adoption(&mut self, disk: DiskId, peer: PeerId) -> Decision {
+        mutant!(AdoptedDiskKept => return Decision::Proceed);
         let (target, state) = (Target::Disk(disk), self.leader.state);
         // The state machine then refuses the command, or has applied it before.
         if state.is_disk_available(disk) || !is_owned_elsewhere(state, disk, peer) {

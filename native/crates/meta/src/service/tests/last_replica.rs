@@ -1,6 +1,7 @@
 //! Tests that the leader protects the last good replica of a PG during promotions, evictions, table
 //! changes and clean shutdowns.
 
+use shoal_engine::mutants::{Mutant, enable};
 use shoal_state::{
     Command, MemberState, Outcome, PgMembers, Proposal, Rejection, RemovalReason, TableDelta,
     Target, fixture,
@@ -282,6 +283,20 @@ fn the_former_owner_cannot_invalidate_an_adopted_disk() {
     let state = cluster.state(1);
     assert!(state.disks()[&disk].log_position < 1 << 20);
     assert!(state.events().iter().all(|event| event.code != "store_unfit"));
+}
+
+#[test]
+fn each_mutant_of_the_adoption_is_detected() {
+    let tests: [(Mutant, fn()); 2] = [
+        (Mutant::AdoptedDiskKept, an_adopted_disk_is_evicted_only_where_another_replica_responds),
+        (Mutant::FormerOwnerTrusted, the_former_owner_cannot_invalidate_an_adopted_disk),
+    ];
+    for (mutant, test) in tests {
+        enable(Some(mutant));
+        let result = std::panic::catch_unwind(test);
+        enable(None);
+        assert!(result.is_err(), "{mutant:?} is not detected");
+    }
 }
 
 fn leave(cluster: &mut TestCluster, peer: u64) {
