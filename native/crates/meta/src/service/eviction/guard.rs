@@ -21,7 +21,7 @@ const REPORT_GRACE_MS: u64 = 5_000;
 pub enum Decision {
     /// Propose the command, which may have been narrowed.
     Proceed,
-    /// Wait for the results of probes.
+    /// Wait for the results of probes, or for an eviction.
     Defer,
     /// Nothing of the command remains, so reply with this outcome.
     Reply(Outcome),
@@ -45,13 +45,7 @@ impl Guard<'_, '_> {
                 if is_owned_elsewhere(self.leader.state, *disk, from) =>
             {
                 mutant!(FormerOwnerTrusted => return Decision::Proceed);
-                let by_id = self.leader.state.disks()[disk].peer.0;
-                Decision::Reply(Err(Rejection::InUse {
-                    what: Kind::Disk,
-                    id: disk.0,
-                    by: Kind::Peer,
-                    by_id,
-                }))
+                self.refuse_as_owned(*disk)
             }
             Command::PgRemove { target, only, .. } => self.guard_removal(*target, only),
             Command::SetPgTable { policy, changes, .. } => {
@@ -84,22 +78,38 @@ impl Guard<'_, '_> {
 
     /// First evicts the disk from the PGs that others serve. Its former owner may still run a copy of
     /// the store, to which heads with an old map write (rule 48).
+    ///
+    /// The log may hold entries that the leader has not applied yet. One that marks the disk down would
+    /// let an unguarded adoption succeed, and one that changes a PG would make the eviction stale.
     fn guard_adoption(&mut self, disk: DiskId, peer: PeerId) -> Decision {
         mutant!(AdoptedDiskKept => return Decision::Proceed);
         let (target, state) = (Target::Disk(disk), self.leader.state);
         // The state machine then refuses the command, or has applied it before.
-        if state.is_disk_available(disk) || !is_owned_elsewhere(state, disk, peer) {
+        if !is_owned_elsewhere(state, disk, peer) {
             return Decision::Proceed;
+        }
+        if let Err(rejection) = state.check_inventory_closed() {
+            return Decision::Reply(Err(rejection));
+        }
+        if state.is_disk_available(disk) {
+            return self.refuse_as_owned(disk);
         }
         let losses = losses_with(state, target, |_| 1);
         let Some(only) = self.checks.safe_pgs(self.leader, losses, self.since_ms) else {
             return Decision::Defer;
         };
+        let mut records = only.iter().filter_map(|(pg, _)| state.pg(*pg));
+        let must_wait = records.any(|one| one.is_in_sync(disk) && one.has_valid_data(disk));
         if !only.is_empty() {
             let (reason, only) = (RemovalReason::Unverified, Some(only));
             self.leader.outbox.propose(Command::PgRemove { target, reason, only });
         }
-        Decision::Proceed
+        if must_wait { Decision::Defer } else { Decision::Proceed }
+    }
+
+    fn refuse_as_owned(&self, disk: DiskId) -> Decision {
+        let (what, by, by_id) = (Kind::Disk, Kind::Peer, self.leader.state.disks()[&disk].peer.0);
+        Decision::Reply(Err(Rejection::InUse { what, id: disk.0, by, by_id }))
     }
 
     fn guard_removal(

@@ -271,6 +271,30 @@ fn an_adopted_disk_is_evicted_only_where_another_replica_responds() {
 }
 
 #[test]
+fn an_adoption_evicts_the_disk_whatever_precedes_it_in_the_log() {
+    let (disk, peer) = (DiskId(3), PeerId(1));
+    for is_down in [false, true] {
+        let mut cluster = TestCluster::new(1, 3);
+        cluster.add_voter(2);
+        cluster.add_voter(3);
+        cluster.run_ms(SETTLED_MS);
+        let mut earlier = shoal_local::set_down(cluster.state(1), disk, true).unwrap();
+        if is_down {
+            cluster.ok(1, earlier);
+            let (target, reason) = (Target::Disk(DiskId(2)), RemovalReason::Ordered);
+            earlier = Command::PgRemove { target, reason, only: None };
+        }
+        let store = cluster.state(1).disks()[&disk].store;
+        cluster.propose(1, earlier);
+        cluster.propose(1, Command::AdoptDisk { disk, store, peer, path: "/dev/moved".into() });
+        cluster.run_ms(2_000);
+        let state = cluster.state(1);
+        assert_eq!(state.disks()[&disk].peer == peer, is_down);
+        assert_eq!(state.pg(PG).unwrap().is_in_sync(disk), !is_down);
+    }
+}
+
+#[test]
 fn the_former_owner_cannot_invalidate_an_adopted_disk() {
     let mut cluster = TestCluster::new(1, 3);
     let (disk, peer) = (DiskId(3), PeerId(2));
