@@ -71,7 +71,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::ExtentsOfTopOnly, "snapshots", 4),
     (Mutant::SealBeforeDrain, "snapshots", 1),
     (Mutant::SealAcrossHeads, "snapshots", 17),
-    (Mutant::GroupResumesEarly, "snapshots", 17),
+    (Mutant::GroupResumesEarly, "snapshots", 138),
     (Mutant::UncleanCountsClean, "snapshots", 8),
     (Mutant::DeletedSnapshotServed, "snapshots", 100),
     (Mutant::PassBeforeCopy, "snapshots", 1),
