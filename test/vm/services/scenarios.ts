@@ -214,7 +214,10 @@ async function remove(rig: Rig): Promise<void> {
   await rig.n2.run(`eventually has_no_device; eventually has_no_service`)
   // A snapshot is served through a clone.
   await rig.shoal('volume clone docs@before old')
-  await rig.shoal(`share create old --nfs --address ${nfsAddress}/24 --allow 0.0.0.0/0`)
+  const create = `share create old --nfs --address ${nfsAddress}/24 --allow 0.0.0.0/0`
+  await refused(rig, create, /is reserved for another volume/)
+  await rig.shoal(`${create} --reuse-name`)
+
   await rig.client.run(
     `mount -t nfs4 ${nfsAddress}:/old /mnt/docs; check test -s /mnt/docs/records`,
   )
