@@ -29,6 +29,12 @@ async function join(name: string, flag: '--witness' | '--client'): Promise<strin
   const { token } = await api().call('cluster.token', { body: { ttl_ms: hangGuardMs } })
   const joined = await runShoal(['cluster', 'join', token, flag, '--server', server])
   assert.is(joined.code, 0, joined.stderr)
+  assert.match(joined.stdout, `${name} joined cluster demo`)
+  assert.match(
+    (await runShoal(['peer', 'list', '--server', server])).stdout,
+    /VERSION.* \d+\.\d+\.\d+/s,
+  )
+
   return server
 }
 

@@ -44,7 +44,9 @@ test('a drained disk is removed without --force, and can then be erased', async 
   const old = (await api().call('disk.list')).find(one => one.peer === 'p1' && one.id !== added.id)!
   await demo.json('p1', 'disk', 'drain', `${old.id}`)
   await until('the drain', async () => (await show(old.id)).groups === 0)
-  await demo.json('p1', 'disk', 'remove', `${old.id}`, '--yes', '--confirm', `${old.id}`)
+  const removed = await demo.shoal('p1', 'disk', 'remove', `${old.id}`, '--confirm', `${old.id}`)
+  assert.match(removed.stderr, 'its data remains on it')
+
   const isGone = async () => (await api().call('disk.list')).every(one => one.id !== old.id)
   await until('the removal', isGone)
   const erase = () => demo.shoal('p1', 'disk', 'erase', old.path, '--confirm', old.path)

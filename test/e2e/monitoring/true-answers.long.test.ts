@@ -7,6 +7,7 @@ import { NbdSocket } from '../../helpers/clients/nbd-socket.ts'
 import { apiOf, createVolume, exportAt } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
+import { readExposition } from '../../helpers/prometheus.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('true answers')
@@ -19,6 +20,12 @@ test.after(() => demo.down())
 
 const api = (peer = 'p1') => apiOf(demo.peer(peer).server)
 const shoal = (line: string) => demo.shoal('p1', ...line.split(' '))
+
+/** Returns the series of all peers. Only the leader has those of the whole cluster. */
+async function metrics(): Promise<Map<string, number>> {
+  const texts = await Promise.all(['p1', 'p2', 'p3'].map(peer => api(peer).text('/metrics')))
+  return new Map(texts.flatMap(text => [...readExposition(text)]))
+}
 
 for (const shared of [false, true]) {
   test(`the latency and the queue of ${shared ? 'a shared' : 'an exclusive'} volume include the wait at its limit`, async () => {
@@ -54,9 +61,20 @@ for (const shared of [false, true]) {
     socket.close()
     const slowest = (await api('p2').call('slow.list')).find(one => one.volume === params.name)
     assert.ok(shared || slowest!.throttled_us! > 400_000)
+    const series = `shoal_volume_throttled_seconds_total{volume="${params.name}"}`
+    assert.ok((await metrics()).get(series)! > 1)
     await api('p2').call('export.delete', { params: { id } })
   })
 }
+
+test('the metrics have the size, space and snapshots of a volume that is not attached', async () => {
+  assert.is((await shoal('snapshot create slow@one')).code, 0)
+  const gauge = async (name: string) => (await metrics()).get(`shoal_volume_${name}{volume="slow"}`)
+  await until('the space is measured', async () => (await gauge('used_bytes')) !== undefined)
+  assert.equal([await gauge('size_bytes'), await gauge('snapshots')], [2 ** 23, 1])
+  const all = await metrics()
+  assert.equal([all.get('shoal_peers{state="up"}'), all.get('shoal_disks{state="in"}')], [3, 3])
+})
 
 test('background scrubs keep to their window, and each disk shows its last one', async () => {
   const scrubbed = async () => (await api().call('disk.list')).filter(one => one.scrubbed_at).length
@@ -70,6 +88,8 @@ test('background scrubs keep to their window, and each disk shows its last one',
   })
   await sleep(5_000)
   assert.is(await scrubbed(), 0)
+  assert.ok([...(await metrics()).keys()].some(series => series.startsWith('shoal_task_progress')))
+
   await shoal('cluster set --scrub-window none')
   await until('all disks are scrubbed', async () => (await scrubbed()) === 3)
   assert.match((await shoal('cluster set --scrub-interval auto')).stdout, /scrub interval +auto/)

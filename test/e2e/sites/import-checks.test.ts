@@ -42,4 +42,8 @@ test('a compressed file or an archive is a raw image only on request', async () 
   }
 })
 
+test('a URL is not taken for a relative path', async () => {
+  assert.match(await inspect('https://example.org/image.raw'), 'cannot be imported from a URL')
+})
+
 test.run()
