@@ -130,9 +130,10 @@ impl PeerPaths {
         for state in &mut self.paths {
             let is_late = |began_us: &mut u64| now_us >= *began_us + PROBE_TIMEOUT_US;
             let Some(began_us) = state.probing_since_us.take_if(is_late) else { continue };
-            if state.last != Some((began_us, Ending::Silent)) {
-                state.last = Some((began_us, Ending::Failed));
-            }
+            // A timeout does not end a silence. If only large packets are lost, the next probe connects,
+            // and its handshake hangs.
+            let was_silent = state.ending() == Some(Ending::Silent);
+            state.last = Some((began_us, if was_silent { Ending::Silent } else { Ending::Failed }));
             out.push(Command::Close(self.peer, state.path.clone()));
         }
         self.judge(now_us, out);

@@ -36,6 +36,8 @@ enum Prober {
     /// A dial cannot be cancelled. Its result is dropped unless a probe waits for it.
     Dialling {
         is_wanted: bool,
+        /// The probe that started it has ended.
+        is_stale: bool,
     },
     Open {
         conn: usize,
@@ -137,12 +139,13 @@ impl Monitor {
 
     fn probe(&mut self, key: PathKey) {
         match self.probers.get_mut(&key) {
-            Some(Prober::Dialling { is_wanted }) => *is_wanted = true,
+            Some(Prober::Dialling { is_wanted, .. }) => *is_wanted = true,
             Some(&mut Prober::Open { conn }) => {
                 self.send_ping(conn, Step::Small { sent_us: clock::now_us() }, 0);
             }
             None => {
-                self.probers.insert(key.clone(), Prober::Dialling { is_wanted: true });
+                self.probers
+                    .insert(key.clone(), Prober::Dialling { is_wanted: true, is_stale: false });
                 self.dial(key);
             }
         }
@@ -170,7 +173,9 @@ impl Monitor {
 
     fn close(&mut self, key: &PathKey) {
         match self.probers.get_mut(key) {
-            Some(Prober::Dialling { is_wanted }) => *is_wanted = false,
+            Some(dial @ Prober::Dialling { .. }) => {
+                *dial = Prober::Dialling { is_wanted: false, is_stale: true };
+            }
             Some(&mut Prober::Open { conn }) => {
                 self.probers.remove(key);
                 self.by_conn.remove(&conn);
@@ -196,7 +201,9 @@ impl Monitor {
     }
 
     fn on_dialled(&mut self, key: PathKey, result: Result<Box<Established>, DialError>) {
-        let Some(Prober::Dialling { is_wanted: true }) = self.probers.remove(&key) else { return };
+        let Some(Prober::Dialling { is_wanted: true, is_stale }) = self.probers.remove(&key) else {
+            return;
+        };
         match result {
             Ok(established) => {
                 let protocol = established.greeting.protocol;
@@ -207,6 +214,8 @@ impl Monitor {
                 self.probe(key);
             }
             Err(error) if error.is_silent => self.report(&key, Outcome::Silent),
+            // One end has given up a handshake that hung, which is no refusal of the current probe.
+            Err(_) if is_stale => self.probe(key),
             Err(_) => self.report(&key, Outcome::Failed),
         }
     }

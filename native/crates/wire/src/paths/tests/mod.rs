@@ -244,6 +244,22 @@ fn a_link_is_faulty_only_if_no_path_and_no_relay_is_good() {
 }
 
 #[test]
+fn a_silent_link_stays_faulty_while_new_connections_hang() {
+    let mut model = Model::new(0, 1);
+    let paths = [address(0, PEER), Path::Relay(PeerId(2)), Path::Relay(PeerId(3))];
+    model.run(5 * S);
+    paths.iter().for_each(|path| model.cut(path));
+    model.run(3 * S);
+    model.host = Host::Paused;
+    model.repair();
+    model.run(30 * S);
+    assert_eq!(model.table.faulty_links(model.now_us).unreachable, [PEER]);
+    model.host = Host::Refusing;
+    model.run(5 * S);
+    assert_eq!(model.table.faulty_links(model.now_us), FaultyLinks::default());
+}
+
+#[test]
 fn a_fallback_network_is_reported_while_it_stands_in() {
     let mut model = Model::new(0, 2);
     let subnets = |text| vec![Subnet::parse(text).unwrap()];
