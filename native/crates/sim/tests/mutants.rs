@@ -110,7 +110,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::JoinerForgetsWatermark, "erasure", 1508),
     (Mutant::LeftoversKept, "erasure", 0),
     (Mutant::LeftoversForgotten, "erasure", 15),
-    (Mutant::EvictedBelowK, "erasure", 0),
+    (Mutant::EvictedBelowK, "erasure", 2),
     (Mutant::WritesDuringDrain, "erasure", 91),
     // These need splits.
     (Mutant::ChildWithoutWatermark, "splits", 1),

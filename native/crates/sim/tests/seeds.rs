@@ -245,6 +245,8 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("options", 51_415),
     // Readers of snapshots kept the operator from deleting the volumes that held late disks closed.
     ("recovery,calm,liveness", 1001),
+    // A lost row that extended beyond the end of the volume could not be overwritten.
+    ("erasure,calm,liveness,paths", 700_130),
 ];
 
 /// Returns `fixed`, or in the long tier `count` seeds that no other commit has tested.

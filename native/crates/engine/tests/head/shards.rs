@@ -105,6 +105,17 @@ fn a_partial_write_fails_if_it_would_leave_its_row_without_parity() {
     assert_eq!(head.done, [(1, Err(ClientError::BadBlock { offset: 4096 }))]);
 }
 
+#[test]
+fn a_lost_row_is_writable_although_it_extends_beyond_the_volume() {
+    let config = HeadConfig { layout: Some(LAYOUT), size_bytes: 4096, ..config() };
+    let mut head = Harness::of(config, ReadMode::Lease);
+    head.event(HeadEvent::Lease { valid_until_us: 1_000_000 });
+    head.grant(vec![coded_view(&[A, B, C])]);
+    head.write(1, 0, 9);
+    (0..8).for_each(|_| answer_reads(&mut head, &[B, C]));
+    assert_eq!(sent_shards(&head), [Some(data(0, 9)), Some(BlockState::Zero), Some(data(0, 9))]);
+}
+
 /// Acknowledges all shards and voids, except that A refuses those with data.
 fn answer_shards(head: &mut Harness, refusal: Option<Refusal>) {
     head.answer_by_disk(|disk, request| match (request, &refusal) {

@@ -346,7 +346,12 @@ fn on_all_corrupt(sub: &mut SubRequest, cx: &mut Context) -> Next {
     if matches!(sub.work, Work::Sweep { .. }) && is_whole {
         return Next::Fetch(FetchStep::Blocks(vec![BlockState::Lost { crc: 0 }]));
     }
-    Next::Finish(Err(ClientError::BadBlock { offset: block * BLOCK_BYTES as u64 }))
+    let offset = block * BLOCK_BYTES as u64;
+    // No client can replace a block beyond the volume's end, so the write of its row does (rule E6).
+    if matches!(sub.work, Work::Merge(..)) && offset >= cx.size_bytes {
+        return Next::Fetch(FetchStep::Blocks(vec![BlockState::Zero]));
+    }
+    Next::Finish(Err(ClientError::BadBlock { offset }))
 }
 
 /// Answers a query that concerns an index page which every member has lost (rule 42). It is always
