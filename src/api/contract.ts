@@ -23,6 +23,7 @@ import { nbdRoutes } from './routes/nbd.ts'
 import { networkRoutes } from './routes/networks.ts'
 import { placementRoutes } from './routes/placement.ts'
 import { policyRoutes } from './routes/policies.ts'
+import { projectRoutes } from './routes/projects.ts'
 import { recycleBinRoutes } from './routes/recycle-bin.ts'
 import { replicaRoutes } from './routes/replicas.ts'
 import { scheduleRoutes } from './routes/schedules.ts'
@@ -43,6 +44,7 @@ export const routes = {
   ...clusterRoutes,
   ...diskRoutes,
   ...policyRoutes,
+  ...projectRoutes,
   ...placementRoutes,
   ...scrubRoutes,
   ...volumeRoutes,

@@ -13,6 +13,7 @@ import type { Peers } from '../cluster/membership/peers.ts'
 import type { Networks } from '../cluster/network/networks.ts'
 import type { PlacementService } from '../cluster/planning/placement-service.ts'
 import type { Policies } from '../cluster/policies/policies.ts'
+import type { Projects } from '../cluster/projects.ts'
 import type { Stats } from '../cluster/stats/stats.ts'
 import type { Movement } from '../cluster/tasks/movement.ts'
 import type { TaskControl } from '../cluster/tasks/task-control.ts'
@@ -50,6 +51,7 @@ import type { VolumeSearch } from '../volume/search.ts'
 import type { Schedules } from '../volume/snapshots/schedules.ts'
 import type { Snapshots } from '../volume/snapshots/snapshots.ts'
 import type { SpaceLimiter } from '../volume/space/limits.ts'
+import type { ProjectMeter } from '../volume/space/project-meter.ts'
 import type { SpaceWatch } from '../volume/space/watch.ts'
 import type { Transfers } from '../volume/transfers/transfers.ts'
 import type { Volumes } from '../volume/volumes.ts'
@@ -74,6 +76,8 @@ export interface Services extends FloatingOperations {
   disks: Disks
   diskHealth: DiskHealthMonitor
   policies: Policies
+  projects: Projects
+  projectMeter: ProjectMeter
   capacity: Capacity
   stats: Stats
   trends: TrendRecorder

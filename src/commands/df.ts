@@ -2,7 +2,7 @@ import { listFlags, ShoalCommand } from '../cli/base-command.ts'
 import { formatCapacity } from '../cli/format/capacity.ts'
 
 export default class Df extends ShoalCommand {
-  static override summary = 'Show the used and available space of policies and disks'
+  static override summary = 'Show the used and available space of policies, projects and disks'
   static override description =
     'The sizes of a policy are those that clients see, without redundancy. AVAIL is what can be ' +
     'written until the disk under LIMITED BY is full. Policies that share disks draw on the same ' +

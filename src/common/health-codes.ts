@@ -72,6 +72,7 @@ export const healthCodes: readonly string[] = [
   'peer_maintenance',
   'peer_silent',
   'placement_blocked',
+  'project_full',
   'ranges_lost',
   'rebalance_no_space',
   'rebuild_no_space',

@@ -292,7 +292,11 @@ export class Control {
     const isMember = () => this.peer.isConnected && this.peer.peerId !== null
     const scrubs = services.scrubSchedule.start(loops, isMember)
     this.peer.onChange(() => scrubs.wake())
-    const others = [services.spaceWatch.start(loops, isMember), services.tokens.uses.start(loops)]
+    const others = [
+      services.spaceWatch.start(loops, isMember),
+      services.projectMeter.start(loops, isMember),
+      services.tokens.uses.start(loops),
+    ]
     return () => {
       for (const loop of [alerts, scrubs, ...others]) loop.stop()
       return stopTrends()

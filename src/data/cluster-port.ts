@@ -7,6 +7,7 @@ import { type ErrorCode, ShoalError } from '../common/errors.ts'
 import type { Random } from '../common/random.ts'
 import type { DataPort } from './client.ts'
 import type { Applied, Command, Fault, Rejection, RejectionSubject } from './command.ts'
+import { ProjectAdmission } from './project-admission.ts'
 import type { TimeReport } from './protocol.ts'
 import { describeRejection } from './rejection-text.ts'
 import { reserve, unreservedOf } from './reservations.ts'
@@ -30,6 +31,7 @@ export class ClusterPort {
   readonly data: DataPort
   readonly #clock: Clock
   readonly #random: Random
+  readonly #projects: ProjectAdmission
   #cached: { state: ClusterState; readAtMs: number } | undefined
   #reading: Promise<ClusterState> | undefined
   /** The most recent state received, regardless of its age. */
@@ -44,6 +46,7 @@ export class ClusterPort {
     }
     this.#clock = init.clock
     this.#random = init.random
+    this.#projects = new ProjectAdmission(this, init)
   }
 
   /** Drops the cached state. Call it after a `state.changed` event and after a reconnect. */
@@ -108,13 +111,17 @@ export class ClusterPort {
   }
 
   /**
-   * Proposes a command and resolves after this peer has applied it. It first reserves the space that the
-   * command makes thick volumes need.
+   * Proposes a command and resolves after this peer has applied it. It first checks the limits of the
+   * projects, and reserves the space that the command makes thick volumes need.
    *
    * @throws ShoalError if the cluster rejects the command (see `rejectionError`) or cannot commit
-   *   it; `no_space` if a reservation does not fit.
+   *   it; `no_space` if a reservation does not fit; and the errors of `ProjectAdmission`.
    */
-  async propose(command: Command): Promise<Applied> {
+  propose(command: Command): Promise<Applied> {
+    return this.#projects.admit(command, () => this.#reserveAndCommit(command))
+  }
+
+  async #reserveAndCommit(command: Command): Promise<Applied> {
     const planned = new Set<number>()
     for (;;) {
       try {
@@ -129,7 +136,7 @@ export class ClusterPort {
     }
   }
 
-  /** Like `propose`, but it reserves nothing, and also returns the command's log index. */
+  /** Like `propose`, but it checks and reserves nothing, and also returns the command's log index. */
   async commit(command: Command): Promise<{ applied: Applied; index: number }> {
     const { outcome, index } = await this.data.request('propose', {
       command,

@@ -32,6 +32,14 @@ export class Collection<T> {
     return found && JSON.parse(found.body)
   }
 
+  /** Returns the values that were last written before that of `name`, or all if there is none. */
+  writtenBefore(state: ClusterState, name: string): T[] {
+    const limit = this.#find(state, name)?.version ?? Infinity
+    return documentsOf(state)
+      .filter(({ key, version }) => key.startsWith(this.#prefix) && version < limit)
+      .map(({ body }) => JSON.parse(body))
+  }
+
   /**
    * Returns the write for `transact` that replaces the document as `state` has it, or deletes it if
    * `value` is undefined. A document with a `volume` ID is deleted when that volume has been purged.

@@ -6,6 +6,7 @@ import { checkName } from '../common/names.ts'
 import { systemRandom } from '../common/random.ts'
 import type { Caller, Role } from '../common/roles.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
+import { findProject, projectLookup } from '../data/projects.ts'
 import type { ApiTokenRecord, ClusterState } from '../data/state.ts'
 import { lastUseMs } from '../data/token-uses.ts'
 import { TokenUseLog } from './token-use-log.ts'
@@ -16,6 +17,8 @@ export interface TokenView {
   role: Role
   /** The start of the names of the only volumes that the token may use. */
   prefix: string | null
+  /** The project to which those volumes belong. */
+  project: string | null
   /** The limit on the sum of their sizes, in bytes. */
   quota: number | null
   /** The token with which this one was created, and with which it is revoked. */
@@ -27,8 +30,8 @@ export interface TokenView {
   used_at: string | null
 }
 
-/** The limits of a new token. */
-export type TokenLimits = Pick<TokenView, 'prefix' | 'quota'>
+/** The limits of a new token. A `project` stands for its prefix. */
+export type TokenLimits = Pick<TokenView, 'prefix' | 'quota'> & { project?: string | null }
 
 const secretBytes = 32
 const askForToken = 'ask an administrator for a new one: shoal token create NAME --role ROLE'
@@ -46,7 +49,8 @@ export class ApiTokens {
   /**
    * Creates a token. The result is the only place where its secret appears. If `creator` has a
    * token, the new one expires no later, and is revoked with it.
-   * @throws ShoalError `exists` if the name is taken; `usage` if it is invalid.
+   * @throws ShoalError `exists` if the name is taken; `usage` if it is invalid; `not_found` for an
+   *   unknown project.
    */
   async create(
     name: string,
@@ -56,7 +60,7 @@ export class ApiTokens {
     creator: Caller | null = null,
   ): Promise<TokenView & { token: string }> {
     checkName('token', name)
-    const scope = checkScope(role, limits)
+    const scope = checkScope(role, withProjectPrefix(await this.#cluster.state(), limits))
     if ((await this.list()).some(one => one.name === name)) {
       throw new ShoalError('exists', `token ${name} already exists`, {
         next: `choose another name, or revoke it first: shoal token revoke ${name}`,
@@ -77,10 +81,12 @@ export class ApiTokens {
 
   async list(): Promise<TokenView[]> {
     const [state, nowMs] = await Promise.all([this.#cluster.state(), this.#cluster.nowMs()])
+    const projectOf = projectLookup(state)
     return state.api_tokens.map(record => ({
       name: record.name,
       role: record.role,
       prefix: record.scope?.prefix ?? null,
+      project: (record.scope && projectOf(record.scope.prefix)?.name) ?? null,
       quota: record.scope?.quota_bytes ?? null,
       parent: record.parent ?? null,
       state: record.expires_ms <= nowMs ? 'expired' : 'active',
@@ -202,6 +208,15 @@ function ancestorsOf({ api_tokens }: ClusterState, { parent }: ApiTokenRecord): 
   return names
 }
 
+function withProjectPrefix(state: ClusterState, limits: TokenLimits): TokenLimits {
+  if (!limits.project) return limits
+  if (limits.prefix === null)
+    return { ...limits, prefix: findProject(state, limits.project).prefix }
+  throw new ShoalError('usage', 'a token has either a project or a prefix', {
+    next: 'omit the prefix, which the project supplies',
+  })
+}
+
 function checkScope(role: Role, { prefix, quota }: TokenLimits) {
   if (prefix === null && quota === null) return null
   if (prefix === null) {
@@ -210,7 +225,7 @@ function checkScope(role: Role, { prefix, quota }: TokenLimits) {
     })
   }
   if (role === 'admin') {
-    throw new ShoalError('usage', 'an admin token cannot be limited to a prefix', {
+    throw new ShoalError('usage', 'an admin token cannot be limited to a prefix or a project', {
       next: 'use the role operator',
     })
   }

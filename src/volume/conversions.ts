@@ -18,6 +18,7 @@ import {
   snapshotObstacle,
 } from '../data/pending-conversions.ts'
 import { downDisks, type Observations } from '../data/presence.ts'
+import { checkProjects } from '../data/project-admission.ts'
 import { refuseOvercommit } from '../data/space-limits.ts'
 import {
   type ClusterState,
@@ -121,6 +122,7 @@ export class Conversions {
     refuseIfReceiving(state, volume)
     const mustWait = await this.#checkLayers(state, volume, 'policy', delete_snapshots)
     refuseOvercommit(state, target.id, volume.size_bytes)
+    checkProjects(state, command)
     refuseUnhealthy(state, source, target, this.#sources.presenceOf)
     const space = await this.#checkSpace(state, volume, target)
     if (isDryRun) return { ...view, state: 'planned', space }

@@ -1,12 +1,13 @@
 // The root component. It owns the session, and shows the sign-in form or the page that the URL's
 // fragment selects.
 import { useState } from 'preact/hooks'
-import { Shell } from './components/shell.tsx'
+import { ScopedShell, Shell } from './components/shell.tsx'
 import { Empty } from './components/ui.tsx'
 import { SessionContext } from './data/hooks.ts'
 import { useRoute } from './data/route.ts'
 import { Session } from './data/session.ts'
 import { type Page, pages } from './pages/index.ts'
+import { OwnProjectPage } from './pages/projects.tsx'
 import { SignInPage } from './pages/sign-in.tsx'
 
 /** The whole console. */
@@ -22,6 +23,15 @@ export function App() {
     setSession(await Session.open(token, onEnd))
   }
   if (!session) return <SignInPage signIn={signIn} endReason={endReason} />
+  if (session.isScoped) {
+    return (
+      <SessionContext.Provider value={session}>
+        <ScopedShell>
+          <OwnProjectPage />
+        </ScopedShell>
+      </SessionContext.Provider>
+    )
+  }
   // Names never need escaping.
   const [first, name] = path.split('/')
   const allowed = pages.filter(page => session.may(page.role ?? 'viewer'))

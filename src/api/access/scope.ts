@@ -29,6 +29,7 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'policy.list': none,
   'policy.show': none,
   'capacity.show': none,
+  'project.list': none,
   'volume.list': none,
   'device.list': none,
   'export.list': none,

@@ -9,6 +9,9 @@ import { Default, Name, Nullable } from './schemas.ts'
 const Role = Type.Enum([...roles])
 
 const Prefix = Nullable(Type.String({ description: 'limits the token to volumes named like this' }))
+const Project = Nullable(
+  Type.String({ description: 'limits the token to the volumes of a project' }),
+)
 const Quota = Nullable(
   Type.Integer({ minimum: 0, description: 'bytes; limits the sum of the sizes of those volumes' }),
 )
@@ -17,6 +20,7 @@ const tokenFields = {
   name: Type.String(),
   role: Role,
   prefix: Prefix,
+  project: Project,
   quota: Quota,
   parent: Nullable(
     Type.String({ description: 'the token that created this one, and with which it ends' }),
@@ -42,13 +46,18 @@ export const accessRoutes = {
         name: Name,
         role: Role,
         prefix: Type.Optional(Prefix),
+        project: Type.Optional(Project),
         quota: Type.Optional(Quota),
         ttl_ms: Lifetime,
       }),
       reply: Type.Object({ ...tokenFields, token: Type.String() }),
     },
-    ({ services, caller, body: { name, role, ttl_ms, prefix = null, quota = null } }) =>
-      services.tokens.create(name, role, ttl_ms, { prefix, quota }, caller),
+    ({
+      services,
+      caller,
+      body: { name, role, ttl_ms, prefix = null, project = null, quota = null },
+    }) =>
+      services.tokens.create(name, role, ttl_ms, { prefix, project, quota }, caller),
   ),
   'token.list': define(
     {
@@ -87,10 +96,17 @@ export const accessRoutes = {
       reply: Type.Object({
         name: Type.String({ description: 'the name of the token; "(local)" on the unix socket' }),
         role: Role,
+        prefix: Type.Optional(
+          Type.String({ description: 'present if the token is limited to one' }),
+        ),
       }),
       worksWithoutCluster: true,
     },
-    async ({ caller }) => ({ name: caller.token ?? '(local)', role: caller.role }),
+    async ({ caller: { token, role, prefix } }) => ({
+      name: token ?? '(local)',
+      role,
+      ...(prefix !== null && { prefix }),
+    }),
   ),
   'remote.show': define(
     {

@@ -2,6 +2,7 @@
 import { Type } from 'typebox'
 import { peerLossOutcomes } from '../../cluster/capacity/peer-loss.ts'
 import { define } from '../route.ts'
+import { ProjectSchema } from './projects.ts'
 import { Nullable } from './schemas.ts'
 
 const Fill = Type.Number({ description: 'used fraction of the data capacity, from 0 to 1' })
@@ -43,6 +44,7 @@ const CapacitySchema = Type.Object({
     { description: 'the deleted volumes; the used space of policies and disks includes them' },
   ),
   policies: Type.Array(PolicyCapacitySchema),
+  projects: Type.Array(ProjectSchema),
   disks: Type.Array(
     Type.Object({
       id: Type.Integer(),
@@ -61,9 +63,12 @@ export const capacityRoutes = {
   'capacity.show': define(
     {
       endpoint: 'GET /v1/capacity',
-      summary: 'Show the used and available space of policies and disks',
+      summary: 'Show the used and available space of policies, projects and disks',
       reply: CapacitySchema,
     },
-    ({ services }) => services.capacity.show(),
+    async ({ services, caller }) => ({
+      ...(await services.capacity.show()),
+      projects: await services.projects.list(caller.prefix),
+    }),
   ),
 }

@@ -7,6 +7,7 @@ import { iscsiExports, nbdExports, nvmeExports } from './exports.ts'
 import { hosts } from './hosts.ts'
 import { namedSchedules } from './named-schedules.ts'
 import { policies } from './policies.ts'
+import { projects } from './projects.ts'
 import { backupSchedules, snapshotSchedules } from './schedules.ts'
 import { volumes } from './volumes.ts'
 
@@ -14,6 +15,7 @@ import { volumes } from './volumes.ts'
 export const kinds: readonly Kind[] = [
   alertTargets,
   policies,
+  projects,
   hosts,
   backupTargets,
   volumes,

@@ -3,17 +3,20 @@ import type { Reply } from '../../api/contract.ts'
 import { type Column, renderTable } from '../../common/text/table.ts'
 import { formatSize } from '../../common/units.ts'
 import { formatSizeCell } from './output.ts'
+import { projectColumns } from './projects.ts'
 
 type Capacity = Reply<'capacity.show'>
 type Policy = Capacity['policies'][number]
 type Disk = Capacity['disks'][number]
 
-/** Formats the output of `df`: the policies, then the disks. `isExact` prints sizes in bytes. */
+/** Formats the output of `df`: the policies, projects and disks. `isExact` prints sizes in bytes. */
 export function formatCapacity(capacity: Capacity, isExact: boolean): string {
-  const { raw, policies, disks, recycle_bin: bin } = capacity
+  // A peer of version 1.0 reports no projects.
+  const { raw, policies, projects = [], disks, recycle_bin: bin } = capacity
   const size = (bytes: number) => formatSizeCell(bytes, isExact)
   return [
     renderTable(policies, policyColumns(isExact, policies.some(hasCompressedData))),
+    ...(projects.length > 0 ? [renderTable(projects, projectColumns(isExact))] : []),
     renderTable(disks, diskColumns(isExact)),
     `raw: ${size(raw.used)} of ${size(raw.total)} used on live disks`,
     ...(bin.volumes > 0 ? [formatRecycleBin(bin, size)] : []),

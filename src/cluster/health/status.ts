@@ -72,6 +72,7 @@ import { withMaintenance } from './maintenance-findings.ts'
 import { writeOffAdvice } from './offline-advice.ts'
 import { keyFindings, reservationFindings } from './option-findings.ts'
 import { type DiskQueues, overloadFindings } from './overload.ts'
+import { projectFindings } from './project-findings.ts'
 import { rebuildForecast } from './rebuild-forecast.ts'
 import { singleReplicaFindings } from './redundancy-findings.ts'
 import { removedDriveFindings } from './removed-drives.ts'
@@ -249,6 +250,7 @@ export function clusterStatus(reported: StatusInput): StatusView {
     ...policyFindings(input, availabilities),
     ...dataFindings(state),
     ...ageFindings(state, input.time?.time_ms ?? state.time_ms),
+    ...projectFindings(state),
     ...flappingFindings(state, input.backoffs),
     ...movementFindings(input.movement),
   ]

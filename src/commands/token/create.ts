@@ -16,14 +16,14 @@ export default class TokenCreate extends ShoalCommand {
     'A viewer can read the state of the cluster. An operator can also manage volumes, devices ' +
     'and exports, drain disks and peers, and throttle tasks. An admin can do everything, ' +
     'including overwriting any disk or file of a peer: treat that token like a root password.\n\n' +
-    'With --prefix, the token can use only the volumes whose names begin with that text, and ' +
-    'their snapshots. Give each volume driver such a token.\n\n' +
+    'With --project or --prefix, the token can use only the volumes of that project, or those ' +
+    'whose names begin with that text, and their snapshots. Give each volume driver such a token.\n\n' +
     'The role mirror is for another cluster. It permits only to create mirrors here, and to add ' +
     'recovery points to them. With --prefix, their volumes get that prefix.'
   static override examples = [
     '<%= config.bin %> token create alice --role operator',
     '<%= config.bin %> token create prometheus --role viewer --ttl 365d > prometheus.token',
-    '<%= config.bin %> token create k8s --role operator --prefix k8s- --quota 20TiB --ttl 3650d',
+    '<%= config.bin %> token create k8s --role operator --project k8s --ttl 3650d',
   ]
   static override args = {
     name: Args.string({
@@ -37,6 +37,11 @@ export default class TokenCreate extends ShoalCommand {
     prefix: Flags.string({
       description: 'limit the token to the volumes whose names begin with this text',
       helpValue: 'TEXT',
+    }),
+    project: Flags.string({
+      description: 'limit the token to the volumes of this project',
+      helpValue: 'NAME',
+      exclusive: ['prefix'],
     }),
     quota: Flags.string({
       description:
@@ -61,7 +66,8 @@ export default class TokenCreate extends ShoalCommand {
       })
     }
     const quota = flags.quota === undefined ? null : parseSize(flags.quota)
-    const body = { name: args.name, role: flags.role, ttl_ms, prefix: flags.prefix ?? null, quota }
+    const { role, project, prefix = null } = flags
+    const body = { name: args.name, role, ttl_ms, prefix, quota, ...(project && { project }) }
     const api = this.client(flags)
     const created = await createOnce(flags, {
       what: `token ${args.name}`,
@@ -69,7 +75,7 @@ export default class TokenCreate extends ShoalCommand {
         const found = await named(api.call('token.list'), args.name)
         return found?.state === 'active' ? found : undefined
       },
-      wanted: { role: body.role, prefix: body.prefix, quota },
+      wanted: { role, quota, ...(project ? { project } : { prefix }) },
       create: () => api.call('token.create', { body }),
     })
     this.print(flags.json, created, () => (created.changed ? created.token : ''))

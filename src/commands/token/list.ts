@@ -12,6 +12,7 @@ const columns: Column<Reply<'token.list'>[number]>[] = [
   { header: 'prefix', value: row => row.prefix ?? '-' },
   { header: 'quota', value: row => (row.quota === null ? '-' : formatSize(row.quota)) },
   { header: 'parent', value: row => row.parent ?? '-' },
+  { header: 'project', value: row => row.project ?? '-', isWide: true },
   { header: 'used', value: row => row.used_at ?? '-', isWide: true },
   { header: 'created', value: row => row.created_at, isWide: true },
 ]

@@ -1,6 +1,7 @@
 // Renders the metrics that describe the whole cluster. Only the leader exports them, so that a sum over
 // all peers counts each object once.
 import type { StatusView } from '../../cluster/health/status.ts'
+import { type ProjectView, projectViews } from '../../cluster/projects.ts'
 import { lastScrubs } from '../../data/scrub-records.ts'
 import { snapshotLimitsInBytes } from '../../data/space-limits.ts'
 import {
@@ -26,7 +27,12 @@ export function gauge(name: string, help: string, samples: readonly Sample[]): s
 
 /** Returns the leader's lines. `nowMs` is the cluster time. */
 export function clusterLines(state: ClusterState, status: StatusView, nowMs: number): string[] {
-  return [...memberLines(state, status, nowMs), ...taskLines(status), ...volumeLines(state, nowMs)]
+  return [
+    ...memberLines(state, status, nowMs),
+    ...taskLines(status),
+    ...volumeLines(state, nowMs),
+    ...projectLines(state),
+  ]
 }
 
 function memberLines(state: ClusterState, { peers, disks }: StatusView, nowMs: number): string[] {
@@ -103,6 +109,26 @@ function volumeLines(state: ClusterState, nowMs: number): string[] {
         return newest ? (nowMs - newest.created_ms) / 1000 : null
       }),
     ),
+  ]
+}
+
+function projectLines(state: ClusterState): string[] {
+  const views = projectViews(state)
+  const of = (name: string, help: string, field: keyof ProjectView) =>
+    gauge(
+      name,
+      help,
+      views.map((one): Sample => [{ project: one.name }, one[field] as number | null]),
+    )
+  return [
+    ...of('shoal_project_size_bytes', "Sum of the sizes of a project's volumes.", 'size'),
+    ...of('shoal_project_size_limit_bytes', 'The limit on that sum.', 'size_max'),
+    ...of('shoal_project_used_bytes', 'Space of a project, without redundancy.', 'used'),
+    ...of('shoal_project_used_limit_bytes', 'The limit on that space.', 'used_max'),
+    ...of('shoal_project_volumes', 'Volumes of a project, with the recycle bin.', 'volumes'),
+    ...of('shoal_project_volumes_limit', 'The limit on those volumes.', 'volumes_max'),
+    ...of('shoal_project_snapshots', 'Snapshots of a project.', 'snapshots'),
+    ...of('shoal_project_snapshots_limit', 'The limit on those snapshots.', 'snapshots_max'),
   ]
 }
 

@@ -23,6 +23,7 @@ import { Networks } from '../../cluster/network/networks.ts'
 import { maxReplicasWithout } from '../../cluster/planning/placement-input.ts'
 import { PlacementService } from '../../cluster/planning/placement-service.ts'
 import { Policies } from '../../cluster/policies/policies.ts'
+import { Projects } from '../../cluster/projects.ts'
 import { Stats } from '../../cluster/stats/stats.ts'
 import { joinTasks } from '../../cluster/tasks/join-tasks.ts'
 import { layerTasks } from '../../cluster/tasks/layer-tasks.ts'
@@ -83,6 +84,7 @@ import { shrinkVolume } from '../../volume/shrink.ts'
 import { Schedules } from '../../volume/snapshots/schedules.ts'
 import { Snapshots } from '../../volume/snapshots/snapshots.ts'
 import { type ReadFreeSpace, SpaceLimiter } from '../../volume/space/limits.ts'
+import { ProjectMeter } from '../../volume/space/project-meter.ts'
 import { SpaceWatch } from '../../volume/space/watch.ts'
 import { Transfers } from '../../volume/transfers/transfers.ts'
 import { type MeasureVolumes, measureVolumes } from '../../volume/usage.ts'
@@ -201,7 +203,9 @@ function spaceServices({ cluster, clock, peer }: ServicesInit, capacity: Capacit
     refuseExcess: (state, volumes) => spaceLimits.refuseExcess(state, volumes),
     whileFrozen,
   })
-  return { snapshots, spaceLimits, spaceWatch: new SpaceWatch(cluster, clock, readFreeSpace) }
+  const spaceWatch = new SpaceWatch(cluster, clock, readFreeSpace)
+  const projectMeter = new ProjectMeter(cluster, spaceWatch)
+  return { snapshots, spaceLimits, spaceWatch, projects: new Projects(cluster), projectMeter }
 }
 
 function transferServices(

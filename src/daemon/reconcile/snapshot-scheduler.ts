@@ -109,7 +109,9 @@ export class SnapshotScheduler {
         await this.#cluster.propose({ type: 'begin_snapshots', snapshots, ...times })
       } catch (thrown) {
         if (!(thrown instanceof ShoalError)) throw thrown
-        if (thrown.code === 'no_space' || thrown.data?.code === 'limit')
+        // A project whose room is claimed must not stop the schedules of the other volumes.
+        const isClaimed = thrown.code === 'busy' && !isRejection(thrown)
+        if (thrown.code === 'no_space' || thrown.data?.code === 'limit' || isClaimed)
           await this.#report(volume, `${thrown.message}; ${thrown.next}`)
         // Any other rejection means that the plan was stale.
         else if (!isRejection(thrown)) throw thrown

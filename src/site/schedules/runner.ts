@@ -13,6 +13,7 @@ import {
   scheduleProgress,
   selectedVolumes,
 } from '../../data/named-schedules.ts'
+import { longestLockMs } from '../../data/projects.ts'
 import { refuseScheduledSnapshot } from '../../data/space-limits.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { newIdentity } from '../../volume/snapshots/cut.ts'
@@ -163,7 +164,7 @@ export class ScheduleRunner {
     if (schedule.target === null)
       for (const volume of volumes) refuseScheduledSnapshot(state, volume)
     // A limit that was lowered later shortens the locks, but must not stop the schedule.
-    const lock_ms = Math.min(schedule.lock_ms ?? 0, state.settings.longest_lock_ms) || null
+    const lock_ms = Math.min(schedule.lock_ms ?? 0, longestLockMs(state, volumes)) || null
     const freeze = schedule.freeze && volumes.some(one => one.attachments.length > 0)
     if (!schedule.group && !freeze) {
       // It stays pending while the head is down, and holds no resources here meanwhile.

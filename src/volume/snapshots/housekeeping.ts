@@ -4,6 +4,7 @@
 import { isLocked } from '../../data/locks.ts'
 import { hasKeptSnapshots } from '../../data/lookups.ts'
 import { isOfOwnSchedule, scheduledPrefix } from '../../data/own-schedules.ts'
+import { longestLockMs } from '../../data/projects.ts'
 import { heldSnapshots, reservedVolumes } from '../../data/sites.ts'
 import {
   type ClusterState,
@@ -86,7 +87,7 @@ function dueSnapshots(
     const isMisnamed = (one: SnapshotRecord) => state.clock.steps > 0 && one.created_ms < startMs
     if (named.some(one => one.name === name || !isMisnamed(one))) return []
     // A limit that was lowered later shortens the locks, but must not stop the schedule.
-    const lockMs = Math.min(lock_ms ?? 0, state.settings.longest_lock_ms)
+    const lockMs = lock_ms === null ? 0 : Math.min(lock_ms, longestLockMs(state, [volume]))
     return [{ volume, name, every_ms, lock_ms: lockMs > 0 ? lockMs : null }]
   })
 }

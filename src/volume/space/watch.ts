@@ -10,6 +10,7 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import { isLocked } from '../../data/locks.ts'
 import { namedSchedules, selects } from '../../data/named-schedules.ts'
 import { isOfOwnSchedule } from '../../data/own-schedules.ts'
+import { projectLookup } from '../../data/projects.ts'
 import { readersOf } from '../../data/readers.ts'
 import { heldSnapshots, reservedVolumes } from '../../data/sites.ts'
 import {
@@ -53,6 +54,8 @@ interface Subject {
   volume: VolumeRecord
   limit: number | null
   pool: FreeSpace | undefined
+  /** Whether its project has a limit on used space. */
+  isMetered: boolean
 }
 
 /** Owns the latest measurement of each volume. It has none unless this peer is the leader. */
@@ -95,10 +98,12 @@ export class SpaceWatch {
     for (const id of this.#measurements.keys()) if (!ids.has(id)) this.#measurements.delete(id)
     if (!state.is_leader) return
     const [pools, limitOf] = [await this.#readFreeSpace(state), snapshotLimitsInBytes(state)]
+    const projectOf = projectLookup(state)
     const subjects = volumes.map(volume => ({
       volume,
       limit: limitOf(volume),
       pool: pools.get(volume.policy),
+      isMetered: (projectOf(volume.name)?.used_max ?? null) !== null,
     }))
     const nowMs = this.#clock.monotonicMs()
     const lastMs = ({ volume }: Subject) => this.#measurements.get(volume.id)?.atMs ?? 0
@@ -115,7 +120,8 @@ export class SpaceWatch {
   #isDue(subject: Subject, nowMs: number): boolean {
     const last = this.#measurements.get(subject.volume.id)
     if (!last) return true
-    const isUrgent = subject.limit !== null || isNearlyFull(subject.pool) || last.excess !== null
+    const isLimited = subject.limit !== null || subject.isMetered
+    const isUrgent = isLimited || isNearlyFull(subject.pool) || last.excess !== null
     if (isUrgent && (last.basis !== basisOf(subject) || !last.space)) return true
     return nowMs - last.atMs >= (isUrgent ? urgentAgeMs : usualAgeMs)
   }

@@ -77,6 +77,12 @@ export function createToken(): Action {
       { name: 'name', label: 'Name', placeholder: 'alice' },
       { name: 'role', label: 'Role', options: roles, initial: 'viewer', hint },
       {
+        name: 'project',
+        label: 'Project',
+        isOptional: true,
+        hint: 'Limits the token to the volumes of one project.',
+      },
+      {
         name: 'ttl_ms',
         label: 'Lifetime',
         initial: defaults.apiToken.lifetime,
@@ -84,11 +90,16 @@ export function createToken(): Action {
       },
     ],
     command: form =>
-      `shoal token create ${form.word('name')} --role ${form.word('role')} --ttl ${form.word('ttl_ms')}`,
+      `shoal token create ${form.word('name')} --role ${form.word('role')}${form.flags({ project: 'project' })} --ttl ${form.word('ttl_ms')}`,
     run: async (client, form) => {
       const name = form.parse('name', text => checkName('token', text))
       const ttl_ms = form.parse('ttl_ms', parsePositiveDuration)
-      const body = { name, role: form.text('role') as Role, ttl_ms }
+      const body = {
+        name,
+        role: form.text('role') as Role,
+        ttl_ms,
+        project: form.optional('project', String),
+      }
       const { token } = await client.call('token.create', { body })
       return { notice: `Created token ${name}`, secret: token }
     },

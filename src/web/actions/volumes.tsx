@@ -71,8 +71,8 @@ export function volumesText(names: readonly string[]): string {
   return names.length === 1 ? names[0]! : counted(names.length, 'volume')
 }
 
-/** `shoal volume create` */
-export function createVolume(status: Status): Action {
+/** `shoal volume create`. The name must begin with `prefix`. */
+export function createVolume(policies: string[], prefix = ''): Action {
   return {
     label: 'Create volume',
     title: 'Create a volume',
@@ -80,9 +80,9 @@ export function createVolume(status: Status): Action {
     role: 'operator',
     description: 'A volume uses space only for the data that has been written to it.',
     fields: [
-      { name: 'name', label: 'Name', placeholder: 'db0' },
+      { name: 'name', label: 'Name', placeholder: 'db0', initial: prefix },
       { name: 'size', label: 'Size', initial: '10GiB', hint: sizeHint },
-      { name: 'policy', label: 'Policy', options: policyNames(status) },
+      { name: 'policy', label: 'Policy', options: policies },
       { name: 'shared', label: 'Allow several peers to use it at once', type: 'checkbox' },
     ],
     command: form =>
@@ -264,8 +264,8 @@ export function flattenVolume(volume: Volume): Action {
   }
 }
 
-/** `shoal volume delete` */
-export function deleteVolumes(volumes: Identified[]): Action {
+/** `shoal volume delete`. A token that `isScoped` cannot read for how long the recycle bin keeps them. */
+export function deleteVolumes(volumes: Identified[], isScoped = false): Action {
   const names = volumes.map(one => one.name)
   return {
     label: 'Delete',
@@ -275,6 +275,7 @@ export function deleteVolumes(volumes: Identified[]): Action {
     isDestructive: true,
     description: `This deletes ${someOf(names)}, with all data and snapshots.`,
     preview: async client => {
+      if (isScoped) return <p>Only an operator of the whole cluster may be able to undo it.</p>
       const { volume_retention_ms: keptMs } = await client.call('cluster.show')
       if (keptMs === 0) return <Callout tone="warn">It cannot be undone.</Callout>
       return <p>A volume can be restored from the recycle bin for {formatInterval(keptMs)}.</p>

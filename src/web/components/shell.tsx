@@ -80,6 +80,24 @@ export function Shell({ pages, current, path, children }: ShellProps) {
   )
 }
 
+/** The frame for a token that is limited to some volumes, and so has only one page. */
+export function ScopedShell({ children }: Pick<ShellProps, 'children'>) {
+  const { notice, action } = useSession()
+  return (
+    <div class="shell">
+      <aside>
+        <Brand />
+        <Account />
+      </aside>
+      <main>
+        <div class="page">{children}</div>
+        {action && <ActionDialog key={action} action={action} />}
+      </main>
+      <output class="notice">{notice}</output>
+    </div>
+  )
+}
+
 /** Moves the focus to the content after each navigation, and to its search field on `/`. */
 function useKeyboardNavigation(path: string) {
   const main = useRef<HTMLElement>(null)

@@ -55,7 +55,7 @@ export class Session {
 
   /**
    * Signs in. `onEnd` receives null after a sign-out, and otherwise the error that ended the session.
-   * @throws ShoalError if the token is rejected or may not read the status, or the peer does not respond.
+   * @throws ShoalError if the token is rejected, as that of a mirror is, or the peer does not respond.
    */
   static async open(token: string, onEnd: (reason: unknown) => void): Promise<Session> {
     // Other characters cannot be sent in a header.
@@ -65,10 +65,8 @@ export class Session {
       })
     }
     const client = new ConsoleClient(token, () => sessionStorage.removeItem(tokenKey))
-    const user = await client.call('token.whoami')
-    // A driver's or a mirror's token would have every refresh denied, and each denial is kept in the history.
-    await client.call('status.show').catch((error: ShoalError) => {
-      if (error.code !== 'denied') return
+    const user = await client.call('token.whoami').catch((error: ShoalError) => {
+      if (error.code !== 'denied') throw error
       throw new ShoalError('denied', 'this token cannot use the console', {
         why: error.why,
         next: 'create another: shoal token create NAME --role viewer',
@@ -76,6 +74,11 @@ export class Session {
     })
     sessionStorage.setItem(tokenKey, token)
     return new Session(token, user, onEnd)
+  }
+
+  /** Whether the token is limited to some volumes. It can then read nothing about the cluster. */
+  get isScoped(): boolean {
+    return this.user.prefix !== undefined
   }
 
   /** Whether to offer what needs `role`. The peer checks it again for each request. */
@@ -147,9 +150,10 @@ export class Session {
     this.#following.abort()
     if (document.hidden) return
     this.#following = new AbortController()
+    this.#emit('stale')
+    if (this.isScoped) return
     void this.#followIo(this.#following.signal)
     void this.#followEvents(this.#following.signal)
-    this.#emit('stale')
   }
 
   async #followIo(signal: AbortSignal): Promise<void> {

@@ -12,6 +12,7 @@ import { NvmeExportPage } from './nvme-export.tsx'
 import { OverviewPage } from './overview.tsx'
 import { PeerPage, PeersPage } from './peers.tsx'
 import { PoliciesPage } from './policies.tsx'
+import { ProjectsPage } from './projects.tsx'
 import { SharePage, SharesPage } from './shares.tsx'
 import { TasksPage } from './tasks.tsx'
 import { TokensPage } from './tokens.tsx'
@@ -84,6 +85,7 @@ export const pages: readonly Page[] = [
       Detail: DiskPage,
     },
     { path: 'policies', label: 'Policies', icon: 'policies', List: PoliciesPage },
+    { path: 'projects', label: 'Projects', icon: 'projects', List: ProjectsPage },
     { path: 'tokens', label: 'Tokens', icon: 'tokens', role: 'admin', List: TokensPage },
   ]),
   ...group('Activity', [

@@ -8,6 +8,7 @@ import { takeSnapshots } from '../actions/snapshots.tsx'
 import {
   createVolume,
   deleteVolumes,
+  policyNames,
   protectVolumes,
   purgeVolumes,
   restoreVolumes,
@@ -103,7 +104,7 @@ export function VolumesPage() {
         beside={<Count found={query.data} />}
       >
         <SearchField label="Search volumes" />
-        <ActionButtons actions={[createVolume(useStatus())]} isPrimary />
+        <ActionButtons actions={[createVolume(policyNames(useStatus()))]} isPrimary />
       </PageHeader>
       <VolumeTable
         query={query}

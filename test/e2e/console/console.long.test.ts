@@ -167,8 +167,8 @@ test('a session survives a reload, and ends when its token is revoked', async ()
   assert.is(await tab.page.evaluate('sessionStorage.length'), 0)
 })
 
-test("a driver's token is refused at the sign-in", async () => {
-  const body = { name: 'k8s', role: 'operator', prefix: 'k8s-', ttl_ms: 86_400_000 } as const
+test("a mirror's token is refused at the sign-in", async () => {
+  const body = { name: 'far', role: 'mirror', ttl_ms: 86_400_000 } as const
   await tab.signIn((await api().call('token.create', { body })).token)
   await tab.see('This token cannot use the console')
   assert.is(await tab.page.evaluate('sessionStorage.length'), 0)

@@ -204,4 +204,16 @@ test('every retention has a form that parses to the same tiers', () => {
   assert.not(keepsLess(retention.parse('1d,2w', entry), retention.parse('1d,14d', entry)))
 })
 
+test('a project is created, changed and pruned, and keeps its prefix', async () => {
+  const project = (keys: string) => `[[project]]\nname = "lab"\n${keys}`
+  await apply(
+    project('size_max = "1TiB"\nlock_max = "0s"\nsnapshots_max = 0\npolicies = ["default"]'),
+  )
+  assert.equal(await apply(project('size_max = "none"\npolicies = "any"')), [
+    'change project lab: size_max "1TiB" -> "none", policies ["default"] -> "any"',
+  ])
+  assert.match(await refusal(project('prefix = "x-"')), 'prefix cannot change')
+  assert.equal(await apply('[[policy]]\nname = "default"', 'project'), ['delete project lab'])
+})
+
 test.run()

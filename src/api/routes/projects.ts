@@ -1,0 +1,79 @@
+// The API routes for projects. A token that is limited to a prefix sees only its own.
+import { Type } from 'typebox'
+import { define } from '../route.ts'
+import { Name, Nullable, OrNull } from './schemas.ts'
+
+const Limit = (description: string) =>
+  Nullable(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER, description }))
+const Measured = (description: string) => Nullable(Type.Integer({ description }))
+
+const Limits = Type.Object({
+  size_max: Limit('bytes; limits `size`'),
+  used_max: Limit('bytes; above it, nothing can be created or enlarged, but no write fails'),
+  volumes_max: Limit('limits `volumes`'),
+  snapshots_max: Limit('limits `snapshots`'),
+  lock_max_ms: Limit('the longest lock of a snapshot'),
+  policies: Nullable(Type.Array(Name, { maxItems: 256, description: 'the only allowed policies' })),
+})
+
+/** A project with its limits and its use. All figures include the recycle bin. */
+export const ProjectSchema = Type.Object({
+  name: Type.String(),
+  prefix: Type.String({ description: 'the start of the names of its volumes' }),
+  ...Limits.properties,
+  size: Type.Integer({ description: 'the sum of the sizes of its volumes, in bytes' }),
+  volumes: Type.Integer(),
+  snapshots: Type.Integer(),
+  used: Measured('bytes without redundancy, as measured up to some minutes ago'),
+  used_by_snapshots: Measured('the part of `used` that only snapshots hold'),
+  used_by_recycle_bin: Measured('the part of `used` that deleted volumes hold'),
+})
+
+const ByName = Type.Object({ name: Name })
+
+/** The `project.*` routes. */
+export const projectRoutes = {
+  'project.list': define(
+    {
+      endpoint: 'GET /v1/projects',
+      summary: 'List the projects with their limits and their use',
+      reply: Type.Array(ProjectSchema),
+    },
+    ({ services, caller }) => services.projects.list(caller.prefix),
+  ),
+  'project.create': define(
+    {
+      endpoint: 'POST /v1/projects',
+      summary: 'Create a project; a limit that is omitted or null does not apply',
+      body: Type.Object({
+        name: Name,
+        prefix: OrNull(Type.String({ description: 'default: the name and a hyphen' })),
+        ...Type.Partial(Limits).properties,
+      }),
+      reply: ProjectSchema,
+    },
+    ({ services, body: { name, prefix, ...limits } }) =>
+      services.projects.create(name, prefix, limits),
+  ),
+  'project.set': define(
+    {
+      endpoint: 'POST /v1/projects/:name',
+      summary: 'Change the given limits of a project; null removes one',
+      params: ByName,
+      body: Type.Partial(Limits),
+      reply: ProjectSchema,
+    },
+    ({ services, params, body }) => services.projects.set(params.name, body),
+  ),
+  'project.delete': define(
+    {
+      endpoint: 'DELETE /v1/projects/:name',
+      summary: 'Delete a project, and keep its volumes',
+      params: ByName,
+    },
+    async ({ services, params }) => {
+      await services.projects.delete(params.name)
+      return null
+    },
+  ),
+}

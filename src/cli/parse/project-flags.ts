@@ -1,0 +1,35 @@
+// The flags that `shoal project create` and `shoal project set` share.
+import { Flags, type Interfaces } from '@oclif/core'
+import { type ProjectLimitValues, projectLimits } from '../../common/project-limits.ts'
+
+const limit = (description: string, helpValue: string) =>
+  Flags.string({ description: `${description}, or none`, helpValue })
+
+/** The limits. */
+export const projectFlags = {
+  'size-max': limit('limit on the sum of the sizes of its volumes', 'SIZE'),
+  'used-max': limit('limit on the space that its volumes and snapshots use', 'SIZE'),
+  'volumes-max': limit('limit on the number of its volumes', 'COUNT'),
+  'snapshots-max': limit('limit on the number of its snapshots', 'COUNT'),
+  'lock-max': limit('longest lock of a snapshot', 'DURATION'),
+  policy: Flags.string({
+    description: 'policy that its volumes may use, or any; can be repeated',
+    helpValue: 'NAME',
+    multiple: true,
+    multipleNonGreedy: true,
+    delimiter: ',',
+  }),
+}
+
+/** Returns the limits that the flags name, as fields of the API. @throws ShoalError `usage`. */
+export function parseProjectFlags(
+  flags: Interfaces.InferredFlags<typeof projectFlags>,
+): ProjectLimitValues & { policies?: string[] | null } {
+  const values: ProjectLimitValues = {}
+  for (const { field, flag, parse } of projectLimits) {
+    const text = flags[flag]
+    if (text !== undefined) values[field] = text === 'none' ? null : parse(text)
+  }
+  if (flags.policy === undefined) return values
+  return { ...values, policies: flags.policy.join() === 'any' ? null : flags.policy }
+}

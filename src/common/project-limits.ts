@@ -1,0 +1,23 @@
+// Parses the limits of a project, for the command line and the console.
+import { parseDuration } from './duration.ts'
+import { ShoalError } from './errors.ts'
+import { parseSize } from './units.ts'
+
+function parseCount(text: string): number {
+  if (/^\d{1,9}$/.test(text)) return Number(text)
+  throw new ShoalError('usage', `invalid limit "${text}"`, { next: 'use a whole number, or none' })
+}
+
+/** The numeric limits: their field in the API, their flag, and the parser of a value other than `none`. */
+export const projectLimits = [
+  { field: 'size_max', flag: 'size-max', parse: parseSize },
+  { field: 'used_max', flag: 'used-max', parse: parseSize },
+  { field: 'volumes_max', flag: 'volumes-max', parse: parseCount },
+  { field: 'snapshots_max', flag: 'snapshots-max', parse: parseCount },
+  { field: 'lock_max_ms', flag: 'lock-max', parse: parseDuration },
+] as const
+
+/** Values of those limits, in the units of the API. Null removes a limit. */
+export type ProjectLimitValues = {
+  [K in (typeof projectLimits)[number]['field']]?: number | null
+}
