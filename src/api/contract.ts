@@ -29,6 +29,7 @@ import { replicaRoutes } from './routes/replicas.ts'
 import { scheduleRoutes } from './routes/schedules.ts'
 import { scrubRoutes } from './routes/scrubs.ts'
 import { shareRoutes } from './routes/shares.ts'
+import { signInRoutes } from './routes/sign-in.ts'
 import { snapshotRoutes } from './routes/snapshots.ts'
 import { statsRoutes } from './routes/stats.ts'
 import { statusRoutes } from './routes/status.ts'
@@ -75,6 +76,7 @@ export const routes = {
   ...timeRoutes,
   ...networkRoutes,
   ...accessRoutes,
+  ...signInRoutes,
   ...historyRoutes,
 } satisfies Record<EndpointName, unknown>
 

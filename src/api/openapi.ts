@@ -6,7 +6,7 @@ import { errorKinds } from '../common/errors.ts'
 
 const description =
   'The REST API of a Shoal peer, on its unix socket and over TLS. `x-role` is the least role that ' +
-  'an operation requires: viewer, operator or admin. The unix socket needs no token.'
+  'an operation requires: viewer, operator or admin. A public one and the unix socket need no token.'
 
 const problem = {
   type: 'object',

@@ -37,7 +37,7 @@ export interface Route<P = unknown, Q = unknown, B = unknown, R = unknown> {
   /** The OpenAPI summary. */
   summary: string
   /** The least role that may call the route. Default: `viewer` for GET, and otherwise `admin`. */
-  role?: Role
+  role?: Role | 'public'
   /** The route changes nothing although its method is not GET, so its calls are not audited. */
   isReadOnly?: boolean
   /** The route is frequent and destroys nothing, so the history records it only after it has run. */
@@ -97,6 +97,30 @@ export function define<
   >
 }
 
+/** What the handler of a route without authentication receives. `address` is that of the client. */
+export interface PublicInput<B> {
+  services: Services
+  body: B
+  address: string
+}
+
+/** Like `define`, for a route that needs no token. It is neither forwarded nor audited. */
+export function definePublic<R extends TSchema, B extends TSchema | undefined = undefined>(
+  schemas: { endpoint: Endpoint; summary: string; body?: B; reply: R },
+  run: (input: PublicInput<In<B>>) => Promise<Out<R>>,
+): Route<In<undefined>, In<undefined>, In<B>, Out<R>> {
+  return {
+    ...schemas,
+    role: 'public',
+    isReadOnly: true,
+    worksWithoutCluster: false,
+    run: run as never,
+  }
+}
+
+/** Anyone can send the body of a public route. */
+const publicBodyBytesMax = 32 * 1024
+
 /** Maps a table of routes to the request and reply types that a client sees. */
 export type ContractOf<T> = {
   [K in keyof T]: T[K] extends Route<infer P, infer Q, infer B, infer R>
@@ -117,6 +141,7 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
     app.route({
       method,
       url: path,
+      ...(role === 'public' && { bodyLimit: publicBodyBytesMax }),
       config: {
         role,
         operation: name,
@@ -128,6 +153,7 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
         summary: route.summary,
         tags: [name.split('.')[0]!],
         'x-role': role,
+        ...(role === 'public' && { security: [] }),
         ...(route.params ? { params: route.params } : {}),
         ...(route.query ? { querystring: route.query } : {}),
         // A misspelled field must be an error, or its default would apply unnoticed.
@@ -141,6 +167,7 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
         coerce(route.query, request.query)
       },
       handler: async request => {
+        if (role === 'public') return runPublic(route, services, request)
         throwIfTokenEnded(request)
         if (!route.worksWithoutCluster) services.requireCluster()
         const { caller, params, query, body } = request
@@ -187,6 +214,12 @@ function withIfId(operation: string, route: Route): Route {
     })
   }
   return { ...route, query, run }
+}
+
+function runPublic(route: Route, services: Services, { body, ip }: FastifyRequest) {
+  services.requireCluster()
+  const input: PublicInput<unknown> = { services, body: body ?? {}, address: ip ?? '' }
+  return route.run(input as never)
 }
 
 /** Answers from this peer's state, but checks whether a missing object has just been created. */

@@ -44,7 +44,7 @@ export async function createServer(
   guardRoutes(app, services)
   forwardRequests(app, services)
   app.setErrorHandler((error: FastifyError, request, reply) => {
-    const converted = fromFastify(error)
+    const converted = fromFastify(error, request.routeOptions.bodyLimit)
     if (converted.code === 'internal' || 'syscall' in error)
       request.log.error({ err: error, route: request.routeOptions.url })
     auditRefusal(services, request, converted)
@@ -104,10 +104,10 @@ function describeViolation({ instancePath, params, message }: FastifySchemaValid
   return { field, message: `invalid ${field}: ${message}` }
 }
 
-function fromFastify(error: FastifyError): ShoalError {
+function fromFastify(error: FastifyError, bodyLimit = bodyBytesMax): ShoalError {
   if (error instanceof ShoalError) return error
   if (error.code === 'FST_ERR_CTP_BODY_TOO_LARGE')
-    return new ShoalError('too_large', `the request body exceeds ${bodyBytesMax} bytes`)
+    return new ShoalError('too_large', `the request body exceeds ${bodyLimit} bytes`)
   if (error.code === 'FST_ERR_CTP_INVALID_MEDIA_TYPE') {
     return new ShoalError('bad_request', 'the request body is not declared as JSON', {
       next: 'send the header "Content-Type: application/json"',

@@ -33,6 +33,7 @@ import type { Alerts } from '../monitoring/alerts/alerts.ts'
 import type { TrendRecorder } from '../monitoring/trends/recorder.ts'
 import type { Forwarder } from '../remote/forwarder.ts'
 import type { RemoteApi } from '../remote/remote-api.ts'
+import type { SignIn } from '../remote/sign-in/sign-in.ts'
 import type { TokenWatch } from '../remote/token-watch.ts'
 import type { ApiTokens } from '../remote/tokens.ts'
 import type { SiteServices } from '../site/sites.ts'
@@ -105,6 +106,7 @@ export interface Services extends FloatingOperations {
   nbd: NbdExports
   iscsi: IscsiService
   tokens: ApiTokens
+  signIn: SignIn
   tokenWatch: TokenWatch
   remote: RemoteApi
   forwarder: Forwarder

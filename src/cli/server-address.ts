@@ -6,6 +6,7 @@ import type { Server } from '../api/client.ts'
 import { defaults } from '../common/defaults.ts'
 import { ShoalError } from '../common/errors.ts'
 import { defaultDir, peerPaths } from '../common/paths.ts'
+import { savedToken } from './saved-tokens.ts'
 
 export { defaultDir }
 
@@ -19,7 +20,8 @@ export interface ServerValues {
 }
 
 /**
- * Returns the server that the flags select. `envToken` is used unless they name a token file.
+ * Returns the server that the flags select. `envToken` is used unless they name a token file, and
+ * without either, the token that `shoal login` has saved.
  * @throws ShoalError `usage` for an invalid address, token or file.
  */
 export function resolveServer(flags: ServerValues, envToken: string | undefined): Server {
@@ -38,7 +40,8 @@ export function resolveServer(flags: ServerValues, envToken: string | undefined)
     })
   }
   const [url, ...fallbackUrls] = server.split(',').map(serverUrl)
-  return { url: url!, token, ca, ...(fallbackUrls.length > 0 && { fallbackUrls }) }
+  const remote = { url: url!, ca, ...(fallbackUrls.length > 0 && { fallbackUrls }) }
+  return { ...remote, token: tokenFile || token ? token : savedToken(remote) }
 }
 
 /** The address is not repeated in the error, because it may contain a secret. */

@@ -15,6 +15,8 @@ export type ConfigKey = KeyBase &
     | { kind: 'size'; default: string | null; min: string; max: string }
     | { kind: 'duration'; default: string; min: string; max: string }
     | { kind: 'count'; default: number; min: number; max: number }
+    | { kind: 'url'; default: null }
+    | { kind: 'grants'; default: null }
     | { kind: 'flag'; default: boolean }
     | { kind: 'addresses'; default: readonly string[] }
   )
@@ -87,6 +89,41 @@ export const configKeys = {
     kind: 'text',
     default: null,
     doc: 'PEM file with the unencrypted private key for `api.cert_file`.',
+  },
+  'oidc.issuer': {
+    kind: 'url',
+    default: null,
+    doc:
+      'Issuer of the OpenID Connect provider with which users sign in to the console and with ' +
+      'shoal login, as an https URL. Without it, this peer accepts only tokens.',
+  },
+  'oidc.client_id': {
+    kind: 'text',
+    default: 'shoal',
+    doc: 'ID of the client that is registered with the provider.',
+  },
+  'oidc.client_secret_file': {
+    kind: 'text',
+    default: null,
+    doc: 'File with the secret of that client. Without it, Shoal acts as a public client.',
+  },
+  'oidc.scopes': {
+    kind: 'text',
+    default: 'openid profile email',
+    doc: 'Scopes to request, separated by spaces. Some providers report groups only for `groups`.',
+  },
+  'oidc.groups_claim': {
+    kind: 'text',
+    default: 'groups',
+    doc: "Claim of the ID token, or else of UserInfo, that lists the user's groups.",
+  },
+  'oidc.groups': {
+    kind: 'grants',
+    default: null,
+    doc:
+      'Table from the name of a group to what its members receive: `viewer`, `operator` or ' +
+      '`admin`, or `viewer:PROJECT` or `operator:PROJECT`. A user in none of these groups cannot ' +
+      'sign in. In the environment, it is a JSON object.',
   },
   'net.listen': {
     kind: 'address',

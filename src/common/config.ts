@@ -9,11 +9,12 @@ import { parseDuration } from './duration.ts'
 import { ShoalError } from './errors.ts'
 import { isWildcard, parseHostPort } from './host-port.ts'
 import { defaultDir, peerPaths, systemConfig } from './paths.ts'
+import { type Grant, parseGrant } from './sign-in.ts'
 import { nearest } from './text/nearest.ts'
 import { parseSize } from './units.ts'
 
 type Value<K extends ConfigKeyName> = (typeof configKeys)[K] extends { kind: infer Kind }
-  ? Kind extends 'text' | 'address'
+  ? Kind extends 'text' | 'address' | 'url'
     ? (typeof configKeys)[K]['default'] extends string
       ? string
       : string | null
@@ -25,9 +26,11 @@ type Value<K extends ConfigKeyName> = (typeof configKeys)[K] extends { kind: inf
         ? boolean
         : Kind extends 'addresses'
           ? readonly string[]
-          : (typeof configKeys)[K] extends { choices: readonly (infer Choice)[] }
-            ? Choice
-            : never
+          : Kind extends 'grants'
+            ? ReadonlyMap<string, Grant> | null
+            : (typeof configKeys)[K] extends { choices: readonly (infer Choice)[] }
+              ? Choice
+              : never
   : never
 
 /** A validated configuration. Sizes are in bytes and durations in milliseconds. */
@@ -82,7 +85,7 @@ export function loadConfig(sources: ConfigSources): Config {
 /** A setting in the form that it has in the file. `source` is `default`, a path or a description. */
 export interface Setting {
   name: string
-  value: string | number | boolean | string[] | null
+  value: string | number | boolean | string[] | Record<string, string> | null
   source: string
 }
 
@@ -129,9 +132,19 @@ function readEnvLayer(env: NodeJS.ProcessEnv): Record<string, unknown> {
 
 function parseEnvValue(key: ConfigKey, text: string): unknown {
   if (key.kind === 'addresses') return text.split(',').filter(part => part !== '')
+  if (key.kind === 'grants') return parseJson(text)
   if (key.kind === 'count' && /^\d+$/.test(text)) return Number(text)
   if (key.kind === 'flag' && /^(true|false)$/.test(text)) return text === 'true'
   return text
+}
+
+/** Other text is returned as it is, and then fails the validation. */
+function parseJson(text: string): unknown {
+  try {
+    return JSON.parse(text)
+  } catch {
+    return text
+  }
 }
 
 function readFileLayer(path: string | undefined, isRequired: boolean): Record<string, unknown> {
@@ -214,6 +227,12 @@ function readValue(origin: string, name: ConfigKeyName, raw: unknown): unknown {
           'expected a list of HOST:PORT that other hosts can connect to, such as ["10.0.0.1:7440"]',
         )
       return Object.freeze([...raw])
+    case 'url':
+      if (typeof raw !== 'string' || !/^https:\/\/[^@?#]+$/.test(raw) || !URL.canParse(raw))
+        throw fail('expected an https URL, such as "https://login.example.org/realms/staff"')
+      return raw
+    case 'grants':
+      return readGrants(raw, fail)
     case 'flag':
       if (typeof raw !== 'boolean') throw fail('expected true or false')
       return raw
@@ -248,6 +267,18 @@ function isDialAddress(raw: unknown): boolean {
 }
 
 type Fail = (why: string) => ShoalError
+
+function readGrants(raw: unknown, fail: Fail): Map<string, Grant> {
+  if (typeof raw !== 'object' || raw === null || Array.isArray(raw))
+    throw fail('expected a table, such as { storage-admins = "admin" }')
+  const grants = new Map<string, Grant>()
+  for (const [group, text] of Object.entries(raw)) {
+    const grant = typeof text === 'string' ? parseGrant(text) : null
+    if (!grant) throw fail(`the group ${group} needs a role, such as "admin" or "operator:PROJECT"`)
+    grants.set(group, grant)
+  }
+  return grants
+}
 
 function parseQuantity(raw: unknown, parseText: (text: string) => number, fail: Fail): number {
   if (typeof raw !== 'string') throw fail('expected a string with a unit')

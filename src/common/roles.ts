@@ -16,7 +16,7 @@ export interface Caller {
   token: string | null
   /** The hash that identifies the token, whose name may be reused. Peers of 1.0 do not forward it. */
   tokenHash: string | null
-  /** The name of the token's first ancestor, or null unless it was created with a token. */
+  /** The token's first ancestor, or the user of a sign-in; null for a token that was created on a peer. */
   ancestor: string | null
   /** Who opened that unix socket, such as `user root`; null for the holder of a token. */
   user: string | null

@@ -295,6 +295,7 @@ export class Control {
     const others = [
       services.spaceWatch.start(loops, isMember),
       services.projectMeter.start(loops, isMember),
+      services.signIn.start(loops, isMember),
       services.tokens.uses.start(loops),
     ]
     return () => {

@@ -5,6 +5,7 @@ import { ShoalError } from '../common/errors.ts'
 import { checkName } from '../common/names.ts'
 import { systemRandom } from '../common/random.ts'
 import type { Caller, Role } from '../common/roles.ts'
+import { parseSignInTokenName } from '../common/sign-in.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { findProject, projectLookup } from '../data/projects.ts'
 import type { ApiTokenRecord, ClusterState } from '../data/state.ts'
@@ -140,7 +141,7 @@ export class ApiTokens {
     return {
       token: record.name,
       tokenHash: record.hash,
-      ancestor: ancestorsOf(state, record).at(-1) ?? null,
+      ancestor: accountOf(ancestorsOf(state, record), record),
       user: null,
       role: record.role,
       prefix: record.scope?.prefix ?? null,
@@ -160,7 +161,7 @@ export class ApiTokens {
     if (!record || state.removed) {
       throw new ShoalError('unauthorized', 'the token is not valid', {
         why: 'it is mistyped, was revoked, or belongs to another cluster',
-        next: `check the token, or ${askForToken}`,
+        next: `check the token, sign in again, or ${askForToken}`,
       })
     }
     const nowMs = await this.#cluster.nowMs()
@@ -169,7 +170,9 @@ export class ApiTokens {
     if (remainingMs <= 0) {
       const message = `token ${record.name} expired at ${new Date(record.expires_ms).toISOString()}`
       throw new ShoalError('unauthorized', message, {
-        next: `ask an administrator to renew it: shoal token renew ${record.name}`,
+        next: parseSignInTokenName(record.name)
+          ? 'sign in again, in the console or with: shoal login'
+          : `ask an administrator to renew it: shoal token renew ${record.name}`,
       })
     }
     return { state, record, remainingMs }
@@ -196,6 +199,13 @@ export class ApiTokens {
 
 function isTokenOf({ token, tokenHash }: Caller, record: ApiTokenRecord): boolean {
   return tokenHash === null ? record.name === token : record.hash === tokenHash
+}
+
+/** All sign-ins of a user count as descendants of one token, or each would gain room in the history. */
+function accountOf(ancestors: readonly string[], { name }: ApiTokenRecord): string | null {
+  const first = ancestors.at(-1)
+  const signIn = parseSignInTokenName(first ?? name)
+  return signIn ? `oidc.${signIn.account}` : (first ?? null)
 }
 
 /** Returns the names of a token's parent, of that token's parent, and so on. */

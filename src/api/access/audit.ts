@@ -46,7 +46,9 @@ export function auditRefusal({ history }: Services, request: FastifyRequest, err
   const isChange = request.routeOptions.config.change !== undefined && !isDryRun(request)
   const isDenied = error.code === 'denied' || error.code === 'unauthorized'
   // Anyone can send requests without credentials, or beyond the limit of failed attempts.
-  const isAnonymous = !request.caller && request.headers.authorization === undefined
+  // A public route ignores the header, and its body has the secrets of a sign-in.
+  const isPublic = request.routeOptions.config.role === 'public'
+  const isAnonymous = isPublic || (!request.caller && request.headers.authorization === undefined)
   if (recorded.has(request) || isAnonymous || error.code === 'rate_limited') return
   if (!isChange && !isDenied) return
   // Only a forwarded request times out here, and the other peer may have carried it out.

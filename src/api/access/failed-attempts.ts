@@ -11,11 +11,13 @@ const addressesMax = 1_024
 /** The failures of the current window. */
 export class FailedAttempts {
   readonly #clock: Clock
+  readonly #max: number
   readonly #counts = new Map<string, number>()
   #windowEndMs = Number.NEGATIVE_INFINITY
 
-  constructor(clock: Clock) {
+  constructor(clock: Clock, max = attemptsMax) {
     this.#clock = clock
+    this.#max = max
   }
 
   /** Records a failure. Returns the seconds that `address` must wait, or 0 if it is within the limit. */
@@ -25,8 +27,8 @@ export class FailedAttempts {
       this.#counts.clear()
       this.#windowEndMs = nowMs + windowMs
     }
-    const count = this.#counts.get(address) ?? (this.#counts.size < addressesMax ? 0 : attemptsMax)
-    if (count >= attemptsMax) return Math.ceil((this.#windowEndMs - nowMs) / 1000)
+    const count = this.#counts.get(address) ?? (this.#counts.size < addressesMax ? 0 : this.#max)
+    if (count >= this.#max) return Math.ceil((this.#windowEndMs - nowMs) / 1000)
     this.#counts.set(address, count + 1)
     return 0
   }

@@ -23,17 +23,22 @@ declare module 'fastify' {
   }
 }
 
+/** The steps of sign-ins that one address may take per window. `shoal login` needs twelve. */
+export const signInStepsMax = 120
+
 /** Installs the checks. Call it before registering routes. */
 export function guardRoutes(app: FastifyInstance, services: Services): void {
   const failures = new FailedAttempts(services.clock)
+  const signInSteps = new FailedAttempts(services.clock, signInStepsMax)
   app.decorateRequest('caller')
   app.decorateRequest('ended')
   app.addHook('onRequest', async (request, reply) => {
     reply.header('x-content-type-options', 'nosniff')
     const { config, url } = request.routeOptions
     const required = request.is404 ? 'viewer' : (config.role ?? 'admin')
-    if (required === 'public') return
+    if (required === 'public' && config.operation === undefined) return
     reply.header('cache-control', 'no-store')
+    if (required === 'public') return limitSignIn(signInSteps, request, reply)
     request.caller = await identifyCaller(services, request).catch(thrown => {
       if (!(thrown instanceof ShoalError) || thrown.code !== 'unauthorized') throw thrown
       throw countFailure(failures, request, reply, thrown)
@@ -68,7 +73,17 @@ export async function identifyCaller(services: Services, request: FastifyRequest
   if (scheme === 'Peer' && !socket.destroyed)
     return services.forwarder.authenticate(credentials, socket)
   throw new ShoalError('unauthorized', 'this request needs a token', {
-    next: 'set SHOAL_TOKEN, or send the header "Authorization: Bearer TOKEN"; to create a token on a peer: shoal token create NAME --role ROLE',
+    next: 'sign in with shoal login, set SHOAL_TOKEN, or send the header "Authorization: Bearer TOKEN"; to create a token on a peer: shoal token create NAME --role ROLE',
+  })
+}
+
+/** Each step but the first query makes this peer contact the provider for an anonymous client. */
+function limitSignIn(steps: FailedAttempts, request: FastifyRequest, reply: FastifyReply): void {
+  const waitS = request.method === 'POST' ? steps.record(request.ip) : 0
+  if (waitS === 0) return
+  reply.header('connection', 'close').header('retry-after', waitS)
+  throw new ShoalError('rate_limited', 'too many sign-ins from this address', {
+    next: `retry in ${waitS} s`,
   })
 }
 

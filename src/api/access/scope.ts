@@ -23,6 +23,7 @@ const clones: Subjects = ({ params, body }) => [params.name, ...body.names]
 /** The first name of a change is the object to which `if_id` applies. */
 const subjects: Partial<Record<EndpointName, Subjects>> = {
   'token.whoami': none,
+  'sign_in.end': none,
   'version.show': none,
   'peer.list': none,
   'peer.show': none,
@@ -77,7 +78,7 @@ export function subjectsOf(operation: string, request: NamingRequest): string[] 
 
 /** Whether the operation, if it is a change, applies to an existing volume or snapshot. */
 export function acceptsIfId(operation: string): boolean {
-  return Object.hasOwn(subjects, operation) && operation !== 'volume.create'
+  return Object.hasOwn(subjects, operation) && !['volume.create', 'sign_in.end'].includes(operation)
 }
 
 /** @throws ShoalError `denied` if the caller's token is scoped, and may not use the operation. */

@@ -223,5 +223,11 @@ export const endpoints = {
   'token.revoke': 'DELETE /v1/tokens/:name',
   'token.whoami': 'GET /v1/whoami',
   'remote.show': 'GET /v1/remote',
+  'sign_in.show': 'GET /v1/sign-in',
+  'sign_in.begin_browser': 'POST /v1/sign-in/browser',
+  'sign_in.finish_browser': 'POST /v1/sign-in/browser/finish',
+  'sign_in.begin_device': 'POST /v1/sign-in/device',
+  'sign_in.poll_device': 'POST /v1/sign-in/device/poll',
+  'sign_in.end': 'DELETE /v1/sign-in',
   'history.list': 'GET /v1/history',
 } as const

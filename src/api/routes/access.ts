@@ -2,7 +2,9 @@
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
+import { ShoalError } from '../../common/errors.ts'
 import { roles } from '../../common/roles.ts'
+import { parseSignInTokenName } from '../../common/sign-in.ts'
 import { define } from '../route.ts'
 import { Default, Name, Nullable } from './schemas.ts'
 
@@ -36,6 +38,14 @@ const Lifetime = Default(
   parseDuration(defaults.apiToken.lifetime),
 )
 
+/** Such a token stands for a user whom the provider has confirmed within its lifetime. */
+function refuseSignInName(name: string): string {
+  if (!parseSignInTokenName(name)) return name
+  throw new ShoalError('refused', 'only a sign-in can create or prolong a token with such a name', {
+    next: 'choose another name, or have the user sign in again: shoal login',
+  })
+}
+
 /** The `token.*` and `remote.*` routes. */
 export const accessRoutes = {
   'token.create': define(
@@ -57,7 +67,13 @@ export const accessRoutes = {
       caller,
       body: { name, role, ttl_ms, prefix = null, project = null, quota = null },
     }) =>
-      services.tokens.create(name, role, ttl_ms, { prefix, project, quota }, caller),
+      services.tokens.create(
+        refuseSignInName(name),
+        role,
+        ttl_ms,
+        { prefix, project, quota },
+        caller,
+      ),
   ),
   'token.list': define(
     {
@@ -76,7 +92,8 @@ export const accessRoutes = {
       body: Type.Object({ ttl_ms: Lifetime }),
       reply: Type.Object(tokenFields),
     },
-    ({ services, caller, params, body }) => services.tokens.renew(params.name, body.ttl_ms, caller),
+    ({ services, caller, params, body }) =>
+      services.tokens.renew(refuseSignInName(params.name), body.ttl_ms, caller),
   ),
   'token.revoke': define(
     {

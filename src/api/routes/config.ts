@@ -9,6 +9,7 @@ const Value = Type.Union([
   Type.Number(),
   Type.String(),
   Type.Array(Type.String()),
+  Type.Record(Type.String(), Type.String()),
 ])
 
 /** The `config.*` routes. */

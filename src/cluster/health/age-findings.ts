@@ -1,6 +1,7 @@
 // Reports what has aged without a failure: scrubs that are overdue, and tokens that are about to expire.
 // `clusterStatus` collects the findings. All times are cluster times.
 import { formatDuration } from '../../common/duration.ts'
+import { parseSignInTokenName } from '../../common/sign-in.ts'
 import { downDisks } from '../../data/presence.ts'
 import { diskScrubs, scrubIntervalMs, scrubSettingsOf } from '../../data/scrub-records.ts'
 import type { ApiTokenRecord, ClusterState } from '../../data/state.ts'
@@ -46,6 +47,7 @@ function overdueScrubFindings(state: ClusterState, nowMs: number): Finding[] {
 
 function tokenFindings(state: ClusterState, token: ApiTokenRecord, nowMs: number): Finding[] {
   const { name, created_ms, expires_ms } = token
+  if (parseSignInTokenName(name)) return []
   const lifetimeMs = expires_ms - created_ms
   if (expires_ms - nowMs > Math.min(warningMs, lifetimeMs / 2)) return []
   const usedMs = lastUseMs(state, token)

@@ -6,7 +6,11 @@ import { type Column, renderTable } from '../../common/text/table.ts'
 
 type Setting = Reply<'config.show'>['settings'][number]
 
-const formatValue = (value: Setting['value']) => [value ?? []].flat().join(',') || '-'
+function formatValue(value: Setting['value']): string {
+  const isTable = typeof value === 'object' && value !== null && !Array.isArray(value)
+  const items = isTable ? Object.entries(value).map(pair => pair.join('=')) : [value ?? []].flat()
+  return items.join(',') || '-'
+}
 
 const columns: Column<Setting>[] = [
   { header: 'setting', value: row => row.name },

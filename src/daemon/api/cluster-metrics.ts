@@ -2,6 +2,7 @@
 // all peers counts each object once.
 import type { StatusView } from '../../cluster/health/status.ts'
 import { type ProjectView, projectViews } from '../../cluster/projects.ts'
+import { parseSignInTokenName } from '../../common/sign-in.ts'
 import { lastScrubs } from '../../data/scrub-records.ts'
 import { snapshotLimitsInBytes } from '../../data/space-limits.ts'
 import {
@@ -62,7 +63,9 @@ function memberLines(state: ClusterState, { peers, disks }: StatusView, nowMs: n
     ...gauge(
       'shoal_token_expiry_seconds',
       'Time until an API token expires; negative once it has.',
-      state.api_tokens.map(one => [{ token: one.name }, (one.expires_ms - nowMs) / 1000]),
+      state.api_tokens
+        .filter(one => !parseSignInTokenName(one.name))
+        .map(one => [{ token: one.name }, (one.expires_ms - nowMs) / 1000]),
     ),
   ]
 }

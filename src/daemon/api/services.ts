@@ -62,6 +62,7 @@ import { whileFrozen } from '../../mount/freeze.ts'
 import { Fstab } from '../../mount/fstab.ts'
 import { Forwarder } from '../../remote/forwarder.ts'
 import { RemoteApi } from '../../remote/remote-api.ts'
+import { SignIn } from '../../remote/sign-in/sign-in.ts'
 import { TokenWatch } from '../../remote/token-watch.ts'
 import { ApiTokens } from '../../remote/tokens.ts'
 import { Secrets } from '../../site/secrets.ts'
@@ -340,6 +341,7 @@ function accessServices({ cluster, config, paths, self, peer, clock, loops }: Se
     joinTokens: new JoinTokens(cluster),
     allowsRemoteProvisioning: config['api.remote_provisioning'],
     tokens,
+    signIn: new SignIn(cluster, tokens, config, clock),
     tokenWatch: new TokenWatch(tokens, loops),
     forwarder: new Forwarder(cluster, { id: selfId, identityPath: paths.identity }),
     remote: new RemoteApi({

@@ -164,13 +164,13 @@ function Account() {
   return (
     <div class="account">
       <div class="user">
-        <strong>{session.user.name}</strong>
+        <strong>{session.displayName}</strong>
         <span>{session.user.role}</span>
       </div>
       <button type="button" class="quiet" title="Switch theme" onClick={toggleTheme}>
         <Icon name="theme" />
       </button>
-      <button type="button" class="quiet" title="Sign out" onClick={() => session.end()}>
+      <button type="button" class="quiet" title="Sign out" onClick={() => session.signOut()}>
         <Icon name="signOut" />
       </button>
     </div>

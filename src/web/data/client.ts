@@ -23,14 +23,14 @@ const readTimeoutMs = 10_000
 /** Adding a disk formats it, which can take minutes. */
 const changeTimeoutMs = 600_000
 
-/** Sends requests with one token. */
+/** Sends requests with one token, or with none. */
 export class ConsoleClient {
   readonly #headers: Record<string, string>
   readonly #onRejected: (error: ShoalError) => void
 
   /** `onRejected` is called whenever the peer does not accept the token. */
-  constructor(token: string, onRejected: (error: ShoalError) => void) {
-    this.#headers = { authorization: `Bearer ${token}` }
+  constructor(token: string | null, onRejected: (error: ShoalError) => void) {
+    this.#headers = token === null ? {} : { authorization: `Bearer ${token}` }
     this.#onRejected = onRejected
   }
 

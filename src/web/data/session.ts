@@ -3,6 +3,7 @@
 import type { Reply } from '../../api/contract.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { type Role, roles } from '../../common/roles.ts'
+import { parseSignInTokenName } from '../../common/sign-in.ts'
 import type { Action } from '../actions/action.ts'
 import { type ClusterEvent, ConsoleClient } from './client.ts'
 import { IoHistory } from './io-history.ts'
@@ -79,6 +80,18 @@ export class Session {
   /** Whether the token is limited to some volumes. It can then read nothing about the cluster. */
   get isScoped(): boolean {
     return this.user.prefix !== undefined
+  }
+
+  /** The name of the user who has signed in, or else that of the token. */
+  get displayName(): string {
+    return parseSignInTokenName(this.user.name)?.user ?? this.user.name
+  }
+
+  /** Ends the session, and revokes its token if a sign-in has created it. */
+  signOut(): void {
+    this.end()
+    // If the peer does not respond, the token is forgotten all the same, and expires.
+    if (parseSignInTokenName(this.user.name)) this.client.call('sign_in.end').catch(() => null)
   }
 
   /** Whether to offer what needs `role`. The peer checks it again for each request. */

@@ -1,9 +1,17 @@
-// The sign-in form. After a reload, it first tries the token of the previous session.
+// The sign-in page. It first completes a sign-in from which the identity provider has returned, or else
+// tries the token of the previous session.
 import { useEffect, useState } from 'preact/hooks'
+import type { Reply } from '../../api/contract.ts'
 import { verbatimInput } from '../actions/fields.tsx'
 import { Brand } from '../components/shell.tsx'
 import { ErrorNote } from '../components/ui.tsx'
 import { useAction } from '../data/hooks.ts'
+import {
+  beginSignIn,
+  describeProvider,
+  finishSignIn,
+  hasProviderResponse,
+} from '../data/provider-sign-in.ts'
 import { savedToken } from '../data/session.ts'
 
 interface SignInProps {
@@ -12,49 +20,90 @@ interface SignInProps {
   endReason: unknown
 }
 
-/** Asks for a token. */
+type Offer = Reply<'sign_in.show'>
+type Attempt = ReturnType<typeof useAction>
+
+/** Offers the identity provider, if the peer has one, and asks for a token. */
 export function SignInPage({ signIn, endReason }: SignInProps) {
-  const { isBusy, error, run } = useAction(endReason)
-  const [saved] = useState(savedToken)
-  const [isResuming, setResuming] = useState(saved !== null)
-  const [token, setToken] = useState('')
+  const attempt = useAction(endReason)
+  const [offer, setOffer] = useState<Offer | null>(null)
   useEffect(() => {
-    if (saved !== null) void run(() => signIn(saved)).then(() => setResuming(false))
-  }, [saved])
-  if (isResuming) return <p class="loading">Loading…</p>
+    const saved = savedToken()
+    const resume = async () => {
+      if (hasProviderResponse()) await attempt.run(async () => signIn(await finishSignIn()))
+      // An attempt clears the error, which may say why the previous session has ended.
+      else if (saved !== null) await attempt.run(() => signIn(saved))
+    }
+    const none = { provider: null, has_projects: false }
+    const offered = describeProvider().catch(() => none)
+    void resume().then(async () => setOffer(await offered))
+  }, [])
+  if (!offer) return <p class="loading">Loading…</p>
   return (
     <main class="sign-in">
       <Brand />
-      <form
-        class="card"
-        onSubmit={event => {
-          event.preventDefault()
-          void run(() => signIn(token.trim()))
-        }}
-      >
+      <div class="card">
         <h1>Sign in</h1>
-        <label class="field">
-          Token
-          <input
-            type="password"
-            autofocus
-            required
-            onInput={event => setToken(event.currentTarget.value)}
-            {...verbatimInput}
-          />
-        </label>
-        <ErrorNote error={error} />
-        <button type="submit" class="primary" disabled={isBusy}>
-          Sign in
-        </button>
-        <div class="help">
-          <p class="muted">To create a token, run this on any peer:</p>
-          <code>shoal token create NAME --role operator</code>
-        </div>
-      </form>
+        <ErrorNote error={attempt.error} />
+        {offer.provider && <ProviderForm {...{ offer, attempt }} />}
+        <TokenForm {...{ signIn, attempt }} isOnly={!offer.provider} />
+      </div>
       <a class="muted" href="./licenses.txt">
         Third-party licenses
       </a>
     </main>
+  )
+}
+
+function ProviderForm({ offer, attempt }: { offer: Offer; attempt: Attempt }) {
+  const [project, setProject] = useState('')
+  return (
+    <form
+      onSubmit={event => {
+        event.preventDefault()
+        void attempt.run(() => beginSignIn(project.trim() || null))
+      }}
+    >
+      {offer.has_projects && (
+        <label class="field">
+          Project (optional)
+          <input onInput={event => setProject(event.currentTarget.value)} {...verbatimInput} />
+        </label>
+      )}
+      <button type="submit" class="primary" disabled={attempt.isBusy}>
+        Continue with {offer.provider}
+      </button>
+    </form>
+  )
+}
+
+function TokenForm(props: Pick<SignInProps, 'signIn'> & { attempt: Attempt; isOnly: boolean }) {
+  const { signIn, attempt, isOnly } = props
+  const [token, setToken] = useState('')
+  return (
+    <form
+      onSubmit={event => {
+        event.preventDefault()
+        void attempt.run(() => signIn(token.trim()))
+      }}
+    >
+      <label class="field">
+        Token
+        <input
+          type="password"
+          autofocus={isOnly}
+          required
+          onInput={event => setToken(event.currentTarget.value)}
+          {...verbatimInput}
+        />
+      </label>
+      <button type="submit" class={isOnly ? 'primary' : undefined} disabled={attempt.isBusy}>
+        Sign in
+      </button>
+      <div class={isOnly ? 'help' : undefined}>
+        <p class="muted">To create a token, run this on any peer:</p>
+        <code>shoal token create NAME --role operator</code>
+      </div>
+    </form>
   )
 }

@@ -1,5 +1,6 @@
 // The tokens of the remote API.
 import type { Reply } from '../../api/contract.ts'
+import { parseSignInTokenName } from '../../common/sign-in.ts'
 import { createToken, renewToken, revokeToken } from '../actions/cluster.tsx'
 import { ActionButtons } from '../actions/dialog.tsx'
 import { type Column, PagedTable } from '../components/table.tsx'
@@ -30,7 +31,10 @@ export function TokensPage() {
       cell: ({ name }) => (
         <ActionButtons
           subject={name}
-          actions={[renewToken(name), revokeToken(name, name === user.name)]}
+          actions={[
+            !parseSignInTokenName(name) && renewToken(name),
+            revokeToken(name, name === user.name),
+          ]}
         />
       ),
     },
