@@ -1,4 +1,5 @@
-// Tests the remote API over real TLS: roles, tokens, auditing, forwarding and bad input.
+// Tests the remote API over real TLS: tokens, auditing, forwarding and bad input. access-table.test.ts
+// covers the role of each route.
 import { X509Certificate } from 'node:crypto'
 import { once } from 'node:events'
 import { truncateSync, writeFileSync } from 'node:fs'
@@ -8,7 +9,6 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { attemptsMax, FailedAttempts, windowMs } from '../../../src/api/access/failed-attempts.ts'
 import { ApiClient } from '../../../src/api/client.ts'
-import { routes } from '../../../src/api/contract.ts'
 import { resolveServer } from '../../../src/cli/server-address.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { type Role, roles } from '../../../src/common/roles.ts'
@@ -33,38 +33,6 @@ before(test, async () => {
   for (const role of roles) tokens[role] = await p1.createToken(role, role)
 })
 test.after(() => p1.close())
-
-/** These reach the host, hand out credentials, or can destroy data beyond one named volume. */
-const adminOnly = [
-  /^cluster\.(init|join|leave|token|recover.*|set|upgrade)$/,
-  /^token\.(create|list|revoke)$/,
-  /^(disk\.(add|check_add|scan|remove)|peer\.remove|policy\.(create|delete)|volume\.(bench|recover))$/,
-]
-
-test('every route admits its role and the higher ones, and nothing else', async () => {
-  const table = Object.entries(routes).map(([name, { endpoint, role }]) => {
-    const required = role ?? (endpoint.startsWith('GET') ? 'viewer' : 'admin')
-    if (adminOnly.some(pattern => pattern.test(name))) assert.is(required, 'admin', name)
-    if (!endpoint.startsWith('GET')) assert.is.not(required, 'viewer', name)
-    return [endpoint.replace(/:\w+/g, '0'), required] as const
-  })
-  const untyped = ['/metrics', '/v1/openapi.json', '/v1/events/stream', '/v1/nothing']
-  for (const path of untyped) assert.is((await p1.send(`GET ${path}`)).status, 401, path)
-  for (const [line, required] of table) {
-    assert.is((await p1.send(line)).status, 401, line)
-    for (const role of roles) {
-      // Forwarding follows the authorization, so the unknown peer keeps the request from running.
-      const { status } = await p1.send(line, { ...bearer(tokens[role]), 'shoal-peer': 'none' })
-      const isAllowed =
-        required === 'mirror'
-          ? ['mirror', 'admin'].includes(role)
-          : roles.indexOf(role) >= roles.indexOf(required)
-      assert.is(status, isAllowed ? 404 : 403, `${line} as ${role}`)
-    }
-  }
-  assert.is((await p1.send('GET /healthz')).status, 200)
-  assert.is((await p1.send('GET /metrics', bearer(tokens.viewer))).status, 200)
-})
 
 test('an operator can drain a disk, but cannot weaken a policy', async () => {
   const send = (change: object) =>

@@ -1,0 +1,197 @@
+// Sends every route over TLS with every kind of token, and compares each answer with a table. The lists
+// below repeat the rules on purpose: opening a route to more callers must need a change here too.
+import { Agent, request } from 'node:https'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { routes } from '../../../src/api/contract.ts'
+import type { Role } from '../../../src/common/roles.ts'
+import { before } from '../../helpers/before.ts'
+import { failure } from '../../helpers/fixtures/api-fixture.ts'
+import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { type RemoteFixture, startRemoteApi } from '../../helpers/fixtures/remote-fixture.ts'
+
+const test = suite('access table')
+const agent = new Agent({ keepAlive: true })
+let p1: RemoteFixture
+
+const open = /^sign_in\.(show|begin_browser|finish_browser|begin_device|poll_device)$/
+/** These reach the host, hand out credentials, lift limits, or can destroy data beyond one named volume. */
+const adminOnly = [
+  /^cluster\.(init|join|leave|token|recover.*|set|upgrade)$/,
+  /^(token\.(create|list|renew|revoke)|project\.(create|set|delete))$/,
+  /^(disk\.(add|check_add|scan|remove)|peer\.remove|policy\.(create|delete)|volume\.(bench|recover))$/,
+]
+/** What a token of a project may use that names no volume. */
+const unnamed = `token.whoami sign_in.end version.show peer.list peer.show policy.list policy.show
+  capacity.show project.list volume.list device.list export.list`.split(/\s+/)
+
+const policy = 'default'
+/** The other operations of such a token, each with input that names the volume `v` at every place. */
+const named: Record<string, (v: string) => { query?: string; body?: object; path?: string }[]> = {
+  'volume.create': name => [{ body: { name, size: 4096 } }],
+  'volume.show': path => [{ path }],
+  'volume.blank': path => [{ path }],
+  'volume.io': path => [{ path }],
+  'volume.space': path => [{ path }],
+  'volume.set': path => [{ path, body: { shared: true } }],
+  'volume.set_policy': path => [{ path, body: { policy } }],
+  'volume.set_thick': path => [{ path, body: { thick: true } }],
+  'volume.set_compression': path => [{ path, body: { compressed: true } }],
+  'volume.limit': path => [{ path }],
+  'volume.encrypt': path => [{ path }],
+  'volume.label': path => [{ path, body: { labels: {} } }],
+  'volume.resize': path => [{ path, body: { size: 4096 } }],
+  'volume.shrink': path => [{ path, body: { size: 4096 } }],
+  'volume.flatten': path => [{ path }],
+  'volume.protect': path => [{ path, body: { protected: true } }],
+  'volume.fence': path => [{ path, body: { peer: 'p1' } }],
+  'volume.release': path => [{ path, body: { peer: 'p1' } }],
+  'volume.delete': path => [{ path }],
+  'volume.rename': v => [{ path: v, body: { name: 'lab-x' } }, { body: { name: v } }],
+  'volume.clone': v => [{ path: `${v}@s`, body: { names: ['lab-x'] } }, { body: { names: [v] } }],
+  'volume.clone_current': v => [{ path: v, body: { names: ['lab-x'] } }, { body: { names: [v] } }],
+  'snapshot.list': v => [{ query: `volume=${v}` }],
+  'snapshot.show': v => [{ path: `${v}@s` }],
+  'snapshot.space': v => [{ query: `snapshot=lab-x@s&snapshot=${v}@s` }],
+  'snapshot.label': v => [{ path: `${v}@s`, body: { labels: {} } }],
+  'snapshot.rollback': v => [{ path: `${v}@s` }],
+  'snapshot.create': v => [{ body: { snapshots: ['lab-x@s', `${v}@s`] } }],
+  'snapshot.delete': v => [{ body: { snapshots: ['lab-x@s', `${v}@s`] } }],
+  'schedule.add': path => [
+    { path, body: { every_ms: 3.6e6, keep: [{ period_ms: 3.6e6, count: 1 }] } },
+  ],
+  'schedule.remove': path => [{ path, query: 'every_ms=3600000' }],
+  'device.attach': volume => [{ body: { volume } }],
+  'device.detach': path => [{ path }],
+  'export.create': volume => [{ body: { volume, kind: 'nbd' } }],
+  'export.delete_of_volume': path => [{ path }],
+}
+
+/** The roles of routes that each role may use. */
+const included: Record<Role, string[]> = {
+  mirror: ['mirror'],
+  viewer: ['viewer'],
+  operator: ['viewer', 'operator'],
+  admin: ['mirror', 'viewer', 'operator', 'admin'],
+}
+
+const kinds: { kind: string; role: Role; isScoped: boolean; token: string }[] = []
+
+before(test, async () => {
+  const state = { ...threePeers(), time_ms: Date.now() }
+  const groups = { lab: 'operator:lab' }
+  p1 = await startRemoteApi(state, 1, { 'oidc.groups': groups })
+  const { projects, tokens, signIn } = p1.services
+  for (const name of ['lab', 'other']) await projects.create(name, null, {})
+  for (const role of Object.keys(included) as Role[]) {
+    for (const project of role === 'admin' ? [null] : [null, 'lab']) {
+      const kind = project ? `${role}-of-lab` : role
+      const { token } = await tokens.create(kind, role, 1e9, { prefix: null, quota: null, project })
+      kinds.push({ kind, role, isScoped: project !== null, token })
+    }
+  }
+  const identity = { subject: 'a', user: 'a', groups: ['lab'] }
+  const { token } = await signIn.admit(identity, signIn.nameToken(identity), null)
+  kinds.push({ kind: 'sign-in', role: 'operator', isScoped: true, token })
+})
+test.after(() => {
+  agent.destroy()
+  return p1.close()
+})
+
+/** Returns the status and the body. */
+function send(line: string, headers: Record<string, string>, body?: object) {
+  const [method, path] = line.split(' ')
+  const all = { ...headers, ...(body && { 'content-type': 'application/json' }) }
+  return new Promise<[number, string]>((resolve, reject) => {
+    request(p1.url, { agent, ca: p1.ca, method, path, headers: all }, async response =>
+      resolve([response.statusCode!, (await response.toArray()).join('')]),
+    )
+      .on('error', reject)
+      .end(body && JSON.stringify(body))
+  })
+}
+
+const bearer = (token: string) => ({ authorization: `Bearer ${token}` })
+const tokenOf = (kind: string) => kinds.find(one => one.kind === kind)!.token
+const guarded = Object.entries(routes)
+  .filter(([name]) => !open.test(name))
+  .map(([name, { endpoint, role }]) => ({
+    name,
+    line: endpoint.replace(/:\w+/g, '0'),
+    required: role ?? (endpoint.startsWith('GET') ? 'viewer' : 'admin'),
+  }))
+  .concat(
+    ['/metrics', '/v1/openapi.json'].map(name => ({
+      name,
+      line: `GET ${name}`,
+      required: 'viewer',
+    })),
+  )
+
+test('only the steps of a sign-in, the probes and the console need no token', async () => {
+  const untyped = ['GET /v1/events/stream', 'GET /v1/nothing']
+  for (const line of [...guarded.map(one => one.line), ...untyped])
+    assert.is((await send(line, {}))[0], 401, line)
+  for (const line of ['GET /healthz', 'GET /v1/sign-in']) assert.is((await send(line, {}))[0], 200)
+})
+
+test('every route admits the kinds of token that the table lists, and no others', async () => {
+  const wrong: string[] = []
+  for (const { name, line, required } of guarded) {
+    if (adminOnly.some(pattern => pattern.test(name))) assert.is(required, 'admin', name)
+    if (!line.startsWith('GET') && name !== 'sign_in.end') assert.is.not(required, 'viewer', name)
+    const check = async ({ kind, role, isScoped, token }: (typeof kinds)[number]) => {
+      // Forwarding follows the authorization, so the unknown peer keeps the request from running.
+      const [status] = await send(line, { ...bearer(token), 'shoal-peer': 'none' })
+      const isInScope = !isScoped || role === 'mirror' || unnamed.includes(name) || name in named
+      const expected = included[role].includes(required) && isInScope ? 404 : 403
+      if (status !== expected) wrong.push(`${line} as ${kind}: ${status}`)
+    }
+    await Promise.all(kinds.map(check))
+  }
+  assert.equal(wrong, [])
+  assert.is((await send('GET /v1/events/stream', bearer(tokenOf('viewer-of-lab'))))[0], 403)
+})
+
+test("no route lets a project's token name a volume of another, at any place", async () => {
+  const wrong: string[] = []
+  for (const [name, inputs] of Object.entries(named)) {
+    const { endpoint } = routes[name as keyof typeof routes]
+    for (const { path = 'lab-x', query, body } of inputs('other-db')) {
+      const line = endpoint.replace(/:\w+/, path) + (query ? `?${query}` : '')
+      const [status, text] = await send(line, bearer(tokenOf('sign-in')), body)
+      if (status !== 403 || !text.includes('using other-db')) wrong.push(`${line}: ${text}`)
+    }
+  }
+  assert.equal(wrong, [])
+})
+
+test("the lists of a project's token have nothing of another project", async () => {
+  for (const name of ['lab-db', 'other-db']) {
+    const body = { name, size: 4096, policy: null, block_size: 512 } as const
+    await p1.api.call('volume.create', { body })
+    await p1.api.call('export.create', { body: { volume: name, kind: 'nbd' } })
+  }
+  const api = p1.clientWith(tokenOf('viewer-of-lab'))
+  const lists = [
+    'volume.list',
+    'export.list',
+    'device.list',
+    'project.list',
+    'capacity.show',
+  ] as const
+  for (const list of lists) {
+    const text = JSON.stringify(await api.call(list))
+    assert.equal([text.includes('lab-'), text.includes('other-')], [true, false], list)
+  }
+})
+
+test('only the token of a sign-in can revoke itself', async () => {
+  await failure(p1.clientWith(tokenOf('viewer')).call('sign_in.end'), 'refused')
+  const api = p1.clientWith(tokenOf('sign-in'))
+  await api.call('sign_in.end')
+  await failure(api.call('token.whoami'), 'unauthorized')
+})
+
+test.run()
