@@ -30,6 +30,7 @@ import type { ScrubSchedule } from '../disk/scrub-schedule.ts'
 import type { Check } from '../doctor/check.ts'
 import type { FloatingOperations } from '../failover/operations/operations.ts'
 import type { Alerts } from '../monitoring/alerts/alerts.ts'
+import type { SealedUrls } from '../monitoring/alerts/sealed-urls.ts'
 import type { TrendRecorder } from '../monitoring/trends/recorder.ts'
 import type { Forwarder } from '../remote/forwarder.ts'
 import type { RemoteApi } from '../remote/remote-api.ts'
@@ -83,6 +84,7 @@ export interface Services extends FloatingOperations {
   stats: Stats
   trends: TrendRecorder
   alerts: Alerts
+  alertUrls: SealedUrls
   volumeSearch: VolumeSearch
   volumes: Volumes
   shrink: (request: { name: string; size: number; signal: AbortSignal }) => Promise<void>

@@ -22,7 +22,6 @@ import { programVersion } from '../common/version.ts'
 import { ClusterPort } from '../data/cluster-port.ts'
 import type { DataEvent } from '../data/protocol.ts'
 import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
-import { deliver } from '../monitoring/alerts/channels.ts'
 import { AlertDispatcher } from '../monitoring/alerts/dispatcher.ts'
 import { Grower } from '../mount/grower.ts'
 import type { RemoteApi } from '../remote/remote-api.ts'
@@ -287,7 +286,7 @@ export class Control {
       selfId: () => this.peer.peerId,
       presenceOf: id => this.peer.presenceOf(id),
       reasons: async () => (await services.status()).reasons,
-      deliver,
+      deliver: services.alertUrls.deliver,
     }).start()
     const isMember = () => this.peer.isConnected && this.peer.peerId !== null
     const scrubs = services.scrubSchedule.start(loops, isMember)
@@ -296,6 +295,7 @@ export class Control {
       services.spaceWatch.start(loops, isMember),
       services.projectMeter.start(loops, isMember),
       services.signIn.start(loops, isMember),
+      services.alertUrls.start(loops, isMember),
       services.tokens.uses.start(loops),
     ]
     return () => {

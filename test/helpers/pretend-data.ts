@@ -225,8 +225,13 @@ export class PretendData {
       wrapper: '1'.repeat(16),
       sealed: '0'.repeat(184),
     }),
-    'secret.seal': () => 'box',
-    'secret.open': () => ({ sealing_key: '0'.repeat(64), secrets: [] }),
+    'secret.seal': ({ sealing_key, secret }) => sealing_key + Buffer.from(secret).toString('hex'),
+    'secret.open': ({ sealed }) => {
+      const sealing_key = String(this.selfId).padStart(64, '0')
+      const open = (box: string) =>
+        box.startsWith(sealing_key) ? Buffer.from(box.slice(64), 'hex').toString() : null
+      return { sealing_key, secrets: sealed.map(open) }
+    },
     'iscsi.seal': () => ({ id: '0'.repeat(16), is_mutual: false, copies: [] }),
     'iscsi.status': () => ({ designator: '6'.repeat(32), gateways: [] }),
     'iscsi.reservations': () => ({

@@ -89,6 +89,7 @@ export const alertRoutes = {
       endpoint: 'POST /v1/alerts/target-comparisons',
       summary: 'Validate an alert target, and check whether an equal one exists',
       isReadOnly: true,
+      needsVoter: true,
       body: NewTargetSchema,
       reply: Type.Object({ equal: Type.Boolean() }),
     },

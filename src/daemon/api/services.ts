@@ -57,6 +57,7 @@ import { runDoctor } from '../../doctor/doctor.ts'
 import { floatingOperations } from '../../failover/operations/operations.ts'
 import { Alerts } from '../../monitoring/alerts/alerts.ts'
 import { deliver } from '../../monitoring/alerts/channels.ts'
+import { SealedUrls } from '../../monitoring/alerts/sealed-urls.ts'
 import { TrendRecorder } from '../../monitoring/trends/recorder.ts'
 import { whileFrozen } from '../../mount/freeze.ts'
 import { Fstab } from '../../mount/fstab.ts'
@@ -266,11 +267,13 @@ function monitoringServices(
 ) {
   const { cluster, clock, paths, peer, self } = init
   const stats = statsService(init)
+  const urls = new SealedUrls(cluster, { deliver, random: systemRandom, selfId: () => peer.peerId })
   return {
     capacity,
     stats,
     scrubSchedule: new ScrubSchedule(cluster, clock),
-    alerts: new Alerts(cluster, { deliver, random: systemRandom, peerName: self.peerName }),
+    alertUrls: urls,
+    alerts: new Alerts(cluster, { urls, random: systemRandom, peerName: self.peerName }),
     trends: new TrendRecorder({
       cluster,
       clock,

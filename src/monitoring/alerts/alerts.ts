@@ -7,8 +7,9 @@ import { checkName } from '../../common/names.ts'
 import type { Random } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { AlertChannel, AlertsRecord, AlertTargetRecord } from '../../data/state.ts'
-import { checkChannel, type Deliver, describeChannel } from './channels.ts'
+import { checkChannel, describeChannel } from './channels.ts'
 import { messageOf, summarize } from './message.ts'
+import type { SealedUrls } from './sealed-urls.ts'
 
 /** Parameters of `shoal alert target add`. Exactly one of `webhook` and `smtp` is a URL. */
 export interface NewAlertTarget {
@@ -39,9 +40,9 @@ export interface AlertsView {
 /** The alert service. Methods that take a name throw `not_found` for an unknown target. */
 export class Alerts {
   readonly #cluster: ClusterPort
-  readonly #init: { deliver: Deliver; random: Random; peerName: string }
+  readonly #init: { urls: SealedUrls; random: Random; peerName: string }
 
-  constructor(cluster: ClusterPort, init: { deliver: Deliver; random: Random; peerName: string }) {
+  constructor(cluster: ClusterPort, init: { urls: SealedUrls; random: Random; peerName: string }) {
     this.#cluster = cluster
     this.#init = init
   }
@@ -62,7 +63,8 @@ export class Alerts {
         next: `choose another name, or remove it first: shoal alert target remove ${name}`,
       })
     }
-    const target = { name, channel, severity: wanted.severity, failure: null }
+    const sealed = await this.#init.urls.seal(channel)
+    const target = { name, channel: sealed, severity: wanted.severity, failure: null }
     await this.#cluster.propose({ type: 'add_alert_target', target })
     return targetView(alerts, target)
   }
@@ -74,13 +76,14 @@ export class Alerts {
     const { alerts } = await this.#cluster.state()
     const found = alerts.targets.find(one => one.name === checkName('alert target', wanted.name))
     const sorted = (one: AlertChannel) => ('to' in one ? { ...one, to: one.to.toSorted() } : one)
-    const isSameChannel = found && isDeepStrictEqual(sorted(found.channel), sorted(channel))
-    return isSameChannel === true && found?.severity === wanted.severity
+    if (found?.severity !== wanted.severity) return false
+    return isDeepStrictEqual(sorted(await this.#init.urls.open(found.channel)), sorted(channel))
   }
 
   async removeTarget(name: string): Promise<void> {
-    findTarget((await this.#cluster.state()).alerts, name)
+    const { channel } = findTarget((await this.#cluster.state()).alerts, name)
     await this.#cluster.propose({ type: 'remove_alert_target', name })
+    await this.#init.urls.forget(channel)
   }
 
   /**
@@ -89,12 +92,12 @@ export class Alerts {
    * @throws ShoalError `refused` if the delivery fails.
    */
   async test(name: string): Promise<void> {
-    const { deliver, random, peerName: peer } = this.#init
+    const { urls, random, peerName: peer } = this.#init
     const [state, time_ms] = await Promise.all([this.#cluster.state(), this.#cluster.nowMs()])
     const target = findTarget(state.alerts, name)
-    const { channel } = target
+    const channel = await urls.open(target.channel)
     const test = { id: random.hex(16), time_ms, changes: [] }
-    const failure = await deliver(channel, messageOf(test, { cluster: state.name, peer }))
+    const failure = await urls.deliver(channel, messageOf(test, { cluster: state.name, peer }))
     const isRetried = targetView(state.alerts, target).pending > 0
     if (failure === null && target.failure !== null && !isRetried && state.reachable)
       await this.#cluster.propose({

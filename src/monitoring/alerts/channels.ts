@@ -1,5 +1,5 @@
 // Validates the address of an alert target, and delivers a message by webhook or SMTP. A target's URL
-// is a secret: this is the only module that reads it, and no error or description quotes it.
+// is a secret: only this module interprets it, and no error or description quotes it.
 import { ShoalError } from '../../common/errors.ts'
 import type { AlertChannel } from '../../data/state.ts'
 import type { AlertMessage } from './message.ts'

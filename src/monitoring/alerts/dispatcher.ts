@@ -8,6 +8,7 @@ import type { Clock } from '../../common/clock.ts'
 import type { Log } from '../../common/log.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import type { Random } from '../../common/random.ts'
+import { alertSenders } from '../../data/alert-urls.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import {
   type AlertChange,
@@ -116,11 +117,10 @@ export class AlertDispatcher {
     this.#settling.reset()
   }
 
-  /** The sender is the oldest of the peers that exchange gossip. Clients are often cut off. */
-  #isSenderInOutage({ peers }: ClusterState): boolean {
+  /** The sender is the oldest of the possible ones that exchange gossip. */
+  #isSenderInOutage(state: ClusterState): boolean {
     const { selfId, presenceOf } = this.#init
-    const eligible = peers.filter(peer => !peer.client && peer.state !== 'out')
-    return eligible.find(peer => presenceOf(peer.id) === 'up')?.id === selfId()
+    return alertSenders(state).find(peer => presenceOf(peer.id) === 'up')?.id === selfId()
   }
 
   /** Hands the outage over to the leader, which then announces its end. */

@@ -7,7 +7,7 @@ import * as assert from 'uvu/assert'
 import { AlertReceivers, receiverSecret } from '../../helpers/alert-receivers.ts'
 import { before } from '../../helpers/before.ts'
 import { apiOf } from '../../helpers/cluster/api.ts'
-import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
+import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { until } from '../../helpers/until.ts'
 
 process.env.SHOAL_ALERT_SETTLE_TIME = '0s'
@@ -71,6 +71,13 @@ test('no output, history entry or log contains a secret', async () => {
   const texts = [...outputs, ...logs.map(path => readFileSync(path, 'utf8'))]
   assert.match(texts.join(), 'failed to deliver an alert')
   assert.not.match(texts.join(), receiverSecret)
+})
+
+test('neither the peer directory nor the disk contains a secret', async () => {
+  const search = (text: string) =>
+    tool('sh', '-c', 'grep -rlF -D skip "$0" "$1" || [ $? = 1 ]', text, demo.dir)
+  assert.ok(await search('ops@example.com'))
+  assert.is(await search(receiverSecret), '')
 })
 
 test.run()

@@ -1,0 +1,63 @@
+// Tests who receives a copy of an alert target's URL. test/e2e/monitoring/alerts.test.ts searches the disk of
+// a real peer for it.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { sealedUrls } from '../../../src/data/alert-urls.ts'
+import { before } from '../../helpers/before.ts'
+import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+
+const test = suite('sealed alert URLs')
+const state = { ...threePeers(), voters: [1] }
+state.peers[2]!.client = true
+const peers: ApiFixture[] = []
+const url = 'https://user:hunter2@chat.example/hooks/hunter3'
+const target = { webhook: url, smtp: null, from: null, to: [], severity: 'warn' as const }
+
+before(test, async () => {
+  for (const selfId of [1, 2, 3])
+    peers.push(await startApi(data => Object.assign(data, { state, selfId })))
+})
+test.after(async () => {
+  for (const peer of peers) await peer.close()
+})
+
+async function onPeer(id: number) {
+  const { cluster, services } = peers[id - 1]!
+  cluster.invalidate()
+  await services.alertUrls.pass()
+  return services.alertUrls
+}
+const open = async (id: number) =>
+  (await (await onPeer(id)).open(state.alerts.targets[0]!.channel)).url
+
+test('a client passes the URL on to all senders, voters or not, and then loses it', async () => {
+  const added = await peers[2]!.api.call('alert.add_target', { body: { name: 'a', ...target } })
+  assert.is(added.destination, 'https://chat.example')
+  await failure(open(1), 'conflict')
+  await onPeer(3)
+  assert.equal([await open(1), await open(3)], [url, url])
+  await onPeer(2)
+  await onPeer(1)
+  assert.is(await open(2), url)
+  await failure(open(3), 'conflict')
+  assert.not.match(JSON.stringify(state), 'hunter')
+})
+
+test('a comparison sees the sealed URL, and a removal deletes it', async () => {
+  const { api } = peers[0]!
+  const isEqual = async (webhook: string) =>
+    (await api.call('alert.compare_target', { body: { name: 'a', ...target, webhook } })).equal
+  assert.equal([await isEqual(url), await isEqual(`${url}x`)], [true, false])
+  await api.call('alert.remove_target', { params: { name: 'a' } })
+  assert.is(sealedUrls.all(state).size, 0)
+})
+
+test('a target of level 1 keeps working', async () => {
+  await peers[0]!.mutate(() => Object.assign(state, { level: 1 }))
+  await peers[0]!.api.call('alert.add_target', { body: { name: 'old', ...target } })
+  state.level = 2
+  assert.is(await open(3), url)
+})
+
+test.run()
