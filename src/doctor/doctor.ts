@@ -10,6 +10,7 @@ import { type Check, finding, ok, sortBySeverity } from './check.ts'
 import { clusterChecks } from './cluster-checks.ts'
 import { type Machine, readMachine } from './machine.ts'
 import { machineChecks } from './machine-checks.ts'
+import { isOnDmCrypt, secretChecks } from './secret-checks.ts'
 import { serviceChecks } from './service-checks.ts'
 
 /** What the checks need from the daemon. */
@@ -105,7 +106,13 @@ async function runClusterChecks(
     memoryBytes: data.budget.bytes ?? 0,
     memoryWantedBytes: data.budget.wanted_bytes ?? 0,
   }
-  return [checkHealth(status), ...clusterChecks(facts), ...serviceChecks(state.services, self)]
+  const dir = { path: init.dir, isEncrypted: await isOnDmCrypt(init.dir) }
+  return [
+    checkHealth(status),
+    ...clusterChecks(facts),
+    ...secretChecks(state, self, dir),
+    ...serviceChecks(state.services, self),
+  ]
 }
 
 function checkVersions({ versions }: DoctorInit): Check {

@@ -3,6 +3,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { sealedUrls } from '../../../src/data/alert-urls.ts'
+import { secretChecks } from '../../../src/doctor/secret-checks.ts'
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -30,6 +31,8 @@ async function onPeer(id: number) {
 }
 const open = async (id: number) =>
   (await (await onPeer(id)).open(state.alerts.targets[0]!.channel)).url
+const notes = () =>
+  secretChecks(state, 1, { path: '/d', isEncrypted: false }).map(one => one.message)
 
 test('a client passes the URL on to all senders, voters or not, and then loses it', async () => {
   const added = await peers[2]!.api.call('alert.add_target', { body: { name: 'a', ...target } })
@@ -42,6 +45,7 @@ test('a client passes the URL on to all senders, voters or not, and then loses i
   assert.is(await open(2), url)
   await failure(open(3), 'conflict')
   assert.not.match(JSON.stringify(state), 'hunter')
+  assert.equal(notes(), [])
 })
 
 test('a comparison sees the sealed URL, and a removal deletes it', async () => {
@@ -53,11 +57,12 @@ test('a comparison sees the sealed URL, and a removal deletes it', async () => {
   assert.is(sealedUrls.all(state).size, 0)
 })
 
-test('a target of level 1 keeps working', async () => {
+test('a target of level 1 keeps working, and doctor names it', async () => {
   await peers[0]!.mutate(() => Object.assign(state, { level: 1 }))
   await peers[0]!.api.call('alert.add_target', { body: { name: 'old', ...target } })
   state.level = 2
   assert.is(await open(3), url)
+  assert.match(notes().join(), /any disk that is not encrypted: old$/)
 })
 
 test.run()
