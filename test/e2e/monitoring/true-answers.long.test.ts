@@ -88,7 +88,6 @@ test('background scrubs keep to their window, and each disk shows its last one',
   })
   await sleep(5_000)
   assert.is(await scrubbed(), 0)
-  assert.ok([...(await metrics()).keys()].some(series => series.startsWith('shoal_task_progress')))
 
   await shoal('cluster set --scrub-window none')
   await until('all disks are scrubbed', async () => (await scrubbed()) === 3)

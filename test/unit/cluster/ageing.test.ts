@@ -2,6 +2,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { minutesUntilOpen, parseDailyWindow } from '../../../src/common/daily-window.ts'
+import { clusterLines } from '../../../src/daemon/api/cluster-metrics.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
@@ -87,6 +88,14 @@ test('no token can extend its own life, or that of its child beyond it', async (
     expires_at,
     'a life is never shortened',
   )
+})
+
+test('the metrics have the progress of a rebuild', async () => {
+  const status = await fixture.api.call('status.show')
+  const task = { id: 'r', kind: 'rebuild', done: 1, total: 4, eta_seconds: 90 }
+  const lines = clusterLines(threePeers(), { ...status, tasks: [task] } as typeof status, 0)
+  assert.ok(lines.includes('shoal_task_progress_ratio{task="r",kind="rebuild"} 0.25'))
+  assert.ok(lines.includes('shoal_task_remaining_seconds{task="r",kind="rebuild"} 90'))
 })
 
 test.run()
