@@ -1,5 +1,5 @@
 // Finds the `shoal` commands that messages suggest, and checks them against the real commands. This
-// covers hints for situations that no test can provoke cheaply; test/e2e/cluster/hints.test.ts runs
+// covers hints for situations that no test can provoke cheaply; test/e2e/cluster/hints.long.test.ts runs
 // the common ones.
 import type { Command } from '@oclif/core'
 import type { SourceFile } from './sources.ts'

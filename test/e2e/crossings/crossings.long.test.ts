@@ -1,4 +1,4 @@
-// A model-based test of the places where features meet. Like test/e2e/volumes/model.test.ts, it runs
+// A model-based test of the places where features meet. Like test/e2e/volumes/model.long.test.ts, it runs
 // shuffled decks of steps and compares every byte with a model, but on two clusters and with the
 // features in steps/. After each step, every process must be alive.
 //

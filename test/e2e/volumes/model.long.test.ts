@@ -1,4 +1,4 @@
-// The long form of model.test.ts, with more seeds and more commands for each.
+// The long form of model-smoke.long.test.ts, with more seeds and more commands for each.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'

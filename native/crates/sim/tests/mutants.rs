@@ -242,7 +242,7 @@ fn every_mutant_has_a_test() {
     assert!(untested.is_empty(), "mutants without a test: {untested:?}");
 }
 
-/// The mutants are divided between two tests, so that they run in parallel.
+/// The mutants are divided between two tests. Only the long tier runs the second.
 #[test]
 fn each_mutant_in_an_even_row_is_detected() {
     assert_detected(DETECTED_BY_SEED.iter().step_by(2));
