@@ -42,16 +42,26 @@ function pattern(blocks: number): Buffer {
   return Buffer.concat(Array.from({ length: blocks }, block))
 }
 
-/** Records the cluster under `name`. */
+/**
+ * Starts `demo` with three disks of `diskSize` and two small ones, and creates every kind of volume,
+ * access, schedule and mirror in it. `far` is started as the partner of the mirrors.
+ */
+export async function populate(demo: ModelledCluster, far: ModelledCluster, diskSize: string) {
+  await createPool(demo, diskSize)
+  await createVolumes(demo)
+  await createHistory(demo)
+  const iscsi = await createAccess(demo)
+  const backup = await createSchedules(demo)
+  await createMirrors(demo, far)
+  return { iscsi, backup }
+}
+
+/** Records the cluster under `name`. The partner of its mirrors is not kept. */
 export async function recordCluster(name: string): Promise<void> {
-  const demo = new ModelledCluster()
+  const [demo, far] = [new ModelledCluster(), new ModelledCluster()]
   try {
-    await createPool(demo)
-    await createVolumes(demo)
-    await createHistory(demo)
-    const iscsi = await createAccess(demo)
-    const backup = await createSchedules(demo)
-    await createMirrors(demo)
+    const { iscsi, backup } = await populate(demo, far, '64MiB').finally(() => far.down())
+
     await restart(demo)
     // A disabled service is a warning, so the cluster is not healthy from here on.
     await createServices(demo)
@@ -72,8 +82,8 @@ export async function recordCluster(name: string): Promise<void> {
 }
 
 /** Each peer has a plain disk. p2 also has an encrypted one, and p3 one with a log device. */
-async function createPool(demo: ModelledCluster): Promise<void> {
-  await demo.up('--disk-size', '64MiB', '--no-volume')
+async function createPool(demo: ModelledCluster, diskSize: string): Promise<void> {
+  await demo.up('--disk-size', diskSize, '--no-volume')
   await demo.run(`key create --recovery-file ${demo.recoveryFile}`)
   const { dir } = demo.peer('p1')
   const { settings } = await askData<ClusterState>(dir, 'state.get')

@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert'
 import type { ServiceProtocol } from '../../src/data/generated/state.ts'
 import type { ClusterState } from '../../src/data/state.ts'
 import { askData, propose } from '../helpers/cluster/data-socket.ts'
-import { ModelledCluster } from '../helpers/cluster/rescue.ts'
+import type { ModelledCluster } from '../helpers/cluster/rescue.ts'
 import { noise } from '../helpers/cluster/site.ts'
 import { until } from '../helpers/until.ts'
 
@@ -26,29 +26,24 @@ export async function createSchedules(demo: ModelledCluster) {
   return { target: 'nas', directory: 'backups', volume: 'lun', snapshot }
 }
 
-/** Makes the cluster the primary of one mirror and the secondary of another. Their partner is not kept. */
-export async function createMirrors(demo: ModelledCluster): Promise<void> {
-  const far = new ModelledCluster()
-  try {
-    await far.up('--peers', '1', '--disk-size', '96MiB', '--no-volume')
-    await far.run('policy create three --copies 1 --groups 1')
-    await demo.addRemote(far)
-    await far.addRemote(demo)
-    const mirrored = [
-      [demo, 'sent'],
-      [far, 'received'],
-    ] as const
-    for (const [site, volume] of mirrored) {
-      await site.create(volume, 8, '--policy three')
-      await site.put(volume, 9, noise(volume.length, 4096))
-      const flags = `--to far --every ${century} --remote-policy three --wait`
-      await site.run(`mirror create ${volume} ${volume} ${flags}`)
-    }
-    demo.images.set(`received@${await far.sync('received')}`, far.images.get('received')!)
-    await demo.run('mirror pause sent')
-  } finally {
-    await far.down()
+/** Starts `far`, and makes `demo` the primary of its mirror `sent` and the secondary of `received`. */
+export async function createMirrors(demo: ModelledCluster, far: ModelledCluster): Promise<void> {
+  await far.up('--peers', '1', '--disk-size', '96MiB', '--no-volume')
+  await far.run('policy create three --copies 1 --groups 1')
+  await demo.addRemote(far)
+  await far.addRemote(demo)
+  const mirrored = [
+    [demo, 'sent'],
+    [far, 'received'],
+  ] as const
+  for (const [site, volume] of mirrored) {
+    await site.create(volume, 8, '--policy three')
+    await site.put(volume, 9, noise(volume.length, 4096))
+    const flags = `--to far --every ${century} --remote-policy three --wait`
+    await site.run(`mirror create ${volume} ${volume} ${flags}`)
   }
+  demo.images.set(`received@${await far.sync('received')}`, far.images.get('received')!)
+  await demo.run('mirror pause sent')
 }
 
 /** Adds two shares and an NVMe export. They are disabled, because serving them needs ublk. */

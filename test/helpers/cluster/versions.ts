@@ -34,7 +34,11 @@ export function install(from: string, root: string): void {
 /** Returns the directory of the old version, after building it if necessary. */
 export function oldVersion(): string {
   const revision = process.env.SHOAL_UPGRADE_FROM
-  if (!revision) return packageRoot
+  return revision ? builtVersion(revision) : packageRoot
+}
+
+/** Returns the directory of a git revision, after building it if necessary. */
+export function builtVersion(revision: string): string {
   const commit = resolveCommit(revision)
   const dir = process.env.SHOAL_UPGRADE_BUILD_DIR ?? join(packageRoot, '.cache/upgrade', commit)
   buildRevision(commit, dir)
