@@ -80,6 +80,9 @@ export const nbdExports = defineKind({
     return all.flatMap(({ volume, paths }) =>
       paths
         .filter(one => !one.uri.includes('/nbd.d/'))
+        // A file has one entry for each peer, so an export with TLS hides one on the unix socket.
+        .filter(one => one.hosts || !paths.some(other => other.peer === one.peer && other.hosts))
+
         .map(({ peer, uri, hosts }) =>
           hosts
             ? { volume, peer, listen: new URL(uri).host, ...accessOf(hosts) }
