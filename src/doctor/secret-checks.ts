@@ -33,7 +33,7 @@ function checkKeyStorage({ path, isEncrypted }: { path: string; isEncrypted: boo
   return finding(
     'note',
     'cluster key',
-    `it is stored in ${path}, which is not on a dm-crypt device, so whoever takes this whole server can read the encrypted data`,
+    `it is stored in ${path}, which is not on a dm-crypt device, so an attacker who takes this whole server can read the encrypted data`,
     'unless the directory is encrypted in another way, see "Protect a stolen server" in the guide to encryption',
   )
 }

@@ -1,4 +1,4 @@
-//! Reports stores whose data is inaccessible to the cluster, when their [`LossTracker`] says so, and
+//! Reports stores whose data is inaccessible to the cluster, as their [`LossTracker`] decides, and
 //! probes the other replicas of such stores.
 //!
 //! [`LossTracker`]: shoal_meta::local::LossTracker
