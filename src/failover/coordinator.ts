@@ -4,6 +4,7 @@ import type { Clock } from '../common/clock.ts'
 import type { Log } from '../common/log.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { PeerSession } from '../data/protocol.ts'
+import { SessionFilter } from '../data/sessions.ts'
 import { planFailover } from './plan.ts'
 
 /** A peer briefly has no session after an election, so only a lapse that persists counts. */
@@ -23,6 +24,7 @@ export interface CoordinatorInit {
 /** Owns the times since which sessions have lapsed. */
 export class Coordinator {
   readonly #init: CoordinatorInit
+  readonly #sessionFilter = new SessionFilter()
   #lapsedSinceMs = new Map<number, number>()
 
   constructor(init: CoordinatorInit) {
@@ -34,13 +36,14 @@ export class Coordinator {
    * @throws ShoalError if the data process is down, or a command is rejected or cannot be committed.
    */
   async pass(): Promise<boolean> {
-    const { cluster, log, holdMs, isSilent } = this.#init
+    const { cluster, clock, log, holdMs, isSilent } = this.#init
     const state = await cluster.state()
     if (!state.is_leader || state.services.length === 0) {
       this.#lapsedSinceMs.clear()
       return state.services.length > 0
     }
-    const sessions = (await cluster.data.request('status.get', {})).sessions ?? []
+    const status = await cluster.data.request('status.get', {})
+    const sessions = this.#sessionFilter.apply(status.sessions ?? [], clock.monotonicMs())
     const commands = planFailover({
       state,
       nowMs: await cluster.nowMs(),

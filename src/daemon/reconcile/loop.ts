@@ -1,6 +1,7 @@
 // Drives the reconciler: each pass reads the cluster state, calls `decide`, and proposes the
 // resulting commands. A pass runs after every change and also on a timer, because absences and
 // backoffs expire without an event. `Control` owns the loop.
+
 import { type DiskSpaces, liveSpaces, usedBytesOf } from '../../cluster/capacity/disk-space.ts'
 import type { DiskQueues } from '../../cluster/health/overload.ts'
 import { disksInJoinBackoff, flapBackoffs } from '../../cluster/health/resync-backoff.ts'
@@ -14,6 +15,7 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import { type Command, pgResults } from '../../data/command.ts'
 import { closedDisks, downDisks, isDrainingOrOut } from '../../data/presence.ts'
 import type { DataStatus } from '../../data/protocol.ts'
+import { SessionFilter } from '../../data/sessions.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Batch, SpaceBudget } from '../../placement/index.ts'
 import { AbsenceTracker, countOverdueDisks } from './absences.ts'
@@ -50,6 +52,7 @@ export interface ReconcileInit {
 export class ReconcileLoop {
   readonly #cluster: ClusterPort
   readonly #init: ReconcileInit
+  readonly #sessionFilter = new SessionFilter()
   readonly #sessions = new LivenessTracker()
   readonly #absences = new AbsenceTracker()
   readonly #copies = new RecentCopies()
@@ -106,7 +109,13 @@ export class ReconcileLoop {
       return true
     }
     const status = await this.#cluster.data.request('status.get', {})
-    const sessions = this.#sessions.update(status.sessions)
+    // Level 1 has no exclusions, so only a peer's state shows there that it drops large packets.
+    const reported = status.sessions ?? []
+    const sessions = this.#sessions.update(
+      state.level < 2
+        ? reported
+        : this.#sessionFilter.apply(reported, this.#init.clock.monotonicMs()),
+    )
     const nowMs = await this.#cluster.nowMs()
     const absences = this.#absences.update(state, this.#init.clock.monotonicMs(), nowMs)
     const liveness = sessions.map(one => `${one.peer}:${one.isLive}`)

@@ -1,4 +1,5 @@
 // Tests which commands the reconciler proposes for a given cluster state.
+
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { decide as decideFrom } from '../../../src/daemon/reconcile/decide.ts'
@@ -7,6 +8,7 @@ import { LivenessTracker } from '../../../src/daemon/reconcile/liveness.ts'
 import { unusedDisks } from '../../../src/daemon/reconcile/removals.ts'
 import type { Command } from '../../../src/data/command.ts'
 import type { SessionState } from '../../../src/data/protocol.ts'
+import { SessionFilter } from '../../../src/data/sessions.ts'
 import { absenceTimes } from '../../helpers/fixtures/absence-times.ts'
 import { addDisk, addPeer, makePg, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import {
@@ -196,6 +198,17 @@ reconcile('a peer counts as down only after consecutive passes without a session
   assert.equal(passes.map(seen), [undefined, true, undefined, false, false, true])
   assert.is(seen('gone'), false, 'a peer that is confirmed gone is down at once')
   assert.ok(seen('live'))
+})
+
+reconcile('a peer that renews its lease is live, although the probes of its disk fail', () => {
+  const filter = new SessionFilter()
+  const seen = (nowMs: number, state: SessionState, left_ms: number) =>
+    filter.apply([{ peer: 2, state, left_ms }], nowMs)[0]!.state
+  assert.equal([seen(0, 'gone', 1_800), seen(900, 'gone', 900)], ['gone', 'gone'])
+  assert.equal([seen(1_000, 'gone', 1_900), seen(1_010, 'gone', 1_890)], ['live', 'live'])
+  assert.is(seen(4_000, 'lapsed', 0), 'lapsed')
+  assert.is(seen(5_000, 'gone', 1_900), 'live', 'it has returned, and its store is still opening')
+  assert.is(seen(60_000, 'gone', 1_900), 'gone', 'a later failure counts at once')
 })
 
 reconcile('a peer that the data process has marked down is not up again at the next pass', () => {
