@@ -6,6 +6,7 @@ import {
   headPeer,
   isActive,
   isAttached,
+  type PolicyRecord,
   peerName,
   usesPolicy,
   type VolumeRecord,
@@ -25,10 +26,16 @@ export interface CutOff {
 
 /** Returns the cut-off peers that have at least one affected volume. */
 export function cutOffPeers(state: ClusterState): CutOff[] {
-  const all = [...unreachableDisksByPeer(state)].map(([peer, disks]) => {
-    const policies = state.policies.filter(({ pgs }) =>
-      pgs.some(pg => pg.members.some(disk => disks.has(disk))),
-    )
+  const [reported, severed] = [unreachableDisksByPeer(state), severedDisksByPeer(state)]
+  const all = [...new Set([...reported.keys(), ...severed.keys()])].map(peer => {
+    // The leader records a report only if it reaches the disk itself, which it may not across a partition.
+    const neededIn = ({ pgs }: PolicyRecord) =>
+      pgs.flatMap(pg => [
+        ...pg.members.filter(disk => reported.get(peer)?.has(disk)),
+        ...pg.in_sync.filter(disk => severed.get(peer)?.has(disk)),
+      ])
+    const policies = state.policies.filter(policy => neededIn(policy).length > 0)
+    const disks = new Set(policies.flatMap(neededIn))
     const volumes = state.volumes
       .filter(volume => isActive(volume) && isAttached(volume) && headPeer(volume) === peer)
       .filter(volume => policies.some(policy => usesPolicy(volume, policy.id)))
@@ -50,10 +57,11 @@ export function cutOffFindings(state: ClusterState): Finding[] {
     const others = from.map(id => peerName(state, id)).join(', ')
     const named = volumes.slice(0, namesShownMax).map(volume => volume.name)
     const more = volumes.length > namesShownMax ? ` and ${volumes.length - namesShownMax} more` : ''
+    const contrast = state.peers.length > 2 ? ', although other peers can' : ''
     return {
       health: 'error',
       code: 'peer_cut_off',
-      message: `${name} cannot reach ${others}, although other peers can: writes to ${named.join(', ')}${more} are blocked`,
+      message: `${name} cannot reach ${others}${contrast}: writes to ${named.join(', ')}${more} are blocked`,
       next:
         `repair the network between ${name} and ${others}; or attach or export these volumes on a ` +
         `peer that can reach both, which fences them on ${name}`,
@@ -88,5 +96,17 @@ function unreachableDisksByPeer(state: ClusterState): Map<number, Set<number>> {
   const byPeer = new Map<number, Set<number>>()
   for (const [peer, disk] of state.faults.cut_offs)
     byPeer.set(peer, (byPeer.get(peer) ?? new Set<number>()).add(disk))
+  return byPeer
+}
+
+/** Returns the disks of excluded peers that are beyond a failed link, by the peer at its other end. */
+function severedDisksByPeer(state: ClusterState): Map<number, Set<number>> {
+  const byPeer = new Map<number, Set<number>>()
+  for (const { peer, cause, others } of state.faults.exclusions) {
+    const isDown = state.peers.some(one => one.id === peer && one.state === 'down')
+    if (cause !== 'partition' || isDown) continue
+    const disks = state.disks.filter(disk => disk.peer === peer).map(disk => disk.id)
+    for (const other of others) byPeer.set(other, new Set([...(byPeer.get(other) ?? []), ...disks]))
+  }
   return byPeer
 }
