@@ -27,11 +27,14 @@ export default class ClusterStop extends ShoalCommand {
     const api = this.client({ ...flags, peer: undefined })
     const own = await api.call('cluster.check_stop')
     const peers = await api.call('peer.list')
-    const running = peers.filter(one => one.name !== own.peer && one.state !== 'down')
+    const remote = peers.filter(one => one.name !== own.peer)
+    // A peer that is recorded as down may be running all the same, above all while there is no leader.
+    const absent = remote.filter(one => one.state === 'down' || one.state === 'out')
     const others = await askAll(
       api,
       'cluster.check_stop',
-      running.map(one => one.name),
+      remote.map(one => one.name),
+      absent.map(one => one.name),
     )
     if (others.failures.length > 0 && !flags.force) {
       throw new ShoalError('unavailable', 'not every running peer can be asked to stop', {
@@ -58,16 +61,19 @@ export default class ClusterStop extends ShoalCommand {
   }
 }
 
+/** The failures of the `optional` peers are not reported. */
 async function askAll(
   api: ApiClient,
   call: 'cluster.check_stop' | 'cluster.stop',
   peers: string[],
+  optional: string[] = [],
 ) {
   const [replies, failures]: [Stopping[], string[]] = [[], []]
   const results = await Promise.allSettled(peers.map(name => api.onPeer(name).call(call)))
   for (const [index, result] of results.entries()) {
     if (result.status === 'fulfilled') replies.push(result.value)
-    else failures.push(`${peers[index]}: ${toShoalError(result.reason).message}`)
+    else if (!optional.includes(peers[index]!))
+      failures.push(`${peers[index]}: ${toShoalError(result.reason).message}`)
   }
   return { replies, failures }
 }
