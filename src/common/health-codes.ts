@@ -58,6 +58,7 @@ export const healthCodes: readonly string[] = [
   'mirror_late',
   'nbd_export_down',
   'nbd_listen_failed',
+  'network_missing',
   'no_leader',
   'no_placement',
   'no_rebuild_headroom',

@@ -19,12 +19,12 @@ export interface FaultyPath {
 
 type Measured = {
   [K in keyof FaultyPath]: K extends 'to' | 'loss_ppm' ? number : FaultyPath[K] | null
-}
+} & { is_fallback: boolean }
 
-/** Selects the faulty ones of the paths that a data process reports. */
+/** Selects the faulty ones of the paths that a data process reports. A fallback network may be slow. */
 export function faultyPaths(paths: readonly Measured[]): FaultyPath[] {
-  return paths.flatMap(({ to, fault, remote, local, interface: name, loss_ppm }) =>
-    fault === null
+  return paths.flatMap(({ to, fault, remote, local, interface: name, loss_ppm, is_fallback }) =>
+    fault === null || (fault === 'slow' && is_fallback)
       ? []
       : [{ to, fault, remote: remote ?? '', local: local ?? '', interface: name ?? '', loss_ppm }],
   )

@@ -49,7 +49,7 @@ import { LocalMaintenance } from './reconcile/local-maintenance.ts'
 import { ReconcileLoop } from './reconcile/loop.ts'
 import { SnapshotScheduler } from './reconcile/snapshot-scheduler.ts'
 import { tableLimits } from './reconcile/tables.ts'
-import { addressesOf, selfOf, watchAddresses, withUnpluggedHosts } from './self.ts'
+import { addressesOf, PortAddresses, selfOf, watchAddresses } from './self.ts'
 import { StoppedMounts } from './stopped-mounts.ts'
 
 /** Configuration and injected dependencies of `Control`. */
@@ -309,12 +309,13 @@ export class Control {
     const { config, paths, clock, log, loops } = this.#init
     const { devices } = services
     const diskList = new DiskListRepair({ dir: paths.dir, cluster, clock, log })
+    const ports = new PortAddresses()
     const maintenance = new LocalMaintenance({
       cluster,
       devices,
       peer: this.peer,
       log,
-      addresses: registered => addressesOf(config, withUnpluggedHosts(registered)),
+      addresses: registered => addressesOf(config, ports.withUnplugged(registered)),
       diskList,
     })
     const pass = async () => {

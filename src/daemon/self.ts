@@ -14,6 +14,8 @@ import { isName } from '../common/names.ts'
 import type { Address } from '../data/state.ts'
 
 const addressesMax = 8
+/** The interfaces that container engines and hypervisors create for their guests. */
+const guestInterface = /^(docker|br-[0-9a-f]{12}$|podman|cni|kube-|virbr|lxcbr|lxdbr|incusbr)/
 
 /**
  * Returns the identity with which this peer creates or joins a cluster.
@@ -133,10 +135,13 @@ export function reachable(listen: string, hosts: readonly string[]): string[] {
 
 /**
  * Returns the host's addresses except loopback, link-local and floating ones, with IPv6 in brackets.
- * Interfaces that are down or have no carrier are not included.
+ * Interfaces that are down or have no carrier are not included. Those for guests come last, so that they
+ * cannot displace a port from the advertised addresses.
  */
 export function ownHosts(interfaces = networkInterfaces()): string[] {
+  const rankOf = (label: string) => Number(guestInterface.test(label))
   return Object.entries(interfaces)
+    .sort(([a], [b]) => rankOf(a) - rankOf(b))
     .flatMap(([label, list = []]) => (label === floatingAddressLabel ? [] : list))
     .filter(one => !one.internal && !one.address.startsWith('fe80:'))
     .map(one => (one.family === 'IPv6' ? `[${one.address}]` : one.address))
@@ -158,6 +163,40 @@ export function withUnpluggedHosts(
   if (lost.length === 0 || hosts.length === 0) return [...hosts]
   const all = configured()
   return [...hosts, ...lost.filter(host => all.has(host))]
+}
+
+/**
+ * Remembers the interface of each address. systemd-networkd and NetworkManager remove the addresses of an
+ * interface that loses its carrier, after which nothing else shows that they belong to it.
+ */
+export class PortAddresses {
+  readonly #interfaceOf = new Map<string, string>()
+
+  /** Like `withUnpluggedHosts`, and includes the addresses that were removed in that way. */
+  withUnplugged(registered: readonly Address[]): string[] {
+    const interfaces = networkInterfaces()
+    const hosts = ownHosts(interfaces)
+    for (const [host, name] of this.#interfaceOf)
+      if (!hasLostCarrier(name)) this.#interfaceOf.delete(host)
+    const unplugged = [...this.#interfaceOf.keys()]
+    for (const [label, list] of Object.entries(interfaces))
+      for (const host of ownHosts({ [label]: list }))
+        this.#interfaceOf.set(host, label.split(':')[0]!)
+    return withUnpluggedHosts(
+      registered,
+      hosts,
+      () => new Set([...configuredHosts(), ...unplugged]),
+    )
+  }
+}
+
+function hasLostCarrier(name: string): boolean {
+  try {
+    return readFileSync(`/sys/class/net/${name}/carrier`, 'utf8').trim() === '0'
+  } catch {
+    // The interface was removed or disabled.
+    return false
+  }
 }
 
 /** Returns the addresses of all interfaces. `networkInterfaces` omits those without a carrier. */

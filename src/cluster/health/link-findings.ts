@@ -3,6 +3,7 @@
 // is only one. `clusterStatus` collects the findings.
 import { type FaultyPath, pathFaultKinds } from '../../common/path-faults.ts'
 import { type ClusterState, peerName } from '../../data/state.ts'
+import { peersOutsideNetworks } from '../network/networks.ts'
 import type { Finding } from './status.ts'
 
 /** The faulty paths by the ID of the peer at which they start. */
@@ -60,9 +61,23 @@ export function linkFindings(state: ClusterState, faults: PathFaults): Finding[]
   )
 }
 
+/** Reports the peers whose replication cannot use a chosen network. No path shows that as a fault. */
+export function outsideNetworkFindings(state: ClusterState): Finding[] {
+  return peersOutsideNetworks(state).map(({ name }) => ({
+    health: 'warn',
+    code: 'network_missing',
+    message: `${name} has no address in a replication network, so its disks are reached through another one`,
+    next: `check the ports and addresses of ${name}, or add its subnet: shoal cluster set --networks`,
+  }))
+}
+
 /** The last reports of a peer that is down are stale, and those about it are not the network's fault. */
 function linksOf(state: ClusterState, faults: PathFaults, kind: FaultyPath['fault']): Link[] {
   const isUp = (id: number) => state.peers.some(peer => peer.id === id && peer.state !== 'down')
+  // A witness receives no data, so it needs no fast link.
+  const isExempt = (id: number) =>
+    kind === 'slow' && state.peers.some(peer => peer.id === id && peer.witness)
+  const counts = (id: number) => isUp(id) && !isExempt(id)
   const ports = new Map<string, Port>()
   const portOf = (peer: number, address: string) => {
     const key = `${peer} ${address}`
@@ -71,7 +86,7 @@ function linksOf(state: ClusterState, faults: PathFaults, kind: FaultyPath['faul
   }
   const links: Link[] = []
   for (const [from, paths] of faults) {
-    for (const path of paths.filter(one => one.fault === kind && isUp(from) && isUp(one.to))) {
+    for (const path of paths.filter(one => one.fault === kind && counts(from) && counts(one.to))) {
       const ends: Link['ends'] = [portOf(from, path.local), portOf(path.to, path.remote)]
       ends[0].interface = path.interface
       const reverse = links.find(link => ends.every(end => link.ends.includes(end)))

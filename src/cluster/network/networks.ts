@@ -11,7 +11,7 @@ import {
   networksOf,
 } from '../../data/networks.ts'
 import type { PathReport } from '../../data/protocol.ts'
-import { type ClusterState, type PeerRecord, peerName } from '../../data/state.ts'
+import { type Address, type ClusterState, type PeerRecord, peerName } from '../../data/state.ts'
 
 /** One row of `shoal peer links`: a path as the peer `from` measures it. Peers are given by name. */
 export interface LinkView extends Omit<PathReport, 'from' | 'to' | 'relay' | 'answered_ago_ms'> {
@@ -63,11 +63,51 @@ export class Networks {
   }
 }
 
-function checkChoice(state: ClusterState, { replication, fallback }: NetworkChoice): void {
+/**
+ * Returns the choice by which a peer dials. One without an address in the chosen networks may have no
+ * route to them either, so all others are its fallback.
+ *
+ * @param addresses The current addresses of the peer.
+ * @param hosts Returns the IP addresses of its host, which stand in for a host name.
+ */
+export function networksFor(
+  state: ClusterState,
+  addresses: readonly Address[],
+  hosts: () => readonly string[],
+): NetworkChoice {
+  const choice = networksOf(state)
+  if (choice.replication.length === 0) return choice
+  const subnets = subnetsOf([...choice.replication, ...choice.fallback])
+  const own = dataAddresses({ addresses }).flatMap(address =>
+    parseHostPort(address)?.kind === 'name' ? hosts().map(host => `${host}:1`) : [address],
+  )
+  return hasAddressIn(own, subnets) ? choice : { ...choice, fallback: ['0.0.0.0/0', '::/0'] }
+}
+
+/** Returns the running peers that have disks, but no address in a chosen replication network. */
+export function peersOutsideNetworks(state: ClusterState): PeerRecord[] {
+  const { replication } = networksOf(state)
+  if (replication.length === 0) return []
+  const subnets = subnetsOf(replication)
+  const owners = new Set(state.disks.map(disk => disk.peer))
+  return state.peers.filter(
+    peer =>
+      peer.state === 'in' && owners.has(peer.id) && !hasAddressIn(dataAddresses(peer), subnets),
+  )
+}
+
+function subnetsOf(texts: readonly string[]): BlockList {
   const subnets = new BlockList()
-  for (const subnet of [...replication, ...fallback]) addSubnet(subnets, subnet)
+  for (const text of texts) addSubnet(subnets, text)
+  return subnets
+}
+
+function checkChoice(state: ClusterState, { replication, fallback }: NetworkChoice): void {
+  const subnets = subnetsOf([...replication, ...fallback])
   if (replication.length === 0) return
-  const outside = state.peers.find(peer => peer.state !== 'out' && !hasAddressIn(peer, subnets))
+  const outside = state.peers.find(
+    peer => peer.state !== 'out' && !hasAddressIn(dataAddresses(peer), subnets),
+  )
   if (!outside) return
   throw new ShoalError('conflict', `peer ${outside.name} has no address in these networks`, {
     why: `its addresses are ${dataAddresses(outside).join(', ')}`,
@@ -87,14 +127,14 @@ function addSubnet(subnets: BlockList, text: string): void {
 }
 
 /** A host name counts, because each peer resolves it for itself. */
-function hasAddressIn(peer: PeerRecord, subnets: BlockList): boolean {
-  return dataAddresses(peer)
+function hasAddressIn(addresses: readonly string[], subnets: BlockList): boolean {
+  return addresses
     .flatMap(address => parseHostPort(address) ?? [])
     .some(
       ({ kind, host }) => kind === 'name' || subnets.check(host, kind === 'ip4' ? 'ipv4' : 'ipv6'),
     )
 }
 
-function dataAddresses(peer: PeerRecord): string[] {
+function dataAddresses(peer: { addresses: readonly Address[] }): string[] {
   return peer.addresses.filter(one => one.role === 'data').map(one => one.address)
 }

@@ -2,15 +2,16 @@
 // state. It updates the device links, the networks and the registered addresses, repairs the disk list, and
 // releases removed disks. `Control` runs it in a loop.
 
+import { networksFor } from '../../cluster/network/networks.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { updatePeer } from '../../data/command.ts'
-import { networksOf } from '../../data/networks.ts'
-import type { Address } from '../../data/state.ts'
+import type { Address, PeerRecord } from '../../data/state.ts'
 import type { Devices } from '../../ublk/devices.ts'
 import type { DiskListRepair } from '../directory/disk-list-repair.ts'
 import type { PeerState } from '../peer-state.ts'
+import { ownHosts } from '../self.ts'
 import { unusedDisks } from './removals.ts'
 
 /** Dependencies of `LocalMaintenance`. */
@@ -48,18 +49,21 @@ export class LocalMaintenance {
     await this.#devices.syncLinks()
     const state = await this.#cluster.state()
     if (state.removed || state.duplicate) return
-    await this.#cluster.data.request('net.set_networks', networksOf(state))
-    await this.#updateAddresses()
+    const own = state.peers.find(peer => peer.id === this.#peer.peerId)
+    const addresses = this.#addresses(own?.addresses ?? [])
+    // The networks come first, because this peer may need them to reach the leader.
+    await this.#cluster.data.request('net.set_networks', networksFor(state, addresses, ownHosts))
+    await this.#updateAddresses(own, addresses)
     // The list comes first: without it, the data process has no disks that it could release.
     await this.#diskList.run(this.#peer.peerId)
     await this.#releaseRemovedDisks()
   }
 
   /** Registers changed addresses, since other peers would keep dialing the old ones. */
-  async #updateAddresses(): Promise<void> {
-    const state = await this.#cluster.state()
-    const own = state.peers.find(peer => peer.id === this.#peer.peerId)
-    const addresses = this.#addresses(own?.addresses ?? [])
+  async #updateAddresses(
+    own: PeerRecord | undefined,
+    addresses: readonly Address[],
+  ): Promise<void> {
     // The network is not up yet. The registered addresses are either still right or will be
     // replaced once it is.
     if (!addresses.some(one => one.role === 'data')) return

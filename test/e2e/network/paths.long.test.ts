@@ -1,5 +1,6 @@
 // Faults of switches and ports, in a cluster with two networks and a client on every peer
 // (docs/internals/paths.md). Shoal must name each fault, evict no replica, and return to the path.
+import { execFileSync } from 'node:child_process'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
@@ -8,6 +9,7 @@ import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
 import { LinkFaults, switchFaults } from '../../helpers/faults/links.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
 import { PartitionHarness } from '../../helpers/scenarios/partition-harness.ts'
 import { sleep } from '../../helpers/sleep.ts'
 import { until } from '../../helpers/until.ts'
@@ -29,6 +31,8 @@ before(test, async () => {
 })
 test.after.each(() => faults.repair())
 test.after(() => net.down())
+
+const ip = (...args: string[]) => execFileSync('ip', args)
 
 function waitForReason(code: string, message: RegExp): Promise<void> {
   return until(`the status reports ${code}`, async () => {
@@ -102,6 +106,25 @@ for (const [index, fault] of switchFaults.entries()) {
     }))
 }
 
+test('a dead switch is named although its addresses are removed with the carrier', async () => {
+  const change = (verb: string) => {
+    for (const { name, namespace } of net.peers)
+      ip('-n', namespace, 'address', verb, `10.78.0.${name.slice(1)}/24`, 'dev', 'eth1')
+  }
+  faults.failSwitch(1, 'carrier')
+  change('del')
+  try {
+    await sleep(1.5 * addressPollMs)
+    const { addresses } = await api().call('peer.show', { params: { name: 'p2' } })
+    assert.ok(addresses.includes('10.78.0.2:7440'), String(addresses))
+    await waitForReason('path_down', /^the network between p1 \(eth1/)
+  } finally {
+    change('add')
+  }
+  faults.repair()
+  await waitForState(1, 'active')
+})
+
 test('a slow port is named and avoided', () =>
   withoutEviction('slow', async () => {
     faults.limitRate('p3', 50, 1)
@@ -116,5 +139,49 @@ test('a lossy port is named', () =>
     faults.losePackets('p2', 0.01)
     await waitForReason('link_lossy', /^the port of p2 \(.*10\.77\.0\.2\)/)
   }))
+
+test('a peer without an address in the chosen network reaches the disks, and is named', async () => {
+  await api().call('network.set', { body: { replication: [second], fallback: [] } })
+  const outside = await net.addPeer('p4')
+  ip('-n', outside.namespace, 'link', 'del', 'eth1')
+  await net.join(outside)
+  await until('p4 to use the other network', async () => {
+    const links = await outside.api.call('network.links')
+    return links.some(one => one.from === 'p4' && one.is_fallback && one.state === 'active')
+  })
+  const { uri } = await outside.api.call('export.create', {
+    body: { volume: 'bulk', kind: 'nbd', takeover: true },
+  })
+  assert.not.match(await tool('qemu-io', '-f', 'raw', '-c', 'write 0 1M', uri), /failed/)
+  await net.addDisk(outside)
+  await waitForReason('network_missing', /^p4 has no address/)
+})
+
+test('cluster stop also ends a running peer that is recorded as down', async () => {
+  // The peer loses its lease, but its API stays reachable.
+  const { namespace } = net.peer('p4')
+  for (const chain of ['INPUT', 'OUTPUT'])
+    ip(
+      'netns',
+      'exec',
+      namespace,
+      'iptables',
+      '-w',
+      '-A',
+      chain,
+      '-p',
+      'tcp',
+      '--dport',
+      '7440',
+      '-j',
+      'DROP',
+    )
+  await until('p4 to be down', async () => {
+    return (await api().call('peer.show', { params: { name: 'p4' } })).state === 'down'
+  })
+  const env = { SHOAL_SERVER: `unix:${api().socketPath}` }
+  const { stdout, stderr } = await runShoal(['cluster', 'stop', '--confirm', 'net'], { env })
+  assert.match(stdout, 'p4 is stopping', stderr)
+})
 
 test.run()
