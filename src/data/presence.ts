@@ -24,7 +24,8 @@ export const noObservations: Observations = {
 
 /** The next step for an operator who tries to remove the last in-sync replica of a PG. */
 export const lastReplicaAdvice =
-  'bring the other replicas back first (see shoal status); if this one is permanently lost, ' +
+  'bring the other replicas back first (see shoal status); if the drive is intact, add it on any ' +
+  'peer: shoal disk add PATH --existing; if this one is permanently lost, ' +
   'shoal policy recover POLICY shows what can be saved, and gives up the rest'
 
 const brokenStates: readonly (string | undefined)[] = ['failed', 'fenced']

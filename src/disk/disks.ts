@@ -299,6 +299,12 @@ export class Disks {
     const request = { path, size: null, class: await classOfPath(path), wipe: false }
     const adding = this.#cluster.data.request('disk.add', { ...request, existing: true })
     const added = await adding.catch(thrown => {
+      if (known && thrown instanceof ShoalError && thrown.code === 'io') {
+        throw new ShoalError('io', `disk ${known.id} does not open on this peer`, {
+          why: thrown.message,
+          next: `shoal disk show ${known.id}`,
+        })
+      }
       if (!(thrown instanceof ShoalError) || thrown.data?.code !== 'in_use') throw thrown
       throw new ShoalError('busy', thrown.message, {
         why: 'a disk can be adopted only while it or its peer is down; this may be a copy of it',

@@ -200,7 +200,7 @@ function describeClosedStore(state: ClusterState, disk: DiskRecord, storeState: 
   if (storeState === 'opening') {
     return {
       message: `${name} is still opening: its replicas are not available yet`,
-      next: `wait for the store to replay its log; check it with: shoal disk show ${disk.id}`,
+      next: `wait for ${state.reachable ? 'the store to replay its log' : 'a leader, without which no store opens'}; check it with: shoal disk show ${disk.id}`,
     }
   }
   if (storeState === 'missing') {

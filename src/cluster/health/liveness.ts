@@ -2,6 +2,7 @@
 // of the data processes can disagree, above all while there is no leader to update the state. The
 // headline, the counts and the findings all derive from this one view, so they cannot.
 import type { PathReport, VoterAnswer } from '../../data/protocol.ts'
+import { isReplaced } from '../../data/replaced-peers.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { PresenceOf } from '../views.ts'
 
@@ -68,7 +69,7 @@ export function withReturnedPeers(state: ClusterState, { isRunning }: Liveness):
   return { ...state, peers }
 }
 
-/** Returns the step that makes the peers reachable: starting them, or repairing the network. */
+/** Returns the step that makes the peers reachable: starting or replacing them, or repairing the network. */
 export function reachAdvice(
   peers: readonly { id: number; name: string }[],
   isRunning: Liveness['isRunning'],
@@ -79,6 +80,9 @@ export function reachAdvice(
       .sort()
       .join(', ')
   const stopped = peers.filter(peer => !isRunning(peer.id))
-  if (stopped.length > 0) return `start shoal on ${names(stopped)}`
+  const startable = stopped.filter(peer => !isReplaced(peer.name))
+  if (startable.length > 0) return `start shoal on ${names(startable)}`
+  if (stopped.length > 0)
+    return `add the disks of ${names(stopped)} with shoal disk add PATH --existing, and then remove it`
   return `repair the network to ${names(peers)}: shoal peer links`
 }

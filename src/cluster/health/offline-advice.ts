@@ -2,6 +2,7 @@
 // cluster accepts: a disk or peer cannot be removed while an offline placement group waits for it.
 import { countUsable } from '../../common/shards.ts'
 import { downDisks } from '../../data/presence.ts'
+import { adoptCommand, isReplaced } from '../../data/replaced-peers.ts'
 import { type ClusterState, type DiskRecord, dataShards, width } from '../../data/state.ts'
 
 /** Returns the commands that write off `disks`. `remove` is their removal command, without flags. */
@@ -26,4 +27,26 @@ export function writeOffAdvice(
       policy.pgs.some(pg => pg.members.some(disk => ids.has(disk))),
   )
   return lacksRoom ? `add a replacement, then: ${remove} --force` : `${remove} --force`
+}
+
+/**
+ * Returns the next steps for the peer `name`, which is down and owns `disks`. Those that keep their data
+ * come first. `isGivenUp` means that its replicas are already being rebuilt.
+ */
+export function downPeerAdvice(
+  state: ClusterState,
+  name: string,
+  disks: readonly DiskRecord[],
+  isGivenUp: boolean,
+): string {
+  const remove = `shoal peer remove ${name}`
+  const writeOff = writeOffAdvice(state, disks, remove)
+  if (isReplaced(name)) {
+    if (disks.length === 0) return `it was replaced: ${remove}`
+    return `add its disks on the peer that has them now: ${adoptCommand(name)}; if they are permanently lost: ${writeOff}`
+  }
+  const start = isGivenUp ? 'it rejoins automatically if it returns' : `start shoal on ${name}`
+  if (disks.length === 0 || state.level < 2)
+    return `${start}; if it is permanently lost: ${writeOff}`
+  return `${start}; if only its disks are left, add them on any peer: ${adoptCommand(name)}; if it is permanently lost: ${writeOff}`
 }

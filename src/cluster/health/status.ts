@@ -56,7 +56,7 @@ import {
 import { failureDomainFindings } from './failure-domain-violations.ts'
 import { iscsiFindings } from './iscsi-findings.ts'
 import { labelFindings } from './label-findings.ts'
-import { linkFindings, type PathFaults } from './link-findings.ts'
+import { linkFindings, outsideNetworkFindings, type PathFaults } from './link-findings.ts'
 import {
   type Liveness,
   livenessOf,
@@ -69,7 +69,7 @@ import { lostBlockFindings } from './lost-blocks.ts'
 import { lostRangeFindings } from './lost-ranges.ts'
 import { lostWritesFinding } from './lost-writes.ts'
 import { withMaintenance } from './maintenance-findings.ts'
-import { writeOffAdvice } from './offline-advice.ts'
+import { downPeerAdvice, writeOffAdvice } from './offline-advice.ts'
 import { keyFindings, reservationFindings } from './option-findings.ts'
 import { type DiskQueues, overloadFindings } from './overload.ts'
 import { projectFindings } from './project-findings.ts'
@@ -214,6 +214,7 @@ function reachabilityFindings(current: ClusterState, view: View): Finding[] {
     ...cutOffFindings(state),
     ...exclusionFindings(state),
     ...linkFindings(state, view.pathFaults ?? new Map()),
+    ...outsideNetworkFindings(state),
     ...silentPeerFindings(view),
   ]
 }
@@ -376,12 +377,11 @@ function downFinding(state: ClusterState, peer: PeerRecord): Finding {
   const detail = isGivenUp
     ? ': it has been down so long that its replicas are being rebuilt elsewhere'
     : ''
-  const start = isGivenUp ? 'it rejoins automatically if it returns' : `start shoal on ${name}`
   return {
     health: 'warn',
     code: 'peer_down',
     message: `peer ${name} is down${detail}${rebuildForecast(state, own)}`,
-    next: `${start}; if it is permanently lost: ${writeOffAdvice(state, own, `shoal peer remove ${name}`)}`,
+    next: downPeerAdvice(state, name, own, isGivenUp),
   }
 }
 

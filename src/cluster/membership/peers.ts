@@ -14,6 +14,7 @@ import {
   type Observations,
 } from '../../data/presence.ts'
 import { isStrandedReader, releaseReader } from '../../data/readers.ts'
+import { replacedSuffix } from '../../data/replaced-peers.ts'
 import {
   attachedOn,
   type ClusterState,
@@ -87,7 +88,7 @@ export class Peers {
   async freeName(name: string): Promise<string> {
     const state = await this.#cluster.state()
     const isTaken = (wanted: string) => state.peers.some(one => one.name === wanted)
-    const lost = `${name.slice(0, lostStemMax)}.lost`
+    const lost = `${name.slice(0, lostStemMax)}${replacedSuffix}`
     if (!isTaken(name) && isTaken(lost)) return lost
     const { id, state: recorded } = findPeer(state, name)
     if (recorded !== 'down' && this.#init.presenceOf(id) !== 'down') {
@@ -95,7 +96,7 @@ export class Peers {
         next: 'stop it, and retry once shoal peer list shows it as down',
       })
     }
-    const renamed = isTaken(lost) ? `${name.slice(0, lostStemMax)}.${id}.lost` : lost
+    const renamed = isTaken(lost) ? `${name.slice(0, lostStemMax)}.${id}${replacedSuffix}` : lost
     await this.#cluster.propose(updatePeer(id, { name: renamed }))
     return renamed
   }

@@ -12,6 +12,9 @@ import { ShoalError } from '../../common/errors.ts'
 type Recovered = Reply<'cluster.recover'>
 type Restored = Reply<'cluster.recover_from_disks'>
 
+const accessNote =
+  'note: API tokens are revoked, certificates are replaced, and iSCSI exports are disabled'
+
 interface RestoreFlags {
   json: boolean
   'dry-run': boolean
@@ -76,7 +79,7 @@ export default class ClusterRecover extends ShoalCommand {
     const api = this.client(flags)
     const disks = flags['from-disks']
     if (disks !== undefined) return this.#fromDisks(api, disks, flags)
-    const { name, voters } = await api.call('cluster.show')
+    const { name, voters, level } = await api.call('cluster.show')
     this.note(`voters: ${voters.join(', ')}`)
     // The search takes as long as a failed election, so it is not repeated for a script.
     if (flags['dry-run'] || (flags.confirm === undefined && process.stdin.isTTY)) {
@@ -94,6 +97,7 @@ export default class ClusterRecover extends ShoalCommand {
     if (devices.length > 0)
       this.note(`these devices will return EIO until they are detached: ${devices.join(', ')}`)
     await this.#noteShards(api)
+    if (level < 2) this.note('this raises the cluster to level 2, which release 1.0 cannot follow')
     const action = 'permanently abandon the other voters and their most recent decisions'
     await this.confirmDestructive(action, name, flags)
     const recovered = await api.call('cluster.recover', { body: { name, dry_run: false } })
@@ -107,6 +111,7 @@ export default class ClusterRecover extends ShoalCommand {
       'next: check shoal status; when no further peer will return, remove the lost peers ' +
         '(shoal peer list, shoal peer remove PEER)',
     )
+    this.note(accessNote)
   }
 
   /** One surviving peer can serve a replicated volume, but not an erasure-coded one. */
@@ -146,14 +151,19 @@ export default class ClusterRecover extends ShoalCommand {
         'token here, then run shoal cluster join on that peer, and shoal disk add PATH --existing ' +
         'for each of its disks',
     )
+    this.note(`${accessNote}; all attachments and NBD exports have ended`)
   }
 }
 
 function formatPresentState({ index, time_ms, absent_peers, absent_disks }: Recovered): string {
   const lines = [`newest state: index ${index}, last change ${new Date(time_ms).toISOString()}`]
   if (absent_peers.length > 0) lines.push(`absent peers: ${absent_peers.join(', ')}`)
-  if (absent_disks.length > 0)
-    lines.push(`absent disks: ${absent_disks.join(', ')}; changes that only they hold are lost`)
+  if (absent_disks.length > 0) {
+    lines.push(
+      `absent disks: ${absent_disks.join(', ')}; changes that only they hold are lost`,
+      'if they are intact, compare their index first: shoal cluster recover --from-disks PATH --dry-run',
+    )
+  }
   return lines.join('\n')
 }
 

@@ -59,8 +59,9 @@ export async function setPortal(cluster: ClusterPort, name: string, text: string
   const [peer, address] = [findPeer(before, name), parsePortal(text)]
   const other = before.iscsi.portals.find(one => one.address === address && one.peer !== peer.id)
   if (other) {
-    throw new ShoalError('exists', `${address} is the portal of ${peerName(before, other.peer)}`, {
-      next: `choose an address of ${name}`,
+    const owner = peerName(before, other.peer)
+    throw new ShoalError('exists', `${address} is the portal of ${owner}`, {
+      next: `choose another address of ${name}; or free this one: shoal peer set ${owner} --iscsi-portal none`,
     })
   }
   await cluster.propose({ type: 'set_portal', peer: peer.id, address })

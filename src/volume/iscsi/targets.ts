@@ -213,7 +213,7 @@ export async function setTarget(cluster: ClusterPort, name: string, change: Targ
   const isLeft = target.gateways.some(one => !remove_peers.includes(one.peer))
   if (!isLeft && add_peers.length === 0 && change.enabled !== false) {
     throw new ShoalError('conflict', `${name} would have no gateway`, {
-      next: `add one with --add-peer PEER, or end the export: shoal export delete ${name}`,
+      next: `add one with --add-peer PEER, or add --disable --force until there is one; or end the export: shoal export delete ${name}`,
     })
   }
   if (change.enabled === false && !change.force) await refuseIfInUse(cluster, name)

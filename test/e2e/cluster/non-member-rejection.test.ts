@@ -106,8 +106,8 @@ test('a reinstalled machine cannot join under the name of an existing peer', asy
   const { token } = await demo.json<{ token: string }>('p1', 'cluster', 'token')
   for (let tries = 0; tries < 2; tries++) {
     const message = await refusal(again, token)
-    assert.match(message, /has a peer named p2 already; .*shoal peer remove p2.* peer\.name/)
-    assert.not.match(message, 'shoal cluster token')
+    assert.match(message, /has a peer named p2 already; .*token --replace p2.* peer\.name/)
+    assert.not.match(message, /--wipe|peer remove/)
   }
 })
 

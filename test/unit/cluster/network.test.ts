@@ -2,9 +2,9 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { StatusView } from '../../../src/cluster/health/status.ts'
-import type { FaultyPath } from '../../../src/common/path-faults.ts'
+import { type FaultyPath, faultyPaths } from '../../../src/common/path-faults.ts'
 import { gossipViewOf } from '../../../src/daemon/gossip/feed.ts'
-import { withUnpluggedHosts } from '../../../src/daemon/self.ts'
+import { ownHosts, withUnpluggedHosts } from '../../../src/daemon/self.ts'
 import type { PathReport } from '../../../src/data/protocol.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { readBody, writeBody } from '../../../src/gossip/records/body-codec.ts'
@@ -56,6 +56,18 @@ test('asks to repair the links of an excluded peer, and not to start it or to wa
   assert.not.match(textOf(status), /start|wait/)
 })
 
+test('a volume is blocked while it needs a replica on the excluded side of a partition', () => {
+  const statusWith = (in_sync: number[]) =>
+    statusOf(state => {
+      state.faults.exclusions = [{ peer: 3, cause: 'partition', others: [2] }]
+      state.volumes[0]!.attachments = [{ peer: 2, generation: 1 } as never]
+      for (const pg of state.policies[0]!.pgs) pg.in_sync = in_sync
+    })
+  assert.is(statusWith([1, 2]).volumes.blocked, 0)
+  assert.is(statusWith([1, 3]).volumes.blocked, 1)
+  assert.match(textOf(statusWith([1, 3])), 'p2 cannot reach p3')
+})
+
 test('names a link, the port that faulty links share, or their network', () => {
   assert.equal(messagesOf('relayed', ['12']), [
     'the link between p1 (eth1, 10.0.1.1) and p2 (eth1, 10.0.1.2) is down; another peer relays the traffic, which is slower',
@@ -74,6 +86,35 @@ test('ignores the paths of a peer that is down', () => {
     state.peers[1]!.state = 'down'
   }
   assert.equal(messagesOf('slow', ['12', '23'], stop), [])
+})
+
+test('a witness and a fallback network may be slow', () => {
+  const makeWitness = (state: ClusterState) => {
+    state.peers[2]!.witness = true
+  }
+  assert.equal(messagesOf('slow', ['13', '23'], makeWitness), [])
+  assert.is(messagesOf('lossy', ['13', '23'], makeWitness).length, 1)
+  const faults = (['slow', 'down'] as const).map(fault => path(1, 2, { fault, is_fallback: true }))
+  assert.equal(
+    faultyPaths(faults).map(one => one.fault),
+    ['down'],
+  )
+})
+
+test('the advice for a peer that is down keeps its disks, and starts no replaced peer', () => {
+  const adviceFor = (name: string) =>
+    textOf(
+      statusOf(state => {
+        state.level = 2
+        Object.assign(state.peers[2]!, { name, state: 'down' })
+      }),
+    )
+  assert.match(
+    adviceFor('p3'),
+    /start shoal on p3; .*--existing --confirm p3; if it is permanently/,
+  )
+  assert.match(adviceFor('p3.lost'), '--existing --confirm p3.lost')
+  assert.not.match(adviceFor('p3.lost'), 'start shoal')
 })
 
 test('a peer behind a relay is up, although no gossip arrives from it', () => {
@@ -164,6 +205,14 @@ test('an address stays registered while its cable is out, but not once it is rem
   )
   const configured = () => new Set(['10.0.1.1', '10.0.2.1', '127.0.0.1'])
   assert.equal(withUnpluggedHosts(registered, ['10.0.1.1'], configured), ['10.0.1.1', '10.0.2.1'])
+})
+
+test('the bridges of containers are advertised after the ports', () => {
+  const names = ['docker0', 'br-0123456789ab', 'vmbr0', 'br-storage']
+  const interfaces = Object.fromEntries(
+    names.map((name, at) => [name, [{ address: `10.0.${at}.1`, family: 'IPv4' } as never]]),
+  )
+  assert.equal(ownHosts(interfaces), ['10.0.2.1', '10.0.3.1', '10.0.0.1', '10.0.1.1'])
 })
 
 test.run()

@@ -300,7 +300,7 @@ status('does not advise starting a peer whose disks were given up', () => {
     down!.message,
     'peer p3 is down: it has been down so long that its replicas are being rebuilt elsewhere',
   )
-  assert.match(down!.next, 'it rejoins automatically if it returns; if it is permanently lost:')
+  assert.match(down!.next, 'it rejoins automatically if it returns; if only its disks are left')
   assert.is(degraded!.next, 'wait for the replicas to be rebuilt on other disks')
   const removed = of(state => {
     gone(state)

@@ -199,12 +199,13 @@ fn token_refused(reason: &str) -> ControlError {
     ControlError::new(ErrorCode::Refused, reason).with_next(NEW_TOKEN)
 }
 
-/// A new token would not help here. The usual cause is that the same machine was reinstalled.
+/// The usual cause is that the same machine was reinstalled. Its disks may hold the last replicas, so the
+/// advice must not be to wipe them.
 fn name_taken(name: &str) -> ControlError {
     let next = format!(
-        "if that is this machine before a reinstall: on a member, shoal peer remove {name}, then \
-         join again; otherwise give this peer another name: peer.name in shoal.toml. The data of \
-         its old disks is rebuilt from the other replicas: shoal disk add PATH --wipe"
+        "if that is this machine before a reinstall: on a member, shoal cluster token --replace \
+         {name}, then join with that token and add the old disks with --existing, which keeps their \
+         data; otherwise give this peer another name: peer.name in shoal.toml"
     );
     ControlError::new(ErrorCode::Exists, format!("the cluster has a peer named {name} already"))
         .with_next(next)

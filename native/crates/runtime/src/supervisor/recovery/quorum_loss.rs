@@ -143,8 +143,9 @@ pub(super) fn check_membership(
         return Ok(());
     }
     let message = "this peer is not a member in the newest state of the cluster";
-    Err(ControlError::new(ErrorCode::Refused, message)
-        .with_next("run this command on another peer"))
+    let next = "run this command on a peer that was a member then; with --from-disks, first move \
+                the drive there: shoal disk add PATH --existing";
+    Err(ControlError::new(ErrorCode::Refused, message).with_next(next))
 }
 
 /// Tries the steps that can fail before any head is fenced, because a fenced device fails all I/O
