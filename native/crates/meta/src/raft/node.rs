@@ -272,9 +272,17 @@ impl<S: LogStore> RaftNode<S> {
     /// Returns whether this node is the leader and has applied an entry of its own term. Its state
     /// then includes everything that earlier leaders committed.
     pub fn is_established_leader(&self) -> bool {
+        self.is_leader() && self.has_applied_in_term()
+    }
+
+    /// Returns the leader once this node has applied an entry of its term, and so has the leader.
+    pub fn established_leader(&self) -> Option<PeerId> {
+        if self.has_applied_in_term() { self.leader() } else { None }
+    }
+
+    fn has_applied_in_term(&self) -> bool {
         let applied = self.state().map_or(0, ClusterState::index);
-        self.is_leader()
-            && self.raw.store().position(applied).is_some_and(|p| p.term == self.raw.raft.term)
+        self.raw.store().position(applied).is_some_and(|p| p.term == self.raw.raft.term)
     }
 
     /// Returns the leader of the current term, if it is known.
@@ -461,6 +469,11 @@ impl<S: LogStore> RaftNode<S> {
     /// Reports that the connection to `peer` broke, so that messages may have been lost.
     pub fn unreachable(&mut self, peer: PeerId) -> Result<(), Fatal> {
         self.call(|raw| raw.report_unreachable(peer.0)).map(drop)
+    }
+
+    /// Sends a round of heartbeats now. Does nothing unless this node is the leader.
+    pub fn send_heartbeats(&mut self) -> Result<(), Fatal> {
+        self.call(|raw| raw.ping()).map(drop)
     }
 
     /// Returns the applied entries after `index`, limited to about `bytes_max` of data, or `None`

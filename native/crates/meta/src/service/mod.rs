@@ -25,6 +25,7 @@ mod log_gossip;
 mod message;
 mod proposals;
 mod reads;
+mod reconnect;
 mod recovery;
 mod schedule;
 #[cfg(test)]
@@ -49,6 +50,7 @@ pub use self::log_gossip::LogTraffic;
 pub use self::message::{ProposeRefused, ServiceMessage};
 use self::proposals::{Pending, Proposals};
 use self::reads::{Purpose, Reads};
+use self::reconnect::LeaderWatch;
 use self::recovery::{InventoryWait, Recovery, Survey};
 pub use self::recovery::{RecoveryBase, RivalRecovery};
 pub use self::schedule::TickSchedule;
@@ -78,6 +80,7 @@ pub struct MetaService<S> {
 
     // Each of these is private to the submodule that defines its type.
     ticks: Ticks,
+    leader_watch: LeaderWatch,
     clock: ClusterClock,
     following: Following,
     gossip: LogGossip,
@@ -105,6 +108,7 @@ impl<S: LogStore> MetaService<S> {
             published: Default::default(),
             in_batch: false,
             ticks: Ticks::new(now.boot_ms),
+            leader_watch: LeaderWatch::default(),
             clock: ClusterClock::new(config.peer, config.lease_ms),
             following: Following::default(),
             proposals: Proposals::default(),

@@ -47,6 +47,11 @@ impl Proposals {
         self.waiting.is_empty()
     }
 
+    /// Has the next tick repeat every request.
+    pub fn make_due(&mut self) {
+        self.waiting.values_mut().for_each(|waiting| waiting.retry_ms = 0);
+    }
+
     /// Adds a request, which is due at once.
     fn add(&mut self, id: ProposalId, pending: Pending, deadline_ms: u64) {
         self.waiting.insert(id, Waiting { pending, deadline_ms, retry_ms: 0 });

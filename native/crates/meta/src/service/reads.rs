@@ -82,6 +82,11 @@ impl Reads {
         self.request_index(cx, self.next_request)
     }
 
+    /// Has the next tick repeat every unanswered request.
+    pub fn make_due(&mut self) {
+        self.barriers.values_mut().for_each(|barrier| barrier.retry_ms = 0);
+    }
+
     /// Fails the barriers that are late, and repeats the unanswered requests.
     pub fn tick<S: LogStore>(&mut self, cx: &mut Context<S>) -> Result<(), Fatal> {
         let now_ms = cx.now_ms();

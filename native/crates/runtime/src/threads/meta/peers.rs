@@ -138,15 +138,22 @@ impl MetaPeers {
                 }
             }
             Some(LinkState::Down { until_us }) if *until_us > now_us => {}
-            Some(LinkState::Down { .. }) | None => self.dial(to, message),
+            Some(LinkState::Down { .. }) | None => self.dial(to, vec![message]),
         }
     }
 
-    fn dial(&mut self, to: PeerId, first: PeerMessage) {
+    /// Dials a peer that has no link, without a message to send.
+    pub fn connect(&mut self, to: PeerId) {
+        if !self.links.contains_key(&to) {
+            self.dial(to, Vec::new());
+        }
+    }
+
+    fn dial(&mut self, to: PeerId, waiting: Vec<PeerMessage>) {
         let inbox = self.inbox.clone();
         let purpose = self.purpose;
         let done = move |result| inbox.send(MetaMessage::Dialled { peer: to, purpose, result });
-        self.links.insert(to, LinkState::Dialling { waiting: vec![first] });
+        self.links.insert(to, LinkState::Dialling { waiting });
         match self.book.peer(to) {
             Some(address) => {
                 self.dialer.dial(DialTarget { address, purpose }, done);

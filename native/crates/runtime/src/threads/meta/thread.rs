@@ -291,7 +291,7 @@ impl MetaThread {
                 self.queries.review_at(0);
                 self.report_links();
             }
-            MetaMessage::MembersChanged => self.conns.close_revoked(),
+            MetaMessage::MembersChanged => self.on_members_changed(),
             MetaMessage::Reconnect => self.conns.close_all(),
             MetaMessage::Removed => self.on_removed(),
             MetaMessage::RequestKey => self.drive(|service| service.request_key(now())),
@@ -444,6 +444,7 @@ impl MetaThread {
             let events = std::mem::take(&mut self.events);
             if !events.is_empty() {
                 self.batched(|thread| events.into_iter().for_each(|e| thread.on_event(e)));
+                self.drive(|service| service.retry_with_new_leader(now()));
             }
             self.conns.flush(&mut self.reactor, &mut self.events);
             if self.events.is_empty() {
@@ -475,12 +476,23 @@ impl MetaThread {
         }
     }
 
+    /// After a start, this is when the addresses and keys of the voters become known.
+    fn on_members_changed(&mut self) {
+        self.conns.close_revoked();
+        let voters = self.shared.update(|slot| slot.as_deref().map(Service::voters_to_call));
+        voters.into_iter().flatten().for_each(|voter| self.peers.connect(voter));
+    }
+
     fn on_accepted(&mut self, established: Established) {
-        let links = match established.greeting.purpose {
+        let (peer, purpose) = (established.greeting.peer, established.greeting.purpose);
+        let links = match purpose {
             Purpose::Api => &mut self.queries,
             _ => &mut self.peers,
         };
         links.on_accepted(established, &mut self.conns, &mut self.reactor, &mut self.events);
+        if purpose != Purpose::Api {
+            self.drive(|service| service.connected(peer, now()));
+        }
     }
 
     fn on_dialled(
