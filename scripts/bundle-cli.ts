@@ -1,5 +1,6 @@
 // Bundles the CLI with oclif, because finding and compiling their 250 modules takes several times
 // longer than starting Node.js. A command then loads one shared file and a few small ones.
+// The daemon has a bundle of its own without oclif, which saves memory.
 // Usage: scripts/bundle-cli.ts [DIR]   The bundle goes to DIR/dist/bundle; the default is the repository.
 import { readdirSync, realpathSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
@@ -18,9 +19,10 @@ const entryPrefix = '\0command:'
 
 /** The modification time of each input, by its path in the repository. */
 const inputs: Record<string, number> = {}
+const daemonInputs: Record<string, number> = {}
 
-function recordInput(path: string): void {
-  inputs[relative(packageRoot, path)] = statSync(path).mtimeMs
+function recordInput(path: string, into = inputs): void {
+  into[relative(packageRoot, path)] = statSync(path).mtimeMs
 }
 
 /** Each command gets an entry that suits both the `pattern` and the `explicit` strategy of oclif. */
@@ -47,6 +49,35 @@ async function runSample(main: typeof Main): Promise<void> {
   if (process.exitCode) throw new Error('the bundled CLI does not run')
 }
 
+/**
+ * Writes one module of the daemon with its imports to a single file. A running daemon could not load
+ * further chunks after an upgrade. Large libraries that few clusters use stay in node_modules.
+ */
+async function bundleForDaemon(source: string, name: string): Promise<void> {
+  const load = (id: string) => {
+    if (id.startsWith(join(packageRoot, 'src/'))) recordInput(id, daemonInputs)
+  }
+  await build({
+    input: join(packageRoot, source),
+    platform: 'node',
+    external: ['nodemailer', 'openid-client', /^@aws-sdk\//],
+    plugins: [{ name: 'record-inputs', load }],
+    output: {
+      file: join(out, name),
+      format: 'cjs',
+      codeSplitting: false,
+      // V8 keeps the text in memory, at two bytes per character unless all of it is Latin-1. The names
+      // of functions remain, for the stack traces in the log.
+      minify: {
+        compress: false,
+        mangle: { keepNames: true },
+        codegen: { removeWhitespace: true, asciiOnly: true },
+      },
+      comments: false,
+    },
+  })
+}
+
 const input: Record<string, string> = { main: join(packageRoot, 'src/cli/main.ts') }
 for (const file of readdirSync(commandDir, { recursive: true, encoding: 'utf8' })) {
   // A new command changes the time of its folder.
@@ -54,15 +85,16 @@ for (const file of readdirSync(commandDir, { recursive: true, encoding: 'utf8' }
   const name = /^(.*)\.ts$/.exec(file)?.[1]
   if (name) input[`commands/${name}`] = `${entryPrefix}${name}`
 }
-for (const name of ['package.json', 'package-lock.json']) recordInput(join(packageRoot, name))
+for (const name of ['package.json', 'package-lock.json'])
+  for (const into of [inputs, daemonInputs]) recordInput(join(packageRoot, name), into)
 
 rmSync(out, { recursive: true, force: true })
 await build({
   input,
   platform: 'node',
-  // The daemon starts workers from its own modules, so it never runs from the bundle. oclif needs
-  // TypeScript only to transpile commands, which is turned off. Only the CSI driver loads gRPC.
-  external: [/\/daemon\/main\.ts$/, 'typescript', /^(@grpc|protobufjs)\//],
+  // The daemon never runs from this bundle. oclif needs TypeScript only to transpile commands, which
+  // is turned off. Only the CSI driver loads gRPC.
+  external: [/\/daemon-main\.ts$/, 'typescript', /^(@grpc|protobufjs)\//],
   plugins: [commandEntries],
   // bin/with-node has checked the version of Node.js already.
   transform: { define: { 'process.env.OCLIF_DISABLE_ENGINE_WARNING': "'true'" } },
@@ -89,5 +121,8 @@ await runSample(cli.main)
 writeFileSync(join(out, 'main.bytecode'), script.createCachedData())
 const manifest = getManifest(await cli.loadCommands(root, 'bundle'))
 writeFileSync(join(out, 'oclif.manifest.json'), JSON.stringify(manifest))
-// This comes last, because it marks the bundle as complete.
+await bundleForDaemon('src/cli/daemon-main.ts', 'daemon.cjs')
+await bundleForDaemon('src/placement/plan-worker.ts', 'plan-worker.cjs')
+// These come last, because they mark the bundles as complete.
+writeFileSync(join(out, 'daemon-inputs.json'), JSON.stringify(daemonInputs))
 writeFileSync(join(out, 'inputs.json'), JSON.stringify(inputs))

@@ -37,7 +37,7 @@ function usage(stages: Stage[]): string {
   --record  with --long: write each result to ${journalPath} and ${tablePath},
             and keep the output of failed tests in ${outputPath}
   --resume  like --record, but run only the long tests that have not passed yet
-  --addon   test native/shoal.node without building it; BUILD is its kind, release or checked
+  --addon   test native/shoal.node and shoal-data as they are; BUILD is their kind, release or checked
 
 Stages: ${stages.map(stage => stage.name).join(', ')}`
 }

@@ -3,6 +3,7 @@
 import { existsSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
+import { dataProgram } from './common/data-program.ts'
 import { type ErrorCode, ShoalError } from './common/errors.ts'
 import { packageRoot, programVersion } from './common/version.ts'
 
@@ -216,17 +217,12 @@ interface Addon {
   /** The version of the Rust workspace that the addon was built from. */
   version(): string
   /**
-   * Runs the data process until it shuts down and resolves with its exit code. `config` is a
-   * `DataConfig` as JSON.
-   */
-  runData(config: string): Promise<number>
-  /** Exits this process immediately, without running the destructors of its libraries. */
-  leave(code: number): never
-  /**
    * Starts a detached process that is marked as an I/O flusher, and returns its PID. `env` holds
    * `NAME=value` entries.
    */
   spawnData(argv: string[], env: string[], logPath: string): number
+  /** Returns the memory that Node.js has freed to the kernel. It takes about a millisecond. */
+  trimHeap(): void
   /** Locks a file until `fd` is closed. Returns false if another process holds the lock. */
   lockFile(fd: number): boolean
   /** Sends a state such as `READY=1` to the service manager (sd_notify). */
@@ -255,9 +251,10 @@ export function native(): Addon {
 }
 
 function load(): Addon {
-  if (!existsSync(addonPath)) {
+  const missing = [addonPath, dataProgram].find(path => !existsSync(path))
+  if (missing) {
     throw new ShoalError('unsupported', 'the native part of Shoal is not built', {
-      why: `there is no ${addonPath}`,
+      why: `there is no ${missing}`,
       next: 'in a checkout: npm run build',
     })
   }

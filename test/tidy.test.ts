@@ -238,7 +238,7 @@ tidy('type names avoid the terms that the glossary excludes', () => {
 tidy('every source file is used', () => {
   const used = new Set(typescript.flatMap(importsOf).map(one => one.to))
   // The entry points that bin/ and the console's page start.
-  const entries = ['src/cli/main.ts', 'src/daemon/data-main.ts', 'src/web/main.tsx']
+  const entries = ['src/cli/main.ts', 'src/web/main.tsx']
   none(
     product
       .filter(file => !used.has(file.path) && !file.path.startsWith('src/commands/'))

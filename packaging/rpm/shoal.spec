@@ -5,7 +5,7 @@
 %global debug_package %{nil}
 %global __os_install_post %{nil}
 %global _build_id_links none
-# Only the two binaries and the launchers have requirements. The npm packages contain scripts that never run.
+# Only the three binaries and the launchers have requirements. The npm packages contain scripts that never run.
 %global __requires_exclude_from ^/usr/share/|/node_modules/.*[.][cm]?[jt]s$
 
 Name: shoal

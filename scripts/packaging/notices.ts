@@ -1,6 +1,6 @@
 // Prints the licences and copyright notices of everything that a package of Shoal contains: the crates
-// in the addon, the npm packages, and Node.js. It fails on an npm package whose licence native/deny.toml
-// does not allow; cargo-deny checks the crates.
+// in the native parts, the npm packages, and Node.js. It fails on an npm package whose licence
+// native/deny.toml does not allow; cargo-deny checks the crates.
 import { execFileSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { homedir } from 'node:os'
@@ -38,6 +38,8 @@ function crates(): Component[] {
     '--locked',
     '-p',
     'shoal-binding',
+    '-p',
+    'shoal-data',
     '-e',
     'normal,no-proc-macro',
     '--prefix',

@@ -41,7 +41,7 @@ interface UvuStage {
 export interface Reuse {
   /** Receives the name of a test's result. The test runs only if this returns true. */
   isWanted: (name: string) => boolean
-  /** Test native/shoal.node as it is, without building it. */
+  /** Test native/shoal.node and native/shoal-data as they are, without building them. */
   keepsAddon: boolean
 }
 

@@ -23,6 +23,8 @@ import { gossipListen, ownHosts } from './self.ts'
 const exitOutdated = 75
 /** The unit treats this status as a success after which systemd does not restart the daemon. */
 const exitClusterStopped = 99
+/** Parsing and compiling leave megabytes of free memory in the middle of the C library's heap. */
+const trimIntervalMs = 20_000
 
 /** Command-line options of the daemon. A null `configPath` selects the default files. */
 export interface DaemonOptions {
@@ -91,6 +93,7 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   // The start has locked the directory, so no other daemon rotates these files.
   const limits = { bytes: config['log.max_size'], keep: config['log.keep'] }
   startLogRotation([paths.dataLog, paths.controlLog], limits, loops)
+  loops.repeat('release free memory', trimIntervalMs, () => native().trimHeap())
   await stop(control, await ended, log)
 }
 

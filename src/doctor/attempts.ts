@@ -9,8 +9,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { sleep } from '../common/clock.ts'
+import { dataProgram } from '../common/data-program.ts'
 import { parseHostPort } from '../common/host-port.ts'
-import { packageRoot } from '../common/version.ts'
 import type { DataConfig } from '../data/protocol.ts'
 import type { ClusterState } from '../data/state.ts'
 import { nearestExisting } from './machine.ts'
@@ -96,13 +96,13 @@ async function startDataProcess(): Promise<StartFailure | null> {
   }
   try {
     await writeFile(join(dir, 'data.json'), JSON.stringify(config))
-    const args = [join(packageRoot, 'bin/data.js'), join(dir, 'data.json')]
-    const running = run(process.execPath, args, { timeout: startTimeoutMs, killSignal: 'SIGKILL' })
+    const args = [join(dir, 'data.json')]
+    const running = run(dataProgram, args, { timeout: startTimeoutMs, killSignal: 'SIGKILL' })
     let failure: StartFailure | undefined
     const ended = running.then(
       () => ({ why: 'it exited', isRefused: false }),
-      ({ stderr, signal, code }) => ({
-        why: stderr?.trim().split('\n').at(-1) || `it was killed by ${signal}`,
+      ({ stderr, signal, code, message }) => ({
+        why: stderr?.trim().split('\n').at(-1) || (signal ? `it was killed by ${signal}` : message),
         isRefused: code === exitNoIoUring || signal === 'SIGSYS',
       }),
     )

@@ -1,6 +1,7 @@
 // Runs large plans in a worker thread, so that they never block the event loop. This file is both
 // the client and the worker's entry point, which is selected by `workerData`.
 
+import { extname } from 'node:path'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
 import { PlacementError, type PlacementErrorCode } from './errors.ts'
 import { type PlanInput, plan } from './plan.ts'
@@ -63,7 +64,9 @@ async function runInWorker(job: Job): Promise<unknown> {
     setImmediate(resolve)
   })
   return new Promise((resolve, reject) => {
-    const thread = new Worker(new URL(import.meta.url), { workerData: { [JOB_KEY]: job } })
+    // In the daemon's bundle, `import.meta.url` is not this module, which has a file beside it.
+    const file = new URL(`plan-worker${extname(import.meta.url)}`, import.meta.url)
+    const thread = new Worker(file, { workerData: { [JOB_KEY]: job } })
     thread.once('error', reject)
     thread.once('message', (reply: Reply) => {
       if ('result' in reply) resolve(reply.result)

@@ -9,7 +9,6 @@ import * as assert from 'uvu/assert'
 import { poll } from '../../src/common/clock.ts'
 import { programVersion } from '../../src/common/version.ts'
 import { native } from '../../src/native.ts'
-import { dataConfig } from '../helpers/fixtures/data-config.ts'
 
 const addon = suite('addon')
 let dir: string
@@ -55,6 +54,10 @@ addon('marks the data process as an I/O flusher if it has the capability', async
   assert.is(await spawned(script, []), `earlier\n${marks}\nend\n`)
 })
 
+addon('starts the data process without huge pages', async () => {
+  assert.match(await spawned('grep THP_enabled /proc/$$/status', []), /THP_enabled:\s+0/)
+})
+
 addon('sets the umask of the data process to 0077', async () => {
   assert.is(await spawned('umask', []), 'earlier\n0077\nend\n')
 })
@@ -86,28 +89,10 @@ addon('reports why a data process cannot start', () => {
   assert.throws(() => native().spawnData(['/bin/true'], [], dir), /Is a directory/)
 })
 
-addon('reports why a configuration is rejected', async () => {
-  assert.match(await startError('{'), /EOF/)
-  assert.match(await startError('{"dir": "/"}'), /missing field/)
-  assert.match(
-    await startError(JSON.stringify({ ...dataConfig(dir), io_threads: 0 })),
-    /must be between 1 and 64/,
-  )
-})
-
 addon('forceDetach fails for a device that does not exist', () => {
   const detach = () => native().forceDetach(join(dir, 'devices'), 'vol')
   assert.throws(detach, /no device of this peer serves volume 'vol'/)
 })
-
-async function startError(json: string): Promise<string> {
-  try {
-    await native().runData(json)
-  } catch (thrown) {
-    return (thrown as Error).message
-  }
-  throw new Error('the data process accepted the configuration')
-}
 
 addon('returns the credentials of the other end of a socket', async () => {
   const path = join(dir, 'socket')

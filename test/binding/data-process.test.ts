@@ -1,6 +1,6 @@
 // Starts a real data process and sends it requests over the control socket, as the control process
 // does.
-import { type ChildProcess, spawn } from 'node:child_process'
+import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -8,7 +8,9 @@ import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { poll, systemClock } from '../../src/common/clock.ts'
+import { dataProgram } from '../../src/common/data-program.ts'
 import { systemRandom } from '../../src/common/random.ts'
+import { packageRoot } from '../../src/common/version.ts'
 import { DataClient } from '../../src/data/client.ts'
 import { ClusterPort } from '../../src/data/cluster-port.ts'
 import type { Command, NewPolicyRecord } from '../../src/data/command.ts'
@@ -19,7 +21,6 @@ import { detachWithoutDaemon } from '../../src/ublk/force-detach.ts'
 import { dataConfig } from '../helpers/fixtures/data-config.ts'
 
 const data = suite('data process')
-const root = join(import.meta.dirname, '../..')
 
 const initParams = {
   name: 'c',
@@ -42,7 +43,8 @@ const policy: NewPolicyRecord = {
 
 interface Running {
   client: DataClient
-  end(): Promise<void>
+  /** Resolves with the exit code. */
+  end(signal?: NodeJS.Signals): Promise<number | null>
 }
 
 async function startDataProcess(
@@ -53,19 +55,55 @@ async function startDataProcess(
   const config = dataConfig(dir)
   const socketPath = config.control_socket
   writeFileSync(join(dir, 'data.json'), JSON.stringify(config))
-  const argv = [join(root, 'bin/data.js'), join(dir, 'data.json')]
-  const child: ChildProcess = spawn(process.execPath, argv, { stdio: 'inherit' })
+  const child: ChildProcess = spawn(dataProgram, [join(dir, 'data.json')], { stdio: 'inherit' })
   assert.ok(await poll(30_000, 20, () => existsSync(socketPath) || undefined), 'it did not start')
   const init = { socketPath, clock: systemClock, onEvent, onClose: () => {} }
   const { client } = await DataClient.connect(init)
-  const end = async () => {
+  const end = async (signal: NodeJS.Signals = 'SIGKILL') => {
     client.close()
     const ended = once(child, 'exit')
-    child.kill('SIGKILL')
-    await ended
+    child.kill(signal)
+    return (await ended)[0]
   }
   return { client, end }
 }
+
+data('reports why a configuration is rejected, also when release 1.0 starts it', () => {
+  const dir = mkdtempSync(join(tmpdir(), 'shoal-data-'))
+  const path = join(dir, 'data.json')
+  const failure = (program: string, ...args: string[]) => {
+    const { status, stderr } = spawnSync(program, [...args, path], { encoding: 'utf8' })
+    assert.is(status, 1)
+    return stderr
+  }
+  const startError = (json: string) => {
+    writeFileSync(path, json)
+    return failure(dataProgram)
+  }
+  try {
+    assert.match(failure(dataProgram), `cannot read ${path}`)
+    assert.match(startError('{'), /EOF/)
+    assert.match(startError('{"dir": "/"}'), /missing field/)
+    assert.match(
+      startError(JSON.stringify({ ...dataConfig(dir), io_threads: 0 })),
+      /between 1 and 64/,
+    )
+    assert.match(failure(process.execPath, join(packageRoot, 'bin/data.js')), /between 1 and 64/)
+  } finally {
+    rmSync(dir, { recursive: true })
+  }
+})
+
+data('shuts down in order on SIGTERM', async () => {
+  const dir = mkdtempSync(join(tmpdir(), 'shoal-data-'))
+  try {
+    const { client, end } = await startDataProcess(join(dir, 'run'))
+    await client.request('cluster.init', initParams)
+    assert.is(await end('SIGTERM'), 0)
+  } finally {
+    rmSync(dir, { recursive: true })
+  }
+})
 
 data('the founding peer can create a join token immediately', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-data-'))

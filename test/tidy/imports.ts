@@ -71,6 +71,7 @@ const allowedImports: Record<string, readonly string[]> = {
 
 /** Additional imports that are allowed for single files. */
 const exceptions: Record<string, readonly string[]> = {
+  'src/cli/daemon-main.ts': ['daemon'],
   'src/cli/host-certificates.ts': ['remote/x509'],
   'src/cli/erase-disk.ts': ['native'],
   'src/cli/format/rescue.ts': ['data/generated'],
@@ -82,7 +83,6 @@ const exceptions: Record<string, readonly string[]> = {
   'src/commands/libvirt-hook.ts': ['hypervisors'],
   'src/commands/opennebula-driver.ts': ['hypervisors'],
   'src/commands/daemon/remove-devices.ts': ['daemon'],
-  'src/commands/daemon/run.ts': ['daemon'],
   'src/commands/detach.ts': ['ublk'],
   'src/commands/doctor.ts': ['doctor'],
   'src/commands/support-bundle.ts': ['support'],

@@ -1,10 +1,10 @@
-// Builds the program for a guest, as it would be packaged. Stripping the types from the TypeScript
-// sources at run time would dominate the cost of a test under emulation.
+// Builds the program as it would be packaged, for guests and benchmarks. Stripping the types from the
+// TypeScript sources at run time would dominate the cost of a test under emulation.
 import { execFileSync } from 'node:child_process'
-import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
+import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { root } from './guest.ts'
+import { packageRoot } from '../../src/common/version.ts'
 
 /** A compiled copy of the program. */
 export interface GuestProgram {
@@ -13,8 +13,8 @@ export interface GuestProgram {
   remove(): void
 }
 
-/** Compiles the program into a temporary directory. The addon must have been built. */
-export function makeProgram(): GuestProgram {
+/** Compiles the checkout `root` into a temporary directory. Its native parts must have been built. */
+export function makeProgram(root = packageRoot): GuestProgram {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-program-'))
   const node = (...args: string[]) =>
     execFileSync(join(root, 'bin/with-node'), args, { cwd: root, stdio: 'inherit' })
@@ -24,9 +24,12 @@ export function makeProgram(): GuestProgram {
     cpSync(join(root, name), join(dir, name), { recursive: true })
   }
   mkdirSync(join(dir, 'native'))
-  cpSync(join(root, 'native/shoal.node'), join(dir, 'native/shoal.node'))
+  // An older revision lacks the executable, and perhaps the bundle.
+  const has = (name: string) => existsSync(join(root, name))
+  for (const name of ['native/shoal.node', 'native/shoal-data'].filter(has))
+    cpSync(join(root, name), join(dir, name))
   symlinkSync(join(root, 'node_modules'), join(dir, 'node_modules'))
-  node(join(root, 'scripts/manifest.ts'), dir)
-  node(join(root, 'scripts/bundle-cli.ts'), dir)
+  for (const script of ['scripts/manifest.ts', 'scripts/bundle-cli.ts'].filter(has))
+    node(join(root, script), dir)
   return { dir, remove: () => rmSync(dir, { recursive: true, force: true }) }
 }

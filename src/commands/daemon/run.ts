@@ -1,9 +1,6 @@
-import { resolve } from 'node:path'
 import { Flags } from '@oclif/core'
 import { jsonFlag, PrintingCommand } from '../../cli/base-command.ts'
-import { reportError } from '../../cli/errors/report.ts'
 import { defaultDir } from '../../cli/server-address.ts'
-import { exitCode } from '../../common/exit-code.ts'
 
 export default class DaemonRun extends PrintingCommand {
   static override summary = 'Run a peer in the foreground'
@@ -45,19 +42,7 @@ export default class DaemonRun extends PrintingCommand {
   async run(): Promise<void> {
     const { flags } = await this.parse(DaemonRun)
     // Imported lazily, so that other commands do not load the server.
-    const { runDaemon } = await import('../../daemon/main.ts')
-    const ended = runDaemon({
-      dir: resolve(flags.dir),
-      configPath: flags.config === undefined ? null : resolve(flags.config),
-      overrides: { 'peer.name': flags.name, 'net.listen': flags.listen },
-    })
-    // Exit explicitly: a libp2p timer, or a server left open by an error, would keep the process
-    // alive.
-    process.exit(
-      await ended.then(
-        () => exitCode.ok,
-        thrown => reportError(thrown, flags.json),
-      ),
-    )
+    const { serve } = await import('../../cli/daemon-main.ts')
+    await serve(flags)
   }
 }

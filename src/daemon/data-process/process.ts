@@ -1,7 +1,7 @@
 // Spawns the data process and tracks it through its PID file, so that a restarted control process
 // finds the one that is already running. `DataLink` decides when to start and stop it.
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
-import { join } from 'node:path'
+import { dataCommand } from '../../common/data-program.ts'
 import type { LogLevel } from '../../common/log.ts'
 import {
   isAlive,
@@ -11,11 +11,10 @@ import {
   writePidFile,
 } from '../../common/os/process-identity.ts'
 import type { PeerPaths } from '../../common/paths.ts'
-import { packageRoot } from '../../common/version.ts'
 import { native } from '../../native.ts'
 
 /** The only environment variables that are passed on, so that secrets such as tokens are not. */
-const envInherited = ['PATH', 'HOME', 'LANG', 'TZ', 'RUST_BACKTRACE', 'NODE_COMPILE_CACHE']
+const envInherited = ['PATH', 'HOME', 'LANG', 'TZ', 'RUST_BACKTRACE']
 
 /** Keeps freed memory mapped for 10 s, because a write workload soon needs it again. */
 const envExtra = ['MIMALLOC_PURGE_DELAY=10000']
@@ -47,12 +46,7 @@ export class DataProcess {
   }
 
   start(configPath: string): void {
-    const argv = [
-      process.execPath,
-      ...process.execArgv,
-      join(packageRoot, 'bin/data.js'),
-      configPath,
-    ]
+    const argv = [...dataCommand(), configPath]
     const env = envInherited.flatMap(name => {
       const value = process.env[name]
       return value === undefined ? [] : [`${name}=${value}`]

@@ -25,7 +25,7 @@ export function install(from: string, root: string): void {
   rmSync(root, { recursive: true, force: true })
   for (const name of ['bin', 'src', 'package.json'])
     cpSync(join(from, name), join(root, name), { recursive: true })
-  for (const name of ['node_modules', 'native/shoal.node', 'dist/web']) {
+  for (const name of ['node_modules', 'native/shoal.node', 'native/shoal-data', 'dist/web']) {
     mkdirSync(dirname(join(root, name)), { recursive: true })
     if (existsSync(join(from, name))) symlinkSync(join(from, name), join(root, name))
   }
@@ -48,10 +48,11 @@ export function builtVersion(revision: string): string {
 /** Builds the next version in `root`. */
 export function buildNextVersion(root: string): void {
   install(packageRoot, root)
-  const addon = join(root, 'native/shoal.node')
-  rmSync(addon)
   const script = join(packageRoot, 'scripts/build')
-  execFileSync(script, ['--next-level', addon], { env: clippyEnv(), stdio: ['ignore', 2, 2] })
+  execFileSync(script, ['--next-level', join(root, 'native')], {
+    env: clippyEnv(),
+    stdio: ['ignore', 2, 2],
+  })
   const path = join(root, 'src/data/protocol.ts')
   const text = readFileSync(path, 'utf8')
   const raised = text.replace(/(?<=const protocolM(?:in|ax) = )\d+/g, old => `${Number(old) + 1}`)

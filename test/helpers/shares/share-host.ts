@@ -52,6 +52,7 @@ export class ShareHost {
     writeFileSync(loader, `if (process.argv[2] === 'daemon') await import('${preload}')`)
     Object.assign(process.env, {
       NODE_OPTIONS: `--import=${loader}`,
+      SHOAL_NO_BUNDLE: '1',
       SHOAL_TEST_IMAGES: this.#images,
       SHOAL_DEVICE_LINK_DIR: '/run/links',
     })

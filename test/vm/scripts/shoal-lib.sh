@@ -3,6 +3,8 @@
 # because Node would take half a minute to start under emulation.
 . "$SHOAL_ROOT/test/vm/scripts/common.sh"
 
+data_program=$SHOAL_ROOT/native/shoal-data
+# The client for the control socket.
 peer_program=$SHOAL_VM_PEER
 cluster=$SHOAL_VM_CLUSTER
 peers=
@@ -43,7 +45,7 @@ bring_up() {
 # function in a pipeline.
 start() {
   rm -f "$cluster/$1/run/data.sock"
-  "$peer_program" run "$cluster/$1/run/data.json" </dev/null >>"$cluster/$1.log" 2>&1 &
+  "$data_program" "$cluster/$1/run/data.json" </dev/null >>"$cluster/$1.log" 2>&1 &
   eval "pid_$1=$!"
   until_true $hang_guard test -S "$cluster/$1/run/data.sock" || die "$1 did not start"
 }

@@ -1,4 +1,4 @@
-//! The Node-API addon through which TypeScript starts and runs the data plane. It exports a few
+//! The Node-API addon of the control process and the CLI. It exports a few
 //! plain functions and the classes [`Transfer`], [`BackupObject`], [`Rescue`] and [`Eraser`].
 //! `src/native.ts` is its only importer.
 
@@ -12,7 +12,7 @@ mod transfer;
 pub use backup_object::{BackupObject, HttpConnections, PartBuffer};
 pub use eraser::Eraser;
 use mimalloc::MiMalloc;
-use napi::bindgen_prelude::{Error, Result, spawn_blocking};
+use napi::bindgen_prelude::{Error, Result};
 use napi_derive::napi;
 pub use rescue::Rescue;
 use shoal_runtime::process;
@@ -25,23 +25,6 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 #[napi]
 pub fn version() -> String {
     env!("CARGO_PKG_VERSION").to_owned()
-}
-
-/// Runs the data process until it stops, and resolves with its exit code. `config` is the JSON text
-/// described in docs/internals/formats/data-config.md.
-///
-/// # Errors
-/// Rejects if the data process cannot start.
-#[napi]
-pub async fn run_data(config: String) -> Result<i32> {
-    let run = spawn_blocking(move || shoal_runtime::run(&config));
-    run.await.map_err(|panic| failure(&panic))?.map_err(|error| failure(&error))
-}
-
-/// Exits this process immediately with `code`. Call it after `run_data` has resolved.
-#[napi]
-pub fn leave(code: i32) {
-    process::exit_immediately(code)
 }
 
 /// Starts a detached data process, marked as an I/O flusher, and returns its PID. `env` is its
@@ -57,6 +40,12 @@ pub fn spawn_data(argv: Vec<String>, env: Vec<String>, log_path: String) -> Resu
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .collect();
     process::spawn_data(&argv, &pairs, &log_path).map_err(|error| failure(&error))
+}
+
+/// Returns the memory that Node.js has freed, such as that of its compilers, to the kernel.
+#[napi]
+pub fn trim_heap() {
+    process::trim_heap();
 }
 
 /// Locks an open file until it is closed. Returns false if another process holds the lock.

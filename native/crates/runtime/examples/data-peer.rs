@@ -1,8 +1,7 @@
-//! Runs the data process without Node, and provides a minimal client for its control socket. It is
-//! used in fully emulated VMs, where Node is too slow, and to inspect a running peer.
+//! A minimal client for the control socket of a data process. It is used in fully emulated VMs, where
+//! Node is too slow, and to inspect a running peer.
 //!
 //! ```text
-//! data-peer run CONFIG                run the data process
 //! data-peer call SOCKET METHOD JSON   send one control request and print the result
 //! data-peer join SOCKET               start a join for each PG with an out-of-sync member
 //! data-peer detach DIR VOLUME         remove a device while no daemon is running
@@ -22,10 +21,6 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 fn main() -> Result<ExitCode, Box<dyn Error>> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["run", config] => {
-            let code = shoal_runtime::run(&std::fs::read_to_string(config)?)?;
-            shoal_runtime::process::exit_immediately(code)
-        }
         ["call", socket, method, params] => {
             Ok(print(call(socket, method, &serde_json::from_str(params)?)?))
         }
@@ -35,7 +30,7 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
             println!("{path}");
             Ok(ExitCode::SUCCESS)
         }
-        _ => Err("usage: data-peer run|call|join|detach ARGUMENTS".into()),
+        _ => Err("usage: data-peer call|join|detach ARGUMENTS".into()),
     }
 }
 

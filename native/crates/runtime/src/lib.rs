@@ -1,8 +1,8 @@
 //! The runtime of the data process: the threads that own its sockets, disks and devices.
 //!
 //! The threads drive the sans-IO state machines of the crates `engine`, `store`, `meta` and `nbd`,
-//! which make all protocol decisions. [`run()`] starts them. The Node-API binding is the only
-//! production caller; [`disk`], [`ring`] and [`threads::store`] are public for the benchmarks,
+//! which make all protocol decisions. [`run()`] starts them, for the executable
+//! `shoal-data`. [`disk`], [`ring`] and [`threads::store`] are public for the benchmarks,
 //! and [`offline`] for crate `rescue`.
 
 #![warn(clippy::print_stderr, missing_docs)]

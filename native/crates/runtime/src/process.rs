@@ -70,6 +70,8 @@ fn prepare_child() -> io::Result<()> {
         libc::setsid();
         libc::umask(UMASK);
         libc::prctl(PR_SET_IO_FLUSHER, 1, 0, 0, 0);
+        // The allocator of `shoal-data` enables huge pages when the process has grown.
+        libc::prctl(libc::PR_SET_THP_DISABLE, 1_u64, 0_u64, 0_u64, 0_u64);
         let path = c"/proc/self/oom_score_adj";
         let fd = libc::open(path.as_ptr(), libc::O_WRONLY | libc::O_CLOEXEC);
         if fd >= 0 {
@@ -147,6 +149,12 @@ struct CapabilitySet {
 pub fn exit_immediately(code: i32) -> ! {
     // SAFETY: ends the process; nothing of it is used afterwards.
     unsafe { libc::_exit(code) }
+}
+
+/// Returns the free memory of the C library's heap to the kernel. By itself, it returns only the end.
+pub fn trim_heap() {
+    // SAFETY: malloc_trim takes no pointers, and locks each arena.
+    unsafe { libc::malloc_trim(0) };
 }
 
 /// Sends `state`, such as `READY=1`, to the service manager. `socket` is the value of

@@ -11,7 +11,7 @@ use shoal_wire::identity::sealed_box::OpeningKey;
 use shoal_wire::stream::{Endpoint, StreamLimits};
 use shoal_wire::trust::MemberKeys;
 
-use crate::control::ControlServer;
+use crate::control::{ControlServer, Termination};
 use crate::metrics::SlowLog;
 use crate::net::{
     AddressBook, Dialer, KnownProcesses, LinkMessage, Links, Listener, Paths, ReplyPort, TrustRoot,
@@ -42,7 +42,8 @@ const EXIT_NO_IO_URING: i32 = 69;
 /// Runs the data process until it shuts down, and returns its exit code. `config` is a JSON object
 /// (docs/internals/formats/data-config.md).
 ///
-/// This installs a panic hook that aborts the process.
+/// The caller must be the only thread. This installs a panic hook that aborts the process, and makes
+/// SIGTERM start an orderly shutdown.
 ///
 /// # Errors
 /// If the process cannot start, for example because the configuration is invalid, another data
@@ -50,6 +51,7 @@ const EXIT_NO_IO_URING: i32 = 69;
 pub fn run(config: &str) -> io::Result<i32> {
     crate::logging::init();
     abort_on_panic();
+    let termination = Termination::block();
     let config = DataConfig::parse(config).map_err(io::Error::other)?;
     shoal_types::checksum::self_test().map_err(io::Error::other)?;
     shoal_types::erasure::self_test().map_err(io::Error::other)?;
@@ -66,9 +68,9 @@ pub fn run(config: &str) -> io::Result<i32> {
     })?;
     let (events, queue) = event_channel();
     let context = start_threads(config, &events)?;
-    let server = ControlServer::start(&context.config.control_socket, move |call| {
-        events.post(Event::Control(call));
-    })?;
+    let on_call = move |call| events.post(Event::Control(call));
+    termination.forward(on_call.clone())?;
+    let server = ControlServer::start(&context.config.control_socket, on_call)?;
     assert!(context.server.set(server).is_ok(), "the control server is set once");
     Ok(Supervisor::new(context).run(&queue))
 }

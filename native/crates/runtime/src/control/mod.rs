@@ -5,8 +5,10 @@
 mod client;
 mod frame;
 mod server;
+mod signals;
 #[cfg(test)]
 mod tests;
 
 pub use client::Call;
 pub use server::ControlServer;
+pub use signals::Termination;

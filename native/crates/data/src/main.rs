@@ -1,0 +1,41 @@
+//! `shoal-data`, the executable of the data process. The control process starts it with the path of
+//! its configuration (docs/internals/formats/data-config.md), and redirects its output to the data log.
+
+mod allocator;
+
+use std::io::{self, Write};
+use std::path::Path;
+
+use shoal_runtime::process::exit_immediately;
+
+#[global_allocator]
+static ALLOCATOR: allocator::Allocator = allocator::Allocator::new();
+
+const USAGE: &str = "usage: shoal-data CONFIG | --version\n\
+                     The daemon starts this program. To run a peer: shoal daemon run";
+const EXIT_USAGE: i32 = 2;
+
+fn main() {
+    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    let code = match &arguments[..] {
+        [flag] if flag == "--version" => {
+            i32::from(writeln!(io::stdout(), "{}", env!("CARGO_PKG_VERSION")).is_err())
+        }
+        [path] if !path.as_encoded_bytes().starts_with(b"-") => {
+            run(Path::new(path)).unwrap_or_else(|error| fail(&error, 1))
+        }
+        _ => fail(&USAGE, EXIT_USAGE),
+    };
+    exit_immediately(code)
+}
+
+fn run(config: &Path) -> io::Result<i32> {
+    let unreadable = |error| io::Error::other(format!("cannot read {}: {error}", config.display()));
+    shoal_runtime::run(&std::fs::read_to_string(config).map_err(unreadable)?)
+}
+
+/// Prints `message` and returns `code`. The control process reports the last line as the cause.
+fn fail(message: &dyn std::fmt::Display, code: i32) -> i32 {
+    let _ = writeln!(io::stderr(), "{message}");
+    code
+}
