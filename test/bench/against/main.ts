@@ -7,6 +7,7 @@ import { parseArgs } from 'node:util'
 import { envName } from '../../../src/common/config.ts'
 import { formatSize, parseSize } from '../../../src/common/units.ts'
 import { packageRoot } from '../../../src/common/version.ts'
+import { makeProgram } from '../../vm/program.ts'
 import { comparisonHeading, withSection } from '../io/page.ts'
 import { buildRevision, resolveCommit } from './revision.ts'
 import { compare, type Round, renderComparison } from './table.ts'
@@ -19,7 +20,8 @@ const usage = `usage: npm run bench -- --against REV [OPTION...]
   --medium M       where the disks are: disk, or tmpfs for /dev/shm (default: disk)
   --rounds N       the number of ratios whose median is taken (default: 3)
   --size SIZE      the size of the filled volume (default: 2GiB, on tmpfs 512MiB)
-  --seconds N      the duration of a fio run, at most 150 (default: 10, and 60 for writes at QD 32)
+  --seconds N      the duration of a fio run, at most 150 (default: 10, and 60 for writes at QD 32);
+                   memory idles three times as long, and restart kills that many processes
   --volumes N      the number of volumes beside which creation is measured (default: 2000)
   --json           print every round as JSON instead of the table
   --doc            also write the table to docs/internals/performance.md`
@@ -60,11 +62,25 @@ function readOptions() {
 
 type Options = ReturnType<typeof readOptions>
 
-async function runRounds(baseline: string, { rounds, rows, sizes }: Options): Promise<Round[]> {
+/** Memory and start times count as packaged, because a checkout may strip types at run time. */
+async function runBuilds(baseline: string, options: Options): Promise<Round[]> {
+  if (!options.rows.some(row => row === 'memory' || row === 'restart'))
+    return runRounds({ baseline, current: packageRoot }, options)
+  const [old, current] = [makeProgram(baseline), makeProgram()]
+  try {
+    return await runRounds({ baseline: old.dir, current: current.dir }, options)
+  } finally {
+    for (const program of [old, current]) program.remove()
+  }
+}
+
+async function runRounds(
+  roots: Record<keyof Round, string>,
+  { rounds, rows, sizes }: Options,
+): Promise<Round[]> {
   // The demo would otherwise use less than the default memory budget.
   process.env[envName('data.memory')] = '512MiB'
   process.env[envName('reconcile.resync_backoff_max')] = '0s'
-  const roots = { baseline, current: packageRoot }
   const results: Round[] = []
   while (results.length < rounds) {
     const round: Round = { baseline: {}, current: {} }
@@ -105,7 +121,7 @@ async function main(options: Options): Promise<void> {
   try {
     buildRevision(options.commit, dir)
     if (options.medium === 'tmpfs') process.env.TMPDIR = '/dev/shm'
-    const rounds = await runRounds(dir, options)
+    const rounds = await runBuilds(dir, options)
     const comparisons = compare(rounds)
     const table = renderComparison(options.commit.slice(0, 8), comparisons)
     const { commit, sizes } = options

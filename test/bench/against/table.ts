@@ -1,5 +1,6 @@
 // Reduces the rounds of a comparison to one row per figure, and renders them as Markdown.
-import { median, type Sample } from './workloads.ts'
+import { median } from './median.ts'
+import type { Sample } from './workloads.ts'
 
 /** The figures of both builds, which were measured one after the other. */
 export interface Round {
@@ -49,6 +50,15 @@ const rows: Record<string, string> = {
   'create.last_cpu_ms': 'creating a volume beside many: ms of CPU',
   'create.growth': 'creating a volume: beside many ÷ empty',
   'create.cpu_growth': 'creating a volume: beside many ÷ empty, CPU time',
+  'memory.resident': 'an idle peer: resident MiB',
+  'memory.private': 'an idle peer: private MiB',
+  'memory.control_resident': 'its control process: resident MiB',
+  'memory.control_private': 'its control process: private MiB',
+  'memory.data_resident': 'its data process: resident MiB',
+  'memory.data_private': 'its data process: private MiB',
+  'restart.ms': 'from `kill -9` of a data process to the first read: ms',
+  'restart.follower_ms': 'the same on a follower: ms',
+  'restart.leader_ms': 'the same on the leader: ms',
   'version.times': '`shoal version` ÷ `node -e 0`',
   'version.cpu_times': '`shoal version` ÷ `node -e 0`, CPU time',
 }

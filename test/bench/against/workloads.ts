@@ -10,6 +10,8 @@ import { isHealthy } from '../../helpers/cluster/health.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { clusterCpuSeconds } from '../io/costs.ts'
 import { measure, type Shape } from '../io/fio-result.ts'
+import { median } from './median.ts'
+import { measureMemory, measureRestart } from './processes.ts'
 
 /** The sizes of a run. */
 export interface Sizes {
@@ -49,6 +51,8 @@ const chunkBytes = 128 * 1024
 
 /** The workloads in the order in which they run. */
 export const workloads = {
+  memory: ({ demo, sizes }: Setup) => measureMemory(demo, 3 * sizes.seconds),
+  restart: ({ demo, sizes }: Setup) => measureRestart(demo, Math.ceil(sizes.seconds / 2)),
   version: measureVersion,
   'read-1': (setup: Setup) => measureIo(setup, 'randread', 1),
   'read-32': (setup: Setup) => measureIo(setup, 'randread', 32),
@@ -79,16 +83,16 @@ export async function runWorkloads(roots: string[], names: Workload[], sizes: Si
     const demo = new DemoCluster(join(root, 'bin/shoal'))
     return { demo, root, sizes, uri: '', sample: {} as Sample }
   })
-  const needsData = names.some(name => name !== 'version' && name !== 'create')
+  const needsData = (name: Workload) => !['memory', 'restart', 'version', 'create'].includes(name)
   // The volumes of the earlier workloads still exist when a restore adds two more.
   const volumesPerDisk = names.includes('restore') && names.length > 1 ? 3.5 : 2.5
   const diskBytes = Math.max(2 ** 29, volumesPerDisk * sizes.volumeBytes)
-  const disks = needsData ? ['--disk-size', `${diskBytes}`, '--fill-disks'] : []
+  const disks = names.some(needsData) ? ['--disk-size', `${diskBytes}`, '--fill-disks'] : []
   try {
     for (const { demo } of sides) await demo.up(...disks)
-    if (needsData)
-      for (const side of sides) side.uri = await createFilled(side.demo, sizes.volumeBytes)
     for (const name of names) {
+      if (needsData(name))
+        for (const side of sides) side.uri ||= await createFilled(side.demo, sizes.volumeBytes)
       for (const side of sides) {
         for (const { demo } of sides) await demo.waitForFold()
         const figures: Sample = await workloads[name](side)
@@ -309,9 +313,4 @@ function timeCommand(command: string, ...args: string[]): { ms: number; ticks: n
   const [before, startMs] = [childTicks(), performance.now()]
   execFileSync(command, args)
   return { ms: performance.now() - startMs, ticks: childTicks() - before }
-}
-
-export function median(values: readonly number[]): number {
-  const sorted = values.toSorted((a, b) => a - b)
-  return (sorted[(sorted.length - 1) >> 1]! + sorted[sorted.length >> 1]!) / 2
 }
