@@ -102,6 +102,8 @@ export interface BackupObject {
   readFile(path: string): Promise<ObjectStatus | Failure>
   /** Creates the file durably and atomically, through the file name `temporary`. */
   writeFile(root: string, key: string, temporary: string): Promise<ObjectStatus | Failure>
+  /** Like `writeFile`, in an existing directory. If the file exists, it stays and the status is 412. */
+  createFile(directory: string, name: string, temporary: string): Promise<ObjectStatus | Failure>
   listDirectory(path: string): Promise<DirectoryEntry[] | Failure>
   /** Succeeds also if there is no such file. It removes the folders of a chain with their last file. */
   removeFile(root: string, key: string): Promise<ObjectStatus | Failure>

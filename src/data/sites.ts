@@ -3,6 +3,7 @@
 import { createHash } from 'node:crypto'
 import {
   type BackupJobRecord,
+  type BackupPlace,
   type ClusterState,
   type MirrorRecord,
   type RestoreJobRecord,
@@ -150,4 +151,11 @@ export function isBackupLate(
 ): boolean {
   const all = schedule ? [schedule, ...named] : named
   return base !== null && all.some(one => hasMissedTwo(nowMs - base.started_ms, one.every_ms))
+}
+
+/** Returns the address of a bucket or a directory, as the operator gives it. */
+export function urlOf(place: BackupPlace): string {
+  return place.type === 'directory'
+    ? `file://${place.path}`
+    : `s3://${place.bucket}/${place.prefix}`.slice(0, -1)
 }

@@ -16,6 +16,24 @@ const Text = Type.String({ minLength: 1, maxLength: 255 })
 const Ranges = Type.Array(Type.Object({ offset: Type.Integer(), length: Type.Integer() }))
 const selector = { target: Name, volume: Name, snapshot: OrNull(Name) }
 
+/** The fields of a request that say how an S3 service is reached. */
+export const bucketFields = {
+  endpoint: OrNull(Text),
+  region: OrNull(Type.String({ pattern: '^[a-z0-9-]{1,63}$' })),
+  ca: OrNull(Certificates),
+  access_key_id: OrNull(Type.String({ pattern: '^[!-~]{1,255}$' })),
+  secret_access_key: OrNull(Text),
+  peer_credentials: Type.Optional(
+    Type.Boolean({
+      description: "use the credentials that each voter's daemon finds, as AWS's tools do",
+    }),
+  ),
+  proxy: Type.Optional(Type.String({ maxLength: 255, description: 'the URL of an HTTP proxy' })),
+  virtual_hosted: Type.Optional(
+    Type.Boolean({ description: 'put the bucket before the host of the endpoint' }),
+  ),
+}
+
 const Tier = Strict({
   period_ms: Interval('the first backup of each such period is kept'),
   count: Type.Integer({ minimum: 1, maximum: 100_000, description: 'the number of periods' }),
@@ -142,24 +160,9 @@ export const backupRoutes = {
           maxLength: 255,
           description: 's3://BUCKET/PREFIX or file:///DIRECTORY',
         }),
-        endpoint: OrNull(Text),
-        region: OrNull(Type.String({ pattern: '^[a-z0-9-]{1,63}$' })),
-        ca: OrNull(Certificates),
-        access_key_id: OrNull(Type.String({ pattern: '^[!-~]{1,255}$' })),
-        secret_access_key: OrNull(Text),
+        ...bucketFields,
         key: OrNull(
           Type.String({ maxLength: 4096, description: 'an age identity, which encrypts' }),
-        ),
-        peer_credentials: Type.Optional(
-          Type.Boolean({
-            description: "use the credentials that each voter's daemon finds, as AWS's tools do",
-          }),
-        ),
-        proxy: Type.Optional(
-          Type.String({ maxLength: 255, description: 'the URL of an HTTP proxy' }),
-        ),
-        virtual_hosted: Type.Optional(
-          Type.Boolean({ description: 'put the bucket before the host of the endpoint' }),
         ),
         lock_ms: Type.Optional(
           Nullable(

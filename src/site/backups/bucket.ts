@@ -1,6 +1,6 @@
 // The storage of a backup target: named objects that are written whole. This module has the interface
 // and the implementation for a directory; `s3.ts` has that for a bucket.
-import { join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import { type Clock, systemClock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { systemRandom } from '../../common/random.ts'
@@ -33,6 +33,12 @@ export interface Bucket {
   readonly locks?: Locks
 }
 
+/** A storage in which only one of several writers can create an object. */
+export interface ExclusiveBucket {
+  /** Stores the object durably, unless its key exists. Returns whether this request has created it. */
+  create(key: string, object: BackupObject, content: ObjectContent): Promise<boolean>
+}
+
 /** The object lock of a bucket. Times are in ms since the Unix epoch. */
 export interface Locks {
   /** Returns until when an object should be locked now. It advances in steps. */
@@ -47,7 +53,7 @@ export interface Locks {
  * A target in a file system. A system call on a file server that hangs cannot be interrupted, so each runs
  * on a thread of its own, which is abandoned if it stalls. No other starts until it has returned.
  */
-export class DirectoryBucket implements Bucket {
+export class DirectoryBucket implements Bucket, ExclusiveBucket {
   readonly #root: string
   readonly #clock: Clock
   /** The number of abandoned operations that have not returned. */
@@ -62,6 +68,16 @@ export class DirectoryBucket implements Bucket {
     const write = () => object.writeFile(this.#root, key, `.${systemRandom.hex(8)}.tmp`)
     const result = await this.#watch(object, write, stallMs + bytes / flushedBytesPerMs)
     if ('code' in result) throw this.#error(`write ${key} in`, result)
+  }
+
+  /** The folder of `key` must exist. */
+  async create(key: string, object: BackupObject): Promise<boolean> {
+    const [folder, temporary] = [join(this.#root, dirname(key)), `.${systemRandom.hex(8)}.tmp`]
+    const result = await this.#watch(object, () =>
+      object.createFile(folder, basename(key), temporary),
+    )
+    if ('code' in result) throw this.#error(`create ${key} in`, result)
+    return result.status === 200
   }
 
   async get(key: string, object: BackupObject): Promise<boolean> {

@@ -6,7 +6,7 @@ import { Backoff } from '../../common/backoff.ts'
 import { sleep } from '../../common/clock.ts'
 import type { BackupPlace } from '../../data/state.ts'
 import { type BackupObject, native, type ObjectContent, type ObjectStatus } from '../../native.ts'
-import type { Bucket, ObjectEntry } from './bucket.ts'
+import type { Bucket, ExclusiveBucket, ObjectEntry } from './bucket.ts'
 import { type Credentials, credentialSource } from './s3-credentials.ts'
 import { replyError, transportError } from './s3-errors.ts'
 import { elements, textOf } from './xml.ts'
@@ -58,7 +58,7 @@ const backoff = new Backoff(200, 5_000)
 const emptySha256 = 'e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855'
 
 /** Owns the connections to one bucket. */
-export class S3Bucket implements Bucket {
+export class S3Bucket implements Bucket, ExclusiveBucket {
   readonly #place: Place
   readonly #credentials: () => Promise<Credentials>
   readonly #connections: object
@@ -81,10 +81,14 @@ export class S3Bucket implements Bucket {
     { sha256 }: ObjectContent,
     more = {},
   ): Promise<void> {
-    // The server verifies both digests, and a bucket with object lock requires the second.
-    const checksum = Buffer.from(sha256, 'hex').toString('base64')
-    const headers = { 'x-amz-content-sha256': sha256, 'x-amz-checksum-sha256': checksum, ...more }
-    await this.call({ method: 'PUT', key, headers }, object)
+    await this.call({ method: 'PUT', key, headers: { ...digestHeaders(sha256), ...more } }, object)
+  }
+
+  /** Some servers ignore the condition, and then always return true. */
+  create(key: string, object: BackupObject, { sha256 }: ObjectContent): Promise<boolean> {
+    const headers = { ...digestHeaders(sha256), 'if-none-match': '*' }
+    const refusals = ['PreconditionFailed', 'ConditionalRequestConflict']
+    return this.call({ method: 'PUT', key, headers }, object, refusals)
   }
 
   get(key: string, object: BackupObject, versionId?: string): Promise<boolean> {
@@ -200,6 +204,12 @@ export class S3Bucket implements Bucket {
     const { bucket } = this.#place
     return replyError(reply, { bucket, url: this.#url, action: `s3:${actionOf(request)}` })
   }
+}
+
+/** The server verifies both digests, and a bucket with object lock requires the second. */
+function digestHeaders(sha256: string): Record<string, string> {
+  const checksum = Buffer.from(sha256, 'hex').toString('base64')
+  return { 'x-amz-content-sha256': sha256, 'x-amz-checksum-sha256': checksum }
 }
 
 function bucketUrl({ endpoint, bucket, region }: Place, isVirtualHosted: boolean): string {

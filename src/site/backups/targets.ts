@@ -8,7 +8,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import { backupJobs, queuedSnapshots } from '../../data/backup-queue.ts'
 import { namedSchedules } from '../../data/named-schedules.ts'
-import { volumeById } from '../../data/sites.ts'
+import { urlOf, volumeById } from '../../data/sites.ts'
 import {
   type BackupPlace,
   type BackupTargetRecord,
@@ -61,6 +61,9 @@ export interface NewTarget {
   /** Makes the target a read-only view of its bucket at this time, in RFC 3339 format. */
   as_of?: string
 }
+
+/** The address of a bucket or a directory, and the means to reach it. */
+export type NewPlace = Omit<NewTarget, 'name' | 'key' | 'replace' | 'lock_ms' | 'as_of'>
 
 /** The content of a record's `sealed`. The key is in hex. */
 interface TargetSecrets {
@@ -304,14 +307,15 @@ function keyOf({ key }: TargetSecrets): Buffer | null {
   return key === null ? null : Buffer.from(key, 'hex')
 }
 
-function parsePlace({ url, endpoint, region, ca }: NewTarget): BackupPlace {
+/** @throws ShoalError `usage`. */
+export function parsePlace({ url, endpoint, region, ca }: NewPlace): BackupPlace {
   const path = /^file:\/\/(\/.*[^/])\/*$/.exec(url)?.[1]
   if (path) return { type: 'directory', path: normalize(path) }
   const [, bucket, prefix] =
     /^s3:\/\/([a-z0-9][a-z0-9.-]{1,62})((?:\/\w[\w.-]*)*)\/?$/.exec(url) ?? []
   if (!bucket) {
     // The URL is not repeated, because it may contain credentials.
-    throw new ShoalError('usage', 'invalid address of a backup target', {
+    throw new ShoalError('usage', 'invalid address of a bucket or a directory', {
       next: 'use s3://BUCKET/PREFIX with a prefix of letters, digits and . _ - /, or file:///DIRECTORY',
     })
   }
@@ -333,9 +337,10 @@ function parsePlace({ url, endpoint, region, ca }: NewTarget): BackupPlace {
   }
 }
 
-function credentialsOf(
+/** Returns what must be sealed, or null for a directory. @throws ShoalError `usage`. */
+export function credentialsOf(
   place: BackupPlace,
-  { access_key_id, secret_access_key, peer_credentials, proxy, virtual_hosted }: NewTarget,
+  { access_key_id, secret_access_key, peer_credentials, proxy, virtual_hosted }: NewPlace,
 ): S3Access | null {
   if (place.type === 'directory') return null
   if (proxy !== undefined && !(/^https?:\/\/[!-~]+$/.test(proxy) && URL.canParse(proxy)))
@@ -354,12 +359,6 @@ function credentialsOf(
   throw new ShoalError('usage', 'an S3 target needs credentials', {
     next: 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass --credentials-file or --peer-credentials',
   })
-}
-
-function urlOf(place: BackupPlace): string {
-  return place.type === 'directory'
-    ? `file://${place.path}`
-    : `s3://${place.bucket}/${place.prefix}`.slice(0, -1)
 }
 
 function endpointOf(place: BackupPlace): string | null {

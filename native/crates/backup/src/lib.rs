@@ -27,7 +27,7 @@ pub use compression::{compressed, decompressed};
 pub use descriptor::Descriptor;
 pub use digest::{Coverage, digest};
 pub use job::{Export, Job};
-pub use object_io::{HttpClient, list_directory, read_file, remove_file, write_file};
+pub use object_io::{HttpClient, create_file, list_directory, read_file, remove_file, write_file};
 pub use part::{PART_BYTES_MAX, Part, pack, unpack};
 pub use raw_image::{RawImage, forward_image, send_image};
 pub use receive::{clear, receive};

@@ -146,3 +146,27 @@ pub fn write_file(
     }
     directories().try_for_each(|directory| File::open(directory)?.sync_all())
 }
+
+/// Creates the file `name` in the existing `directory` durably, unless it exists. Returns whether this call
+/// has created it. The file appears whole, through a hard link to the file `temporary`, which is atomic
+/// also on NFS.
+pub fn create_file(
+    directory: &Path,
+    name: &str,
+    temporary: &str,
+    bytes: &[u8],
+) -> io::Result<bool> {
+    let temporary = directory.join(temporary);
+    let mut file = File::create_new(&temporary)?;
+    let written = file.write_all(bytes).and_then(|()| file.sync_all());
+    drop(file);
+    let linked = written.and_then(|()| fs::hard_link(&temporary, directory.join(name)));
+    _ = fs::remove_file(&temporary);
+    let is_created = match linked {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
+        linked => linked.map(|()| true)?,
+    };
+    // The creator of an existing file may have crashed before this step.
+    File::open(directory)?.sync_all()?;
+    Ok(is_created)
+}

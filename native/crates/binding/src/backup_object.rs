@@ -263,6 +263,24 @@ impl BackupObject {
         self.job.progress().0 as f64
     }
 
+    /// Writes the object to a new file; see [`shoal_backup::create_file`]. The status is 412 if it exists.
+    #[napi]
+    pub async fn create_file(
+        &self,
+        directory: String,
+        name: String,
+        temporary: String,
+    ) -> Result<Either<ObjectStatus, TransferFailure>> {
+        let slot = self.bytes.clone();
+        run(&self.job, move |_| {
+            let is_created =
+                shoal_backup::create_file(Path::new(&directory), &name, &temporary, &lock(&slot))
+                    .map_err(StreamError::Io)?;
+            Ok(if is_created { DONE } else { ObjectStatus { status: 412, text: String::new() } })
+        })
+        .await
+    }
+
     /// Writes the object to a file; see [`shoal_backup::write_file`].
     #[napi]
     pub async fn write_file(

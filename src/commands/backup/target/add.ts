@@ -1,10 +1,10 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../../cli/base-command.ts'
+import { bucketBody, bucketFlags } from '../../../cli/bucket-flags.ts'
 import { formatTargetMode } from '../../../cli/format/sites.ts'
 import { createOnce, ifAbsentFlag, named } from '../../../cli/repeatable.ts'
 import { readFlagFile } from '../../../cli/server-address.ts'
 import { parsePositiveDuration } from '../../../common/duration.ts'
-import { parseCredentials } from '../../../common/s3-credentials.ts'
 
 export default class BackupTargetAdd extends ShoalCommand {
   static override summary = 'Add a bucket or a directory that stores backups'
@@ -30,34 +30,7 @@ export default class BackupTargetAdd extends ShoalCommand {
   }
   static override flags = {
     ...ifAbsentFlag,
-    endpoint: Flags.string({
-      description: 'address of the S3 service (default: Amazon S3)',
-      helpValue: 'URL',
-    }),
-    region: Flags.string({
-      description: 'region of the bucket (default: us-east-1)',
-      helpValue: 'NAME',
-    }),
-    'endpoint-ca-file': Flags.string({
-      description: 'CA certificate of the S3 service (default: the public authorities)',
-      helpValue: 'PATH',
-    }),
-    'virtual-hosted': Flags.boolean({
-      description: 'address the bucket as BUCKET.HOST instead of HOST/BUCKET',
-      default: false,
-    }),
-    proxy: Flags.string({
-      description: "HTTP proxy (default: HTTPS_PROXY in the daemon's environment)",
-      helpValue: 'URL',
-    }),
-    'credentials-file': Flags.string({
-      description: 'file in the format of ~/.aws/credentials, whose profile "default" is used',
-      helpValue: 'PATH',
-    }),
-    'peer-credentials': Flags.boolean({
-      description: "store no credentials; each voter's daemon finds its own, as AWS's tools do",
-      exclusive: ['credentials-file'],
-    }),
+    ...bucketFlags,
     'key-file': Flags.string({
       description: 'encrypt with the identity in this file, which "age-keygen" creates',
       helpValue: 'PATH',
@@ -80,22 +53,13 @@ export default class BackupTargetAdd extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(BackupTargetAdd)
-    const read = (flag: 'endpoint-ca-file' | 'credentials-file' | 'key-file') =>
-      flags[flag] === undefined ? null : readFlagFile(`--${flag}`, flags[flag])
+    const keyFile = flags['key-file']
     const lock = flags['immutable-for']
     const body = {
       ...args,
-      endpoint: flags.endpoint ?? null,
-      region: flags.region ?? null,
-      ca: read('endpoint-ca-file'),
-      ...(args.url.startsWith('s3:') && !flags['peer-credentials']
-        ? parseCredentials(read('credentials-file'), process.env)
-        : { access_key_id: null, secret_access_key: null }),
-      key: read('key-file'),
+      ...bucketBody(args.url, flags),
+      key: keyFile === undefined ? null : readFlagFile('--key-file', keyFile),
       replace: flags.replace,
-      ...(flags['peer-credentials'] && { peer_credentials: true }),
-      ...(flags.proxy !== undefined && { proxy: flags.proxy }),
-      ...(flags['virtual-hosted'] && { virtual_hosted: true }),
       ...(lock !== undefined && { lock_ms: lock === 'none' ? null : parsePositiveDuration(lock) }),
       ...(flags['as-of'] !== undefined && { as_of: flags['as-of'] }),
     }
