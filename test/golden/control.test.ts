@@ -97,6 +97,8 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'iscsi.low_space': { volumes: [5] },
   'volume.stacks': { volume: 5, stacks: [[5], [5, 7]] },
   'disk.pace_scrubs': { interval_ms: null, closed_minutes: 1_080, wait_ms: 60_000 },
+  'cluster.continue_alone': {},
+  'cluster.claimed': { generation: 7, breaker: { type: 'operator' }, winner: 2 },
 }
 
 const headerBytes = 4

@@ -164,6 +164,10 @@ export class PretendData {
     'cluster.recover': () => {
       throw new PretendError('conflict', 'a majority of the voters is reachable')
     },
+    'cluster.continue_alone': () => {
+      throw new PretendError('conflict', 'the cluster has a leader')
+    },
+    'cluster.claimed': () => ({}),
     'cluster.recover_from_disks': () => {
       throw new PretendError('refused', 'none of these disks holds a backup of the cluster state')
     },

@@ -2,7 +2,7 @@
 //! are not stored: a client that reconnects reads the current state instead.
 
 use serde::Serialize;
-use shoal_meta::state::Severity;
+use shoal_meta::state::{Severity, TieBreaker};
 use shoal_types::{DiskId, MapEpoch};
 use ts_rs::TS;
 
@@ -25,6 +25,14 @@ pub enum Event {
     /// The leader changed, or this peer leads and the session of another peer changed its state.
     #[serde(rename = "sessions.changed")]
     SessionsChanged(Empty),
+    /// This peer has lost the other of two voters. The event is repeated until `cluster.claimed`.
+    #[serde(rename = "claim.wanted")]
+    ClaimWanted {
+        /// The generation whose record the control process should create, unless it exists.
+        generation: u64,
+        /// The storage of the record.
+        breaker: TieBreaker,
+    },
     /// A long operation made progress.
     #[serde(rename = "task")]
     Task(TaskProgress),

@@ -67,6 +67,10 @@ methods! {
     /// Makes this peer the only voter of the cluster's next incarnation; the data process then exits
     /// to be restarted. Refused while a majority of the voters is reachable.
     "cluster.recover" => RecoverCluster(RecoverClusterParams) -> RecoveredCluster;
+    /// Makes this peer the only one of two voters, if the operator is the tie-breaker.
+    "cluster.continue_alone" => ContinueAlone(Empty) -> Empty;
+    /// Answers the event `claim.wanted` with the peer that the tie-breaker's record names.
+    "cluster.claimed" => RecordClaim(ClaimedParams) -> Empty;
     /// Restores a cluster from the state backups on its disks.
     "cluster.recover_from_disks" => RestoreCluster(RestoreClusterParams) -> RestoredCluster;
     /// Returns the cluster state as this peer has applied it, or its changes since an earlier reply.

@@ -21,6 +21,18 @@ pub struct HelloParams {
     pub client: String,
 }
 
+/// The parameters of `cluster.claimed`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct ClaimedParams {
+    /// The generation, as in the event.
+    pub generation: u64,
+    /// The tie-breaker, as in the event.
+    pub breaker: shoal_meta::state::TieBreaker,
+    /// The peer that was read from the record.
+    pub winner: shoal_types::PeerId,
+}
+
 /// The parameters of `cluster.init`.
 #[derive(Clone, Debug, Deserialize, TS)]
 #[serde(deny_unknown_fields)]

@@ -108,6 +108,13 @@ fn link_messages() {
     }
 }
 
+#[test]
+fn tie_break_message() {
+    let message = ServiceMessage::OnlyVoter {};
+    check("meta-only-voter-level-2.bin", &message.encode());
+    assert_eq!(ServiceMessage::decode(&message.encode()).unwrap(), message);
+}
+
 fn services() -> Vec<ServiceMessage> {
     use ServiceMessage as M;
     let (id, process, disk) = (Hex([1; 16]), Hex([2; 16]), DiskId(3));

@@ -245,6 +245,11 @@ impl ClusterState {
         self.peers.voters()
     }
 
+    /// Returns the tie-breaker, if one is set.
+    pub fn tie_break(&self) -> Option<&crate::TieBreak> {
+        self.peers.tie_break()
+    }
+
     /// Returns all peers.
     pub fn peers(&self) -> &BTreeMap<PeerId, Peer> {
         &self.peers

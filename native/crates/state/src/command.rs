@@ -1438,6 +1438,20 @@ commands! {
         /// The new end, as a cluster time. An earlier one than the current end changes nothing.
         expires_ms: u64,
     } => cluster.access.renew_api_token(&mut cluster.journal, name, *expires_ms);
+
+    /// Sets or removes the tie-breaker of two voters, and begins a new generation.
+    440 since 2 => SetTieBreaker {
+        /// The tie-breaker, which may be the current one.
+        breaker: Option<crate::TieBreaker>,
+        /// The number of the current generation, or 0 without a tie-breaker, for compare-and-set.
+        expected: u64,
+    } => cluster.peers.set_tie_breaker(&mut cluster.journal, breaker.as_ref(), *expected);
+
+    /// Lets the other of two voters continue alone without a claim. Idempotent.
+    441 since 2 => ConcedeTieBreak {
+        /// The voter that is shutting down.
+        peer: PeerId,
+    } => cluster.peers.concede_tie_break(*peer);
 }
 
 impl Command {

@@ -111,6 +111,7 @@ pub use records::snapshot_work::{
 pub use records::tasks::{
     CancellableTask, PausableTask, ScrubControl, SweepStatus, Sweeps, TaskControls,
 };
+pub use records::tie_break::{TieBreak, TieBreaker};
 pub use records::token::Token;
 pub use records::verification::{DamagedBackup, VerifyJob, VerifySchedule, VerifyStep};
 pub use records::volume::{

@@ -43,6 +43,10 @@ pub struct StateView {
     pub voters: BTreeSet<PeerId>,
     /// The peers that replicate the log in order to become voters.
     pub learners: BTreeSet<PeerId>,
+    /// The tie-breaker, with which a cluster of two peers has two voters.
+    #[serde(default)]
+    #[ts(optional = nullable)]
+    pub tie_break: Option<crate::TieBreak>,
     /// All peers.
     pub peers: Vec<Peer>,
     /// All disks.
@@ -226,6 +230,7 @@ impl ClusterState {
             topology_epoch: self.journal.topology_epoch(),
             voters: self.peers.voters().voters.clone(),
             learners: self.peers.voters().learners.clone(),
+            tie_break: self.peers.tie_break().cloned(),
             peers: self.peers.values().cloned().collect(),
             disks: self.disks.values().map(|disk| DiskView::new(disk, &self.disks)).collect(),
             policies: self

@@ -152,6 +152,9 @@ pub struct LocalStatus {
     pub lost_log: bool,
     /// A peer that continues from a different recovery of the cluster.
     pub rival: Option<RivalPeer>,
+    /// A peer that leads as the only voter, although this one does too.
+    #[ts(optional = nullable)]
+    pub other_only_voter: Option<PeerId>,
     /// Whether the cluster has removed this peer. The state is then the last one that it received.
     pub removed: bool,
     /// Set if this process was refused as a clone of a running peer. It then serves nothing.

@@ -5,6 +5,7 @@
 //! 2. The peer announces that it is leaving. If its disks are being written, they leave the PGs that have
 //!    enough replicas without them, so that other heads continue at once instead of timing out. The
 //!    cluster does not ask the peer to join any PG until its next process announces its return.
+//!    One of two voters then concedes the tie-break, so that the other continues without a claim.
 //! 3. The peer gives up leadership and its lease.
 //! 4. The stores close.
 //!
@@ -37,7 +38,7 @@ pub struct Activity {
 #[allow(clippy::large_enum_variant, reason = "each occurs once")]
 pub enum DepartureStep {
     /// Announces the log positions of the stores, proposes this command, and then calls
-    /// [`Departure::on_leave_answered`].
+    /// [`Departure::on_leave_answered`]. One of two voters takes this step a second time, to concede.
     Leave(Command),
     /// Takes steps 3 and 4, and exits.
     Stop,
@@ -49,6 +50,11 @@ enum Phase {
     ReleasingHeads,
     /// Waiting for the announcement to be committed, and then for it to spread.
     Leaving {
+        until_us: u64,
+        is_answered: bool,
+    },
+    /// The same for the concession.
+    Conceding {
         until_us: u64,
     },
     Stopped,
@@ -109,9 +115,28 @@ impl Departure {
                 // Nothing can be announced, and no further head can be released.
                 _ => self.stop(),
             },
-            Phase::Leaving { until_us } if until_us <= view.now_us => self.stop(),
-            Phase::Leaving { .. } => None,
+            Phase::Leaving { is_answered: true, .. }
+                if let Some(command) = self.concession(view) =>
+            {
+                self.phase = Phase::Conceding { until_us: view.now_us + LEAVE_TIMEOUT_US };
+                Some(DepartureStep::Leave(command))
+            }
+            Phase::Leaving { until_us, .. } | Phase::Conceding { until_us } => {
+                if until_us <= view.now_us { self.stop() } else { None }
+            }
         }
+    }
+
+    /// A concession in its log keeps this peer from starting alone, even if it is never committed
+    /// (`docs/internals/tie-breaker.md`, rule T5). It therefore concedes only to a voter that has just
+    /// committed its departure, and that stays.
+    fn concession(&self, view: PeerView<'_>) -> Option<Command> {
+        let (peer, state) = view.me.zip(view.state)?;
+        let (other, left) = (state.voters().other_of_two(peer)?, &state.maintenance().left);
+        let is_announced = left.get(&peer) == Some(&self.process);
+        let other_stays = !self.is_cluster_wide && !left.contains_key(&other);
+        (state.tie_break().is_some() && is_announced && other_stays)
+            .then_some(Command::ConcedeTieBreak { peer })
     }
 
     /// An eviction spares the next write a wait, but makes the replicas stale even if no write follows. A
@@ -127,7 +152,7 @@ impl Departure {
         if self.is_cluster_wide && has_writers && until_us < self.stop_at_us {
             return None;
         }
-        self.phase = Phase::Leaving { until_us };
+        self.phase = Phase::Leaving { until_us, is_answered: false };
         let is_idle = state.level() >= 2 && !(is_written && has_writers);
         mutant!(IdlePeerEvicted => let is_idle = false);
         Some(DepartureStep::Leave(Command::LeavePeer { peer, process: self.process, is_idle }))
@@ -140,8 +165,11 @@ impl Departure {
 
     /// The proposal of [`DepartureStep::Leave`] has ended, successfully or not.
     pub fn on_leave_answered(&mut self, now_us: u64) {
-        if let Phase::Leaving { until_us } = &mut self.phase {
-            *until_us = now_us + LINGER_US;
+        let until_us = now_us + LINGER_US;
+        match self.phase {
+            Phase::Leaving { .. } => self.phase = Phase::Leaving { until_us, is_answered: true },
+            Phase::Conceding { .. } => self.phase = Phase::Conceding { until_us },
+            Phase::Running | Phase::ReleasingHeads | Phase::Stopped => {}
         }
     }
 

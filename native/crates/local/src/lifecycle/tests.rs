@@ -6,7 +6,9 @@ use shoal_engine::member::{JoinFailure, Recovered};
 use shoal_engine::mutants::{Mutant, enable};
 use shoal_state::fixture::{Cluster, key};
 use shoal_state::hex::{Hex, ProcessNonce, StoreUuid};
-use shoal_state::{Command, InSyncItem, JoinItem, RemovalReason, TakeBasis, Target};
+use shoal_state::{
+    Command, ConfChange, InSyncItem, JoinItem, RemovalReason, TakeBasis, Target, TieBreaker,
+};
 use shoal_types::{DiskId, PeerId, PgId, VolumeId};
 
 use super::*;
@@ -379,6 +381,30 @@ fn a_peer_leaves_after_its_heads_and_returns_with_its_next_process() {
     assert_eq!(next.announce_return(&cluster.state, ME), None, "one proposal at a time");
     next.on_return_answered();
     assert!(next.announce_return(&cluster.state, ME).is_some(), "it did not commit");
+}
+
+#[test]
+fn one_of_two_voters_concedes_only_to_a_voter_that_responds_and_stays() {
+    let concedes = |is_cluster_wide, left: &[u64]| {
+        let (mut cluster, mut departure) = (cluster(), departing(is_cluster_wide));
+        let peer = PeerId(2);
+        for change in [ConfChange::AddLearner { peer }, ConfChange::AddVoter { peer }] {
+            assert!(cluster.state.apply_conf_change(cluster.state.index() + 1, change));
+        }
+        cluster.ok(Command::SetTieBreaker { breaker: Some(TieBreaker::Operator), expected: 0 });
+        assert!(departure.advance(view(&cluster, 0), IDLE).is_some());
+        for peer in left {
+            cluster.ok(Command::LeavePeer { peer: PeerId(*peer), process: PROCESS, is_idle: true });
+        }
+        departure.on_leave_answered(0);
+        let step = departure.advance(view(&cluster, 1), IDLE);
+        assert!(departure.advance(view(&cluster, 2), IDLE).is_none(), "it concedes once");
+        matches!(step, Some(DepartureStep::Leave(Command::ConcedeTieBreak { peer: ME })))
+    };
+    assert!(concedes(false, &[1]));
+    assert!(!concedes(false, &[]), "the departure was not committed");
+    assert!(!concedes(false, &[1, 2]));
+    assert!(!concedes(true, &[1]));
 }
 
 #[test]

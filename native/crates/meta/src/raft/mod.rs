@@ -7,6 +7,7 @@
 //! rebuilt from the durable log; the cluster state is kept outside it.
 
 mod admit;
+mod alone;
 mod conf_change;
 mod config;
 mod election;

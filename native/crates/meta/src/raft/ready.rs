@@ -111,13 +111,20 @@ impl<S: LogStore> RaftNode<S> {
             if index <= machine.state().index() {
                 continue;
             }
+            let generation = |state: &ClusterState| state.tie_break().map(|one| one.generation);
+            let before = generation(machine.state());
             let effect = machine.apply(entry_from_library(&entry));
+            let is_new_generation = generation(machine.state()) != before;
             match effect.map_err(|error| Fatal::UnknownCommand { index, error })? {
                 Effect::Nothing => {}
                 Effect::Membership(change) => self.apply_conf_change(index, change)?,
                 Effect::Command(applied) => {
                     self.has_failed_entry |= applied.failure.is_some();
                     self.effects.applied.push(*applied);
+                    // After a restart, this peer would otherwise have to win the previous one too.
+                    if is_new_generation {
+                        self.persist_commit(index)?;
+                    }
                 }
             }
         }

@@ -111,6 +111,12 @@ pub enum Output {
         /// The peer that owns it.
         peer: PeerId,
     },
+    /// Create the tie-breaker's record of a generation with this peer's ID, unless it exists. Then read it,
+    /// and pass the result to [`super::MetaService::record_claim`]. It is repeated until then.
+    Claim {
+        /// The generation and its tie-breaker.
+        claim: Box<super::Claim<shoal_state::TieBreaker>>,
+    },
     /// A voter requests the authority key. If this peer has it, call
     /// [`super::MetaService::send_key`].
     KeyWanted {

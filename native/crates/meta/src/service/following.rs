@@ -48,6 +48,12 @@ impl Following {
         }
     }
 
+    /// Lets a Raft member without a leader poll at once, because it has probably been removed.
+    pub fn suspect_removal<S: LogStore>(&mut self, cx: &Context<S>) {
+        let overdue_ms = cx.now_ms().saturating_sub(cx.config.follow_hold_ms);
+        self.leaderless_since = self.leaderless_since.map(|since_ms| since_ms.min(overdue_ms));
+    }
+
     /// Returns whether a request is outstanding and has not timed out.
     pub fn is_polling(&self, now_ms: u64) -> bool {
         self.asked.is_some_and(|(_, until)| until > now_ms)

@@ -161,6 +161,9 @@ pub enum ServiceMessage {
     },
     /// Asks for `Links`, because another peer cannot reach the recipient.
     LinksWanted {},
+    /// The sender is the only voter of a cluster with a tie-breaker. The recipient may not know yet that
+    /// it has lost its vote.
+    OnlyVoter {},
 }
 
 /// The reason why a proposal was not appended to the log.
@@ -244,6 +247,7 @@ codec_enum!(ServiceMessage: u8 {
     51 since 2 => Surveyed { index, disks, state },
     60 since 2 => Links { report },
     61 since 2 => LinksWanted {},
+    70 since 2 => OnlyVoter {},
 });
 codec_enum!(ProposeRefused: u8 {
     1 => NotLeader { leader }, 2 => Busy, 3 => TooLarge, 4 => LeaderOnly, 5 => Rejected { outcome },

@@ -55,7 +55,8 @@ use self::recovery::{InventoryWait, Recovery, Survey};
 pub use self::recovery::{RecoveryBase, RivalRecovery};
 pub use self::schedule::TickSchedule;
 use self::schedule::Ticks;
-use self::voters::{ControlWatchdog, KeyRequest, LocalLog, VoterTracker, successor};
+pub use self::voters::NotAlone;
+use self::voters::{ControlWatchdog, KeyRequest, LocalLog, Pair, VoterTracker, successor};
 use crate::follow::Follower;
 use crate::log_store::{LogError, LogStore};
 use crate::raft::{Effects, Fatal, NotProposed, RaftNode, Refused};
@@ -63,6 +64,7 @@ pub use shoal_local::ReportKind;
 use shoal_state::codec::DecodeError;
 use shoal_state::hex::{Hex, ProposalId};
 use shoal_state::{ClusterState, Command, ConfChange};
+pub use shoal_tiebreak::Claim;
 
 /// One peer's metadata service, which persists its Raft log in `S`. After every call, act on
 /// [`Self::take_outputs`].
@@ -94,6 +96,7 @@ pub struct MetaService<S> {
     local_log: LocalLog<S>,
     watchdog: ControlWatchdog,
     key_request: KeyRequest,
+    pair: Pair,
     recovery: Recovery,
     survey: Survey,
     inventory: InventoryWait,
@@ -121,6 +124,7 @@ impl<S: LogStore> MetaService<S> {
             local_log: LocalLog::new(),
             watchdog: ControlWatchdog::default(),
             key_request: KeyRequest::default(),
+            pair: Pair::default(),
             recovery: Recovery::default(),
             survey: Survey::default(),
             inventory: InventoryWait::default(),
@@ -204,6 +208,7 @@ impl<S: LogStore> MetaService<S> {
         self.voter_tracker.tick(&mut self.cx, &self.sessions, &self.clock)?;
         self.watchdog.tick(&mut self.cx, &self.sessions)?;
         self.link_reporter.hand_over_if_excluded(&mut self.cx, &self.sessions)?;
+        self.drive_pair()?;
         self.drive_following();
         self.survey.tick(&mut self.cx);
         self.settle()
@@ -478,7 +483,8 @@ impl<S: LogStore> MetaService<S> {
                 self.watchdog.record_report(from, cx.now_ms())
             }
             M::KeyWanted {} if cx.is_voter(from) => cx.outbox.push(Output::KeyWanted { from }),
-            M::ControlSilent {} | M::KeyWanted {} | M::NewerState { .. } => {}
+            M::OnlyVoter {} if cx.is_member(from) => self.on_only_voter(from),
+            M::ControlSilent {} | M::KeyWanted {} | M::NewerState { .. } | M::OnlyVoter {} => {}
             M::Superseded { incarnation } => self.on_superseded(from, incarnation),
             M::Survey { wants_state } => self.survey.answer(cx, from, wants_state),
             M::Surveyed { index, disks, state } => {

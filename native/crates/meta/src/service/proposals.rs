@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use shoal_state::hex::{ProcessNonce, ProposalId};
 use shoal_state::{Command, Outcome, Proposal, Rejection, TakeBasis};
+use shoal_tiebreak::Generation;
 use shoal_types::{HeadEpoch, PeerId, VolumeId};
 
 use crate::log_store::LogStore;
@@ -281,6 +282,11 @@ impl<S: LogStore> MetaService<S> {
         }
         proposal.time_ms = self.clock.stamp(leader.state, leader.now);
         let node = self.cx.replica.node.as_mut().expect("a leader has a node");
+        let begins_generation = matches!(proposal.command, Command::SetTieBreaker { .. });
+        if begins_generation && !Generation::may_begin(node.is_changing_voters()) {
+            self.refuse(from, id, ProposeRefused::Busy);
+            return Ok(());
+        }
         match node.propose(&proposal)? {
             Ok(()) if matches!(proposal.command, Command::StepTime { .. }) => {
                 self.clock.on_step_proposed(id);

@@ -40,7 +40,7 @@ pub fn wanted_voters(
     let voters = &state.voters().voters;
     let candidates: Vec<Candidate<'_>> =
         state.peers().values().filter_map(|peer| candidate(state, peer, &liveness_of)).collect();
-    let count = count_wanted(&candidates, voters.len());
+    let count = count_wanted(&candidates, voters.len(), state.tie_break().is_some());
     let best = choose(&candidates, count, leader);
     let kept: Vec<&Candidate<'_>> = candidates.iter().filter(|c| c.votes).collect();
     let is_complete = kept.len() == count && kept.len() == voters.len();
@@ -73,9 +73,10 @@ fn candidate<'a>(
 
 /// Returns the target number of voters. A drain does not reduce it, because that would lower fault
 /// tolerance and a drain can take long. A draining peer does not increase it either.
-fn count_wanted(candidates: &[Candidate<'_>], voters: usize) -> usize {
+fn count_wanted(candidates: &[Candidate<'_>], voters: usize, has_tie_breaker: bool) -> usize {
     let remaining = candidates.iter().filter(|c| !c.is_draining).count();
-    odd_count(remaining).max(odd_count(candidates.len().min(voters)))
+    let count = |peers| if peers == 2 && has_tie_breaker { 2 } else { odd_count(peers) };
+    count(remaining).max(count(candidates.len().min(voters)))
 }
 
 /// Rounds down to 1, 3 or 5, because an even number tolerates no more failures than the odd one

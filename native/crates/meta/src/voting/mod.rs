@@ -1,8 +1,9 @@
 //! Decides which peers should vote, and the next membership change towards that set. These are pure
 //! functions of the cluster state and of peer liveness, which the leader's service calls.
 //!
-//! A cluster has one voter with 1–2 peers, three with 3–4, and five with 5 or more. Voters are
-//! spread over failure domains, with as few changes as possible.
+//! A cluster has one voter with 1–2 peers, three with 3–4, and five with 5 or more. With a
+//! tie-breaker, two peers both vote. Voters are spread over failure domains, with as few changes as
+//! possible.
 
 mod choice;
 mod step;

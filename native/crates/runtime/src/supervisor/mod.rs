@@ -358,6 +358,10 @@ impl Supervisor {
             }
             MetaNotice::KeyWanted { from } => self.membership.share_authority_key(from),
             MetaNotice::Key { seed } => self.membership.receive_authority_key(&seed),
+            MetaNotice::ClaimWanted(claim) => {
+                let (generation, breaker) = (claim.generation, claim.breaker);
+                self.context.broadcast(&shoal_control::Event::ClaimWanted { generation, breaker });
+            }
             MetaNotice::Yielded => self.heads.fence_all(&mut self.devices),
             MetaNotice::Removed => self.on_removed(),
             MetaNotice::Duplicate(addresses) => self.on_duplicate(addresses),

@@ -34,6 +34,7 @@ pub mod sharing;
 pub mod sites;
 pub mod snapshot_work;
 pub mod tasks;
+pub mod tie_break;
 pub mod token;
 pub mod verification;
 pub mod volume;

@@ -52,6 +52,12 @@ impl Voters {
         self.voters.len() == 1 && self.voters.contains(&peer)
     }
 
+    /// Returns the other voter, if `peer` is one of exactly two.
+    pub fn other_of_two(&self, peer: PeerId) -> Option<PeerId> {
+        let is_one_of_two = self.voters.len() == 2 && self.voters.contains(&peer);
+        self.voters.iter().copied().find(|voter| is_one_of_two && *voter != peer)
+    }
+
     /// Returns whether `peer` is a voter or a learner.
     pub fn contains(&self, peer: PeerId) -> bool {
         self.voters.contains(&peer) || self.learners.contains(&peer)

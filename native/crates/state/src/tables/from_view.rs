@@ -31,6 +31,7 @@ impl ClusterState {
             peers: Peers {
                 records: index(&view.peers, |peer| (peer.id, peer.clone())),
                 voters: Voters { voters: view.voters, learners: view.learners },
+                tie_break: view.tie_break,
             },
             volumes: index(volumes, |one| (one.volume.id, one.volume.clone())).into(),
             snapshot_groups: index(&view.snapshot_groups, |group| (group.id, group.clone())),

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
+use shoal_tiebreak::Generation;
 use shoal_types::PeerId;
 
 use crate::limits::PEERS_MAX;
 use crate::{
-    ConfChange, Disk, FailureDomain, Invariants, Journal, Kind, MemberState, NewPeer, Peer, Policy,
-    Rejection, Rules, Touched, Volume, Voters, ensure,
+    Applied, ConfChange, Disk, FailureDomain, Invariants, Journal, Kind, MemberState, NewPeer,
+    Outcome, Peer, Policy, Rejection, Rules, Severity, TieBreak, TieBreaker, Touched, Volume,
+    Voters, ensure,
 };
 
 /// All peers by ID, and the Raft membership. Readers use it as a map.
@@ -16,6 +18,7 @@ use crate::{
 pub struct Peers {
     pub(super) records: BTreeMap<PeerId, Peer>,
     pub(super) voters: Voters,
+    pub(super) tie_break: Option<TieBreak>,
 }
 
 impl Deref for Peers {
@@ -30,7 +33,7 @@ impl Peers {
     /// Returns the peers of a new cluster, whose founder is its only voter.
     pub(crate) fn founded_by(founder: Peer) -> Self {
         let voters = Voters { voters: [founder.id].into(), learners: BTreeSet::new() };
-        Self { records: [(founder.id, founder)].into(), voters }
+        Self { records: [(founder.id, founder)].into(), voters, tie_break: None }
     }
 
     pub(crate) fn voters(&self) -> &Voters {
@@ -43,7 +46,48 @@ impl Peers {
 
     pub(crate) fn change_voters(&mut self, change: ConfChange) {
         assert!(self.voters.allows(change), "the caller has checked the change");
+        let count = self.voters.voters.len();
         self.voters.change(change);
+        if self.voters.voters.len() != count {
+            self.close_generation();
+        }
+    }
+
+    pub(crate) fn tie_break(&self) -> Option<&TieBreak> {
+        self.tie_break.as_ref()
+    }
+
+    fn close_generation(&mut self) {
+        if let Some(tie_break) = &mut self.tie_break {
+            tie_break.generation.on_voters_changed(&self.voters.voters);
+        }
+    }
+
+    pub(crate) fn set_tie_breaker(
+        &mut self,
+        journal: &mut Journal,
+        breaker: Option<&TieBreaker>,
+        expected: u64,
+    ) -> Outcome {
+        breaker.map_or(Ok(()), TieBreaker::check)?;
+        let current = self.tie_break().map_or(0, |old| old.generation.number);
+        if current != expected {
+            return Err(Rejection::Stale { what: Kind::Cluster, expected, current });
+        }
+        if self.tie_break().map(|old| &old.breaker) != breaker {
+            let message = format!("the tie-breaker was {}", breaker.map_or("removed", |_| "set"));
+            journal.push_event(Severity::Info, "tie_breaker_changed", message, "cluster".into());
+        }
+        let generation = Generation::begin(journal.index(), &self.voters.voters);
+        self.tie_break = breaker.map(|breaker| TieBreak { breaker: breaker.clone(), generation });
+        Ok(Applied::Done)
+    }
+
+    pub(crate) fn concede_tie_break(&mut self, peer: PeerId) -> Outcome {
+        if let Some(tie_break) = &mut self.tie_break {
+            tie_break.generation.concede(peer, &self.voters.voters);
+        }
+        Ok(Applied::Done)
     }
 
     /// Leaves the state without voters, until a recovery calls [`Self::make_only_voter`].
@@ -54,6 +98,7 @@ impl Peers {
     /// A client that is the last peer with a state has to vote, so it becomes an ordinary peer.
     pub(crate) fn make_only_voter(&mut self, survivor: PeerId) {
         self.voters = Voters { voters: [survivor].into(), learners: BTreeSet::new() };
+        self.close_generation();
         self.records.get_mut(&survivor).expect("the survivor is a member").client = false;
     }
 
@@ -155,6 +200,8 @@ impl Peers {
         let Voters { voters, learners } = &self.voters;
         ensure(!voters.is_empty(), "a cluster has a voter")?;
         ensure(voters.union(learners).all(|id| self.contains_key(id)), "a voter is a peer")?;
+        let is_open = self.tie_break().is_some_and(|one| one.generation.is_open);
+        ensure(!is_open || voters.len() == 2, "an open generation has two voters")?;
         let keys: BTreeSet<_> = self.values().map(|peer| peer.public_key).collect();
         ensure(keys.len() == self.len(), "no two peers have the same key")
     }

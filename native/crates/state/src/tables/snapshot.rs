@@ -114,4 +114,5 @@ layout! {
     restored; placement.auto_grow; placement.deferred_min_in_sync;
     leases; losses; history; integrity; tasks;
     documents, since 2;
+    peers.tie_break, since 2;
 }

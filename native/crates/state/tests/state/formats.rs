@@ -41,6 +41,7 @@ pub fn every_command() -> Vec<Command> {
         adoption_commands(),
         exclusion_commands(),
         upkeep_commands(),
+        tie_break_commands(),
     ]
     .concat()
 }
@@ -560,6 +561,15 @@ fn upkeep_commands() -> Vec<Command> {
     vec![
         Command::ShrinkVolume { volume: VolumeId(5), size_bytes: 1 << 30, generation: 4 },
         Command::RenewApiToken { name: "ci".into(), expires_ms: 1_800_000_000_000 },
+    ]
+}
+
+fn tie_break_commands() -> Vec<Command> {
+    let place = BackupPlace::Directory { path: "/mnt/nas".into() };
+    let breaker = Some(TieBreaker::Storage { id: Hex([4; 8]), place, sealed: "s".into() });
+    vec![
+        Command::SetTieBreaker { breaker, expected: 5 },
+        Command::ConcedeTieBreak { peer: PeerId(6) },
     ]
 }
 

@@ -87,7 +87,11 @@ impl<S: LogStore> MetaService<S> {
             *peer != self.cx.config.peer && !self.sessions.is_held(*peer, self.cx.now_ms())
         };
         let absent: Vec<PeerId> = state.peers().keys().copied().filter(is_absent).collect();
+        let has_tie_breaker = state.tie_break().is_some();
         for peer in absent {
+            if has_tie_breaker && self.cx.is_sole_voter() {
+                self.cx.send(peer, ServiceMessage::OnlyVoter {});
+            }
             self.cx.send(peer, ServiceMessage::Superseded { incarnation });
         }
     }

@@ -50,7 +50,8 @@ impl Survey {
         self.found.iter().chain(cx.state()).max_by_key(|state| state.index())
     }
 
-    fn newest_index<S: LogStore>(&self, cx: &Context<S>) -> u64 {
+    /// Returns the index of the newest committed state that this peer knows of, or 0.
+    pub fn newest_index<S: LogStore>(&self, cx: &Context<S>) -> u64 {
         self.newest(cx).map_or(0, ClusterState::index)
     }
 

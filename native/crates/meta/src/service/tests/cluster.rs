@@ -62,6 +62,11 @@ pub struct TestCluster {
     pub compact_entries: Option<u64>,
     /// Off by default, so that tests choose the voters.
     pub manages_voters: bool,
+    /// The tie-breaker's record of each generation.
+    pub winners: BTreeMap<u64, u64>,
+    /// Peers whose claims do not reach the tie-breaker, and peers that receive no answer from it.
+    pub claims_lost: Vec<u64>,
+    pub answers_lost: Vec<u64>,
 }
 
 impl TestCluster {
@@ -100,6 +105,9 @@ impl TestCluster {
             levels: BTreeMap::new(),
             compact_entries: None,
             manages_voters: false,
+            winners: BTreeMap::new(),
+            claims_lost: vec![],
+            answers_lost: vec![],
         };
         level::act_as(level);
         let genesis = Genesis { time_ms: cluster.now().wall_ms, ..fixture::genesis() };
@@ -300,6 +308,7 @@ impl TestCluster {
                     self.probes.push(disk);
                     self.unanswered.push((id, disk, peer.0));
                 }
+                Output::Claim { claim } => self.claim(id, *claim),
                 Output::KeyWanted { from } => {
                     let (now, seed) = (self.now(), Hex([id as u8; 32]));
                     self.services.get_mut(&id).unwrap().send_key(from, seed, now).unwrap();
@@ -317,6 +326,17 @@ impl TestCluster {
                     assert!(state.index() >= index && state.map_epoch() >= map_epoch);
                 }
             }
+        }
+    }
+
+    fn claim(&mut self, id: u64, claim: Claim<shoal_state::TieBreaker>) {
+        if self.claims_lost.contains(&id) {
+            return;
+        }
+        let winner = *self.winners.entry(claim.generation).or_insert(id);
+        if !self.answers_lost.contains(&id) {
+            let now = self.now_of(id);
+            self.services.get_mut(&id).unwrap().record_claim(claim, PeerId(winner), now);
         }
     }
 

@@ -13,5 +13,6 @@ mod levels;
 mod log_faults;
 mod log_gossip;
 mod mixed_versions;
+mod pair;
 mod recovery;
 mod voters;

@@ -123,6 +123,12 @@ impl<S: LogStore> LocalLog<S> {
         end.is_some_and(|end| end < kept)
     }
 
+    /// Records the incarnation and the last index of the log with which one of two voters has continued
+    /// alone. That log had every committed entry, unless it was rolled back.
+    pub fn record_end_as_sole_voter(&mut self, end: (u64, u64)) {
+        self.sole_voter_end = Some(end);
+    }
+
     /// Closes a log that was rolled back while this peer was the only voter.
     pub fn abandon(&mut self, cx: &mut Context<S>) {
         self.close(cx);

@@ -1,10 +1,11 @@
 //! Manages the Raft membership. The leader tracks which peers are absent and carries out the steps
 //! that [`crate::voting`] chooses. The submodules handle the other duties of a voter: its log, the
-//! authority key, and yielding leadership.
+//! authority key, yielding leadership, and continuing without the other of two voters.
 
 mod authority;
 mod control_watchdog;
 mod local_log;
+mod pair;
 
 use std::collections::BTreeMap;
 
@@ -21,6 +22,7 @@ use crate::voting::{Liveness, Reliability, Step, next_step, wanted_voters};
 pub use self::authority::KeyRequest;
 pub use self::control_watchdog::ControlWatchdog;
 pub use self::local_log::LocalLog;
+pub use self::pair::{NotAlone, Pair};
 
 /// The interval between checks of the membership.
 const CHECK_INTERVAL_MS: u64 = 500;

@@ -13,6 +13,7 @@ mod peer_queries;
 mod secrets;
 mod state;
 mod status;
+mod tie_break;
 
 use shoal_control::{
     ControlError, Empty, ErrorCode, PROTOCOL_VERSION, Request, Responder, params, reply,
@@ -52,6 +53,8 @@ impl Supervisor {
             Request::JoinCluster(params, to) => membership.join(params, to),
             Request::LeaveCluster(_, to) => to.answer(self.leave_cluster()),
             Request::RecoverCluster(params, to) => quorum_loss::start(context, &params, to),
+            Request::ContinueAlone(_, to) => tie_break::continue_alone(context, to),
+            Request::RecordClaim(claim, to) => to.answer(Ok(tie_break::record(context, claim))),
             Request::RestoreCluster(params, to) => from_disks::start(context, params, to),
             Request::GetState(params, to) => self.state_queries.get(params, to, &mut self.startup),
             Request::ReadBarrier(_, to) => read_barrier(context, to),
@@ -102,9 +105,7 @@ impl Supervisor {
             Request::GetMetrics(_, to) => to.answer(Ok(metrics(&reporter))),
             Request::GetCounters(_, to) => to.answer(Ok(reporter.io_counters())),
             Request::ListSlow(params, to) => to.answer(Ok(context.slow_log.slowest(params.limit))),
-            Request::Shutdown(params, to) => {
-                self.shutdown.begin(&params, to, heads, devices, disks)
-            }
+            Request::Shutdown(how, to) => self.shutdown.begin(&how, to, heads, devices, disks),
         }
     }
 

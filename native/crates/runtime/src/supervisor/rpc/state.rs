@@ -133,10 +133,10 @@ impl SentStates {
 fn tag_of(state: &ClusterState, status: &reply::LocalStatus) -> String {
     let (cluster, incarnation, index) = (state.cluster_id(), state.incarnation(), state.index());
     let reply::LocalStatus { leader, is_leader, reachable, log_fault, lost_log, .. } = status;
-    let reply::LocalStatus { rival, removed, duplicate, .. } = status;
+    let reply::LocalStatus { rival, removed, duplicate, other_only_voter, .. } = status;
     format!(
         "{cluster}.{incarnation}.{index}.{leader:?}.{is_leader}.{reachable}.{log_fault:?}.\
-         {lost_log}.{rival:?}.{removed}.{duplicate:?}"
+         {lost_log}.{rival:?}.{removed}.{duplicate:?}.{other_only_voter:?}"
     )
 }
 
@@ -152,6 +152,7 @@ fn local_status(context: &Context) -> reply::LocalStatus {
         log_fault: shared.log_fault(),
         lost_log: shared.lost_log(),
         rival: rival.map(|one| reply::RivalPeer { peer: one.peer, yields: one.has_stepped_down }),
+        other_only_voter: shared.other_only_voter(),
         removed: context.is_removed(),
         duplicate: shared.duplicate().map(|both| reply::DuplicatePeer {
             running: both.running.to_string(),

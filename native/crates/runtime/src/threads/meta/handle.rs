@@ -178,6 +178,11 @@ impl MetaShared {
         self.with(Service::rival).flatten()
     }
 
+    /// Returns a peer that leads as the only voter although this one does too.
+    pub fn other_only_voter(&self) -> Option<PeerId> {
+        self.with(|service| service.other_only_voter(now())).flatten()
+    }
+
     /// Returns the deltas that this peer has to publish as the leader.
     pub fn take_deltas(&self) -> Vec<LogDelta> {
         self.update(|slot| std::iter::from_fn(|| slot.as_deref_mut()?.take_delta()).collect())

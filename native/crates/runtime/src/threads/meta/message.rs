@@ -5,8 +5,8 @@ use std::sync::mpsc::SyncSender;
 
 use shoal_meta::hex::{Hex, ProposalId};
 use shoal_meta::log_delta::DeltaVerdict;
-use shoal_meta::service::ReportKind;
-use shoal_meta::state::{ClusterState, Command};
+use shoal_meta::service::{Claim, NotAlone, ReportKind};
+use shoal_meta::state::{ClusterState, Command, TieBreaker};
 use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
 use shoal_wire::hello::{Duplicate, Purpose};
 
@@ -60,6 +60,10 @@ pub enum MetaMessage {
     RequestKey,
     /// Sends the authority key to a voter that requested it.
     SendKey { to: PeerId, seed: Hex<32> },
+    /// The control process has read the tie-breaker's record of a claim.
+    Claimed { claim: Box<Claim<TieBreaker>>, winner: PeerId },
+    /// The operator makes this peer the only one of two voters.
+    ContinueAlone { done: Done<Result<(), NotAlone>> },
     /// The control process has made a request, which shows that it is alive.
     ControlAlive,
     /// Releases the session lease and ends the thread.
@@ -85,6 +89,8 @@ pub enum MetaNotice {
         /// The seed of the secret key.
         seed: Hex<32>,
     },
+    /// This peer has lost the other of two voters, and the control process should perform this claim.
+    ClaimWanted(Box<Claim<TieBreaker>>),
     /// This peer yielded to another recovery of the cluster, so its heads must stop.
     Yielded,
     /// Another peer reported that the cluster has removed this peer.

@@ -12,7 +12,7 @@ use shoal_meta::log_delta::DeltaVerdict;
 use shoal_meta::log_store::{DirLog, FsDir, LogError, LogStore};
 use shoal_meta::raft::{self, Fatal};
 use shoal_meta::service::{
-    LinkReport, MetaService, Now, Output, ServiceConfig, ServiceInit, TickSchedule,
+    LinkReport, MetaService, NotAlone, Now, Output, ServiceConfig, ServiceInit, TickSchedule,
 };
 use shoal_meta::state::{Branch, ClusterState, Command, Severity};
 use shoal_types::{DiskId, PeerId};
@@ -298,6 +298,11 @@ impl MetaThread {
             MetaMessage::SendKey { to, seed } => {
                 self.drive(|service| service.send_key(to, seed, now()));
             }
+            MetaMessage::Claimed { claim, winner } => self.drive(|service| {
+                service.record_claim(*claim, winner, now());
+                Ok(())
+            }),
+            MetaMessage::ContinueAlone { done } => self.continue_alone(done),
             MetaMessage::ControlAlive => self.drive(|service| {
                 service.record_control_activity(now());
                 Ok(())
@@ -311,6 +316,15 @@ impl MetaThread {
             service.record_disk_state(disk, state);
             Ok(())
         });
+    }
+
+    fn continue_alone(&mut self, done: Done<Result<(), NotAlone>>) {
+        let mut result = None;
+        self.drive(|service| {
+            result = Some(service.continue_alone(now())?);
+            Ok(())
+        });
+        done(result.ok_or_else(|| self.shared.absence_error()));
     }
 
     fn on_removed(&mut self) {
@@ -577,6 +591,7 @@ impl MetaThread {
             }
             Output::StateChanged { .. } => (self.start.notify)(MetaNotice::StateChanged),
             Output::Probe { disk, peer } => self.probe(disk, peer),
+            Output::Claim { claim } => (self.start.notify)(MetaNotice::ClaimWanted(claim)),
             Output::KeyWanted { from } => (self.start.notify)(MetaNotice::KeyWanted { from }),
             Output::Key { seed } => (self.start.notify)(MetaNotice::Key { seed }),
             Output::SteppedDown => (self.start.notify)(MetaNotice::Yielded),

@@ -231,6 +231,7 @@ impl Metadata {
             }
             Output::Probe { disk, .. } => probe(peer, disk, cx),
             Output::Blamed { .. } => cx.counts.blamed += 1,
+            Output::Claim { .. } => unreachable!("no simulated cluster has a tie-breaker"),
             Output::SteppedDown => unreachable!("the caller fences the heads"),
             // Key lookups admit peers, and every simulated peer is already admitted.
             Output::CommandFailed { failure } => panic!("{}", failure.message()),

@@ -10,6 +10,20 @@ use crate::{
     JobStatus, Journal, Kind, Outcome, Rejection, Sites, Volumes, check_name, check_text,
 };
 
+impl BackupPlace {
+    /// Checks the lengths of the texts, and of the credentials that belong to the place.
+    pub(crate) fn check(&self, what: Kind, sealed: &String) -> Result<(), Rejection> {
+        let (texts, ca) = match self {
+            Self::Directory { path } => (vec![path], None),
+            Self::S3 { bucket, prefix, endpoint, region, ca } => {
+                (endpoint.iter().chain([bucket, prefix, region]).collect(), ca.as_ref())
+            }
+        };
+        texts.into_iter().try_for_each(|text| check_text(what, text))?;
+        check_long_texts(what, ca, sealed)
+    }
+}
+
 impl BackupSchedule {
     fn is_valid(&self) -> bool {
         let tiers = self.tiers.as_deref().unwrap_or_default();
@@ -84,14 +98,7 @@ impl BackupJob {
 impl Sites {
     pub(crate) fn set_backup_target(&mut self, target: &BackupTarget) -> Outcome {
         check_name(Kind::Target, &target.name)?;
-        let (texts, ca) = match &target.place {
-            BackupPlace::Directory { path } => (vec![path], None),
-            BackupPlace::S3 { bucket, prefix, endpoint, region, ca } => {
-                (endpoint.iter().chain([bucket, prefix, region]).collect(), ca.as_ref())
-            }
-        };
-        texts.into_iter().try_for_each(|text| check_text(Kind::Target, text))?;
-        check_long_texts(Kind::Target, ca, &target.sealed)?;
+        target.place.check(Kind::Target, &target.sealed)?;
         let targets = &mut self.targets;
         if let Some(known) = targets.iter_mut().find(|one| one.name == target.name) {
             known.clone_from(target);

@@ -1,0 +1,295 @@
+//! Two voters with a tie-breaker. The crate `shoal-tiebreak` explores the rules, and these tests check that
+//! the service follows them with real logs, leases and restarts.
+
+use shoal_engine::mutants::{self, Mutant};
+use shoal_state::hex::Hex;
+use shoal_state::{BackupPlace, Command, RemovalReason, Severity, Target, TieBreaker, fixture};
+use shoal_types::{DiskId, PeerId};
+
+use super::cluster::{Service, TestCluster};
+use crate::log_store::MemDir;
+use crate::service::NotAlone;
+
+fn storage() -> TieBreaker {
+    let place = BackupPlace::Directory { path: "/mnt/nas".into() };
+    TieBreaker::Storage { id: Hex([1; 8]), place, sealed: String::new() }
+}
+
+fn event(message: &str) -> Command {
+    let (code, subject) = ("test".into(), "cluster".into());
+    Command::RecordEvent { severity: Severity::Info, code, message: message.into(), subject }
+}
+
+impl TestCluster {
+    /// Returns two voters in an open generation.
+    fn pair(seed: u64, breaker: TieBreaker, leader: u64) -> Self {
+        let mut cluster = Self::new(seed, 2);
+        cluster.manages_voters = true;
+        cluster.restart(1);
+        cluster.restart(2);
+        cluster.ok(1, Command::SetTieBreaker { breaker: Some(breaker), expected: 0 });
+        cluster.await_pair();
+        let now = cluster.now();
+        cluster.services.get_mut(&1).unwrap().transfer_leadership(PeerId(leader), now).unwrap();
+        cluster.run_ms(5_000);
+        assert_eq!(cluster.leader(), Some(leader));
+        cluster
+    }
+
+    fn restart(&mut self, id: u64) {
+        self.stop(id);
+        self.start(id);
+    }
+
+    fn restore_links(&mut self) {
+        self.isolated.clear();
+        self.claims_lost.clear();
+        self.answers_lost.clear();
+    }
+
+    fn await_pair(&mut self) {
+        self.run_until("an open generation without a record", |cluster| {
+            let is_ready = |service: &Service| {
+                let state = service.node().and_then(|node| node.state());
+                let generation = state.and_then(|state| Some(state.tie_break()?.generation));
+                generation.is_some_and(|it| it.is_open && !cluster.winners.contains_key(&it.number))
+            };
+            cluster.services.values().all(is_ready)
+        });
+        self.compare();
+    }
+
+    fn is_alone(&self, id: u64) -> bool {
+        self.services.get(&id).is_some_and(Service::is_leader)
+            && self.state(id).voters().is_only(PeerId(id))
+    }
+
+    fn await_alone(&mut self, id: u64) -> u64 {
+        let began_ms = self.now_ms;
+        self.run_until("a sole voter", |cluster| cluster.is_alone(id));
+        self.now_ms - began_ms
+    }
+
+    fn has_event(&self, id: u64, message: &str) -> bool {
+        self.state(id).events().iter().any(|event| event.message == message)
+    }
+
+    fn continue_alone(&mut self, id: u64) -> Result<(), NotAlone> {
+        let now = self.now();
+        self.services.get_mut(&id).unwrap().continue_alone(now).unwrap()
+    }
+}
+
+#[test]
+fn either_voter_continues_with_every_change_and_the_other_returns() {
+    for (leader, victim) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
+        let (mut cluster, survivor) = (TestCluster::pair(1, storage(), leader), 3 - victim);
+        cluster.ok(victim, event("last"));
+        cluster.stop(victim);
+        assert!(cluster.await_alone(survivor) <= 3_500);
+        assert!(cluster.has_event(survivor, "last"));
+        cluster.restart(survivor);
+        cluster.ok(survivor, event("alone"));
+        cluster.start(victim);
+        cluster.await_pair();
+        cluster.stop(survivor);
+        cluster.await_alone(victim);
+        assert!(cluster.has_event(victim, "alone"));
+    }
+}
+
+#[test]
+fn a_stale_voter_does_not_continue() {
+    let mut cluster = TestCluster::pair(2, storage(), 1);
+    cluster.stop(2);
+    cluster.await_alone(1);
+    cluster.stop(1);
+    cluster.start(2);
+    cluster.run_ms(20_000);
+    assert_eq!(cluster.leader(), None);
+    assert_eq!(cluster.continue_alone(2), Err(NotAlone::StorageDecides));
+}
+
+#[test]
+fn a_voter_whose_disk_is_ahead_of_its_log_does_not_continue() {
+    let mut cluster = TestCluster::pair(9, storage(), 1);
+    cluster.isolated = vec![2];
+    cluster.claims_lost = vec![2];
+    cluster.await_alone(1);
+    // Peer 2 now looks like a voter that was restored to a generation which it had won.
+    let newer = cluster.state(1).clone();
+    cluster.services.get_mut(&2).unwrap().record_disk_state(DiskId(2), Some(&newer));
+    cluster.winners.values_mut().for_each(|winner| *winner = 2);
+    cluster.claims_lost.clear();
+    cluster.run_ms(20_000);
+    assert!(!cluster.is_alone(2));
+}
+
+#[test]
+fn after_both_have_stopped_either_starts_alone() {
+    for first in [1, 2] {
+        let mut cluster = TestCluster::pair(10, storage(), 1);
+        let process = Hex([0; 16]);
+        cluster.ok(1, Command::LeavePeer { peer: PeerId(first), process, is_idle: true });
+        cluster.compare();
+        cluster.stop(first);
+        cluster.run_ms(3_500);
+        cluster.stop(3 - first);
+        cluster.start(first);
+        cluster.await_alone(first);
+    }
+}
+
+/// The cluster's own checker fails if the loser still reads under its lease when the winner has the head.
+fn take_head_from_loser() {
+    let mut cluster = TestCluster::pair(3, storage(), 1);
+    for id in [1, 2] {
+        cluster.lease_ms.insert(id, 20_000);
+        cluster.restart(id);
+    }
+    cluster.run_ms(25_000);
+    let generation = cluster.attach(1, None);
+    cluster.take(1, generation).unwrap();
+    cluster.isolated = vec![1];
+    cluster.claims_lost = vec![1];
+    cluster.await_alone(2);
+    let generation = cluster.attach(2, Some(generation));
+    while cluster.take(2, generation).is_err() {
+        cluster.run_ms(500);
+    }
+    cluster.run_ms(100);
+}
+
+#[test]
+fn the_winner_waits_out_the_lease_of_the_loser() {
+    take_head_from_loser();
+}
+
+#[test]
+#[should_panic(expected = "serves reads")]
+fn a_winner_that_does_not_wait_is_detected() {
+    mutants::enable(Some(Mutant::OlderLeasesForgotten));
+    take_head_from_loser();
+}
+
+#[test]
+fn a_claim_without_an_answer_does_not_block_the_other_voter_later() {
+    let mut cluster = TestCluster::pair(4, storage(), 1);
+    cluster.isolated = vec![1];
+    cluster.answers_lost = vec![1];
+    cluster.claims_lost = vec![2];
+    cluster.run_ms(10_000);
+    assert_eq!((cluster.leader(), cluster.winners.len()), (None, 1));
+    cluster.isolated = vec![];
+    cluster.claims_lost = vec![];
+    cluster.await_pair();
+    cluster.stop(1);
+    cluster.await_alone(2);
+}
+
+#[test]
+fn the_voter_with_the_current_replicas_wins() {
+    for (leader, behind) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
+        let mut cluster = TestCluster::pair(5, storage(), leader);
+        let (policy, min_in_sync) = (fixture::POLICY, Some(1));
+        cluster.ok(1, Command::SetPolicy { policy, name: None, min_in_sync, reads: None });
+        let (target, reason) = (Target::Disk(DiskId(behind)), RemovalReason::Ordered);
+        cluster.ok(1, Command::PgRemove { target, reason, only: None });
+        cluster.compare();
+        cluster.isolated = vec![1];
+        cluster.await_alone(3 - behind);
+    }
+}
+
+#[test]
+fn a_voter_that_shuts_down_hands_over_without_the_operator() {
+    for leader in [1, 2] {
+        let mut cluster = TestCluster::pair(6, TieBreaker::Operator, leader);
+        let peer = PeerId(1);
+        cluster.ok(1, Command::LeavePeer { peer, process: Hex([0; 16]), is_idle: true });
+        cluster.ok(1, Command::ConcedeTieBreak { peer });
+        assert!(cluster.await_alone(2) < 500);
+        cluster.stop(1);
+        cluster.stop(2);
+        cluster.start(1);
+        cluster.run_ms(10_000);
+        assert_eq!(cluster.continue_alone(1), Err(NotAlone::NotEligible));
+    }
+}
+
+#[test]
+fn the_operator_decides_and_a_second_decision_is_reported() {
+    assert_eq!(TestCluster::new(7, 2).continue_alone(2), Err(NotAlone::NoTieBreaker));
+    let mut cluster = TestCluster::pair(7, TieBreaker::Operator, 1);
+    assert_eq!(cluster.continue_alone(2), Err(NotAlone::HasLeader));
+    cluster.ok(1, event("last"));
+    cluster.isolated = vec![1];
+    cluster.run_ms(20_000);
+    assert_eq!(cluster.leader(), None);
+    assert_eq!(cluster.continue_alone(2), Ok(()));
+    cluster.await_alone(2);
+    assert!(cluster.has_event(2, "last"));
+    cluster.isolated.clear();
+    cluster.await_pair();
+
+    cluster.isolated = vec![1];
+    cluster.run_ms(5_000);
+    assert_eq!([1, 2].map(|id| cluster.continue_alone(id)), [Ok(()), Ok(())]);
+    cluster.isolated.clear();
+    cluster.run_ms(10_000);
+    let others = [1, 2].map(|id| cluster.services[&id].other_only_voter(cluster.now()));
+    assert_eq!(others, [Some(PeerId(2)), Some(PeerId(1))]);
+}
+
+#[test]
+fn a_third_peer_ends_the_tie_breaks_and_without_a_tie_breaker_one_votes() {
+    let mut cluster = TestCluster::pair(8, storage(), 1);
+    let expected = cluster.state(1).tie_break().unwrap().generation.number;
+    cluster.ok(1, Command::SetTieBreaker { breaker: None, expected });
+    cluster.await_alone(1);
+    cluster.ok(1, Command::SetTieBreaker { breaker: Some(storage()), expected: 0 });
+    cluster.await_pair();
+    cluster.ok(1, Command::AddPeer { peer: fixture::new_peer(3) });
+    cluster.dirs.insert(3, MemDir::new());
+    cluster.start(3);
+    cluster.run_until("three voters", |cluster| cluster.state(1).voters().voters.len() == 3);
+    cluster.isolated = vec![1, 2];
+    cluster.run_ms(20_000);
+    assert_eq!((cluster.leader(), cluster.winners.len()), (None, 0));
+}
+
+#[test]
+fn random_faults_lose_no_change() {
+    for seed in fixture::seeds(6) {
+        let mut cluster = TestCluster::pair(seed, storage(), 1);
+        cluster.delay_ms = 120;
+        cluster.loss = 3;
+        let mut proposals = Vec::new();
+        for round in 0..40 {
+            let id = 1 + cluster.random.below(2);
+            match cluster.random.below(8) {
+                0 => cluster.restart(id),
+                1 | 2 => cluster.isolated = vec![id],
+                3 => cluster.claims_lost = vec![id],
+                4 => cluster.answers_lost = vec![id],
+                _ => cluster.restore_links(),
+            }
+            for id in [1, 2] {
+                let message = format!("{round} on {id}");
+                proposals.push((cluster.propose(id, event(&message)), message));
+            }
+            let pause_ms = cluster.random.below(6_000);
+            cluster.run_ms(pause_ms);
+            assert!(!(cluster.is_alone(1) && cluster.is_alone(2)), "seed {seed}");
+        }
+        cluster.restore_links();
+        cluster.loss = 0;
+        cluster.run_ms(15_000);
+        cluster.compare();
+        assert!(!cluster.winners.is_empty(), "seed {seed} has no claim");
+        for (id, message) in proposals {
+            let is_done = cluster.proposed.get(&id).is_some_and(Result::is_ok);
+            assert!(!is_done || cluster.has_event(1, &message), "seed {seed} lost {message}");
+        }
+    }
+}

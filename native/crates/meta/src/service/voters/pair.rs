@@ -1,0 +1,234 @@
+//! Lets one of two voters continue without the other, if the cluster has a tie-breaker
+//! (`docs/internals/tie-breaker.md`). The crate `shoal-tiebreak` decides. This module reads the log for it,
+//! passes its claims to the runtime, and begins the generations.
+
+use shoal_state::{
+    ClusterState, Command, ConfChange, PgTable, Proposal, Severity, TieBreak, TieBreaker,
+};
+use shoal_tiebreak::{Claim, Claimant, Unapplied, Urgency, Verdict, required_claims};
+use shoal_types::{DiskId, PeerId};
+
+use crate::log_store::{LogEntry, LogStore, Payload};
+use crate::raft::Fatal;
+use crate::service::context::Context;
+use crate::service::proposals::Pending;
+use crate::service::{MetaService, Now, Output};
+
+/// The interval between two proposals of a new generation.
+const BEGIN_INTERVAL_MS: u64 = 1_000;
+/// How long another peer's announcement that it is the only voter counts. It repeats it every second.
+const ANNOUNCEMENT_TTL_MS: u64 = 5_000;
+
+/// The reason why the operator cannot make this peer the only voter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NotAlone {
+    /// The cluster has no tie-breaker.
+    NoTieBreaker,
+    /// This peer is in contact with a leader.
+    HasLeader,
+    /// The tie-breaker is a storage, which could choose the other voter at any time.
+    StorageDecides,
+    /// This peer is not one of two voters, or may lack committed entries.
+    NotEligible,
+}
+
+/// This peer's state as one of two voters.
+#[derive(Debug, Default)]
+pub struct Pair {
+    claimant: Claimant<TieBreaker>,
+    next_begin_ms: u64,
+    /// The last peer that announced that it is the only voter, and when.
+    announced: Option<(PeerId, u64)>,
+}
+
+impl Pair {
+    fn announcer(&self, now_ms: u64) -> Option<PeerId> {
+        let (peer, at_ms) = self.announced?;
+        (now_ms < at_ms + ANNOUNCEMENT_TTL_MS).then_some(peer)
+    }
+
+    /// Returns the command that begins a new generation, if one is needed and due. A peer that has shut down
+    /// keeps its concession.
+    fn next_generation<S: LogStore>(&mut self, cx: &Context<S>) -> Option<Command> {
+        let state = cx.replica.logged_state()?;
+        let TieBreak { breaker, generation } = state.tie_break()?;
+        let is_needed = if generation.is_open {
+            self.claimant.may_have_claimed(generation.number)
+        } else {
+            cx.is_leader()
+        };
+        let has_left = |voter| state.maintenance().left.contains_key(voter);
+        let is_complete = !state.voters().voters.iter().any(has_left);
+        if !is_needed || !is_complete || cx.now_ms() < self.next_begin_ms {
+            return None;
+        }
+        self.next_begin_ms = cx.now_ms() + BEGIN_INTERVAL_MS;
+        Some(Command::SetTieBreaker { breaker: Some(breaker.clone()), expected: generation.number })
+    }
+}
+
+impl<S: LogStore> MetaService<S> {
+    /// Delivers the result of an [`Output::Claim`]: the peer that the tie-breaker's record names.
+    pub fn record_claim(&mut self, claim: Claim<TieBreaker>, winner: PeerId, now: Now) {
+        self.cx.set_time(now);
+        if claim.breaker != TieBreaker::Operator {
+            self.pair.claimant.record(claim, winner == self.cx.config.peer);
+        }
+    }
+
+    /// Makes this peer the only voter, on the operator's assurance that the other one has not done the
+    /// same and will not. The inner error means that nothing has changed.
+    pub fn continue_alone(&mut self, now: Now) -> Result<Result<(), NotAlone>, Fatal> {
+        self.cx.set_time(now);
+        if self.state().and_then(ClusterState::tie_break).is_none() {
+            return Ok(Err(NotAlone::NoTieBreaker));
+        }
+        if self.cx.contacted_leader().is_some() || self.pair.announcer(now.boot_ms).is_some() {
+            return Ok(Err(NotAlone::HasLeader));
+        }
+        let Some((other, claims)) = claims_of(&self.cx, self.survey.newest_index(&self.cx)) else {
+            return Ok(Err(NotAlone::NotEligible));
+        };
+        if claims.iter().any(|claim| claim.breaker != TieBreaker::Operator) {
+            return Ok(Err(NotAlone::StorageDecides));
+        }
+        self.become_only_voter(other).map(Ok)
+    }
+
+    /// Returns a peer that leads as the only voter although this one does too. That happens if the
+    /// operator has let both continue alone.
+    pub fn other_only_voter(&self, now: Now) -> Option<PeerId> {
+        let leads_alone = self.is_leader() && self.cx.is_sole_voter();
+        if leads_alone { self.pair.announcer(now.boot_ms) } else { None }
+    }
+
+    /// Handles another peer's announcement that it is the only voter.
+    pub(in crate::service) fn on_only_voter(&mut self, from: PeerId) {
+        self.pair.announced = Some((from, self.cx.now_ms()));
+        self.following.suspect_removal(&self.cx);
+    }
+
+    pub(in crate::service) fn drive_pair(&mut self) -> Result<(), Fatal> {
+        let (own, now_ms) = (self.peer(), self.cx.now_ms());
+        let Some(node) = &self.cx.replica.node else { return Ok(()) };
+        let Some(state) = node.state() else { return Ok(()) };
+        let Some(&TieBreak { generation, .. }) = state.tie_break() else { return Ok(()) };
+        let has_leader = node.leader().is_some();
+        self.pair.claimant.observe(has_leader, now_ms);
+        self.pair.claimant.forget_before(generation.number);
+        let Some(other) = state.voters().other_of_two(own) else { return Ok(()) };
+        let left = &state.maintenance().left;
+        let is_stopping = left.get(&own) == Some(&self.cx.config.process);
+        let is_handed_over = generation.holder == Some(own) && left.contains_key(&other);
+        if !is_stopping
+            && (is_handed_over || self.pair.claimant.is_due(|| urgency(state, own, other), now_ms))
+        {
+            return self.claim();
+        }
+        if !has_leader {
+            return Ok(());
+        }
+        self.pair.announced = None;
+        let Some(command) = self.pair.next_generation(&self.cx) else { return Ok(()) };
+        let id = self.cx.outbox.fresh_id();
+        self.add_pending(id, Pending::Command(command))
+    }
+
+    /// Requests the next claim, or continues alone if all are won.
+    fn claim(&mut self) -> Result<(), Fatal> {
+        let Some((other, claims)) = claims_of(&self.cx, self.survey.newest_index(&self.cx)) else {
+            return Ok(());
+        };
+        match self.pair.claimant.verdict(&claims) {
+            Verdict::Proceed => return self.become_only_voter(other),
+            Verdict::Ask(claim) if claim.breaker != TieBreaker::Operator => {
+                if self.pair.claimant.try_ask(claim, self.cx.now_ms()) {
+                    self.cx.outbox.push(Output::Claim { claim: Box::new(claim.clone()) });
+                }
+            }
+            Verdict::Ask(_) | Verdict::Lost => {}
+        }
+        Ok(())
+    }
+
+    fn become_only_voter(&mut self, other: PeerId) -> Result<(), Fatal> {
+        let node = self.cx.replica.node.as_mut().expect("a voter has a node");
+        let state = node.state().expect("a voter has a state");
+        let (incarnation, event) = (state.incarnation(), event_about(state, node.peer(), other));
+        let index = match node.remove_other_voter(other) {
+            Err(Fatal::Log(error)) => {
+                self.local_log.on_node_error(&mut self.cx, error)?;
+                return self.report_log_fault();
+            }
+            removed => removed?,
+        };
+        self.local_log.record_end_as_sole_voter((incarnation.into(), index - 1));
+        self.cx.leader_hint = None;
+        self.settle()?;
+        let Some(event) = event else { return Ok(()) };
+        let id = self.cx.outbox.fresh_id();
+        self.add_pending(id, Pending::Command(event))
+    }
+}
+
+/// Returns the other voter and the claims that this peer must win, or `None` if it must not continue alone.
+/// `committed` is the index of the newest state that it has found anywhere, including its disks.
+fn claims_of<S: LogStore>(
+    cx: &Context<S>,
+    committed: u64,
+) -> Option<(PeerId, Vec<Claim<TieBreaker>>)> {
+    let (own, node) = (cx.config.peer, cx.replica.node.as_ref()?);
+    let state = node.state()?;
+    let TieBreak { breaker, generation } = state.tie_break()?.clone();
+    // A peer that has lost may follow the winner, while its log still ends before that.
+    let newest = cx.state()?.tie_break()?.generation;
+    if !newest.is_open && newest.holder != Some(own) {
+        return None;
+    }
+    // A log that was restored from a backup names an old generation, which this peer may have won.
+    let entries = node.unapplied();
+    if state.index() + (entries.len() as u64) < committed {
+        return None;
+    }
+    let mut unapplied = Vec::new();
+    for LogEntry { index, payload, .. } in entries {
+        unapplied.extend(match payload {
+            Payload::Conf { change: ConfChange::AddVoter { .. } } => Some(Unapplied::AddVoter),
+            Payload::Conf { change: ConfChange::Remove { peer } } => Some(Unapplied::Remove(peer)),
+            Payload::Conf { change: ConfChange::AddLearner { .. } } | Payload::Empty => None,
+            Payload::Proposal { bytes } => match Proposal::decode(&bytes.0).ok()?.command {
+                Command::SetTieBreaker { breaker: Some(breaker), .. } => {
+                    Some(Unapplied::Begin(Claim { generation: index, breaker }))
+                }
+                Command::ConcedeTieBreak { peer } => Some(Unapplied::Concede(peer)),
+                _ => None,
+            },
+        });
+    }
+    let claims = required_claims(own, &state.voters().voters, (generation, breaker), unapplied)?;
+    Some((state.voters().other_of_two(own)?, claims))
+}
+
+fn urgency(state: &ClusterState, own: PeerId, other: PeerId) -> Urgency {
+    let has_replica = |peer, in_sync: &[DiskId]| {
+        in_sync.iter().any(|disk| state.disks().get(disk).is_some_and(|disk| disk.peer == peer))
+    };
+    let mut pgs = state.tables().values().flat_map(PgTable::records);
+    let is_behind = pgs.any(|pg| has_replica(other, &pg.in_sync) && !has_replica(own, &pg.in_sync));
+    if is_behind || state.maintenance().left.contains_key(&other) {
+        Urgency::Low
+    } else {
+        Urgency::Normal
+    }
+}
+
+/// A clean shutdown has an event of its own.
+fn event_about(state: &ClusterState, own: PeerId, other: PeerId) -> Option<Command> {
+    let name = |peer| &state.peers()[&peer].name;
+    (!state.maintenance().left.contains_key(&other)).then(|| Command::RecordEvent {
+        severity: Severity::Warn,
+        code: "continued_alone".into(),
+        message: format!("{} continues without the voter {}", name(own), name(other)),
+        subject: format!("peer {}", own.0),
+    })
+}

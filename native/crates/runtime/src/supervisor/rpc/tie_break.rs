@@ -1,0 +1,37 @@
+//! Serves the requests with which one of two voters continues alone (docs/internals/tie-breaker.md).
+
+use shoal_control::{ControlError, Empty, ErrorCode, Responder, params};
+use shoal_meta::service::{Claim, NotAlone};
+
+use crate::supervisor::Context;
+use crate::supervisor::errors::meta_error;
+use crate::threads::meta::MetaMessage;
+
+/// Handles `cluster.claimed`.
+pub(super) fn record(context: &Context, request: params::ClaimedParams) -> Empty {
+    let params::ClaimedParams { generation, breaker, winner } = request;
+    let claim = Box::new(Claim { generation, breaker });
+    context.meta.send(MetaMessage::Claimed { claim, winner });
+    Empty {}
+}
+
+/// Handles `cluster.continue_alone`.
+pub(super) fn continue_alone(context: &Context, responder: Responder<Empty>) {
+    let done = Box::new(move |result| {
+        responder.answer(match result {
+            Ok(Ok(())) => Ok(Empty {}),
+            Ok(Err(refusal)) => Err(ControlError::new(ErrorCode::Conflict, describe(refusal))),
+            Err(error) => Err(meta_error(&error)),
+        });
+    });
+    context.meta.send(MetaMessage::ContinueAlone { done });
+}
+
+fn describe(refusal: NotAlone) -> &'static str {
+    match refusal {
+        NotAlone::NoTieBreaker => "the cluster has no tie-breaker",
+        NotAlone::HasLeader => "the cluster has a leader",
+        NotAlone::StorageDecides => "the tie-breaker decides which voter continues",
+        NotAlone::NotEligible => "this peer is not one of two voters that both have every change",
+    }
+}
