@@ -44,7 +44,8 @@ const sections: Record<string, Block[]> = {
   VOTERS: [
     `The list of peers, disks, policies and volumes is the cluster state, which the voters replicate
     with Raft. One voter is the leader. Shoal selects one voter in a cluster of one or two peers,
-    three with three or four peers, and five with five or more. A witness is a peer that votes but
+    three with three or four peers, and five with five or more. With a tie-breaker, two peers both
+    vote (shoal cluster tie-breaker). A witness is a peer that votes but
     stores no data. A client is a peer that only uses volumes: it stores no data and never votes.`,
     `Every change of the cluster state needs a majority of the voters, and so does continuing without
     a failed replica. A cluster therefore needs three peers to survive the loss of any one.`,

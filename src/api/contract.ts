@@ -34,6 +34,7 @@ import { snapshotRoutes } from './routes/snapshots.ts'
 import { statsRoutes } from './routes/stats.ts'
 import { statusRoutes } from './routes/status.ts'
 import { taskRoutes } from './routes/tasks.ts'
+import { tieBreakerRoutes } from './routes/tie-breaker.ts'
 import { timeRoutes } from './routes/time.ts'
 import { transferRoutes } from './routes/transfers.ts'
 import { trendRoutes } from './routes/trends.ts'
@@ -75,6 +76,7 @@ export const routes = {
   ...taskRoutes,
   ...timeRoutes,
   ...networkRoutes,
+  ...tieBreakerRoutes,
   ...accessRoutes,
   ...signInRoutes,
   ...historyRoutes,

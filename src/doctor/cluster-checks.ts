@@ -12,6 +12,7 @@ import { shareHost } from '../data/services.ts'
 import { type ClusterState, type PolicyRecord, peerName, width } from '../data/state.ts'
 import type { FailedLink } from './attempts.ts'
 import { type Check, finding, ok } from './check.ts'
+import { tieBreakerChecks } from './tie-breaker-checks.ts'
 
 /** The inputs of the cluster checks. */
 export interface ClusterFacts {
@@ -45,6 +46,7 @@ export function clusterChecks(facts: ClusterFacts): Check[] {
     checkClientAddresses(facts),
     checkLinks(facts),
     checkMtu(facts),
+    ...tieBreakerChecks(facts.state),
   ]
   return [...checks, ...facts.state.policies.flatMap(policy => policyChecks(policy, facts))]
 }

@@ -1,5 +1,6 @@
 // Assembles the services and the jobs that copy volumes to a second site: mirrors to another cluster,
-// and backups to object storage. The named schedules are here too, because they start backups.
+// and backups to object storage. The named schedules are here too, because they start backups,
+// and so is the tie-breaker, which uses the same kinds of storage.
 import type { Log } from '../common/log.ts'
 import type { Loops } from '../common/loop.ts'
 import type { CallerWatch } from '../common/roles.ts'
@@ -30,6 +31,7 @@ import { Remotes } from './mirrors/remotes.ts'
 import { Sender } from './mirrors/sender.ts'
 import { NamedSchedules } from './schedules/named-schedules.ts'
 import { ScheduleRunner } from './schedules/runner.ts'
+import { TieBreaker } from './tie-breaker/tie-breaker.ts'
 
 /** The services of a second site. The constructor performs no I/O. */
 export class SiteServices {
@@ -41,6 +43,7 @@ export class SiteServices {
   readonly backups: Backups
   readonly verifier: Verifier
   readonly schedules: NamedSchedules
+  readonly tieBreaker: TieBreaker
   readonly #context: SiteContext
   readonly #runner: JobRunner
   readonly #scheduleRunner: ScheduleRunner
@@ -56,6 +59,7 @@ export class SiteServices {
     this.verifier = new Verifier(context, this.targets, tests)
     this.backups = new Backups(context, this.targets, this.verifier, tests)
     this.schedules = new NamedSchedules(context.cluster)
+    this.tieBreaker = new TieBreaker(context)
     this.#scheduleRunner = new ScheduleRunner(context)
     const planners = [
       new Sender(context, this.remotes),
@@ -111,12 +115,14 @@ export class SiteServices {
   start(log: Log, loops: Loops): void {
     this.#runner.start(log, loops)
     this.#scheduleRunner.start(loops)
+    this.tieBreaker.start(loops)
   }
 
   /** Call it after every change of the cluster state. */
   wake(): void {
     this.#runner.wake()
     this.#scheduleRunner.wake()
+    this.tieBreaker.wake()
     // Without a data process, the streams have lost their exports anyway.
     this.receiver.interruptObsolete().catch(() => undefined)
   }
@@ -124,6 +130,7 @@ export class SiteServices {
   stop(): void {
     this.#runner.stop()
     this.#scheduleRunner.stop()
+    this.tieBreaker.stop()
     this.channels.stop()
   }
 }

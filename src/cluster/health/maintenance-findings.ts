@@ -33,7 +33,7 @@ export function withMaintenance(
   const isExplained = ({ health, code }: Finding) =>
     isOnlyCause &&
     health === 'warn' &&
-    consequences.has(code) &&
+    (consequences.has(code) || (code === 'single_voter' && Boolean(state.tie_break))) &&
     (code !== 'service_degraded' || !hasServerError(state))
   const next = `none: it follows from the maintenance of ${peers.map(one => one.name).join(', ')}`
   return [

@@ -20,6 +20,7 @@ import {
   peerName,
   width,
 } from '../../data/state.ts'
+import type { ClaimOutcome } from '../../data/tie-break.ts'
 import { capacityView, type DiskCapacity, type PolicyCapacity } from '../capacity/capacity-view.ts'
 import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
 import { maxReplicasWithout } from '../planning/placement-input.ts'
@@ -91,6 +92,7 @@ import {
   withRecycleBinAdvice,
 } from './space-findings.ts'
 import { pausedTaskFindings, resumeRebuildAdvice } from './task-findings.ts'
+import { claimFindings } from './tie-break-findings.ts'
 import { unrepairedBlockFindings } from './unrepaired-blocks.ts'
 import { voterFindings } from './voter-findings.ts'
 
@@ -155,6 +157,8 @@ export interface StatusInput extends Sightings {
   addresses?: readonly Address[]
   /** Findings about the local peer that do not derive from the cluster state. */
   ownFindings?: readonly Finding[]
+  /** The outcome of this peer's latest claim at the tie-breaker. */
+  claim?: ClaimOutcome | undefined
   loopFailures?: LoopFailures
   pathFaults?: PathFaults
   tasks: readonly TaskProgress[]
@@ -234,6 +238,7 @@ export function clusterStatus(reported: StatusInput): StatusView {
   const consensus = voterFindings(current, input.self, input, input.addresses)
   const others = [
     ...(input.ownFindings ?? []),
+    ...claimFindings(state, input.self, input.claim),
     ...reachabilityFindings(current, input),
     ...loopFindings(state, input.loopFailures ?? new Map(), input.presenceOf),
     ...commandFindings(state, input.time?.time_ms ?? state.time_ms),

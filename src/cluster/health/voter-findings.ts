@@ -6,6 +6,7 @@ import { type ClusterState, hasMissingDisks, peerName } from '../../data/state.t
 import { canVote, describeFaultTolerance, votersView, votersWanted } from '../membership/voters.ts'
 import { type Liveness, reachAdvice } from './liveness.ts'
 import type { Finding } from './status.ts'
+import { pairAdvice, tieBreakFindings } from './tie-break-findings.ts'
 
 /**
  * Returns the consensus findings as seen from the local peer `self`. `addresses` are its current
@@ -26,7 +27,8 @@ export function voterFindings(
     ...doubleRecoveryFindings(state),
     // After an address change the other peers are still running. Suggesting a recovery would create
     // a second cluster.
-    ...(moved.length > 0 ? moved : leaderFindings(state, liveness)),
+    ...(moved.length > 0 ? moved : leaderFindings(state, self, liveness)),
+    ...tieBreakFindings(state),
     ...logFindings(state),
     ...lostLogFindings(state),
     ...singleVoterFindings(state),
@@ -110,7 +112,7 @@ const onlyLogLost: Finding = {
   next: 'start all other peers, then run here: shoal cluster recover',
 }
 
-function leaderFindings(state: ClusterState, liveness: Liveness): Finding[] {
+function leaderFindings(state: ClusterState, self: number | null, liveness: Liveness): Finding[] {
   const { presenceOf, isRunning, elsewhere } = liveness
   if (elsewhere) return [unreachableLeaderFinding(state, elsewhere.leader, elsewhere.voter)]
   const names = votersView(state, presenceOf).down
@@ -119,6 +121,8 @@ function leaderFindings(state: ClusterState, liveness: Liveness): Finding[] {
   if (!state.reachable) {
     const areAllRunning = state.voters.every(isRunning)
     const start = down.length > 0 ? reachAdvice(down, isRunning) : 'start the voters'
+    const otherwise =
+      pairAdvice(state, self) ?? 'if they are permanently lost: shoal cluster recover --help'
     return [
       {
         health: 'error',
@@ -126,7 +130,7 @@ function leaderFindings(state: ClusterState, liveness: Liveness): Finding[] {
         message: describeFaultTolerance(state, presenceOf),
         next: areAllRunning
           ? 'all voters are running; if they elect no leader within seconds, check their network: shoal peer links'
-          : `${start}; if they are permanently lost: shoal cluster recover --help`,
+          : `${start}; ${otherwise}`,
       },
     ]
   }
@@ -207,7 +211,7 @@ function restoreVoteAdvice(name: string): string {
   )
 }
 
-/** Points out a single voter. With two peers this is unavoidable, so the health stays `ok`. */
+/** Points out a single voter. With two peers and no tie-breaker this is expected, so the health stays `ok`. */
 function singleVoterFindings(state: ClusterState): Finding[] {
   const eligible = state.peers.filter(peer => canVote(state, peer))
   const hasOthers = state.peers.filter(peer => peer.state !== 'out').length > 1
@@ -225,12 +229,17 @@ function singleVoterFindings(state: ClusterState): Finding[] {
     ]
   }
   if (eligible.length > 2) return []
+  if (state.tie_break && eligible.length === 2) {
+    const other = eligible.find(peer => !state.voters.includes(peer.id))?.name ?? 'the other peer'
+    const next = `${other} becomes a voter within seconds of being up; do not stop this voter before`
+    return [{ health: 'warn', code: 'single_voter', message: describeFaultTolerance(state), next }]
+  }
   return [
     {
       health: 'ok',
       code: 'single_voter',
       message: describeFaultTolerance(state),
-      next: 'add another peer, with disks or as a witness: shoal cluster join --witness',
+      next: 'add another peer, with disks or as a witness (shoal cluster join --witness), or a tie-breaker: shoal cluster tie-breaker --help',
     },
   ]
 }

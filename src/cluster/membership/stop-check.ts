@@ -72,6 +72,8 @@ function quorumReasons(state: ClusterState, peer: PeerRecord, seen: Observations
   if (!state.voters.includes(peer.id)) return []
   const left = state.voters.filter(id => id !== peer.id && isUp(state, id, seen))
   if (left.length > state.voters.length / 2) return []
+  // One of two voters hands over to the other when it stops.
+  if (left.length === 1 && state.tie_break?.generation.is_open) return []
   const names = left.map(id => peerName(state, id)).join(', ') || 'none'
   return [
     `the quorum would be lost (remaining voters: ${names}): no changes are possible until it returns`,

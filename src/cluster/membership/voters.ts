@@ -1,6 +1,13 @@
 // Describes the voters and the failures that the quorum tolerates. These are pure functions of the
 // cluster state, used by `shoal cluster show` and by the health findings.
 import { type ClusterState, type PeerRecord, peerName } from '../../data/state.ts'
+import {
+  canEitherContinue,
+  isPair,
+  storageOf,
+  tieBreakerName,
+  unableVoters,
+} from '../../data/tie-break.ts'
 import { isIoBlocked } from '../health/blocked-io.ts'
 import type { PresenceOf } from '../views.ts'
 
@@ -20,7 +27,7 @@ export function votersView(state: ClusterState, presenceOf = noPresence): Voters
   const isSilent = (id: number) => ['down', 'suspect'].includes(presenceOf(id) ?? '')
   const isDown = (id: number) => !isUp(state, id) || (!state.reachable && isSilent(id))
   const down = state.voters.filter(isDown)
-  const majority = Math.floor(state.voters.length / 2) + 1
+  const majority = canEitherContinue(state) ? 1 : Math.floor(state.voters.length / 2) + 1
   const spare = state.reachable ? state.voters.length - down.length - majority : 0
   return {
     voters: state.voters.map(id => peerName(state, id)),
@@ -42,6 +49,7 @@ export function describeFaultTolerance(state: ClusterState, presenceOf = noPrese
     return `${describeLostQuorum(names, down)}: no changes are possible; I/O ${io}`
   }
   if (voters.length === 1) return `${names} is the only voter: ${describeSingleVoter(state)}`
+  if (isPair(state)) return describePair(state, names)
   const others = voters.filter(name => !down.includes(name)).join(', ')
   if (down.length === 0 && mayFail === 1) return `any one of the voters ${names} can fail`
   if (down.length === 0) return `any ${mayFail} of the voters ${names} can fail at the same time`
@@ -52,6 +60,44 @@ export function describeFaultTolerance(state: ClusterState, presenceOf = noPrese
     `${downText}: if one more of ${others} fails, no changes are possible until it returns, and ` +
     'volumes with a replica on it are blocked'
   )
+}
+
+function describePair(state: ClusterState, names: string): string {
+  if (canEitherContinue(state))
+    return `either of the voters ${names} can fail: the tie-breaker lets the other continue`
+  if (!state.tie_break!.generation.is_open)
+    return `the voters ${names} are preparing the tie-breaker`
+  if (!storageOf(state))
+    return `if one of the voters ${names} fails, the other waits for shoal cluster continue-alone`
+  const unable = unableVoters(state).map(({ name, error }) =>
+    error === null
+      ? `${name} has not checked the tie-breaker yet`
+      : `${name} cannot use the tie-breaker (${error})`,
+  )
+  return `${unable.join(', and ')}: such a voter does not continue if the other fails`
+}
+
+/** Describes the tie-breaker for `shoal cluster tie-breaker`. */
+export function tieBreakerView(state: ClusterState) {
+  const place = storageOf(state)?.place
+  return {
+    url: tieBreakerName(state),
+    endpoint: place?.type === 's3' ? place.endpoint : null,
+    state: tieBreakerState(state),
+    voters: state.voters.map(id => peerName(state, id)),
+    safety: describeFaultTolerance(state),
+  }
+}
+
+function tieBreakerState(state: ClusterState): 'ready' | 'pending' | 'failed' | 'unused' {
+  const up = state.peers.filter(peer => canVote(state, peer) && peer.state !== 'down')
+  // Without a tie-breaker, one of two voters is about to lose its vote.
+  if (!state.tie_break) return state.voters.length === 2 ? 'pending' : 'unused'
+  if (state.voters.length > 2) return 'unused'
+  if (!isPair(state)) return up.length === 2 ? 'pending' : 'unused'
+  const unable = unableVoters(state)
+  if (unable.some(one => one.error !== null)) return 'failed'
+  return state.tie_break.generation.is_open && unable.length === 0 ? 'ready' : 'pending'
 }
 
 function describeLostQuorum(names: string, down: string[]): string {
@@ -65,6 +111,7 @@ function describeSingleVoter(state: ClusterState): string {
     'a replica on it are blocked'
   if (state.peers.filter(peer => canVote(state, peer)).length >= 3)
     return `${risk}; two more peers become voters automatically once they are up`
+  if (state.tie_break) return `${risk}; a second peer becomes a voter automatically once it is up`
   return `${risk}; another peer or a witness (shoal cluster join --witness) removes this risk`
 }
 

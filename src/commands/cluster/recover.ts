@@ -25,7 +25,8 @@ interface RestoreFlags {
 export default class ClusterRecover extends ShoalCommand {
   static override summary = 'Recover the cluster after permanently losing its voters'
   static override description =
-    'Use this command only if a majority of voters will never return. Start all surviving ' +
+    'Use this command only if a majority of voters will never return, and shoal status does not ' +
+    'offer shoal cluster continue-alone. Start all surviving ' +
     'peers, and run it on exactly one of them. The cluster continues as a new incarnation from ' +
     'the newest state that any present peer or disk has, with this peer as its only voter. The ' +
     'other surviving peers follow automatically.\n\n' +

@@ -131,14 +131,15 @@ export function buildServices(init: ServicesInit): Services {
   const access = accessServices(init)
   const placement = new PlacementService(cluster, spaces, self.peerName)
   const diskHealth = healthMonitor(init, placement)
-  const status = () =>
-    readStatus(cluster, peer, movement, backoffs, localFacts(init, access.remote, diskHealth))
+  const facts = () => localFacts(init, access.remote, diskHealth, transfer.sites)
+  const status = () => readStatus(cluster, peer, movement, backoffs, facts())
   const seen = () => readObservations(cluster, peer)
   const presenceOf: PresenceOf = id => peer.presenceOf(id)
   const versions = () => ({ control: version, data: peer.dataVersion, protocol: protocolMax })
   const capacity = new Capacity(cluster, { spaces, seen, usage })
   const volumes = new Volumes(cluster, seen, presenceOf, usage)
   const { snapshots, ...space } = spaceServices(init, capacity)
+  const transfer = transferServices(init, { volumes, snapshots, capacity, history: access.history })
   const tasks = () => allTasks(cluster, peer, movement)
   const scrubs = async () => runningScrubs(peer, await cluster.data.request('disk.list', {}))
   return {
@@ -159,7 +160,7 @@ export function buildServices(init: ServicesInit): Services {
     ...space,
     clones: new Clones(cluster, { snapshots, random: systemRandom, presenceOf }),
     schedules: new Schedules(cluster),
-    ...transferServices(init, { volumes, snapshots, capacity, history: access.history }),
+    ...transfer,
     scrubs: new Scrubs(cluster, scrubs),
     bench: new Bench(cluster, selfId, () => openConnection(paths.dataSocket, clock)),
     ...attachmentServices(init, access.forwarder),
@@ -360,7 +361,12 @@ function accessServices({ cluster, config, paths, self, peer, clock, loops }: Se
   }
 }
 
-function localFacts(init: ServicesInit, remote: RemoteApi, health: DiskHealthMonitor) {
+function localFacts(
+  init: ServicesInit,
+  remote: RemoteApi,
+  health: DiskHealthMonitor,
+  sites: SiteServices,
+) {
   const { config, paths, peer, loops } = init
   const loopFailures = new Map([...peer.remoteLoopFailures(), [peer.peerId, loops.failures()]])
   const ownFindings = [
@@ -369,7 +375,13 @@ function localFacts(init: ServicesInit, remote: RemoteApi, health: DiskHealthMon
     ...(init.findings?.() ?? []),
   ]
   const smart = smartData(init, health)
-  return { addresses: addressesNow(config), ownFindings, loopFailures, smart }
+  return {
+    addresses: addressesNow(config),
+    ownFindings,
+    loopFailures,
+    smart,
+    claim: sites.tieBreaker.lastClaim,
+  }
 }
 
 function remoteApiFindings({ fault }: RemoteApi): Finding[] {

@@ -1,5 +1,5 @@
-// Adds a witness and a client to two peers with disks. The witness provides the quorum when one of
-// the two fails, and the client uses a volume without storing any of it.
+// Adds a tie-breaker, a witness and a client to two peers with disks. The witness provides the quorum
+// when one of the two fails, and the client uses a volume without storing any of it.
 
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -38,12 +38,22 @@ async function join(name: string, flag: '--witness' | '--client'): Promise<strin
   return server
 }
 
+test('with a tie-breaker, both peers vote', async () => {
+  const { state, voters } = await demo.json<{ state: string; voters: string[] }>(
+    'p2',
+    'cluster',
+    'tie-breaker',
+    `file://${demo.dir}`,
+  )
+  assert.equal([state, voters], ['ready', ['p1', 'p2']])
+})
+
 test('a client uses a volume, and only a witness becomes the third voter', async () => {
   const client = apiOf(await join('c1', '--client'))
   uri = (await exportAt(client, 'v', { limitMs: hangGuardMs })).uri
   await qemuIo(uri, 'write -P 1 0 1M')
   await join('w1', '--witness')
-  const { voters } = await demo.waitForCluster('three voters', 'p1', one => one.may_fail === 1)
+  const { voters } = await demo.waitForCluster('three voters', 'p1', one => one.voters.length === 3)
   assert.equal(voters.toSorted(), ['p1', 'p2', 'w1'])
 })
 

@@ -4,6 +4,7 @@ import { request } from 'node:http'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { ApiClient } from '../../../src/api/client.ts'
+import { bucketBody } from '../../../src/cli/bucket-flags.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { PretendError } from '../../helpers/pretend-data.ts'
@@ -157,6 +158,9 @@ lifecycle('upgrade raises the cluster level to that of this peer, and is idempot
     data.state = { ...threePeers(), level: 1, level_newest: 2 }
     data.selfId = 1
   })
+  const body = { url: 'operator', ...bucketBody('operator', {} as never) }
+  const refused = await failure(fixture.api.call('tie_breaker.set', { body }), 'refused')
+  assert.match(refused.next!, 'shoal cluster upgrade')
   assert.equal(await fixture.api.call('cluster.upgrade'), { was: 1, level: 2 })
   assert.equal(await fixture.api.call('cluster.upgrade'), { was: 2, level: 2 })
   assert.is((await fixture.api.call('cluster.show')).level, 2)

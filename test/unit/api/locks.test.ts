@@ -46,6 +46,7 @@ test('a token cannot admit a peer, overwrite a disk or force a removal', async (
     () => admin.call('disk.remove', { params: { id: 3 }, query: { force: true } }),
     () => admin.call('peer.remove', { params: { name: 'p3' }, query: { allow_degraded: true } }),
     () => admin.call('cluster.recover', { body: { name: 'test', dry_run: false } }),
+    () => admin.call('cluster.continue_alone'),
     () => admin.call('volume.recover', { params: db, body: { accept: 'plan' } }),
     () => admin.call('policy.recover', { params: { name: 'default' }, body: { accept: 'plan' } }),
     () => admin.call('time.step', { body: { mode: 'accept', by_ms: dayMs } }),

@@ -1,0 +1,126 @@
+// Tests the records of a tie-breaker in a real directory, and what the status and the doctor say about two
+// voters.
+import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { claimFindings } from '../../../src/cluster/health/tie-break-findings.ts'
+import { voterFindings } from '../../../src/cluster/health/voter-findings.ts'
+import { tieBreakerView, votersView } from '../../../src/cluster/membership/voters.ts'
+import type { ClusterState } from '../../../src/data/state.ts'
+import { tieBreakerChecks } from '../../../src/doctor/tie-breaker-checks.ts'
+import { type BackupObject, native, type ObjectContent } from '../../../src/native.ts'
+import { DirectoryBucket } from '../../../src/site/backups/bucket.ts'
+import { TieBreakRecords } from '../../../src/site/tie-breaker/records.ts'
+import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+
+const test = suite('tie-breaker')
+const root = mkdtempSync(join(tmpdir(), 'shoal-tie-breaker-'))
+test.after(() => rmSync(root, { recursive: true }))
+
+const newDirectory = () => mkdtempSync(join(root, 'share-'))
+const messageOf = (work: Promise<unknown>) => work.then(String, (error: Error) => error.message)
+
+test('each generation has one winner, whoever asks and however often', async () => {
+  const share = newDirectory()
+  const open = () => new TieBreakRecords(new DirectoryBucket(share), 'a')
+  await open().prepare()
+  const winners = await Promise.all([1, 2, 1, 2].map(peer => open().claim(7, peer)))
+  assert.is(new Set(winners).size, 1)
+  assert.is(await open().claim(8, 3 - winners[0]!), 3 - winners[0]!)
+  assert.equal(readdirSync(join(share, 'tie-breaker-a')), [
+    'generation-7',
+    'generation-8',
+    'marker',
+  ])
+})
+
+test('a directory that is not the tested one decides nothing', async () => {
+  const mountPoint = newDirectory()
+  const records = new TieBreakRecords(new DirectoryBucket(mountPoint), 'a')
+  assert.match(await messageOf(records.claim(7, 1)), 'lacks its file')
+  assert.equal(readdirSync(mountPoint), [])
+})
+
+test('a storage that checks for an object and then writes it is refused', async () => {
+  class Racy extends DirectoryBucket {
+    override async create(key: string, object: BackupObject): Promise<boolean> {
+      if (await this.get(key, new (native().BackupObject)(null, null))) return false
+      await this.put(key, object, { bytes: 0 } as ObjectContent)
+      return true
+    }
+  }
+  const records = new TieBreakRecords(new Racy(newDirectory()), 'a')
+  assert.is(await messageOf(records.prepare()), 'this storage cannot be a tie-breaker')
+})
+
+/** Returns two voters whose checks of a directory have had these errors. */
+function pairWith(...errors: (string | null)[]): ClusterState {
+  const state = threePeers()
+  const place = { type: 'directory', path: '/mnt/nas' } as const
+  const breaker = { type: 'storage', id: 'a', place, sealed: '' } as const
+  const documents = errors.map((error, at) => {
+    const body = JSON.stringify({ id: 'a', error })
+    return { key: `tie-breaker-check/${at + 1}`, version: 1, volume: null, body }
+  })
+  const tie_break = { breaker, generation: { number: 7, is_open: true, holder: null } }
+  return {
+    ...state,
+    level: 2,
+    peers: state.peers.slice(0, 2),
+    voters: [1, 2],
+    documents,
+    tie_break,
+  }
+}
+
+const unseen = { presenceOf: () => undefined, isRunning: () => false }
+const codesOf = (state: ClusterState) => voterFindings(state, 1, unseen).map(one => one.code)
+
+test('a voter may fail only once both have shown that they can use the tie-breaker', () => {
+  const summary = (state: ClusterState) => [
+    tieBreakerView(state).state,
+    votersView(state).mayFail,
+    codesOf(state),
+  ]
+  assert.equal(summary(pairWith(null, null)), ['ready', 1, []])
+  assert.equal(summary(pairWith(null)), ['pending', 0, ['tie_breaker_pending']])
+  assert.equal(summary(pairWith(null, 'refused')), ['failed', 0, ['tie_breaker_failed']])
+  assert.equal(codesOf({ ...pairWith(), voters: [1] }), ['single_voter'])
+  assert.match(
+    codesOf({ ...pairWith(), voters: [1], other_only_voter: 2 }).join(),
+    'continued_twice',
+  )
+})
+
+test('continue-alone is offered only to a peer that has every change', () => {
+  const adviceWith = (is_open: boolean, holder: number | null) => {
+    const tie_break = {
+      breaker: { type: 'operator' as const },
+      generation: { number: 7, is_open, holder },
+    }
+    return voterFindings({ ...pairWith(), reachable: false, tie_break }, 1, unseen)[0]!.next
+  }
+  assert.match(adviceWith(true, null), 'shoal cluster continue-alone')
+  assert.match(adviceWith(false, 2), /p2 may have continued alone.*shoal cluster recover/)
+})
+
+test('the outcome of a claim is reported only for the current generation', () => {
+  const state = { ...pairWith(null, null), reachable: false }
+  assert.is(claimFindings(state, 1, { generation: 7, winner: 2 })[0]!.code, 'tie_break_lost')
+  assert.equal(claimFindings(state, 1, { generation: 6, winner: 2 }), [])
+})
+
+test('the doctor names a policy that would block on one peer', () => {
+  const state = pairWith(null, null)
+  for (const pg of state.policies[0]!.pgs) pg.members = [1, 2]
+  assert.match(tieBreakerChecks(state)[0]!.message, 'volumes of policy default block')
+  state.policies[0]!.min_in_sync = 1
+  assert.equal(
+    tieBreakerChecks(state).map(one => one.result),
+    ['ok'],
+  )
+})
+
+test.run()
