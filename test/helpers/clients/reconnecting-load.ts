@@ -29,6 +29,11 @@ export class ReconnectingLoad {
     })
   }
 
+  /** The number of acknowledged writes. */
+  get writes(): number {
+    return this.#writes
+  }
+
   /** Waits until some more writes have completed. Throws if the load has failed. */
   async waitForProgress(): Promise<void> {
     const wanted = this.#writes + progressWrites

@@ -28,6 +28,7 @@ import { bridgesOf, clearStaleRuns, tagOf } from './stale-runs.ts'
 const defaultDiskBytes = 512 * 2 ** 20
 const dataPort = 7440
 const gossipPort = 7441
+const hostAddress = '10.77.0.253'
 
 /** A peer of a `NetCluster`. */
 export interface NetPeer {
@@ -125,6 +126,18 @@ export class NetCluster {
     return tap
   }
 
+  /** Gives the test's own process an address on the first switch, and returns it. */
+  addHost(): string {
+    ip('address', 'add', `${hostAddress}/24`, 'dev', this.#tag)
+    return hostAddress
+  }
+
+  /** Drops all packets between a peer and the address of `addHost`. */
+  cutHost(name: string): void {
+    inside(this.peer(name), 'iptables', '-w', '-A', 'INPUT', '-s', hostAddress, '-j', 'DROP')
+    inside(this.peer(name), 'iptables', '-w', '-A', 'OUTPUT', '-d', hostAddress, '-j', 'DROP')
+  }
+
   /** Kills a peer and deletes its namespace and directory, without removing it from the cluster. */
   async dropPeer(name: string): Promise<void> {
     await this.kill(name)
@@ -217,6 +230,11 @@ export class NetCluster {
     await waitForExit([control, data])
   }
 
+  /** Waits until both processes of a peer have ended. */
+  waitForExit(name: string): Promise<void> {
+    return waitForExit(Object.values(this.#processes(name)))
+  }
+
   pids(name: string): { control: number | null; data: number | null } {
     const { control, data } = this.#processes(name)
     return { control: control?.pid ?? null, data: data?.pid ?? null }
@@ -265,7 +283,7 @@ export class NetCluster {
 
   /** Restores all links. */
   heal(): void {
-    for (const peer of this.peers) inside(peer, 'iptables', '-w', '-F', 'INPUT')
+    for (const peer of this.peers) inside(peer, 'iptables', '-w', '-F')
   }
 
   /** Waits until the peer `at` reports that the cluster is healthy. */

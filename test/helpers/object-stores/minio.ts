@@ -37,7 +37,7 @@ export class MinioServer extends ObjectStore {
     const args = [
       'server',
       join(dir, 'data'),
-      `--address=127.0.0.1:${this.port}`,
+      `--address=${this.host}:${this.port}`,
       `--certs-dir=${dir}`,
     ]
     this.launch(program, args, { env })
@@ -51,7 +51,7 @@ export class MinioServer extends ObjectStore {
     this.caFile = caFile
     await tool('openssl', ...request, '-subj', '/CN=CA', '-keyout', caKey, '-out', caFile)
     const extensions = [
-      `subjectAltName=IP:127.0.0.1,DNS:*.${minioDomain}`,
+      `subjectAltName=IP:${this.host},DNS:*.${minioDomain}`,
       'basicConstraints=CA:FALSE',
     ]
     await tool(

@@ -15,6 +15,8 @@ aws_secret_access_key = ${s3Account.secret_access_key}
 
 /** A server and its processes. */
 export abstract class ObjectStore {
+  /** The address on which it listens. Only MinIO and rclone support another. */
+  host = '127.0.0.1'
   port = 0
   /** The path of the certificate of its private CA, if it serves HTTPS. */
   caFile: string | null = null
@@ -24,7 +26,7 @@ export abstract class ObjectStore {
   abstract start(dir: string): Promise<void>
 
   get endpoint(): string {
-    return `${this.caFile ? 'https' : 'http'}://127.0.0.1:${this.port}`
+    return `${this.caFile ? 'https' : 'http'}://${this.host}:${this.port}`
   }
 
   /** The flags with which `shoal backup target add` reaches it. */

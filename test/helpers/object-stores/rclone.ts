@@ -13,7 +13,7 @@ export class RcloneServer extends ObjectStore {
     mkdirSync(dir)
     this.port = (await findFreePorts(1, systemRandom))[0]!
     const account = `--auth-key=${s3Account.access_key_id},${s3Account.secret_access_key}`
-    const options = [`--addr=127.0.0.1:${this.port}`, account, '--config=/dev/null']
+    const options = [`--addr=${this.host}:${this.port}`, account, '--config=/dev/null']
     this.launch(program, ['serve', 's3', dir, ...options])
     await this.untilServing()
   }
