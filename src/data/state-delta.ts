@@ -24,8 +24,10 @@ export function applyDelta(base: ClusterState, { status, changes }: StateDelta):
   const readers = changes.volumes.filter(one => one.reader !== null)
   const volumes = changes.volumes.filter(one => one.reader === null)
   const events = changes.events.length > 0 ? base.events.concat(changes.events) : base.events
+  // An outline omits this field if it is not set.
+  const { preferred_zone: _, ...required } = base
   return {
-    ...base,
+    ...(outline ? required : base),
     ...outline,
     ...status,
     index,

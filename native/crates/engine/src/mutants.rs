@@ -383,6 +383,20 @@ pub enum Mutant {
     ExcludedPeerResynced,
     /// A peer whose every path is bad is not excluded.
     BadPortIgnored,
+    /// A head reads from a replica in another zone, although its own zone has one.
+    DistantReplicaRead,
+    /// A resync copies from another zone, although its own zone has a source.
+    DistantSourceChosen,
+    /// A leader that cannot reach another zone does not hand over to the witness.
+    SplitDecidedByLeadersZone,
+    /// The leader chooses a side from the links that it knows of, and not by whole zones.
+    ZoneDivided,
+    /// The preferred zone does not count when the leader chooses a side.
+    PreferredZoneIgnored,
+    /// The peers of a silent zone are evicted only after failed probes or their leases.
+    SilentZoneAwaited,
+    /// A peer without a vote does not turn to the leader that asks for its links.
+    AskingLeaderIgnored,
     /// A gateway sends a write although its session is not fresh (rule G5).
     WriteWithoutPing,
     /// A session's freshness counts from the answer to a ping, not from its sending (rule G5).
@@ -436,7 +450,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 187] = [
+    pub const ALL: [Self; 194] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -619,6 +633,13 @@ impl Mutant {
         Self::ExcludedLeaderStays,
         Self::ExcludedPeerResynced,
         Self::BadPortIgnored,
+        Self::DistantReplicaRead,
+        Self::DistantSourceChosen,
+        Self::SplitDecidedByLeadersZone,
+        Self::ZoneDivided,
+        Self::PreferredZoneIgnored,
+        Self::SilentZoneAwaited,
+        Self::AskingLeaderIgnored,
         Self::LevelRaisedEarly,
         Self::LevelOfAbsentPeerTrusted,
         Self::CommandAboveLevel,

@@ -11,6 +11,7 @@ mod heads;
 mod integrity;
 mod keys;
 mod lifecycle;
+mod locality;
 mod process_gate;
 mod reservations;
 mod resync_backoff;
@@ -31,6 +32,7 @@ pub use integrity::{
 };
 pub use keys::{KeyStep, key_steps, keys_of, may_hold_keys, unwrap_path};
 pub use lifecycle::*;
+pub use locality::avoided_disks;
 pub use process_gate::{Admission, ProcessGate};
 pub use reservations::ReservationPlanner;
 pub use sequencer::{

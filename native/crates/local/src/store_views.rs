@@ -1,12 +1,13 @@
 //! Tracks which PG views a serving store has received, and when it may drop the data of PGs that
 //! moved to other disks.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use shoal_state::ClusterState;
 use shoal_types::split::PgMapping;
 use shoal_types::{DiskId, PgEpoch, PgId, PgView, PolicyId};
 
+use super::locality::distant_disks;
 use super::{admitted_pgs, blocked_by};
 
 /// What one store has been sent about its PGs since it began to serve.
@@ -23,11 +24,15 @@ pub struct StoreViewTracker {
     splits: BTreeMap<PolicyId, u8>,
     /// PGs that the disk has left: the epoch of the latest view, and when it was seen, in ms.
     left: BTreeMap<PgId, (PgEpoch, u64)>,
+    /// The disks in other zones, as the store knows them.
+    distant: BTreeSet<DiskId>,
 }
 
 /// An update for one store, which must apply the fields in this order.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct StoreUpdate {
+    /// The disks outside the zone of this one, if they have changed.
+    pub distant: Option<BTreeSet<DiskId>>,
     /// The policies whose PGs have split (rule 44).
     pub mappings: Vec<PgMapping>,
     /// PGs in which the store is the last in-sync member but lost writes.
@@ -72,7 +77,17 @@ impl StoreViewTracker {
             views.iter().filter(restarts_here).map(|view| (view.pg, view.epoch)).collect();
         let concerned = |view: &&PgView| self.observe(disk, view, now_ms);
         let views = views.iter().filter(concerned).cloned().collect();
-        StoreUpdate { mappings, blocked, emptied, views, admitted }
+        let distant = self.follow_zones(state, disk);
+        StoreUpdate { distant, mappings, blocked, emptied, views, admitted }
+    }
+
+    fn follow_zones(&mut self, state: &ClusterState, disk: DiskId) -> Option<BTreeSet<DiskId>> {
+        let distant = distant_disks(state, state.disks().get(&disk)?.peer);
+        if distant == self.distant {
+            return None;
+        }
+        self.distant.clone_from(&distant);
+        Some(distant)
     }
 
     /// Returns the mappings that `views` need and the store lacks. It then holds data of both halves of

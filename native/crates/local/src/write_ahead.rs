@@ -232,6 +232,7 @@ fn is_order(event: &MemberEvent) -> bool {
         | MemberEvent::Repair { .. }
         | MemberEvent::Audit { .. }
         | MemberEvent::RetryComparisons
+        | MemberEvent::DistantDisks(_)
         | MemberEvent::StoreFenced => false,
     }
 }

@@ -71,6 +71,8 @@ pub struct Features {
     pub(crate) liveness: bool,
     /// Peers are connected by paths that fail separately, and run the production path table.
     pub(crate) paths: bool,
+    /// The cluster has two sites and a witness, and the links between them fail first.
+    pub(crate) sites: bool,
     /// Members compare chunks as a scrub does, and finally restore one that a replica has lost.
     pub(crate) audits: bool,
     /// Peers shut down more often, with all of their steps, and report the stores that they cannot open.
@@ -107,11 +109,12 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 7] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 8] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
             ("paths", &mut self.paths),
+            ("sites", &mut self.sites),
             ("audits", &mut self.audits),
             ("lifecycle", &mut self.lifecycle),
             ("block-status", &mut self.block_status),

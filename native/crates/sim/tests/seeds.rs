@@ -326,6 +326,11 @@ fn seeds_with_path_faults_pass() {
 }
 
 #[test]
+fn either_of_two_sites_continues_without_the_other() {
+    assert!(run_seeds("sites", sample(3..4, 64)).exclusions > 0);
+}
+
+#[test]
 fn a_connected_majority_serves_in_calm_periods() {
     let report = run_seeds("mixed,calm", sample(0..3, 220));
     assert!(report.calm_periods_with_isolation > 0);

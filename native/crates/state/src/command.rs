@@ -1421,6 +1421,12 @@ commands! {
         exclusions: Vec<crate::Exclusion>,
     } => cluster.faults.set_exclusions(&mut cluster.journal, &cluster.peers, exclusions);
 
+    /// Chooses the zone that continues when the link between two equally able zones fails.
+    361 since 2 => SetPreferredZone {
+        /// The name of the zone, or none.
+        zone: Option<String>,
+    } => cluster.maintenance.set_preferred_zone(zone.as_deref());
+
     /// Reduces the size of a volume that is not in use. The caller must have found no data beyond it.
     380 since 2 => ShrinkVolume {
         /// The volume to shrink.

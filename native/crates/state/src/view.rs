@@ -82,6 +82,10 @@ pub struct StateView {
     pub sites: Sites,
     /// The policy whose number of replicas the leader raises as peers are added.
     pub automatic_policy: Option<PolicyId>,
+    /// The zone that continues when the link between two equally able zones fails.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub preferred_zone: Option<String>,
     /// The alert targets, and what has been sent to them.
     pub alerts: Alerts,
     /// The cluster keys, by their IDs.
@@ -253,6 +257,7 @@ impl ClusterState {
             api_endpoints: self.access.api().endpoints.values().cloned().collect(),
             sites: self.sites.clone(),
             automatic_policy: self.placement.automatic_policy(),
+            preferred_zone: self.maintenance.preferred_zone.clone(),
             alerts: self.alerts.clone(),
             keys: self.keys.clone(),
             drives: self.disks.drives().cloned().collect(),

@@ -15,6 +15,15 @@ use super::chain::{Chain, ChainReport};
 
 pub use crate::client::{ClientError, ClientOp, ClientReply, Segment};
 
+/// The disks from which the heads of one peer read only if no other replica is better.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AvoidedDisks {
+    /// The rotating disks of the cluster.
+    pub rotating: BTreeSet<DiskId>,
+    /// The disks outside this peer's zone.
+    pub distant: BTreeSet<DiskId>,
+}
+
 /// Describes the volume that a head serves.
 ///
 /// The chain, the policy, the size and `min_in_sync` can change later, through [`HeadEvent::Chain`],
@@ -132,8 +141,8 @@ pub enum HeadEvent {
         /// The time at which the lease expires; 0 if there is no lease.
         valid_until_us: u64,
     },
-    /// The rotating disks of the cluster, which reads avoid. This replaces the previous set.
-    RotatingDisks(Arc<BTreeSet<DiskId>>),
+    /// The disks that reads avoid. This replaces the previous ones.
+    AvoidedDisks(Arc<AvoidedDisks>),
     /// The client submitted a request.
     Request {
         /// An ID chosen by the caller, which [`HeadCommand::Complete`] returns.

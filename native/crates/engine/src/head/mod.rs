@@ -50,8 +50,8 @@ use throttle::Throttle;
 use write::{Target, Writer};
 
 pub use api::{
-    ClientError, ClientOp, ClientReply, HeadCommand, HeadConfig, HeadEvent, HeadPhase, HeadStatus,
-    HeadTiming, OpTrace, ReadMode, ReportReason, Segment,
+    AvoidedDisks, ClientError, ClientOp, ClientReply, HeadCommand, HeadConfig, HeadEvent,
+    HeadPhase, HeadStatus, HeadTiming, OpTrace, ReadMode, ReportReason, Segment,
 };
 pub use chain::{
     Ancestor, Chain, ChainReport, CutOrder, CutPhase, LayerKey, LostPgs, Placement, RateLimits,
@@ -178,7 +178,7 @@ impl Head {
             HeadEvent::Chain { chain, views } => self.on_chain(*chain, views),
             HeadEvent::Keys(ciphers) => self.cx.ready.extend(self.cx.keys.add(ciphers)),
             HeadEvent::Lease { valid_until_us } => self.cx.grant.lease_until_us = valid_until_us,
-            HeadEvent::RotatingDisks(disks) => self.cx.links.set_rotating(disks),
+            HeadEvent::AvoidedDisks(disks) => self.cx.links.set_avoided(disks),
             HeadEvent::Disconnected { disk } => self.on_disconnected(disk),
             HeadEvent::Connected { disk } => self.on_connected(disk),
             HeadEvent::Tick => self.on_tick(),

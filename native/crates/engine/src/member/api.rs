@@ -3,6 +3,7 @@
 //! The store threads of the runtime and the simulator use these types to drive a member. Rule
 //! numbers refer to `docs/internals/protocol.md`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_types::split::PgMapping;
@@ -99,6 +100,8 @@ pub enum MemberEvent {
         /// The disk that is reachable.
         disk: DiskId,
     },
+    /// The disks in other zones, which later resyncs avoid as sources. This replaces the previous set.
+    DistantDisks(BTreeSet<DiskId>),
     /// The chain epochs of a current cluster state. They must arrive before any `DeleteLayer` or
     /// `ForgetLayer` that the same state orders.
     Chains(Arc<VolumeChains>),

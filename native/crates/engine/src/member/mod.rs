@@ -125,6 +125,7 @@ impl Member {
             }
             MemberEvent::Disconnected { disk } => self.on_disconnected(disk),
             MemberEvent::Connected { disk } => outbox.on_connected(disk),
+            MemberEvent::DistantDisks(disks) => self.resyncs.set_distant(disks),
             MemberEvent::Chains(chains) => volumes.chain_epochs_mut().update(chains),
             MemberEvent::DeleteLayer { volume, layer } => self.on_delete_layer(volume, layer),
             MemberEvent::EmptyPg { pg, epoch } => self.on_empty_pg(pg, epoch),

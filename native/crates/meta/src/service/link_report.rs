@@ -1,13 +1,15 @@
 //! Each peer's part in the exclusion of peers with faulty links (`docs/internals/paths.md`). It reports
-//! its own links to the leader, and gives the leadership up if it is excluded itself.
+//! its own links to the leader, and gives the leadership up if it is excluded itself, or cannot
+//! reach another zone.
 
 use shoal_state::codec::codec_struct;
 use shoal_state::{ClusterState, MemberState};
 use shoal_types::{PeerId, mutant};
 
+use super::eviction::{is_in_lost_zone, zone_of};
 use super::voters::successor;
 use crate::log_store::LogStore;
-use crate::raft::Fatal;
+use crate::raft::{Fatal, RaftNode};
 use crate::service::context::Context;
 use crate::service::leases::SessionTable;
 
@@ -17,6 +19,8 @@ pub const REPEAT_MS: u64 = 300;
 const LEVEL_MIN: u32 = 2;
 /// The interval between two attempts to hand the leadership over.
 const HAND_OVER_RETRY_MS: u64 = 1_000;
+/// The same for a witness. A leader accepts no proposal during an attempt, and this one can decide too.
+const WITNESS_RETRY_MS: u64 = 10_000;
 
 /// The peers to which one peer has no good path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,6 +41,7 @@ pub struct LinkReporter {
     is_urgent: bool,
     repeat_at_ms: u64,
     hand_over_at_ms: u64,
+    try_witness_at_ms: u64,
 }
 
 impl LinkReporter {
@@ -48,8 +53,14 @@ impl LinkReporter {
         has_changed
     }
 
-    pub fn request(&mut self) {
+    /// Handles the request of the leader `from`. A peer without a vote learns of a new leader by it, and
+    /// need not try the unreachable voters first.
+    pub fn request<S: LogStore>(&mut self, cx: &mut Context<S>, from: PeerId) {
         self.is_urgent = true;
+        mutant!(AskingLeaderIgnored => return);
+        if cx.leader().is_none_or(|leader| self.report.unreachable.contains(&leader)) {
+            cx.hint_leader(from.0);
+        }
     }
 
     /// Returns the leader and the report for it, if one is due.
@@ -84,6 +95,41 @@ impl LinkReporter {
         let Some(to) = successor(cx, sessions, |_, peer| suits(peer)) else { return Ok(()) };
         self.hand_over_at_ms = cx.now_ms() + HAND_OVER_RETRY_MS;
         cx.replica.node.as_mut().expect("a leader has a node").transfer_leadership(to)
+    }
+
+    /// Hands the leadership to a witness if another zone is unreachable. Only a peer outside both zones
+    /// can tell a failed link from a failed zone, and choose the better side.
+    pub fn hand_over_if_split<S: LogStore>(
+        &mut self,
+        cx: &mut Context<S>,
+        sessions: &SessionTable,
+    ) -> Result<(), Fatal> {
+        mutant!(SplitDecidedByLeadersZone => return Ok(()));
+        let Some(state) = cx.state().filter(|state| state.level() >= LEVEL_MIN) else {
+            return Ok(());
+        };
+        let is_due = cx.is_leader() && cx.now_ms() >= self.try_witness_at_ms;
+        if !is_due || !self.is_split(state, cx.config.peer) {
+            return Ok(());
+        }
+        let suits = |node: &RaftNode<S>, peer| {
+            state.peers().get(&peer).is_some_and(|one| one.witness)
+                && node.is_up_to_date(peer)
+                && !self.report.unreachable.contains(&peer)
+        };
+        let Some(to) = successor(cx, sessions, suits) else { return Ok(()) };
+        self.try_witness_at_ms = cx.now_ms() + WITNESS_RETRY_MS;
+        cx.replica.node.as_mut().expect("a leader has a node").transfer_leadership(to)
+    }
+
+    /// Returns whether `own` reaches no voter of another zone, about which nothing has been decided yet.
+    fn is_split(&self, state: &ClusterState, own: PeerId) -> bool {
+        let is_unreachable = |peer| self.report.unreachable.contains(&peer);
+        let is_undecided =
+            |peer| is_of_interest(state, peer) && state.faults().exclusion_of(peer).is_none();
+        let is_lost =
+            |peer: &PeerId| is_undecided(*peer) && is_in_lost_zone(state, *peer, is_unreachable);
+        zone_of(state, own).is_some() && self.report.unreachable.iter().any(is_lost)
     }
 }
 

@@ -209,6 +209,7 @@ impl<S: LogStore> MetaService<S> {
         self.watchdog.tick(&mut self.cx, &self.sessions)?;
         self.link_reporter.hand_over_if_excluded(&mut self.cx, &self.sessions)?;
         self.drive_pair()?;
+        self.link_reporter.hand_over_if_split(&mut self.cx, &self.sessions)?;
         self.drive_following();
         self.survey.tick(&mut self.cx);
         self.settle()
@@ -462,7 +463,7 @@ impl<S: LogStore> MetaService<S> {
             }
             M::Links { report } => self.eviction.record_links(from, report, cx.now_ms()),
             M::LinksWanted {} => {
-                self.link_reporter.request();
+                self.link_reporter.request(cx, from);
                 self.send_link_report()?;
             }
             M::Blamed { disk } => cx.outbox.push(Output::Blamed { disk }),

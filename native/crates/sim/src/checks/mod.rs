@@ -3,6 +3,7 @@
 
 mod atlas;
 mod audits;
+mod crossings;
 mod grants;
 mod guarantees;
 mod histories;
@@ -25,6 +26,7 @@ use shoal_types::{DiskId, MapEpoch, PeerId, PgId};
 
 use crate::context::Context;
 use audits::Audits;
+use crossings::Crossings;
 use grants::Grants;
 use guarantees::Guarantees;
 use keys::Keys;
@@ -53,6 +55,7 @@ pub struct Checks {
     pub reservations: Reservations,
     pub grants: Grants,
     pub audits: Audits,
+    pub crossings: Crossings,
     pub saved_states: SavedStates,
     time: TimeOrigin,
     /// The map epoch and the disks of the newest state that was observed.

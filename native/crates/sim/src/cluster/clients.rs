@@ -81,6 +81,13 @@ impl Clients {
         self.in_flight.values().next().map(|pending| pending.start_us)
     }
 
+    /// Returns the oldest unanswered request to a head on one of `peers`.
+    pub fn oldest_at(&self, peers: &[u64], cx: &Context) -> Option<&PendingOp> {
+        let is_there =
+            |head| cx.describe_target(head).is_some_and(|(peer, _)| peers.contains(&peer));
+        self.in_flight.values().find(|pending| is_there(pending.head))
+    }
+
     pub fn oldest(&self) -> String {
         format!("{:?}", self.in_flight.values().next())
     }

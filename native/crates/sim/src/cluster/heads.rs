@@ -91,6 +91,7 @@ impl SimCluster {
         match command {
             HeadCommand::Send { disk, request_id, request } => {
                 self.checks.keys.check_ciphertext(&request, cx);
+                self.checks.crossings.note_request(peer, disk, &request, cx);
                 self.connections.send_request(Requester::Head(id), disk, request_id, request, cx);
             }
             HeadCommand::Complete { op_id, result, .. } if is_snapshot_read(op_id) => {

@@ -117,6 +117,7 @@ impl SimCluster {
             }
             MemberOutput::JoinDone { pg, join_at, source } => {
                 self.checks.saved_states.check_join_done(id, pg, cx);
+                self.checks.crossings.note_resync(peer, pg, source, cx);
                 let message = ToCluster::JoinDone { disk: id, boot_id, pg, join_at, source };
                 self.ports.keep_join_message(id, pg, message.clone());
                 self.send_to_cluster(peer, message, cx);

@@ -286,7 +286,12 @@ impl SimCluster {
             cx,
         );
         let timing = HeadTiming {
-            report_after_us: 400_000,
+            // The trial of two sites bounds the stalls that production has.
+            report_after_us: if cx.plan.sites.is_some() {
+                config.timing.report_after_us
+            } else {
+                400_000
+            },
             read_retry_us: 150_000,
             loaded_us: if cx.plan.has_keys { config.timing.loaded_us } else { u64::MAX },
             ..config.timing
@@ -296,7 +301,12 @@ impl SimCluster {
         let valid_until_us = self.meta.lease_until_ms(peer) * 1000;
         let launch =
             Launch { peer, generation, is_job, head_epoch, reads, views, used, valid_until_us };
-        self.launch_head(config, launch, events, cx);
+        let avoided = cx.read(peer, |state| {
+            shoal_meta::local::avoided_disks(state, crate::context::id_of(peer))
+        });
+        let avoided = avoided.filter(|disks| *disks != Default::default());
+        let avoided = avoided.map(|disks| HeadEvent::AvoidedDisks(disks.into()));
+        self.launch_head(config, launch, avoided.into_iter().chain(events).collect(), cx);
     }
 
     /// A new head or forwarder gets the requests of the volume's device, unless that is fenced.

@@ -28,6 +28,7 @@ pub type Cut = (u64, u64, u64);
 pub struct Paths {
     pub networks: u64,
     peers: u64,
+    witness: Option<u64>,
     pub cuts: BTreeSet<Cut>,
     /// No peer relays, as if those that reach both ends were witnesses.
     pub do_relays_refuse: bool,
@@ -64,7 +65,8 @@ fn address_of(peer: u64, network: u64) -> String {
 
 impl Paths {
     pub fn new(plan: &Plan) -> Self {
-        let with = |networks| Self { networks, peers: plan.peers, ..Self::default() };
+        let witness = (0..plan.peers).find(|peer| plan.is_witness(*peer));
+        let with = |networks| Self { networks, peers: plan.peers, witness, ..Self::default() };
         plan.paths.map_or_else(Self::default, |paths| with(paths.networks))
     }
 
@@ -79,7 +81,7 @@ impl Paths {
         let member = |other| Member {
             peer: id_of(other),
             addresses: (0..self.networks).map(|network| address_of(other, network)).collect(),
-            may_relay: true,
+            may_relay: Some(other) != self.witness,
         };
         let mut table = PathTable::default();
         table.set_members(others().map(member).collect());

@@ -104,7 +104,7 @@ fn next_step_of(peer: u64, cluster: &mut SimCluster, cx: &mut Context) -> Option
     let missing = cx.newest(|s| disks.iter().copied().find(|disk| is_missing(s, disk)))?;
     if peer >= cx.admitted_peers {
         if cx.newest(|state| state.peers().contains_key(&id_of(peer))) != Some(true) {
-            return Some(Command::AddPeer { peer: new_peer(peer) });
+            return Some(Command::AddPeer { peer: new_peer(peer, &cx.plan) });
         }
         cx.admitted_peers = peer + 1;
         cluster.restart_peer(peer, cx);

@@ -7,6 +7,7 @@ use shoal_meta::state::{
 use shoal_types::{DiskId, PgEpoch, PgId};
 
 use crate::context::{id_of, uuid_of};
+use crate::plan::Plan;
 
 /// Returns the command with which the operator evicts a member from one PG.
 pub fn eviction(disk: DiskId, pg: PgId, epoch: PgEpoch) -> Command {
@@ -20,14 +21,15 @@ pub fn key(n: u64) -> PublicKey {
     Hex(bytes)
 }
 
-pub fn new_peer(peer: u64) -> NewPeer {
+pub fn new_peer(peer: u64, plan: &Plan) -> NewPeer {
     let address = Address { role: AddressRole::Data, address: format!("10.0.0.{}:1", peer + 1) };
+    let zone = plan.sites.map(|sites| sites.site_of(peer).zone()).unwrap_or_default();
     NewPeer {
         name: format!("p{}", peer + 1),
         public_key: key(peer + 1),
         addresses: vec![address],
-        domains: Domains::default(),
-        witness: false,
+        domains: Domains { zone, ..Domains::default() },
+        witness: plan.is_witness(peer),
         client: false,
     }
 }

@@ -171,6 +171,8 @@ pub fn attach(
     cluster: &mut SimCluster,
     cx: &mut Context,
 ) {
+    // The links of a witness are not meant for replication.
+    let peer = if cx.plan.is_witness(peer) { cx.rng.below(peer) } else { peer };
     let via = if cx.rng.percent(70) { Via::Ublk } else { Via::Export };
     let (read_only, queues, options) = (false, 1, Default::default());
     let command =

@@ -10,6 +10,7 @@ mod recovery;
 mod reversals;
 mod scenario;
 mod shared;
+mod sites;
 mod snapshots;
 mod splits;
 
@@ -24,6 +25,7 @@ use scenario::Scenario;
 pub use erasure::PolicyPlan;
 pub use paths::{PathPlan, Trial};
 pub use shared::SharedPlan;
+pub use sites::{Site, SitePlan};
 pub use snapshots::SnapshotPlan;
 
 /// The parameters of one run.
@@ -113,6 +115,8 @@ pub struct Plan {
     pub pack_percent: u64,
     /// Set by the feature `paths`.
     pub paths: Option<PathPlan>,
+    /// Set by the feature `sites`.
+    pub sites: Option<SitePlan>,
 }
 
 /// Relative weights of the faults that every scenario can use. A weight of 0 disables the fault.
@@ -147,6 +151,9 @@ impl Plan {
         let mut plan = Self::new(features.workload(), seed);
         if features.paths {
             plan = plan.with_paths(features.workload().generator_seed(seed));
+        }
+        if features.sites {
+            plan = Self::with_sites(features.workload(), seed).unwrap_or(plan);
         }
         plan.audits = features.audits;
         plan.writes_state_ahead =
@@ -308,6 +315,7 @@ impl Plan {
             encrypts_disks: false,
             pack_percent: 0,
             paths: None,
+            sites: None,
             layout: None,
             second_policy: None,
         }
@@ -340,7 +348,7 @@ impl Plan {
     }
 
     pub fn disks(&self) -> u64 {
-        self.peers * self.scenario.disks_per_peer
+        (self.peers - u64::from(self.sites.is_some())) * self.scenario.disks_per_peer
     }
 
     /// Returns disk number `at` of `peer`, wrapping around. Disk IDs start at 1 and follow peer
@@ -351,6 +359,9 @@ impl Plan {
     }
 
     pub fn disks_of(&self, peer: u64) -> Vec<DiskId> {
+        if self.is_witness(peer) {
+            return Vec::new();
+        }
         let own = (0..self.scenario.disks_per_peer).map(|at| self.disk_of(peer, at));
         let unmoved = own.filter(|disk| !self.moved_disks.contains_key(disk));
         let moved = self.moved_disks.iter().filter(|(_, owner)| **owner == peer);

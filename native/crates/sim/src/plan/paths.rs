@@ -5,7 +5,7 @@ use shoal_types::rng::SeededRng;
 use super::Plan;
 
 /// The default of `data.lease`. The timeouts of the path table assume it.
-const PRODUCTION_LEASE_MS: u64 = 4_000;
+pub(super) const PRODUCTION_LEASE_MS: u64 = 4_000;
 
 /// The networks of a run, and their faults.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +26,8 @@ pub enum Trial {
     Partition,
     /// All paths of one peer fail again and again.
     BadPort,
+    /// Links between two sites and their witness fail. Only the feature `sites` has it.
+    Sites,
 }
 
 impl Plan {

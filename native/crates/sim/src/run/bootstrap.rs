@@ -25,7 +25,7 @@ impl Simulation {
             name: "sim".to_owned(),
             authority_key: key(99),
             time_ms: WALL_START_MS,
-            peer: new_peer(0),
+            peer: new_peer(0, &cx.plan),
         };
         let state = ClusterState::genesis(genesis).expect("the genesis is valid");
         let dir = cx.nodes[0].dir.clone();
@@ -100,12 +100,15 @@ fn founding_commands(cx: &Context) -> Vec<Command> {
     let settings = Settings { replace_voter_after_ms: 8_000, ..Settings::default() };
     let mut commands = vec![Command::SetSettings { settings }];
     for peer in 1..cx.plan.founders() {
-        commands.push(Command::AddPeer { peer: new_peer(peer) });
+        commands.push(Command::AddPeer { peer: new_peer(peer, &cx.plan) });
     }
     for peer in 0..cx.plan.founders() {
         for disk in cx.plan.disks_of(peer) {
             commands.push(Command::AddDisk { disk: new_disk(peer, disk) });
         }
+    }
+    if let Some(site) = cx.plan.sites.and_then(|sites| sites.preferred) {
+        commands.push(Command::SetPreferredZone { zone: Some(site.zone()) });
     }
     commands
 }
@@ -130,6 +133,9 @@ fn new_policy(id: PolicyId, plan: PolicyPlan, cx: &Context) -> NewPolicy {
 fn first_table(policy: PolicyId, width: usize, cx: &Context) -> TableDelta {
     let row = |index: u32| {
         let member = |i: usize| {
+            if let Some(sites) = cx.plan.sites {
+                return cx.plan.disk_of(sites.row(index.into())[i], index.into());
+            }
             let at = u64::from(index + policy.0 - 1) + i as u64;
             cx.plan.disk_of(at % cx.plan.founders(), at / cx.plan.founders())
         };

@@ -10,6 +10,7 @@ mod fault_table;
 mod idle_stops;
 mod liveness;
 mod path_trials;
+mod site_trials;
 mod way_out;
 
 use shoal_types::VolumeId;

@@ -31,26 +31,26 @@ const OUTAGES_TOLERATED: u64 = 4;
 const OUTAGE_US: u64 = 3_000_000;
 
 /// What the checks of one trial compare with.
-struct Baseline {
+pub(super) struct Baseline {
     in_sync: Vec<(PgId, DiskId)>,
     /// The peers that have lost an in-sync replica since.
-    evicted: BTreeSet<u64>,
+    pub(super) evicted: BTreeSet<u64>,
 }
 
 impl Baseline {
-    fn new(cx: &Context) -> Self {
+    pub(super) fn new(cx: &Context) -> Self {
         let records = cx.committed.records.values();
         let in_sync = records.flat_map(|one| one.in_sync.iter().map(|disk| (one.pg, *disk)));
         Self { in_sync: in_sync.collect(), evicted: BTreeSet::new() }
     }
 
-    fn observe(&mut self, cx: &Context) {
+    pub(super) fn observe(&mut self, cx: &Context) {
         let out =
             self.in_sync.iter().filter(|(pg, disk)| !cx.committed.records[pg].is_in_sync(*disk));
         self.evicted.extend(out.map(|(_, disk)| cx.plan.peer_of(*disk)));
     }
 
-    fn has_evicted_only(&self, peers: &[u64]) -> bool {
+    pub(super) fn has_evicted_only(&self, peers: &[u64]) -> bool {
         self.evicted.iter().all(|peer| peers.contains(peer))
     }
 }
@@ -70,6 +70,7 @@ impl Simulation {
                 Trial::Failover => self.try_failover(cx),
                 Trial::Partition => self.try_partition(cx),
                 Trial::BadPort => self.try_bad_port(cx),
+                Trial::Sites => self.try_sites(cx),
             };
             cx.counts.add_fault(name);
         }
@@ -180,7 +181,7 @@ impl Simulation {
     }
 
     /// Lets time pass, and fails the run with the first violation that `find` describes.
-    fn watch(
+    pub(super) fn watch(
         &mut self,
         duration_us: u64,
         cx: &mut Context,
@@ -196,7 +197,7 @@ impl Simulation {
     }
 
     /// Waits until a read and a write of the volumes that `is_due` selects are answered in every PG.
-    fn expect_service(
+    pub(super) fn expect_service(
         &mut self,
         when: &str,
         is_due: impl Fn(&VolumeRecord) -> bool,

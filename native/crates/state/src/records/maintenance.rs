@@ -57,6 +57,8 @@ pub struct Maintenance {
     /// Peers that lost their Raft log after having been voters. They must never vote again under
     /// the same ID.
     pub never_vote: BTreeSet<PeerId>,
+    /// The zone that continues when the link between two equally able zones fails.
+    pub preferred_zone: Option<String>,
 }
 
 impl Maintenance {
@@ -79,4 +81,6 @@ codec_struct!(Settings {
     volume_retention_ms,
     longest_lock_ms
 });
-codec_struct!(Maintenance { settings, peers_down, disks_down, left, given_up, voted, never_vote });
+codec_struct!(Maintenance {
+    settings, peers_down, disks_down, left, given_up, voted, never_vote, preferred_zone since 2,
+});

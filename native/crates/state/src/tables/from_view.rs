@@ -150,6 +150,7 @@ fn maintenance(view: &StateView) -> Maintenance {
         given_up: view.given_up.clone(),
         voted: view.voters.clone(),
         never_vote: view.never_vote.clone(),
+        preferred_zone: view.preferred_zone.clone(),
     }
 }
 

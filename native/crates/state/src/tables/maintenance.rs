@@ -3,13 +3,19 @@
 use shoal_types::{DiskId, PeerId};
 
 use crate::{
-    Applied, ConfChange, Disk, Disks, Journal, Maintenance, MemberState, Outcome, Peers, Rejection,
-    RestoreProgress, Settings, Severity,
+    Applied, ConfChange, Disk, Disks, Journal, Kind, Maintenance, MemberState, Outcome, Peers,
+    Rejection, RestoreProgress, Settings, Severity, check_text,
 };
 
 impl Maintenance {
     pub(crate) fn set_settings(&mut self, settings: Settings) -> Outcome {
         self.settings = settings;
+        Ok(Applied::Done)
+    }
+
+    pub(crate) fn set_preferred_zone(&mut self, zone: Option<&str>) -> Outcome {
+        zone.map_or(Ok(()), |zone| check_text(Kind::Cluster, zone))?;
+        self.preferred_zone = zone.filter(|zone| !zone.is_empty()).map(str::to_owned);
         Ok(Applied::Done)
     }
 

@@ -554,7 +554,10 @@ fn adoption_commands() -> Vec<Command> {
 fn exclusion_commands() -> Vec<Command> {
     let (peer, others) = (PeerId(3), [PeerId(4)].into());
     let exclusions = vec![Exclusion { peer, cause: ExclusionCause::BadPort, others }];
-    vec![Command::SetExclusions { exclusions }]
+    vec![
+        Command::SetExclusions { exclusions },
+        Command::SetPreferredZone { zone: Some("east".into()) },
+    ]
 }
 
 fn upkeep_commands() -> Vec<Command> {

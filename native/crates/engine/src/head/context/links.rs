@@ -3,15 +3,15 @@
 //! Every message to a member goes through [`Links::send`]. The request stays outstanding until it
 //! is answered or cancelled, so that it can be resent after a reconnection.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use shoal_types::{Backoff, DiskId, LayerId, Request};
+use shoal_types::{Backoff, DiskId, LayerId, Request, mutant};
 
 use super::env::Env;
 use super::pg::PgRef;
 use crate::common::{Key, Slab};
-use crate::head::api::{HeadCommand, ReportReason};
+use crate::head::api::{AvoidedDisks, HeadCommand, ReportReason};
 
 /// The read timeout doubles with each resend, up to this factor, so that requests do not pile up
 /// when every replica is stalled.
@@ -35,7 +35,7 @@ pub(crate) struct Links {
     sent: Slab<Sent>,
     /// The disks of the head's own peer.
     local_disks: Vec<DiskId>,
-    rotating: Arc<BTreeSet<DiskId>>,
+    avoided: Arc<AvoidedDisks>,
 }
 
 /// The head's state for one disk.
@@ -102,12 +102,7 @@ pub(crate) struct Timeouts {
 
 impl Links {
     pub(crate) fn new(local_disks: Vec<DiskId>) -> Self {
-        Self {
-            links: BTreeMap::new(),
-            sent: Slab::default(),
-            local_disks,
-            rotating: Arc::default(),
-        }
+        Self { links: BTreeMap::new(), sent: Slab::default(), local_disks, avoided: Arc::default() }
     }
 
     fn link(&mut self, disk: DiskId) -> &mut Link {
@@ -207,12 +202,17 @@ impl Links {
         self.local_disks.contains(&disk)
     }
 
-    pub(crate) fn set_rotating(&mut self, disks: Arc<BTreeSet<DiskId>>) {
-        self.rotating = disks;
+    pub(crate) fn set_avoided(&mut self, disks: Arc<AvoidedDisks>) {
+        self.avoided = disks;
     }
 
     pub(crate) fn is_rotating(&self, disk: DiskId) -> bool {
-        self.rotating.contains(&disk)
+        self.avoided.rotating.contains(&disk)
+    }
+
+    pub(crate) fn is_distant(&self, disk: DiskId) -> bool {
+        mutant!(DistantReplicaRead => return false);
+        self.avoided.distant.contains(&disk)
     }
 
     pub(crate) fn is_slow(&self, disk: DiskId, now_us: u64) -> bool {

@@ -1,7 +1,7 @@
 //! Reads the blocks of a sub-request from one replica (rule 27).
 //!
-//! The head reads from one in-sync member, and prefers one on an SSD, and then a local one, unless it
-//! is slow or loaded. It verifies the checksum of every block.
+//! The head reads from one in-sync member, and prefers one on an SSD, then one in its zone, and then a
+//! local one unless that is loaded. It verifies the checksum of every block.
 
 use std::borrow::Cow;
 
@@ -109,14 +109,15 @@ fn replicas<'a>(sub: &SubRequest, pg: &'a Pg) -> Cow<'a, [DiskId]> {
 }
 
 /// Returns the best replica that the fetch may still use: one that is not slow, then one on an SSD,
-/// then the least loaded, then a local one.
+/// then one in this zone, then the least loaded, then a local one.
 fn choose(replicas: &[DiskId], sub: &SubRequest, cx: &Context) -> Option<DiskId> {
     let first = (sub.block / ROTATION_BLOCKS) as usize % replicas.len().max(1);
     let (links, env) = (&cx.links, &cx.env);
     let rotated = replicas[first..].iter().chain(&replicas[..first]).copied();
     rotated.filter(|disk| is_usable(*disk, sub, cx)).min_by_key(|&disk| {
         let is_slow = links.is_slow(disk, env.now_us);
-        (is_slow, links.is_rotating(disk), links.load(disk, env), !links.is_local(disk))
+        let (is_rotating, is_distant) = (links.is_rotating(disk), links.is_distant(disk));
+        (is_slow, is_rotating, is_distant, links.load(disk, env), !links.is_local(disk))
     })
 }
 

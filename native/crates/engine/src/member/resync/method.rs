@@ -1,6 +1,7 @@
 //! The interface between a resync and the kind of its PG. [`Plan::new`] chooses the [`Method`] once,
 //! and no other step of a resync asks whether the PG is replicated or erasure-coded.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use shoal_types::pg::Joining;
@@ -15,6 +16,9 @@ use crate::insync::RECOVERY_JUMP;
 use crate::member::JoinFailure;
 use crate::member::outbox::Outbox;
 use crate::member::state::{Replica, Volumes};
+
+/// After this many failed resyncs, a source in the same zone is no longer preferred. It may be the cause.
+const NEARBY_FAILURES_MAX: u32 = 3;
 
 /// The steps of a resync that depend on the kind of its PG, in the order in which they run.
 pub trait Method: Debug + Sync {
@@ -72,17 +76,23 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Chooses in-sync members as sources, preferably connected ones. Each of the PG's earlier
-    /// `failures` rotates the choice.
+    /// Chooses in-sync members as sources, preferably connected ones, and among those the ones that
+    /// are not `distant`. Each of the PG's earlier `failures` rotates the choice.
     pub fn new(
         joining: Joining,
         view: &PgView,
         failures: u32,
+        distant: &BTreeSet<DiskId>,
         outbox: &Outbox,
     ) -> Result<Self, JoinFailure> {
         let mut in_sync = view.in_sync.clone();
         let turn = view.pg.index.wrapping_add(failures) as usize;
         in_sync.rotate_left(turn.checked_rem(view.in_sync.len()).ok_or(JoinFailure::NoSource)?);
+        let prefers_nearby = failures < NEARBY_FAILURES_MAX;
+        mutant!(DistantSourceChosen => let prefers_nearby = false);
+        if prefers_nearby {
+            in_sync.sort_by_key(|disk| distant.contains(disk));
+        }
         let (connected, disconnected): (Vec<DiskId>, Vec<DiskId>) =
             in_sync.into_iter().partition(|disk| outbox.is_connected(*disk));
 

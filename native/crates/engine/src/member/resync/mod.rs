@@ -20,6 +20,8 @@ mod rebuild;
 pub mod source;
 mod sources;
 
+use std::collections::BTreeSet;
+
 use shoal_types::pg::Joining;
 use shoal_types::{DiskId, PgEpoch, PgId, mutant};
 
@@ -54,6 +56,8 @@ pub struct Resyncs {
     failures: FastMap<PgId, u32>,
     /// The remaining space is left to clients and to the replicas that the store already holds.
     is_nearly_full: bool,
+    /// The disks in other zones.
+    distant: BTreeSet<DiskId>,
 }
 
 impl Resyncs {
@@ -63,7 +67,12 @@ impl Resyncs {
             running: FastMap::default(),
             failures: FastMap::default(),
             is_nearly_full: false,
+            distant: BTreeSet::new(),
         }
+    }
+
+    pub fn set_distant(&mut self, disks: BTreeSet<DiskId>) {
+        self.distant = disks;
     }
 
     pub fn set_nearly_full(&mut self, is_nearly_full: bool) {
@@ -164,7 +173,7 @@ impl Resyncs {
             return Err(JoinFailure::Restarted);
         }
         let failures = self.failures.get(&pg).copied().unwrap_or(0);
-        let mut plan = Plan::new(joining, replica.current_view(), failures, outbox)?;
+        let mut plan = Plan::new(joining, replica.current_view(), failures, &self.distant, outbox)?;
         plan.is_full |= replica.has_foreign_shards();
         if self.config.verify_replicas {
             plan.complete_until = replica.history().complete_until(joining.out_at);

@@ -1,5 +1,5 @@
 //! Excludes running peers from replication because of their links (`docs/internals/paths.md`): one side
-//! of a partition that no relay bridges, or a peer whose every path is bad.
+//! of a partition that no relay bridges, a zone that is silent, or a peer whose every path is bad.
 //!
 //! The exclusions are in the cluster state, so a new leader upholds them. An excluded peer is evicted
 //! from the PGs that can spare it, and its reports about the others prove nothing. It is readmitted
@@ -18,6 +18,7 @@ use super::link_map::LinkMap;
 use super::reports::FailureReports;
 use super::sides::{Severed, choose_losers};
 use super::store_checks::{Loss, StoreChecks};
+use super::zones::{is_in_lost_zone, sever_zones};
 use crate::service::leader::Leader;
 use crate::service::link_report::REPEAT_MS;
 use crate::service::{LinkReport, ServiceMessage};
@@ -156,6 +157,18 @@ impl Exclusions {
                 others: others.clone(),
             }];
         }
+        let silent = self.in_silent_zones(leader, kept);
+        if stalls.iter().any(|(_, owner)| silent.contains(owner)) {
+            let exclude = |peer: &PeerId| {
+                let others = kept.iter().copied().filter(|other| self.links.is_down(*peer, *other));
+                Exclusion {
+                    peer: *peer,
+                    cause: ExclusionCause::Partition,
+                    others: others.collect(),
+                }
+            };
+            return silent.iter().map(exclude).collect();
+        }
         if !stalls.iter().any(|(reporter, owner)| self.links.is_settled(*reporter, *owner)) {
             return Vec::new();
         }
@@ -166,6 +179,9 @@ impl Exclusions {
                 severed.entry(b).or_default().insert(a);
             }
         }
+        if leader.state.peers().get(&leader.config.peer).is_some_and(|own| own.witness) {
+            sever_zones(leader.state, kept, &mut severed);
+        }
         let is_usable = |peer| kept.contains(&peer);
         let losers = choose_losers(leader.state, leader.config.peer, &severed, is_usable);
         let losers = losers.unwrap_or_default();
@@ -174,6 +190,16 @@ impl Exclusions {
             Exclusion { peer: *peer, cause: ExclusionCause::Partition, others }
         };
         losers.iter().map(exclude).collect()
+    }
+
+    /// Returns the silent peers of the zones whose voters are all silent. Probes and leases would prove
+    /// their failure too, but only seconds later if the zone had the previous leader.
+    fn in_silent_zones(&self, leader: &Leader<'_>, kept: &BTreeSet<PeerId>) -> BTreeSet<PeerId> {
+        mutant!(SilentZoneAwaited => return BTreeSet::new());
+        let is_silent = |peer| peer != leader.config.peer && self.links.is_silent(peer);
+        let is_lost = |peer| !kept.contains(&peer) || is_silent(peer);
+        let silent = kept.iter().copied().filter(|peer| is_silent(*peer));
+        silent.filter(|peer| is_in_lost_zone(leader.state, *peer, is_lost)).collect()
     }
 
     /// Evicts the excluded peers from the PGs in which the others have enough replicas for a write.

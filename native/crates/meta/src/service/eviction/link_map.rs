@@ -12,6 +12,8 @@ const GAP_MS_MAX: u64 = 1_500;
 /// A link must be down for this long, while both of its ends report, before a side is chosen. Until
 /// then a relay may be found, and a report may be left over from an outage of the other end.
 const SETTLE_MS: u64 = 2_000;
+/// A peer that others cannot reach is asked for a report five times before it counts as silent.
+const SILENT_MS: u64 = 1_500;
 
 /// An uninterrupted series of one peer's reports.
 #[derive(Debug)]
@@ -75,6 +77,14 @@ impl LinkMap {
 
     pub fn is_settled(&self, a: PeerId, b: PeerId) -> bool {
         self.severed_for_ms(a, b).is_some_and(|ms| ms >= SETTLE_MS)
+    }
+
+    /// Returns whether `peer` sends no report, although another one has not reached it for a while.
+    pub fn is_silent(&self, peer: PeerId) -> bool {
+        let has_waited = |series: &Series| {
+            series.unreachable.get(&peer).is_some_and(|at_ms| series.last_ms >= at_ms + SILENT_MS)
+        };
+        !self.0.contains_key(&peer) && self.0.values().any(has_waited)
     }
 
     /// Returns each peer whose links to at least two and to most of the `present` peers are impaired,

@@ -14,6 +14,7 @@ mod session_expiry;
 mod sides;
 mod slow_disks;
 mod store_checks;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +25,9 @@ use shoal_engine::insync::{
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId};
 
 pub use self::guard::Decision;
+#[cfg(test)]
+pub use self::zones::sever_zones;
+pub use self::zones::{is_in_lost_zone, zone_of};
 
 use self::cut_off::CutOffRecorder;
 use self::exclusions::Exclusions;

@@ -8,6 +8,7 @@ use shoal_state::ClusterState;
 use shoal_types::{DiskId, PeerId, mutant};
 
 use super::guard::needed_by_policy;
+use super::zones::zone_of;
 
 /// The number of sides that are compared. Each comparison scans all PGs.
 const SIDES_MAX: usize = 16;
@@ -19,6 +20,8 @@ pub type Severed = BTreeMap<PeerId, BTreeSet<PeerId>>;
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Merit {
     writable_pgs: usize,
+    /// The number of peers in the preferred zone.
+    preferred: usize,
     heads: usize,
     replicas: usize,
 }
@@ -73,7 +76,12 @@ fn merit_of(state: &ClusterState, is_kept: impl Fn(PeerId) -> bool) -> Merit {
     let serves = |disk: DiskId| state.is_disk_available(disk) && is_kept(state.disks()[&disk].peer);
     let owners = state.volumes().values().filter_map(|volume| volume.head.owner);
     let heads = owners.filter(|owner| is_kept(owner.peer)).count();
-    let mut merit = Merit { writable_pgs: 0, heads, replicas: 0 };
+    let preferred_zone = state.maintenance().preferred_zone.as_deref();
+    mutant!(PreferredZoneIgnored => let preferred_zone = None);
+    let zones = state.peers().keys().filter(|peer| is_kept(**peer));
+    let zones = zones.filter_map(|peer| zone_of(state, *peer));
+    let preferred = zones.filter(|zone| Some(*zone) == preferred_zone).count();
+    let mut merit = Merit { writable_pgs: 0, preferred, heads, replicas: 0 };
     let needed = needed_by_policy(state);
     for record in state.tables().values().flat_map(|table| table.records()) {
         let sources = Sources::of(record, serves, needed(record.pg.policy));

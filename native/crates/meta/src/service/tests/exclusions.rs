@@ -2,12 +2,13 @@
 
 use shoal_engine::insync::Probe;
 use shoal_engine::mutants::{self, Mutant};
-use shoal_state::{ExclusionCause, level};
+use shoal_state::{Command, Domains, ExclusionCause, level};
 use shoal_types::PeerId;
 
 use super::basics::{SETTLED_MS, in_sync, probed, report};
 use super::cluster::TestCluster;
-use crate::service::{LinkReport, ReportKind};
+use crate::service::eviction::sever_zones;
+use crate::service::{LinkReport, ReportKind, ServiceMessage};
 
 /// Peers 1 to 3 have the replicas, and peer 1 leads. The volume's head is on `head`.
 fn cluster_with_head(head: u64, level: u32) -> TestCluster {
@@ -115,4 +116,76 @@ fn a_cluster_of_level_1_excludes_no_peer() {
     set_links(&mut cluster, 3, &[2], &[]);
     stall(&mut cluster, &[(3, 2)], 5_000);
     assert_eq!(excluded(&cluster), []);
+}
+
+/// Puts the peers into these zones, in the order of their IDs.
+fn set_zones(cluster: &mut TestCluster, zones: &[&str]) {
+    for (peer, zone) in (1..).map(PeerId).zip(zones) {
+        let domains = Some(Domains { zone: (*zone).into(), ..Domains::default() });
+        let (name, addresses, state, maintenance_until_ms) = (None, None, None, None);
+        cluster.ok(
+            1,
+            Command::UpdatePeer { peer, name, addresses, domains, state, maintenance_until_ms },
+        );
+    }
+}
+
+#[test]
+fn a_silent_zone_is_excluded_before_its_leases_end() {
+    let excludes = |mutant, zones: &[&str]| {
+        let mut cluster = TestCluster::new(1, 3);
+        cluster.manages_voters = true;
+        cluster.stop(1);
+        cluster.start(1);
+        cluster.run_ms(4 * SETTLED_MS);
+        assert_eq!(cluster.state(1).voters().voters.len(), 3);
+        set_zones(&mut cluster, zones);
+        mutants::enable(mutant);
+        cluster.isolated.push(3);
+        set_links(&mut cluster, 2, &[3], &[]);
+        cluster.run_ms(1_900);
+        assert_eq!(excluded(&cluster), [], "no head waits for the zone");
+        report(&mut cluster, 2, 3, ReportKind::Silent);
+        cluster.run_ms(300);
+        mutants::enable(None);
+        excluded(&cluster) == [(3, ExclusionCause::Partition)]
+    };
+    assert!(excludes(None, &["a", "a", "b"]));
+    assert!(!excludes(None, &["a", "b", "b"]), "another voter of the zone answers");
+    assert!(!excludes(Some(Mutant::SilentZoneAwaited), &["a", "a", "b"]));
+}
+
+#[test]
+fn a_link_between_two_zones_counts_for_all_unless_an_end_is_cut_off_in_its_own() {
+    let mut cluster = TestCluster::new(1, 4);
+    set_zones(&mut cluster, &["a", "a", "b", "b"]);
+    let severs_2_from_4 = |mutant, links: &[(u64, u64)]| {
+        let mut severed = std::collections::BTreeMap::<_, std::collections::BTreeSet<_>>::new();
+        for (a, b) in links.iter().flat_map(|&(a, b)| [(a, b), (b, a)]) {
+            severed.entry(PeerId(a)).or_default().insert(PeerId(b));
+        }
+        mutants::enable(mutant);
+        sever_zones(cluster.state(1), &(1..=4).map(PeerId).collect(), &mut severed);
+        mutants::enable(None);
+        severed.get(&PeerId(2)).is_some_and(|others| others.contains(&PeerId(4)))
+    };
+    assert!(severs_2_from_4(None, &[(1, 3)]));
+    assert!(!severs_2_from_4(None, &[(1, 3), (1, 2)]));
+    assert!(!severs_2_from_4(Some(Mutant::ZoneDivided), &[(1, 3)]));
+}
+
+#[test]
+fn a_peer_that_cannot_reach_its_leader_turns_to_the_one_that_asks() {
+    let leader_of_4 = |mutant| {
+        let mut cluster = cluster_with_head(4, level::NEWEST);
+        set_links(&mut cluster, 4, &[1], &[]);
+        let (now, request) = (cluster.now(), ServiceMessage::LinksWanted {}.encode_for(2));
+        let service = cluster.services.get_mut(&4).unwrap();
+        mutants::enable(mutant);
+        service.receive(PeerId(2), &request, now).unwrap();
+        mutants::enable(None);
+        service.leader()
+    };
+    assert_eq!(leader_of_4(None), Some(PeerId(2)));
+    assert_eq!(leader_of_4(Some(Mutant::AskingLeaderIgnored)), Some(PeerId(1)));
 }

@@ -387,9 +387,13 @@ impl Stores {
         let Some(sender) = entry.sender().cloned() else { return };
         let now_ms = clock::now_ms();
         let update = self.context.meta.read(|state| entry.diff_views(state, disk, views, now_ms));
-        let Some(StoreUpdate { mappings, blocked, emptied, views, admitted }) = update else {
+        let Some(StoreUpdate { distant, mappings, blocked, emptied, views, admitted }) = update
+        else {
             return;
         };
+        if let Some(disks) = distant {
+            sender.send(StoreMessage::DistantDisks(disks));
+        }
         for mapping in mappings {
             sender.send(StoreMessage::Split(mapping));
         }

@@ -2,7 +2,7 @@
 //! inputs, executes its actions on the I/O threads and the cluster, and reports changes to a
 //! [`HeadObserver`].
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use shoal_control::Event as ControlEvent;
 use shoal_control::reply::ServeState;
-use shoal_engine::head::{HeadConfig, HeadEvent};
+use shoal_engine::head::{AvoidedDisks, HeadConfig, HeadEvent};
 use shoal_engine::shared::{SharedTiming, SharedVolume};
 use shoal_meta::hex::Hex;
 use shoal_meta::local::{
     Action, HeadEntry, HeadSequencer, HeadState, Input, PeerView, Purpose, SequencerTiming,
-    VolumeInput, keys_of,
+    VolumeInput, avoided_disks, keys_of,
 };
-use shoal_meta::state::{ClusterState, DiskClass};
+use shoal_meta::state::ClusterState;
 use shoal_types::{DiskId, PgId, PgView, VolumeId};
 
 use super::export_sockets::ExportSockets;
@@ -102,8 +102,8 @@ pub struct Heads {
     waiters: HashMap<HeadKey, Vec<Event>>,
     /// The disks of this peer, which new heads prefer for reads.
     local_disks: Vec<DiskId>,
-    /// The rotating disks of the cluster, as the I/O threads know them.
-    rotating_disks: Arc<BTreeSet<DiskId>>,
+    /// The disks that reads avoid, as the I/O threads know them.
+    avoided_disks: Arc<AvoidedDisks>,
     sockets: ExportSockets,
 }
 
@@ -115,7 +115,7 @@ impl Heads {
             metrics: HashMap::new(),
             waiters: HashMap::new(),
             local_disks: Vec::new(),
-            rotating_disks: Arc::default(),
+            avoided_disks: Arc::default(),
             sockets: ExportSockets::default(),
         }
     }
@@ -165,19 +165,17 @@ impl Heads {
     /// `local_disks` for reads.
     pub fn reconcile(&mut self, local_disks: &[DiskId], observer: &mut impl HeadObserver) {
         local_disks.clone_into(&mut self.local_disks);
-        self.send_rotating_disks();
+        self.send_avoided_disks();
         self.sockets.reconcile(&self.context);
         self.apply(Input::Reconcile, observer);
     }
 
-    fn send_rotating_disks(&mut self) {
-        let rotating: Option<BTreeSet<DiskId>> = self.context.meta.read(|state| {
-            let disks = state.disks().values().filter(|disk| disk.class == DiskClass::Hdd);
-            disks.map(|disk| disk.id).collect()
-        });
-        if let Some(disks) = rotating.filter(|disks| *disks != *self.rotating_disks) {
-            self.rotating_disks = Arc::new(disks);
-            let message = || VolumeMessage::RotatingDisks(self.rotating_disks.clone()).into();
+    fn send_avoided_disks(&mut self) {
+        let Some(me) = self.context.peer_id() else { return };
+        let avoided = self.context.meta.read(|state| avoided_disks(state, me));
+        if let Some(disks) = avoided.filter(|disks| *disks != *self.avoided_disks) {
+            self.avoided_disks = Arc::new(disks);
+            let message = || VolumeMessage::AvoidedDisks(self.avoided_disks.clone()).into();
             self.context.send_to_io_threads(message);
         }
     }

@@ -31,6 +31,8 @@ pub enum StoreMessage {
     Accepted(Box<Established>),
     /// New views of the PGs of which this disk is, was or is becoming a member.
     Views(Vec<PgView>),
+    /// The disks in other zones, which resyncs avoid as sources.
+    DistantDisks(BTreeSet<DiskId>),
     /// The PGs in which a reformatted store counts as a member, each from the given epoch.
     Admit(Vec<(PgId, PgEpoch)>),
     /// The PGs that are blocked because this disk is their last in-sync member and has lost writes.

@@ -399,6 +399,9 @@ impl StoreThread {
             StoreMessage::Weights(weights) => self.scheduler.set_weights(weights),
             StoreMessage::Compress(volumes) => self.compression.set(volumes, &mut self.store),
             StoreMessage::Split(mapping) => self.member_events.push(MemberEvent::Split(mapping)),
+            StoreMessage::DistantDisks(disks) => {
+                self.member_events.push(MemberEvent::DistantDisks(disks))
+            }
             StoreMessage::Views(views) => self.on_views(views),
             StoreMessage::Grow { device_bytes, answer } => self.grow(device_bytes, answer),
             StoreMessage::Scrub(request) => self.add_scrub(request),

@@ -152,9 +152,10 @@ impl Stores {
         cx: &Context,
     ) -> Vec<MemberEvent> {
         let Some(state) = cx.nodes[peer].state() else { return Vec::new() };
-        let StoreUpdate { mappings, blocked, emptied, views, admitted } =
+        let StoreUpdate { distant, mappings, blocked, emptied, views, admitted } =
             self.entry(disk).view_tracker.update(state, disk, views, cx.now_of(peer).boot_ms);
-        let mut events: Vec<_> = mappings.into_iter().map(MemberEvent::Split).collect();
+        let mut events: Vec<_> = distant.into_iter().map(MemberEvent::DistantDisks).collect();
+        events.extend(mappings.into_iter().map(MemberEvent::Split));
         events.extend(blocked.into_iter().map(|pg| MemberEvent::MarkUnfit { pg }));
         events.extend(emptied.into_iter().map(|(pg, epoch)| MemberEvent::EmptyPg { pg, epoch }));
         events.extend(views.into_iter().map(MemberEvent::View));

@@ -44,6 +44,7 @@ pub fn peers(draw: &mut Draw<'_>) -> Command {
     let known = draw.any(draw.state.access().join_tokens().keys().copied());
     let hash = if draw.percent(70) { known.unwrap_or(hash) } else { hash };
     match draw.below(18) {
+        17 if draw.percent(30) => Command::SetPreferredZone { zone: Some(draw.name("z", 2)) },
         17 => Command::SetExclusions { exclusions: vec![Exclusion { peer, cause: ExclusionCause::Partition, others: [draw.peer()].into() }] },
         0 => Command::AddPeer { peer: any_peer(draw) },
         1 | 2 => Command::RemovePeer { peer },

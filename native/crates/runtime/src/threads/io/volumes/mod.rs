@@ -11,15 +11,15 @@ mod network;
 mod port;
 mod shared;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use shoal_engine::client::{ClientError, ClientOp};
-use shoal_engine::head::{HeadCommand, HeadEvent, HeadStatus, OpTrace, ReportReason};
+use shoal_engine::head::{AvoidedDisks, HeadCommand, HeadEvent, HeadStatus, OpTrace, ReportReason};
 use shoal_engine::shared::{GatewayRequest, SharedEvent, Verdict};
 pub use shoal_meta::local::HeadKey;
 use shoal_types::buffer::BufferPool;
-use shoal_types::{DiskId, PgView, VolumeId};
+use shoal_types::{PgView, VolumeId};
 
 pub use heads::NewHead;
 use heads::{HeadTable, Requester};
@@ -47,8 +47,8 @@ pub enum VolumeMessage {
     Shared { port: PortKey, message: SharedMessage },
     /// Updates the session lease of every head on this thread.
     Lease { valid_until_us: u64 },
-    /// Replaces the set of rotating disks of every head on this thread.
-    RotatingDisks(Arc<BTreeSet<DiskId>>),
+    /// Replaces the disks that the reads of every head on this thread avoid.
+    AvoidedDisks(Arc<AvoidedDisks>),
     /// Updates the name of a port's volume.
     Rename { port: PortKey, name: String },
 }
@@ -95,7 +95,7 @@ pub struct Volumes {
     notices: HeadSink,
     slow: Arc<SlowLog>,
     lease_until_us: u64,
-    rotating_disks: Arc<BTreeSet<DiskId>>,
+    avoided_disks: Arc<AvoidedDisks>,
     is_stopped: bool,
 }
 
@@ -110,7 +110,7 @@ impl Volumes {
             notices: parts.notices,
             slow: parts.slow,
             lease_until_us: 0,
-            rotating_disks: Arc::default(),
+            avoided_disks: Arc::default(),
             is_stopped: false,
         }
     }
@@ -263,7 +263,7 @@ impl Volumes {
         let key = new.key;
         self.heads.insert(new, requester);
         self.heads.dispatch(now_us, key, HeadEvent::Lease { valid_until_us: self.lease_until_us });
-        self.heads.dispatch(now_us, key, HeadEvent::RotatingDisks(self.rotating_disks.clone()));
+        self.heads.dispatch(now_us, key, HeadEvent::AvoidedDisks(self.avoided_disks.clone()));
     }
 
     /// Makes the exclusive head of a port fail its requests at once, even if it was never granted. The
@@ -300,9 +300,9 @@ impl Volumes {
                 self.lease_until_us = valid_until_us;
                 self.heads.broadcast(now_us, &HeadEvent::Lease { valid_until_us });
             }
-            VolumeMessage::RotatingDisks(disks) => {
-                self.rotating_disks = disks.clone();
-                self.heads.broadcast(now_us, &HeadEvent::RotatingDisks(disks));
+            VolumeMessage::AvoidedDisks(disks) => {
+                self.avoided_disks = disks.clone();
+                self.heads.broadcast(now_us, &HeadEvent::AvoidedDisks(disks));
             }
             VolumeMessage::Rename { port, name } => self.ports.rename(port, name),
         }

@@ -1,0 +1,48 @@
+//! The rules that treat a zone as a whole (`docs/internals/paths.md`, rules 12 to 14). They are pure
+//! functions of the state and of the failed links. A peer without a zone, and a witness, is in none.
+
+use std::collections::BTreeSet;
+
+use shoal_state::{ClusterState, MemberState};
+use shoal_types::{PeerId, mutant};
+
+use super::sides::Severed;
+
+pub fn zone_of(state: &ClusterState, peer: PeerId) -> Option<&str> {
+    let record = state.peers().get(&peer).filter(|record| !record.witness)?;
+    Some(record.domains.zone.as_str()).filter(|zone| !zone.is_empty())
+}
+
+/// Returns whether `peer` is in a zone that has voters, all of which are down or satisfy `is_lost`.
+pub fn is_in_lost_zone(
+    state: &ClusterState,
+    peer: PeerId,
+    is_lost: impl Fn(PeerId) -> bool,
+) -> bool {
+    let Some(zone) = zone_of(state, peer) else { return false };
+    let voters = state.voters().voters.iter().copied();
+    let mut voters = voters.filter(|voter| zone_of(state, *voter) == Some(zone)).peekable();
+    let is_down = |voter| state.peers()[&voter].state == MemberState::Down;
+    voters.peek().is_some() && voters.all(|voter| is_down(voter) || is_lost(voter))
+}
+
+/// Adds all links between the `kept` peers of two zones, if one of them is severed.
+///
+/// No peer of either zone relays that link, so the others have failed too, although idle peers may not
+/// have noticed yet. That does not follow if one end is also cut off within its own zone.
+pub fn sever_zones(state: &ClusterState, kept: &BTreeSet<PeerId>, severed: &mut Severed) {
+    mutant!(ZoneDivided => return);
+    let intact_zone_of = |peer: PeerId| {
+        let is_mate = |other: &PeerId| zone_of(state, *other) == zone_of(state, peer);
+        if severed[&peer].iter().any(is_mate) { None } else { zone_of(state, peer) }
+    };
+    let links = severed.iter().flat_map(|(a, others)| others.iter().map(|b| (*a, *b)));
+    let splits: BTreeSet<(&str, &str)> =
+        links.filter_map(|(a, b)| intact_zone_of(a).zip(intact_zone_of(b))).collect();
+    let members = |zone| kept.iter().copied().filter(move |one| zone_of(state, *one) == Some(zone));
+    for (here, there) in splits {
+        for peer in members(here) {
+            severed.entry(peer).or_default().extend(members(there));
+        }
+    }
+}
