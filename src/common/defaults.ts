@@ -10,6 +10,8 @@ export const defaults = {
   maintenance: '30m',
   policyName: 'default',
   copies: 3,
+  /** The replicas of a policy that is stretched over two zones. */
+  stretchCopies: 4,
   failureDomain: 'peer',
   blockSize: 512,
   /** The share of a busy disk that a volume gets. The store's scheduler has the same value. */
@@ -19,9 +21,13 @@ export const defaults = {
   bench: { rw: 'randread', blockSize: '4KiB', depth: 1, runtime: '10s' },
 } as const
 
-/** Returns the default `min_in_sync` of a policy: writes continue with one replica missing. */
-export function defaultMinInSync(copies: number): number {
-  return Math.max(1, copies - 1)
+/**
+ * Returns the default `min_in_sync` of a policy. Writes continue with one replica missing, and without
+ * the largest domain that `maxPer` limits, provided that this leaves two replicas.
+ */
+export function defaultMinInSync(copies: number, maxPer: Record<string, number> = {}): number {
+  const survivable = Object.values(maxPer).filter(limit => copies - limit >= 2)
+  return Math.max(1, copies - Math.max(1, ...survivable))
 }
 
 /**

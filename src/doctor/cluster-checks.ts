@@ -13,6 +13,7 @@ import { type ClusterState, type PolicyRecord, peerName, width } from '../data/s
 import type { FailedLink } from './attempts.ts'
 import { type Check, finding, ok } from './check.ts'
 import { tieBreakerChecks } from './tie-breaker-checks.ts'
+import { zoneChecks } from './zone-checks.ts'
 
 /** The inputs of the cluster checks. */
 export interface ClusterFacts {
@@ -47,6 +48,7 @@ export function clusterChecks(facts: ClusterFacts): Check[] {
     checkLinks(facts),
     checkMtu(facts),
     ...tieBreakerChecks(facts.state),
+    ...zoneChecks(facts.state),
   ]
   return [...checks, ...facts.state.policies.flatMap(policy => policyChecks(policy, facts))]
 }
@@ -95,7 +97,7 @@ function checkRedundancy(policy: PolicyRecord): Check {
     const message =
       'writes may be acknowledged by one replica (min_in_sync 1) and are lost if it fails'
     if (copies === 2) return finding('note', name, message, addReplicas)
-    const raise = `shoal policy set ${policy.name} --min-in-sync ${defaultMinInSync(copies)}`
+    const raise = `shoal policy set ${policy.name} --min-in-sync ${defaultMinInSync(copies, policy.max_per)}`
     return finding('warn', name, message, `once all replicas are in sync: ${raise}`)
   }
   return ok(name, `${copies} replicas, at least ${policy.min_in_sync} must acknowledge a write`)

@@ -55,6 +55,13 @@ const ScrubWindow = Nullable(
   }),
 )
 
+const PreferredZone = Nullable(
+  Type.String({
+    minLength: 1,
+    description: 'the zone that continues when the link between two zones fails',
+  }),
+)
+
 const ClusterSchema = Type.Object({
   name: Type.String(),
   id: Type.String(),
@@ -70,6 +77,7 @@ const ClusterSchema = Type.Object({
   disks: Type.Integer(),
   safety: Type.String(),
   networks: NetworksSchema,
+  preferred_zone: PreferredZone,
   rebuild_after_ms: Type.Integer(),
   replace_voter_after_ms: Type.Integer(),
   volume_retention_ms: Type.Integer(),
@@ -125,6 +133,7 @@ const PeerSchema = Type.Object({
 const TreeNode = Type.Object({}, { additionalProperties: true })
 
 const SettingsSchema = Type.Object({
+  preferred_zone: PreferredZone,
   scrub_interval_ms: ScrubInterval,
   scrub_window: ScrubWindow,
   rebuild_after_ms: Type.Integer(),
@@ -306,8 +315,7 @@ export const clusterRoutes = {
   'cluster.set': define(
     {
       endpoint: 'POST /v1/cluster/settings',
-      summary:
-        'Change cluster-wide settings; null leaves one unchanged, or resets one of the scrubs',
+      summary: 'Change cluster-wide settings; null leaves one unchanged, or resets an optional one',
       body: Type.Object({
         rebuild_after_ms: TimeoutMs,
         replace_voter_after_ms: TimeoutMs,
@@ -315,12 +323,15 @@ export const clusterRoutes = {
         longest_lock_ms: LongestLockMs,
         scrub_interval_ms: Type.Optional(ScrubInterval),
         scrub_window: Type.Optional(ScrubWindow),
+        preferred_zone: Type.Optional(PreferredZone),
       }),
       reply: SettingsSchema,
     },
     async ({ services, body }) => {
+      const preferred_zone = await services.membership.preferZone(body.preferred_zone)
       await services.scrubSchedule.set(body)
-      return { ...(await services.membership.set(body)), ...(await services.scrubSchedule.show()) }
+      const settings = await services.membership.set(body)
+      return { ...settings, ...(await services.scrubSchedule.show()), preferred_zone }
     },
   ),
   'cluster.upgrade': define(

@@ -109,6 +109,11 @@ export const policyRoutes = {
         class: OrNull(Type.Enum(['nvme', 'ssd', 'hdd'])),
         pg_count: OrNull(PgCount),
         max_per: Type.Optional(DomainLimits),
+        stretch: Type.Optional(
+          Type.Array(Name, {
+            description: `two zones, each of which gets half of the replicas; copies is then ${defaults.stretchCopies} by default`,
+          }),
+        ),
         labels: Type.Optional(Labels),
         localize: Type.Optional(Nullable(Name)),
         allow_short: Type.Optional(Type.Boolean()),

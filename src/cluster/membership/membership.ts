@@ -12,6 +12,7 @@ import type { PresenceOf } from '../views.ts'
 import { joinTokenId } from './join-tokens.ts'
 import { type LeavingView, leavingView } from './leave.ts'
 import { describeFaultTolerance, votersView } from './voters.ts'
+import { checkZone } from './zones.ts'
 
 /** The name, addresses and failure domains with which the local peer registers. */
 export interface Self {
@@ -49,6 +50,7 @@ export interface ClusterView {
   /** One sentence that describes which voter failures the cluster tolerates. */
   safety: string
   networks: NetworkChoice
+  preferred_zone: string | null
   rebuild_after_ms: number
   replace_voter_after_ms: number
   volume_retention_ms: number
@@ -166,6 +168,7 @@ export class Membership {
       disks: state.disks.length,
       safety: describeFaultTolerance(state, this.#presenceOf),
       networks: networksOf(state),
+      preferred_zone: state.preferred_zone ?? null,
       ...state.settings,
     }
   }
@@ -208,6 +211,19 @@ export class Membership {
     }
     await this.#cluster.propose({ type: 'set_settings', settings: next })
     return next
+  }
+
+  /**
+   * Chooses the zone that continues after a split, and returns it. Undefined leaves it unchanged.
+   * @throws ShoalError `not_found` if no peer is in the zone.
+   */
+  async preferZone(zone: string | null | undefined): Promise<string | null> {
+    const state = await this.#cluster.state()
+    const current = state.preferred_zone ?? null
+    if (zone === undefined || zone === current) return current
+    if (zone !== null) checkZone(state, zone)
+    await this.#cluster.propose({ type: 'set_preferred_zone', zone })
+    return zone
   }
 
   /**

@@ -218,7 +218,7 @@ function withPolicy(state: ClusterState, name: string, change: PolicyChange): Cl
     name: change.name ?? found.name,
     redundancy,
     ...(change.min_in_sync === null
-      ? adjustedMinInSync(state, found, copies)
+      ? adjustedMinInSync(state, found, copies, change.max_per ?? found.max_per)
       : { min_in_sync: checkMinInSync(change.min_in_sync, redundancy) }),
     failure_domain: change.failure_domain ?? found.failure_domain,
     class: change.class === null ? found.class : change.class === 'any' ? null : change.class,

@@ -36,7 +36,7 @@ export function checkMinInSync(minInSync: number, redundancy: Redundancy): numbe
 export type MinInSync = Pick<PolicyRecord, 'min_in_sync' | 'deferred_min_in_sync'>
 
 /**
- * Returns the minimum of `policy` when its number of replicas becomes `copies`.
+ * Returns the minimum of `policy` when its number of replicas becomes `copies`, and its limits `maxPer`.
  *
  * More replicas raise it to the default of a new policy. If the policy has volumes, it rises only as
  * far as replicas are in sync now, and the rest is deferred; otherwise writes would block until the
@@ -47,11 +47,15 @@ export function adjustedMinInSync(
   state: ClusterState,
   policy: PolicyRecord,
   copies: number,
+  maxPer = policy.max_per,
 ): MinInSync {
-  const isDefault = policy.min_in_sync === defaultMinInSync(width(policy))
-  const current = Math.min(policy.min_in_sync, isDefault ? defaultMinInSync(copies) : copies)
+  const usual = defaultMinInSync(copies, maxPer)
+  const isDefault =
+    erasureCodeOf(policy) === null &&
+    policy.min_in_sync === defaultMinInSync(width(policy), policy.max_per)
+  const current = Math.min(policy.min_in_sync, isDefault ? usual : copies)
   const isRaising = copies > width(policy) || policy.deferred_min_in_sync !== undefined
-  const wanted = isRaising ? defaultMinInSync(copies) : current
+  const wanted = isRaising ? usual : current
   const min_in_sync = Math.max(current, highestUnblocked(state, policy, wanted))
   return min_in_sync < wanted ? { min_in_sync, deferred_min_in_sync: wanted } : { min_in_sync }
 }

@@ -35,7 +35,8 @@ export function isFullyPlaced({ pgs, pg_count }: PolicyRecord): boolean {
   return pgs.length === pg_count && pgs.every(pg => pg.in_sync.length === pg.members.length)
 }
 
-function isEligible(disk: DiskRecord, policy: DiskSelector): boolean {
+/** Returns whether a policy may place members on the disk. */
+export function isEligible(disk: DiskRecord, policy: Omit<DiskSelector, 'redundancy'>): boolean {
   if (!isStaying(disk.state) || disk.weight === 0) return false
   if (policy.class !== null && disk.class !== policy.class) return false
   return policy.labels.every(label => disk.labels.includes(label))

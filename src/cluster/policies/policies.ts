@@ -19,6 +19,7 @@ import {
 import { nextBatch } from '../../placement/index.ts'
 import { effectivePolicyState } from '../health/blocked-io.ts'
 import { findPeer } from '../membership/peers.ts'
+import { checkZone } from '../membership/zones.ts'
 import { refuseShortPolicy, rethrowPlacementError } from '../planning/placement-errors.ts'
 import {
   algorithmVersion,
@@ -31,6 +32,7 @@ import { type PolicyView, type PresenceOf, policyView, volumesOf } from '../view
 import { initialRedundancy } from './default-policy.ts'
 import { checkMinInSync } from './min-in-sync.ts'
 import { allowedPgCount } from './pg-count.ts'
+import { stretched } from './stretch.ts'
 
 /** 4 MiB of 4 KiB blocks: one extent, the unit of placement. */
 const blocksPerExtent = 1024
@@ -50,6 +52,8 @@ export interface NewPolicy {
   class: DiskClass | null
   pg_count: number | null
   max_per?: Partial<Record<FailureDomain, number>> | undefined
+  /** Two zones, each of which gets half of the replicas. */
+  stretch?: string[] | undefined
   labels?: string[] | undefined
   /** `peer:NAME` or `zone:NAME`. */
   localize?: string | null | undefined
@@ -99,7 +103,8 @@ export class Policies {
       })
     }
     const others = state.policies.filter(policy => policy !== taken)
-    return this.#create({ ...state, policies: others }, wanted, { replaces: taken?.id })
+    const shaped = wanted.stretch ? stretched(state, wanted, wanted.stretch) : wanted
+    return this.#create({ ...state, policies: others }, shaped, { replaces: taken?.id })
   }
 
   /**
@@ -253,7 +258,7 @@ function newRecord(state: ClusterState, name: string, wanted: NewPolicy): NewPol
   const usual =
     'erasure' in redundancy
       ? defaultMinShards(redundancy.erasure)
-      : defaultMinInSync(redundancy.replicas.copies)
+      : defaultMinInSync(redundancy.replicas.copies, wanted.max_per)
   const min_in_sync = checkMinInSync(wanted.min_in_sync ?? usual, redundancy)
   const rules = { redundancy, class: wanted.class, labels: wanted.labels ?? [] }
   return {
@@ -330,13 +335,5 @@ export function parseLocalize(state: ClusterState, text: string): PolicyRecord['
   if (kind === 'zone' && name) return { zone: checkZone(state, name) }
   throw new ShoalError('bad_request', `"${text}" is not a valid location`, {
     next: 'use peer:NAME, zone:NAME or none',
-  })
-}
-
-/** Rejects an unknown zone, because a misspelled name would be silently ineffective. */
-function checkZone(state: ClusterState, name: string): string {
-  if (state.peers.some(peer => peer.domains.zone === name)) return name
-  throw new ShoalError('not_found', `no peer is in zone ${name}`, {
-    next: `list the zones: shoal cluster map --tree; or assign a peer: shoal peer set PEER --domain zone=${name}`,
   })
 }

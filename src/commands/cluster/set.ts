@@ -42,6 +42,11 @@ export default class ClusterSet extends ShoalCommand {
       description: 'the subnets that peers use only while no other one works (initially none)',
       helpValue: 'SUBNETS|none',
     }),
+    'preferred-zone': Flags.string({
+      description:
+        'the zone that continues when the link between two zones fails (initially none: the one with more attached volumes)',
+      helpValue: 'ZONE|none',
+    }),
     'scrub-interval': Flags.string({
       description:
         'scrub each disk this long after its last scrub (initially auto: 7d, or 28d if it rotates)',
@@ -61,8 +66,9 @@ export default class ClusterSet extends ShoalCommand {
       volume_retention_ms: parseOptionalDuration(flags['volume-retention']),
       longest_lock_ms: parseOptionalDuration(flags['longest-lock']),
     }
-    const { 'scrub-interval': interval, 'scrub-window': window } = flags
-    const scrubs = {
+    const { 'scrub-interval': interval, 'scrub-window': window, 'preferred-zone': zone } = flags
+    const optional = {
+      ...(zone !== undefined && { preferred_zone: zone === 'none' ? null : zone }),
       ...(interval !== undefined && {
         scrub_interval_ms: interval === 'auto' ? null : parseDuration(interval),
       }),
@@ -73,7 +79,7 @@ export default class ClusterSet extends ShoalCommand {
       fallback: parseSubnets(flags['fallback-networks'], 'none'),
     }
     const isGiven = (values: object) => Object.values(values).some(value => value !== null)
-    if (!isGiven(settings) && !isGiven(wanted) && Object.keys(scrubs).length === 0)
+    if (!isGiven(settings) && !isGiven(wanted) && Object.keys(optional).length === 0)
       throw new ShoalError('usage', 'nothing to set', { next: 'shoal cluster set --help' })
     await this.observe(async () => {
       const { leader, voters, voters_down, may_fail, map_epoch, safety, ...settings } =
@@ -82,7 +88,7 @@ export default class ClusterSet extends ShoalCommand {
     })
     const api = this.client(flags)
     const networks = isGiven(wanted) ? await api.call('network.set', { body: wanted }) : undefined
-    const set = await api.call('cluster.set', { body: { ...settings, ...scrubs } })
+    const set = await api.call('cluster.set', { body: { ...settings, ...optional } })
     this.print(flags.json, { ...set, ...(networks && { networks }) }, () =>
       renderFields([
         ['rebuild after', formatDuration(set.rebuild_after_ms)],
@@ -90,6 +96,7 @@ export default class ClusterSet extends ShoalCommand {
         ['volume retention', formatDuration(set.volume_retention_ms)],
         ['longest lock', formatDuration(set.longest_lock_ms)],
         ...(networks ? networkFields(networks) : []),
+        ['preferred zone', set.preferred_zone ?? 'none'],
         ...scrubSettingFields(set),
       ]),
     )

@@ -28,6 +28,7 @@ export default class ClusterShow extends ShoalCommand {
         ['volume retention', formatDuration(cluster.volume_retention_ms)],
         ['longest lock', formatDuration(cluster.longest_lock_ms)],
         ...networkFields(cluster.networks),
+        ['preferred zone', cluster.preferred_zone ?? 'none'],
         ...scrubSettingFields(cluster),
         ['safety', cluster.safety],
       ]),

@@ -19,6 +19,7 @@ export default class PolicyCreate extends ShoalCommand {
   static override examples = [
     '<%= config.bin %> policy create default --replicas 3',
     '<%= config.bin %> policy create ec --ec 4+2',
+    '<%= config.bin %> policy create default --stretch east,west',
     '<%= config.bin %> policy create fast --replicas 2 --class nvme --domain rack',
     '<%= config.bin %> policy create wide --replicas 3 --max-per rack=2 --label new --localize zone:west',
   ]
@@ -36,10 +37,15 @@ export default class PolicyCreate extends ShoalCommand {
       description: 'erasure code with 2 to 12 data shards and 1 to 4 parity shards, such as 4+2',
       helpValue: 'K+M',
     }),
+    stretch: Flags.string({
+      description: `keep half of the replicas in each of two zones (default: ${defaults.stretchCopies} replicas)`,
+      exclusive: ['ec'],
+      helpValue: 'ZONE,ZONE',
+    }),
     'min-in-sync': Flags.integer({
       description:
         'minimum in-sync replicas or shards for writes to proceed (default: replicas - 1, at ' +
-        'least 1; with --ec K+1, or K if M is 1)',
+        'least 1; fewer, but at least 2, if a domain of --max-per or --stretch can then fail; with --ec K+1, or K if M is 1)',
       min: 1,
       max: widthMax,
     }),
@@ -88,6 +94,7 @@ export default class PolicyCreate extends ShoalCommand {
       class: (flags.class ?? null) as 'nvme' | 'ssd' | 'hdd' | null,
       pg_count: flags.groups ?? null,
       max_per: parseDomainLimits(flags['max-per'] ?? 'none'),
+      ...(flags.stretch !== undefined && { stretch: parseNames(flags.stretch) }),
       labels: parseNames(flags.label?.join() ?? ''),
       localize: flags.localize ?? null,
       allow_short: flags['allow-short'],
@@ -98,13 +105,15 @@ export default class PolicyCreate extends ShoalCommand {
       this.print(flags.json, planned, () => formatPolicy(planned))
       return this.note('dry run: nothing was changed')
     }
-    const { ec, failure_domain, max_per, labels, localize } = body
+    const { ec, failure_domain, labels, localize, stretch } = body
+    const copies = body.copies ?? (stretch ? defaults.stretchCopies : defaults.copies)
+    const max_per = { ...body.max_per, ...(stretch && { zone: copies / 2 }) }
     const policy = await createOnce(flags, {
       what: `policy ${args.name}`,
       find: () => named(api.call('policy.list'), args.name),
       wanted: {
         ...{ ec, failure_domain, max_per, labels, localize, class: body.class },
-        copies: ec === null ? (body.copies ?? defaults.copies) : null,
+        copies: ec === null ? copies : null,
         min_in_sync: flags['min-in-sync'],
       },
       create: () => api.call('policy.create', { body }),
