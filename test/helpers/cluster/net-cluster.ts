@@ -60,6 +60,10 @@ export interface NetOptions {
   networks?: number
   /** Peer pN lacks network N - 1, so that three networks are the cables between three peers. */
   isMesh?: boolean
+  /** The zone of each peer that has one. */
+  zones?: Record<string, string>
+  /** Whether the test creates the policy "default" itself. */
+  hasOwnPolicy?: boolean
   /** The setting `data.lease`. */
   lease?: string
   /** The executable of each peer that does not run this checkout. */
@@ -181,6 +185,7 @@ export class NetCluster {
     const { api } = this.peers[0]!
     const listDisks = () => retry(hangGuardMs, () => api.call('disk.list'))
     await poll(hangGuardMs, 100, async () => (await listDisks()).length >= disks || undefined)
+    if (this.#options.hasOwnPolicy) return
     const copies = Math.min(3, disks)
     const min_in_sync = this.#options.minInSync ?? Math.max(1, copies - 1)
     const shape = { copies, min_in_sync, failure_domain: 'peer' } as const
@@ -384,6 +389,7 @@ function settings(peer: NetPeer, options: NetOptions, seek: readonly string[] = 
   return [
     '[peer]',
     `name = "${name}"`,
+    `zone = "${options.zones?.[name] ?? ''}"`,
     '[net]',
     `listen = "${address}:${dataPort}"`,
     `seek = ${JSON.stringify(seek.map(one => `${one}:${dataPort}`))}`,
