@@ -247,6 +247,11 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("recovery,calm,liveness", 1001),
     // A lost row that extended beyond the end of the volume could not be overwritten.
     ("erasure,calm,liveness,paths", 700_130),
+    // A volume entered the recycle bin just after a calm period had begun.
+    ("reversals,calm,liveness,paths,lifecycle", 7_100_019),
+    // A recovered cluster waited 15 long leases for the disks that stayed closed.
+    ("recovery,calm,liveness,paths,lifecycle", 7_100_461),
+
 ];
 
 /// Returns `fixed`, or in the long tier `count` seeds that no other commit has tested.

@@ -52,7 +52,7 @@ use self::proposals::{Pending, Proposals};
 use self::reads::{Purpose, Reads};
 use self::reconnect::LeaderWatch;
 use self::recovery::{InventoryWait, Recovery, Survey};
-pub use self::recovery::{RecoveryBase, RivalRecovery};
+pub use self::recovery::{RecoveryBase, RivalRecovery, STORES_OPEN_LEASES};
 pub use self::schedule::TickSchedule;
 use self::schedule::Ticks;
 pub use self::voters::NotAlone;

@@ -22,6 +22,11 @@ impl Operator {
             let (peer, command) = (cx.random_peer(), random_option(volume, cx));
             cluster.propose(peer, command, cx);
         }
+        self.empty_recycle_bin(cluster, cx);
+    }
+
+    /// Purges or restores the volumes in the recycle bin, some at a time.
+    pub fn empty_recycle_bin(&mut self, cluster: &mut SimCluster, cx: &mut Context) {
         let in_bin = |state: &ClusterState| {
             let deleted_ms = |one: &Volume| Some((one.id, one.recycled.as_ref()?.deleted_ms));
             state.volumes().values().filter_map(deleted_ms).collect::<Vec<_>>()

@@ -60,6 +60,9 @@ impl Simulation {
     pub fn operate_in_calm(&mut self, cx: &mut Context) {
         let cluster = &mut self.cluster;
         operate_keys(cluster, cx);
+        // A deletion may have been in flight when the period began.
+        self.operator.empty_recycle_bin(cluster, cx);
+
         for volume in cx.committed.volumes.keys().copied().collect::<Vec<VolumeId>>() {
             let Some(status) = observe_volume(volume, cx) else { continue };
             keep_attached(volume, &status, cluster, cx);

@@ -13,6 +13,7 @@ mod path_trials;
 mod site_trials;
 mod way_out;
 
+use shoal_meta::service::STORES_OPEN_LEASES;
 use shoal_types::VolumeId;
 
 use crate::checks::check_bounds;
@@ -153,13 +154,18 @@ impl Simulation {
     /// Waits until the healed cluster has converged. The operator intervenes where it has to.
     fn converge(&mut self, cx: &mut Context) {
         let mut deadline_us = cx.now_us + HEAL_US;
+        let mut inventory_us = 0;
         while cx.is_running()
             && !self.convergence.poll_converged(&self.control, &mut self.cluster, cx)
         {
             if self.way_out.advance(&mut self.operator, &mut self.cluster, cx) {
                 deadline_us = cx.now_us + HEAL_US;
             }
-            if cx.now_us > deadline_us {
+            // A recovered cluster first waits for the disks that stay closed (rule 32).
+            if !self.cluster.checks.guarantees.is_inventory_closed() {
+                inventory_us = STORES_OPEN_LEASES * cx.plan.lease_ms * 1_000;
+            }
+            if cx.now_us > deadline_us + inventory_us {
                 let reason = self.describe_divergence(cx);
                 return cx.fail(format!("no convergence after the faults ended: {reason}"));
             }

@@ -10,7 +10,7 @@ use crate::service::leader::Leader;
 /// did not know of the recovery.
 const CONTACT_LEASES: u64 = 5;
 /// The time, in lease lengths, that the peers which made contact have to open their stores.
-const STORES_OPEN_LEASES: u64 = 15;
+pub const STORES_OPEN_LEASES: u64 = 15;
 
 /// The leader's wait for the reports of the disks. Times are on `CLOCK_BOOTTIME`.
 #[derive(Debug, Default)]

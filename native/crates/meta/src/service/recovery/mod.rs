@@ -6,7 +6,7 @@ mod survey;
 
 use shoal_types::PeerId;
 
-pub use self::inventory::InventoryWait;
+pub use self::inventory::{InventoryWait, STORES_OPEN_LEASES};
 pub use self::survey::{RecoveryBase, Survey};
 use crate::log_store::{LogError, LogStore};
 use crate::raft::Fatal;
