@@ -375,6 +375,8 @@ pub enum Mutant {
     WorseSideKept,
     /// A side is chosen although one end of the link may be dead.
     SideChosenWithoutContact,
+    /// A side is chosen before the failure of an idle link is known.
+    IdleLinksNotProbed,
     /// An exclusion ends after a time, whatever the state of the links.
     ExclusionEndsByTimer,
     /// An excluded peer keeps the leadership.
@@ -450,7 +452,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 194] = [
+    pub const ALL: [Self; 195] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -629,6 +631,7 @@ impl Mutant {
         Self::ReportsAcrossSplitCount,
         Self::WorseSideKept,
         Self::SideChosenWithoutContact,
+        Self::IdleLinksNotProbed,
         Self::ExclusionEndsByTimer,
         Self::ExcludedLeaderStays,
         Self::ExcludedPeerResynced,

@@ -135,6 +135,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::DistantSourceChosen, "sites", 0),
     (Mutant::SplitDecidedByLeadersZone, "sites", 14),
     (Mutant::PreferredZoneIgnored, "sites", 3),
+    (Mutant::IdleLinksNotProbed, "reversals,paths", 7_100_239),
     // No seed is known that detects these with rule 34.
     (Mutant::H15OutAtOfJoiner, "plain,no-verification", 58),
     (Mutant::RefusedWriteAccepted, "plain,no-verification", 956),

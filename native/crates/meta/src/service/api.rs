@@ -117,6 +117,9 @@ pub enum Output {
         /// The generation and its tie-breaker.
         claim: Box<super::Claim<shoal_state::TieBreaker>>,
     },
+    /// Probe the paths to all peers now. The leader may soon choose a side, and the periodic probes find
+    /// the failure of an idle link too late for that.
+    ProbeLinks,
     /// A voter requests the authority key. If this peer has it, call
     /// [`super::MetaService::send_key`].
     KeyWanted {

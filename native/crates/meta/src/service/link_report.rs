@@ -10,11 +10,14 @@ use super::eviction::{is_in_lost_zone, zone_of};
 use super::voters::successor;
 use crate::log_store::LogStore;
 use crate::raft::{Fatal, RaftNode};
+use crate::service::Output;
 use crate::service::context::Context;
 use crate::service::leases::SessionTable;
 
 /// The interval at which a report is repeated, and at which the leader asks for one.
 pub const REPEAT_MS: u64 = 300;
+/// A series of reports, or of requests for them, ends after a gap of this length.
+pub const GAP_MS_MAX: u64 = 1_500;
 /// The cluster level from which peers report their links.
 const LEVEL_MIN: u32 = 2;
 /// The interval between two attempts to hand the leadership over.
@@ -40,6 +43,8 @@ pub struct LinkReporter {
     /// The report has changed or was requested, so it is due even if it is empty.
     is_urgent: bool,
     repeat_at_ms: u64,
+    /// When the leader last requested a report.
+    requested_ms: Option<u64>,
     hand_over_at_ms: u64,
     try_witness_at_ms: u64,
 }
@@ -57,9 +62,19 @@ impl LinkReporter {
     /// need not try the unreachable voters first.
     pub fn request<S: LogStore>(&mut self, cx: &mut Context<S>, from: PeerId) {
         self.is_urgent = true;
+        self.probe_links(cx);
         mutant!(AskingLeaderIgnored => return);
         if cx.leader().is_none_or(|leader| self.report.unreachable.contains(&leader)) {
             cx.hint_leader(from.0);
+        }
+    }
+
+    /// The first request of a series has all links probed (rule 8).
+    fn probe_links<S: LogStore>(&mut self, cx: &mut Context<S>) {
+        let (now_ms, last_ms) = (cx.now_ms(), self.requested_ms.replace(cx.now_ms()));
+        mutant!(IdleLinksNotProbed => return);
+        if last_ms.is_none_or(|last_ms| now_ms > last_ms + GAP_MS_MAX) {
+            cx.outbox.push(Output::ProbeLinks);
         }
     }
 

@@ -157,6 +157,7 @@ impl Monitors {
             }
             PathEvent::Tick => monitor.tick_at_us = None,
             PathEvent::Silence { to } => cx.net.paths.table(peer).suspect(id_of(to)),
+            PathEvent::ProbeAll => cx.net.paths.table(peer).suspect_all(),
             PathEvent::Probe { to, via, serial } => {
                 let outcome = monitor.advance(peer, (to, via), serial, cx)?;
                 cx.note(|| format!("peer {peer} probes peer {to} on {via:?}: {outcome:?}"));

@@ -166,6 +166,8 @@ pub enum PathEvent {
     Silence {
         to: u64,
     },
+    /// The metadata service has all paths probed.
+    ProbeAll,
     /// The packets of the probe with this serial number arrive, or are retransmitted.
     Probe {
         to: u64,

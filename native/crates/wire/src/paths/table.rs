@@ -86,6 +86,11 @@ impl PathTable {
         }
     }
 
+    /// Starts a round of probes to every peer.
+    pub fn suspect_all(&mut self) {
+        self.peers.values_mut().for_each(PeerPaths::suspect);
+    }
+
     /// Reports the result of a [`Command::Probe`]. It is ignored if the probe has timed out.
     pub fn on_outcome(&mut self, now_us: u64, peer: PeerId, path: &Path, outcome: Outcome) {
         if let Some(paths) = self.peers.get_mut(&peer) {

@@ -6,9 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use shoal_types::{PeerId, mutant};
 
 use crate::service::LinkReport;
+use crate::service::link_report::GAP_MS_MAX;
 
-/// A peer's series of reports ends after a gap of this length.
-const GAP_MS_MAX: u64 = 1_500;
 /// A link must be down for this long, while both of its ends report, before a side is chosen. Until
 /// then a relay may be found, and a report may be left over from an outage of the other end.
 const SETTLE_MS: u64 = 2_000;

@@ -316,7 +316,7 @@ impl TestCluster {
                 }
                 Output::Key { seed } => drop(self.keys.insert(id, seed)),
                 Output::Blamed { disk } => self.blamed.push((id, disk)),
-                Output::SteppedDown => {}
+                Output::SteppedDown | Output::ProbeLinks => {}
                 Output::CommandFailed { failure } => {
                     assert!(self.expects_failed_commands, "{}", failure.message());
                 }

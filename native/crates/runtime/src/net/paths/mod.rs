@@ -84,6 +84,12 @@ impl Paths {
         self.monitor.send(MonitorMessage::Accepted(established));
     }
 
+    /// Probes the paths to all peers now.
+    pub fn probe_all(&self) {
+        self.table().suspect_all();
+        self.monitor.send(MonitorMessage::TableChanged);
+    }
+
     /// Passes a connection's observation to the table.
     pub fn observe(&self, observation: Observation) {
         let mut table = self.table();

@@ -592,6 +592,7 @@ impl MetaThread {
             Output::StateChanged { .. } => (self.start.notify)(MetaNotice::StateChanged),
             Output::Probe { disk, peer } => self.probe(disk, peer),
             Output::Claim { claim } => (self.start.notify)(MetaNotice::ClaimWanted(claim)),
+            Output::ProbeLinks => self.start.dialer.paths().probe_all(),
             Output::KeyWanted { from } => (self.start.notify)(MetaNotice::KeyWanted { from }),
             Output::Key { seed } => (self.start.notify)(MetaNotice::Key { seed }),
             Output::SteppedDown => (self.start.notify)(MetaNotice::Yielded),

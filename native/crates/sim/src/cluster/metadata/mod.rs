@@ -12,7 +12,7 @@ use shoal_meta::service::Output;
 use shoal_meta::state::{Command, Outcome, Rejection, SpaceNeed, Voters};
 use shoal_types::{DiskId, PeerId, PgId, VolumeId};
 
-use crate::context::{Context, PerPeer, ServiceEvent, id_of, number_of, watch_route};
+use crate::context::{Context, PathEvent, PerPeer, ServiceEvent, id_of, number_of, watch_route};
 use crate::supervisor::{Answer, Continuation};
 
 /// Minimum interval between two saves of a peer's cached state.
@@ -230,6 +230,7 @@ impl Metadata {
                 self.notify(peer, Notification::StateChanged, cx);
             }
             Output::Probe { disk, .. } => probe(peer, disk, cx),
+            Output::ProbeLinks => PathEvent::ProbeAll.schedule(peer, 0, cx),
             Output::Blamed { .. } => cx.counts.blamed += 1,
             Output::Claim { .. } => unreachable!("no simulated cluster has a tie-breaker"),
             Output::SteppedDown => unreachable!("the caller fences the heads"),
