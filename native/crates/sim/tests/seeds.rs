@@ -251,7 +251,12 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("reversals,calm,liveness,paths,lifecycle", 7_100_019),
     // A recovered cluster waited 15 long leases for the disks that stayed closed.
     ("recovery,calm,liveness,paths,lifecycle", 7_100_461),
-
+    // A disk was adopted before the cluster had recorded the return of another peer.
+    ("reversals,calm,liveness,paths,lifecycle", 7_200_009),
+    // An adoption put two target members of a PG on one peer.
+    ("keys,calm,liveness,paths,lifecycle", 7_200_465),
+    // A late request on a closed connection displaced those that waited on the new one.
+    ("thick,calm,liveness,paths,lifecycle", 7_200_620),
 ];
 
 /// Returns `fixed`, or in the long tier `count` seeds that no other commit has tested.

@@ -25,6 +25,7 @@ impl Placement {
             row.retain(|disk| {
                 matches!(effective_state(input.state, *disk), MemberState::In | MemberState::Down)
             });
+            separate_members(input.state, row, rng);
             while row.len() < input.replicas {
                 let Some(disk) = pick_free_disk(input.state, row, rng) else { break };
                 row.push(disk);
@@ -84,6 +85,18 @@ fn effective_state(state: &ClusterState, disk: DiskId) -> MemberState {
     let both = [disk.state, state.peers()[&disk.peer].state];
     let worse = [MemberState::Out, MemberState::Draining, MemberState::Down];
     worse.into_iter().find(|one| both.contains(one)).unwrap_or(MemberState::In)
+}
+
+/// Replaces each member whose peer has an earlier one too, as the adoption of a disk can cause.
+fn separate_members(state: &ClusterState, row: &mut [DiskId], rng: &mut SeededRng) {
+    let peer = |disk: DiskId| state.disks()[&disk].peer;
+    for at in 1..row.len() {
+        if row[..at].iter().any(|earlier| peer(*earlier) == peer(row[at]))
+            && let Some(disk) = pick_free_disk(state, row, rng)
+        {
+            row[at] = disk;
+        }
+    }
 }
 
 /// Picks a disk that is in, on a peer that has no disk in `row`.

@@ -96,7 +96,7 @@ impl Ports {
         let (sender, link, _) = replies[&newest.0];
         gate.write_ahead.drop_requests(|to| {
             let (other, other_link, _) = replies[&to.0];
-            other == sender && other_link != link && replies.remove(&to.0).is_some()
+            other == sender && other_link < link && replies.remove(&to.0).is_some()
         });
     }
 
