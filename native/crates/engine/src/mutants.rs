@@ -377,6 +377,8 @@ pub enum Mutant {
     SideChosenWithoutContact,
     /// A side is chosen before the failure of an idle link is known.
     IdleLinksNotProbed,
+    /// A read that every connected member refuses never reports the disconnected ones.
+    StarvedReadNotReported,
     /// An exclusion ends after a time, whatever the state of the links.
     ExclusionEndsByTimer,
     /// An excluded peer keeps the leadership.
@@ -452,7 +454,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 195] = [
+    pub const ALL: [Self; 196] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -632,6 +634,7 @@ impl Mutant {
         Self::WorseSideKept,
         Self::SideChosenWithoutContact,
         Self::IdleLinksNotProbed,
+        Self::StarvedReadNotReported,
         Self::ExclusionEndsByTimer,
         Self::ExcludedLeaderStays,
         Self::ExcludedPeerResynced,
