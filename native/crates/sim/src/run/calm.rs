@@ -13,7 +13,9 @@ use crate::Exemption;
 use crate::checks::{Atlas, needs_damaged_replica};
 use crate::cluster::Clients;
 use crate::context::{Context, VolumeRecord, number_of};
-use crate::operator::{attach, keep_attached, keep_shared, observe_volume, operate_keys};
+use crate::operator::{
+    attach, end_drains, keep_attached, keep_shared, observe_volume, operate_keys,
+};
 
 /// The shortest calm period.
 const CALM_US_MIN: u64 = 3_000_000;
@@ -58,6 +60,10 @@ impl Simulation {
     /// Runs in each reconciliation pass of a calm period. The operator only keeps every volume attached
     /// within the core.
     pub fn operate_in_calm(&mut self, cx: &mut Context) {
+        // Several drains may leave a PG too few members for a write.
+        if !self.suffices_without(&cx.net.isolated, cx) {
+            end_drains(cx).into_iter().for_each(|end| self.cluster.propose_anywhere(end, cx));
+        }
         let cluster = &mut self.cluster;
         operate_keys(cluster, cx);
         // A deletion may have been in flight when the period began.
