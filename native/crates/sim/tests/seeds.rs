@@ -257,6 +257,10 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("keys,calm,liveness,paths,lifecycle", 7_200_465),
     // A late request on a closed connection displaced those that waited on the new one.
     ("thick,calm,liveness,paths,lifecycle", 7_200_620),
+    // Drains left a PG too few members during a calm period.
+    ("erasure,calm,liveness,paths,lifecycle", 7_201_801),
+    // A joiner forgot the watermark of a copied row in a crash, and a takeover voided that write.
+    ("erasure,calm,liveness,paths,lifecycle", 7_201_845),
 ];
 
 /// Returns `fixed`, or in the long tier `count` seeds that no other commit has tested.

@@ -27,13 +27,19 @@ struct Joiner {
     join_at: PgEpoch,
     /// The shards that the resync has stored.
     copied: Vec<BlockState>,
+    /// The last watermark that it has stored.
+    watermark: Version,
 }
 
 impl Joiner {
     /// Runs the resync until it reads the row.
     fn start(record: &PgRecord) -> Self {
-        let mut joiner =
-            Self { harness: Harness::new(true), join_at: record.epoch, copied: Vec::new() };
+        let mut joiner = Self {
+            harness: Harness::new(true),
+            join_at: record.epoch,
+            copied: Vec::new(),
+            watermark: Version::ZERO,
+        };
         joiner.harness.event(MemberEvent::View(record.view()));
         joiner.run();
         joiner
@@ -46,16 +52,30 @@ impl Joiner {
 
     fn complete_store_op(&mut self) -> bool {
         let Some((_, op)) = self.harness.ops.first() else { return false };
+        let is_raise = matches!(op, StoreOp::Raise(raise) if !raise.watermarks.is_empty());
+        assert!(!is_raise || !self.is_done(), "a watermark is durable before the resync ends");
+
         let reply = match op {
             StoreOp::ListAreas { .. } | StoreOp::Changed { .. } => {
                 StoreReply::Changed { entries: vec![], more: false }
             }
             _ => StoreReply::Done,
         };
-        if let StoreOp::Copy { items, .. } = self.harness.store(Ok(reply)) {
-            self.copied.extend(items.into_iter().map(|item| item.state));
+        match self.harness.store(Ok(reply)) {
+            StoreOp::Copy { items, .. } => {
+                self.copied.extend(items.into_iter().map(|item| item.state))
+            }
+            StoreOp::Raise(raise) if !raise.watermarks.is_empty() => {
+                self.watermark = raise.watermarks[0].2;
+            }
+            _ => {}
         }
+
         true
+    }
+
+    fn is_done(&self) -> bool {
+        self.harness.other.iter().any(|output| matches!(output, MemberOutput::JoinDone { .. }))
     }
 
     /// Answers the outstanding requests for which there is a reply, and returns whether there was one.
@@ -156,6 +176,28 @@ fn a_row_is_read_again_if_a_source_may_have_replied_before_a_void() {
     }));
     joiner.answer_reads(None);
     assert_eq!(joiner.copied, [data(0, 5 ^ 6)]);
+}
+
+/// Only the second source has committed the write. If it fails, a takeover has no other evidence.
+#[test]
+fn a_resync_stores_the_watermark_under_which_it_has_copied_a_row() {
+    let mut joiner = Joiner::start(&joining());
+    let (version, stamp) = (Version::new(3, 8), PgEpoch(8));
+    let committed = |byte| CopyBlock { version: OLD, stamp, state: data(0, byte) };
+    while joiner.answer(|disk, request| {
+        let pending = PendingShard { version, stamp, state: Some(data(0, 9)) };
+        let (watermark, row) = match disk {
+            S => (OLD, ShardRow { committed: committed(5), pending: Some(pending) }),
+            _ => (version, ShardRow { committed: committed(6), pending: None }),
+        };
+        let is_read = matches!(request, Request::ReadShards { .. });
+        is_read.then(|| Reply::Shards { watermark, rows: vec![row] })
+    }) {
+        joiner.run();
+    }
+    assert_eq!(joiner.copied, [data(0, 9 ^ 6)]);
+    assert!(joiner.is_done());
+    assert_eq!(joiner.watermark, version);
 }
 
 #[test]
@@ -271,7 +313,11 @@ fn only_a_row_at_rest_replaces_a_shard_without_a_checksum() {
 #[test]
 fn the_mutants_that_cluster_runs_rarely_expose_are_detected() {
     use shoal_engine::mutants::{Mutant, enable};
-    let cases: [(Mutant, fn()); 6] = [
+    let cases: [(Mutant, fn()); 7] = [
+        (
+            Mutant::JoinerForgetsWatermark,
+            a_resync_stores_the_watermark_under_which_it_has_copied_a_row,
+        ),
         (Mutant::RepairFromChangingRow, only_a_row_at_rest_replaces_a_shard_without_a_checksum),
         (
             Mutant::CommitAfterNextWrite,

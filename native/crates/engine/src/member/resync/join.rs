@@ -51,6 +51,9 @@ pub struct Resync {
     plan: Plan,
     phase: JoinPhase,
     has_failed: bool,
+    /// Whether the watermarks have been stored since the last copy began.
+    has_stored_watermarks: bool,
+
     /// The sources' head epochs, layers and marks, until they are adopted.
     theirs: VolumePage,
     listing: Listing,
@@ -64,6 +67,8 @@ impl Resync {
             plan,
             phase: JoinPhase::Opening,
             has_failed: false,
+            has_stored_watermarks: false,
+
             theirs: VolumePage::default(),
             listing: Listing::default(),
             copier: Copier::new(id, window_bytes),
@@ -401,8 +406,10 @@ impl Resync {
         volumes: &Volumes,
         outbox: &mut Outbox,
     ) -> Result<(), JoinFailure> {
-        let Self { plan, listing, copier, .. } = self;
+        let Self { plan, listing, copier, has_stored_watermarks, .. } = self;
         while let Some(run) = copier.queue.start_next() {
+            *has_stored_watermarks = false;
+
             plan.method.fetch(run, &plan.sources, copier, replica, volumes, outbox)?;
         }
         match self.phase {
@@ -413,7 +420,7 @@ impl Resync {
             JoinPhase::Copying
                 if copier.is_idle() && listing.is_done() && !copier.has_open_steps() =>
             {
-                self.finish(outbox)
+                self.finish(replica, volumes, outbox)
             }
             JoinPhase::Copying if copier.queue.queued_runs() <= QUEUE_LOW => {
                 listing.request_changed(copier.id, plan, outbox)
@@ -515,7 +522,18 @@ impl Resync {
         }
     }
 
-    fn finish(&mut self, outbox: &mut Outbox) {
+    /// Reports the end of the resync, once the watermarks under which it has copied are durable. After
+    /// a crash, a takeover could otherwise void a write that this member has committed (rule E10).
+    fn finish(&mut self, replica: &Replica, volumes: &Volumes, outbox: &mut Outbox) {
+        let is_deleted = volumes.is_deleted();
+        let own = self.plan.method.own_watermarks(replica).into_iter();
+        let own = own.filter(|(volume, mark)| *mark != Version::ZERO && !is_deleted(*volume));
+        let watermarks: Vec<_> = own.map(|(volume, mark)| (volume, replica.pg(), mark)).collect();
+        if !std::mem::replace(&mut self.has_stored_watermarks, true) && !watermarks.is_empty() {
+            let raise = Raise { watermarks, ..Raise::default() };
+            return self.copier.submit_raise(JoinStep::Marks, raise, outbox);
+        }
+
         self.enter(JoinPhase::Copying, JoinPhase::Done);
         let live = &self.copier.live;
         assert!(live.is_open() && live.is_clean(), "a complete replica misses no write (rule 26)");
