@@ -261,6 +261,10 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("erasure,calm,liveness,paths,lifecycle", 7_201_801),
     // A joiner forgot the watermark of a copied row in a crash, and a takeover voided that write.
     ("erasure,calm,liveness,paths,lifecycle", 7_201_845),
+    // A write waited for an unverified member, and that for an absent one which nothing reported.
+    ("thick,calm,liveness,paths,lifecycle", 7_300_060),
+    // A PG waited for a late disk that was not its member, and that the operator never wiped.
+    ("reversals,calm,liveness,paths,lifecycle", 7_300_065),
 ];
 
 /// Returns `fixed`, or in the long tier `count` seeds that no other commit has tested.

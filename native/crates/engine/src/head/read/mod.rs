@@ -16,7 +16,7 @@ use shoal_types::{
     BLOCK_BYTES, BlockState, DiskId, LayerId, Presence, Refusal, Reply, checksum, mutant,
 };
 
-use super::api::{ClientError, HeadCommand, ReportReason};
+use super::api::{ClientError, HeadCommand};
 use super::context::{Context, Deposed, Listing, Pg};
 use super::scheme::{ErasureCoded, Replicated, Scheme};
 use super::sub_request::{Confirmation, Fetch, FetchStep, Fetched, Next, Stage, SubRequest, Work};
@@ -26,9 +26,6 @@ use confirm::Confirm;
 
 pub(super) use ancestors::{descend, interrupt_ancestor_reads};
 pub(super) use listing::start_lists;
-
-/// How long a fetch waits for a member that refuses it, before the absent members are reported.
-const STARVED_US_MAX: u64 = 5_000_000;
 
 /// How a scheme reads. The implementations are in `replicas` and `shards`.
 pub(super) trait ReadScheme {
@@ -181,8 +178,6 @@ impl Reader {
                 FetchStep::Corrupt { disk, block } => on_corrupt_member(sub, disk, block, cx),
                 FetchStep::AllCorrupt => return on_all_corrupt(sub, cx),
                 FetchStep::Starved => {
-                    report_absent_members(sub, cx);
-
                     if !std::mem::replace(&mut sub.fetch_mut().starved, true) {
                         self.starved.push(sub.key);
                     }
@@ -394,20 +389,6 @@ fn is_usable(disk: DiskId, sub: &SubRequest, cx: &Context) -> bool {
     !sub.fetch().corrupt.contains(&disk)
         && !sub.fetch().avoid.contains(&disk)
         && cx.links.is_connected(disk)
-}
-
-/// Reports the disconnected members of the PG, if the others have long refused a fetch (rule 27). A
-/// member that has restarted may refuse until they are evicted (rule 34).
-fn report_absent_members(sub: &SubRequest, cx: &mut Context) {
-    mutant!(StarvedReadNotReported => return);
-    if sub.fetch().avoid.is_empty() || cx.env.now_us < sub.times.sent_us + STARVED_US_MAX {
-        return;
-    }
-    for disk in cx.pgs[sub.pg].in_sync() {
-        if !cx.links.is_connected(*disk) {
-            cx.links.report(*disk, ReportReason::Disconnected, &mut cx.env);
-        }
-    }
 }
 
 /// Verifies a block's checksum. This detects lost, torn and misdirected writes, and bit flips.

@@ -1,6 +1,7 @@
 //! The operator's steps for a disk that stays closed, because it was absent from a recovery and has a
 //! newer state (rule 39).
 
+use shoal_engine::insync::PgRecord;
 use shoal_meta::state::{ClusterState, Command, NewerDisk};
 use shoal_types::{DiskId, VolumeId};
 
@@ -32,12 +33,17 @@ pub fn treat_closed_disks(operator: &mut Operator, cluster: &mut SimCluster, cx:
     }
 }
 
-/// Returns whether the cluster has selected its replicas, and every PG does without the disk.
+/// Returns whether the cluster has selected its replicas, and every PG does without the disk. An
+/// erasure-coded PG whose members have all reported only waits to learn that no other disk has its shards.
 fn is_unneeded(state: &ClusterState, disk: DiskId) -> bool {
+    let inventory = state.inventory();
+    let waits_for_member = |record: &PgRecord| {
+        let is_unreported = |disk| inventory.unreported.contains(&disk);
+        inventory.waiting.contains(&record.pg)
+            && (record.layout.is_none() || record.members.iter().any(|one| is_unreported(one.disk)))
+    };
     let mut records = state.tables().values().flat_map(|table| table.records());
-    !state.inventory().is_open
-        && state.inventory().waiting.is_empty()
-        && records.all(|record| !record.is_in_sync(disk))
+    !inventory.is_open && records.all(|one| !one.is_in_sync(disk) && !waits_for_member(one))
 }
 
 fn give_up(
