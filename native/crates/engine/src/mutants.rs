@@ -377,8 +377,8 @@ pub enum Mutant {
     SideChosenWithoutContact,
     /// A side is chosen before the failure of an idle link is known.
     IdleLinksNotProbed,
-    /// A read that every connected member refuses never reports the disconnected ones.
-    StarvedReadNotReported,
+    /// A head never reports the absent member for which an unverified one waits.
+    AbsentMemberNotReported,
     /// An exclusion ends after a time, whatever the state of the links.
     ExclusionEndsByTimer,
     /// An excluded peer keeps the leadership.
@@ -634,7 +634,7 @@ impl Mutant {
         Self::WorseSideKept,
         Self::SideChosenWithoutContact,
         Self::IdleLinksNotProbed,
-        Self::StarvedReadNotReported,
+        Self::AbsentMemberNotReported,
         Self::ExclusionEndsByTimer,
         Self::ExcludedLeaderStays,
         Self::ExcludedPeerResynced,

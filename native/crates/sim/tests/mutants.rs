@@ -136,7 +136,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::PreferredZoneIgnored, "sites", 3),
     (Mutant::IdleLinksNotProbed, "reversals,calm,liveness,paths,lifecycle", 7_100_239),
     // This needs a calm period that begins while members verify their replicas.
-    (Mutant::StarvedReadNotReported, "reversals,calm,liveness,paths,lifecycle", 7_200_559),
+    (Mutant::AbsentMemberNotReported, "options,calm,liveness,paths,lifecycle", 7_201_589),
     // No seed is known that detects these with rule 34.
     (Mutant::H15OutAtOfJoiner, "plain,no-verification", 58),
     (Mutant::RefusedWriteAccepted, "plain,no-verification", 956),

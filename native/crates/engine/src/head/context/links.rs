@@ -19,6 +19,8 @@ const FETCH_TIMEOUT_FACTOR: Backoff = Backoff { first: 1, max: 64 };
 /// A request that is outstanding for this multiple of `report_after_us` is reported, even if the
 /// member replies to others.
 const OVERDUE_FACTOR: u64 = 20;
+/// A member that verifies its replicas after a start usually serves within this time (rule 34).
+const UNFIT_US_MAX: u64 = 5_000_000;
 
 /// The latency of a disk counts for this long after its last read. It is then tried again.
 const LATENCY_VALID_US: u64 = 1_000_000;
@@ -60,6 +62,8 @@ struct Link {
     latency_until_us: u64,
     /// When the first and the last of the slow replies arrived since the average was low.
     slow_span_us: Option<(u64, u64)>,
+    /// When the first and the last of a series of refusals as unfit arrived.
+    unfit_span_us: Option<(u64, u64)>,
 }
 
 /// An outstanding request to a member.
@@ -282,6 +286,15 @@ impl Links {
         }
         link.reported_at_us = Some(env.now_us);
         env.emit(HeadCommand::ReportUnreachable { disk, reason });
+    }
+
+    /// Records that the disk refused a request as unfit, and returns whether it has long done so.
+    pub(crate) fn keeps_refusing(&mut self, disk: DiskId, now_us: u64) -> bool {
+        let span = &mut self.link(disk).unfit_span_us;
+        let series = span.filter(|(_, last_us)| now_us < last_us + UNFIT_US_MAX);
+        let first_us = series.map_or(now_us, |(first_us, _)| first_us);
+        *span = Some((first_us, now_us));
+        now_us >= first_us + UNFIT_US_MAX
     }
 
     /// Reports a disk only if the head is waiting for it.

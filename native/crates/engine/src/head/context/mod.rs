@@ -244,6 +244,9 @@ impl Context {
                 if self.pgs[pg_ref].should_refresh_without(disk, &self.env) {
                     self.refresh_view(pg_ref);
                 }
+                if self.links.keeps_refusing(disk, self.env.now_us) {
+                    self.report_absent_members(pg_ref);
+                }
             }
             Refusal::Fenced => self.report_disk(disk, ReportReason::StoreFenced),
             Refusal::NoSpace | Refusal::Busy => self.report_full(disk, pg_ref),
@@ -259,6 +262,17 @@ impl Context {
             | Refusal::StaleChain => {}
         }
         Ok(RefusalAction::Retry)
+    }
+
+    /// Reports the disconnected members of a PG, although no request may be waiting for them. A member
+    /// that has restarted may refuse everything until they are evicted (rule 34).
+    fn report_absent_members(&mut self, pg_ref: PgRef) {
+        mutant!(AbsentMemberNotReported => return);
+        for disk in self.pgs[pg_ref].in_sync() {
+            if !self.links.is_connected(*disk) {
+                self.links.report(*disk, ReportReason::Disconnected, &mut self.env);
+            }
+        }
     }
 
     pub(crate) fn refresh_view(&mut self, pg_ref: PgRef) {
