@@ -305,6 +305,8 @@ pub enum Mutant {
     SourceWatermarkIgnored,
     /// A joiner counts a source's pending write as committed by a later watermark.
     CopiedUnderOtherWatermark,
+    /// A salvage does not stage the writes that the remaining shards have pending.
+    SalvageDropsPending,
     /// A joiner does not store the watermark under which it has committed writes.
     JoinerForgetsWatermark,
     /// A joiner keeps the pending writes from before its resync.
@@ -435,7 +437,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants of gateways, which the simulator of crate `scsi` must detect.
-    pub const OF_GATEWAYS: [Self; 15] = [
+    pub const OF_GATEWAYS: [Self; 16] = [
         Self::WriteWithoutPing,
         Self::FreshFromPingArrival,
         Self::StampIgnored,
@@ -454,7 +456,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 196] = [
+    pub const ALL: [Self; 197] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -587,6 +589,7 @@ impl Mutant {
         Self::PendingNotCopied,
         Self::SourceWatermarkIgnored,
         Self::CopiedUnderOtherWatermark,
+        Self::SalvageDropsPending,
         Self::JoinerForgetsWatermark,
         Self::LeftoversKept,
         Self::LeftoversForgotten,

@@ -265,6 +265,8 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("thick,calm,liveness,paths,lifecycle", 7_300_060),
     // A PG waited for a late disk that was not its member, and that the operator never wiped.
     ("reversals,calm,liveness,paths,lifecycle", 7_300_065),
+    // After a salvage, a takeover voided an acknowledged write, and its block returned older data.
+    ("erasure,calm,liveness,paths,lifecycle", 7_400_483),
 ];
 
 /// Returns `fixed`, or in the long tier `count` seeds that no other commit has tested.

@@ -210,6 +210,36 @@ fn a_salvage_stores_the_rows_that_changed_as_lost() {
     assert!(matches!(joiner.harness.other[..], [MemberOutput::JoinDone { .. }]));
 }
 
+/// The write may have been acknowledged. A takeover would void it if only the source had it.
+#[test]
+fn a_salvage_stages_a_pending_write_as_lost() {
+    let mut record = record();
+    record.salvage(ME, |disk| disk == T, record.epoch).unwrap();
+    let mut joiner = Joiner::start(&record);
+    let version = Version::new(3, 8);
+    joiner.reply_to_reads(Some(PendingShard {
+        version,
+        stamp: PgEpoch(8),
+        state: Some(data(0, 9)),
+    }));
+    let is_staged = |(_, op): &(u64, StoreOp)| matches!(op, StoreOp::Assign(op) if op.version == version && matches!(op.writes[..], [(_, Body::Lost { .. })]));
+    assert!(joiner.harness.ops.iter().any(is_staged), "{:?}", joiner.harness.ops);
+}
+
+#[test]
+fn a_resync_to_another_position_is_full() {
+    let mut joiner = Joiner::start(&joining());
+    let layout = record().layout;
+    let mut moved =
+        PgRecord { epoch: PgEpoch(20), ..PgRecord::new(PG, &[S, ME, T]).with_layout(layout) };
+    moved.remove(ME, None).unwrap();
+    moved.join(ME, moved.epoch).unwrap();
+    joiner.harness.other.clear();
+    joiner.harness.event(MemberEvent::View(moved.view()));
+    joiner.answer(|_, request| answer_list(request));
+    assert!(joiner.harness.ops.iter().any(|(_, op)| matches!(op, StoreOp::DropPg { .. })));
+}
+
 #[test]
 fn a_change_of_the_pg_ends_the_resync() {
     let mut record = joining();
@@ -313,7 +343,9 @@ fn only_a_row_at_rest_replaces_a_shard_without_a_checksum() {
 #[test]
 fn the_mutants_that_cluster_runs_rarely_expose_are_detected() {
     use shoal_engine::mutants::{Mutant, enable};
-    let cases: [(Mutant, fn()); 7] = [
+    let cases: [(Mutant, fn()); 9] = [
+        (Mutant::SalvageDropsPending, a_salvage_stages_a_pending_write_as_lost),
+        (Mutant::PositionNotCompared, a_resync_to_another_position_is_full),
         (
             Mutant::JoinerForgetsWatermark,
             a_resync_stores_the_watermark_under_which_it_has_copied_a_row,

@@ -289,17 +289,18 @@ impl RowCopy {
         volumes: &mut Volumes,
         outbox: &mut Outbox,
     ) -> Outcome {
-        if !self.is_salvage {
-            let (first, count) = self.run.span();
-            for row in (first..first + u64::from(count)).filter(|row| self.run.wants(*row)) {
-                self.copy_pending(gather, row, copier, replica, volumes, outbox);
-            }
+        let (first, count) = self.run.span();
+        for row in (first..first + u64::from(count)).filter(|row| self.run.wants(*row)) {
+            self.copy_pending(gather, row, copier, replica, volumes, outbox);
         }
+
         copier.store(self.run, blocks, replica, volumes, outbox)
     }
 
     /// Stages a write above the watermark that all sources have. It may have been acknowledged, and no
-    /// head may be running that would send it (rule E12).
+    /// head may be running that would send it (rule E12). A salvage stages it as lost, because a takeover
+    /// would otherwise void it, and the other shards would return to older data (rule E14).
+
     fn copy_pending(
         &self,
         gather: &Gather,
@@ -310,6 +311,7 @@ impl RowCopy {
         outbox: &mut Outbox,
     ) {
         mutant!(PendingNotCopied => return);
+        mutant!(SalvageDropsPending => if self.is_salvage { return; });
         let CopyRun { volume, layer, .. } = self.run;
         let held: Option<Vec<&PendingShard>> =
             gather.row(row).map(|(_, held)| held.pending.as_ref()).collect();
@@ -318,7 +320,9 @@ impl RowCopy {
         else {
             return;
         };
-        let PendingShard { version, stamp, .. } = *held[0];
+        // Every source may have failed to read the row.
+        let Some(&&PendingShard { version, stamp, .. }) = held.first() else { return };
+
         let rows = Rows::new(layer, row, 1);
         let (shards, marks) = replica.shards_mut();
         if shards.pending().has_at_least(volume, version, &rows)
