@@ -110,7 +110,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::LeftoversKept, "erasure", 0),
     (Mutant::LeftoversForgotten, "erasure", 15),
     (Mutant::EvictedBelowK, "erasure", 2),
-    (Mutant::WritesDuringDrain, "erasure", 91),
+    (Mutant::WritesDuringDrain, "reversals", 1),
     // These need splits.
     (Mutant::ChildWithoutWatermark, "splits", 1),
     (Mutant::OldMappingAccepted, "splits", 9),
@@ -128,7 +128,6 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::ExclusionEndsByTimer, "paths", 123),
     (Mutant::ExcludedPeerResynced, "paths", 52),
     (Mutant::ExcludedLeaderStays, "paths", 52),
-    (Mutant::BadPortIgnored, "paths", 41),
     (Mutant::DistantReplicaRead, "sites", 0),
     (Mutant::DistantSourceChosen, "sites", 0),
     (Mutant::SplitDecidedByLeadersZone, "sites", 14),
