@@ -437,7 +437,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants of gateways, which the simulator of crate `scsi` must detect.
-    pub const OF_GATEWAYS: [Self; 16] = [
+    pub const OF_GATEWAYS: [Self; 15] = [
         Self::WriteWithoutPing,
         Self::FreshFromPingArrival,
         Self::StampIgnored,

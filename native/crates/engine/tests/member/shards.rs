@@ -54,7 +54,6 @@ impl Joiner {
         let Some((_, op)) = self.harness.ops.first() else { return false };
         let is_raise = matches!(op, StoreOp::Raise(raise) if !raise.watermarks.is_empty());
         assert!(!is_raise || !self.is_done(), "a watermark is durable before the resync ends");
-
         let reply = match op {
             StoreOp::ListAreas { .. } | StoreOp::Changed { .. } => {
                 StoreReply::Changed { entries: vec![], more: false }
@@ -70,7 +69,6 @@ impl Joiner {
             }
             _ => {}
         }
-
         true
     }
 

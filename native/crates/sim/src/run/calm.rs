@@ -68,7 +68,6 @@ impl Simulation {
         operate_keys(cluster, cx);
         // A deletion may have been in flight when the period began.
         self.operator.empty_recycle_bin(cluster, cx);
-
         for volume in cx.committed.volumes.keys().copied().collect::<Vec<VolumeId>>() {
             let Some(status) = observe_volume(volume, cx) else { continue };
             keep_attached(volume, &status, cluster, cx);

@@ -91,7 +91,6 @@ impl Simulation {
 fn pgs_served_without(peer: u64, cx: &Context) -> Vec<PgId> {
     let is_available = |disk| cx.newest(|state| state.is_disk_available(disk)) == Some(true);
     let serves = |disk| cx.plan.peer_of(disk) != peer && cx.is_serving(disk) && is_available(disk);
-
     let is_served = |record: &&PgRecord| record.is_served_by(serves);
     cx.committed.records.values().filter(is_served).map(|record| record.pg).collect()
 }

@@ -53,7 +53,6 @@ pub struct Resync {
     has_failed: bool,
     /// Whether the watermarks have been stored since the last copy began.
     has_stored_watermarks: bool,
-
     /// The sources' head epochs, layers and marks, until they are adopted.
     theirs: VolumePage,
     listing: Listing,
@@ -68,7 +67,6 @@ impl Resync {
             phase: JoinPhase::Opening,
             has_failed: false,
             has_stored_watermarks: false,
-
             theirs: VolumePage::default(),
             listing: Listing::default(),
             copier: Copier::new(id, window_bytes),
@@ -409,7 +407,6 @@ impl Resync {
         let Self { plan, listing, copier, has_stored_watermarks, .. } = self;
         while let Some(run) = copier.queue.start_next() {
             *has_stored_watermarks = false;
-
             plan.method.fetch(run, &plan.sources, copier, replica, volumes, outbox)?;
         }
         match self.phase {
@@ -533,7 +530,6 @@ impl Resync {
             let raise = Raise { watermarks, ..Raise::default() };
             return self.copier.submit_raise(JoinStep::Marks, raise, outbox);
         }
-
         self.enter(JoinPhase::Copying, JoinPhase::Done);
         let live = &self.copier.live;
         assert!(live.is_open() && live.is_clean(), "a complete replica misses no write (rule 26)");

@@ -293,14 +293,12 @@ impl RowCopy {
         for row in (first..first + u64::from(count)).filter(|row| self.run.wants(*row)) {
             self.copy_pending(gather, row, copier, replica, volumes, outbox);
         }
-
         copier.store(self.run, blocks, replica, volumes, outbox)
     }
 
     /// Stages a write above the watermark that all sources have. It may have been acknowledged, and no
     /// head may be running that would send it (rule E12). A salvage stages it as lost, because a takeover
     /// would otherwise void it, and the other shards would return to older data (rule E14).
-
     fn copy_pending(
         &self,
         gather: &Gather,
@@ -322,7 +320,6 @@ impl RowCopy {
         };
         // Every source may have failed to read the row.
         let Some(&&PendingShard { version, stamp, .. }) = held.first() else { return };
-
         let rows = Rows::new(layer, row, 1);
         let (shards, marks) = replica.shards_mut();
         if shards.pending().has_at_least(volume, version, &rows)
