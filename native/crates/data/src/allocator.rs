@@ -90,8 +90,6 @@ unsafe impl GlobalAlloc for Allocator {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
     fn are_huge_pages_disabled() -> bool {
         // SAFETY: this prctl takes no pointers.
         unsafe { libc::prctl(libc::PR_GET_THP_DISABLE, 0_u64, 0_u64, 0_u64, 0_u64) == 1 }
