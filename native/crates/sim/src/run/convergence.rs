@@ -70,8 +70,14 @@ impl Simulation {
         let status: Vec<_> = cx.heads.values().map(|h| (h.volume, h.head.status())).collect();
         let progress: Vec<_> =
             cx.disks.values().filter_map(|d| d.member.as_ref()).map(|m| m.progress()).collect();
+        let members = cx.newest(|state| {
+            let peers: Vec<_> = state.peers().values().map(|peer| peer.state).collect();
+            let disks: Vec<_> = state.disks().values().map(|disk| disk.state).collect();
+            format!("peers {peers:?}, disks {disks:?}, {:?}", state.maintenance())
+        });
         format!(
             "oldest request {}, out of sync {records:?}, heads {status:?}, resyncs {progress:?}, \
+             {members:?}, \
              metadata of deleted volumes {:?}{}{}",
             self.cluster.clients.oldest(),
             find_deleted_volume_metadata(cx),

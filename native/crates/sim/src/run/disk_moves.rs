@@ -1,6 +1,8 @@
 //! Moves a disk of the converged cluster to another peer and back, and checks each adoption (rule 48).
 //! The final checks then show that the disk has kept its data, and has received the writes that it missed.
 
+use std::collections::BTreeMap;
+
 use shoal_engine::insync::PgRecord;
 use shoal_meta::local;
 use shoal_meta::state::{ClusterState, Command, MemberState};
@@ -41,12 +43,16 @@ impl Simulation {
     fn move_disk(&mut self, disk: DiskId, to: u64, cx: &mut Context) {
         let from = cx.plan.peer_of(disk);
         cx.note(|| format!("{disk} moves from peer {from} to peer {to}"));
-        let served = pgs_served_without(from, cx);
+        let before = pgs_served_without(from, cx);
         self.cluster.crash_for(from, 1_000, 8_000_000, cx);
         cx.plan.moved_disks.insert(disk, to);
         self.adopt(disk, from, cx);
-        let is_kept = |pg: &&PgId| cx.committed.records[pg].is_in_sync(disk);
-        if let Some(pg) = served.iter().find(is_kept) {
+        // A member that has just restarted may have left since, which makes the disk indispensable.
+        let is_kept = |pg: &&PgId| {
+            let record = &cx.committed.records[pg];
+            record.is_in_sync(disk) && record.is_served_by(|other| before[pg].contains(&other))
+        };
+        if let Some(pg) = before.keys().find(is_kept) {
             return cx.fail(format!("{disk} was adopted, and stays in sync in {pg}"));
         }
         cx.counts.add_fault("adopted disk");
@@ -86,11 +92,14 @@ impl Simulation {
     }
 }
 
-/// Returns the PGs that the disks of the other peers can serve. A peer that has just restarted counts
-/// once the cluster has recorded its return.
-fn pgs_served_without(peer: u64, cx: &Context) -> Vec<PgId> {
+/// Returns the PGs that the disks of the other peers can serve, each with those disks. A peer that has
+/// just restarted counts once the cluster has recorded its return.
+fn pgs_served_without(peer: u64, cx: &Context) -> BTreeMap<PgId, Vec<DiskId>> {
     let is_available = |disk| cx.newest(|state| state.is_disk_available(disk)) == Some(true);
     let serves = |disk| cx.plan.peer_of(disk) != peer && cx.is_serving(disk) && is_available(disk);
     let is_served = |record: &&PgRecord| record.is_served_by(serves);
-    cx.committed.records.values().filter(is_served).map(|record| record.pg).collect()
+    let serving = |record: &PgRecord| {
+        (record.pg, record.in_sync.iter().copied().filter(|disk| serves(*disk)).collect())
+    };
+    cx.committed.records.values().filter(is_served).map(serving).collect()
 }
