@@ -234,8 +234,10 @@ fn a_resync_to_another_position_is_full() {
     moved.join(ME, moved.epoch).unwrap();
     joiner.harness.other.clear();
     joiner.harness.event(MemberEvent::View(moved.view()));
-    joiner.answer(|_, request| answer_list(request));
-    assert!(joiner.harness.ops.iter().any(|(_, op)| matches!(op, StoreOp::DropPg { .. })));
+    while !joiner.harness.ops.iter().any(|(_, op)| matches!(op, StoreOp::DropPg { .. })) {
+        let continues = joiner.complete_store_op() || joiner.answer(|_, one| answer_list(one));
+        assert!(continues, "the resync keeps the old shards");
+    }
 }
 
 #[test]
