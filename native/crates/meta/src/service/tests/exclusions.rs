@@ -62,6 +62,25 @@ fn the_side_with_the_head_is_kept_until_the_link_has_worked_for_a_while() {
 }
 
 #[test]
+fn an_excluded_peer_hands_the_leadership_over() {
+    let keeps_leading = |mutant| {
+        let mut cluster = cluster_with_head(3, level::NEWEST);
+        [2, 3].into_iter().for_each(|peer| cluster.add_voter(peer));
+        set_links(&mut cluster, 3, &[2], &[]);
+        cluster.run_ms(5_000);
+        stall(&mut cluster, &[(2, 3), (3, 2)], 2_000);
+        assert_eq!(excluded(&cluster), [(2, ExclusionCause::Partition)]);
+        mutants::enable(mutant);
+        let now = cluster.now();
+        cluster.services.get_mut(&1).unwrap().transfer_leadership(PeerId(2), now).unwrap();
+        cluster.run_ms(5_000);
+        mutants::enable(None);
+        cluster.leader() == Some(2)
+    };
+    assert!(!keeps_leading(None) && keeps_leading(Some(Mutant::ExcludedLeaderStays)));
+}
+
+#[test]
 fn peers_that_are_cut_off_together_evict_no_replica() {
     let evicts = |mutant| {
         mutants::enable(mutant);
