@@ -22,7 +22,7 @@ test.after(() => rmSync(root, { recursive: true }))
 const newDirectory = () => mkdtempSync(join(root, 'share-'))
 const messageOf = (work: Promise<unknown>) => work.then(String, (error: Error) => error.message)
 
-test('each generation has one winner, whoever asks and however often', async () => {
+test('each generation has one winner, for any peer and any repetition', async () => {
   const share = newDirectory()
   const open = () => new TieBreakRecords(new DirectoryBucket(share), 'a')
   await open().prepare()
