@@ -14,5 +14,6 @@ mod log_faults;
 mod log_gossip;
 mod mixed_versions;
 mod pair;
+mod reconnect;
 mod recovery;
 mod voters;
