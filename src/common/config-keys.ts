@@ -195,6 +195,13 @@ export const configKeys = {
     max: 64,
     doc: 'Number of threads that serve volume I/O. 0 selects one per core, up to 4.',
   },
+  'data.confine': {
+    kind: 'flag',
+    default: true,
+    doc:
+      'Limit the capabilities, the writable files and the system calls of the data process. Disable ' +
+      'it only if the data log shows that a needed system call is refused, and report that.',
+  },
   'data.poll_us': {
     kind: 'count',
     default: 400,

@@ -27,6 +27,8 @@ export interface PeerPaths {
   /** The directory of the sockets that serve one export each. */
   nbdSocketDir: string
   deviceDir: string
+  /** The files that the data process may create or overwrite, while they are being added as disks. */
+  grantDir: string
   /** The peer's Ed25519 key, mode 0600. */
   identity: string
   /** The cluster's Ed25519 key, mode 0600, on peers that have voted. */
@@ -59,6 +61,7 @@ export function peerPaths(dir: string): PeerPaths {
     nbdSocket: join(run, 'nbd.sock'),
     nbdSocketDir: join(run, 'nbd.d'),
     deviceDir: join(run, 'devices'),
+    grantDir: join(run, 'disk-grants'),
     identity: join(dir, 'identity.key'),
     authority: join(dir, 'authority.key'),
     caCertificate: join(dir, 'ca.pem'),

@@ -136,7 +136,7 @@ export class Control {
       },
       onDisconnect: () => this.peer.disconnected(),
       onEvent: event => this.#onEvent(cluster, event),
-      onStart: () => preserveNewerFiles(paths.dir, log),
+      onStart: () => this.#prepareDataStart(),
       onOutdated: this.#init.onOutdated,
     })
     const cluster = new ClusterPort(link, { clock, random })
@@ -185,6 +185,13 @@ export class Control {
     const addresses = () => addressesOf(config)
     this.#watches = [watchAddresses({ loops, addresses, onChange }), mounts.start(loops)]
     this.#watches.push(watchLowSpace(loops, cluster, this.peer))
+  }
+
+  /** The previous data process could write to its configuration, which determines its confinement. */
+  async #prepareDataStart(): Promise<void> {
+    const { config, paths, log } = this.#init
+    preserveNewerFiles(paths.dir, log)
+    await writeDataConfig(paths, dataConfig(config, paths, availableParallelism()))
   }
 
   async #findGroup(): Promise<number | undefined> {

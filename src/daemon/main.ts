@@ -62,7 +62,7 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
     log,
     loops,
     onOutdated: () => process.exit(exitOutdated),
-    process: new DataProcess(paths, config['log.level']),
+    process: new DataProcess(paths, config['log.level'], config['data.confine']),
     gossip: makeGossip(config['gossip.enabled'], {
       identityPath: paths.identity,
       listen: gossipListen(config),

@@ -28,6 +28,7 @@ import { takenBytes } from '../data/reservations.ts'
 import { lastScrubs } from '../data/scrub-records.ts'
 import { type ClusterState, type DiskClass, type DiskRecord, peerName } from '../data/state.ts'
 import { checkBacking } from './backing.ts'
+import { withGrants } from './grants.ts'
 import { type BlockDevice, classOfLayers, listBlockDevices } from './lsblk.ts'
 import { assessRemoval, type MaxReplicasQuery, type RemoveCheck, safeToRemove } from './removal.ts'
 
@@ -116,6 +117,8 @@ export interface DiskView {
  * remote disks, by disk ID.
  */
 export interface DisksInit {
+  /** See `PeerPaths`. */
+  grantDir: string
   used: () => Iterable<[number, number]>
   writes: () => Iterable<[number, number]>
   /** Returns the SMART data of all disks that have any, and the wall-clock time. */
@@ -203,7 +206,7 @@ export class Disks {
     else if (wanted.size === null || isExisting) throw noSuchDisk(wanted.path)
     // An existing file may be extended, but is never truncated.
     if (!stats || stats.isFile()) checkDiskSize(Math.max(wanted.size ?? 0, stats?.size ?? 0))
-    const adding = this.#cluster.data.request('disk.add', {
+    const request = {
       path: wanted.path,
       size: wanted.size,
       ...(wanted.log !== undefined && { log: wanted.log }),
@@ -212,7 +215,12 @@ export class Disks {
       wipe: wanted.wipe,
       existing: false,
       reserve: wanted.reserve === true,
-    })
+    }
+    const paths = [wanted.path, wanted.log].filter(path => path !== undefined)
+    const send = () => this.#cluster.data.request('disk.add', request)
+    // Only files need a grant, so a device can be added even if the peer directory is full.
+    const isDevice = stats?.isBlockDevice() && wanted.log === undefined
+    const adding = isDevice ? send() : withGrants(this.#init.grantDir, paths, send)
     const added = await adding.catch(async thrown => {
       // The caller needs the original error, not that of the cleanup.
       await this.#undoAdd(wanted.path, stats, toShoalError(thrown)).catch(() => undefined)

@@ -3,7 +3,7 @@
 // attempt yields the reason for its failure, or null.
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { mkdtemp, open, rm, writeFile } from 'node:fs/promises'
+import { mkdir, mkdtemp, open, rm, writeFile } from 'node:fs/promises'
 import { createConnection } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -30,6 +30,15 @@ export interface Attempts {
   /** Also null if the driver is not loaded, since loading it would change the machine. */
   ublk: string | null
   directory: string | null
+  /** What a confined data process has attempted, or why that could not be checked. */
+  confinement: ConfinementAttempt[] | string
+}
+
+/** An operation that the confinement forbids, as `shoal-data --check` reports it. */
+export interface ConfinementAttempt {
+  layer: string
+  operation: string
+  is_refused: boolean
 }
 
 /** Why a data process did not start. */
@@ -48,12 +57,13 @@ export interface FailedLink {
 
 /** Tries the operations on this machine. The peer directory `dir` need not exist yet. */
 export async function tryMachine(dir: string): Promise<Attempts> {
-  const [ioUring, ublk, directory] = await Promise.all([
+  const [ioUring, ublk, directory, confinement] = await Promise.all([
     startDataProcess().catch((thrown: Error) => ({ why: thrown.message, isRefused: false })),
     reasonOf(openUblk()),
     reasonOf(writeDurably(nearestExisting(dir))),
+    tryConfinement().catch(({ stderr, message }) => stderr?.trim().split('\n').at(-1) || message),
   ])
-  return { ioUring, ublk, directory }
+  return { ioUring, ublk, directory, confinement }
 }
 
 /** Connects to the data and gossip addresses of every peer that is not known to be down. */
@@ -81,19 +91,7 @@ function reasonOf(attempt: Promise<void>): Promise<string | null> {
  */
 async function startDataProcess(): Promise<StartFailure | null> {
   const dir = await mkdtemp(join(tmpdir(), 'shoal-doctor-'))
-  const config: DataConfig = {
-    dir,
-    control_socket: join(dir, 'data.sock'),
-    nbd_socket: join(dir, 'nbd.sock'),
-    nbd_socket_mode: 0o600,
-    device_dir: join(dir, 'devices'),
-    listen: '0.0.0.0:0',
-    seek: [],
-    io_threads: 1,
-    poll_us: 0,
-    memory_budget_bytes: null,
-    lease_ms: 2_000,
-  }
+  const config = scratchConfig(dir)
   try {
     await writeFile(join(dir, 'data.json'), JSON.stringify(config))
     const args = [join(dir, 'data.json')]
@@ -116,6 +114,35 @@ async function startDataProcess(): Promise<StartFailure | null> {
     return null
   } finally {
     await rm(dir, { recursive: true })
+  }
+}
+
+async function tryConfinement(): Promise<ConfinementAttempt[]> {
+  const dir = await mkdtemp(join(tmpdir(), 'shoal-doctor-'))
+  try {
+    const [path, config] = [join(dir, 'data.json'), scratchConfig(join(dir, 'peer'))]
+    await mkdir(config.dir)
+    await writeFile(path, JSON.stringify(config))
+    const options = { timeout: startTimeoutMs, killSignal: 'SIGKILL' } as const
+    return JSON.parse((await run(dataProgram, ['--check', path], options)).stdout)
+  } finally {
+    await rm(dir, { recursive: true })
+  }
+}
+
+function scratchConfig(dir: string): DataConfig {
+  return {
+    dir,
+    control_socket: join(dir, 'data.sock'),
+    nbd_socket: join(dir, 'nbd.sock'),
+    nbd_socket_mode: 0o600,
+    device_dir: join(dir, 'devices'),
+    listen: '0.0.0.0:0',
+    seek: [],
+    io_threads: 1,
+    poll_us: 0,
+    memory_budget_bytes: null,
+    lease_ms: 2_000,
   }
 }
 

@@ -18,6 +18,7 @@ export interface DoctorInit {
   cluster: ClusterPort
   /** The peer directory. */
   dir: string
+  config: { 'data.confine': boolean }
   /** Returns this peer's ID, or null if it belongs to no cluster. */
   selfId: () => number | null
   /** `addressWarning` says why other hosts cannot use this peer's fallback addresses. */
@@ -32,7 +33,7 @@ export interface DoctorInit {
  */
 export async function runDoctor(init: DoctorInit): Promise<Check[]> {
   const machine = readMachine(init.dir)
-  const checks = machineChecks(machine, await tryMachine(init.dir))
+  const checks = machineChecks(machine, await tryMachine(init.dir), init.config['data.confine'])
   const warning = init.self.addressWarning
   if (warning) checks.push(finding('warn', 'network', warning, 'see net.listen in shoal.toml(5)'))
   const dataFailure = await tryDataProcess(init.cluster)

@@ -25,11 +25,21 @@ const remoteFileSystems = new Map([
   [0x65735546, 'FUSE'],
 ])
 
-/** Runs all machine checks. */
-export function machineChecks(machine: Machine, attempts: Attempts): Check[] {
+/** The advice for each layer of the confinement that a kernel or a container may lack. */
+const confinementAdvice: Record<string, string> = {
+  landlock:
+    'add landlock to the kernel parameter lsm=, or allow its system calls in the container or service',
+  seccomp:
+    'use a kernel with CONFIG_SECCOMP_FILTER, and allow seccomp(2) in the container or service',
+}
+
+/** Runs all machine checks. `isConfined` is the setting `data.confine`. */
+export function machineChecks(machine: Machine, attempts: Attempts, isConfined = true): Check[] {
   return [
     checkIoUring(machine, attempts.ioUring),
     checkDeviceDrivers(machine, attempts.ublk),
+    // Without io_uring, the attempts fail for that reason.
+    ...(attempts.ioUring ? [] : [checkConfinement(attempts.confinement, isConfined)]),
     checkSwap(machine),
     checkOpenFileLimit(machine),
     checkFileSystem(machine, attempts.directory),
@@ -76,6 +86,29 @@ function checkDeviceDrivers(machine: Machine, failure: string | null): Check {
   if (hasNbd) return finding('note', name, `${why}: devices will use nbd`, 'modprobe ublk_drv')
   const next = 'export volumes instead (shoal export create VOLUME), or install the module ublk_drv'
   return finding('note', name, `${why}, and nbd is unavailable: volumes cannot be attached`, next)
+}
+
+function checkConfinement(attempts: Attempts['confinement'], isConfined: boolean): Check {
+  const name = 'confinement'
+  if (!isConfined) {
+    const next = 'remove data.confine from shoal.toml, and restart the daemon'
+    return finding('warn', name, 'the data process is not confined', next)
+  }
+  const seeLog = 'see the start of log/data.log in the peer directory'
+  if (typeof attempts === 'string')
+    return finding('warn', name, `the confinement could not be checked: ${attempts}`, seeLog)
+  const layersOf = (some: typeof attempts) => [...new Set(some.map(one => one.layer))]
+  const allowed = attempts.filter(one => !one.is_refused)
+  if (allowed.length === 0) return ok(name, layersOf(attempts).join(', '))
+  const missing = layersOf(allowed)
+  const examples = allowed.slice(0, 3).map(one => one.operation)
+  const message = `the data process runs without ${missing.join(' and ')}, so it can ${examples.join(', ')}`
+  return finding(
+    'note',
+    name,
+    message,
+    missing.map(one => confinementAdvice[one] ?? seeLog).join('; '),
+  )
 }
 
 function checkSwap({ swapCount, swapMaxBytes }: Machine): Check {

@@ -165,7 +165,7 @@ export function buildServices(init: ServicesInit): Services {
     bench: new Bench(cluster, selfId, () => openConnection(paths.dataSocket, clock)),
     ...attachmentServices(init, access.forwarder),
     status,
-    doctor: () => runDoctor({ cluster, dir: paths.dir, self, selfId, versions, status }),
+    doctor: () => runDoctor({ cluster, config, dir: paths.dir, self, selfId, versions, status }),
     placement,
     movement,
     tasks,
@@ -320,6 +320,7 @@ function smartData({ peer, clock }: ServicesInit, local: DiskHealthMonitor): Sma
 function diskService(init: ServicesInit, health: DiskHealthMonitor): Disks {
   const { cluster, paths, peer } = init
   return new Disks(cluster, {
+    grantDir: paths.grantDir,
     smart: () => smartData(init, health),
     whyHealthUnknown: disk => health.whyUnknown(disk),
     used: () => peer.remoteUsedBytes(),

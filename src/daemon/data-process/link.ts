@@ -44,7 +44,7 @@ export interface DataLinkInit {
   onConnect: (hello: Hello) => void
   onDisconnect: () => void
   /** Called before each start of a data process. */
-  onStart: () => void
+  onStart: () => Promise<void> | void
   /** Called if another version has been installed, so that the control process must be restarted. */
   onOutdated: () => void
 }
@@ -200,7 +200,8 @@ export class DataLink implements DataPort {
     this.#hasStarted = true
     this.#servedMs = 0
     try {
-      this.#init.onStart()
+      await this.#init.onStart()
+      if (this.#stopping.signal.aborted) return
       process.start(configPath)
       log.info('started the data process')
     } catch (thrown) {

@@ -11,6 +11,7 @@ import {
   writePidFile,
 } from '../../common/os/process-identity.ts'
 import type { PeerPaths } from '../../common/paths.ts'
+import { removeGrants } from '../../disk/grants.ts'
 import { native } from '../../native.ts'
 
 /** The only environment variables that are passed on, so that secrets such as tokens are not. */
@@ -28,10 +29,12 @@ const linePrefix = /^\d{4}-\S+Z +(?:(?:DEBUG|INFO|WARN|ERROR) )?/
 export class DataProcess {
   readonly #paths: PeerPaths
   readonly #logLevel: LogLevel
+  readonly #isConfined: boolean
   #identity: ProcessIdentity | undefined
 
-  /** `logLevel` applies to a process that `start` spawns, not to one that is already running. */
-  constructor(paths: PeerPaths, logLevel: LogLevel = 'info') {
+  /** The settings apply to a process that `start` spawns, not to one that is already running. */
+  constructor(paths: PeerPaths, logLevel: LogLevel = 'info', isConfined = true) {
+    this.#isConfined = isConfined
     this.#paths = paths
     this.#logLevel = logLevel
     this.#identity = readPidFile(paths.dataPid)
@@ -51,7 +54,9 @@ export class DataProcess {
       const value = process.env[name]
       return value === undefined ? [] : [`${name}=${value}`]
     })
-    env.push(`SHOAL_LOG_LEVEL=${this.#logLevel}`)
+    env.push(`SHOAL_LOG_LEVEL=${this.#logLevel}`, `SHOAL_DATA_CONFINE=${this.#isConfined}`)
+    // A daemon that was killed while it added a disk has left its grants.
+    removeGrants(this.#paths.grantDir)
     const pid = native().spawnData(argv, [...env, ...envExtra], this.#paths.dataLog)
     this.#identity = writePidFile(this.#paths.dataPid, pid)
   }

@@ -18,7 +18,10 @@ const steadyMs = 3_000
 export async function measureMemory(demo: DemoCluster, seconds: number) {
   await demo.waitHealthy()
   await sleep(seconds * 1000)
-  const peers = demo.peers.map(one => ({ control: sizeOf(one.pid!), data: sizeOf(one.data_pid!) }))
+  const peers = demo.peers.map(one => ({
+    control: sizeOf(one.pid!),
+    data: sizeOf(one.data_pid!, true),
+  }))
   const of = (figure: (peer: (typeof peers)[number]) => number) => median(peers.map(figure))
   return {
     resident: of(({ control, data }) => control.resident + data.resident),
@@ -30,12 +33,17 @@ export async function measureMemory(demo: DemoCluster, seconds: number) {
   }
 }
 
-/** Private memory is the anonymous part, which the kernel can neither share nor read again from a file. */
-function sizeOf(pid: number): { resident: number; private: number } {
+/**
+ * Private memory is the anonymous part, which the kernel can neither share nor read again from a file.
+ * A data process counts with its broker.
+ */
+function sizeOf(pid: number, hasBroker = false): { resident: number; private: number } {
   const text = readFileSync(`/proc/${pid}/smaps_rollup`, 'utf8')
   const mib = (name: string) =>
     Number(new RegExp(`^${name}: +(\\d+) kB`, 'm').exec(text)![1]) / 1024
-  return { resident: mib('Rss'), private: mib('Anonymous') }
+  const child = hasBroker && readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').trim()
+  const broker = child ? sizeOf(Number(child)) : { resident: 0, private: 0 }
+  return { resident: mib('Rss') + broker.resident, private: mib('Anonymous') + broker.private }
 }
 
 /**

@@ -16,6 +16,7 @@ function disksOf(state: ClusterState, self: number, ...failed: number[]): Disks 
   const cluster = { state: async () => state, propose: async () => ({}), data }
   const storeState = (id: number) => (failed.includes(id) ? 'failed' : 'open')
   return new Disks(cluster as unknown as ClusterPort, {
+    grantDir: '/nonexistent',
     smart: () => ({ disks: new Map(), nowMs: 0 }),
     whyHealthUnknown: () => null,
     used: () => [],

@@ -6,29 +6,15 @@ import { tmpdir } from 'node:os'
 import { test } from 'uvu'
 import * as assert from 'uvu/assert'
 import { tryLinks, tryMachine } from '../../../src/doctor/attempts.ts'
+import { withoutSystemCalls } from '../../helpers/faults/system-calls.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { shoalPath } from '../../helpers/run-shoal.ts'
 
-/**
- * Executes its arguments under a seccomp filter that answers the three io_uring calls (425 to 427 on
- * all architectures) with EPERM, as container runtimes do.
- */
-const withoutIoUring = `
-my ($prctl, $no_new_privs, $set_seccomp) = (${process.arch === 'x64' ? 157 : 167}, 38, 22);
-my $filter = pack '(SCCL)*',
-  0x20, 0, 0, 0,        # load the number of the call
-  0x35, 0, 2, 425,      # below 425: allow
-  0x25, 1, 0, 427,      # above 427: allow
-  6, 0, 0, 0x50001,     # EPERM
-  6, 0, 0, 0x7fff0000;  # allow
-my $program = pack 'S x6 P', 5, $filter;
-syscall($prctl, $no_new_privs, 1, 0, 0, 0) == 0 or die $!;
-syscall($prctl, $set_seccomp, 2, $program) == 0 or die $!;
-exec @ARGV`
-
 test('a seccomp filter that forbids io_uring is an error', () => {
   const doctor = [shoalPath, 'doctor', '--server', 'unix:/none', '--dir', tmpdir()]
-  const { stdout, stderr } = spawnSync('perl', ['-e', withoutIoUring, ...doctor])
+  // These are the three io_uring calls on all architectures, which container runtimes forbid.
+  const [perl, ...args] = withoutSystemCalls(425, 427, 'EPERM')
+  const { stdout, stderr } = spawnSync(perl!, [...args, ...doctor])
   assert.match(
     `${stdout}${stderr}`,
     /^error +io_uring +.*io_uring_setup.*not permitted.*\n.*seccomp/m,
@@ -38,6 +24,7 @@ test('a seccomp filter that forbids io_uring is an error', () => {
 test('io_uring works here, and a directory that rejects writes is noticed', async () => {
   const attempts = await tryMachine('/sys/shoal')
   assert.is(attempts.ioUring, null)
+  assert.ok(Array.isArray(attempts.confinement), String(attempts.confinement))
   assert.match(attempts.directory ?? '', '/sys/.shoal-doctor')
 })
 

@@ -26,12 +26,26 @@ const healthy: Machine = {
   dir: { path: '/var/lib/shoal', fileSystem: 0xef53, freeBytes: 2 ** 33 },
 }
 
-const succeeded: Attempts = { ioUring: null, ublk: null, directory: null }
+const confinement = [{ layer: 'landlock', operation: 'create other files', is_refused: true }]
+const succeeded: Attempts = { ioUring: null, ublk: null, directory: null, confinement }
 
 const machineFindings = (machine: Partial<Machine>, attempts: Partial<Attempts> = {}) =>
   machineChecks({ ...healthy, ...machine }, { ...succeeded, ...attempts })
     .filter(check => check.result !== 'ok')
     .map(check => `${check.result} ${check.name}`)
+
+doctor('a confinement that is incomplete, unchecked or turned off is reported', () => {
+  const find = (attempts: Attempts['confinement'], isConfined = true) =>
+    machineChecks(healthy, { ...succeeded, confinement: attempts }, isConfined).find(
+      check => check.name === 'confinement',
+    )!
+  const incomplete = find([{ ...confinement[0]!, is_refused: false }])
+  assert.match(
+    JSON.stringify(incomplete),
+    /note.*without landlock, so it can create other files.*lsm=/,
+  )
+  assert.equal([find('it was killed').result, find(confinement, false).result], ['warn', 'warn'])
+})
 
 doctor('a healthy machine passes, and each problem is reported', () => {
   assert.equal(machineFindings({}), [])

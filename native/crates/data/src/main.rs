@@ -11,15 +11,19 @@ use shoal_runtime::process::exit_immediately;
 #[global_allocator]
 static ALLOCATOR: allocator::Allocator = allocator::Allocator::new();
 
-const USAGE: &str = "usage: shoal-data CONFIG | --version\n\
+const USAGE: &str = "usage: shoal-data CONFIG | --check CONFIG | --version\n\
                      The daemon starts this program. To run a peer: shoal daemon run";
 const EXIT_USAGE: i32 = 2;
 
 fn main() {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     let code = match &arguments[..] {
-        [flag] if flag == "--version" => {
-            i32::from(writeln!(io::stdout(), "{}", env!("CARGO_PKG_VERSION")).is_err())
+        [flag] if flag == "--version" => print(env!("CARGO_PKG_VERSION")),
+        [flag, path] if flag == "--check" => {
+            match shoal_runtime::check_confinement(Path::new(path)) {
+                Ok(attempts) => print(&attempts),
+                Err(error) => fail(&error, 1),
+            }
         }
         [path] if !path.as_encoded_bytes().starts_with(b"-") => {
             run(Path::new(path)).unwrap_or_else(|error| fail(&error, 1))
@@ -32,6 +36,11 @@ fn main() {
 fn run(config: &Path) -> io::Result<i32> {
     let unreadable = |error| io::Error::other(format!("cannot read {}: {error}", config.display()));
     shoal_runtime::run(&std::fs::read_to_string(config).map_err(unreadable)?)
+}
+
+/// Prints `text` and returns the exit code.
+fn print(text: &str) -> i32 {
+    i32::from(writeln!(io::stdout(), "{text}").is_err())
 }
 
 /// Prints `message` and returns `code`. The control process reports the last line as the cause.

@@ -7,6 +7,8 @@
 
 #![warn(clippy::print_stderr, missing_docs)]
 
+mod broker;
+mod confinement;
 mod control;
 mod devices;
 pub mod disk;
@@ -23,6 +25,7 @@ mod run;
 mod supervisor;
 pub mod threads;
 
+pub use confinement::check as check_confinement;
 pub use devices::{DeviceError, force_detach, remove_devices};
 pub use run::run;
 pub use supervisor::offline;

@@ -11,6 +11,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
+use crate::os::capabilities::{self, Capability};
 use crate::os::error::cannot;
 
 /// With this flag, the process's memory allocations never wait for write-back, which could be
@@ -92,7 +93,7 @@ fn prepare_child() -> io::Result<()> {
 /// # Errors
 /// If capget(2) or capset(2) fails.
 pub fn drop_admin() -> io::Result<()> {
-    set_admin(false)
+    capabilities::set_effective(Capability::SysAdmin, false)
 }
 
 /// Runs `step` with `CAP_SYS_ADMIN`, if the process may have it, and then drops the capability.
@@ -100,48 +101,12 @@ pub fn drop_admin() -> io::Result<()> {
 /// # Panics
 /// If the capability cannot be dropped.
 pub(crate) fn with_admin<T>(step: impl FnOnce() -> T) -> T {
-    if let Err(error) = set_admin(true) {
+    if let Err(error) = capabilities::set_effective(Capability::SysAdmin, true) {
         tracing::warn!(%error, "failed to raise CAP_SYS_ADMIN");
     }
     let result = step();
     drop_admin().expect("dropping a capability cannot fail");
     result
-}
-
-fn set_admin(is_effective: bool) -> io::Result<()> {
-    let mut header = CapabilityHeader { version: CAPABILITY_VERSION, thread: 0 };
-    let mut sets = [CapabilitySet::default(); 2];
-    // SAFETY: both structures have the kernel's layout for this version.
-    let got = unsafe { libc::syscall(libc::SYS_capget, &raw mut header, sets.as_mut_ptr()) };
-    if got != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    sets[0].effective &= !(1 << CAP_SYS_ADMIN);
-    if is_effective {
-        sets[0].effective |= sets[0].permitted & (1 << CAP_SYS_ADMIN);
-    }
-    // SAFETY: as above.
-    let set = unsafe { libc::syscall(libc::SYS_capset, &raw mut header, sets.as_ptr()) };
-    if set == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
-}
-
-const CAP_SYS_ADMIN: u32 = 21;
-/// `_LINUX_CAPABILITY_VERSION_3`, which has two sets. The first holds capabilities 0 to 31.
-const CAPABILITY_VERSION: u32 = 0x2008_0522;
-
-#[repr(C)]
-struct CapabilityHeader {
-    version: u32,
-    /// 0 selects the calling thread.
-    thread: i32,
-}
-
-#[repr(C)]
-#[derive(Clone, Copy, Default)]
-struct CapabilitySet {
-    effective: u32,
-    permitted: u32,
-    inheritable: u32,
 }
 
 /// Ends the process after an orderly shutdown, when all data has been written. It skips the exit

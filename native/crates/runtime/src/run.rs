@@ -19,7 +19,6 @@ use crate::net::{
 };
 use crate::os::error::cannot;
 use crate::os::{clock, machine, random, socket_file};
-use crate::process;
 use crate::ring::{self, Reactor, Sender, mailbox};
 use crate::supervisor::{
     ConnectionRouter, Context, DEFAULT_MEMORY_BYTES, Event, EventSender, Keyring, PeerFiles,
@@ -30,6 +29,7 @@ use crate::threads::io::fronts::nbd::{self, ExportDirectory};
 use crate::threads::io::volumes::VolumeParts;
 use crate::threads::io::{self as io_thread, IoMessage, IoParts, IoThread};
 use crate::threads::meta as meta_thread;
+use crate::{confinement, process};
 
 /// The buffer pool may keep this fraction of the memory budget idle. That is about what the dirty
 /// blocks of all stores take, whose buffers return to the pool at each fold.
@@ -42,8 +42,8 @@ const EXIT_NO_IO_URING: i32 = 69;
 /// Runs the data process until it shuts down, and returns its exit code. `config` is a JSON object
 /// (docs/internals/formats/data-config.md).
 ///
-/// The caller must be the only thread. This installs a panic hook that aborts the process, and makes
-/// SIGTERM start an orderly shutdown.
+/// The caller must be the only thread. This installs a panic hook that aborts the process, makes
+/// SIGTERM start an orderly shutdown, and confines the process.
 ///
 /// # Errors
 /// If the process cannot start, for example because the configuration is invalid, another data
@@ -59,6 +59,9 @@ pub fn run(config: &str) -> io::Result<i32> {
     if let Err(error) = ring::probe() {
         let _ = writeln!(io::stderr(), "{error}");
         return Ok(EXIT_NO_IO_URING);
+    }
+    if confinement::is_wanted() {
+        confinement::confine(&config)?;
     }
     let lock =
         process::lock_directory(&config.dir).map_err(cannot("lock", config.dir.display()))?;

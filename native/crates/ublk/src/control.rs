@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use io_uring::squeue::Entry128;
 use io_uring::types::{Fd, SubmitArgs, Timespec};
-use io_uring::{IoUring, cqueue, opcode};
+use io_uring::{IoUring, opcode};
 
 use crate::abi::SECTOR_BYTES;
 use crate::device_info::{DeviceInfo, Features};
@@ -35,6 +35,7 @@ pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 pub struct Control {
     file: File,
     timeout: Duration,
+    new_ring: fn() -> io::Result<IoUring<Entry128>>,
 }
 
 impl Control {
@@ -44,7 +45,13 @@ impl Control {
     /// [`ControlError::NoDriver`] if the device cannot be opened.
     pub fn open(path: &Path, timeout: Duration) -> Result<Self, ControlError> {
         let file = File::options().read(true).write(true).open(path);
-        Ok(Self { file: file.map_err(ControlError::NoDriver)?, timeout })
+        let new_ring = || IoUring::builder().build(1);
+        Ok(Self { file: file.map_err(ControlError::NoDriver)?, timeout, new_ring })
+    }
+
+    /// Makes `new_ring` supply the ring of each command, for a process that may not create one.
+    pub fn with_rings(self, new_ring: fn() -> io::Result<IoUring<Entry128>>) -> Self {
+        Self { new_ring, ..self }
     }
 
     /// Returns the features that the driver supports (GET_FEATURES).
@@ -190,7 +197,7 @@ impl Control {
 
     /// Runs one command on its own ring and returns its result, or `None` on timeout.
     fn run(&self, op: u32, command: ublksrv_ctrl_cmd) -> io::Result<Option<i32>> {
-        let mut ring: IoUring<Entry128, cqueue::Entry> = IoUring::builder().build(1)?;
+        let mut ring = (self.new_ring)()?;
         let mut payload = [0u8; 80];
         payload[..size_of::<ublksrv_ctrl_cmd>()].copy_from_slice(command_bytes(&command));
         let entry = opcode::UringCmd80::new(Fd(self.file.as_raw_fd()), op).cmd(payload).build();

@@ -12,7 +12,10 @@ pub const PATH: &str = "/sys/module/ublk_drv/parameters/ublks_max";
 
 /// Doubles the limit after ADD_DEV has failed with `refused`. That error is returned if the limit
 /// cannot be read.
-pub(crate) fn raise(path: &Path, refused: ControlError) -> Result<(), ControlError> {
+///
+/// # Errors
+/// [`ControlError::Full`] if it cannot be written.
+pub fn raise(path: &Path, refused: ControlError) -> Result<(), ControlError> {
     let Some(limit) = read(path) else { return Err(refused) };
     let more = limit.max(1).saturating_mul(2);
     fs::write(path, more.to_string()).map_err(|_| ControlError::Full { limit })

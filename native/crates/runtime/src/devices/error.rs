@@ -15,6 +15,9 @@ pub enum DeviceError {
     /// The block device at this path could not be opened exclusively.
     #[error("{path}: {1}", path = .0.display())]
     Claim(PathBuf, io::Error),
+    /// The search for the users of a device was incomplete, so the device may be open.
+    #[error("cannot check whether the device is open: {0}; if it is not, detach it with --force")]
+    UsersUnknown(io::Error),
     /// The ublk driver is unavailable or rejected a command.
     #[error("{0}")]
     Ublk(shoal_ublk::ControlError),

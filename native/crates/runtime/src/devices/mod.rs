@@ -13,7 +13,7 @@ mod nbd_tombstones;
 mod owner;
 pub mod sweep;
 pub mod ublk;
-mod users;
+pub mod users;
 
 pub use error::{DeviceError, TakeDownError};
 pub use force_detach::{force_detach, remove_devices};
@@ -72,7 +72,7 @@ fn claim_unused(path: &Path) -> Result<Option<Claim>, TakeDownError> {
     retry_while_in_use(|| {
         let failed = |error| DeviceError::Claim(path.to_owned(), error);
         let claim = Claim::take(path).map_err(failed)?;
-        let users = users::users_of(name);
+        let users = users::users_of(name).map_err(DeviceError::UsersUnknown)?;
         if claim.is_some() && users.is_empty() {
             Ok(claim)
         } else {

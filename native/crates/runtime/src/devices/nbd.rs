@@ -17,6 +17,7 @@ use super::{
     BLOCK_CLASS_DIR, DeviceError, DeviceRequest, POLLS_MAX, TakeDownError, claim_unused,
     nbd_tombstones, pause,
 };
+use crate::broker::{self, Request};
 
 /// How long I/O waits for the daemon to return before it fails: one day.
 const DEAD_CONNECTION_SECONDS: u64 = 86_400;
@@ -152,8 +153,16 @@ pub fn connect(
             "failed to remove a stale nbd tombstone; the device may appear force-detached"
         );
     }
-    control.set_retry_interval(device.index, RETRY_INTERVAL)?;
+    set_retry_interval(device.index)?;
     Ok(device)
+}
+
+/// Sets the retry interval of a new device, through sysfs.
+pub fn set_retry_interval(index: u32) -> io::Result<()> {
+    if broker::is_used() {
+        return broker::call(&Request::SetNbdRetryInterval { index });
+    }
+    control().map_err(io::Error::other)?.set_retry_interval(index, RETRY_INTERVAL)
 }
 
 /// Gives a device a new socket, on which the kernel resends the requests in flight.

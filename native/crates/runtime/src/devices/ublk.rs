@@ -19,6 +19,8 @@ use super::{
     DEV_DIR, DeviceError, DeviceRequest, POLLS_MAX, TakeDownError, claim_unused, pause,
     retry_while_in_use, ublk_path,
 };
+use crate::broker::{self, Request};
+use crate::ring::restricted::ublk_control_ring;
 
 /// The queue limit. All tags of a device must fit into its I/O thread's ring in one submission.
 const QUEUES_MAX: u16 =
@@ -51,6 +53,13 @@ pub(super) fn control() -> Result<Control, ControlError> {
         Path::new(shoal_ublk::control::CONTROL_PATH),
         shoal_ublk::control::TIMEOUT_DEFAULT,
     )
+    .map(|control| control.with_rings(ublk_control_ring))
+}
+
+/// Doubles the driver's limit on the number of devices. Only the broker calls this, because
+/// [`Control::add`] does it itself unless the process is confined.
+pub fn raise_limit() -> io::Result<()> {
+    limit::raise(Path::new(limit::PATH), ControlError::Full { limit: 0 }).map_err(io::Error::other)
 }
 
 /// Adds a device, writes its record to `dir` and opens it. The device is not started.
@@ -70,7 +79,11 @@ pub fn add(
         ..DeviceSpec::new(request.size_bytes, owner)
     };
     let control = control()?;
-    let info = control.add(&spec)?;
+    let is_raised = || broker::is_used() && broker::call::<()>(&Request::RaiseUblkLimit).is_ok();
+    let info = match control.add(&spec) {
+        Err(ControlError::Full { .. }) if is_raised() => control.add(&spec),
+        added => added,
+    }?;
     let record = record_of(request, &spec, &info);
     let opened = dir.write(&record).and_then(|()| open(info, &record, owner));
     opened.map(|device| (device, record)).map_err(|error| {
@@ -138,8 +151,8 @@ pub fn start(number: u32, is_new: bool) -> Result<(), DeviceError> {
     let control = control()?;
     let started = if is_new { control.start(number) } else { control.end_recovery(number) };
     started?;
-    if is_new {
-        add_partitions(&ublk_path(number));
+    if is_new && let Err(error) = add_partitions(number) {
+        tracing::warn!(device = number, %error, "failed to add the partitions of a ublk device");
     }
     Ok(())
 }
@@ -149,13 +162,18 @@ pub fn start(number: u32, is_new: bool) -> Result<(), DeviceError> {
 ///
 /// This process must never read the device itself. If it exited during the read, the read would
 /// wait for the next data process, which cannot start until this one is gone.
-fn add_partitions(path: &Path) {
+pub fn add_partitions(number: u32) -> io::Result<()> {
+    if broker::is_used() {
+        return broker::call(&Request::AddPartitions { number });
+    }
+    let path = ublk_path(number);
     let mut partx = Command::new("partx");
     partx.arg("--add").arg(path).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let Ok(mut child) = partx.spawn() else { return };
+    let Ok(mut child) = partx.spawn() else { return Ok(()) };
     let (sender, ended) = std::sync::mpsc::sync_channel(1);
     std::thread::spawn(move || sender.send(child.wait()));
     let _ = ended.recv_timeout(PARTX_TIMEOUT);
+    Ok(())
 }
 
 /// Sets the capacity of a started device, whose queues must already accept the new size.
@@ -220,7 +238,8 @@ fn stop_unused(control: &Control, number: u32) -> Result<(), TakeDownError> {
     }
     retry_while_in_use(|| match control.try_stop(number) {
         Err(error) if error.is_busy() => {
-            Err(TakeDownError::InUse(users_of(&format!("ublkb{number}"))))
+            // The driver has decided, and the search only supplies names.
+            Err(TakeDownError::InUse(users_of(&format!("ublkb{number}")).unwrap_or_default()))
         }
         result => stopped(result),
     })

@@ -2,14 +2,16 @@
 //!
 //! An exclusive open detects only file systems, device-mapper targets and swap. Emulators, loop
 //! devices and NVMe targets open a disk non-exclusively, and the kernel does not expose an open
-//! count. This module therefore searches procfs, sysfs and configfs for them.
+//! count. This module therefore searches procfs, sysfs and configfs for them. That needs all of root's privileges,
+//! so the broker does it for a confined process.
 
 use std::ffi::CString;
-use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use super::BLOCK_CLASS_DIR;
+use crate::broker::{self, Request};
 
 const PROCESS_DIR: &str = "/proc";
 const NVME_TARGET_DIR: &str = "/sys/kernel/config/nvmet/subsystems";
@@ -23,13 +25,58 @@ struct Disk {
 }
 
 /// Describes each user of the disk `/sys/block/NAME` for the operator, excluding this process.
-pub fn users_of(name: &str) -> Vec<String> {
+///
+/// # Errors
+/// If no user was found, but a process could not be inspected.
+pub fn users_of(name: &str) -> io::Result<Vec<String>> {
+    if broker::is_used() {
+        return broker::call(&Request::FindUsers { name: name.into() });
+    }
+    search(name, std::process::id())
+}
+
+/// Like [`users_of`], on behalf of the process `own`.
+pub fn search(name: &str, own: u32) -> io::Result<Vec<String>> {
     let disk =
         Disk { kind: libc::S_IFBLK, numbers: numbers(&Path::new(BLOCK_CLASS_DIR).join(name)) };
-    let mut users = processes(&disk);
+    let mut users = processes(&disk, own);
     users.extend(loop_devices(Path::new(BLOCK_CLASS_DIR), &disk));
     users.extend(nvme_targets(Path::new(NVME_TARGET_DIR), &disk));
-    users
+    if users.is_empty() { check_visibility().map(|()| users) } else { Ok(users) }
+}
+
+/// Fails if the descriptors of a process are hidden from the caller. Process 1 always exists, so it reveals
+/// a procfs that omits the processes of other users.
+fn check_visibility() -> io::Result<()> {
+    let first = Path::new(PROCESS_DIR).join("1");
+    let hidden =
+        if first.exists() { all_processes().find(|one| is_hidden(one)) } else { Some(first) };
+    let Some(hidden) = hidden else { return Ok(()) };
+    let (process, need) = (describe(&hidden), "root with CAP_SYS_PTRACE");
+    Err(io::Error::other(format!("the daemon may not inspect {process}, which needs {need}")))
+}
+
+fn is_hidden(process: &Path) -> bool {
+    let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
+    let is_refused = || match fs::read_dir(process.join("fd")) {
+        Ok(fds) => fds.flatten().take(1).any(|fd| fs::read_link(fd.path()).is_err_and(is_denied)),
+        Err(error) => is_denied(error),
+    };
+    // The kernel also refuses once if the process has just exited.
+    is_refused() && is_refused()
+}
+
+fn all_processes() -> impl Iterator<Item = PathBuf> {
+    let is_number = |name: &str| name.parse::<u32>().is_ok();
+    let entries = entries(Path::new(PROCESS_DIR)).into_iter();
+    entries.filter(move |entry| {
+        entry.file_name().and_then(|name| name.to_str()).is_some_and(is_number)
+    })
+}
+
+fn describe(process: &Path) -> String {
+    let name = fs::read_to_string(process.join("comm")).unwrap_or_default();
+    format!("{} (process {})", name.trim_end(), process.file_name().unwrap_or_default().display())
 }
 
 fn numbers(disk: &Path) -> Vec<(u32, u32)> {
@@ -42,20 +89,10 @@ fn numbers(disk: &Path) -> Vec<(u32, u32)> {
     parts.chain([disk.to_owned()]).filter_map(number).collect()
 }
 
-fn processes(disk: &Disk) -> Vec<String> {
-    let own = std::process::id().to_string();
-    let processes = entries(Path::new(PROCESS_DIR)).into_iter().filter(|process| {
-        let id = process.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        id.parse::<u32>().is_ok() && id != own
-    });
-    let users =
-        processes.filter(|process| entries(&process.join("fd")).iter().any(|fd| disk.is(fd)));
-    let descriptions = users.map(|process| {
-        let name = fs::read_to_string(process.join("comm")).unwrap_or_default();
-        let id = process.file_name().unwrap_or_default().display().to_string();
-        format!("{} (process {id})", name.trim_end())
-    });
-    descriptions.collect()
+fn processes(disk: &Disk, own: u32) -> Vec<String> {
+    let others = all_processes().filter(|process| !process.ends_with(own.to_string()));
+    let users = others.filter(|process| entries(&process.join("fd")).iter().any(|fd| disk.is(fd)));
+    users.map(|process| describe(&process)).collect()
 }
 
 fn loop_devices(class: &Path, disk: &Disk) -> Vec<String> {
@@ -125,13 +162,27 @@ mod tests {
     fn a_process_that_has_a_disk_open_is_named() {
         let full = fs::File::open("/dev/full").unwrap();
         let mut sleep = Command::new("sleep").arg("60").stdin(Stdio::from(full)).spawn().unwrap();
-        let users = processes(&disk());
-        let others = processes(&Disk { kind: libc::S_IFBLK, ..disk() });
+        let users = processes(&disk(), std::process::id());
+        let others = processes(&Disk { kind: libc::S_IFBLK, ..disk() }, std::process::id());
         sleep.kill().unwrap();
         sleep.wait().unwrap();
         let expected = format!("(process {})", sleep.id());
         assert!(users.iter().any(|user| user.ends_with(&expected)), "{users:?}");
         assert!(others.is_empty(), "another kind of device: {others:?}");
+    }
+
+    #[test]
+    fn a_search_without_privileges_fails_instead_of_finding_nothing() {
+        // As root, this child has capabilities that the searching thread lacks. Otherwise process 1 has.
+        let mut sleep = Command::new("sleep").arg("60").spawn().unwrap();
+        let unprivileged = std::thread::spawn(|| {
+            crate::os::capabilities::keep_only(&[]).unwrap();
+            users_of("absent")
+        });
+        let found = unprivileged.join().unwrap();
+        sleep.kill().unwrap();
+        sleep.wait().unwrap();
+        assert!(found.unwrap_err().to_string().contains("may not inspect"));
     }
 
     #[test]

@@ -14,6 +14,7 @@ use shoal_store::layout::CELL_BYTES;
 use shoal_types::buffer::AlignedBuf;
 
 use super::DiskCipher;
+use super::access::open_writable;
 
 /// How long to wait for a busy disk. The kernel releases a ring's last request, and with it the
 /// file, shortly after its completion, and possibly after the owning process has exited.
@@ -89,10 +90,7 @@ impl DiskFile {
     pub fn open(path: &Path) -> io::Result<Self> {
         let kind = kind_of(path)?;
         let exclusive = if kind == DiskKind::Raw { libc::O_EXCL } else { 0 };
-        let open = |flags| {
-            OpenOptions::new().read(true).write(true).custom_flags(exclusive | flags).open(path)
-        };
-        let (file, direct) = or_buffered(open)?;
+        let (file, direct) = or_buffered(|flags| open_writable(path, exclusive | flags))?;
         if kind == DiskKind::File {
             lock(&file, libc::LOCK_EX)?;
         }
@@ -215,7 +213,7 @@ impl DiskFile {
 }
 
 /// Opens with `O_DIRECT`, or without it if it is unsupported. The flag reports which was used.
-fn or_buffered(open: impl Fn(i32) -> io::Result<File>) -> io::Result<(File, bool)> {
+pub(super) fn or_buffered(open: impl Fn(i32) -> io::Result<File>) -> io::Result<(File, bool)> {
     match open(libc::O_DIRECT) {
         Ok(file) => Ok((file, true)),
         Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok((open(0)?, false)),

@@ -1,10 +1,12 @@
 //! Access to the disk under a store: a whole device, a partition or a file. The supervisor opens,
 //! prepares and probes disks; the store thread submits its I/O through [`port`].
 
+mod access;
 mod file;
 pub mod port;
 mod prepare;
 
+pub(crate) use access::open_for_confined;
 pub use file::{DiskFile, DiskKind, Shrinkage};
 pub use prepare::{allocate_file, missing_space, prepare_file, probe_disk};
 pub use shoal_store::DiskCipher;

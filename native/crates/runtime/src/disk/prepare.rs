@@ -1,21 +1,22 @@
 //! Preallocates a file for use as a disk, and probes a disk's contents before it is formatted. Both
 //! operations block.
 
-use std::fs::{File, OpenOptions, Permissions};
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
 use shoal_store::{PROBE_BYTES, Probe, probe};
 use shoal_types::buffer::AlignedBuf;
 
 use super::DiskFile;
+use super::access::open_writable;
+use super::file::or_buffered;
 
 /// The size of each write while a file is zero-filled.
 const FILL_BYTES: usize = 4 << 20;
-const FILE_MODE: u32 = 0o600;
 
 /// Creates `path` or extends it to `size` bytes, preserving its contents.
 ///
@@ -30,15 +31,7 @@ pub fn prepare_file(
     filled: u64,
     progress: impl FnMut(u64, u64),
 ) -> io::Result<()> {
-    let mut options = OpenOptions::new();
-    options.create(true).truncate(false).write(true).mode(FILE_MODE);
-    let mut open = |flags| options.custom_flags(flags).open(path);
-    let file = match open(libc::O_DIRECT) {
-        Ok(file) => file,
-        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => open(0)?,
-        Err(error) => return Err(error),
-    };
-    file.set_permissions(Permissions::from_mode(FILE_MODE))?;
+    let (file, _) = or_buffered(|flags| open_writable(path, libc::O_CREAT | flags))?;
     allocate_file(&file, 0..size, filled, progress)
 }
 
@@ -141,6 +134,9 @@ pub fn probe_disk(disk: &DiskFile) -> io::Result<Probe> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt;
+
     use std::path::PathBuf;
 
     use super::*;

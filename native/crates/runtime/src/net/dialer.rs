@@ -3,7 +3,7 @@
 //! decides which of a peer's addresses are tried, and in which order.
 
 use std::io::{self, ErrorKind};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -20,6 +20,7 @@ use super::paths::{Observation, Origin, Paths};
 use super::socket_options::connect_with_mtu;
 use super::trust_root::TrustRoot;
 use super::{AddressBook, Established, PeerAddress};
+use crate::os::resolve::resolve;
 
 /// The TCP connect timeout for each address.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -324,7 +325,7 @@ pub fn connect(address: &str) -> io::Result<TcpStream> {
 
 fn connect_any(address: &str, mtu: Option<u16>) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
-    for resolved in address.to_socket_addrs()? {
+    for resolved in resolve(address)? {
         let connected = match mtu {
             None => TcpStream::connect_timeout(&resolved, CONNECT_TIMEOUT),
             Some(mtu) => connect_with_mtu(resolved, mtu, CONNECT_TIMEOUT),

@@ -3,7 +3,7 @@
 //! thread, and dials the addresses whose answers it needs.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use shoal_meta::local::{Admission, ProcessGate};
@@ -14,6 +14,7 @@ use shoal_wire::paths::Path;
 use super::paths::Origin;
 use super::{AddressBook, DialTarget, Dialer};
 use crate::os::clock;
+use crate::os::resolve::resolve;
 
 /// The current process of each peer.
 pub struct KnownProcesses {
@@ -63,7 +64,7 @@ impl KnownProcesses {
         let answered = self.dialer.dial_member(&target, 0).ok()?;
         let address = match answered.origin {
             Origin::Dialled(Path::Relay(_)) => {
-                target.address.addresses.first()?.to_socket_addrs().ok()?.next()?
+                *resolve(target.address.addresses.first()?).ok()?.first()?
             }
             _ => TcpStream::from(answered.socket).peer_addr().ok()?,
         };

@@ -21,6 +21,7 @@ use super::handshake::{Handshake, HandshakeError};
 use super::handshake_slots::{HandshakeSlot, HandshakeSlots};
 use super::trust_root::TrustRoot;
 use crate::os::error::cannot;
+use crate::os::resolve;
 
 /// Routes accepted connections. Its methods run on handshake threads.
 pub trait AcceptHandler: Send + Sync + 'static {
@@ -52,7 +53,7 @@ impl Listener {
         trust: Arc<TrustRoot>,
         handler: Arc<dyn AcceptHandler>,
     ) -> io::Result<Self> {
-        let socket = Arc::new(TcpListener::bind(address).map_err(cannot("listen on", address))?);
+        let socket = Arc::new(resolve::bind(address).map_err(cannot("listen on", address))?);
         let listener = socket.clone();
         thread::Builder::new()
             .name("peer-accept".into())

@@ -8,6 +8,16 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 
 use super::error::cannot;
+use crate::broker::{self, Request};
+
+/// The directory of the sockets that serve one NBD export each, beside the common socket.
+pub const EXPORT_DIR: &str = "nbd.d";
+
+/// Returns whether `path` is a place for the socket of a single export.
+pub fn is_for_one_export(common_socket: &Path, path: &Path) -> bool {
+    let directory = common_socket.with_file_name(EXPORT_DIR);
+    path.file_name().is_some() && path.parent() == Some(&directory)
+}
 
 /// Listens at `path` with the permission bits `mode`.
 ///
@@ -18,6 +28,10 @@ use super::error::cannot;
 /// `AlreadyExists` if `path` is not a socket, `AddrInUse` if another process listens on it, or the
 /// error of a system call.
 pub fn listen(path: &Path, mode: u32) -> io::Result<UnixListener> {
+    if broker::is_used() {
+        let ((), fd) = broker::open(&Request::Listen { path: path.to_owned(), mode })?;
+        return Ok(fd.into());
+    }
     match fs::symlink_metadata(path) {
         Ok(found) if !found.file_type().is_socket() => {
             return Err(refusal(io::ErrorKind::AlreadyExists, path, "is not a socket"));

@@ -1,9 +1,11 @@
 //! Finds the local interface through which this host reaches an address.
 
 use std::ffi::CStr;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use shoal_wire::paths::{Route, Subnet};
+
+use crate::os::resolve::resolve;
 
 /// One address of a local interface.
 struct Port {
@@ -14,7 +16,7 @@ struct Port {
 
 /// Returns the route to `host:port`, or `None` if the host name does not resolve. Blocks.
 pub(super) fn look_up(address: &str) -> Option<Route> {
-    let remote = address.to_socket_addrs().ok()?.next()?;
+    let remote = *resolve(address).ok()?.first()?;
     let source = source_for(remote);
     let mut ports = ports();
     // An interface that is down has no route, but its address still shows where the path belongs.

@@ -1,11 +1,10 @@
 //! Opens and closes the socket of this peer's iSCSI portal, and reports the result to the cluster.
 
-use std::net::TcpListener;
-
 use shoal_meta::hex::Hex;
 use shoal_meta::state::{Command, Portal, PortalReport};
 
 use super::Subject;
+use crate::os::resolve;
 use crate::supervisor::Context;
 use crate::threads::io::IoMessage;
 use crate::threads::io::fronts::iscsi;
@@ -38,7 +37,7 @@ impl PortalListener {
         let mut error = None;
         if self.address.as_ref() != Some(&address) {
             self.close(context);
-            match TcpListener::bind(&address) {
+            match resolve::bind(&address) {
                 Ok(listener) => {
                     context.io_threads[0]
                         .send(IoMessage::Front(iscsi::set_listener(Some(listener))));

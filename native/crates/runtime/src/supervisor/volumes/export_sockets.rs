@@ -15,13 +15,9 @@ use crate::supervisor::Context;
 use crate::threads::io::IoMessage;
 use crate::threads::io::fronts::nbd;
 
-/// The directory of the sockets, beside the common one.
-const DIRECTORY: &str = "nbd.d";
-
 /// Returns whether `path` is a place for the socket of a single export.
 pub fn is_private(context: &Context, path: &Path) -> bool {
-    let directory = context.config.nbd_socket.with_file_name(DIRECTORY);
-    path.file_name().is_some() && path.parent() == Some(&directory)
+    socket_file::is_for_one_export(&context.config.nbd_socket, path)
 }
 
 /// The open sockets, at most one per volume.
@@ -69,7 +65,7 @@ fn wanted_sockets(context: &Context, state: &ClusterState) -> BTreeMap<VolumeId,
 }
 
 fn listen(context: &Context, volume: VolumeId, path: &Path) -> io::Result<()> {
-    fs::create_dir_all(context.config.nbd_socket.with_file_name(DIRECTORY))?;
+    fs::create_dir_all(context.config.nbd_socket.with_file_name(socket_file::EXPORT_DIR))?;
     let listener = socket_file::listen(path, context.config.nbd_socket_mode)?;
     context.io_threads[0].send(IoMessage::Front(nbd::listen_for(volume, listener)));
     Ok(())
