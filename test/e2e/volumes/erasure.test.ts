@@ -82,12 +82,13 @@ test('a move is reversed, with the writes that it has taken', async () => {
     params: { name: 'v' },
     body: { policy: 'three', dry_run: false },
   })
-  // On a fast machine, the copy may end first. The next move is then an ordinary one.
+  // On a fast machine, the copy may end first. The next move is then an ordinary one, which
+  // reduces the redundancy and asks for a confirmation.
   await api()
     .call('task.pause', task)
     .catch(() => undefined)
   await change('write -P 11 4k 6k', 'write -P 12 15M 4k', 'discard 5M 64k')
-  await demo.json('p1', 'volume', 'set', 'v', '--policy', 'ec', '--wait')
+  await demo.json('p1', 'volume', 'set', 'v', '--policy', 'ec', '--confirm', 'v', '--wait')
   await change('write -P 13 8k 512')
   await until('the merge', async () =>
     (await api().call('task.list')).every(one => one.kind !== 'merge'),
