@@ -6,6 +6,7 @@ import { type IoLimits, limitsInForce } from '../common/io-limits.ts'
 import { countUsable } from '../common/shards.ts'
 import { countReplicas, type ReplicaCounts } from '../data/holdings.ts'
 import { downDisks } from '../data/presence.ts'
+import type { LogArrival } from '../data/protocol.ts'
 import { policySpaceLimits } from '../data/space-limits.ts'
 import {
   type ClusterState,
@@ -49,6 +50,8 @@ export interface PeerView {
   is_leader: boolean
   /** The version of its data process, which a restart of the daemon updates; null if unknown. */
   version?: string | null
+  /** How the newest change in its state has reached it, if requested; null if it has not replied. */
+  newest_change?: Omit<LogArrival, 'peer'> | null
   public_key: string
   joined_at: string
   /** End of the announced maintenance window, if any. */

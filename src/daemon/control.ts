@@ -371,7 +371,8 @@ export class Control {
     })
     const digestMs = config['gossip.digest_interval']
     const health = () => this.#diskHealth?.readings() ?? []
-    return new GossipFeed({ gossip, cluster, peer: this.peer, clock, loops, digestMs, health })
+    const parts = { gossip, cluster, peer: this.peer, clock, loops }
+    return new GossipFeed({ ...parts, digestMs, health, onView: () => this.#relay?.wake() })
   }
 
   #onEvent(cluster: ClusterPort, event: DataEvent): void {

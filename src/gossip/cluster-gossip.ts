@@ -294,7 +294,10 @@ export class ClusterGossip {
     for (const peer of this.#dials.due(this.#members.peers(), isConnected, clock.monotonicMs()))
       this.#dialOne(node, peer)
         .catch(() => undefined)
-        .finally(() => this.#dials.dialled(peer, clock.monotonicMs()))
+        .finally(() => {
+          this.#dials.dialled(peer, clock.monotonicMs())
+          this.#dial()
+        })
   }
 
   async #dialOne(node: GossipNode, peer: number): Promise<void> {

@@ -79,6 +79,7 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'store.usage': { volume: 'v' },
   'log.take': {},
   'log.offer': { delta: 'AQID' },
+  'log.arrivals': {},
   'state.barrier': {},
   'history.list': { before: 9 },
   'counters.get': {},

@@ -194,6 +194,7 @@ export class PretendData {
     }),
     'log.take': () => ({ deltas: [] }),
     'log.offer': () => 'ignore',
+    'log.arrivals': () => [{ peer: 2, index: 17, source: 'gossip', delay_ms: 12 }],
     'disk.probe': () => ({ size: 2 ** 31, kind: 'file', found: null, refusal: null }),
     'disk.add': ({ path }) => {
       const disk_id = addDisk(this.#requireState(), this.selfId!)

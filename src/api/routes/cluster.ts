@@ -124,6 +124,15 @@ const PeerSchema = Type.Object({
   version: Type.Optional(
     Nullable(Type.String({ description: 'of its data process, as last reported' })),
   ),
+  newest_change: Type.Optional(
+    Nullable(
+      Type.Object({
+        index: Type.Integer({ description: 'the last log entry that the peer has applied' }),
+        source: Type.Enum(['raft', 'gossip', 'poll']),
+        delay_ms: Nullable(Type.Integer({ description: 'from its proposal until then' })),
+      }),
+    ),
+  ),
   public_key: Type.String(),
   joined_at: Type.String(),
   maintenance_until: Nullable(Type.String()),
@@ -359,8 +368,20 @@ export const clusterRoutes = {
     ({ services }) => services.placement.tree(),
   ),
   'peer.list': define(
-    { endpoint: 'GET /v1/peers', summary: 'List peers', reply: Type.Array(PeerSchema) },
-    ({ services }) => services.peers.list(),
+    {
+      endpoint: 'GET /v1/peers',
+      summary: 'List peers',
+      query: Type.Object({
+        changes: Type.Optional(
+          Type.Boolean({
+            description: 'ask each peer for its newest change; takes up to a second',
+          }),
+        ),
+      }),
+      reply: Type.Array(PeerSchema),
+    },
+    ({ services, query }) =>
+      query.changes ? services.peers.listWithChanges() : services.peers.list(),
   ),
   'peer.show': define(
     { endpoint: 'GET /v1/peers/:name', summary: 'Show a peer', params: ByName, reply: PeerSchema },

@@ -280,10 +280,18 @@ export const peerColumns: Column<Peer>[] = [
   { header: 'role', value: peerRole },
   { header: 'disks', value: row => String(row.disks), align: 'right' },
   { header: 'version', value: row => row.version ?? '-' },
+  { header: 'change', value: row => String(row.newest_change?.index ?? '-'), align: 'right' },
+  { header: 'via', value: row => row.newest_change?.source ?? '-' },
+  { header: 'delay', value: changeDelay, align: 'right' },
   { header: 'rack', value: row => row.rack, isWide: true },
   { header: 'zone', value: row => row.zone, isWide: true },
   { header: 'addresses', value: row => row.addresses.join(','), isWide: true },
 ]
+
+function changeDelay({ newest_change }: Peer): string {
+  const delayMs = newest_change?.delay_ms ?? null
+  return delayMs === null ? '-' : `${delayMs}ms`
+}
 
 function peerRole(peer: Peer): string {
   if (peer.is_leader) return 'leader'

@@ -75,6 +75,16 @@ export class Peers {
     }))
   }
 
+  /** Like `list`, with the newest change of each peer that replies within a second. */
+  async listWithChanges(): Promise<PeerView[]> {
+    const [peers, arrivals] = await Promise.all([
+      this.list(),
+      this.#cluster.data.request('log.arrivals', {}),
+    ])
+    const changes = new Map(arrivals.map(({ peer, ...change }) => [peer, change]))
+    return peers.map(peer => ({ ...peer, newest_change: changes.get(peer.id) ?? null }))
+  }
+
   async show(name: string): Promise<PeerView> {
     const state = await this.#cluster.state()
     return this.#view(state, findPeer(state, name))

@@ -26,6 +26,8 @@ export interface GossipFeedInit {
   clock: Clock
   loops: Loops
   digestMs: number
+  /** Called after gossip has received a new view, in which this peer may have become the leader. */
+  onView?: () => void
   /** Yields the SMART data of the local disks. */
   health?: () => Iterable<[number, DiskHealth]>
 }
@@ -91,6 +93,7 @@ export class GossipFeed {
     if (hasChanged || clock.monotonicMs() - this.#updatedMs >= intervalMs) {
       this.#updatedMs = clock.monotonicMs()
       gossip.update(gossipViewOf(state, self, paths))
+      this.#init.onView?.()
       peer.retainDigests(new Set(state.peers.map(one => one.id)))
     }
     const disks = await cluster.data.request('disk.list', {})

@@ -8,8 +8,11 @@ import { concurrentDialsMax, fullMeshMax, sparseConnections } from '../limits.ts
 
 /** The time between two attempts to dial a peer. */
 export const dialBackoff = new Backoff(500, 15_000)
-/** The peer with the higher ID waits this long, so that the two do not dial each other at once. */
-export const higherIdDelayMs = 1_500
+/**
+ * The peer with the lower ID waits this long, so that the two do not dial each other at once. A peer
+ * that joins has the highest ID, and only it knows when it is ready.
+ */
+export const lowerIdDelayMs = 1_500
 
 /** A connection that closes sooner than this counts as a failed dial. */
 export const stableConnectionMs = 5_000
@@ -41,8 +44,8 @@ export class DialScheduler {
     const room = Math.min(wanted - open - dialling, concurrentDialsMax - dialling)
     if (room <= 0) return []
     const ready = others.filter(peer => !isConnected(peer) && this.#isReady(peer, nowMs))
-    const chosen = others.length <= fullMeshMax ? ready : this.#shuffled(ready)
-    const found = chosen.slice(0, room)
+    // The first connections become the mesh, so they must not all lead to the same members.
+    const found = this.#shuffled(ready).slice(0, room)
     for (const peer of found) this.#attemptOf(peer, nowMs).isDialling = true
     return found
   }
@@ -92,7 +95,7 @@ export class DialScheduler {
   #attemptOf(peer: number, nowMs: number): Attempt {
     let attempt = this.#attempts.get(peer)
     if (!attempt) {
-      const waitMs = peer < this.#self ? higherIdDelayMs : 0
+      const waitMs = peer > this.#self ? lowerIdDelayMs : 0
       attempt = { failures: 0, nextMs: nowMs + waitMs, isDialling: false, connectedMs: nowMs }
       this.#attempts.set(peer, attempt)
     }

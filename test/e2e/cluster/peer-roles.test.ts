@@ -3,6 +3,7 @@
 
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { poll } from '../../../src/common/clock.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
@@ -55,6 +56,21 @@ test('a client uses a volume, and only a witness becomes the third voter', async
   await join('w1', '--witness')
   const { voters } = await demo.waitForCluster('three voters', 'p1', one => one.voters.length === 3)
   assert.equal(voters.toSorted(), ['p1', 'p2', 'w1'])
+})
+
+test('the only peer that does not vote learns of changes by gossip', async () => {
+  let changes = 0
+  const peers = await poll(hangGuardMs, 200, async () => {
+    const listed = await api().call('peer.list', { query: { changes: true } })
+    if (listed.some(peer => peer.newest_change?.source === 'gossip')) return listed
+    await createVolume(api(), `change${++changes}`, 2 ** 20, 'two')
+    return undefined
+  })
+  const client = peers?.find(peer => peer.name === 'c1')?.newest_change
+  assert.is(client?.source, 'gossip')
+  assert.type(client?.delay_ms, 'number')
+  const metrics = await api().text('/metrics')
+  assert.match(metrics, /^shoal_log_newest_index\{source="raft"\} \d+$/m)
 })
 
 test('the client continues when one of the two peers with disks is killed', async () => {

@@ -188,6 +188,7 @@ cli('doctor reports its checks with and without a daemon', async ({ fixture }) =
 cli('tables have headers and honour -H, -p, -o name and -o wide', async ({ fixture }) => {
   const peers = await shoal(fixture, 'peer', 'list')
   assert.match(peers.stdout, /^NAME +ID +STATE/)
+  assert.match(peers.stdout, /^p2 .* 17 +gossip +12ms\np3 .* - +- +-$/m)
   assert.match((await shoal(fixture, 'disk', 'list', '-Hp')).stdout, /2147483648/)
   assert.is((await shoal(fixture, 'peer', 'list', '-o', 'name')).stdout, 'p1\np2\np3\n')
   assert.match((await shoal(fixture, 'peer', 'list', '-o', 'wide')).stdout, 'ADDRESSES')

@@ -6,7 +6,7 @@ import { concurrentDialsMax, sparseConnections } from '../../../src/gossip/limit
 import {
   DialScheduler,
   dialBackoff,
-  higherIdDelayMs,
+  lowerIdDelayMs,
   stableConnectionMs,
 } from '../../../src/gossip/membership/dial-scheduler.ts'
 import {
@@ -19,19 +19,19 @@ import { toMultiaddr } from '../../../src/gossip/network/multiaddr.ts'
 const test = suite('gossip membership')
 const none = () => false
 
-test('the lower ID dials at once, and the higher ID after a delay', () => {
+test('the higher ID dials at once, and the lower ID after a delay', () => {
   const members = [1, 2, 3]
   const scheduler = new DialScheduler(2, seededRandom(1))
-  assert.equal(scheduler.due(members, none, 0), [3])
-  assert.equal(scheduler.due(members, none, higherIdDelayMs - 1), [])
-  assert.equal(scheduler.due(members, none, higherIdDelayMs), [1])
+  assert.equal(scheduler.due(members, none, 0), [1])
+  assert.equal(scheduler.due(members, none, lowerIdDelayMs - 1), [])
+  assert.equal(scheduler.due(members, none, lowerIdDelayMs), [3])
 })
 
 test('an unreachable peer is redialled indefinitely, with bounded backoff', () => {
-  const scheduler = new DialScheduler(1, seededRandom(1))
+  const scheduler = new DialScheduler(3, seededRandom(1))
   const dials: number[] = []
   for (let nowMs = 0; nowMs < 300_000; nowMs += 100) {
-    if (scheduler.due([1, 2], none, nowMs).length === 0) continue
+    if (scheduler.due([2, 3], none, nowMs).length === 0) continue
     dials.push(nowMs)
     scheduler.dialled(2, nowMs)
   }
@@ -40,20 +40,20 @@ test('an unreachable peer is redialled indefinitely, with bounded backoff', () =
   assert.ok(gaps.every(gap => gap <= dialBackoff.maxMs * 1.25 + 100))
   assert.ok(gaps.at(-1)! >= dialBackoff.maxMs * 0.75)
   scheduler.resetBackoff(2, 300_000)
-  assert.equal(scheduler.due([1, 2], none, 300_000), [2])
+  assert.equal(scheduler.due([2, 3], none, 300_000), [2])
 })
 
 test('a short-lived connection counts as a failed dial, and a stable one does not', () => {
-  const scheduler = new DialScheduler(1, seededRandom(1))
-  scheduler.due([1, 2], none, 0)
+  const scheduler = new DialScheduler(3, seededRandom(1))
+  scheduler.due([2, 3], none, 0)
   scheduler.connected(2, 10)
   scheduler.dialled(2, 11)
   scheduler.disconnected(2, 20)
-  assert.equal(scheduler.due([1, 2], none, 21), [])
-  scheduler.due([1, 2], none, 20_000)
+  assert.equal(scheduler.due([2, 3], none, 21), [])
+  scheduler.due([2, 3], none, 20_000)
   scheduler.connected(2, 20_000)
   scheduler.disconnected(2, 20_000 + stableConnectionMs)
-  assert.equal(scheduler.due([1, 2], none, 20_000 + stableConnectionMs), [2])
+  assert.equal(scheduler.due([2, 3], none, 20_000 + stableConnectionMs), [2])
 })
 
 test('in a large cluster a peer connects to a random subset', () => {
@@ -77,11 +77,11 @@ test('in a large cluster a peer connects to a random subset', () => {
 
 test('concurrent dials are limited, and removed members are not dialled', () => {
   const members = Array.from({ length: 50 }, (_, index) => index + 1)
-  const scheduler = new DialScheduler(1, seededRandom(1))
+  const scheduler = new DialScheduler(50, seededRandom(1))
   assert.is(scheduler.due(members, none, 0).length, concurrentDialsMax)
   assert.is(scheduler.due(members, none, 0).length, 0)
   scheduler.keepOnly(peer => peer === 50)
-  assert.equal(scheduler.due([1, 50], none, 0), [50])
+  assert.equal(scheduler.due([1, 50], none, 0), [1])
 })
 
 test('presence follows connection events and digests', () => {

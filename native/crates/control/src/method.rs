@@ -87,6 +87,8 @@ methods! {
     "log.take" => TakeDeltas(Empty) -> LogDeltas;
     /// Verifies a delta that gossip has received, and applies it if it continues the state.
     "log.offer" => OfferDelta(OfferDeltaParams) -> DeltaVerdict;
+    /// Reports how the newest change has reached this peer, and the other peers that reply.
+    "log.arrivals" => ListArrivals(Empty) -> Vec<LogArrival>;
     /// Reports what a block device or file contains, without changing it.
     "disk.probe" => ProbeDisk(ProbeDiskParams) -> DiskProbe;
     /// Formats, registers and opens a disk. Sends `task` events while it writes a file.

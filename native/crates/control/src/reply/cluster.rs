@@ -1,7 +1,8 @@
 //! The results of the methods that concern membership, recovery and the cluster state.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use shoal_meta::hex::{ClusterId, TokenHash};
+use shoal_meta::service::LogSource;
 use shoal_meta::state::{OutcomeView, StateChanges, StateView};
 use shoal_types::{DiskId, MapEpoch, PeerId};
 use ts_rs::TS;
@@ -206,6 +207,19 @@ pub struct Proposed {
 pub struct LogDeltas {
     /// The gossip messages in log order, each in base64.
     pub deltas: Vec<String>,
+}
+
+/// How the newest change in the state of a peer has reached that peer.
+#[derive(Clone, Debug, Serialize, Deserialize, TS)]
+pub struct LogArrival {
+    /// The ID of the peer.
+    pub peer: PeerId,
+    /// The log index of the change.
+    pub index: u64,
+    /// The way that it took.
+    pub source: LogSource,
+    /// The time from its proposal until the peer applied it, in milliseconds, if that is known.
+    pub delay_ms: Option<u64>,
 }
 
 /// The result of `key.set` and `key.import`.

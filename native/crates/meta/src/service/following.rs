@@ -10,7 +10,7 @@ use crate::follow::{FollowReply, FollowRequest, Follower, build_reply};
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
 use crate::service::context::Context;
-use crate::service::{MetaService, ServiceMessage};
+use crate::service::{LogSource, MetaService, ServiceMessage};
 
 /// The number of requests that one voter holds.
 const HELD_MAX: usize = 10_000;
@@ -186,11 +186,12 @@ impl<S: LogStore> MetaService<S> {
         }
     }
 
-    /// Gossip replaces polling, except while this peer waits for its own proposal or barrier, for which a
-    /// poll is faster.
+    /// Gossip replaces polling, except while this peer waits for its own proposal, barrier or failure
+    /// report, for which a poll is faster.
     pub(super) fn should_poll(&mut self) -> bool {
-        let is_waiting =
-            !self.proposals.is_empty() || self.reads.awaits_index(self.cx.applied_index());
+        let is_waiting = !self.proposals.is_empty()
+            || self.reads.awaits_index(self.cx.applied_index())
+            || self.gossip.awaits_eviction(self.cx.now_ms());
         let delivers = self.gossip.check_delivery(&self.cx, self.lease.valid_until_ms());
         (!delivers || is_waiting) && self.following.should_follow(&mut self.cx)
     }
@@ -215,6 +216,7 @@ impl<S: LogStore> MetaService<S> {
                 if followed.installed {
                     self.finish_known_proposals();
                 }
+                self.record_arrival(LogSource::Poll);
                 self.apply_early_deltas()?;
                 self.following.asked = None;
                 self.drive_following();

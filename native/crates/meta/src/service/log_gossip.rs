@@ -6,7 +6,7 @@
 //! as it knows of a committed index that gossip has not delivered in time. Every lease grant names
 //! such an index, so no safety rule and no lease depends on gossip.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_state::codec::encode;
 use shoal_state::hex::PublicKey;
@@ -16,16 +16,16 @@ use crate::log_delta::{DELTA_BYTES_MAX, DeltaVerdict, LogDelta, Signature};
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
 use crate::service::context::Context;
-use crate::service::{MetaService, Now};
+use crate::service::{Arrivals, LogSource, MetaService, Now};
 
-/// With fewer followers, replying to each costs the leader no more than publishing to its mesh.
-const FOLLOWERS_MIN: usize = 5;
 /// A leader whose last delta is older than this many entries starts again with its newest entry.
 const BACKLOG_MAX: u64 = 512;
 /// The limit on the entry data in a delta. It leaves room for the headers of `BACKLOG_MAX` entries.
 const ENTRY_BYTES_MAX: usize = DELTA_BYTES_MAX - (16 << 10);
 /// The number of deltas that may wait for their predecessors.
 const EARLY_MAX: usize = 64;
+/// The number of deltas that are remembered as forwarded. Older ones are no longer forwarded.
+const FORWARDED_MAX: usize = 256;
 /// Gossip must deliver a committed entry within this fraction of a lease. Renewals are 0.4 leases
 /// apart, so a grant that needs a poll still takes effect long before the previous one expires.
 const WAIT_DIVISOR: u64 = 8;
@@ -37,8 +37,6 @@ pub struct LogTraffic {
     pub polls_received: u64,
     /// The deltas that this peer has published as the leader.
     pub deltas_published: u64,
-    /// The deltas that have advanced this peer's state.
-    pub deltas_applied: u64,
 }
 
 /// This peer's progress as a publisher and as a subscriber.
@@ -49,6 +47,10 @@ pub struct LogGossip {
     is_subscribed: bool,
     /// A delta that ends at or below this index does not show that gossip currently delivers.
     seen: u64,
+    /// The last indexes of the newest deltas that this peer has accepted.
+    forwarded: BTreeSet<u64>,
+    /// Until this time, local I/O may be waiting for an eviction.
+    eviction_until_ms: u64,
     /// Authentic deltas that are ahead of the state, by their last index.
     early: BTreeMap<u64, LogDelta>,
     /// Committed indexes that the state lacks, each with the time at which polling resumes.
@@ -84,6 +86,24 @@ impl LogGossip {
         }
     }
 
+    /// Records that this peer has reported a disk. Its I/O must not wait for any control process.
+    pub fn await_eviction<S: LogStore>(&mut self, cx: &Context<S>) {
+        self.eviction_until_ms = cx.now_ms() + cx.config.report_age_ms;
+    }
+
+    pub fn awaits_eviction(&self, now_ms: u64) -> bool {
+        now_ms < self.eviction_until_ms
+    }
+
+    /// Returns whether the delta that ends at `last` is new to this peer, and remembers it. The state may
+    /// have its entries from another source, but the neighbours in the mesh may still need them.
+    fn mark_forwarded(&mut self, last: u64) -> bool {
+        let is_new = self.forwarded.insert(last);
+        let is_too_old =
+            self.forwarded.len() > FORWARDED_MAX && self.forwarded.pop_first() == Some(last);
+        is_new && !is_too_old
+    }
+
     /// Returns whether gossip delivers, and ends a subscription that has failed.
     pub fn check_delivery<S: LogStore>(&mut self, cx: &Context<S>, lease_until_ms: u64) -> bool {
         let (applied, now_ms) = (cx.applied_index(), cx.now_ms());
@@ -105,14 +125,15 @@ impl LogGossip {
 }
 
 impl<S: LogStore> MetaService<S> {
-    /// Returns the next delta to sign and publish, if this peer leads a cluster with enough
-    /// followers and has applied entries since the previous call.
+    /// Returns the next delta to sign and publish, if this peer leads a cluster with any
+    /// follower and has applied entries since the previous call.
     pub fn take_delta(&mut self) -> Option<LogDelta> {
         let node = self.cx.replica.established_leader()?;
         let state = node.state()?;
         let published = self.gossip.published;
-        let followers = state.peers().len() - state.voters().voters.len();
-        if followers < FOLLOWERS_MIN || published == state.index() {
+        let has_followers = state.peers().len() > state.voters().voters.len();
+        if !has_followers || published == state.index() {
+            self.gossip.published = state.index();
             return None;
         }
         let is_recent = state.index().checked_sub(published).is_some_and(|n| n <= BACKLOG_MAX);
@@ -154,8 +175,9 @@ impl<S: LogStore> MetaService<S> {
         let is_follower = self.cx.replica.node.is_none();
         let is_needed = is_follower && last > state.index();
         let is_waiting = self.gossip.early.contains_key(&last);
+        let is_new = self.gossip.mark_forwarded(last);
         if last <= self.gossip.seen && (!is_needed || is_waiting) {
-            return Ok(DeltaVerdict::Ignore);
+            return Ok(if is_new { DeltaVerdict::Accept } else { DeltaVerdict::Ignore });
         }
         self.gossip.seen = self.gossip.seen.max(last);
         self.gossip.is_subscribed = is_follower;
@@ -176,6 +198,18 @@ impl<S: LogStore> MetaService<S> {
     /// Returns the counters since the service was opened.
     pub fn log_traffic(&self) -> LogTraffic {
         self.gossip.traffic
+    }
+
+    /// Returns how the changes of the state have reached this peer.
+    pub fn arrivals(&self) -> Arrivals {
+        self.arrivals
+    }
+
+    /// Attributes the entries that were applied since the previous call to `source`.
+    pub(super) fn record_arrival(&mut self, source: LogSource) {
+        if let Some(state) = self.cx.state() {
+            self.arrivals.record(source, state, self.clock.read_running(state, self.cx.now()));
+        }
     }
 
     /// Applies the waiting deltas that continue the followed state.
@@ -204,7 +238,7 @@ impl<S: LogStore> MetaService<S> {
             for entry in followed.map(|followed| followed.applied).unwrap_or_default() {
                 self.on_applied(entry);
             }
-            self.gossip.traffic.deltas_applied += 1;
+            self.record_arrival(LogSource::Gossip);
         }
         Ok(())
     }

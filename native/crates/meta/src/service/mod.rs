@@ -14,6 +14,7 @@
 //! the leader the narrower `Leader`. [`MetaService`] only routes inputs to them, and connects them.
 
 mod api;
+mod arrivals;
 mod clock;
 mod context;
 mod eviction;
@@ -36,6 +37,7 @@ use shoal_engine::insync::Probe;
 use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, VolumeId};
 
 pub use self::api::{Now, Output, ServiceConfig, ServiceInit, SessionState, Unavailable};
+pub use self::arrivals::{Arrival, Arrivals, LogSource};
 use self::clock::ClusterClock;
 pub use self::clock::{SkewedClock, TOLERANCE_MS as CLOCK_TOLERANCE_MS, TimeReport};
 use self::context::Context;
@@ -86,6 +88,7 @@ pub struct MetaService<S> {
     clock: ClusterClock,
     following: Following,
     gossip: LogGossip,
+    arrivals: Arrivals,
     proposals: Proposals,
     reads: Reads,
     sessions: SessionTable,
@@ -107,6 +110,7 @@ impl<S: LogStore> MetaService<S> {
     pub fn open(config: ServiceConfig, init: ServiceInit<S>, now: Now) -> Result<Self, Fatal> {
         let mut service = Self {
             gossip: LogGossip::new(init.state.as_ref().map_or(0, ClusterState::index)),
+            arrivals: Arrivals::new(init.state.as_ref()),
             cx: Context::new(config, Follower::new(init.state), init.contacts, now),
             published: Default::default(),
             in_batch: false,
@@ -342,6 +346,10 @@ impl<S: LogStore> MetaService<S> {
     /// condition lasts.
     pub fn report(&mut self, disk: DiskId, kind: ReportKind, now: Now) -> Result<(), Fatal> {
         self.cx.set_time(now);
+        if kind != ReportKind::StoreSlow {
+            self.gossip.await_eviction(&self.cx);
+            self.poll_if_needed();
+        }
         let report = ServiceMessage::Report { disk, kind };
         match self.leader() {
             Some(leader) if leader == self.peer() => self.handle(leader, report)?,
@@ -572,6 +580,8 @@ impl<S: LogStore> MetaService<S> {
         }
         self.reads.finish(&mut self.cx);
         self.lease.activate_grants(self.cx.applied_index());
+        // The other sources have recorded their entries already.
+        self.record_arrival(LogSource::Raft);
         self.publish_state();
         Ok(())
     }

@@ -126,6 +126,12 @@ impl ClusterClock {
         self.running.map_or(0, |running| running.extrapolate(now)).max(state.time_ms())
     }
 
+    /// Like [`Self::read`], but returns `None` instead of substituting the time of the state.
+    pub fn read_running(&self, state: &ClusterState, now: Now) -> Option<u64> {
+        let is_running = self.running.is_some() && self.steps == state.clock().steps;
+        is_running.then(|| self.read(state, now))
+    }
+
     fn wall_clock_of(&self, peer: PeerId, now: Now) -> Option<u64> {
         if peer == self.own {
             return Some(now.wall_ms);

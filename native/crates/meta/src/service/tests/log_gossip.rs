@@ -7,12 +7,12 @@ use std::rc::Rc;
 
 use shoal_state::hex::PublicKey;
 use shoal_state::{Branch, Command, Severity, fixture};
-use shoal_types::PeerId;
+use shoal_types::{DiskId, PeerId};
 
 use super::cluster::{STEP_MS, TestCluster};
 use crate::log_delta::{DeltaVerdict, LogDelta, Signature};
 use crate::log_store::MemDir;
-use crate::service::ServiceMessage;
+use crate::service::{LogSource, ReportKind, ServiceMessage};
 
 const VOTERS: u64 = 5;
 /// The target degree of the mesh, as in `src/gossip/network/node-options.ts`.
@@ -251,6 +251,56 @@ fn only_a_current_delta_from_a_voter_is_applied() {
     assert_eq!(net.offer(PEER, &first), DeltaVerdict::Ignore);
     assert!(net.cluster.state(PEER).encode() == net.cluster.state(1).encode());
     assert_eq!(net.cluster.services[&1].log_traffic().polls_received, polls);
+}
+
+#[test]
+fn a_single_follower_learns_by_gossip_and_reports_the_way_and_the_delay() {
+    const PEER: u64 = VOTERS + 1;
+    let mut net = Gossiping::new(5, PEER);
+    let arrivals = |net: &Gossiping, id| net.cluster.services[&id].arrivals();
+    let before = arrivals(&net, PEER);
+    net.commit_for(2_000);
+    let gained = |source| arrivals(&net, PEER).count(source) - before.count(source);
+    assert_eq!([LogSource::Gossip, LogSource::Poll].map(gained), [10, 0]);
+    let newest = arrivals(&net, PEER).newest().unwrap();
+    assert_eq!((newest.index, newest.source), (net.cluster.state(1).index(), LogSource::Gossip));
+    assert!(newest.delay_ms.is_some_and(|ms| ms < 200), "{newest:?}");
+    assert_eq!(arrivals(&net, 2).newest().unwrap().source, LogSource::Raft);
+
+    net.deaf = [PEER].into();
+    net.propose();
+    net.assert_converges(3_000);
+    let newest = arrivals(&net, PEER).newest().unwrap();
+    assert_eq!(newest.source, LogSource::Poll);
+    assert!(newest.delay_ms.is_some_and(|ms| ms >= 400), "{newest:?}");
+}
+
+#[test]
+fn a_delta_is_forwarded_by_a_peer_that_has_its_entries_already() {
+    let mut net = Gossiping::new(6, VOTERS + 1);
+    net.run_ms(500);
+    let mut next = || {
+        net.propose();
+        net.cluster.run_ms(150);
+        let delta = net.cluster.services.get_mut(&1).unwrap().take_delta().unwrap();
+        delta.seal(|message| sign(fixture::key(1), message))
+    };
+    let (first, second) = (next(), next());
+    let verdicts = [&second, &first, &first].map(|bytes| net.offer(2, bytes));
+    assert_eq!(verdicts, [DeltaVerdict::Accept, DeltaVerdict::Accept, DeltaVerdict::Ignore]);
+}
+
+#[test]
+fn a_peer_that_reports_a_disk_does_not_wait_for_gossip() {
+    const PEER: u64 = VOTERS + 1;
+    let mut net = Gossiping::new(7, PEER);
+    net.run_ms(500);
+    net.deaf = [PEER].into();
+    let now = net.cluster.now();
+    let service = net.cluster.services.get_mut(&PEER).unwrap();
+    service.report(DiskId(1), ReportKind::StoreUnfit, now).unwrap();
+    net.propose();
+    net.assert_converges(300);
 }
 
 #[test]

@@ -1,10 +1,13 @@
 //! `log.take` and `log.offer`, through which the control process carries the committed log between
-//! the meta service and gossip (docs/decisions/0017-the-log-spreads-by-gossip.md).
+//! the meta service and gossip (docs/decisions/0017-the-log-spreads-by-gossip.md). It also reports
+//! how the log reaches this peer.
 
 use base64ct::{Base64, Encoding};
 use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
 use shoal_meta::log_delta::DeltaVerdict;
+use shoal_meta::service::{Arrival, LogSource};
 
+use crate::metrics::Exposition;
 use crate::supervisor::Context;
 use crate::supervisor::errors::meta_error;
 use crate::threads::meta::MetaMessage;
@@ -28,4 +31,31 @@ pub fn offer(context: &Context, offered: &params::OfferDeltaParams, to: Responde
     };
     let done = Box::new(move |result: Result<_, _>| to.answer(result.map_err(|e| meta_error(&e))));
     context.meta.send(MetaMessage::OfferDelta { bytes, done });
+}
+
+/// Returns how the newest change has reached this peer, or `None` if there was none since its start.
+pub(super) fn local_arrival(context: &Context) -> Option<reply::LogArrival> {
+    let Arrival { index, source, delay_ms } = context.meta.shared().arrivals().newest()?;
+    Some(reply::LogArrival { peer: context.peer_id()?, index, source, delay_ms })
+}
+
+/// Adds the metrics of the log's way to and from this peer.
+pub(super) fn render_metrics(context: &Context, out: &mut Exposition) {
+    let shared = context.meta.shared();
+    let (traffic, arrivals) = (shared.log_traffic(), shared.arrivals());
+    let (polls, published) = (traffic.polls_received, traffic.deltas_published);
+    out.add("shoal_log_polls_received_total", "Requests for log entries.", "", polls);
+    out.add("shoal_log_deltas_published_total", "Log deltas sent by gossip.", "", published);
+    let applied = arrivals.count(LogSource::Gossip);
+    out.add("shoal_log_deltas_applied_total", "Log deltas applied from gossip.", "", applied);
+    for (source, name) in LogSource::NAMED {
+        let labels = &format!("source=\"{name}\"");
+        out.add("shoal_log_updates_total", "Updates of the state.", labels, arrivals.count(source));
+        let Some(newest) = arrivals.newest().filter(|one| one.source == source) else { continue };
+        out.add("shoal_log_newest_index", "The newest applied change.", labels, newest.index);
+        if let Some(delay_ms) = newest.delay_ms {
+            let help = "From the proposal of the newest change until it was applied.";
+            out.add("shoal_log_newest_delay_seconds", help, labels, delay_ms as f64 / 1e3);
+        }
+    }
 }

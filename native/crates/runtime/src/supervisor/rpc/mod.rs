@@ -63,6 +63,7 @@ impl Supervisor {
             Request::Propose(params, to) => propose(context, params, to),
             Request::TakeDeltas(_, to) => to.answer(log_deltas::take(context)),
             Request::OfferDelta(params, to) => log_deltas::offer(context, &params, to),
+            Request::ListArrivals(_, to) => self.peer_queries.arrivals(to, &reporter),
             Request::ProbeDisk(params, to) => disks.probe(params, to),
             Request::AddDisk(params, to) => disks.add(params, to),
             Request::ListDisks(_, to) => to.answer(Ok(reporter.disk_list())),

@@ -1,6 +1,6 @@
 //! Queries to the data processes of other peers, for `volume.usage`, `volume.rows`, `volume.stacks`,
-//! `policy.usage`, `store.usage`, `iscsi.status`, `status.get`, `net.paths` and `net.ask_voters`. The
-//! protocol does not depend on the replies. A peer that does not reply in time is left out.
+//! `policy.usage`, `store.usage`, `iscsi.status`, `status.get`, `log.arrivals`, `net.paths` and
+//! `net.ask_voters`. The protocol does not depend on the replies. A peer that does not reply in time is left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -11,6 +11,7 @@ use shoal_control::{ControlError, Empty, Responder, params, reply};
 use shoal_meta::state::{ClusterState, MemberState};
 use shoal_types::{DiskId, LayerId, PeerId, PgId, PolicyId, VolumeId};
 
+use super::log_deltas::local_arrival;
 use super::network::local_paths;
 use super::status::{PoliciesOnDisks, Reporter, VolumeOnDisks, join_progress};
 use crate::os::clock;
@@ -51,6 +52,8 @@ enum Query {
     Leader,
     /// The blocks that each of these stacks of the volume's layers shows.
     Stacks(VolumeId, Vec<Vec<LayerId>>),
+    /// How the newest change of the cluster state has reached the peer.
+    Arrival,
 }
 
 /// A control request that waits for the replies to a query.
@@ -64,6 +67,7 @@ enum Waiter {
     Target(VolumeId, Responder<reply::TargetStatus>),
     Paths(Responder<Vec<reply::PathReport>>),
     Voters(OnVoters),
+    Arrivals(Responder<Vec<reply::LogArrival>>),
 }
 
 /// Joins the pairs of the local and the remote disks, and returns one map for each half.
@@ -185,11 +189,17 @@ impl PeerQueries {
         if !request.elsewhere {
             return responder.answer(Ok(local_paths(&self.context)));
         }
-        let peers = self.others(|state| {
-            let peers = state.peers().values();
-            peers.filter(|peer| peer.state != MemberState::Down).map(|peer| peer.id).collect()
-        });
-        self.send(peers, Query::Paths, Waiter::Paths(responder), reporter);
+        self.send(self.others(running_peers), Query::Paths, Waiter::Paths(responder), reporter);
+    }
+
+    /// Handles `log.arrivals`.
+    pub fn arrivals(&mut self, responder: Responder<Vec<reply::LogArrival>>, reporter: &Reporter) {
+        self.send(
+            self.others(running_peers),
+            Query::Arrival,
+            Waiter::Arrivals(responder),
+            reporter,
+        );
     }
 
     /// Handles `net.ask_voters`.
@@ -273,6 +283,7 @@ impl PeerQueries {
                 PeerMessage::reply(message.id, &local_status(&self.context, volume))
             }
             Ok(Query::Paths) => PeerMessage::reply(message.id, &local_paths(&self.context)),
+            Ok(Query::Arrival) => PeerMessage::reply(message.id, &local_arrival(&self.context)),
             Ok(Query::Leader) => PeerMessage::reply(message.id, &self.own_leader()),
             Ok(Query::Clear(volume, generation)) => {
                 return gateway::clear_locally(&self.context, volume, generation);
@@ -319,6 +330,10 @@ impl PeerQueries {
                     let mut paths = local_paths(&self.context);
                     paths.extend(parse_replies::<Vec<reply::PathReport>>(replies).flatten());
                     responder.answer(Ok(paths));
+                }
+                Waiter::Arrivals(responder) => {
+                    let local = local_arrival(&self.context);
+                    responder.answer(Ok(parse_replies(replies).chain(local).collect()));
                 }
                 Waiter::Voters(done) => done(parse_replies(replies).collect()),
                 Waiter::Status(responder) => {
@@ -412,6 +427,11 @@ impl<T> PendingQueries<T> {
 /// Skips the replies that are malformed.
 fn parse_replies<T: serde::de::DeserializeOwned>(replies: Vec<Value>) -> impl Iterator<Item = T> {
     replies.into_iter().filter_map(|reply| serde_json::from_value(reply).ok())
+}
+
+fn running_peers(state: &ClusterState) -> BTreeSet<PeerId> {
+    let peers = state.peers().values();
+    peers.filter(|peer| peer.state != MemberState::Down).map(|peer| peer.id).collect()
 }
 
 fn in_sync_disks(state: &ClusterState, volume: VolumeId) -> BTreeSet<DiskId> {

@@ -272,12 +272,7 @@ impl<'a> Reporter<'a> {
         super::network::render_metrics(self.context, &mut out);
         self.context.targets.render(&mut out);
         self.context.exports.tls.render(&mut out);
-        let traffic = self.context.meta.shared().log_traffic();
-        let (polls, published) = (traffic.polls_received, traffic.deltas_published);
-        out.add("shoal_log_polls_received_total", "Requests for log entries.", "", polls);
-        out.add("shoal_log_deltas_published_total", "Log deltas sent by gossip.", "", published);
-        let applied = traffic.deltas_applied;
-        out.add("shoal_log_deltas_applied_total", "Log deltas applied from gossip.", "", applied);
+        super::log_deltas::render_metrics(self.context, &mut out);
         out.text()
     }
 

@@ -9,7 +9,8 @@ use shoal_meta::local;
 use shoal_meta::log_delta::LogDelta;
 use shoal_meta::log_store::{DirLog, FsDir};
 use shoal_meta::service::{
-    LogTraffic, MetaService, RecoveryBase, ReportKind, RivalRecovery, SessionState, TimeReport,
+    Arrivals, LogTraffic, MetaService, RecoveryBase, ReportKind, RivalRecovery, SessionState,
+    TimeReport,
     Unavailable,
 };
 use shoal_meta::state::{ClusterState, Command, Outcome};
@@ -191,6 +192,11 @@ impl MetaShared {
     /// Returns how log entries have reached and left this peer, apart from Raft.
     pub fn log_traffic(&self) -> LogTraffic {
         self.with(Service::log_traffic).unwrap_or_default()
+    }
+
+    /// Returns how the changes of the state have reached this peer.
+    pub fn arrivals(&self) -> Arrivals {
+        self.with(Service::arrivals).unwrap_or_default()
     }
 
     /// Returns each peer's session state and remaining milliseconds. Only the leader has them.
