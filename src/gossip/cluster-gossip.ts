@@ -276,7 +276,10 @@ export class ClusterGossip {
       if (!isConnected || presence !== 'suspect' || peerId === undefined) continue
       if (this.#probing.has(peerId)) continue
       this.#probing.add(peerId)
-      this.#node?.probe(peerId).finally(() => this.#probing.delete(peerId))
+      void this.#node?.probe(peerId).then(hasAnswered => {
+        this.#probing.delete(peerId)
+        if (hasAnswered) this.#detector.answered(peer, this.#init.clock.monotonicMs())
+      })
     }
   }
 

@@ -6,17 +6,16 @@
 export type Presence = 'unknown' | 'up' | 'suspect' | 'down'
 
 const digestsMissedMax = 2
-/**
- * The digest interval grows by this much per member, so a peer receives one digest per 2 s at most.
- */
+/** In a small cluster the digest interval grows by this much per member, which keeps peers idle. */
 const msPerMember = 2_000
+/** It then stays at this, so that a silent member is noticed within a minute. */
+const plateauMs = 30_000
+/** Beyond 100 members it grows again, so that a peer receives about three digests per second. */
+const msPerMemberMin = 300
 
-/**
- * Returns the interval between unchanged digests, which keeps a peer's load flat as `members`
- * grows.
- */
+/** Returns the interval between unchanged digests, which bounds a peer's load as `members` grows. */
 export function digestIntervalMs(members: number, shortestMs: number): number {
-  return Math.max(shortestMs, members * msPerMember)
+  return Math.max(shortestMs, Math.min(members * msPerMember, plateauMs), members * msPerMemberMin)
 }
 
 /** Returns how long a member may be silent before it counts as suspect or down. */
@@ -52,6 +51,12 @@ export class FailureDetector {
   /** Records a new digest of `peer`, whichever peer forwarded it. */
   digestReceived(peer: number, isLeaving: boolean, nowMs: number): void {
     Object.assign(this.#livenessOf(peer), { lastMs: nowMs, isLeaving })
+  }
+
+  /** Records the reply to a ping. A peer of version 1.0 publishes its digests less often. */
+  answered(peer: number, nowMs: number): void {
+    const liveness = this.#liveness.get(peer)
+    if (liveness?.isConnected) liveness.lastMs = nowMs
   }
 
   keepOnly(isMember: (peer: number) => boolean): void {

@@ -119,16 +119,18 @@ export class GossipNode {
     }
   }
 
-  /** Pings a connected but silent peer, and aborts its connections if it does not reply. */
-  async probe(peerId: string): Promise<void> {
+  /** Pings a connected but silent peer. Returns whether it replies, and otherwise disconnects it. */
+  async probe(peerId: string): Promise<boolean> {
     const id = peerIdFromString(peerId)
     try {
       await this.#withTimeout(async signal => {
         await this.#libp2p.services.ping.ping(id, { signal })
       })
+      return true
     } catch {
       for (const connection of this.#libp2p.getConnections(id))
         connection.abort(new Error('the peer did not answer a ping'))
+      return false
     }
   }
 

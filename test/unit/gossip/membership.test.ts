@@ -93,6 +93,8 @@ test('presence follows connection events and digests', () => {
   detector.connected(2, 1_500)
   assert.is(at(2_499), 'up')
   assert.is(at(2_500), 'suspect', 'connected, and silent')
+  detector.answered(2, 2_600)
+  assert.is(at(2_601), 'up', 'it has answered a ping')
   detector.digestReceived(2, false, 3_000)
   assert.is(at(3_999), 'up')
   detector.disconnected(2, 3_500)
@@ -111,9 +113,10 @@ test('presence follows connection events and digests', () => {
 
 test('the digest interval and the silence timeout grow with the cluster', () => {
   assert.is(digestIntervalMs(2, 5_000), 5_000)
-  assert.is(digestIntervalMs(100, 5_000), 200_000)
+  assert.is(digestIntervalMs(10, 5_000), 20_000)
+  assert.is(digestIntervalMs(1_000, 5_000), 300_000)
   assert.is(silenceMsMax(2, 10_000, 5_000), 10_000)
-  assert.is(silenceMsMax(100, 10_000, 5_000), 400_000)
+  assert.is(silenceMsMax(100, 10_000, 5_000), 60_000)
 })
 
 test('valid addresses convert to multiaddrs, and invalid ones are rejected', () => {
