@@ -294,7 +294,7 @@ export const configKeys = {
   },
   'reconcile.joins_max': {
     kind: 'count',
-    default: 64,
+    default: 1024,
     min: 1,
     max: 1024,
     doc:

@@ -1,10 +1,12 @@
 // Reports and controls data movement. `Movement` presents the pending copies as two tasks, `rebuild`
 // for missing replicas and `rebalance` for healthy ones. It measures their rates, and proposes the
 // operator's pause and throttle settings. The reconciler on the leader performs the moves.
+
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { formatSize } from '../../common/units.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import { movementLimits } from '../../data/movement-limits.ts'
 import { availableDisks, noObservations } from '../../data/presence.ts'
 import type { ClusterState, MovementRecord } from '../../data/state.ts'
 import { nextBatchAsync, type PendingCopy } from '../../placement/index.ts'
@@ -110,7 +112,7 @@ export class Movement {
       await this.#set({ per_disk, per_peer, total }, null)
     if (disk_rate !== null || peer_rate !== null)
       await this.#cluster.propose({ type: 'set_move_rates', disk_rate, peer_rate })
-    return (await this.#cluster.state()).movement
+    return this.limits()
   }
 
   /** Returns the average size of a replica in bytes. */
@@ -119,7 +121,7 @@ export class Movement {
   }
 
   async limits(): Promise<MovementRecord> {
-    return (await this.#cluster.state()).movement
+    return movementLimits(await this.#cluster.state())
   }
 
   async #set(wanted: ConcurrencyLimits, paused: boolean | null): Promise<void> {

@@ -25,7 +25,11 @@ export default class TaskSet extends ShoalCommand {
   static override flags = {
     'per-disk': Flags.integer({ description: 'maximum concurrent copies to one disk', ...limit }),
     'per-peer': Flags.integer({ description: 'maximum concurrent copies to one peer', ...limit }),
-    total: Flags.integer({ description: 'maximum concurrent copies in the cluster', ...limit }),
+    total: Flags.integer({
+      description:
+        'maximum concurrent copies in the cluster; 64, the default, grows to one per disk',
+      ...limit,
+    }),
     'disk-rate': Flags.string({
       description: 'maximum bytes per second to one disk',
       helpValue: 'SIZE|none',

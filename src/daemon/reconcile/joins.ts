@@ -12,6 +12,7 @@ import {
 } from '../../common/shards.ts'
 import type { Command } from '../../data/command.ts'
 import { excludedDisks } from '../../data/presence.ts'
+import { movementLimits } from '../../data/movement-limits.ts'
 import {
   type ClusterState,
   dataShards,
@@ -146,7 +147,7 @@ class JoinLoad {
   #total = 0
 
   constructor(state: ClusterState, limits: JoinLimits) {
-    const { per_disk, per_peer, total } = state.movement
+    const { per_disk, per_peer, total } = movementLimits(state)
     this.#peerOf = new Map(state.disks.map(disk => [disk.id, disk.peer]))
     // A limit of zero would leave PGs degraded permanently.
     const bound = (limit: number) => Math.max(1, limit) * resyncsPerRebuild

@@ -1,6 +1,7 @@
 // Moves the PG tables toward the planned placement in small steps. A new member is added first, and
 // the member that it replaces is dropped once the new one is in sync. `ReconcileLoop` computes the
 // batch, and `decide` turns it into commands.
+
 import {
   algorithmVersion,
   retainedDisks,
@@ -9,6 +10,7 @@ import {
 } from '../../cluster/planning/placement-input.ts'
 import { hasShards } from '../../common/shards.ts'
 import type { Command, PgMembers } from '../../data/command.ts'
+import { movementLimits } from '../../data/movement-limits.ts'
 import type { ClusterState, PgRecord, PolicyRecord } from '../../data/state.ts'
 import {
   type Batch,
@@ -51,7 +53,7 @@ export function batchOf(
 
 /** Converts the cluster's movement settings into placement's step limits. */
 export function stepsOf(state: ClusterState): BatchLimits {
-  const { paused, per_disk, per_peer, total } = state.movement
+  const { paused, per_disk, per_peer, total } = movementLimits(state)
   const limits = { perDisk: per_disk, perPeer: per_peer, total, isPaused: paused }
   return { ...limits, ...retainedDisks(state) }
 }

@@ -6,6 +6,7 @@ import { decide as decideFrom } from '../../../src/daemon/reconcile/decide.ts'
 import { planJoins } from '../../../src/daemon/reconcile/joins.ts'
 import { LivenessTracker } from '../../../src/daemon/reconcile/liveness.ts'
 import { unusedDisks } from '../../../src/daemon/reconcile/removals.ts'
+import { stepsOf } from '../../../src/daemon/reconcile/tables.ts'
 import type { Command } from '../../../src/data/command.ts'
 import type { SessionState } from '../../../src/data/protocol.ts'
 import { SessionFilter } from '../../../src/data/sessions.ts'
@@ -363,6 +364,14 @@ reconcile('no member joins a PG that already has the maximum number of write tar
     suspended: new Set<number>(),
   }
   assert.equal(decideFrom(input, limits), [])
+})
+
+reconcile('the initial total allows one copy per disk, and a chosen one is kept', () => {
+  const state = threePeers()
+  while (state.disks.length < 100) addDisk(state, 1)
+  assert.is(stepsOf(state).total, 100)
+  state.movement.total = 70
+  assert.is(stepsOf(state).total, 70)
 })
 
 reconcile('joins are limited per disk and per peer', () => {
