@@ -51,6 +51,16 @@ impl Allocator {
     }
 }
 
+unsafe extern "C" {
+    /// Frees mimalloc's unused pages. With `force`, it returns them to the kernel without the usual delay.
+    safe fn mi_collect(force: bool);
+}
+
+/// Returns the memory that the calling thread has freed to the kernel.
+pub fn release() {
+    mi_collect(true);
+}
+
 /// Returns the resident memory that no file backs. It does not allocate.
 fn private_bytes() -> Option<usize> {
     let mut text = [0; 160];

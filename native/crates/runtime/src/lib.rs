@@ -9,6 +9,7 @@
 
 mod broker;
 mod confinement;
+mod allocator;
 mod control;
 mod devices;
 pub mod disk;
@@ -26,6 +27,7 @@ mod supervisor;
 pub mod threads;
 
 pub use confinement::check as check_confinement;
+pub use allocator::set_memory_release;
 pub use devices::{DeviceError, force_detach, remove_devices};
 pub use run::run;
 pub use supervisor::offline;

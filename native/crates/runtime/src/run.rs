@@ -123,8 +123,14 @@ fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context
         has_store: Box::new(move |disk| stores.get(disk).is_some()),
         notify: Box::new(move |notice| notices.post(Event::Meta(notice))),
     })?;
-    let router =
-        ConnectionRouter::new(open_stores.clone(), meta.clone(), processes, paths, events.clone());
+    let router = ConnectionRouter::new(
+        open_stores.clone(),
+        meta.clone(),
+        processes,
+        book.clone(),
+        paths,
+        events.clone(),
+    );
     let listener = Listener::start(&config.listen, trust.clone(), Arc::new(router))?;
     let mut context = Context {
         files,

@@ -1,7 +1,8 @@
 //! A cache of the peers' addresses and the disks' owners. The supervisor copies them from the
 //! cluster state, so that other threads can dial without locking that state.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{PoisonError, RwLock};
 
 use shoal_types::{DiskId, PeerId};
@@ -20,6 +21,7 @@ pub struct PeerAddress {
 struct Tables {
     peers: HashMap<PeerId, PeerAddress>,
     owners: HashMap<DiskId, PeerId>,
+    hosts: HashSet<IpAddr>,
 }
 
 /// The address cache that all threads share.
@@ -35,8 +37,11 @@ impl AddressBook {
         peers: impl IntoIterator<Item = PeerAddress>,
         owners: impl IntoIterator<Item = (DiskId, PeerId)>,
     ) {
-        let peers = peers.into_iter().map(|peer| (peer.peer, peer)).collect();
-        let tables = Tables { peers, owners: owners.into_iter().collect() };
+        let peers: HashMap<_, _> = peers.into_iter().map(|peer| (peer.peer, peer)).collect();
+        let addresses = peers.values().flat_map(|peer| &peer.addresses);
+        let sockets = addresses.filter_map(|address| address.parse::<SocketAddr>().ok());
+        let hosts = sockets.map(|socket| socket.ip().to_canonical()).collect();
+        let tables = Tables { peers, owners: owners.into_iter().collect(), hosts };
         *self.tables.write().unwrap_or_else(PoisonError::into_inner) = tables;
     }
 
@@ -44,6 +49,17 @@ impl AddressBook {
     pub fn peer(&self, peer: PeerId) -> Option<PeerAddress> {
         let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);
         tables.peers.get(&peer).cloned()
+    }
+
+    /// Returns whether a peer has registered this IP address. Host names are not resolved.
+    pub fn has_host(&self, host: IpAddr) -> bool {
+        let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);
+        tables.hosts.contains(&host.to_canonical())
+    }
+
+    /// Like [`Self::owner`], but returns only the ID.
+    pub fn owner_id(&self, disk: DiskId) -> Option<PeerId> {
+        self.tables.read().unwrap_or_else(PoisonError::into_inner).owners.get(&disk).copied()
     }
 
     /// Returns whether `disk` is in the topology map.

@@ -9,8 +9,12 @@ use slab::Slab;
 use super::Established;
 use super::conn::PeerConn;
 use super::paths::{Observation, Origin};
+use crate::allocator::release_memory;
 use crate::ring::Reactor;
 use crate::ring::Tag;
+
+/// Freed buffers are returned to the kernel once the connections have decreased by this factor.
+const RELEASE_FACTOR: usize = 8;
 
 /// An event on the connection with the key `conn`.
 #[derive(Debug)]
@@ -47,6 +51,8 @@ pub struct PeerConns {
     due_us: Option<u64>,
     /// The time of the latest `tick`.
     now_us: u64,
+    /// The highest number of connections since memory was last returned.
+    peak: usize,
 }
 
 impl PeerConns {
@@ -63,6 +69,7 @@ impl PeerConns {
     ) -> usize {
         let early = std::mem::take(&mut established.early);
         let key = self.conns.insert(PeerConn::new(established));
+        self.peak = self.peak.max(self.conns.len());
         let conn = &mut self.conns[key];
         // Membership was checked during the TLS handshake, and the hello may have come much later.
         // `close_revoked` has missed a peer that was removed in between, so check again.
@@ -222,6 +229,10 @@ impl PeerConns {
             }
         }
         self.touched = touched;
+        if self.conns.len() < self.peak / RELEASE_FACTOR {
+            self.peak = self.conns.len();
+            release_memory();
+        }
         self.update_deadline();
     }
 
@@ -238,7 +249,7 @@ impl PeerConns {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use shoal_types::PeerId;
@@ -266,7 +277,7 @@ mod tests {
     }
 
     /// Returns both ends of a connection: peer 1, which accepted, and peer 2, which dialled.
-    fn established() -> (Established, Established) {
+    pub fn established() -> (Established, Established) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let dialling = std::thread::spawn(move || {

@@ -1,6 +1,7 @@
 //! Opens connections to cluster members. Each dial runs on a short-lived thread that connects,
 //! performs the TLS handshake and the hello, and passes the result to a callback. The path table
-//! decides which of a peer's addresses are tried, and in which order.
+//! decides which of a peer's addresses are tried, and in which order. The dials to stores wait in a
+//! [`DialQueue`]; of the other kinds, each peer needs only a few.
 
 use std::io::{self, ErrorKind};
 use std::net::TcpStream;
@@ -8,13 +9,14 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use shoal_meta::codec::DecodeError;
-use shoal_types::PeerId;
-use shoal_wire::hello::{Duplicate, Purpose};
+use shoal_types::{DiskId, PeerId};
+use shoal_wire::hello::Purpose;
 use shoal_wire::paths::Path;
 use shoal_wire::trust::Dial;
 
 use super::connect_race::ConnectRace;
+use super::dial_error::DialError;
+use super::dial_queue::{DialQueue, Job};
 use super::handshake::{Handshake, HandshakeError};
 use super::paths::{Observation, Origin, Paths};
 use super::socket_options::connect_with_mtu;
@@ -42,6 +44,7 @@ pub struct Dialer {
     paths: Arc<Paths>,
     /// Addresses to try for any peer after its known addresses.
     fallbacks: Arc<[String]>,
+    queue: Arc<DialQueue<Box<Established>>>,
 }
 
 impl Dialer {
@@ -60,7 +63,7 @@ impl Dialer {
         paths: Arc<Paths>,
         fallbacks: Vec<String>,
     ) -> Self {
-        Self { trust, book, paths, fallbacks: fallbacks.into() }
+        Self { trust, book, paths, fallbacks: fallbacks.into(), queue: DialQueue::new() }
     }
 
     /// Returns the table from which the dialer takes its paths.
@@ -86,18 +89,48 @@ impl Dialer {
         target: DialTarget,
         done: impl FnOnce(Result<Box<Established>, DialError>) + Send + 'static,
     ) {
-        self.dial_in_slot(target, 0, done);
+        let dialer = self.clone();
+        spawn(move || dialer.dial_member(&target, 0).map(Box::new), done);
     }
 
-    /// Like [`Self::dial`]. `slot` selects one of several equally good paths.
-    pub fn dial_in_slot(
+    /// Queues a dial to the store on `disk`, at the peer `address`. `done` is called exactly once. The
+    /// dial waits while the peer is being backed off, unless [`Self::hasten`] is called.
+    ///
+    /// With `only`, no other path is tried. Otherwise `slot` selects one of several equally good ones.
+    pub(super) fn dial_store(
         &self,
-        target: DialTarget,
+        address: PeerAddress,
+        disk: DiskId,
         slot: usize,
+        only: Option<Path>,
         done: impl FnOnce(Result<Box<Established>, DialError>) + Send + 'static,
     ) {
-        let dialer = self.clone();
-        spawn(move || dialer.dial_member(&target, slot).map(Box::new), done);
+        let (dialer, to) = (self.clone(), (address.peer, only.clone()));
+        let attempt = move || {
+            // The peer may have moved while the dial waited.
+            let address = dialer.book.peer(address.peer).unwrap_or(address);
+            let target = DialTarget { address, purpose: Purpose::Replication(disk) };
+            let dialled = match only {
+                Some(path) => dialer.try_paths(&target, vec![path], None, establish),
+                None => dialer.dial_member(&target, slot),
+            };
+            dialled.map(Box::new)
+        };
+        // A move is wanted only while the probes of its path succeed.
+        if to.1.is_some() {
+            self.queue.hasten(&to);
+        }
+        self.queue.push(to, Job { disk, attempt: Box::new(attempt), done: Box::new(done) });
+    }
+
+    /// Resets the backoff of the dials to a peer's stores to the minimum.
+    pub(super) fn hasten(&self, peer: PeerId) {
+        self.queue.hasten(&(peer, None));
+    }
+
+    /// Returns when a peer last answered a dial to one of its stores.
+    pub(super) fn answered_us(&self, peer: PeerId) -> Option<u64> {
+        self.queue.answered_us(&(peer, None))
     }
 
     /// Like [`Self::dial`], on this path only.
@@ -262,56 +295,6 @@ fn spawn<T>(
         && let Some(done) = shared.lock().expect("dial result poisoned").take()
     {
         done(Err(DialError::other(format!("failed to start a dial thread: {error}"))));
-    }
-}
-
-/// A failed dial. The message describes the last attempt.
-#[derive(Debug, thiserror::Error)]
-#[error("{message}")]
-pub struct DialError {
-    message: String,
-    /// Every known address refused the connection: the host is up, but no process listens.
-    pub is_refused: bool,
-    /// At some address, the connection or its handshake timed out.
-    pub is_timeout: bool,
-    /// At some address, the host did not respond at all.
-    pub is_silent: bool,
-    /// The peer's branch, if it descends from a different recovery of the cluster.
-    pub branch: Option<u64>,
-    /// A member reported that this peer has been removed from the cluster.
-    pub is_removal: bool,
-    /// A member reported that this process is a clone of a running peer.
-    pub duplicate: Option<Box<Duplicate>>,
-    /// A member reported a cluster level that this version does not support.
-    pub outdated: Option<Box<DecodeError>>,
-}
-
-impl DialError {
-    /// Creates an error for a dial that could not be attempted.
-    pub fn other(message: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            is_refused: false,
-            is_timeout: false,
-            is_silent: false,
-            branch: None,
-            is_removal: false,
-            duplicate: None,
-            outdated: None,
-        }
-    }
-
-    /// Adds the failure of one attempt.
-    fn record(&mut self, path: &Path, error: &HandshakeError) {
-        self.branch = error.other_branch().or(self.branch);
-        self.is_removal |= error.is_removal();
-        self.is_timeout |= matches!(error, HandshakeError::TooSlow);
-        self.duplicate = error.duplicate().map(Box::new).or(self.duplicate.take());
-        self.outdated = error.outdated().map(Box::new).or(self.outdated.take());
-        self.message = match path {
-            Path::Direct(address) => format!("{address}: {error}"),
-            Path::Relay(relay) => format!("through {relay}: {error}"),
-        };
     }
 }
 

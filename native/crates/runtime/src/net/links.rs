@@ -1,17 +1,24 @@
 //! Routes a thread's requests to stores: through a port if the store is in this process, and over
-//! one encrypted connection per disk otherwise. It dials on demand and redials with backoff. Heads
-//! on I/O threads and joining members on store threads both use it.
+//! one encrypted connection per disk otherwise. It dials on demand, redials with backoff, and closes
+//! idle connections. Heads on I/O threads and joining members on store threads both use it.
 //!
 //! It also moves a connection when the path table prefers another path (docs/internals/paths.md).
 
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use shoal_types::fast_hash::FastMap;
-use shoal_types::{Backoff, DiskId, PeerId, Reply, Request};
+use shoal_types::{DiskId, PeerId, Reply, Request};
 
 use super::conns::{ConnEvent, PeerConns};
-use super::dialer::{DialError, DialTarget, Dialer};
+use super::dial_error::DialError;
+use super::dial_queue::BACKOFF_US;
+use super::dialer::{DialTarget, Dialer};
 use super::{
     AddressBook, DirectRead, Established, LocalReply, LocalRequest, StorePort, Subscription,
 };
@@ -20,8 +27,10 @@ use crate::ring::Tag;
 use shoal_wire::hello::Purpose;
 use shoal_wire::paths::Move;
 
-/// The backoff after a failed dial.
-const BACKOFF_US: Backoff = Backoff { first: 50_000, max: 2_000_000 };
+/// A connection without requests for this long is closed. The next request dials again.
+const IDLE_US: u64 = 60_000_000;
+/// The time between two searches for such connections.
+const SWEEP_INTERVAL_US: u64 = 10_000_000;
 /// A store that has replied to any request within this time counts as responsive.
 const RESPONSIVE_US: u64 = 1_000_000;
 /// How long a move waits for the replies on a path that still works. The requests are then resent.
@@ -89,10 +98,12 @@ enum State {
 
 struct Link {
     state: State,
-    /// The failed dials since the backoff was reset.
+    /// The failures since the backoff was reset. The dialer backs off an unreachable peer itself.
     failures: u32,
     /// The time of the store's latest reply to this thread.
     last_reply_us: u64,
+    /// When the latest dial succeeded.
+    connected_us: u64,
     /// Selects one of several equally good paths.
     slot: usize,
     /// A connection on a better path is being dialled.
@@ -101,7 +112,7 @@ struct Link {
 
 impl Link {
     fn new(state: State, slot: usize) -> Self {
-        Self { state, failures: 0, last_reply_us: 0, slot, is_redialling: false }
+        Self { state, failures: 0, last_reply_us: 0, connected_us: 0, slot, is_redialling: false }
     }
 
     fn conn(&self) -> Option<usize> {
@@ -123,6 +134,12 @@ pub struct Links {
     by_conn: FastMap<usize, DiskId>,
     /// The local stores for which requests are queued.
     unflushed: Vec<DiskId>,
+    /// The times at which links may be due for a dial. The link's state decides.
+    retries: BinaryHeap<Reverse<(u64, DiskId)>>,
+    /// The links that may be in [`State::Draining`].
+    draining: Vec<DiskId>,
+    /// When to close the idle connections.
+    sweep_at_us: Option<u64>,
     next_slot: usize,
     /// When to compare the connections with the path table.
     review_at_us: Option<u64>,
@@ -137,6 +154,9 @@ impl Links {
             _subscription: dialer.paths().subscribe(move || notify(LinkMessage::PathsChanged)),
             next_slot: FIRST_SLOT.fetch_add(1, Ordering::Relaxed),
             review_at_us: None,
+            sweep_at_us: None,
+            retries: BinaryHeap::new(),
+            draining: Vec::new(),
             port,
             book,
             dialer,
@@ -167,9 +187,13 @@ impl Links {
                 self.unflushed.extend(queued.is_empty().then_some(disk));
                 queued.push(LocalRequest { owner, request_id, request });
             }
-            State::Dialling { waiting } | State::Draining { waiting, .. } => {
+            State::Dialling { waiting } => {
                 waiting.push((owner, request_id, request));
+                if waiting.len() == 1 {
+                    self.hasten(disk);
+                }
             }
+            State::Draining { waiting, .. } => waiting.push((owner, request_id, request)),
             State::Up { conn } => conns.send_request(*conn, disk, owner, request_id, request),
             State::Down { .. } => events.push(LinkEvent::Disconnected { disk }),
         }
@@ -213,13 +237,19 @@ impl Links {
     /// wait for it, and must not sit out the long backoff of a disk that was down for minutes.
     pub fn reset_backoff(&mut self, now_us: u64, disk: DiskId) {
         let Some(link) = self.links.get_mut(&disk) else { return };
-        let State::Down { since_us, retry_at_us } = &mut link.state else { return };
-        *retry_at_us = (*retry_at_us).min(*since_us + BACKOFF_US.first);
-        link.failures = 0;
-        if *retry_at_us <= now_us {
-            link.state = State::Dialling { waiting: Vec::new() };
-            self.dial(disk);
+        match &mut link.state {
+            State::Down { since_us, retry_at_us } => {
+                link.failures = 0;
+                if *since_us + BACKOFF_US.first < *retry_at_us {
+                    *retry_at_us = *since_us + BACKOFF_US.first;
+                    self.retries.push(Reverse((*retry_at_us, disk)));
+                }
+                self.redial_if_due(now_us, disk);
+            }
+            State::Dialling { .. } => {}
+            State::Local { .. } | State::Up { .. } | State::Draining { .. } => return,
         }
+        self.hasten(disk);
     }
 
     /// Returns whether the store has recently replied to any request of this thread. If so, a late
@@ -227,6 +257,15 @@ impl Links {
     pub fn is_responsive(&self, disk: DiskId, now_us: u64) -> bool {
         let link = self.links.get(&disk);
         link.is_some_and(|link| now_us.saturating_sub(link.last_reply_us) < RESPONSIVE_US)
+    }
+
+    /// Returns whether the link waits for its turn behind other dials that its peer is answering. The
+    /// store has then not received its requests, and is not to blame for their delay.
+    pub fn is_queued(&self, disk: DiskId, now_us: u64) -> bool {
+        let state = self.links.get(&disk).map(|link| &link.state);
+        let answered_us = || self.dialer.answered_us(self.book.owner_id(disk)?);
+        matches!(state, Some(State::Dialling { .. }))
+            && answered_us().is_some_and(|at_us| now_us < at_us + RESPONSIVE_US)
     }
 
     /// Returns whether the store is remote and connected. A link that has just moved is, although it has
@@ -257,10 +296,16 @@ impl Links {
         let done = move |result| port(LinkMessage::Dialled { disk, result });
         match self.book.owner(disk) {
             Some(address) => {
-                let target = DialTarget { address, purpose: Purpose::Replication(disk) };
-                self.dialer.dial_in_slot(target, self.links[&disk].slot, done);
+                self.dialer.dial_store(address, disk, self.links[&disk].slot, None, done)
             }
             None => done(Err(DialError::other(format!("the owner of {disk} is unknown")))),
+        }
+    }
+
+    fn hasten(&self, disk: DiskId) {
+        // A disk that has left the map has no owner, and its dial fails at once.
+        if let Some(peer) = self.book.owner_id(disk) {
+            self.dialer.hasten(peer);
         }
     }
 
@@ -300,7 +345,8 @@ impl Links {
                 // The accepting side of a replication connection only replies, so there are no
                 // early frames.
                 let conn = conns.adopt(*established, reactor, &mut Vec::new());
-                self.on_up(disk, conn, conns, events);
+                self.on_up(now_us, disk, conn, conns, events);
+                self.sweep_at_us.get_or_insert(now_us + SWEEP_INTERVAL_US);
                 // The table may have changed during the dial.
                 self.review_at_us = Some(now_us);
             }
@@ -308,11 +354,15 @@ impl Links {
             LinkMessage::Redialled { disk, result } => {
                 self.on_redialled(now_us, disk, result.ok(), conns);
             }
-            LinkMessage::Dialled { disk, result: Err(_) } => {
+            LinkMessage::Dialled { disk, result: Err(error) } => {
                 // Ignore a stale failure. If the store has opened locally meanwhile, no further
                 // message would bring the link back up.
-                let state = self.links.get(&disk).map(|link| &link.state);
-                if matches!(state, Some(State::Dialling { .. })) {
+                if let Some(Link { state: State::Dialling { .. }, failures, .. }) =
+                    self.links.get_mut(&disk)
+                {
+                    if error.is_unreachable() {
+                        *failures = 0;
+                    }
                     self.on_down(now_us, disk, events);
                 }
             }
@@ -351,6 +401,7 @@ impl Links {
 
     fn on_up(
         &mut self,
+        now_us: u64,
         disk: DiskId,
         conn: usize,
         conns: &mut PeerConns,
@@ -361,6 +412,7 @@ impl Links {
             State::Dialling { waiting } => {
                 self.by_conn.insert(conn, disk);
                 link.failures = 0;
+                link.connected_us = now_us;
                 events.push(LinkEvent::Connected { disk });
                 for (owner, request_id, request) in waiting {
                     self.send(disk, owner, request_id, request, conns, events);
@@ -379,6 +431,7 @@ impl Links {
         let retry_at_us = now_us + BACKOFF_US.delay(link.failures);
         link.state = State::Down { since_us: now_us, retry_at_us };
         link.failures = link.failures.saturating_add(1);
+        self.retries.push(Reverse((retry_at_us, disk)));
         events.push(LinkEvent::Disconnected { disk });
     }
 
@@ -412,7 +465,7 @@ impl Links {
         }
     }
 
-    /// Redials the links whose backoff has expired, and advances the moves.
+    /// Redials the links whose backoff has expired, advances the moves, and closes idle connections.
     pub fn tick(
         &mut self,
         now_us: u64,
@@ -420,40 +473,57 @@ impl Links {
         reactor: &mut Reactor<Tag>,
         events: &mut Vec<LinkEvent>,
     ) {
-        let is_due = |link: &Link| match link.state {
-            State::Down { retry_at_us, .. } => retry_at_us <= now_us,
-            State::Draining { conn, until_us, .. } => until_us <= now_us || conns.is_drained(conn),
-            _ => false,
-        };
-        let due: Vec<DiskId> =
-            self.links.iter().filter(|(_, link)| is_due(link)).map(|(disk, _)| *disk).collect();
-        for disk in due {
-            let link = self.links.get_mut(&disk).expect("listed above");
-            match std::mem::replace(&mut link.state, State::Dialling { waiting: Vec::new() }) {
-                State::Draining { conn: old, next, waiting, .. } => {
-                    let conn = conns.adopt(*next, reactor, &mut Vec::new());
-                    link.state = State::Up { conn };
-                    self.by_conn.insert(conn, disk);
-                    self.leave(disk, old, waiting, conns, events);
-                    self.review_at_us = Some(now_us);
-                }
-                _ => self.dial(disk),
-            }
+        while let Some(&Reverse((at_us, disk))) = self.retries.peek()
+            && at_us <= now_us
+        {
+            self.retries.pop();
+            self.redial_if_due(now_us, disk);
+        }
+        if !self.draining.is_empty() {
+            self.finish_moves(now_us, conns, reactor, events);
         }
         if self.review_at_us.take_if(|at_us| *at_us <= now_us).is_some() {
             self.review(conns);
+        }
+        if self.sweep_at_us.take_if(|at_us| *at_us <= now_us).is_some() {
+            self.close_idle(now_us, conns);
         }
     }
 
     /// Returns when `tick` may have work.
     pub fn next_deadline_us(&self) -> Option<u64> {
-        let due = |link: &Link| match link.state {
-            State::Down { retry_at_us: at_us, .. } | State::Draining { until_us: at_us, .. } => {
-                Some(at_us)
+        let drained_us =
+            self.draining.iter().filter_map(|disk| match self.links.get(disk)?.state {
+                State::Draining { until_us, .. } => Some(until_us),
+                _ => None,
+            });
+        let retry_at_us = self.retries.peek().map(|Reverse((at_us, _))| *at_us);
+        drained_us.chain(retry_at_us).chain(self.review_at_us).chain(self.sweep_at_us).min()
+    }
+
+    fn redial_if_due(&mut self, now_us: u64, disk: DiskId) {
+        if let Some(link) = self.links.get_mut(&disk)
+            && matches!(link.state, State::Down { retry_at_us, .. } if retry_at_us <= now_us)
+        {
+            link.state = State::Dialling { waiting: Vec::new() };
+            self.dial(disk);
+        }
+    }
+
+    /// Removes the links whose connections are idle. No request is lost, so no event is reported.
+    fn close_idle(&mut self, now_us: u64, conns: &mut PeerConns) {
+        self.links.retain(|_, link| {
+            let State::Up { conn } = link.state else { return true };
+            let used_us = link.last_reply_us.max(link.connected_us);
+            if now_us < used_us + IDLE_US || link.is_redialling || !conns.is_drained(conn) {
+                return true;
             }
-            _ => None,
-        };
-        self.links.values().filter_map(due).chain(self.review_at_us).min()
+            // A reply may still be queued as an event, so it stays in `by_conn` until it has closed.
+            conns.close(conn);
+            false
+        });
+        let has_connections = self.links.values().any(|link| link.conn().is_some());
+        self.sweep_at_us = has_connections.then_some(now_us + SWEEP_INTERVAL_US);
     }
 
     // Moving to another path.
@@ -479,8 +549,7 @@ impl Links {
             self.links.get_mut(&disk).expect("listed above").is_redialling = true;
             let port = self.port.clone();
             let done = move |result| port(LinkMessage::Redialled { disk, result });
-            let target = DialTarget { address, purpose: Purpose::Replication(disk) };
-            self.dialer.dial_on(target, path, done);
+            self.dialer.dial_store(address, disk, 0, Some(path), done);
         }
     }
 
@@ -502,6 +571,36 @@ impl Links {
         let until_us = if wanted.is_urgent { now_us } else { now_us + DRAIN_US_MAX };
         let link = self.links.get_mut(&disk).expect("found above");
         link.state = State::Draining { conn, next, waiting: Vec::new(), until_us };
+        self.draining.push(disk);
+    }
+
+    /// Completes the moves whose old connection has no outstanding request, or has had its time.
+    fn finish_moves(
+        &mut self,
+        now_us: u64,
+        conns: &mut PeerConns,
+        reactor: &mut Reactor<Tag>,
+        events: &mut Vec<LinkEvent>,
+    ) {
+        for disk in std::mem::take(&mut self.draining) {
+            // The link may have been removed or disconnected meanwhile.
+            let Some(link) = self.links.get_mut(&disk) else { continue };
+            let State::Draining { conn: old, until_us, .. } = link.state else { continue };
+            if now_us < until_us && !conns.is_drained(old) {
+                self.draining.push(disk);
+                continue;
+            }
+            let State::Draining { next, waiting, .. } =
+                std::mem::replace(&mut link.state, State::Up { conn: old })
+            else {
+                unreachable!("matched above")
+            };
+            let conn = conns.adopt(*next, reactor, &mut Vec::new());
+            link.state = State::Up { conn };
+            self.by_conn.insert(conn, disk);
+            self.leave(disk, old, waiting, conns, events);
+            self.review_at_us = Some(now_us);
+        }
     }
 
     /// Closes the connection from which a link has moved. If requests are unanswered there, their owners
@@ -542,97 +641,5 @@ impl Links {
             self.by_conn.remove(&conn);
             conns.close(conn);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use shoal_types::buffer::BufferPool;
-    use shoal_types::{HeadEpoch, LayerId, PeerId, PgEpoch, PgId, VolumeId};
-    use shoal_wire::identity::SecretKey;
-    use shoal_wire::stream::{Endpoint, StreamLimits};
-    use shoal_wire::trust::MemberKeys;
-
-    use super::*;
-    use crate::net::{LocalStore, TrustRoot};
-    use crate::ring::{Mailbox, Sender, mailbox};
-
-    const DISK: DiskId = DiskId(1);
-
-    impl LocalStore for Sender<Request> {
-        fn submit(&self, _: &ReplyPort, requests: &mut Vec<LocalRequest>) {
-            self.send_all(requests.drain(..).map(|local| local.request));
-        }
-    }
-
-    fn links(book: Arc<AddressBook>) -> Links {
-        let pool = BufferPool::new(1 << 20);
-        let keys = MemberKeys::new([]);
-        let identity = SecretKey::generate().unwrap();
-        let endpoint = Endpoint::new(&identity, keys.clone(), StreamLimits::default());
-        let dialer = Arc::new(Dialer::new(Arc::new(TrustRoot::new(endpoint, keys, pool))));
-        Links::new(Arc::new(|_| {}), book, dialer)
-    }
-
-    fn reactor() -> (Mailbox<()>, Reactor<Tag>) {
-        let (_, wakes) = mailbox().unwrap();
-        let reactor = Reactor::new(8, wakes.wake_fd()).unwrap();
-        (wakes, reactor)
-    }
-
-    #[test]
-    fn a_removed_disk_is_not_redialled() {
-        let book = Arc::new(AddressBook::default());
-        let mut links = links(book.clone());
-        let (_wakes, mut reactor) = reactor();
-        let mut conns = PeerConns::new();
-        let mut events = Vec::new();
-        let removed = DISK;
-        let stays = DiskId(2);
-        for disk in [removed, stays] {
-            let state = State::Down { since_us: 1, retry_at_us: 2 };
-            links.links.insert(disk, Link { failures: u32::MAX, ..Link::new(state, 0) });
-        }
-        book.replace([], [(stays, PeerId(1))]);
-        links.on_message(1, LinkMessage::DisksChanged, &mut conns, &mut reactor, &mut events);
-        assert_eq!(links.links.keys().collect::<Vec<_>>(), [&stays]);
-        assert!(matches!(events[..], [LinkEvent::Disconnected { disk: DISK }]));
-    }
-
-    #[test]
-    fn a_late_dial_failure_does_not_disconnect_a_local_store() {
-        let mut links = links(Arc::default());
-        let (_wakes, mut reactor) = reactor();
-        let mut conns = PeerConns::new();
-        let mut events = Vec::new();
-        let (store, mut inbox) = mailbox::<Request>().unwrap();
-
-        links.open(DISK);
-        for message in [
-            LinkMessage::Local { disk: DISK, store: Some(Arc::new(store)) },
-            LinkMessage::Dialled { disk: DISK, result: Err(DialError::other("too late")) },
-        ] {
-            links.on_message(1, message, &mut conns, &mut reactor, &mut events);
-        }
-        assert!(matches!(events.last(), Some(LinkEvent::Connected { .. })));
-        let volume = VolumeId(1);
-        let pg = PgId::new(1, 0);
-        let layer = LayerId(1);
-        let head_epoch = HeadEpoch(1);
-        let pg_epoch = PgEpoch(1);
-        let read = Request::Read { volume, pg, layer, block: 0, blocks: 1, head_epoch, pg_epoch };
-        links.send(DISK, 1, 1, read, &mut conns, &mut events);
-        links.flush();
-        assert_eq!(inbox.take().len(), 1);
-
-        let now_us = 9 * RESPONSIVE_US;
-        assert!(!links.is_responsive(DISK, now_us));
-        let replies = vec![LocalReply { owner: 1, request_id: 1, reply: Reply::Settled }];
-        let answer = LinkMessage::Replies { disk: DISK, replies };
-        links.on_message(now_us, answer, &mut conns, &mut reactor, &mut events);
-        assert!(
-            links.is_responsive(DISK, now_us + RESPONSIVE_US - 1)
-                && !links.is_responsive(DISK, now_us + RESPONSIVE_US)
-        );
     }
 }

@@ -23,8 +23,13 @@ use super::trust_root::TrustRoot;
 use crate::os::error::cannot;
 use crate::os::resolve;
 
+/// The connections that may wait for a handshake. The kernel limits it to `net.core.somaxconn`.
+const BACKLOG: i32 = 4096;
+
 /// Routes accepted connections. Its methods run on handshake threads.
 pub trait AcceptHandler: Send + Sync + 'static {
+    /// Returns whether a member has registered the address `host`. Runs on the accepting thread.
+    fn is_member_host(&self, host: IpAddr) -> bool;
     /// Decides whether to accept a member's connection from the host `from`. May block.
     ///
     /// # Errors
@@ -54,6 +59,8 @@ impl Listener {
         handler: Arc<dyn AcceptHandler>,
     ) -> io::Result<Self> {
         let socket = Arc::new(resolve::bind(address).map_err(cannot("listen on", address))?);
+        // SAFETY: the socket is open. If the call fails, it keeps its smaller backlog.
+        unsafe { libc::listen(socket.as_raw_fd(), BACKLOG) };
         let listener = socket.clone();
         thread::Builder::new()
             .name("peer-accept".into())
@@ -79,7 +86,8 @@ fn accept_all(listener: &TcpListener, trust: &Arc<TrustRoot>, handler: &Arc<dyn 
             continue;
         };
         // Without a descriptor or a thread the connection is dropped, and the peer redials.
-        let Ok(slot) = slots.acquire(&socket, from.ip()) else { continue };
+        let is_member = handler.is_member_host(from.ip());
+        let Ok(slot) = slots.acquire(&socket, from.ip(), is_member) else { continue };
         let trust = trust.clone();
         let handler = handler.clone();
         let _dropped = thread::Builder::new().name("handshake".into()).spawn(move || {

@@ -9,6 +9,8 @@ mod conn;
 mod conn_health;
 mod connect_race;
 mod conns;
+mod dial_error;
+mod dial_queue;
 mod dialer;
 mod established;
 mod handshake;
@@ -25,7 +27,8 @@ mod trust_root;
 
 pub use address_book::{AddressBook, PeerAddress};
 pub use conns::{ConnEvent, Forwarded, PeerConns};
-pub use dialer::{DialError, DialTarget, Dialer, connect};
+pub use dial_error::DialError;
+pub use dialer::{DialTarget, Dialer, connect};
 pub use established::Established;
 pub use handshake::{Handshake, HandshakeError};
 pub use known_processes::KnownProcesses;

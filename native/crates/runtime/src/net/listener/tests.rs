@@ -25,6 +25,10 @@ struct TestHandler {
 }
 
 impl AcceptHandler for TestHandler {
+    fn is_member_host(&self, _: IpAddr) -> bool {
+        true
+    }
+
     fn admit(&self, _: &Greeting, _: IpAddr) -> Result<(), HelloRefusal> {
         Ok(())
     }

@@ -15,7 +15,9 @@ use shoal_wire::identity::join::{JoinRefusal, JoinReply, JoinRequest};
 use tracing::warn;
 
 use super::MembershipEvent;
-use crate::net::{AcceptHandler, Established, HandshakeError, KnownProcesses, Paths, Relay};
+use crate::net::{
+    AcceptHandler, AddressBook, Established, HandshakeError, KnownProcesses, Paths, Relay,
+};
 use crate::supervisor::volumes::VolumeEvent;
 use crate::supervisor::{EventSender, StoreDirectory};
 use crate::threads::meta::{MetaHandle, MetaMessage};
@@ -31,6 +33,7 @@ pub struct ConnectionRouter {
     stores: Arc<StoreDirectory>,
     meta: MetaHandle,
     processes: Arc<KnownProcesses>,
+    book: Arc<AddressBook>,
     paths: Arc<Paths>,
     relay: Relay,
     events: EventSender,
@@ -42,11 +45,21 @@ impl ConnectionRouter {
         stores: Arc<StoreDirectory>,
         meta: MetaHandle,
         processes: Arc<KnownProcesses>,
+        book: Arc<AddressBook>,
         paths: Arc<Paths>,
         events: EventSender,
     ) -> Self {
         let relay = Relay::new(paths.clone());
-        Self { stores, meta, processes, paths, relay, events, logged_refusals: Mutex::default() }
+        Self {
+            stores,
+            meta,
+            processes,
+            book,
+            paths,
+            relay,
+            events,
+            logged_refusals: Mutex::default(),
+        }
     }
 
     /// Logs each caller and reason once, so that a non-member cannot fill the log by redialing.
@@ -59,6 +72,10 @@ impl ConnectionRouter {
 }
 
 impl AcceptHandler for ConnectionRouter {
+    fn is_member_host(&self, host: IpAddr) -> bool {
+        self.book.has_host(host)
+    }
+
     fn admit(&self, greeting: &Greeting, from: IpAddr) -> Result<(), HelloRefusal> {
         let is_served = match greeting.purpose {
             Purpose::Replication(disk) => self.stores.get(disk).is_some(),

@@ -220,7 +220,8 @@ impl Volumes {
                 }
             },
             HeadCommand::ReportUnreachable { disk, reason: ReportReason::Slow }
-                if self.network.links.is_responsive(disk, now_us) => {}
+                if self.network.links.is_responsive(disk, now_us)
+                    || self.network.links.is_queued(disk, now_us) => {}
             HeadCommand::ReportUnreachable { disk, reason: ReportReason::Disconnected }
                 if self.network.links.is_connected(disk) => {}
             command => (self.notices)(HeadNotice { key, volume: self.heads.volume(key), command }),
