@@ -7,7 +7,7 @@ import { ShoalError } from '../common/errors.ts'
 import { peerPaths, socketPathBytesMax } from '../common/paths.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
 
-const peersMax = 32
+const peersMax = 64
 const defaultPeerCount = 3
 const disksMax = 16
 const replicasMax = 3

@@ -5,12 +5,8 @@ import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'
 import { clusterCpuSeconds } from '../../bench/io/costs.ts'
 import { apiOf, createVolume } from '../../helpers/cluster/api.ts'
-import {
-  DemoCluster,
-  type PeerInfo,
-  type StatusResult,
-} from '../../helpers/cluster/demo-cluster.ts'
-import { isHealthy } from '../../helpers/cluster/health.ts'
+import { DemoCluster, type PeerInfo } from '../../helpers/cluster/demo-cluster.ts'
+import { countLog, growTo } from '../../helpers/cluster/large-cluster.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
@@ -20,15 +16,7 @@ test.after(() => demo.down())
 
 const changes = 40
 const changeGapMs = 300
-const settleMs = 10 * 60_000
 let created = 0
-
-/** Returns the sum of a counter over some peers. */
-async function count(peers: readonly PeerInfo[], name: string): Promise<number> {
-  const texts = await Promise.all(peers.map(peer => apiOf(peer.server).text('/metrics')))
-  const pattern = new RegExp(`^shoal_log_${name}_total\\S* (\\d+)`, 'm')
-  return texts.reduce((sum, text) => sum + Number(pattern.exec(text)![1]), 0)
-}
 
 async function roles() {
   const { leader, voters } = await demo.waitForCluster(
@@ -40,17 +28,9 @@ async function roles() {
   return { leader: demo.peer(leader!), voters: voters.map(name => demo.peer(name)), followers }
 }
 
-async function growTo(peers: number): Promise<void> {
+async function form(peers: number): Promise<void> {
   const startMs = Date.now()
-  // Peers are added in steps, so that no command runs into its time limit on a busy machine.
-  for (let size = demo.peers.length + 5; size <= peers; size += 5)
-    await demo.up('--peers', `${size}`, '--disk-size', '256MiB', '--timeout', '110s')
-  const isSettled = (status: StatusResult) => {
-    // Disks this small have 64 KiB for their backup of the state, which 30 peers exceed.
-    const reasons = status.reasons.filter(({ code }) => code !== 'state_backup_stale')
-    return isHealthy({ ...status, reasons }) && status.tasks.length === 0
-  }
-  await demo.waitFor(`${peers} peers settle`, isSettled, settleMs)
+  await growTo(demo, peers)
   const [seconds, cpu] = [(Date.now() - startMs) / 1000, clusterCpuSeconds(demo.peers)]
   console.log(`${peers} peers settled after ${seconds} s; ${cpu.toFixed(0)} s of CPU so far`)
   // Every peer forms its gossip mesh at its next heartbeat.
@@ -80,8 +60,8 @@ async function measure(isSilent: boolean): Promise<number> {
   const { leader, voters, followers } = await roles()
   const at = voters.find(peer => peer !== leader)!
   const read = async () => ({
-    polls: await count(voters, 'polls_received'),
-    applied: await count(followers, 'deltas_applied'),
+    polls: await countLog(voters, 'polls_received'),
+    applied: await countLog(followers, 'deltas_applied'),
   })
   const dataOnly = [{ pid: null, data_pid: leader.data_pid }]
   const cpu = () => [dataOnly, [leader], voters].map(clusterCpuSeconds)
@@ -103,7 +83,7 @@ async function measure(isSilent: boolean): Promise<number> {
 
 for (const peers of [10, 30]) {
   test(`with ${peers} peers, followers poll only while the leader does not publish`, async () => {
-    await growTo(peers)
+    await form(peers)
     const [gossip, polling] = [await measure(false), await measure(true)]
     assert.ok(gossip < 0.25, `${gossip} polls per change and follower with gossip`)
     assert.ok(polling > 0.5, `${polling} polls per change and follower without gossip`)

@@ -93,7 +93,7 @@ demo('a removed peer is not counted, and its name is not reused', () => {
 
 demo('rejects invalid requests', () => {
   const plan = (change: object) => () => planDemo({ ...request, ...change }, undefined, ports())
-  for (const change of [{ peers: 0 }, { peers: 33 }, { disks: 0 }, { peers: Number.NaN }]) {
+  for (const change of [{ peers: 0 }, { peers: 65 }, { disks: 0 }, { peers: Number.NaN }]) {
     assert.throws(plan(change), (error: Error) => error.message.includes('a demo must have'))
   }
   assert.throws(plan({ disk_size: 2 ** 22 }), /a disk of 4194304 bytes is too small/)

@@ -1,0 +1,120 @@
+// Measures what grows with the size of a cluster, for this build and optionally for another one.
+// It counts the dials of the whole network namespace, so run it in one of its own (`unshare --net`).
+import { readFileSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import { parseArgs } from 'node:util'
+import { packageRoot } from '../../src/common/version.ts'
+import { DemoCluster } from '../helpers/cluster/demo-cluster.ts'
+import { countLog, growTo, waitUntilSettled } from '../helpers/cluster/large-cluster.ts'
+import { WideClient } from '../helpers/cluster/wide-client.ts'
+import { sleep } from '../helpers/sleep.ts'
+import { clusterCpuSeconds } from './io/costs.ts'
+
+const usage = `usage: npm run bench:scale -- [OPTION...]
+  --baseline DIR  also measure the built checkout in DIR, and print the ratios
+  --part NAME     measure only one of: form, client
+  --peers N       the size of the cluster that is formed (default: 30)
+  --threads N     the I/O threads and volumes of the client (default: 24)
+  --disks N       the disks of each of the three peers that serve the client (default: 16)`
+
+/** Covers the minute after which an idle connection is closed, and the search for such ones. */
+const idleMs = 80_000
+const sampleMs = 10
+
+type Figures = Record<string, number>
+
+const { values: options } = parseArgs({
+  options: {
+    baseline: { type: 'string' },
+    part: { type: 'string' },
+    peers: { type: 'string', default: '30' },
+    threads: { type: 'string', default: '24' },
+    disks: { type: 'string', default: '16' },
+  },
+})
+
+async function measureForming(demo: DemoCluster): Promise<Figures> {
+  await growTo(demo, Number(options.peers))
+  const controls = demo.peers.map(({ pid }) => ({ pid, data_pid: null }))
+  return {
+    [`forming ${options.peers} peers: seconds of CPU`]: clusterCpuSeconds(demo.peers),
+    'forming: of which in the control processes': clusterCpuSeconds(controls),
+    'forming: deliveries by gossip': await countLog(demo.peers, 'deltas_applied'),
+    'forming: polls': await countLog(demo.peers, 'polls_received'),
+  }
+}
+
+async function measureClient(demo: DemoCluster, program: string): Promise<Figures> {
+  await demo.up('--disks', options.disks, '--disk-size', '64MiB', '--no-volume')
+  const client = new WideClient(demo, Number(options.threads), program)
+  const residentMib = () => client.status('VmRSS') / 1024
+  try {
+    await client.join()
+    await waitUntilSettled(demo)
+    const before = residentMib()
+    await client.attach()
+    const attached = { mib: residentMib() - before, sockets: client.sockets() }
+    await sleep(idleMs)
+    return {
+      'client: MiB added by its volumes': attached.mib,
+      'client: MiB of that when they are idle': residentMib() - before,
+      'client: sockets': attached.sockets,
+      'client: sockets when idle': client.sockets(),
+      ...(await measureRestart(client)),
+    }
+  } finally {
+    await client.stop()
+  }
+}
+
+async function measureRestart(client: WideClient): Promise<Figures> {
+  await client.stop()
+  const before = countDials()
+  let threads = 0
+  const sampler = setInterval(() => {
+    threads = Math.max(threads, client.status('Threads'))
+  }, sampleMs)
+  try {
+    await client.restart()
+    await client.waitUntilServed()
+    // Heads connect to further disks while they already serve.
+    for (let sockets = 0; sockets < client.sockets(); await sleep(3_000)) sockets = client.sockets()
+  } finally {
+    clearInterval(sampler)
+  }
+  return { 'restart: dials': countDials() - before, 'restart: most threads at once': threads }
+}
+
+/** Returns the TCP connections that have been attempted in this network namespace. */
+function countDials(): number {
+  const lines = readFileSync('/proc/net/snmp', 'utf8').match(/^Tcp:.*$/gm)!
+  const [names, values] = lines.map(line => line.split(' '))
+  return Number(values![names!.indexOf('ActiveOpens')])
+}
+
+const parts = { form: measureForming, client: measureClient }
+
+async function measure(root: string): Promise<Figures> {
+  const program = join(root, 'bin/shoal')
+  const figures: Figures = {}
+  for (const [name, part] of Object.entries(parts)) {
+    if (options.part !== undefined && options.part !== name) continue
+    const demo = new DemoCluster(program)
+    Object.assign(figures, await part(demo, program).finally(() => demo.down()))
+  }
+  return figures
+}
+
+if (options.part !== undefined && !(options.part in parts)) {
+  console.error(`error: there is no part "${options.part}"\n${usage}`)
+  process.exit(2)
+}
+// npm starts a script in the repository, and not where the user is.
+const baselineDir = options.baseline && resolve(process.env.INIT_CWD ?? '', options.baseline)
+const current = await measure(packageRoot)
+const baseline = baselineDir ? await measure(baselineDir) : {}
+console.log('| | baseline | current | ratio |\n|---|--:|--:|--:|')
+for (const [name, value] of Object.entries(current)) {
+  const ratio = baseline[name] ? (value / baseline[name]).toFixed(2) : '-'
+  console.log(`| ${name} | ${baseline[name]?.toFixed(0) ?? '-'} | ${value.toFixed(0)} | ${ratio} |`)
+}

@@ -1,0 +1,34 @@
+// Grows a demo cluster to many peers, and reads their counters. Long tests and a benchmark use it.
+import { apiOf } from './api.ts'
+import type { DemoCluster, PeerInfo, StatusResult } from './demo-cluster.ts'
+import { isHealthy } from './health.ts'
+
+const settleMs = 10 * 60_000
+/** Peers are added in steps, so that no command runs into its time limit on a busy machine. */
+const peersPerStep = 5
+
+/** Adds peers with one disk each until there are `peers`, and waits until the cluster has settled. */
+export async function growTo(demo: DemoCluster, peers: number): Promise<void> {
+  while (demo.peers.length < peers) {
+    const size = Math.min(peers, demo.peers.length + peersPerStep)
+    await demo.up('--peers', `${size}`, '--disk-size', '256MiB', '--timeout', '110s')
+  }
+  await waitUntilSettled(demo)
+}
+
+/** Waits until the cluster is healthy and runs no task. */
+export async function waitUntilSettled(demo: DemoCluster): Promise<void> {
+  const isSettled = (status: StatusResult) => {
+    // Disks this small have 64 KiB for their backup of the state, which 30 peers exceed.
+    const reasons = status.reasons.filter(({ code }) => code !== 'state_backup_stale')
+    return isHealthy({ ...status, reasons }) && status.tasks.length === 0
+  }
+  await demo.waitFor(`${demo.peers.length} peers settle`, isSettled, settleMs)
+}
+
+/** Returns the sum of the counter `shoal_log_NAME_total` over some peers. */
+export async function countLog(peers: readonly PeerInfo[], name: string): Promise<number> {
+  const texts = await Promise.all(peers.map(peer => apiOf(peer.server).text('/metrics')))
+  const pattern = new RegExp(`^shoal_log_${name}_total\\S* (\\d+)`, 'm')
+  return texts.reduce((sum, text) => sum + Number(pattern.exec(text)![1]), 0)
+}
