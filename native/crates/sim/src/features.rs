@@ -78,6 +78,8 @@ pub struct Features {
     /// Peers shut down more often, with all of their steps, and report the stores that they cannot open.
     /// After the final checks, each peer restarts and a disk moves.
     pub(crate) lifecycle: bool,
+    /// Heads send one `Install` per disk, as at cluster level 2.
+    pub(crate) batches: bool,
     /// Half of the reads are queries of the block status.
     pub(crate) block_status: bool,
     /// Members do not verify their replicas after a start (rule 34). This only serves to detect
@@ -109,7 +111,7 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 8] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 9] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
@@ -117,6 +119,7 @@ impl Features {
             ("sites", &mut self.sites),
             ("audits", &mut self.audits),
             ("lifecycle", &mut self.lifecycle),
+            ("batches", &mut self.batches),
             ("block-status", &mut self.block_status),
             ("no-verification", &mut self.no_verification),
         ]
@@ -144,6 +147,7 @@ impl FromStr for Features {
                         liveness: true,
                         paths: true,
                         lifecycle: true,
+                        batches: true,
                         ..features
                     }
                 }
@@ -173,7 +177,7 @@ mod tests {
     #[test]
     fn a_seed_of_all_features_is_replayed_by_the_printed_names() {
         let all: Features = "all".parse().expect("valid");
-        assert_eq!(all.of_seed(13).to_string(), "erasure,calm,liveness,paths,lifecycle");
+        assert_eq!(all.of_seed(13).to_string(), "erasure,calm,liveness,paths,lifecycle,batches");
         for seed in 0..11 {
             let features = all.of_seed(seed);
             assert_eq!(features.to_string().parse::<Features>().expect("valid"), features);

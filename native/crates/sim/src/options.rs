@@ -16,9 +16,9 @@ usage: shoal-sim --seed N                              replay one seed and print
   --with    features, separated by commas (default: plain)
               one workload: plain, snapshots, erasure, reversals, shared, recovery,
                 compression, splits, keys, thick, options, or mixed (each in turn)
-              additions: calm, liveness, paths, sites, audits, lifecycle, block-status,
+              additions: calm, liveness, paths, sites, audits, lifecycle, batches, block-status,
                 no-verification
-              all is short for mixed,calm,liveness,paths,lifecycle
+              all is short for mixed,calm,liveness,paths,lifecycle,batches
   --jobs    number of threads (default: all cores)
   --for     start no further seed after this time, such as 40s, 10m or 2h
   --keep-going

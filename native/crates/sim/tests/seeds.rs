@@ -367,6 +367,11 @@ fn seeds_with_snapshots_pass() {
 }
 
 #[test]
+fn seeds_with_batched_installs_pass() {
+    run_seeds("mixed,batches", sample(0..1, 220));
+}
+
+#[test]
 fn seeds_with_shared_volumes_pass() {
     assert!(run_seeds("shared", sample(1..3, 200)).to_string().contains("lost answers"));
 }

@@ -23,6 +23,51 @@ pub enum Role {
     },
 }
 
+/// The limit on the PGs of one [`Request::InstallPgs`].
+pub const INSTALL_PGS_MAX: usize = 256;
+
+/// One PG of a [`Request::InstallPgs`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PgInstall {
+    /// The sender's name for this part, which the reply repeats.
+    pub id: u64,
+    /// The PG being collected.
+    pub pg: PgId,
+    /// The PG epoch to install.
+    pub pg_epoch: PgEpoch,
+    /// The receiver's role in that PG epoch.
+    pub role: Role,
+}
+
+/// The answer to a [`PgInstall`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum InstallOutcome {
+    /// See [`Reply::Installed`].
+    Installed {
+        /// The first page of the entries above the watermark.
+        entries: Vec<EntryInfo>,
+        /// The member's watermark for this volume and PG.
+        watermark: Version,
+        /// The newest version that the member has stored for this volume and PG.
+        newest: Version,
+        /// Whether another page follows.
+        more: bool,
+    },
+    /// See [`Reply::Refused`].
+    Refused(Refusal),
+}
+
+impl From<InstallOutcome> for Reply {
+    fn from(outcome: InstallOutcome) -> Self {
+        match outcome {
+            InstallOutcome::Installed { entries, watermark, newest, more } => {
+                Self::Installed { entries, watermark, newest, more }
+            }
+            InstallOutcome::Refused(refusal) => Self::Refused(refusal),
+        }
+    }
+}
+
 /// How a block's bytes are stored. The fields are reserved for compression and encryption; any
 /// value other than [`Self::PLAIN`] is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -312,6 +357,16 @@ pub enum Request {
         /// Pagination cursor: (layer, block) of the last entry of the previous page.
         after: Option<(LayerId, u64)>,
     },
+    /// Stands for one [`Request::Install`] without a cursor for each PG. It needs cluster level 2, and is
+    /// always answered by [`Reply::InstalledPgs`].
+    InstallPgs {
+        /// The volume being taken over.
+        volume: VolumeId,
+        /// The head epoch to install.
+        head_epoch: HeadEpoch,
+        /// Between 1 and [`INSTALL_PGS_MAX`] PGs.
+        pgs: Vec<PgInstall>,
+    },
     /// Reads one block at an exact version, for roll-forward. Answered by [`Reply::Entry`].
     ReadEntry {
         /// The volume being taken over.
@@ -438,6 +493,7 @@ impl Request {
             | Self::Read { volume, .. }
             | Self::Extents { volume, .. }
             | Self::Install { volume, .. }
+            | Self::InstallPgs { volume, .. }
             | Self::ReadEntry { volume, .. }
             | Self::Confirm { volume, .. }
             | Self::Settle { volume, .. }
@@ -550,6 +606,11 @@ pub enum Reply {
         newest: Version,
         /// Whether another page follows.
         more: bool,
+    },
+    /// Answers [`Request::InstallPgs`].
+    InstalledPgs {
+        /// The ID and the outcome of every part, in any order.
+        outcomes: Vec<(u64, InstallOutcome)>,
     },
     /// Answers [`Request::ReadEntry`].
     Entry {

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use shoal_types::chain::{Access, ChainQuery, ChainRequest};
 use shoal_types::erasure::{PendingShard, ShardRow, ShardWrite};
 use shoal_types::message::{
-    ChunkDigest, CopyBlock, CopyEntry, Encoding, EntryInfo, EntryKind, WriteRequest,
+    ChunkDigest, CopyBlock, CopyEntry, Encoding, EntryInfo, EntryKind, InstallOutcome, PgInstall,
+    WriteRequest,
 };
 use shoal_types::*;
 use shoal_wire::codec::{encode_reply, encode_request};
@@ -256,6 +257,24 @@ fn refusals_of_protocol_4() {
     let reply = Reply::Refused(Refusal::Busy);
     let frame = header_and_meta(|out| encode_reply(out, 0x0102, DiskId(7), &reply).expect("fits"));
     check("wire-refusals-4.txt", &[("reply-refused-busy", frame)]);
+}
+
+#[test]
+fn batched_installs_of_protocol_4() {
+    let part = PgInstall { id: 1, pg: PgId::new(2, 3), pg_epoch: PgEpoch(4), role: Role::InSync };
+    let (volume, head_epoch) = (VolumeId(5), HeadEpoch(6));
+    let request = Request::InstallPgs { volume, head_epoch, pgs: vec![part] };
+    let (watermark, newest) = (Version::new(5, 7), Version::new(5, 8));
+    let installed = InstallOutcome::Installed { entries: vec![], watermark, newest, more: false };
+    let outcomes = vec![(1, installed), (2, InstallOutcome::Refused(Refusal::Unfit))];
+    let reply = Reply::InstalledPgs { outcomes };
+    let disk = DiskId(7);
+    let request = header_and_meta(|out| encode_request(out, 0x0102, disk, &request).expect("fits"));
+    let reply = header_and_meta(|out| encode_reply(out, 0x0102, disk, &reply).expect("fits"));
+    check(
+        "wire-install-4.txt",
+        &[("request-install-pgs", request), ("reply-installed-pgs", reply)],
+    );
 }
 
 const CLUSTER: [u8; 16] = *b"0123456789abcdef";

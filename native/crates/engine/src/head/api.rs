@@ -51,6 +51,8 @@ pub struct HeadConfig {
     pub min_in_sync: u32,
     /// The disks of the head's own peer. Reads prefer them.
     pub local_disks: Vec<DiskId>,
+    /// Whether every member understands `Request::InstallPgs`, as it does from cluster level 2 on.
+    pub batches_installs: bool,
     /// Timeouts and retry intervals.
     pub timing: HeadTiming,
 }

@@ -68,6 +68,7 @@ pub struct Head {
     /// Whether `HeadCommand::Active` has been emitted.
     announced: bool,
     close_deadline_us: u64,
+    batches_installs: bool,
     alarm: Alarm,
     cx: Context,
     subs: SubRequests,
@@ -96,6 +97,7 @@ impl Head {
             phase: HeadPhase::Waiting,
             announced: false,
             close_deadline_us: u64::MAX,
+            batches_installs: config.batches_installs,
             alarm: Alarm::default(),
             throttle: Throttle::new(config.chain.limits),
             cx: Context::new(config),
@@ -125,6 +127,9 @@ impl Head {
             self.dispatch(event);
             self.release_throttled();
             self.run_ready_work();
+        }
+        if self.batches_installs && self.takeover.is_running_anywhere() {
+            takeover::batch_installs(&mut self.cx.env.commands, &self.cx.grant);
         }
         self.set_alarm();
         commands.append(&mut self.cx.env.commands);
@@ -277,6 +282,11 @@ impl Head {
 
     fn on_reply(&mut self, disk: DiskId, request: Key, reply: Reply) -> Result<(), Deposed> {
         self.cx.links.record_reply(disk, self.cx.env.now_us);
+        if let Reply::InstalledPgs { outcomes } = reply {
+            let mut parts = outcomes.into_iter();
+            return parts
+                .try_for_each(|(id, outcome)| self.on_reply(disk, Key(id), outcome.into()));
+        }
         if self.cx.links.get(request).is_none_or(|sent| sent.disk != disk) {
             cover!("reply to a cancelled request");
             if reply == Reply::Refused(Refusal::NoSpace) {

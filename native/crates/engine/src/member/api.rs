@@ -15,9 +15,14 @@ use shoal_types::{
 use super::VolumeChains;
 
 /// The caller's opaque handle for a connection and request ID. The member returns it with the
-/// reply.
+/// reply. It must be below 2^63.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ReplyTo(pub u64);
+
+impl ReplyTo {
+    /// The handles from here on belong to the parts of batches.
+    pub(super) const RESERVED: Self = Self(1 << 63);
+}
 
 /// The durable state with which a member starts (rule 2).
 #[derive(Clone, Debug, Default)]

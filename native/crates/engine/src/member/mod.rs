@@ -27,6 +27,7 @@
 mod api;
 mod blocks;
 mod control;
+mod install_batches;
 mod integrity;
 mod job;
 mod outbox;
@@ -39,7 +40,7 @@ mod write;
 
 use std::collections::BTreeSet;
 
-use shoal_types::message::WriteRequest;
+use shoal_types::message::{PgInstall, WriteRequest};
 use shoal_types::{
     DiskId, LayerId, PgEpoch, PgId, PgView, PolicyId, Refusal, Reply, Request, StoreError, StoreOp,
     StoreReply, VolumeId, mutant,
@@ -264,6 +265,13 @@ impl Member {
             Request::Install { volume, pg, head_epoch, pg_epoch, role, after } => {
                 let round = Round { volume, pg, head_epoch, pg_epoch, role, after };
                 round.install(to, replicas, volumes, outbox)?;
+            }
+            Request::InstallPgs { volume, head_epoch, pgs } => {
+                for (part, install) in outbox.open_batch(to, &pgs).into_iter().zip(pgs) {
+                    let (PgInstall { pg, pg_epoch, role, .. }, after) = (install, None);
+                    let single = Request::Install { volume, pg, head_epoch, pg_epoch, role, after };
+                    self.on_request(part, single);
+                }
             }
             Request::ReadEntry { volume, pg, head_epoch, entry } => {
                 EntryRead { pg, entry }.start(to, volume, head_epoch, replicas, volumes, outbox)?;

@@ -3,8 +3,10 @@
 //! [`Outbox`] keeps the outputs of the current event in order, and the continuation of each
 //! operation and request until its result arrives. It makes no protocol decision.
 
+use shoal_types::message::PgInstall;
 use shoal_types::{DiskId, PgId, PgView, Raise, Refusal, Reply, Request, StoreOp};
 
+use super::install_batches::InstallBatches;
 use super::job::{CallPurpose, Job, RequestStep};
 use super::shards::Gather;
 use super::{MemberOutput, ReplyTo};
@@ -24,6 +26,7 @@ pub struct Outbox {
     calls: Slab<RemoteCall>,
     /// The reads of shards, each of which consists of several calls.
     gathers: Slab<Gather>,
+    batches: InstallBatches,
     disconnected: FastSet<DiskId>,
 }
 
@@ -44,7 +47,16 @@ impl Outbox {
     }
 
     pub fn reply(&mut self, to: ReplyTo, reply: Reply) {
-        self.emit(MemberOutput::Reply { to, reply });
+        if to < ReplyTo::RESERVED {
+            self.emit(MemberOutput::Reply { to, reply });
+        } else if let Some((to, reply)) = self.batches.answer(to, reply) {
+            self.emit(MemberOutput::Reply { to, reply });
+        }
+    }
+
+    /// Returns a handle for each part of the batch `to`, which is answered once all of them are.
+    pub fn open_batch(&mut self, to: ReplyTo, pgs: &[PgInstall]) -> Vec<ReplyTo> {
+        self.batches.open(to, pgs)
     }
 
     pub fn refuse(&mut self, to: ReplyTo, refusal: Refusal) {

@@ -118,7 +118,8 @@ impl Splits {
             | Request::ReadShards { pg, layer, row: address, .. }
             | Request::Digest { pg, layer, block: address, .. } => by_address(pg, layer, address),
             Request::ReadEntry { pg, entry, .. } => by_address(pg, entry.layer, entry.block),
-            Request::OpenLayer { .. } => Ok(()),
+            // The parts of a batch are checked one by one.
+            Request::OpenLayer { .. } | Request::InstallPgs { .. } => Ok(()),
         }
     }
 

@@ -48,6 +48,7 @@ pub fn config() -> HeadConfig {
         blocks_per_extent: 32,
         min_in_sync: 2,
         local_disks: vec![B],
+        batches_installs: false,
         timing: HeadTiming::default(),
     }
 }

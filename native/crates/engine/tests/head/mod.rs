@@ -1,5 +1,6 @@
 //! Tests of a head, driven event by event.
 
+mod batches;
 mod cut;
 mod extents;
 pub mod harness;

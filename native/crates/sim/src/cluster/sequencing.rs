@@ -296,7 +296,8 @@ impl SimCluster {
             loaded_us: if cx.plan.has_keys { config.timing.loaded_us } else { u64::MAX },
             ..config.timing
         };
-        let config = HeadConfig { local_disks: cx.plan.disks_of(peer), timing, ..*config };
+        let (local_disks, batches_installs) = (cx.plan.disks_of(peer), cx.plan.batches_installs);
+        let config = HeadConfig { local_disks, batches_installs, timing, ..*config };
         let used = cx.used_blocks(config.size_bytes);
         let valid_until_us = self.meta.lease_until_ms(peer) * 1000;
         let launch =

@@ -84,6 +84,8 @@ pub struct Plan {
     pub audits: bool,
     /// The addition `lifecycle`, in a run with metadata services.
     pub has_full_lifecycle: bool,
+    /// The addition `batches`.
+    pub batches_installs: bool,
     /// The present peer of each disk that the operator has moved.
     pub moved_disks: BTreeMap<DiskId, u64>,
     /// Relative weight of the fault that restores a whole peer from a snapshot.
@@ -158,6 +160,7 @@ impl Plan {
         plan.audits = features.audits;
         plan.writes_state_ahead =
             plan.scenario.recovers || (plan.scenario.services && features.calm);
+        plan.batches_installs = features.batches;
         plan.has_full_lifecycle = features.lifecycle && plan.scenario.services;
         plan.scenario.weights.graceful_shutdown += 2 * u64::from(plan.has_full_lifecycle);
         plan.allocations |= features.block_status;
@@ -300,6 +303,7 @@ impl Plan {
             verify_replicas: true,
             audits: false,
             has_full_lifecycle: false,
+            batches_installs: false,
             moved_disks: BTreeMap::new(),
             peer_rollback_weight: 0,
             weights: Weights::wide(rng),

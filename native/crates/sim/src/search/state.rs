@@ -532,6 +532,7 @@ fn config(blocks: u64) -> HeadConfig {
         blocks_per_extent: 8,
         min_in_sync: 1,
         local_disks: Vec::new(),
+        batches_installs: false,
         timing: HeadTiming { loaded_us: u64::MAX, ..HeadTiming::default() },
     }
 }

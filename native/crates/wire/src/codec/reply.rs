@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use shoal_types::erasure::{MESSAGE_ROWS_MAX, PendingShard, ShardRow};
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
-use shoal_types::message::{CopyBlock, CopyEntry};
+use shoal_types::message::{CopyBlock, CopyEntry, InstallOutcome};
 use shoal_types::{BlockState, HeadEpoch, PgEpoch, Presence, Refusal, Reply};
 
 use super::CodecError;
@@ -35,7 +35,12 @@ field_enum!(Reply {
     16 => Digest(digest),
     17 => ChainBlocks { blocks },
     18 => Shards { watermark, rows },
+    19 => InstalledPgs { outcomes },
 }, else Kind::Reply);
+field_enum!(InstallOutcome {
+    3 => Installed { watermark, newest, more, entries },
+    12 => Refused(refusal),
+});
 field_struct!(CopyEntry, COPY_ENTRY_BYTES => { volume, layer, block, mask, stamp });
 field_struct!(CopyBlock, BLOCK_BYTES_MIN, at most MESSAGE_BLOCKS_MAX => { version, stamp, state });
 field_struct!(PendingShard, BLOCK_BYTES_MIN => { version, stamp, state });

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use shoal_types::chain::{Access, ChainQuery, ChainRequest, LAYER_RANGES_MAX};
 use shoal_types::erasure::{MESSAGE_ROWS_MAX, ShardWrite};
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
-use shoal_types::message::WriteRequest;
+use shoal_types::message::{INSTALL_PGS_MAX, PgInstall, WriteRequest};
 use shoal_types::{BLOCK_BYTES, Body, LayerSet, PgEpoch, Request, Role, WriteOrigin};
 
 use super::CodecError;
@@ -34,7 +34,9 @@ field_enum!(Request {
     16 => Digest { pg, layer, block, from, digest },
     17 => WriteShard(write),
     18 => ReadShards { pg, join_at, layer, row, rows },
+    19 => InstallPgs { volume, head_epoch, pgs },
 }, else Kind::Request);
+field_struct!(PgInstall, 25, at most INSTALL_PGS_MAX as u32 => { id, pg, pg_epoch, role });
 field_struct!(ChainRequest, 1 => { volume, pg, pg_epoch, access, layers, query });
 field_enum!(Access { 0 => Head(epoch), 1 => Snapshot(epoch) });
 field_enum!(ChainQuery {
@@ -68,6 +70,7 @@ pub fn decode(meta: &[u8], payload: &Bytes) -> Result<Request, CodecError> {
             ..
         }) => check_run(block, blocks, MESSAGE_BLOCKS_MAX)?,
         Request::ReadShards { row, rows, .. } => check_run(row, rows, MESSAGE_ROWS_MAX)?,
+        Request::InstallPgs { ref pgs, .. } if pgs.is_empty() => return Err(invalid("pgs", 0u8)),
         _ => {}
     }
     Ok(request)

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use shoal_types::chain::{Access, ChainQuery, ChainRequest};
 use shoal_types::erasure::{PendingShard, ShardRow, ShardWrite};
 use shoal_types::message::{
-    ChunkDigest, CopyBlock, CopyEntry, Encoding, EntryInfo, EntryKind, WriteRequest,
+    ChunkDigest, CopyBlock, CopyEntry, Encoding, EntryInfo, EntryKind, InstallOutcome, PgInstall,
+    WriteRequest,
 };
 use shoal_types::*;
 
@@ -149,7 +150,7 @@ fn shard_row(rng: &mut SeededRng) -> ShardRow {
     ShardRow { committed, pending: rng.one_in(2).then_some(pending) }
 }
 
-pub(crate) const REQUESTS: u64 = 17;
+pub(crate) const REQUESTS: u64 = 18;
 
 /// Returns a request of type `which` (below `REQUESTS`) with random fields.
 pub(crate) fn request(which: u64, rng: &mut SeededRng) -> Request {
@@ -211,6 +212,10 @@ pub(crate) fn request(which: u64, rng: &mut SeededRng) -> Request {
             digest: ChunkDigest { newest: version(rng), content: rng.wide() },
         },
         15 => Request::WriteShard(shard_write(rng)),
+        16 => {
+            let part = |id| PgInstall { id, pg, pg_epoch, role: role(rng) };
+            Request::InstallPgs { volume, head_epoch, pgs: (0..blocks.into()).map(part).collect() }
+        }
         _ => Request::ReadShards { pg, join_at, layer, row: block, rows: blocks.div_ceil(2) },
     }
 }
@@ -243,7 +248,7 @@ fn refusal(which: u64, rng: &mut SeededRng) -> Refusal {
     }
 }
 
-pub(crate) const REPLIES: u64 = 28;
+pub(crate) const REPLIES: u64 = 29;
 
 /// Returns a reply of type `which` (below `REPLIES`) with random fields.
 pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
@@ -289,8 +294,17 @@ pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
         },
         14 => Reply::Digest(ChunkDigest { newest: version(rng), content: rng.wide() }),
         15 => Reply::ChainBlocks { blocks: list(rng, |rng| (LayerId(rng.wide()), state(rng))) },
-        _ => Reply::Refused(refusal(which - 16, rng)),
+        16 => Reply::InstalledPgs { outcomes: list(rng, |rng| (rng.wide(), install_outcome(rng))) },
+        _ => Reply::Refused(refusal(which - 17, rng)),
     }
+}
+
+fn install_outcome(rng: &mut SeededRng) -> InstallOutcome {
+    if rng.one_in(2) {
+        return InstallOutcome::Refused(refusal(rng.below(12), rng));
+    }
+    let (watermark, newest) = (version(rng), version(rng));
+    InstallOutcome::Installed { entries: list(rng, entry), watermark, newest, more: rng.one_in(2) }
 }
 
 #[test]

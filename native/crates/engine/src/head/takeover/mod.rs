@@ -4,6 +4,7 @@
 //! gathers their unsettled entries. The *roll-forward* then rewrites or voids each of them, as the
 //! PG's scheme decides (`replicas`, `shards`). A new view starts the takeover again.
 
+mod batch;
 mod collect;
 mod replicas;
 mod shards;
@@ -21,6 +22,7 @@ use crate::common::Key;
 use crate::cover::cover;
 use collect::{Collect, Collected};
 
+pub(super) use batch::batch_installs;
 pub(super) use collect::install;
 
 /// The maximum number of writes of one PG that are resolved concurrently.
@@ -90,6 +92,10 @@ impl Scheme {
 impl Takeover {
     pub(super) fn is_running(&self, pg_ref: PgRef) -> bool {
         self.phases.contains_key(&pg_ref)
+    }
+
+    pub(super) fn is_running_anywhere(&self) -> bool {
+        !self.phases.is_empty()
     }
 
     /// Starts a collect round under the PG's current view.

@@ -64,6 +64,7 @@ pub fn head_config() -> HeadConfig {
         blocks_per_extent: 32,
         min_in_sync: 1,
         local_disks: vec![DISK],
+        batches_installs: false,
         timing: HeadTiming::default(),
     }
 }
