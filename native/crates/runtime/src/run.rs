@@ -26,7 +26,7 @@ use crate::supervisor::{
 };
 use crate::threads::io::fronts::FrontParts;
 use crate::threads::io::fronts::nbd::{self, ExportDirectory};
-use crate::threads::io::volumes::VolumeParts;
+use crate::threads::io::volumes::{SharedLinks, VolumeParts};
 use crate::threads::io::{self as io_thread, IoMessage, IoParts, IoThread};
 use crate::threads::meta as meta_thread;
 use crate::{confinement, process};
@@ -180,6 +180,7 @@ fn start_io_threads(context: &Context) -> io::Result<Vec<Sender<IoMessage>>> {
             inbox: senders[index].clone(),
             pool: context.pool.clone(),
             links: Links::new(port, context.book.clone(), context.dialer.clone()),
+            shared_links: SharedLinks::new(index, senders.clone()),
             notices: Arc::new(move |notice| events.post(Event::Head(notice))),
             slow: context.slow_log.clone(),
         };

@@ -259,12 +259,17 @@ impl Links {
         link.is_some_and(|link| now_us.saturating_sub(link.last_reply_us) < RESPONSIVE_US)
     }
 
-    /// Returns whether the link waits for its turn behind other dials that its peer is answering. The
-    /// store has then not received its requests, and is not to blame for their delay.
+    /// Returns whether this thread has a link to the store in any state, or needs no dial for one.
+    pub fn is_open(&self, disk: DiskId) -> bool {
+        self.links.contains_key(&disk) || self.locals.contains_key(&disk)
+    }
+
+    /// Returns whether the link, or that of another thread, may wait for its turn behind other dials that
+    /// its peer is answering. The store has then not received its requests, and is not to blame.
     pub fn is_queued(&self, disk: DiskId, now_us: u64) -> bool {
         let state = self.links.get(&disk).map(|link| &link.state);
         let answered_us = || self.dialer.answered_us(self.book.owner_id(disk)?);
-        matches!(state, Some(State::Dialling { .. }))
+        matches!(state, None | Some(State::Dialling { .. }))
             && answered_us().is_some_and(|at_us| now_us < at_us + RESPONSIVE_US)
     }
 

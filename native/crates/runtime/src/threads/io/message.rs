@@ -7,7 +7,7 @@ use shoal_engine::head::HeadStatus;
 use shoal_types::VolumeId;
 
 use super::fronts::FrontMessage;
-use super::volumes::{NewPort, PortKey, VolumeMessage};
+use super::volumes::{NewPort, PortKey, SharedLinkMessage, VolumeMessage};
 use crate::net::LinkMessage;
 
 /// A request or event for an I/O thread.
@@ -21,6 +21,8 @@ pub enum IoMessage {
     Volume(VolumeMessage),
     /// A message for the thread's links to stores.
     Link(LinkMessage),
+    /// A request of one I/O thread that uses the link of another.
+    SharedLink(SharedLinkMessage),
     /// A message for one front end.
     Front(FrontMessage),
     /// Like `Front`, for a message that is part of a request, and so may overtake waiting requests.

@@ -196,7 +196,10 @@ impl IoThread {
 
     fn on_message(&mut self, message: IoMessage) {
         // A change of a volume or of its clients must not overtake requests that arrived before it.
-        if !matches!(message, IoMessage::Link(_) | IoMessage::FrontData(_)) {
+        if !matches!(
+            message,
+            IoMessage::Link(_) | IoMessage::SharedLink(_) | IoMessage::FrontData(_)
+        ) {
             self.empty_intake();
         }
         match message {
@@ -208,6 +211,7 @@ impl IoThread {
                 self.volumes.on_message(message, &mut self.context);
             }
             IoMessage::Link(message) => self.volumes.on_link_message(message, &mut self.context),
+            IoMessage::SharedLink(message) => self.volumes.on_shared_link_message(message),
             IoMessage::Front(message) | IoMessage::FrontData(message) => {
                 self.fronts.on_message(message, &mut self.context, self.volumes.ports());
             }

@@ -10,8 +10,7 @@ use shoal_meta::log_delta::LogDelta;
 use shoal_meta::log_store::{DirLog, FsDir};
 use shoal_meta::service::{
     Arrivals, LogTraffic, MetaService, RecoveryBase, ReportKind, RivalRecovery, SessionState,
-    TimeReport,
-    Unavailable,
+    TimeReport, Unavailable,
 };
 use shoal_meta::state::{ClusterState, Command, Outcome};
 use shoal_store::MapOrder;

@@ -29,8 +29,8 @@ use crate::ring::{Completion, FrontTag, Reactor, Tag, mailbox};
 use crate::threads::io::fronts::nbd::{ExportDirectory, ExportTarget};
 use crate::threads::io::fronts::{FrontEnd, FrontParts, Submission};
 use crate::threads::io::volumes::{
-    HeadKey, NewHead, NewPort, NewRoute, NewShared, PortKey, SharedMessage, VolumeMessage,
-    VolumeParts,
+    HeadKey, NewHead, NewPort, NewRoute, NewShared, PortKey, SharedLinks, SharedMessage,
+    VolumeMessage, VolumeParts,
 };
 use crate::threads::io::{IoMessage, IoParts, IoThread, PortReport};
 
@@ -440,6 +440,8 @@ fn threads(exports: &Arc<ExportDirectory>) -> Vec<IoThread> {
                 inbox: senders[index].clone(),
                 pool: pool.clone(),
                 links: Links::new(Arc::new(|_| {}), Arc::<AddressBook>::default(), dialer.clone()),
+                // Only one of the threads reaches the scripted store.
+                shared_links: SharedLinks::new(0, vec![senders[index].clone()]),
                 notices: Arc::new(|_| {}),
                 slow: Arc::default(),
             },

@@ -10,6 +10,7 @@ mod heads;
 mod network;
 mod port;
 mod shared;
+mod shared_links;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use port::Route;
 pub use port::{Completed, NewPort, NewRoute, PortKey, Ports};
 use shared::{LocalWork, SharedVolumes};
 pub use shared::{NewShared, SharedMessage};
+pub use shared_links::{SharedLinkMessage, SharedLinks};
 
 use super::IoMessage;
 use super::context::IoContext;
@@ -71,6 +73,7 @@ pub struct VolumeParts {
     pub inbox: Sender<IoMessage>,
     pub pool: BufferPool,
     pub links: Links,
+    pub shared_links: SharedLinks,
     pub notices: HeadSink,
     pub slow: Arc<SlowLog>,
 }
@@ -105,7 +108,7 @@ impl Volumes {
             ports: Ports::default(),
             heads: HeadTable::default(),
             shared: SharedVolumes::new(parts.inbox),
-            network: Network::new(parts.links, parts.pool),
+            network: Network::new(parts.links, parts.shared_links, parts.pool),
             refused: VecDeque::new(),
             notices: parts.notices,
             slow: parts.slow,
@@ -356,23 +359,27 @@ impl Volumes {
         self.network.on_link_message(message, context);
     }
 
+    pub fn on_shared_link_message(&mut self, message: SharedLinkMessage) {
+        if !self.is_stopped {
+            self.network.on_shared_link_message(message);
+        }
+    }
+
     /// Passes what has arrived from stores and peers to the heads and forwarders.
     pub fn take_network_events(&mut self, now_us: u64) {
         self.network.take_conn_events(now_us, |event| self.shared.on_conn(now_us, event));
-        for event in self.network.take_link_events() {
-            match event {
-                LinkEvent::Reply { disk, owner, request_id, reply } => {
-                    let event = HeadEvent::Reply { disk, request_id, reply };
-                    self.heads.dispatch(now_us, owner, event);
-                }
-                LinkEvent::Connected { disk } => {
-                    self.heads.broadcast(now_us, &HeadEvent::Connected { disk });
-                }
-                LinkEvent::Disconnected { disk } => {
-                    self.heads.broadcast(now_us, &HeadEvent::Disconnected { disk });
-                }
+        self.network.take_link_events(|event| match event {
+            LinkEvent::Reply { disk, owner, request_id, reply } => {
+                let event = HeadEvent::Reply { disk, request_id, reply };
+                self.heads.dispatch(now_us, owner, event);
             }
-        }
+            LinkEvent::Connected { disk } => {
+                self.heads.broadcast(now_us, &HeadEvent::Connected { disk });
+            }
+            LinkEvent::Disconnected { disk } => {
+                self.heads.broadcast(now_us, &HeadEvent::Disconnected { disk });
+            }
+        });
     }
 
     /// Fires the expired timers.

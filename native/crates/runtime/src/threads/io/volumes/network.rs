@@ -1,12 +1,11 @@
 //! The ways in which the volumes of one I/O thread reach stores and other peers. This module owns the
 //! connections, the links and the direct reads, and queues their events for [`Volumes`](super::Volumes).
 
-use std::vec::Drain;
-
 use shoal_types::DiskId;
 use shoal_types::buffer::BufferPool;
 
 use super::direct_reads::DirectReads;
+use super::shared_links::{GUEST, SharedLinkMessage, SharedLinks};
 use crate::net::{
     ConnEvent, DirectRead, Established, LinkEvent, LinkMessage, Links, LocalReply, LocalRequest,
     PeerConns,
@@ -18,16 +17,18 @@ use crate::threads::io::context::IoContext;
 pub struct Network {
     pub conns: PeerConns,
     pub links: Links,
+    shared_links: SharedLinks,
     direct_reads: DirectReads,
     conn_events: Vec<ConnEvent>,
     link_events: Vec<LinkEvent>,
 }
 
 impl Network {
-    pub fn new(links: Links, pool: BufferPool) -> Self {
+    pub fn new(links: Links, shared_links: SharedLinks, pool: BufferPool) -> Self {
         Self {
             conns: PeerConns::new(),
             links,
+            shared_links,
             direct_reads: DirectReads::new(pool),
             conn_events: Vec::new(),
             link_events: Vec::new(),
@@ -44,8 +45,18 @@ impl Network {
             Some(DirectRead::Disk(read)) => {
                 self.direct_reads.start(disk, local, read, &mut context.reactor);
             }
-            None => self.send_to_store(disk, local),
+            None if self.links.is_open(disk) => self.send_to_store(disk, local),
+            None => {
+                if let Some(local) = self.shared_links.delegate(disk, local) {
+                    self.send_to_store(disk, local);
+                }
+            }
         }
+    }
+
+    pub fn on_shared_link_message(&mut self, message: SharedLinkMessage) {
+        let (disk, local) = self.shared_links.on_message(message);
+        self.send_to_store(disk, local);
     }
 
     fn send_to_store(&mut self, disk: DiskId, local: LocalRequest) {
@@ -87,8 +98,20 @@ impl Network {
         }
     }
 
-    pub fn take_link_events(&mut self) -> Drain<'_, LinkEvent> {
-        self.link_events.drain(..)
+    /// Passes the events of the links to `deliver`, except for the replies that belong to other threads.
+    pub fn take_link_events(&mut self, mut deliver: impl FnMut(LinkEvent)) {
+        for event in self.link_events.drain(..) {
+            match event {
+                LinkEvent::Reply { disk, owner: GUEST, request_id, reply } => {
+                    self.shared_links.on_reply(disk, request_id, reply);
+                }
+                LinkEvent::Disconnected { disk } => {
+                    self.shared_links.on_disconnected(disk);
+                    deliver(event);
+                }
+                LinkEvent::Reply { .. } | LinkEvent::Connected { .. } => deliver(event),
+            }
+        }
     }
 
     /// Runs the timers of the connections and of the links.
