@@ -8,13 +8,16 @@ import type { Gossip } from './port.ts'
 
 /** Dependencies of `LogRelay`. */
 export interface LogRelayInit {
-  gossip: Pick<Gossip, 'isLeader' | 'publishDelta' | 'onDelta'>
+  gossip: Pick<Gossip, 'isLeader' | 'peers' | 'publishDelta' | 'onDelta'>
   data: DataPort
   loops: Loops
 }
 
-/** Entries that are committed within this time of the previous delta share the next one. */
-const gapMs = 50
+/**
+ * Entries that are committed within a gap after the previous delta share the next one. Every delta costs
+ * every member some work, so the gap grows with the cluster. At half a second, the members would poll.
+ */
+const gap = { msMin: 50, msPerMember: 10, msMax: 300 }
 const retryMs = 1_000
 /** Further deltas are dropped while this many wait for the data process. */
 const offersMax = 64
@@ -28,6 +31,8 @@ export class LogRelay {
   constructor(init: LogRelayInit) {
     this.#init = init
     const pass = () => this.#publish()
+    const gapMs = () =>
+      Math.max(gap.msMin, Math.min(gap.msPerMember * init.gossip.peers().length, gap.msMax))
     this.#loop = init.loops.create({ task: 'publish the log', pass, retryMs, gapMs })
     init.gossip.onDelta(bytes => this.#offer(bytes))
   }

@@ -11,8 +11,8 @@ import {
   needsFullRebuild,
 } from '../../common/shards.ts'
 import type { Command } from '../../data/command.ts'
-import { excludedDisks } from '../../data/presence.ts'
 import { movementLimits } from '../../data/movement-limits.ts'
+import { excludedDisks } from '../../data/presence.ts'
 import {
   type ClusterState,
   dataShards,

@@ -5,13 +5,14 @@ import { hash } from 'node:crypto'
 import { type GossipSub, type GossipSubComponents, gossipsub } from '@libp2p/gossipsub'
 import type { PublishOpts } from '@libp2p/gossipsub/types'
 import { type Identify, identify } from '@libp2p/identify'
-import type { ConnectionGater, PrivateKey } from '@libp2p/interface'
+import type { ConnectionGater, MultiaddrConnection, PrivateKey } from '@libp2p/interface'
 import { noise } from '@libp2p/noise'
 import { type Ping, ping } from '@libp2p/ping'
 import { tcp } from '@libp2p/tcp'
 import { yamux } from '@libp2p/yamux'
 import type { Libp2pOptions } from 'libp2p'
 import { inboundBytesMax } from '../limits.ts'
+import { coalesceWrites, withLargeWindowUpdates } from './fewer-writes.ts'
 import { topicsOf } from './topics.ts'
 
 /** The published interface of gossipsub omits the options that `publish` accepts. */
@@ -60,8 +61,13 @@ export function nodeOptions(setup: NodeSetup): Libp2pOptions<NodeServices> {
     addresses: { listen: [setup.listen] },
     transports: [tcp()],
     connectionEncrypters: [noise()],
-    streamMuxers: [yamux({ enableKeepAlive: false })],
-    connectionGater: membersOnly(setup),
+    streamMuxers: [withLargeWindowUpdates(yamux({ enableKeepAlive: false }))],
+    connectionGater: {
+      ...membersOnly(setup),
+      // Only the gater sees a connection before its handshake.
+      denyInboundConnection: adopt,
+      denyOutboundConnection: (_peerId, connection) => adopt(connection),
+    },
     connectionManager: {
       // The default of 5 per second and host would lock out peers that share an address.
       inboundConnectionThreshold: Number.POSITIVE_INFINITY,
@@ -88,6 +94,8 @@ export function nodeOptions(setup: NodeSetup): Libp2pOptions<NodeServices> {
         globalSignaturePolicy: 'StrictNoSign',
         fallbackToFloodsub: false,
         doPX: false,
+        // Tags only protect connections from pruning, which `connectionsMax` never causes.
+        tagMeshPeers: false,
         allowedTopics: topicsOf(setup.clusterId),
         maxInboundDataLength: inboundBytesMax,
         decodeRpcLimits: rpcLimits,
@@ -96,6 +104,11 @@ export function nodeOptions(setup: NodeSetup): Libp2pOptions<NodeServices> {
       }),
     },
   }
+}
+
+function adopt(connection: MultiaddrConnection): false {
+  coalesceWrites(connection)
+  return false
 }
 
 /**

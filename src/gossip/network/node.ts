@@ -56,7 +56,6 @@ const results = {
 } as const
 
 const stopMsMax = 1_000
-const keepAliveTag = 'keep-alive-shoal'
 const inboundSyncsMax = 2
 /** Each open console and each `shoal top` on the other peer keeps one request open. */
 const inboundStatsMax = 32
@@ -209,10 +208,7 @@ export class GossipNode {
   }
 
   #onIdentified(connection: Connection): void {
-    const peerId = connection.remotePeer
-    const tags = { [keepAliveTag]: { value: 100 } }
-    this.#libp2p.peerStore.merge(peerId, { tags }).catch(() => undefined)
-    this.#init.onConnect(peerId.toString(), connection.direction === 'outbound')
+    this.#init.onConnect(connection.remotePeer.toString(), connection.direction === 'outbound')
   }
 
   async #handleSync(stream: Stream): Promise<void> {

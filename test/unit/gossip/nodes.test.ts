@@ -1,4 +1,5 @@
 // Tests dissemination, anti-entropy and membership between real libp2p nodes on loopback.
+import { Socket } from 'node:net'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { sleep } from '../../../src/common/clock.ts'
@@ -46,6 +47,37 @@ nodes('a delta of the largest size reaches the mesh of its publisher', async () 
     return peers.slice(1).some(peer => peer.deltas.includes(`1 ${192 * 1024}`))
   })
   await stopAll(peers)
+})
+
+nodes('a digest takes one write, and many of them do not exhaust the window', async () => {
+  const peers = await startPeers(2, { syncMs: 3_600_000 })
+  const [a, b] = peers as [TestPeer, TestPeer]
+  const { _write, _writev } = Socket.prototype
+  try {
+    introduce(peers)
+    let sent = 0
+    // Unlike a digest, a delta arrives only once the subscriptions have been exchanged.
+    await eventually('a delta', () => {
+      a.gossip.publishDelta(Buffer.from(`${++sent}`))
+      return b.deltas.length > 0
+    })
+    let writes = 0
+    const counting = (write: (...all: never[]) => void) =>
+      function (this: Socket, ...all: never[]) {
+        writes++
+        write.apply(this, all)
+      }
+    Object.assign(Socket.prototype, { _write: counting(_write), _writev: counting(_writev!) })
+    const disks = Array.from({ length: 200 }, (_, id) => ({ ...digestOf(0).disks[0]!, id }))
+    for (let count = 0; count < 60; count++) {
+      a.gossip.publishDigest(digestOf(++sent, { disks }))
+      await eventually('the digest arrives', () => b.digests.get(1)?.sent_at_ms === sent)
+    }
+    assert.ok(writes < 100, `${writes} writes`)
+  } finally {
+    Object.assign(Socket.prototype, { _write, _writev })
+    await stopAll(peers)
+  }
 })
 
 nodes('a peer measures its I/O on request, and a failure or a stall is an error', async () => {
