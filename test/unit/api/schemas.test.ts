@@ -1,14 +1,30 @@
 // Tests the schemas of the REST routes.
+import { AjvCompiler } from '@fastify/ajv-compiler'
+import Type from 'typebox'
 import { test } from 'uvu'
+import * as assert from 'uvu/assert'
 import { routes } from '../../../src/api/contract.ts'
-import { compileSerializer, compileValidator } from '../../../src/api/lazy-schemas.ts'
+import { compileSerializer, customOptions } from '../../../src/api/lazy-schemas.ts'
+import { Nullable } from '../../../src/api/routes/schemas.ts'
 
 // Schemas are compiled lazily, so a daemon would detect an invalid one only on first use.
 test('the schemas of every route compile', () => {
+  const compileValidator = AjvCompiler()({}, { customOptions })
   for (const [url, { params, query, body, reply }] of Object.entries(routes)) {
     for (const schema of [params, query, body]) if (schema) compileValidator({ schema })
     if (reply) compileSerializer({ method: 'GET', url, httpStatus: '200', schema: reply })
   }
+})
+
+test('a reply keeps its nulls, and only the fields of its schema', () => {
+  const inner = Type.Object({ name: Nullable(Type.String()) })
+  const schema = Type.Object({
+    list: Nullable(Type.Array(Nullable(inner))),
+    count: Nullable(Type.Integer()),
+  })
+  const serialize = compileSerializer({ method: 'GET', url: '/', httpStatus: '200', schema })
+  const reply = { list: [null, { name: null }, { name: 'a', secret: 1 }], count: null }
+  assert.is(serialize(reply), '{"list":[null,{"name":null},{"name":"a"}],"count":null}')
 })
 
 test.run()
