@@ -39,6 +39,7 @@ const slowRustTests: Record<string, Record<string, Tier>> = {
     mixed_versions: 'standard',
     'raft::tests::churn': 'long',
     with_500_peers: 'long',
+    among_1000_peers: 'long',
   },
   nbd: { a_hundred_thousand_hostile_streams: 'long' },
   runtime: {

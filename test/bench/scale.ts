@@ -1,6 +1,8 @@
 // Measures what grows with the size of a cluster, for this build and optionally for another one.
-// It counts the dials of the whole network namespace, so run it in one of its own (`unshare --net`).
-import { readFileSync } from 'node:fs'
+// It needs root, for a network namespace.
+import { execFileSync, type StdioOptions } from 'node:child_process'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { packageRoot } from '../../src/common/version.ts'
@@ -8,10 +10,12 @@ import { DemoCluster } from '../helpers/cluster/demo-cluster.ts'
 import { countLog, growTo, waitUntilSettled } from '../helpers/cluster/large-cluster.ts'
 import { WideClient } from '../helpers/cluster/wide-client.ts'
 import { sleep } from '../helpers/sleep.ts'
+import { buildRevision, resolveCommit } from './against/revision.ts'
 import { clusterCpuSeconds } from './io/costs.ts'
 
 const usage = `usage: npm run bench:scale -- [OPTION...]
-  --baseline DIR  also measure the built checkout in DIR, and print the ratios
+  --against REV   also measure that revision, and print the ratios
+  --build-dir DIR build REV in DIR and keep it, or reuse the build there
   --part NAME     measure only one of: form, client
   --peers N       the size of the cluster that is formed (default: 30)
   --threads N     the I/O threads and volumes of the client (default: 24)
@@ -25,7 +29,10 @@ type Figures = Record<string, number>
 
 const { values: options } = parseArgs({
   options: {
-    baseline: { type: 'string' },
+    against: { type: 'string' },
+    'build-dir': { type: 'string' },
+    // The checkout that a child process measures.
+    root: { type: 'string' },
     part: { type: 'string' },
     peers: { type: 'string', default: '30' },
     threads: { type: 'string', default: '24' },
@@ -33,7 +40,10 @@ const { values: options } = parseArgs({
   },
 })
 
-async function measureForming(demo: DemoCluster): Promise<Figures> {
+async function measureForming(demo: DemoCluster, program: string): Promise<Figures> {
+  // The first start of a build fills the cache of compiled code, which later ones only read.
+  const first = new DemoCluster(program)
+  await first.up('--peers', '1', '--disk-size', '64MiB').finally(() => first.down())
   await growTo(demo, Number(options.peers))
   const controls = demo.peers.map(({ pid }) => ({ pid, data_pid: null }))
   return {
@@ -45,7 +55,7 @@ async function measureForming(demo: DemoCluster): Promise<Figures> {
 }
 
 async function measureClient(demo: DemoCluster, program: string): Promise<Figures> {
-  await demo.up('--disks', options.disks, '--disk-size', '64MiB', '--no-volume')
+  await demo.up('--disks', options.disks, '--disk-size', '256MiB', '--no-volume')
   const client = new WideClient(demo, Number(options.threads), program)
   const residentMib = () => client.status('VmRSS') / 1024
   try {
@@ -53,6 +63,7 @@ async function measureClient(demo: DemoCluster, program: string): Promise<Figure
     await waitUntilSettled(demo)
     const before = residentMib()
     await client.attach()
+    await client.useAll('write -P 1')
     const attached = { mib: residentMib() - before, sockets: client.sockets() }
     await sleep(idleMs)
     return {
@@ -85,11 +96,15 @@ async function measureRestart(client: WideClient): Promise<Figures> {
   return { 'restart: dials': countDials() - before, 'restart: most threads at once': threads }
 }
 
-/** Returns the TCP connections that have been attempted in this network namespace. */
+/**
+ * Returns the TCP connections that have been opened in this network namespace. Refused ones are left out,
+ * because those are the dials of the other peers to the client before it listens.
+ */
 function countDials(): number {
   const lines = readFileSync('/proc/net/snmp', 'utf8').match(/^Tcp:.*$/gm)!
   const [names, values] = lines.map(line => line.split(' '))
-  return Number(values![names!.indexOf('ActiveOpens')])
+  const read = (name: string) => Number(values![names!.indexOf(name)])
+  return read('ActiveOpens') - read('AttemptFails')
 }
 
 const parts = { form: measureForming, client: measureClient }
@@ -102,19 +117,48 @@ async function measure(root: string): Promise<Figures> {
     const demo = new DemoCluster(program)
     Object.assign(figures, await part(demo, program).finally(() => demo.down()))
   }
+  // A later failure must not lose the figures of a long run.
+  console.error(root, figures)
   return figures
+}
+
+/** Runs `measure` in a network namespace of its own, where no other program dials. */
+function measureIsolated(root: string): Figures {
+  const child = [process.execPath, import.meta.filename, ...process.argv.slice(2), '--root', root]
+  const args = ['--net', 'sh', '-c', 'ip link set lo up && exec "$@"', 'sh', ...child]
+  const stdio = ['ignore', 'pipe', 'inherit'] satisfies StdioOptions
+  return JSON.parse(execFileSync('unshare', args, { stdio, encoding: 'utf8' }))
+}
+
+function measureRevision(revision: string): Figures {
+  const kept = options['build-dir']
+  // npm starts a script in the repository, and not where the user is.
+  const dir = kept
+    ? resolve(process.env.INIT_CWD ?? '', kept)
+    : mkdtempSync(join(tmpdir(), 'shoal-'))
+  try {
+    buildRevision(resolveCommit(revision), dir)
+    return measureIsolated(dir)
+  } finally {
+    if (!kept) rmSync(dir, { recursive: true, force: true })
+  }
+}
+
+function compare(): void {
+  const baseline = options.against === undefined ? {} : measureRevision(options.against)
+  const current = measureIsolated(packageRoot)
+  console.log(`| | ${options.against ?? 'baseline'} | this build | ratio |\n|---|--:|--:|--:|`)
+  for (const [name, value] of Object.entries(current)) {
+    const ratio = baseline[name] ? (value / baseline[name]).toFixed(2) : '-'
+    console.log(
+      `| ${name} | ${baseline[name]?.toFixed(0) ?? '-'} | ${value.toFixed(0)} | ${ratio} |`,
+    )
+  }
 }
 
 if (options.part !== undefined && !(options.part in parts)) {
   console.error(`error: there is no part "${options.part}"\n${usage}`)
   process.exit(2)
 }
-// npm starts a script in the repository, and not where the user is.
-const baselineDir = options.baseline && resolve(process.env.INIT_CWD ?? '', options.baseline)
-const current = await measure(packageRoot)
-const baseline = baselineDir ? await measure(baselineDir) : {}
-console.log('| | baseline | current | ratio |\n|---|--:|--:|--:|')
-for (const [name, value] of Object.entries(current)) {
-  const ratio = baseline[name] ? (value / baseline[name]).toFixed(2) : '-'
-  console.log(`| ${name} | ${baseline[name]?.toFixed(0) ?? '-'} | ${value.toFixed(0)} | ${ratio} |`)
-}
+if (options.root === undefined) compare()
+else console.log(JSON.stringify(await measure(options.root)))

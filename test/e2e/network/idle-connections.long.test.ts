@@ -4,7 +4,6 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'
 import { before } from '../../helpers/before.ts'
-import { qemuIo } from '../../helpers/clients/qemu-io.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
 import { waitUntilSettled } from '../../helpers/cluster/large-cluster.ts'
 import { WideClient } from '../../helpers/cluster/wide-client.ts'
@@ -24,13 +23,12 @@ before(test, async () => {
 })
 test.after(() => client.stop().finally(() => demo.down()))
 
-/** Returns commands for 16 blocks that are spread over a volume. */
-const spread = (command: string) =>
-  Array.from({ length: 16 }, (_, at) => `${command} ${at * 61}M 4k`)
-
-test('they are closed, and the next request opens them again', async () => {
+test('they are opened on demand and closed when idle, and the next request opens them again', async () => {
+  const unused = client.sockets()
   await client.attach()
-  for (const uri of client.uris) await qemuIo(uri, ...spread('write -P 1'))
+  // The threads share the connections for their takeovers.
+  assert.ok(client.sockets() < unused + connections / 2, `${client.sockets()} after ${unused}`)
+  await client.useAll('write -P 1')
   const open = client.sockets()
   assert.ok(open > connections, `${open} sockets`)
   // Beside those to the disks, the peer may have opened a few for other purposes.
@@ -39,9 +37,16 @@ test('they are closed, and the next request opens them again', async () => {
 
   await demo.killAtOnce('p3')
   await demo.act('start', 'p3')
-  for (const uri of client.uris)
-    await qemuIo(uri, ...spread('read -P 1'), ...spread('write -P 2'), ...spread('read -P 2'))
+  for (const command of ['read -P 1', 'write -P 2', 'read -P 2']) await client.useAll(command)
   await waitUntilSettled(demo)
+})
+
+test('a takeover on shared connections completes although a peer is down', async () => {
+  await client.stop()
+  await demo.killAtOnce('p3')
+  await client.restart()
+  await client.waitUntilServed()
+  for (const command of ['read -P 2', 'write -P 3']) await client.useAll(command)
 })
 
 test.run()

@@ -1,9 +1,12 @@
 // Grows a demo cluster to many peers, and reads their counters. Long tests and a benchmark use it.
+import { poll } from '../../../src/common/clock.ts'
 import { apiOf } from './api.ts'
 import type { DemoCluster, PeerInfo, StatusResult } from './demo-cluster.ts'
 import { isHealthy } from './health.ts'
 
-const settleMs = 10 * 60_000
+const settleMs = 20 * 60_000
+/** Each status plans the pending moves, which would otherwise count as a cost of forming. */
+const statusGapMs = 2_000
 /** Peers are added in steps, so that no command runs into its time limit on a busy machine. */
 const peersPerStep = 5
 
@@ -23,7 +26,11 @@ export async function waitUntilSettled(demo: DemoCluster): Promise<void> {
     const reasons = status.reasons.filter(({ code }) => code !== 'state_backup_stale')
     return isHealthy({ ...status, reasons }) && status.tasks.length === 0
   }
-  await demo.waitFor(`${demo.peers.length} peers settle`, isSettled, settleMs)
+  const api = apiOf(demo.peer('p1').server)
+  const check = async () => isSettled(await api.call('status.show')) || undefined
+  await poll(settleMs, statusGapMs, () => check().catch(() => undefined))
+  // This reports the last status if the cluster has not settled.
+  await demo.waitFor(`${demo.peers.length} peers settle`, isSettled)
 }
 
 /** Returns the sum of the counter `shoal_log_NAME_total` over some peers. */

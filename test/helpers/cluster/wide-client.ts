@@ -11,6 +11,7 @@ import { type PeerPaths, peerPaths } from '../../../src/common/paths.ts'
 import { systemRandom } from '../../../src/common/random.ts'
 import { findFreePorts } from '../../../src/demo/free-port.ts'
 import { peerSettings } from '../../../src/demo/plan.ts'
+import { qemuIo } from '../clients/qemu-io.ts'
 import { hangGuardMs } from '../hang-guard.ts'
 import { shoalPath } from '../run-shoal.ts'
 import { apiOf, createVolume, exportAt, retry, waitUntilServed } from './api.ts'
@@ -54,13 +55,19 @@ export class WideClient {
     await this.#api.call('cluster.join', { body: { token, client: true } })
   }
 
-  /** Creates and exports the volumes, which connects every thread to the disks. */
+  /** Creates and exports the volumes. */
   async attach(): Promise<void> {
     for (const name of this.#volumes) {
       await createVolume(apiOf(this.#demo.peer('p1').server), name, volumeBytes)
       this.uris.push((await exportAt(this.#api, name, { limitMs: hangGuardMs })).uri)
     }
     await this.waitUntilServed()
+  }
+
+  /** Runs a qemu-io command on 64 scattered blocks of each volume, which every thread needs all disks for. */
+  async useAll(command: string): Promise<void> {
+    const commands = Array.from({ length: 64 }, (_, at) => `${command} ${at * 16}M 4k`)
+    for (const uri of this.uris) await qemuIo(uri, ...commands)
   }
 
   /** Stops the peer cleanly, and starts it again. */

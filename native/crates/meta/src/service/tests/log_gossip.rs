@@ -39,6 +39,8 @@ struct Gossiping {
     deaf: BTreeSet<u64>,
     /// The replies to polls and the gossip messages that voters have sent.
     sent_by_voters: u64,
+    /// The messages of each peer, sent and received: those of its service, and those of gossip.
+    messages: BTreeMap<u64, [u64; 2]>,
 }
 
 impl Gossiping {
@@ -60,10 +62,19 @@ impl Gossiping {
                 cluster.start(id);
             }
         }
-        let (in_flight, seen, deaf) = Default::default();
+        let (in_flight, seen, deaf, messages) = Default::default();
         let (published, loss, sent_by_voters) = (0, 0, 0);
-        let mut this =
-            Self { cluster, mesh, in_flight, seen, published, loss, deaf, sent_by_voters };
+        let mut this = Self {
+            cluster,
+            mesh,
+            in_flight,
+            seen,
+            published,
+            loss,
+            deaf,
+            sent_by_voters,
+            messages,
+        };
         this.run_ms(1_500);
         this.commit_for(500);
         this
@@ -81,6 +92,7 @@ impl Gossiping {
     fn forward(&mut self, from: u64, number: u64, bytes: &Rc<[u8]>) {
         for &to in &self.mesh[&from] {
             self.sent_by_voters += u64::from(from <= VOTERS);
+            [from, to].into_iter().for_each(|id| self.messages.entry(id).or_default()[1] += 1);
             if !self.cluster.random.percent(self.loss) {
                 self.in_flight.push((to, number, bytes.clone()));
             }
@@ -93,6 +105,9 @@ impl Gossiping {
     }
 
     fn step(&mut self) {
+        for id in self.cluster.network.iter().flat_map(|(_, from, to, _)| [*from, *to]) {
+            self.messages.entry(id).or_default()[0] += 1;
+        }
         self.cluster.step();
         let is_reply =
             |bytes| matches!(ServiceMessage::decode(bytes), Ok(ServiceMessage::Followed { .. }));
@@ -205,6 +220,33 @@ fn the_load_of_the_voters_is_the_same_with_500_peers() {
     for peers in [50, 500] {
         assert_bounded(peers, exercise(2, peers));
     }
+}
+
+#[test]
+fn the_messages_of_each_peer_are_bounded_among_1000_peers() {
+    const PEERS: u64 = 1_000;
+    const SECONDS: u64 = 4;
+    const COMMITS: u64 = 5 * SECONDS;
+    /// Each renewal of a lease takes a request and a grant, and they are over a second apart.
+    const FOR_A_LEASE: u64 = 2 * SECONDS;
+    let mut net = Gossiping::new(8, PEERS);
+    net.messages.clear();
+    net.commit_for(SECONDS * 1_000);
+    let leader = net.cluster.leader().unwrap();
+    for (&id, &[direct, gossip]) in &net.messages {
+        // Only the leases make a peer's load depend on the size of the cluster, and only the leader's.
+        let for_leases = FOR_A_LEASE * if id == leader { PEERS } else { 1 };
+        let for_raft = match id {
+            _ if id == leader => 12 * COMMITS * (VOTERS - 1),
+            ..=VOTERS => 12 * COMMITS,
+            _ => 0,
+        };
+        assert!(direct <= for_leases + for_raft, "peer {id}: {direct} messages");
+        let neighbours = net.mesh[&id].len() as u64;
+        assert!(gossip <= 2 * COMMITS * neighbours, "peer {id}: {gossip} by gossip");
+    }
+    assert_eq!(net.messages.len() as u64, PEERS);
+    net.assert_converges(400);
 }
 
 #[test]
