@@ -57,10 +57,12 @@ impl Arrivals {
             return;
         }
         let has_timestamp = time_ms != self.time_ms;
-        let delay_ms = now_ms.filter(|_| has_timestamp).map(|now| now.saturating_sub(time_ms));
+        let delay_ms =
+            if has_timestamp { now_ms.map(|now| now.saturating_sub(time_ms)) } else { None };
         self.newest = Some(Arrival { index, source, delay_ms });
         self.counts[source as usize] += 1;
-        (self.index, self.time_ms) = (index, time_ms);
+        self.index = index;
+        self.time_ms = time_ms;
     }
 
     /// Returns the latest arrival, or `None` if the state has not changed.

@@ -96,7 +96,9 @@ impl<T> Lane<T> {
     }
 
     fn record_answer(&mut self, now_us: u64) {
-        (self.failures, self.retry_at_us, self.answered_us) = (0, 0, Some(now_us));
+        self.failures = 0;
+        self.retry_at_us = 0;
+        self.answered_us = Some(now_us);
     }
 }
 
@@ -273,7 +275,8 @@ mod tests {
     fn a_closed_store_fails_only_its_own_dials_even_beside_a_silent_path() {
         let rig = Rig::new();
         let mut declined = DialError::other("not served");
-        (declined.is_declined, declined.is_silent) = (true, true);
+        declined.is_declined = true;
+        declined.is_silent = true;
         let closed = rig.gate.write().unwrap();
         for _ in 0..50 {
             rig.push(1, 1, Err(declined.clone()));
