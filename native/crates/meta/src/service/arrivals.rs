@@ -3,6 +3,10 @@
 
 use shoal_state::ClusterState;
 
+use super::clock::ClusterClock;
+use super::context::Context;
+use crate::log_store::LogStore;
+
 /// The way by which log entries reach a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, ts_rs::TS)]
 #[serde(rename_all = "snake_case")]
@@ -50,12 +54,20 @@ impl Arrivals {
         Self { index, time_ms, ..Self::default() }
     }
 
-    /// Attributes to `source` whatever `state` has gained since the previous call.
-    pub(super) fn record(&mut self, source: LogSource, state: &ClusterState, now_ms: Option<u64>) {
+    /// Attributes to `source` whatever the state has gained since the previous call.
+    pub(super) fn record<S: LogStore>(
+        &mut self,
+        source: LogSource,
+        cx: &Context<S>,
+        clock: &ClusterClock,
+    ) {
+        // A peer that is joining has no state yet.
+        let Some(state) = cx.state() else { return };
         let (index, time_ms) = (state.index(), state.time_ms());
         if index <= self.index {
             return;
         }
+        let now_ms = clock.read_running(state, cx.now());
         let has_timestamp = time_ms != self.time_ms;
         let delay_ms =
             if has_timestamp { now_ms.map(|now| now.saturating_sub(time_ms)) } else { None };

@@ -216,7 +216,7 @@ impl<S: LogStore> MetaService<S> {
                 if followed.installed {
                     self.finish_known_proposals();
                 }
-                self.record_arrival(LogSource::Poll);
+                self.arrivals.record(LogSource::Poll, &self.cx, &self.clock);
                 self.apply_early_deltas()?;
                 self.following.asked = None;
                 self.drive_following();

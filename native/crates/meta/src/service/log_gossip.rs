@@ -205,13 +205,6 @@ impl<S: LogStore> MetaService<S> {
         self.arrivals
     }
 
-    /// Attributes the entries that were applied since the previous call to `source`.
-    pub(super) fn record_arrival(&mut self, source: LogSource) {
-        if let Some(state) = self.cx.state() {
-            self.arrivals.record(source, state, self.clock.read_running(state, self.cx.now()));
-        }
-    }
-
     /// Applies the waiting deltas that continue the followed state.
     pub(super) fn apply_early_deltas(&mut self) -> Result<(), Fatal> {
         while let Some(state) = self.cx.replica.follower.state()
@@ -238,7 +231,7 @@ impl<S: LogStore> MetaService<S> {
             for entry in followed.map(|followed| followed.applied).unwrap_or_default() {
                 self.on_applied(entry);
             }
-            self.record_arrival(LogSource::Gossip);
+            self.arrivals.record(LogSource::Gossip, &self.cx, &self.clock);
         }
         Ok(())
     }

@@ -581,7 +581,7 @@ impl<S: LogStore> MetaService<S> {
         self.reads.finish(&mut self.cx);
         self.lease.activate_grants(self.cx.applied_index());
         // The other sources have recorded their entries already.
-        self.record_arrival(LogSource::Raft);
+        self.arrivals.record(LogSource::Raft, &self.cx, &self.clock);
         self.publish_state();
         Ok(())
     }

@@ -67,9 +67,7 @@ impl Supervisor {
             Request::ProbeDisk(params, to) => disks.probe(params, to),
             Request::AddDisk(params, to) => disks.add(params, to),
             Request::ListDisks(_, to) => to.answer(Ok(reporter.disk_list())),
-            Request::CheckDisk(params, to) => {
-                to.answer(integrity.check_disk(params.disk_id, disks.stores()))
-            }
+            Request::CheckDisk(p, to) => to.answer(integrity.check_disk(p.disk_id, disks.stores())),
             Request::PaceScrubs(pace, to) => integrity.pace_scrubs(pace, to, disks.stores()),
             Request::ResizeDisk(params, to) => disks.resize(&params, to),
             Request::RemoveDisk(params, to) => disks.remove(params.disk_id, to),
