@@ -35,7 +35,7 @@ async function assertSpreadByGossip(): Promise<void> {
   assert.ok(hasSpread, last)
 }
 
-/** Returns the subjects of all evictions, such as `disk 7` or `peer 7`. */
+/** Returns the subjects of all evictions, such as `disk 7` or `peer p7`. */
 async function evictions(): Promise<string[]> {
   const events = await api().call('event.list')
   return events.filter(event => event.code === 'member_removed').map(event => event.subject)
@@ -50,7 +50,7 @@ test('every peer is up, and learns of changes by gossip unless it votes', async 
 
 test('the crash and the return of a peer evict no other', async () => {
   const peers = await api().call('peer.list')
-  const { name, id } = peers.findLast(peer => !peer.is_voter)!
+  const { name } = peers.findLast(peer => !peer.is_voter)!
   const disk = (await api().call('disk.list')).find(one => one.peer === name)!
   // The blocks are far apart, so that every disk receives some.
   const more = ['--bs=4k', '--size=1G', '--io_size=16M', '--iodepth=8']
@@ -59,7 +59,7 @@ test('the crash and the return of a peer evict no other', async () => {
   await load()
   await Promise.all([demo.act('start', name), load()])
   await waitUntilSettled(demo)
-  const isOwn = (subject: string) => subject === `disk ${disk.id}` || subject === `peer ${id}`
+  const isOwn = (subject: string) => subject === `disk ${disk.id}` || subject === `peer ${name}`
   const evicted = await evictions()
   assert.ok(evicted.length > 0 && evicted.every(isOwn), evicted.join())
   await assertSpreadByGossip()
