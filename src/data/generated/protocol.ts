@@ -362,6 +362,8 @@ export type DataMethods = {
   'log.take': { params: Empty; result: LogDeltas }
   /** Verifies a delta that gossip has received, and applies it if it continues the state. */
   'log.offer': { params: OfferDeltaParams; result: DeltaVerdict }
+  /** Reports how the newest change has reached this peer, and the other peers that reply. */
+  'log.arrivals': { params: Empty; result: Array<LogArrival> }
   /** Reports what a block device or file contains, without changing it. */
   'disk.probe': { params: ProbeDiskParams; result: DiskProbe }
   /** Formats, registers and opens a disk. Sends `task` events while it writes a file. */
@@ -797,11 +799,26 @@ export type LocalStatus = {
   level_newest: number
 }
 
+/** How the newest change in the state of a peer has reached that peer. */
+export type LogArrival = {
+  /** The ID of the peer. */
+  peer: PeerId
+  /** The log index of the change. */
+  index: number
+  /** The way that it took. */
+  source: LogSource
+  /** The time from its proposal until the peer applied it, in milliseconds, if that is known. */
+  delay_ms: number | null
+}
+
 /** The result of `log.take`. */
 export type LogDeltas = {
   /** The gossip messages in log order, each in base64. */
   deltas: Array<string>
 }
+
+/** The way by which log entries reach a peer. */
+export type LogSource = 'raft' | 'gossip' | 'poll'
 
 /** The parameters of `iscsi.low_space`. */
 export type LowSpaceParams = {
