@@ -161,6 +161,9 @@ export class PretendData {
       throw new PretendError('refused', 'the token has expired')
     },
     'cluster.leave': () => ({}),
+    'cluster.announce_authority': () => {
+      throw new PretendError('unavailable', 'only a real data process stores the key')
+    },
     'cluster.recover': () => {
       throw new PretendError('conflict', 'a majority of the voters is reachable')
     },

@@ -5,6 +5,7 @@ import type {
   AlertNotification,
   AlertRecord,
   AlertTargetRecord,
+  ApiEndpointRecord,
   BackupRequest,
   BackupSchedule,
   BackupTargetRecord,
@@ -1522,7 +1523,10 @@ export type Command =
       volume: VolumeId
     }
   | {
-      /** Creates the cluster key, or begins its rotation. Idempotent. */
+      /**
+       * Creates the cluster key, or begins its rotation, which at level 2 revokes the join tokens.
+       * Idempotent.
+       */
       type: 'set_cluster_key'
       /** The ID of a new key, which the proposing peer stores. */
       id: string
@@ -1686,6 +1690,43 @@ export type Command =
       type: 'concede_tie_break'
       /** The voter that is shutting down. */
       peer: PeerId
+    }
+  | {
+      /** Begins a rotation of the authority. Rejected while another one is in progress. */
+      type: 'announce_authority'
+      /** The public key of the next authority. The proposing peer has its secret key. */
+      key: string
+      /** Its self-signed certificate for the remote API, in PEM format. */
+      ca: string
+    }
+  | {
+      /** Records whether a peer stores the key of the next authority. Idempotent. */
+      type: 'hold_next_authority'
+      /** The peer. */
+      peer: PeerId
+      /** The key. The command has no effect unless it is that of the next authority. */
+      key: string
+      /** Whether the peer stores it. */
+      is_held: boolean
+    }
+  | {
+      /**
+       * Finishes a rotation of the authority, and revokes the join tokens. Rejected unless a majority of
+       * the voters stores the key.
+       */
+      type: 'switch_authority'
+      /** The key of the next authority, for compare-and-set. */
+      key: string
+      /** The replacement of every encrypted credential in the state. */
+      resealed: Array<Resealed>
+      /** The endpoints with their new certificates. Any other endpoint loses its certificate. */
+      endpoints: Array<ApiEndpointRecord>
+    }
+  | {
+      /** Cancels a rotation of the authority. */
+      type: 'withdraw_authority'
+      /** The key of the next authority, for compare-and-set. */
+      key: string
     }
 
 /** A compare-and-set of one document. */
@@ -2383,6 +2424,14 @@ export type RequestReport = {
    * created with a token names its first ancestor, so that new tokens gain no room.
    */
   account?: string
+}
+
+/** The same credentials, encrypted for the current authority and for the next one. */
+export type Resealed = {
+  /** The text that a record has now. */
+  old: string
+  /** Its replacement. */
+  new: string
 }
 
 /** A change of a restore. */

@@ -14,6 +14,7 @@ import type {
   AlertsRecord,
   ApiEndpointRecord,
   ApiTokenRecord,
+  AuthorityRecord,
   ClockRecord,
   ClusterKeys,
   ClusterState,
@@ -105,6 +106,14 @@ export type AddedDisk = {
 export type AddedKey = {
   /** The ID of the key. */
   id: string
+}
+
+/** The parameters of `cluster.announce_authority`. */
+export type AnnounceAuthorityParams = {
+  /** The Ed25519 seed of the next authority, as 64 hexadecimal digits. */
+  seed: KeyText
+  /** Its certificate for the remote API, in PEM format. */
+  ca: string
 }
 
 /** The parameters of `volume.attach`. */
@@ -348,6 +357,8 @@ export type DataMethods = {
   'cluster.claimed': { params: ClaimedParams; result: Empty }
   /** Restores a cluster from the state backups on its disks. */
   'cluster.recover_from_disks': { params: RestoreClusterParams; result: RestoredCluster }
+  /** Begins a rotation of the authority. This peer stores the next key, and gives it to the voters. */
+  'cluster.announce_authority': { params: AnnounceAuthorityParams; result: Empty }
   /** Returns the cluster state as this peer has applied it, or its changes since an earlier reply. */
   'state.get': { params: GetStateParams; result: StateReply }
   /** Replies once this peer has applied every command that was committed before the request. */
@@ -716,7 +727,7 @@ export type JoinProgress = {
 /** The step that a join has reached (docs/internals/protocol.md, rules 20 to 23). */
 export type JoinStage = 'opening' | 'listing' | 'cleaning' | 'copying' | 'done'
 
-/** The content of a recovery file. It is never printed. */
+/** A secret key as text, such as the content of a recovery file. It is never printed. */
 export type KeyText = string
 
 /** One bucket of a latency histogram. It does not include the lower buckets. */
@@ -1521,6 +1532,8 @@ export type StateView = {
   name: string
   /** The key whose fingerprint join tokens carry. */
   authority_key: string
+  /** The rotation of the authority. */
+  authority?: AuthorityRecord
   /** Incremented by each cluster recovery. */
   incarnation: number
   /** The cluster level, which determines the commands that may be committed. */
@@ -1600,6 +1613,8 @@ export type StateView = {
   left: Array<PeerId>
   /** The disks that were marked out automatically because they were down too long. */
   given_up: Array<DiskId>
+  /** The peers that are or were voters. */
+  voted?: Array<PeerId>
   /** The peers that lost their consensus log and must never vote again. */
   never_vote: Array<PeerId>
   /** The disks that have not returned since the cluster was restored from its disks. */

@@ -154,6 +154,20 @@ export type AttachmentRecord = {
   no_probe?: boolean
 }
 
+/** The history of the authority, and its successor during a rotation. */
+export type AuthorityRecord = {
+  /** When the last rotation was finished, in ms of cluster time. */
+  rotated_ms: number | null
+  /** The key with which this incarnation began, if a rotation has replaced it. */
+  first_key: string | null
+  /** The former voters that have not been voters since the current key was created. */
+  without_key: Array<PeerId>
+  /** The names of the removed peers that may know the current key. */
+  exposed_to: Array<string>
+  /** The successor, from the first step of a rotation until the second. */
+  next: NextAuthorityRecord | null
+}
+
 /** The backups of one volume to one target. */
 export type BackupJobRecord = {
   /** The volume. */
@@ -326,6 +340,8 @@ export type ClusterState = {
   name: string
   /** The key whose fingerprint join tokens carry. */
   authority_key: string
+  /** The rotation of the authority. */
+  authority?: AuthorityRecord
   /** Incremented by each cluster recovery. */
   incarnation: number
   /** The cluster level, which determines the commands that may be committed. */
@@ -405,6 +421,8 @@ export type ClusterState = {
   left: Array<PeerId>
   /** The disks that were marked out automatically because they were down too long. */
   given_up: Array<DiskId>
+  /** The peers that are or were voters. */
+  voted?: Array<PeerId>
   /** The peers that lost their consensus log and must never vote again. */
   never_vote: Array<PeerId>
   /** The disks that have not returned since the cluster was restored from its disks. */
@@ -1130,6 +1148,22 @@ export type NameClaim = {
 
 /** A kind of name that clients use when they reconnect. */
 export type NameKind = 'nbd' | 'iscsi' | 'share'
+
+/** An authority that has been announced, and signs nothing yet. */
+export type NextAuthorityRecord = {
+  /** Its public key. */
+  key: string
+  /** Its certificate for the remote API, in PEM format. */
+  ca: string
+  /** When the rotation began, in ms of cluster time. */
+  begun_ms: number
+  /** The peers that have reported that they store the key. */
+  holders: Array<PeerId>
+  /** The peers that have been voters since the rotation began, and so may know the key. */
+  voted: Array<PeerId>
+  /** The names of those of them that have been removed. */
+  exposed_to: Array<string>
+}
 
 /** The settings of an NVMe-oF subsystem. */
 export type NvmeSettings = {

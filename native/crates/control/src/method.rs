@@ -73,6 +73,8 @@ methods! {
     "cluster.claimed" => RecordClaim(ClaimedParams) -> Empty;
     /// Restores a cluster from the state backups on its disks.
     "cluster.recover_from_disks" => RestoreCluster(RestoreClusterParams) -> RestoredCluster;
+    /// Begins a rotation of the authority. This peer stores the next key, and gives it to the voters.
+    "cluster.announce_authority" => AnnounceAuthority(AnnounceAuthorityParams) -> Empty;
     /// Returns the cluster state as this peer has applied it, or its changes since an earlier reply.
     "state.get" => GetState(GetStateParams) -> StateReply;
     /// Replies once this peer has applied every command that was committed before the request.

@@ -113,7 +113,7 @@ pub struct RestoreClusterParams {
     pub without_keys: bool,
 }
 
-/// The content of a recovery file. It is never printed.
+/// A secret key as text, such as the content of a recovery file. It is never printed.
 #[derive(Clone, Deserialize, TS)]
 pub struct KeyText(pub String);
 
@@ -129,6 +129,16 @@ impl std::fmt::Debug for KeyText {
 pub struct AddKeyParams {
     /// The cluster key.
     pub key: KeyText,
+}
+
+/// The parameters of `cluster.announce_authority`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct AnnounceAuthorityParams {
+    /// The Ed25519 seed of the next authority, as 64 hexadecimal digits.
+    pub seed: KeyText,
+    /// Its certificate for the remote API, in PEM format.
+    pub ca: String,
 }
 
 /// The parameters of `state.get`.

@@ -29,19 +29,25 @@ pub fn may_hold_keys(peer: &Peer) -> bool {
     !peer.witness
 }
 
+/// Returns whether a peer may be sent a cluster key. One that is being removed remains a member until
+/// its data has been rebuilt, and may be the reason for a rotation.
+pub fn may_receive_keys(peer: &Peer) -> bool {
+    may_hold_keys(peer) && peer.state != MemberState::Out
+}
+
 /// Returns the steps of the peer `me`, which stores the cluster keys `held`.
 pub fn key_steps(state: &ClusterState, me: PeerId, held: &BTreeSet<KeyId>) -> Vec<KeyStep> {
     let keys = state.keys();
     let Some(current) = keys.current else { return Vec::new() };
-    if !state.peers().get(&me).is_some_and(may_hold_keys) {
+    let Some(own) = state.peers().get(&me).filter(|own| may_hold_keys(own)) else {
         return Vec::new();
-    }
+    };
     let is_held = held.contains(&current);
     let report = (is_held != keys.holders.contains(&me))
         .then_some(KeyStep::Report(Command::HoldClusterKey { peer: me, id: current, is_held }));
     if !is_held {
         // The only peer with the current key may be down.
-        let missing = keys.in_use().filter(|id| !held.contains(id));
+        let missing = keys.in_use().filter(|id| !held.contains(id) && may_receive_keys(own));
         return missing.map(KeyStep::Fetch).chain(report).collect();
     }
     if let Some(report) = report {

@@ -4,6 +4,7 @@
 
 #![warn(missing_docs)]
 
+mod authority;
 mod chains;
 mod compression;
 mod disks;
@@ -23,6 +24,7 @@ mod stores;
 mod views;
 mod write_ahead;
 
+pub use authority::{AuthorityDuty, AuthorityStep, StoredAuthority};
 pub use chains::{ChainCache, ChainTracker, chain_of, volume_chains};
 pub use compression::{CompressedVolumes, CompressionTracker};
 pub use disks::{is_owned_elsewhere, new_disk, resize, set_initial_weight};
@@ -30,7 +32,7 @@ pub use heads::{detach_missing_devices, head_config, head_reads};
 pub use integrity::{
     lost_blocks_on, pending_scrubs, recovered_blocks, unreported_losses, volume_block,
 };
-pub use keys::{KeyStep, key_steps, keys_of, may_hold_keys, unwrap_path};
+pub use keys::{KeyStep, key_steps, keys_of, may_hold_keys, may_receive_keys, unwrap_path};
 pub use lifecycle::*;
 pub use locality::avoided_disks;
 pub use process_gate::{Admission, ProcessGate};

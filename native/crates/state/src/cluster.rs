@@ -183,7 +183,7 @@ impl ClusterState {
         &self.name
     }
 
-    /// Returns the public key of the cluster authority. A recovery replaces it.
+    /// Returns the public key of the cluster authority. A rotation replaces it, and a recovery may.
     pub fn authority_key(&self) -> PublicKey {
         self.authority_key
     }

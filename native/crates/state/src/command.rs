@@ -1284,7 +1284,8 @@ commands! {
         volume: VolumeId,
     } => cluster.volumes.pack_volume(*volume);
 
-    /// Creates the cluster key, or begins its rotation. Idempotent.
+    /// Creates the cluster key, or begins its rotation, which at level 2 revokes the join tokens.
+    /// Idempotent.
     250 => SetClusterKey {
         /// The ID of a new key, which the proposing peer stores.
         id: KeyId,
@@ -1292,9 +1293,7 @@ commands! {
         expected: Option<KeyId>,
         /// Every cluster key that wraps the key of a volume or a disk, wrapped by the new one.
         previous: Vec<WrappedKey>,
-    } => cluster.keys.set_cluster_key(
-        &mut cluster.journal, &cluster.disks, &cluster.volumes, *id, *expected, previous,
-    );
+    } => cluster.authority_handler().set_cluster_key(*id, *expected, previous);
 
     /// Records whether a peer stores the current cluster key. Idempotent.
     251 => HoldClusterKey {
@@ -1458,6 +1457,41 @@ commands! {
         /// The voter that is shutting down.
         peer: PeerId,
     } => cluster.peers.concede_tie_break(*peer);
+
+    /// Begins a rotation of the authority. Rejected while another one is in progress.
+    520 since 2 => AnnounceAuthority {
+        /// The public key of the next authority. The proposing peer has its secret key.
+        key: crate::hex::PublicKey,
+        /// Its self-signed certificate for the remote API, in PEM format.
+        ca: String,
+    } => cluster.authority_handler().begin_rotation(*key, ca);
+
+    /// Records whether a peer stores the key of the next authority. Idempotent.
+    521 since 2 => HoldNextAuthority {
+        /// The peer.
+        peer: PeerId,
+        /// The key. The command has no effect unless it is that of the next authority.
+        key: crate::hex::PublicKey,
+        /// Whether the peer stores it.
+        is_held: bool,
+    } => cluster.authority_handler().hold_next(*peer, *key, *is_held);
+
+    /// Finishes a rotation of the authority, and revokes the join tokens. Rejected unless a majority of
+    /// the voters stores the key.
+    522 since 2 => SwitchAuthority {
+        /// The key of the next authority, for compare-and-set.
+        key: crate::hex::PublicKey,
+        /// The replacement of every encrypted credential in the state.
+        resealed: Vec<crate::Resealed>,
+        /// The endpoints with their new certificates. Any other endpoint loses its certificate.
+        endpoints: Vec<crate::ApiEndpoint>,
+    } => cluster.authority_handler().finish_rotation(*key, resealed, endpoints);
+
+    /// Cancels a rotation of the authority.
+    523 since 2 => WithdrawAuthority {
+        /// The key of the next authority, for compare-and-set.
+        key: crate::hex::PublicKey,
+    } => cluster.authority_handler().cancel_rotation(*key);
 }
 
 impl Command {

@@ -57,6 +57,7 @@ pub use records::alerts::{
 pub use records::api_access::{
     ApiAccess, ApiEndpoint, ApiToken, CertificateRequest, Role, TokenScope,
 };
+pub use records::authority::{Authority, NextAuthority, Resealed};
 pub use records::clock::{ClockRecord, StepKind};
 pub use records::counters::Counters;
 pub use records::disk::{Disk, DiskClass, NewDisk};

@@ -25,6 +25,10 @@ pub struct StateView {
     pub name: String,
     /// The key whose fingerprint join tokens carry.
     pub authority_key: PublicKey,
+    /// The rotation of the authority.
+    #[serde(default)]
+    #[ts(as = "Option<crate::Authority>", optional)]
+    pub authority: crate::Authority,
     /// Incremented by each cluster recovery.
     pub incarnation: u32,
     /// The cluster level, which determines the commands that may be committed.
@@ -106,6 +110,10 @@ pub struct StateView {
     pub left: Vec<PeerId>,
     /// The disks that were marked out automatically because they were down too long.
     pub given_up: BTreeSet<DiskId>,
+    /// The peers that are or were voters.
+    #[serde(default)]
+    #[ts(as = "Option<BTreeSet<PeerId>>", optional)]
+    pub voted: BTreeSet<PeerId>,
     /// The peers that lost their consensus log and must never vote again.
     pub never_vote: BTreeSet<PeerId>,
     /// The disks that have not returned since the cluster was restored from its disks.
@@ -225,6 +233,7 @@ impl ClusterState {
             cluster_id: self.cluster_id,
             name: self.name.clone(),
             authority_key: self.authority_key,
+            authority: self.access.authority().clone(),
             incarnation: self.journal.incarnation(),
             level: self.journal.level(),
             index: self.journal.index(),
@@ -271,6 +280,7 @@ impl ClusterState {
             disks_down: maintenance.disks_down.iter().map(down_disk).collect(),
             left: maintenance.left.keys().copied().collect(),
             given_up: maintenance.given_up.clone(),
+            voted: maintenance.voted.clone(),
             never_vote: maintenance.never_vote.clone(),
             missing: self.restored.missing.clone(),
             unreported: inventory.is_open.then(|| inventory.unreported.clone()),

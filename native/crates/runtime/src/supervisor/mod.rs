@@ -231,7 +231,10 @@ impl Supervisor {
         let reporter = Reporter::new(&self.context, &self.disks, &self.heads, &self.integrity);
         self.peer_queries.finish_due(&reporter);
         self.integrity.flush_reports();
-        self.membership.fetch_authority_key();
+        // A recovery has already stored the key of a state that this process does not load.
+        if self.startup.is_current() && !self.must_exit {
+            self.membership.reconcile_authority();
+        }
         self.disks.tick_health();
         self.state_queries.tick(&mut self.startup);
         self.disks.tick_persistence();

@@ -24,6 +24,25 @@ const DISKS: &str = "disks.json";
 const ADDING: &str = "adding.json";
 const SCRUBS: &str = "scrubs.json";
 const AUTHORITY_KEY: &str = "authority.key";
+const NEXT_AUTHORITY_KEY: &str = "authority-next.key";
+const UNFINISHED_AUTHORITY_KEY: &str = "authority.key.new";
+
+/// The files that hold a key of the cluster's authority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AuthorityFile {
+    Current,
+    /// The successor, during a rotation.
+    Next,
+}
+
+impl AuthorityFile {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Current => AUTHORITY_KEY,
+            Self::Next => NEXT_AUTHORITY_KEY,
+        }
+    }
+}
 
 /// An entry of `disks.json`: a disk that this peer serves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,23 +147,44 @@ impl PeerFiles {
         Ok(key)
     }
 
-    /// Returns the cluster's authority key, if this peer has it.
-    pub fn authority(&self) -> Result<Option<SecretKey>, FileError> {
-        load_key(&self.dir.join(AUTHORITY_KEY), Role::Authority)
+    /// Returns the authority key in `which`, if this peer has that file.
+    pub fn authority(&self, which: AuthorityFile) -> Result<Option<SecretKey>, FileError> {
+        load_key(&self.dir.join(which.name()), Role::Authority)
     }
 
-    /// Stores the authority key in place of any previous one.
-    pub fn replace_authority(&self, key: &SecretKey) -> Result<(), FileError> {
-        let path = self.dir.join(AUTHORITY_KEY);
-        ignore_missing(fs::remove_file(&path))
-            .map_err(|error| FileError::Write { name: AUTHORITY_KEY, error })?;
-        self.create_authority(key)
+    /// Returns the authority key whose public half is `wanted`, from either file.
+    pub fn find_authority(&self, wanted: Hex<32>) -> Result<Option<SecretKey>, FileError> {
+        for which in [AuthorityFile::Current, AuthorityFile::Next] {
+            if let Some(key) = self.authority(which)?.filter(|key| key.public().0 == wanted.0) {
+                return Ok(Some(key));
+            }
+        }
+        Ok(None)
     }
 
-    /// Stores the authority key of a new cluster.
-    pub fn create_authority(&self, key: &SecretKey) -> Result<(), FileError> {
-        let path = self.dir.join(AUTHORITY_KEY);
-        file::create(&path, key, Role::Authority).map_err(|error| key_error(&path, error))
+    /// Atomically stores an authority key in place of any previous one.
+    pub fn replace_authority(
+        &self,
+        which: AuthorityFile,
+        key: &SecretKey,
+    ) -> Result<(), FileError> {
+        let (name, temporary) = (which.name(), self.dir.join(UNFINISHED_AUTHORITY_KEY));
+        let failed = |error| FileError::Write { name, error };
+        ignore_missing(fs::remove_file(&temporary)).map_err(failed)?;
+        file::create(&temporary, key, Role::Authority)
+            .map_err(|error| key_error(&temporary, error))?;
+        self.rename(UNFINISHED_AUTHORITY_KEY, name).map_err(failed)
+    }
+
+    /// Atomically replaces the authority key with its successor.
+    pub fn promote_authority(&self) -> Result<(), FileError> {
+        let renamed = self.rename(NEXT_AUTHORITY_KEY, AUTHORITY_KEY);
+        renamed.map_err(|error| FileError::Write { name: AUTHORITY_KEY, error })
+    }
+
+    pub fn delete_authority(&self, which: AuthorityFile) -> Result<(), FileError> {
+        let name = which.name();
+        fs::remove_file(self.dir.join(name)).map_err(|error| FileError::Write { name, error })
     }
 
     /// Returns `None` if this peer belongs to no cluster.
@@ -163,7 +203,8 @@ impl PeerFiles {
 
     /// Deletes everything that belongs to the cluster. The identity key stays.
     pub fn forget_cluster(&self) -> io::Result<()> {
-        for name in [CLUSTER, ADDING, DISKS, SCRUBS, AUTHORITY_KEY] {
+        let keys = [AUTHORITY_KEY, NEXT_AUTHORITY_KEY, UNFINISHED_AUTHORITY_KEY];
+        for name in [CLUSTER, ADDING, DISKS, SCRUBS].into_iter().chain(keys) {
             ignore_missing(fs::remove_file(self.dir.join(name)))?;
         }
         ignore_missing(fs::remove_dir_all(self.dir.join("log-marks")))?;
@@ -248,14 +289,18 @@ impl PeerFiles {
 
     fn replace(&self, name: &'static str, value: &impl Serialize) -> Result<(), FileError> {
         let write = || {
-            let temporary = self.dir.join(format!("{name}.new"));
-            let mut file = File::create(&temporary)?;
+            let temporary = format!("{name}.new");
+            let mut file = File::create(self.dir.join(&temporary))?;
             file.write_all(&serde_json::to_vec_pretty(value)?)?;
             file.sync_all()?;
-            fs::rename(&temporary, self.dir.join(name))?;
-            File::open(&self.dir)?.sync_all()
+            self.rename(&temporary, name)
         };
         write().map_err(|error| FileError::Write { name, error })
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        fs::rename(self.dir.join(from), self.dir.join(to))?;
+        File::open(&self.dir)?.sync_all()
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use shoal_types::{SnapshotId, VolumeId};
 
+use crate::hex::PublicKey;
 use crate::{
     Access, Alerts, ClusterKeys, ClusterState, Disks, Exports, Faults, Integrity, Iscsi, Journal,
     Leases, Losses, Maintenance, Peers, Placement, RecoveryHistory, RestoreProgress, Services,
@@ -297,6 +298,24 @@ handler! {
         alerts: Alerts,
         keys: ClusterKeys,
         faults: Faults,
+        maintenance: Maintenance,
+    }
+}
+
+handler! {
+    /// Rotates the authority and the cluster key.
+    AuthorityHandler from authority_handler(&mut self) of [ClusterState]
+    writes {
+        authority_key: PublicKey,
+        journal: Journal,
+        peers: Peers,
+        access: Access,
+        sites: Sites,
+        keys: ClusterKeys,
+    }
+    reads {
+        disks: Disks,
+        volumes: Volumes,
         maintenance: Maintenance,
     }
 }

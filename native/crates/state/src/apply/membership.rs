@@ -125,6 +125,9 @@ impl MemberHandler<'_> {
             return Err(Rejection::InUse { what: Kind::Peer, id: id.0, by, by_id });
         }
         self.history.remove(id, key);
+        if self.journal.level() >= 2 {
+            self.access.authority.remove_peer(id, &name, self.maintenance.voted.contains(&id));
+        }
         self.forget_peer(id);
         self.forget_access_of(id);
         let message = format!("{name} was removed from the cluster");

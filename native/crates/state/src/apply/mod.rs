@@ -5,6 +5,7 @@
 //! tables consistent belongs to a handler of this folder, which borrows only those (`handlers`).
 
 mod attachments;
+mod authority;
 mod claims;
 mod clock;
 mod gateways;
@@ -98,6 +99,9 @@ impl ClusterState {
         if allowed {
             self.peers.change_voters(change);
             self.maintenance.record_voter_change(&mut self.journal, &self.peers, change);
+            if let ConfChange::AddVoter { peer } = change {
+                self.access.authority.add_voter(peer);
+            }
         }
         allowed
     }

@@ -3,6 +3,7 @@
 
 pub mod alerts;
 pub mod api_access;
+pub mod authority;
 pub mod clock;
 pub mod counters;
 pub mod disk;

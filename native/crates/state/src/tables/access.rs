@@ -9,16 +9,18 @@ use shoal_types::PeerId;
 use crate::hex::TokenHash;
 use crate::limits::{API_HOSTS_MAX, CERTIFICATE_BYTES_MAX, TOKENS_MAX};
 use crate::{
-    ApiAccess, ApiEndpoint, ApiToken, Applied, CertificateRequest, Fault, Invariants, Journal,
-    Kind, Outcome, Peers, Rejection, Role, Severity, StepKind, TimeStep, Token, TokenScope, Volume,
-    Volumes, check_name, check_text, ensure,
+    ApiAccess, ApiEndpoint, ApiToken, Applied, Authority, CertificateRequest, Fault, Invariants,
+    Journal, Kind, Outcome, Peers, Rejection, Role, Severity, StepKind, TimeStep, Token,
+    TokenScope, Volume, Volumes, check_name, check_text, ensure,
 };
 
-/// The join tokens, and the tokens and certificates of the remote API. None of them is a secret.
+/// The join tokens, the tokens and certificates of the remote API, and the rotation of the authority
+/// behind them. None of them is a secret.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     pub(super) join_tokens: BTreeMap<TokenHash, Token>,
     pub(super) api: ApiAccess,
+    pub(crate) authority: Authority,
 }
 
 impl Access {
@@ -30,6 +32,11 @@ impl Access {
     /// Returns the tokens and certificates of the remote API.
     pub fn api(&self) -> &ApiAccess {
         &self.api
+    }
+
+    /// Returns the rotation of the authority.
+    pub fn authority(&self) -> &Authority {
+        &self.authority
     }
 
     pub(crate) fn create_api_token(
@@ -155,6 +162,17 @@ impl Access {
         Ok(Applied::Done)
     }
 
+    /// Replaces the CA and all certificates. An endpoint that `issued` lacks, or has with another
+    /// request, is left without one.
+    pub(crate) fn replace_certificates(&mut self, ca: String, issued: &[ApiEndpoint]) {
+        self.api.ca = Some(ca);
+        for known in self.api.endpoints.values_mut() {
+            let new =
+                issued.iter().find(|one| one.peer == known.peer && one.request == known.request);
+            known.certificate = new.and_then(|one| one.certificate.clone());
+        }
+    }
+
     /// Revokes all API tokens and certificates, because the cluster has a new authority.
     pub(crate) fn reset_api(&mut self) {
         self.api = ApiAccess::default();
@@ -272,7 +290,7 @@ impl Access {
     }
 }
 
-fn check_certificate(pem: &str) -> Result<(), Rejection> {
+pub(crate) fn check_certificate(pem: &str) -> Result<(), Rejection> {
     if (1..=CERTIFICATE_BYTES_MAX).contains(&pem.len()) {
         return Ok(());
     }

@@ -49,6 +49,7 @@ impl ClusterState {
                     ca: view.api_ca,
                     endpoints: index(&view.api_endpoints, |one| (one.peer, one.clone())),
                 },
+                authority: view.authority,
             },
             sites: view.sites,
             alerts: view.alerts,
@@ -148,7 +149,7 @@ fn maintenance(view: &StateView) -> Maintenance {
         disks_down: index(&view.disks_down, |down| (down.disk, down.since_ms)),
         left: index(&view.left, |peer| (*peer, Hex([0; 16]))),
         given_up: view.given_up.clone(),
-        voted: view.voters.clone(),
+        voted: &view.voters | &view.voted,
         never_vote: view.never_vote.clone(),
         preferred_zone: view.preferred_zone.clone(),
     }

@@ -27,6 +27,7 @@ mod testing;
 mod volumes;
 
 pub use access::Access;
+pub(crate) use access::check_certificate;
 pub use disks::Disks;
 pub use exports::Exports;
 pub use journal::Journal;

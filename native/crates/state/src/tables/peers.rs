@@ -57,6 +57,14 @@ impl Peers {
         self.tie_break.as_ref()
     }
 
+    /// Returns the encrypted credentials of the tie-breaker, if it has any.
+    pub(crate) fn sealed_mut(&mut self) -> Option<&mut String> {
+        match &mut self.tie_break.as_mut()?.breaker {
+            TieBreaker::Storage { sealed, .. } => Some(sealed).filter(|text| !text.is_empty()),
+            TieBreaker::Operator => None,
+        }
+    }
+
     fn close_generation(&mut self) {
         if let Some(tie_break) = &mut self.tie_break {
             tie_break.generation.on_voters_changed(&self.voters.voters);

@@ -115,4 +115,5 @@ layout! {
     leases; losses; history; integrity; tasks;
     documents, since 2;
     peers.tie_break, since 2;
+    access.authority, since 2;
 }

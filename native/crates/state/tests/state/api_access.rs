@@ -98,7 +98,7 @@ fn a_certificate_lasts_as_long_as_its_request_and_its_peer() {
 }
 
 #[test]
-fn only_a_recovery_replaces_the_authority_and_it_revokes_all_tokens() {
+fn the_ca_is_published_once_and_a_recovery_revokes_it_and_all_tokens() {
     let mut cluster = Cluster::new(1);
     cluster.ok(create("ci", 1));
     cluster.ok(Command::SetApiCa { certificate: "first".into() });

@@ -42,6 +42,7 @@ pub fn every_command() -> Vec<Command> {
         exclusion_commands(),
         upkeep_commands(),
         tie_break_commands(),
+        authority_commands(),
     ]
     .concat()
 }
@@ -573,6 +574,19 @@ fn tie_break_commands() -> Vec<Command> {
     vec![
         Command::SetTieBreaker { breaker, expected: 5 },
         Command::ConcedeTieBreak { peer: PeerId(6) },
+    ]
+}
+
+fn authority_commands() -> Vec<Command> {
+    let (peer, key) = (PeerId(3), fixture::key(9));
+    let request = fixture::certificate_request("h");
+    let endpoints = vec![ApiEndpoint { peer, request, certificate: Some("pem".into()) }];
+    let resealed = vec![Resealed { old: "old".into(), new: "new".into() }];
+    vec![
+        Command::AnnounceAuthority { key, ca: "ca".into() },
+        Command::HoldNextAuthority { peer, key, is_held: true },
+        Command::SwitchAuthority { key, resealed, endpoints },
+        Command::WithdrawAuthority { key },
     ]
 }
 

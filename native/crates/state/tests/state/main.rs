@@ -3,6 +3,7 @@
 mod adoption;
 mod alerts;
 mod api_access;
+mod authority;
 mod changes;
 mod clock;
 mod codec;

@@ -107,7 +107,7 @@ impl KeyAgent {
 
     fn share(&self, to: PeerId, id: KeyId) {
         let may_hold =
-            |state: &ClusterState| state.peers().get(&to).is_some_and(local::may_hold_keys);
+            |state: &ClusterState| state.peers().get(&to).is_some_and(local::may_receive_keys);
         if let (Some(true), Ok(key)) = (self.context.meta.read(may_hold), self.context.keys.get(id))
         {
             self.send(to, &KeyMessage::Key(key.to_text().to_string()));

@@ -112,10 +112,11 @@ pub(super) fn begin(
     reply: SyncSender<JoinReply>,
 ) {
     let refuse = |refusal| drop(reply.send(JoinReply::Refused(refusal)));
-    let Ok(Some(authority)) = context.files.authority() else {
+    let ids = context.meta.read(|state| (state.cluster_id(), state.authority_key()));
+    let Some((cluster, authority_key)) = ids else {
         return refuse(JoinRefusal::Unavailable);
     };
-    let Some(cluster) = context.meta.read(|state| state.cluster_id()) else {
+    let Ok(Some(authority)) = context.files.find_authority(authority_key) else {
         return refuse(JoinRefusal::Unavailable);
     };
     let details: Option<NewPeer> = serde_json::from_slice(&request.details).ok();

@@ -79,23 +79,29 @@ pub fn self_signed(
     }
 }
 
-/// Signs this peer's record again for the incarnation of `state`. Joining peers verify it.
+/// Signs this peer's record again, and presents it to joining peers from now on. The trusted keys and
+/// the open connections are not affected.
 ///
 /// # Errors
 /// If the peer's files cannot be read or written.
 pub fn renew(
     context: &Context,
-    state: &ClusterState,
+    incarnation: u32,
     authority: &SecretKey,
 ) -> Result<(), CredentialError> {
     let mut file = context.files.require_cluster()?;
-    let record = record_of(state, file.peer(), context.files.identity()?.public());
+    let record = MembershipRecord {
+        cluster: file.cluster_id.0,
+        incarnation: incarnation.into(),
+        peer: file.peer(),
+        key: context.files.identity()?.public(),
+    };
+    let credential = record.sign(authority).to_vec();
     file.authority_key = Hex(authority.public().0);
-    file.membership = encode_hex(&record.sign(authority));
+    file.membership = encode_hex(&credential);
     context.files.set_cluster(&file)?;
-    install_credentials(&context.trust, &file, context.process)?;
-    update_incarnation(context);
-    update_protocols(context);
+    let renewed = context.trust.membership().map(|old| net::Membership { credential, ..old });
+    context.trust.set_membership(renewed);
     Ok(())
 }
 

@@ -13,7 +13,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
-use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
+use shoal_control::{ControlError, Empty, ErrorCode, Responder, params, reply};
 use shoal_meta::hex::Hex;
 use shoal_meta::state::{AddressRole, ClusterState, Genesis, NewPeer, Peer, Severity};
 use shoal_types::PeerId;
@@ -25,7 +25,7 @@ use tracing::warn;
 use admission::Admission;
 #[cfg(test)]
 pub use admission::Welcome;
-use authority::AuthorityKey;
+use authority::AuthorityKeys;
 pub use connection_router::ConnectionRouter;
 pub use credentials::{install_credentials, update_incarnation, update_protocols};
 pub use startup_sync::StartupSync;
@@ -33,7 +33,7 @@ pub use startup_sync::StartupSync;
 use super::context::ProposalResult;
 use super::disks::Stores;
 use super::errors::{already_member, internal_error, io_error, meta_error, no_cluster, rejected};
-use super::peer_files::{FileError, generate_key};
+use super::peer_files::{AuthorityFile, FileError, generate_key};
 use super::{Context, Followup};
 use crate::net::PeerAddress;
 use crate::os::clock;
@@ -62,7 +62,7 @@ pub enum MembershipEvent {
 /// This peer's membership.
 pub struct Membership {
     context: Rc<Context>,
-    authority: AuthorityKey,
+    authority: AuthorityKeys,
     /// The nonce of the last clone of each peer that was reported.
     reported_clones: HashMap<PeerId, u64>,
 }
@@ -140,11 +140,11 @@ impl Membership {
         let files = &self.context.files;
         let identity = files.identity().map_err(internal_error)?;
         // An interrupted attempt may have left a key behind.
-        let authority = match files.authority().map_err(internal_error)? {
+        let authority = match files.authority(AuthorityFile::Current).map_err(internal_error)? {
             Some(key) => key,
             None => {
                 let key = generate_key().map_err(internal_error)?;
-                files.create_authority(&key).map_err(internal_error)?;
+                files.replace_authority(AuthorityFile::Current, &key).map_err(internal_error)?;
                 key
             }
         };
@@ -250,9 +250,18 @@ impl Membership {
         admission::update_join_gate(&self.context);
     }
 
-    /// Requests the authority key if this peer is a voter and lacks it.
-    pub fn fetch_authority_key(&mut self) {
-        self.authority.fetch(&self.context);
+    /// Fetches, replaces or deletes the authority's keys. The cluster state must be current.
+    pub fn reconcile_authority(&mut self) {
+        self.authority.reconcile(&self.context);
+    }
+
+    /// Handles `cluster.announce_authority`.
+    pub fn announce_authority(
+        &mut self,
+        request: params::AnnounceAuthorityParams,
+        responder: Responder<Empty>,
+    ) {
+        self.authority.announce(&self.context, request, responder);
     }
 
     /// Sends the authority key to a voter that has requested it.

@@ -82,11 +82,13 @@ pub fn choose(found: &[DiskBackup]) -> Result<&ClusterState, SelectionError> {
     Ok(newest)
 }
 
-/// Each restore generates a new authority key, so two keys in one incarnation mean two histories.
+/// Each restore generates a new authority key, so two first keys of one incarnation mean two histories.
 fn check_single_history(found: &[DiskBackup], newest: &ClusterState) -> Result<(), SelectionError> {
+    let first_key = |state: &ClusterState| {
+        state.access().authority().first_key.unwrap_or(state.authority_key())
+    };
     let is_diverged = |state: &ClusterState| {
-        state.incarnation() == newest.incarnation()
-            && state.authority_key() != newest.authority_key()
+        state.incarnation() == newest.incarnation() && first_key(state) != first_key(newest)
     };
     let Some(other) = found.iter().find(|disk| disk.state.as_deref().is_ok_and(is_diverged)) else {
         return Ok(());
@@ -155,8 +157,9 @@ fn path_of(disk: &DiskBackup) -> String {
 mod tests {
     use std::path::PathBuf;
 
-    use shoal_meta::state::{Address, AddressRole, Domains, Genesis, NewPeer};
+    use shoal_meta::state::{Address, AddressRole, Command, Domains, Genesis, NewPeer, Proposal};
     use shoal_store::Identity;
+    use shoal_types::PeerId;
 
     use super::*;
     use crate::supervisor::disks::state_backup::BackupError;
@@ -245,6 +248,22 @@ mod tests {
         let refused = choose_to_restore(&found).unwrap_err().to_string();
         assert!(refused.starts_with("/dev/d2: its cluster state has the newer format 2"));
         assert!(choose_to_restore(&found[..1]).is_ok());
+    }
+
+    #[test]
+    fn a_disk_that_has_missed_a_rotation_of_the_authority_is_only_older() {
+        let (mut rotated, key) = (state(1), Hex([9; 32]));
+        for command in [
+            Command::AnnounceAuthority { key, ca: "ca".into() },
+            Command::HoldNextAuthority { peer: PeerId(1), key, is_held: true },
+            Command::SwitchAuthority { key, resealed: vec![], endpoints: vec![] },
+        ] {
+            let index = rotated.index() + 1;
+            let proposal = Proposal { id: Hex::from_u128(index.into()), time_ms: 1, command };
+            rotated.apply(index, &proposal).unwrap();
+        }
+        let found = [disk(1, 1, Ok(state(1))), disk(2, 1, Ok(rotated))];
+        assert_eq!(choose(&found).unwrap().authority_key(), key);
     }
 
     #[test]

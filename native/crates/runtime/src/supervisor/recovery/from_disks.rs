@@ -21,7 +21,7 @@ use crate::supervisor::disks::state_backup::{self, BackupError, DiskBackup, vers
 use crate::supervisor::errors::{internal_error, io_error, meta_error, no_cluster, rejected};
 use crate::supervisor::keys::requests as keys;
 use crate::supervisor::membership::credentials;
-use crate::supervisor::peer_files::generate_key;
+use crate::supervisor::peer_files::{AuthorityFile, generate_key};
 use crate::supervisor::{Context, Followup};
 use crate::threads::meta::MetaError;
 
@@ -192,7 +192,7 @@ fn restore(
 
     // Files from an interrupted `cluster init` or restore belong to no cluster.
     files.forget_cluster().map_err(io_error)?;
-    files.replace_authority(&authority).map_err(internal_error)?;
+    files.replace_authority(AuthorityFile::Current, &authority).map_err(internal_error)?;
     scan.store_keys(context, &state)?;
     let dir = FsDir::open(files.meta_dir()).map_err(io_error)?;
     let mut log = DirLog::open(dir, state.cluster_id(), me.0);

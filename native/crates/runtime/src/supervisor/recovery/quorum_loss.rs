@@ -24,7 +24,7 @@ use crate::os::clock;
 use crate::supervisor::disks::Disks;
 use crate::supervisor::errors::{io_error, meta_error, no_cluster};
 use crate::supervisor::membership::credentials;
-use crate::supervisor::peer_files::{FileError, generate_key};
+use crate::supervisor::peer_files::{AuthorityFile, FileError, generate_key};
 use crate::supervisor::{Context, Event};
 use crate::threads::meta::{MetaError, MetaMessage};
 
@@ -189,7 +189,7 @@ fn begin_incarnation(
     let mut log = DirLog::open(dir, state.cluster_id(), me.0);
     bootstrap_recovered(&mut log, &state, term).map_err(|e| RecoveryError::Write(e.into()))?;
     // The state is durable, so the incarnation has begun even if the next step fails.
-    if let Err(error) = credentials::renew(context, &state, &authority) {
+    if let Err(error) = credentials::renew(context, state.incarnation(), &authority) {
         error!(%error, "failed to sign this peer's membership record");
     }
     Ok(state.incarnation())
@@ -197,13 +197,11 @@ fn begin_incarnation(
 
 /// Returns the authority key, or stores a new one if it was lost with the other voters.
 fn obtain_authority_key(context: &Context, state: &ClusterState) -> Result<SecretKey, FileError> {
-    if let Some(key) = context.files.authority()?
-        && key.public().0 == state.authority_key().0
-    {
+    if let Some(key) = context.files.find_authority(state.authority_key())? {
         return Ok(key);
     }
     let key = generate_key()?;
-    context.files.replace_authority(&key)?;
+    context.files.replace_authority(AuthorityFile::Current, &key)?;
     Ok(key)
 }
 

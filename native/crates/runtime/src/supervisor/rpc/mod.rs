@@ -50,6 +50,7 @@ impl Supervisor {
                 self.follow_up(followup);
             }
             Request::CreateToken(params, to) => membership.create_token(&params, to),
+            Request::AnnounceAuthority(params, to) => membership.announce_authority(params, to),
             Request::JoinCluster(params, to) => membership.join(params, to),
             Request::LeaveCluster(_, to) => to.answer(self.leave_cluster()),
             Request::RecoverCluster(params, to) => quorum_loss::start(context, &params, to),
@@ -83,10 +84,7 @@ impl Supervisor {
             Request::CreateExport(params, to) => exports::create(context, &params, to),
             Request::DeleteExport(params, to) => exports::delete(context, &params, to, heads),
             Request::SetKey(params, to) => keys::set(context, &params, to),
-            Request::ImportKey(params, to) => {
-                to.answer(keys::import(context, &params));
-                self.on_key_added();
-            }
+            Request::ImportKey(params, to) => to.answer(self.import_key(&params)),
             Request::GenerateKey(_, to) => to.answer(keys::generate(context)),
             Request::SealSecrets(params, to) => to.answer(iscsi::seal(context, &params)),
             Request::GetTargetStatus(of, to) => self.peer_queries.target(of.volume, to, &reporter),
@@ -106,6 +104,15 @@ impl Supervisor {
             Request::ListSlow(params, to) => to.answer(Ok(context.slow_log.slowest(params.limit))),
             Request::Shutdown(how, to) => self.shutdown.begin(&how, to, heads, devices, disks),
         }
+    }
+
+    fn import_key(
+        &mut self,
+        request: &params::AddKeyParams,
+    ) -> Result<reply::AddedKey, ControlError> {
+        let added = keys::import(&self.context, request)?;
+        self.on_key_added();
+        Ok(added)
     }
 
     /// Handles `cluster.leave`, after which this peer can create or join another cluster.

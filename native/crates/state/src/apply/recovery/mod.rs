@@ -39,8 +39,12 @@ impl ClusterState {
         authority_key: PublicKey,
         time_ms: u64,
     ) -> Self {
+        let is_key_new = self.authority_key != authority_key;
         self.authority_key = authority_key;
         self.journal.leave_first_level();
+        if self.journal.level() >= 2 {
+            self.access.authority.recover(survivor, is_key_new, &self.maintenance.voted);
+        }
         self.recovery_handler().begin_incarnation(survivor, time_ms);
         self
     }

@@ -206,7 +206,8 @@ pub fn access(draw: &mut Draw<'_>) -> Command {
     let (request, id) = (fixture::certificate_request("h"), draw.hex(250));
     let rewrapped = |id: Hex<8>, wrapper| WrappedKey { id, wrapper, sealed: Hex([4; 92]) };
     let current = state.keys().current;
-    match draw.below(12) {
+    match draw.below(15) {
+        12..=14 => authority(draw),
         11 => Command::RenewApiToken { name, expires_ms: state.time_ms().saturating_add(draw.duration_ms()) },
         0 => Command::CreateApiToken { name, hash: key(draw.below(9)), role: Role::Operator, ttl_ms: draw.duration_ms(), scope: draw.maybe(50, TokenScope { prefix: "v".into(), quota_bytes: Some(16 << 20) }), parent: draw.any(state.access().api().tokens.values()).map(|one| one.hash) },
         1 => Command::RevokeApiToken { name },
@@ -217,6 +218,22 @@ pub fn access(draw: &mut Draw<'_>) -> Command {
         6..=8 => Command::SetClusterKey { id, expected: current, previous: state.keys().in_use().map(|old| rewrapped(old, id)).collect() },
         9 => Command::HoldClusterKey { peer, id: current.unwrap_or(id), is_held: draw.flag() },
         _ => Command::RewrapKeys { keys: draw.some(80, state.wrapped_keys().map(|key| rewrapped(key.id, current.unwrap_or(id)))) },
+    }
+}
+
+#[rustfmt::skip]
+fn authority(draw: &mut Draw<'_>) -> Command {
+    let state = draw.state;
+    let Some(next) = &state.access().authority().next else {
+        return Command::AnnounceAuthority { key: key(60 + draw.below(9)), ca: "ca".into() };
+    };
+    let (key, sites) = (next.key, state.sites());
+    let sealed = sites.remotes.iter().map(|one| &one.sealed).chain(sites.targets.iter().map(|one| &one.sealed));
+    let resealed = sealed.map(|old| Resealed { old: old.clone(), new: "new".into() });
+    match draw.below(6) {
+        0 => Command::WithdrawAuthority { key },
+        1..=3 if !next.holders.is_empty() => Command::SwitchAuthority { key, resealed: draw.some(90, resealed), endpoints: draw.some(80, state.access().api().endpoints.values().cloned()) },
+        _ => Command::HoldNextAuthority { peer: draw.any(state.voters().voters.iter().copied()).expect("a cluster has a voter"), key, is_held: draw.percent(90) },
     }
 }
 
