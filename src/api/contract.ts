@@ -5,6 +5,7 @@ import type { EndpointName } from './endpoints.ts'
 import type { ContractOf } from './route.ts'
 import { accessRoutes } from './routes/access.ts'
 import { alertRoutes } from './routes/alerts.ts'
+import { authorityRoutes } from './routes/authority.ts'
 import { backupRoutes } from './routes/backups.ts'
 import { benchRoutes } from './routes/bench.ts'
 import { capacityRoutes } from './routes/capacity.ts'
@@ -78,6 +79,7 @@ export const routes = {
   ...networkRoutes,
   ...tieBreakerRoutes,
   ...accessRoutes,
+  ...authorityRoutes,
   ...signInRoutes,
   ...historyRoutes,
 } satisfies Record<EndpointName, unknown>

@@ -7,6 +7,7 @@ import type { StatusView } from '../cluster/health/status.ts'
 import type { History } from '../cluster/history.ts'
 import type { ClusterStop } from '../cluster/membership/cluster-stop.ts'
 import type { ClusterTime } from '../cluster/membership/cluster-time.ts'
+import type { ExposureView } from '../cluster/membership/exposure.ts'
 import type { JoinTokens } from '../cluster/membership/join-tokens.ts'
 import type { Membership } from '../cluster/membership/membership.ts'
 import type { Peers } from '../cluster/membership/peers.ts'
@@ -34,6 +35,7 @@ import type { SealedUrls } from '../monitoring/alerts/sealed-urls.ts'
 import type { TrendRecorder } from '../monitoring/trends/recorder.ts'
 import type { Forwarder } from '../remote/forwarder.ts'
 import type { RemoteApi } from '../remote/remote-api.ts'
+import type { AuthorityRotation } from '../remote/rotation.ts'
 import type { SignIn } from '../remote/sign-in/sign-in.ts'
 import type { TokenWatch } from '../remote/token-watch.ts'
 import type { ApiTokens } from '../remote/tokens.ts'
@@ -111,6 +113,8 @@ export interface Services extends FloatingOperations {
   signIn: SignIn
   tokenWatch: TokenWatch
   remote: RemoteApi
+  authority: AuthorityRotation
+  exposure: (peer: string) => Promise<ExposureView>
   forwarder: Forwarder
   /** Whether a token may do what `requireLocalCaller` guards. */
   allowsRemoteProvisioning: boolean

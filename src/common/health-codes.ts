@@ -7,6 +7,8 @@ import { nearest } from './text/nearest.ts'
 export const healthCodes: readonly string[] = [
   'addresses_changed',
   'alert_target_failed',
+  'authority_exposed',
+  'authority_rotating',
   'backup_damaged',
   'backup_failed',
   'backup_late',

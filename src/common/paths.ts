@@ -33,6 +33,8 @@ export interface PeerPaths {
   identity: string
   /** The cluster's Ed25519 key, mode 0600, on peers that have voted. */
   authority: string
+  /** Its successor, during a rotation. */
+  nextAuthority: string
   /** The certificate with which clients verify the remote API. */
   caCertificate: string
   logDir: string
@@ -64,6 +66,7 @@ export function peerPaths(dir: string): PeerPaths {
     grantDir: join(run, 'disk-grants'),
     identity: join(dir, 'identity.key'),
     authority: join(dir, 'authority.key'),
+    nextAuthority: join(dir, 'authority-next.key'),
     caCertificate: join(dir, 'ca.pem'),
     logDir,
     controlLog: join(logDir, 'control.log'),

@@ -65,7 +65,9 @@ export async function newKey(
 /** Returns the peers that should have the current cluster key, and have not reported it. */
 export function peersWithoutKey({ keys, peers }: ClusterState): PeerRecord[] {
   if (keys.current === null) return []
-  return peers.filter(peer => !peer.witness && !keys.holders.includes(peer.id))
+  return peers.filter(
+    peer => !peer.witness && peer.state !== 'out' && !keys.holders.includes(peer.id),
+  )
 }
 
 /** Returns the error for data that would leave an encrypted volume in the clear. */

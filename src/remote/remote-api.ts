@@ -1,6 +1,7 @@
 // Keeps this peer's remote API available. It registers the peer's addresses and key in the cluster
 // state, issues certificates while the peer is the leader, and opens the TLS listener once the
 // peer's own certificate has arrived. A failure is reported and retried, and never stops the daemon.
+import { X509Certificate } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import type { RequestListener } from 'node:http'
 import { createSecureContext } from 'node:tls'
@@ -11,11 +12,12 @@ import type { Log } from '../common/log.ts'
 import type { Loop, Loops } from '../common/loop.ts'
 import { replaceFile } from '../common/os/replace-file.ts'
 import type { PeerPaths } from '../common/paths.ts'
+import { trustedCas } from '../data/authority.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { CertificateRequest, ClusterState } from '../data/state.ts'
 import { exportHosts } from '../data/tls-exports.ts'
 import { loadIdentity } from '../gossip/membership/identity.ts'
-import { issueCertificates } from './issuance.ts'
+import { issueCertificates, overdueBeforeMs } from './issuance.ts'
 import { type ChannelHandler, type Credentials, TlsListener } from './listener.ts'
 import { deriveTlsKey, encodePublicKey } from './tls-keys.ts'
 
@@ -38,7 +40,7 @@ export interface RemoteApiInit {
 export interface RemoteApiView {
   /** Empty unless the API is being served. */
   urls: string[]
-  /** The certificate of the cluster's authority in PEM format; null until it has been created. */
+  /** The certificate of the authority, and of an announced one, in PEM format; null until there is one. */
   ca: string | null
   /** Why the API is not served as configured. */
   problem: string | null
@@ -79,7 +81,7 @@ export class RemoteApi {
     const { cluster, names } = this.#init
     const urls = this.#isServing() ? names().addresses.map(address => `https://${address}`) : []
     const problem = this.#fault && `${this.#fault.message}: ${this.#fault.why}`
-    return { urls, ca: (await cluster.state()).api_ca, problem }
+    return { urls, ca: trustedCas(await cluster.state()), problem }
   }
 
   /** Begins to pass remote requests to `handler`, which must authenticate them. */
@@ -114,14 +116,15 @@ export class RemoteApi {
       return true
     }
     // Serving comes first, because it must work without a quorum.
-    await this.#saveCa(state.api_ca)
+    await this.#saveCa(trustedCas(state))
+    const nowMs = await cluster.nowMs()
     await this.#serve(state, self).then(
-      () => this.#report(null),
+      () => this.#report(renewalFault(state, self, nowMs)),
       thrown => this.#report(toShoalError(thrown)),
     )
     await this.#register(state, self)
     if (state.is_leader) {
-      const commands = await issueCertificates(state, paths.authority, await cluster.nowMs())
+      const commands = await issueCertificates(state, paths, nowMs)
       for (const command of commands) await cluster.propose(command)
     }
     return (this.#isServing() || listen === null) && this.#fault === null
@@ -187,6 +190,17 @@ export class RemoteApi {
       this.#running?.log.error({ why: fault.why, next: fault.next }, fault.message)
     this.#fault = fault
   }
+}
+
+function renewalFault(state: ClusterState, self: number, nowMs: number): ShoalError | null {
+  const certificate = state.api_endpoints.find(one => one.peer === self)?.certificate
+  if (!certificate) return null
+  const end = new X509Certificate(certificate).validToDate
+  if (end.getTime() - nowMs > overdueBeforeMs) return null
+  return new ShoalError('unavailable', "the leader has not renewed this peer's certificate", {
+    why: `it is valid until ${end.toISOString()}`,
+    next: 'check that the cluster has a leader, and that the voters which it had before are running',
+  })
 }
 
 async function readOwn(certFile: string | null, keyFile: string | null): Promise<Credentials> {

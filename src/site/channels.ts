@@ -31,6 +31,8 @@ export class Channels {
   readonly #offers = new Map<string, Offer>()
   readonly #transfers = new Set<Transfer>()
   #handshakes = 0
+  /** The certificate that belongs to the CA of the last offer. After a rotation, the listener's lags. */
+  #certificate: string | null = null
 
   constructor(cluster: ClusterPort, init: { clock: Clock; selfId: () => number | null }) {
     this.#cluster = cluster
@@ -48,7 +50,9 @@ export class Channels {
     work: (transfer: Transfer) => Promise<unknown>,
   ): Promise<ChannelOffer> {
     const { api_ca: ca, api_endpoints } = await this.#cluster.state()
-    const host = api_endpoints.find(one => one.peer === this.#selfId())?.request.hosts[0]
+    const own = api_endpoints.find(one => one.peer === this.#selfId())
+    const host = own?.request.hosts[0]
+    this.#certificate = own?.certificate ?? null
     if (!ca || !host) {
       throw new ShoalError('conflict', 'this peer does not serve the remote API', {
         next: 'check api.remote in its shoal.toml',
@@ -103,7 +107,8 @@ export class Channels {
       } finally {
         socket.destroy()
       }
-      const offer = this.#offers.get(unwrap(await transfer.accept(cert, key)).ticket)
+      const { ticket } = unwrap(await transfer.accept(this.#certificate ?? cert, key))
+      const offer = this.#offers.get(ticket)
       if (!offer?.connection) throw expiredError()
       offer.connection.resolve(transfer)
       offer.connection = null

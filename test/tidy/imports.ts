@@ -18,14 +18,7 @@ const allowedImports: Record<string, readonly string[]> = {
   failover: ['data', 'cluster', 'mount', 'ublk', 'volume'],
   monitoring: ['data', 'cluster'],
   remote: ['data', 'gossip/membership/identity', 'gossip/membership/keys'],
-  site: [
-    'data',
-    'cluster/history',
-    'volume',
-    'native',
-    'remote/listener',
-    'gossip/membership/identity',
-  ],
+  site: ['data', 'cluster/history', 'volume', 'native', 'remote/listener', 'remote/authority-key'],
   api: [
     'cluster',
     'site',

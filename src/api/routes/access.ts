@@ -131,7 +131,11 @@ export const accessRoutes = {
       summary: 'Show where this peer serves the remote API, and the certificate of the authority',
       reply: Type.Object({
         urls: Type.Array(Type.String(), { description: 'empty unless the API is being served' }),
-        ca: Nullable(Type.String({ description: 'PEM; null until it has been created' })),
+        ca: Nullable(
+          Type.String({
+            description: 'PEM, with two certificates during a rotation; null until there is one',
+          }),
+        ),
         problem: Nullable(Type.String({ description: 'why the API is not served as configured' })),
       }),
     },

@@ -115,6 +115,17 @@ export const mirrorRoutes = {
     },
     ({ services, body }) => services.sites.remotes.add(body),
   ),
+  'remote.set': define(
+    {
+      endpoint: 'POST /v1/remotes/:name/ca',
+      needsVoter: true,
+      summary: 'Replace the certificates with which a remote is verified, after checking them',
+      params: ByName,
+      body: Type.Object({ ca: Certificates }),
+      reply: RemoteSchema,
+    },
+    ({ services, params, body }) => services.sites.remotes.setCa(params.name, body.ca),
+  ),
   'remote.list': define(
     { endpoint: 'GET /v1/remotes', summary: 'List the remotes', reply: Type.Array(RemoteSchema) },
     ({ services }) => services.sites.remotes.list(),

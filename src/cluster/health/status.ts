@@ -40,6 +40,7 @@ import {
 } from '../views.ts'
 import { ageFindings } from './age-findings.ts'
 import { alertTargetFindings } from './alert-findings.ts'
+import { authorityFindings } from './authority-findings.ts'
 import { blockedIoFindings, blockingPeers, effectivePolicyState } from './blocked-io.ts'
 import { clockFindings } from './clock-findings.ts'
 import { commandFindings } from './command-findings.ts'
@@ -195,7 +196,8 @@ function reportedDiskFindings({ state, ...input }: StatusInput): Finding[] {
 
 /** Returns the findings about the ways in which clients reach volumes. */
 function accessFindings(state: ClusterState): Finding[] {
-  return [...iscsiFindings(state), ...serviceFindings(state), ...labelFindings(state)]
+  const fronts = [...iscsiFindings(state), ...serviceFindings(state), ...labelFindings(state)]
+  return [...fronts, ...authorityFindings(state)]
 }
 
 /** Returns the findings about data that is lost, or could be. */

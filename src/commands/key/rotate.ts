@@ -10,7 +10,8 @@ export default class KeyRotate extends ShoalCommand {
   static override summary = 'Replace the cluster key'
   static override description =
     'Once every running peer has the new key, the keys of all volumes and disks are wrapped ' +
-    'with it, and the peers delete the old one. No data is rewritten, and I/O continues. Keep the ' +
+    'with it, and the peers delete the old one. No data is rewritten, and I/O continues. The open ' +
+    'join tokens are revoked, and a peer that is being removed does not receive the new key. Keep the ' +
     'old recovery file until shoal key list shows its key as retired, and no peer lacks the new one. ' +
     'To give a volume itself a new ' +
     'key, use shoal volume set --rekey.'

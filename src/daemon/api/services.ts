@@ -16,6 +16,7 @@ import { clusterStatus, type Finding, taskView } from '../../cluster/health/stat
 import { History } from '../../cluster/history.ts'
 import { ClusterStop } from '../../cluster/membership/cluster-stop.ts'
 import { ClusterTime } from '../../cluster/membership/cluster-time.ts'
+import { exposureOf } from '../../cluster/membership/exposure.ts'
 import { JoinTokens } from '../../cluster/membership/join-tokens.ts'
 import { Membership, noCluster, type Self } from '../../cluster/membership/membership.ts'
 import { Peers } from '../../cluster/membership/peers.ts'
@@ -63,6 +64,7 @@ import { whileFrozen } from '../../mount/freeze.ts'
 import { Fstab } from '../../mount/fstab.ts'
 import { Forwarder } from '../../remote/forwarder.ts'
 import { RemoteApi } from '../../remote/remote-api.ts'
+import { AuthorityRotation } from '../../remote/rotation.ts'
 import { SignIn } from '../../remote/sign-in/sign-in.ts'
 import { TokenWatch } from '../../remote/token-watch.ts'
 import { ApiTokens } from '../../remote/tokens.ts'
@@ -223,7 +225,7 @@ function transferServices(
   const { cluster, clock, paths, peer } = init
   const local = { clock, socketPath: paths.nbdSocket, selfId: () => peer.peerId }
   const transfers = new Transfers(cluster, { ...local, random: systemRandom, volumes })
-  const secrets = new Secrets(cluster, paths.authority)
+  const secrets = new Secrets(cluster, paths)
   const availableBytes = async (policy: string) => (await capacity.ofPolicy(policy)).available
   const context = {
     ...local,
@@ -571,8 +573,14 @@ function runningScrubs(peer: PeerState, local: readonly LocalDisk[]): RunningScr
 }
 
 function memberServices(init: ServicesInit) {
-  const { cluster, self, peer, stopDaemon } = init
+  const { cluster, paths, self, peer, stopDaemon } = init
+  const secrets = new Secrets(cluster, paths)
   return {
+    authority: new AuthorityRotation(cluster, paths, (state, seed) =>
+      secrets.resealAll(state, seed),
+    ),
+    exposure: async (name: string) =>
+      exposureOf(await cluster.state(), name, await cluster.nowMs()),
     membership: new Membership(cluster, self, id => peer.presenceOf(id), peer),
     stop: new ClusterStop(cluster, { selfId: () => peer.peerId, stopDaemon }),
     time: new ClusterTime(cluster),

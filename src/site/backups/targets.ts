@@ -116,8 +116,7 @@ export class Targets {
       s3: credentialsOf(place, wanted),
       key: wanted.key === null ? null : parseAgeKey(wanted.key).toString('hex'),
     }
-    const sealed = await secrets.seal(own)
-    const target = { name, place, is_encrypted: own.key !== null, sealed, ...versioning }
+    const target = { name, place, is_encrypted: own.key !== null, sealed: '', ...versioning }
     if (replaced) refuseUnfitReplacement(state, replaced, target)
     const bucket = viewOf(await connect(place, own), target)
     if (bucket instanceof LockedBucket) await bucket.prove()
@@ -127,7 +126,9 @@ export class Targets {
       })
     }
     await new Archive(name, bucket, keyOf(own)).checkMarker(true)
-    await cluster.propose({ type: 'set_backup_target', target })
+    await secrets.store(own, sealed =>
+      cluster.propose({ type: 'set_backup_target', target: { ...target, sealed } }),
+    )
     if (replaced) await this.#reportShorterLock(replaced, target)
     return targetView(target)
   }

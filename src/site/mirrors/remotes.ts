@@ -43,7 +43,7 @@ export class Remotes {
    * the connection.
    */
   async add({ name, urls, token, ca, replace }: NewRemote): Promise<RemoteView> {
-    const { cluster, secrets } = this.#context
+    const { cluster } = this.#context
     checkName('remote', name)
     checkCertificates(ca)
     const invalid = urls.find(url => !URL.canParse(url))
@@ -70,9 +70,31 @@ export class Remotes {
         },
       )
     }
-    const remote = { name, cluster: id, urls, ca, sealed: await secrets.seal({ token }) }
-    await cluster.propose({ type: 'set_remote', remote })
+    return this.#save({ name, cluster: id, urls, ca }, token)
+  }
+
+  /**
+   * Replaces the certificates to trust, after checking them at the other cluster.
+   * @throws ShoalError `not_found`; the errors of `connect`.
+   */
+  async setCa(name: string, ca: string): Promise<RemoteView> {
+    checkCertificates(ca)
+    const remote = { ...findRemote(await this.#context.cluster.state(), name), ca }
+    const token = await this.#tokenOf(remote)
+    await this.connect(remote)
+    return this.#save(remote, token)
+  }
+
+  async #save(remote: Omit<RemoteRecord, 'sealed'>, token: string): Promise<RemoteView> {
+    const { cluster, secrets } = this.#context
+    await secrets.store({ token }, sealed =>
+      cluster.propose({ type: 'set_remote', remote: { ...remote, sealed } }),
+    )
     return remoteView(await cluster.state(), remote)
+  }
+
+  async #tokenOf({ name, sealed }: RemoteRecord): Promise<string> {
+    return (await this.#context.secrets.open<{ token: string }>(sealed, renewal(name))).token
   }
 
   async list(): Promise<RemoteView[]> {
@@ -99,9 +121,9 @@ export class Remotes {
    * Returns a peer of the remote that answers.
    * @throws ShoalError `conflict` if another cluster answers; the error of the connection.
    */
-  async connect({ name, cluster, urls, ca, sealed }: RemoteRecord): Promise<Partner> {
-    const { token } = await this.#context.secrets.open<{ token: string }>(sealed, renewal(name))
-    const { partner, id } = await this.#reach(name, urls, token, ca)
+  async connect(remote: RemoteRecord): Promise<Partner> {
+    const { name, cluster, urls, ca } = remote
+    const { partner, id } = await this.#reach(name, urls, await this.#tokenOf(remote), ca)
     if (id === cluster) return partner
     throw new ShoalError(
       'conflict',
@@ -140,7 +162,7 @@ function explainFailure(name: string, { status, message, why }: ShoalError): Sho
   }
   return new ShoalError('refused', `the credentials for remote ${name} do not work`, {
     why: why ? `${message}: ${why}` : message,
-    next: `at the other cluster, save the output of "shoal cluster ca" and of "shoal token create NAME --role mirror"; then here: ${renewal(name)}`,
+    next: `at the other cluster, save the output of "shoal cluster ca" and of "shoal token create NAME --role mirror"; then here: ${renewal(name)}; if only its CA has changed: shoal remote set ${name} --remote-ca-file FILE`,
   })
 }
 
@@ -148,7 +170,10 @@ function renewal(name: string): string {
   return `shoal remote add ${name} --url URL --remote-token-file FILE --remote-ca-file FILE --replace`
 }
 
-function remoteView({ sites }: ClusterState, { name, cluster, urls }: RemoteRecord): RemoteView {
+function remoteView(
+  { sites }: ClusterState,
+  { name, cluster, urls }: Omit<RemoteRecord, 'sealed'>,
+): RemoteView {
   const mirrors = sites.mirrors.filter(one => one.partner === cluster).map(one => one.name)
   return { name, cluster_id: cluster, urls, mirrors }
 }

@@ -49,9 +49,17 @@ export class TieBreaker {
    * @throws ShoalError `usage`; `refused` if the storage is unsuitable; the errors of the bucket.
    */
   async set(wanted: NewPlace): Promise<void> {
-    const { cluster } = this.#context
+    const { cluster, secrets } = this.#context
     requireLevel2(await cluster.state(), 'tie-breakers')
-    const breaker = wanted.url === 'none' ? null : await this.#prepare(wanted)
+    if (wanted.url === 'none') return this.#commit(null)
+    if (wanted.url === 'operator') return this.#commit({ type: 'operator' })
+    const { storage, access } = await this.#prepare(wanted)
+    if (access === null) return this.#commit(storage)
+    await secrets.store(access, sealed => this.#commit({ ...storage, sealed }))
+  }
+
+  async #commit(breaker: TieBreakerRecord | null): Promise<void> {
+    const { cluster } = this.#context
     const expected = (await cluster.state(0)).tie_break?.generation.number ?? 0
     await cluster.propose({ type: 'set_tie_breaker', breaker, expected })
   }
@@ -111,8 +119,7 @@ export class TieBreaker {
     this.#loop?.stop()
   }
 
-  async #prepare(wanted: NewPlace): Promise<TieBreakerRecord> {
-    if (wanted.url === 'operator') return { type: 'operator' }
+  async #prepare(wanted: NewPlace): Promise<{ storage: Storage; access: S3Access | null }> {
     if (!/^(s3|file):/.test(wanted.url)) {
       throw new ShoalError('usage', 'invalid tie-breaker', {
         next: 'use s3://BUCKET/PREFIX, file:///DIRECTORY, operator or none',
@@ -120,10 +127,9 @@ export class TieBreaker {
     }
     const place = parsePlace(wanted)
     const access = credentialsOf(place, wanted)
-    const sealed = access ? await this.#context.secrets.seal(access) : ''
-    const storage: Storage = { type: 'storage', id: systemRandom.hex(8), place, sealed }
-    await (await this.#connect(storage)).prepare()
-    return storage
+    const storage: Storage = { type: 'storage', id: systemRandom.hex(8), place, sealed: '' }
+    await (await this.#connect(storage, access)).prepare()
+    return { storage, access }
   }
 
   async #open(storage: Storage): Promise<TieBreakRecords> {
@@ -133,9 +139,14 @@ export class TieBreaker {
     return records
   }
 
-  async #connect({ id, place, sealed }: Storage): Promise<TieBreakRecords> {
+  /** `given` has the credentials of a storage that is not recorded yet. */
+  async #connect(
+    { id, place, sealed }: Storage,
+    given?: S3Access | null,
+  ): Promise<TieBreakRecords> {
     if (place.type === 'directory') return new TieBreakRecords(new DirectoryBucket(place.path), id)
-    const access = await this.#context.secrets.open<S3Access>(sealed, 'shoal cluster tie-breaker')
+    const access =
+      given ?? (await this.#context.secrets.open<S3Access>(sealed, 'shoal cluster tie-breaker'))
     const { S3Bucket } = await import('../backups/s3.ts')
     return new TieBreakRecords(new S3Bucket(place, access), id)
   }

@@ -18,6 +18,7 @@ const open = /^sign_in\.(show|begin_browser|finish_browser|begin_device|poll_dev
 /** These reach the host, hand out credentials, lift limits, or can destroy data beyond one named volume. */
 const adminOnly = [
   /^cluster\.(init|join|leave|token|recover.*|set|upgrade)$/,
+  /^(authority\.(begin|finish|cancel)|peer\.exposure)$/,
   /^(token\.(create|list|renew|revoke)|project\.(create|set|delete))$/,
   /^(disk\.(add|check_add|scan|remove)|peer\.remove|policy\.(create|delete)|volume\.(bench|recover))$/,
 ]

@@ -49,6 +49,9 @@ test('a token cannot admit a peer, overwrite a disk or force a removal', async (
     () => admin.call('cluster.continue_alone'),
     () => admin.call('volume.recover', { params: db, body: { accept: 'plan' } }),
     () => admin.call('policy.recover', { params: { name: 'default' }, body: { accept: 'plan' } }),
+    () => admin.call('authority.begin'),
+    () => admin.call('authority.finish'),
+    () => admin.call('authority.cancel'),
     () => admin.call('time.step', { body: { mode: 'accept', by_ms: dayMs } }),
   ]
   for (const call of calls) assert.match((await failure(call(), 'denied')).next!, 'on a peer')

@@ -12,7 +12,7 @@ import { ApiClient } from '../../../src/api/client.ts'
 import { resolveServer } from '../../../src/cli/server-address.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { type Role, roles } from '../../../src/common/roles.ts'
-import { issueCertificates } from '../../../src/remote/issuance.ts'
+import { createCa, issueCertificates } from '../../../src/remote/issuance.ts'
 import { defaultLimits, TlsListener } from '../../../src/remote/listener.ts'
 import { before } from '../../helpers/before.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
@@ -193,13 +193,19 @@ test('an untrusted certificate is an error, and a port in use is a warning', asy
   assert.match(reasons.find(one => one.code === 'remote_api_failed')!.message, 'EADDRINUSE')
 })
 
-test('certificates are renewed before they expire', async () => {
-  const { authority } = peerPaths(p1.dir)
-  const inDays = (days: number) => issueCertificates(state, authority, Date.now() + days * 864e5)
-  assert.equal(await inDays(200), [])
-  const [renewal] = await inDays(300)
+test('certificates last 30 days, and are renewed after 10', async () => {
+  const paths = peerPaths(p1.dir)
+  const inDays = (days: number, of = state) =>
+    issueCertificates(of, paths, Date.now() + days * 864e5)
+  assert.equal(await inDays(9), [])
+  const [renewal] = await inDays(11)
   if (renewal?.type !== 'set_api_certificate') throw new Error('nothing was renewed')
-  assert.ok(new X509Certificate(renewal.certificate).verify(new X509Certificate(p1.ca).publicKey))
+  const renewed = new X509Certificate(renewal.certificate)
+  assert.ok(renewed.verify(new X509Certificate(p1.ca).publicKey))
+  assert.is(Math.round((renewed.validToDate.getTime() - Date.now()) / 864e5), 41)
+  assert.not.equal(await inDays(-335), [], 'one of release 1.0 lasts too long')
+  const api_ca = await createCa(state, Buffer.alloc(32, 1), ' other')
+  assert.not.equal(await inDays(0, { ...state, api_ca }), [], 'one of another authority is due')
 })
 
 test('failed attempts are limited, but a valid token from the same address is not', async () => {

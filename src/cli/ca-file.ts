@@ -1,0 +1,31 @@
+// Updates a client's file of trusted certificates, for `shoal cluster ca --update`.
+import { X509Certificate } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
+import { ShoalError } from '../common/errors.ts'
+import { replaceFile } from '../common/os/replace-file.ts'
+
+const certificatePattern = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----\r?\n?/g
+
+/**
+ * Replaces all certificates of one cluster's authorities in the PEM file at `path` with `current`. Other
+ * content remains, such as the issuer of an NBD host's own certificate.
+ * @throws ShoalError `io`.
+ */
+export async function updateCaFile(path: string, current: string): Promise<void> {
+  const cluster = clusterOf(current)
+  try {
+    const old = await readFile(path, 'utf8')
+    const others = old.replace(certificatePattern, pem => (clusterOf(pem) === cluster ? '' : pem))
+    await replaceFile(path, current + others)
+  } catch (thrown) {
+    throw new ShoalError('io', `cannot update ${path}`, {
+      why: (thrown as Error).message,
+      next: 'name an existing file of certificates in PEM format, in a directory that you can write',
+    })
+  }
+}
+
+/** Returns the ID of the cluster whose authority the first certificate in `pem` is, if any. */
+function clusterOf(pem: string): string | undefined {
+  return /^CN=Shoal CA (\w+) /.exec(new X509Certificate(pem).subject)?.[1]
+}
