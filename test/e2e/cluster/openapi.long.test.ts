@@ -19,7 +19,7 @@ const excluded = [
   // It would create or overwrite files anywhere on this machine.
   'disk.add',
   // These would lock the remaining requests out.
-  ...['token.revoke', 'cluster.recover', 'tie_breaker.set'],
+  ...['token.revoke', 'cluster.recover', 'tie_breaker.set', 'authority.finish'],
   // These run for up to an hour, or forever.
   ...['volume.bench', 'event.watch'],
 ]

@@ -11,6 +11,7 @@ import { before } from '../../helpers/before.ts'
 import { openClient, qemuIo } from '../../helpers/clients/qemu-io.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { TlsCluster } from '../../helpers/cluster/tls-cluster.ts'
+import { until } from '../../helpers/until.ts'
 
 const test = suite('NBD with TLS')
 const cluster = new TlsCluster()
@@ -65,6 +66,15 @@ test('malformed input ends its own connection, and a host loses its session with
   client.close()
   await qemuIo(cluster.uri('b'), 'read -P 1 0 4k')
   await tool('nbdinfo', '--is', 'read-only', cluster.uri('b'))
+})
+
+test('after a rotation of the authority, a host needs the new CA certificate', async () => {
+  cpSync(join(demo.dir, 'b'), join(demo.dir, 'outdated'), { recursive: true })
+  await cluster.api().call('authority.begin')
+  await demo.json('p1', 'cluster', 'ca', '--update', join(demo.dir, 'b/ca-cert.pem'))
+  await cluster.api().call('authority.finish')
+  await until('a refusal', async () => /certificate/i.test(await failure(cluster.uri('outdated'))))
+  await qemuIo(cluster.uri('b'), 'read -P 1 0 4k')
 })
 
 test.run()
