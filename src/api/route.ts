@@ -1,5 +1,6 @@
 // Defines API routes and registers them with Fastify. A route combines the schemas that validate
 // the request and serialize the reply with a handler whose types are derived from them.
+
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import type { Static, TSchema } from 'typebox'
 import { ShoalError } from '../common/errors.ts'
@@ -9,6 +10,7 @@ import { withExpectedId } from '../data/id-precondition.ts'
 import { findSnapshot, findVolume } from '../data/lookups.ts'
 import { audited } from './access/audit.ts'
 import { throwIfTokenEnded } from './access/request-signal.ts'
+import { refuseOnRestrictedClient } from './access/restricted-client.ts'
 import { acceptsIfId, type NamingRequest, requireInScope, subjectsOf } from './access/scope.ts'
 import {
   hideForeignRelatives,
@@ -169,7 +171,10 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
       handler: async request => {
         if (role === 'public') return runPublic(route, services, request)
         throwIfTokenEnded(request)
-        if (!route.worksWithoutCluster) services.requireCluster()
+        if (!route.worksWithoutCluster) {
+          services.requireCluster()
+          await refuseOnRestrictedClient(services, name)
+        }
         const { caller, params, query, body } = request
         requireInScope(caller, subjectsOf(name, request as NamingRequest))
         refuseSelectingLabels(caller, body)

@@ -8,6 +8,7 @@ import type { History } from '../cluster/history.ts'
 import type { ClusterStop } from '../cluster/membership/cluster-stop.ts'
 import type { ClusterTime } from '../cluster/membership/cluster-time.ts'
 import type { ExposureView } from '../cluster/membership/exposure.ts'
+import type { Access } from '../cluster/membership/grants.ts'
 import type { JoinTokens } from '../cluster/membership/join-tokens.ts'
 import type { Membership } from '../cluster/membership/membership.ts'
 import type { Peers } from '../cluster/membership/peers.ts'
@@ -19,9 +20,11 @@ import type { Stats } from '../cluster/stats/stats.ts'
 import type { Movement } from '../cluster/tasks/movement.ts'
 import type { TaskControl } from '../cluster/tasks/task-control.ts'
 import type { TaskView } from '../cluster/tasks/task-view.ts'
+import type { PeerView } from '../cluster/views.ts'
 import type { Clock } from '../common/clock.ts'
 import type { ConfigReport } from '../common/config-report.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
+import type { GrantNames } from '../data/grants.ts'
 import type { Keys } from '../data/keys.ts'
 import type { DataMethods } from '../data/protocol.ts'
 import type { EventRecord } from '../data/state.ts'
@@ -131,6 +134,8 @@ export interface Services extends FloatingOperations {
   events: (query: EventQuery) => Promise<EventRecord[]>
   history: History
   joinTokens: JoinTokens
+  /** Changes the grants of a restricted client, and waits until the resulting fences have taken effect. */
+  setAccess: (peer: string, names: GrantNames, access: Access) => Promise<PeerView>
   /** Names the user at the other end of a unix socket. */
   localUser: (socket: Socket) => Promise<string>
   /** Lists this peer's slowest recent I/O requests. */
@@ -140,6 +145,8 @@ export interface Services extends FloatingOperations {
   versions: () => { control: string; data: string | null; protocol: number }
   /** @throws ShoalError `no_cluster` if this peer is not a member of a cluster. */
   requireCluster: () => void
+  /** Whether this peer is a restricted client. It is false while the cluster state is unavailable. */
+  isRestricted: () => Promise<boolean>
   isReady: () => boolean
   /** Calls `call` after every state change. The returned function unsubscribes. */
   onChange: (call: () => void) => () => void

@@ -13,7 +13,7 @@ import {
   projects,
   volumesOfProject,
 } from '../data/projects.ts'
-import type { ClusterState } from '../data/state.ts'
+import type { ClusterState, PeerRecord } from '../data/state.ts'
 import { findPolicy } from './policies/policies.ts'
 
 /** The limits, with the policies by name. */
@@ -88,7 +88,7 @@ export class Projects {
 
   /**
    * Deletes a project, and keeps its volumes.
-   * @throws ShoalError `not_found`; `busy` while a valid token would be left without its limits.
+   * @throws ShoalError `not_found`; `busy` while a valid token or a grant would be left without its limits.
    */
   async delete(name: string): Promise<void> {
     const nowMs = await this.#cluster.nowMs()
@@ -103,6 +103,7 @@ export class Projects {
           next: `revoke it first: shoal token revoke ${token.name}`,
         })
       }
+      refuseGranted(state, { name, prefix }, nowMs)
       return [projects.write(state, name, undefined), projectSpaces.write(state, name, undefined)]
     })
   }
@@ -140,6 +141,26 @@ function withIds(state: ClusterState, { policies, ...others }: Partial<NamedLimi
   if (policies === undefined) return others
   const ids = policies?.map(name => findPolicy(state, name).id)
   return { ...others, policies: ids ? [...new Set(ids)].sort((a, b) => a - b) : null }
+}
+
+/** A grant names the prefix, and would cover the volumes of a later project that has it. */
+function refuseGranted(
+  state: ClusterState,
+  { name, prefix }: Pick<Project, 'name' | 'prefix'>,
+  nowMs: number,
+) {
+  const isGranted = ({ grants }: Pick<PeerRecord, 'grants'>) =>
+    grants?.some(({ scope }) => scope.type === 'prefix' && scope.prefix === prefix)
+  const peer = state.peers.find(isGranted)
+  const isInvited = state.tokens.some(
+    one => one.used_by === null && one.expires_ms > nowMs && isGranted(one),
+  )
+  if (!peer && !isInvited) return
+  throw new ShoalError('busy', `project ${name} is granted to ${peer?.name ?? 'a join token'}`, {
+    next: peer
+      ? `withdraw the grant first: shoal peer set ${peer.name} --revoke --project ${name}`
+      : 'revoke that token first: shoal cluster token --list',
+  })
 }
 
 function refuseCollision(state: ClusterState, { name, prefix }: Pick<Project, 'name' | 'prefix'>) {

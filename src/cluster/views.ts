@@ -4,6 +4,7 @@
 
 import { type IoLimits, limitsInForce } from '../common/io-limits.ts'
 import { countUsable } from '../common/shards.ts'
+import { type GrantView, grantView } from '../data/grants.ts'
 import { countReplicas, type ReplicaCounts } from '../data/holdings.ts'
 import { downDisks } from '../data/presence.ts'
 import type { LogArrival } from '../data/protocol.ts'
@@ -46,6 +47,8 @@ export interface PeerView {
   /** Number of its replicas that are not in sync. */
   out_of_sync: number
   is_client: boolean
+  /** Present if it is a restricted client. */
+  grants?: GrantView[]
   is_voter: boolean
   is_leader: boolean
   /** The version of its data process, which a restart of the daemon updates; null if unknown. */
@@ -146,6 +149,7 @@ export function peerView(
     only_copies: own.reduce((sum, disk) => sum + held(disk.id).soleReplicas, 0),
     out_of_sync: own.reduce((sum, disk) => sum + held(disk.id).outOfSync, 0),
     is_client: peer.client,
+    ...(peer.grants && { grants: peer.grants.flatMap(one => grantView(state, one) ?? []) }),
     is_voter: state.voters.includes(peer.id),
     is_leader: state.leader === peer.id,
     public_key: peer.public_key,

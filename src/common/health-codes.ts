@@ -86,6 +86,7 @@ export const healthCodes: readonly string[] = [
   'reservation_unmet',
   'restore_failed',
   'restore_incomplete',
+  'restricted_client',
   'schedule_failed',
   'scrub_overdue',
   'scrub_paused',

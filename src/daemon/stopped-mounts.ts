@@ -1,6 +1,8 @@
 // Watches the file systems on this peer's devices, including those that other programs have mounted. One that has stopped after
 // an error is a finding in this peer's status, and an event for the whole cluster.
+
 import type { Finding } from '../cluster/health/status.ts'
+import { toShoalError } from '../common/errors.ts'
 import type { Loop, Loops } from '../common/loop.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
@@ -47,13 +49,18 @@ export class StoppedMounts {
     const ids = new Set(this.#stopped.map(one => one.id))
     this.#recorded = new Set([...this.#recorded].filter(id => ids.has(id)))
     for (const { id, volume } of this.#stopped.filter(one => !this.#recorded.has(one.id))) {
-      await this.#cluster.propose({
-        type: 'record_event',
-        severity: 'error',
-        code: 'file_system_stopped',
-        subject: `volume ${id}`,
-        message: `the file system of ${volume} ${stoppedText}`,
-      })
+      await this.#cluster
+        .propose({
+          type: 'record_event',
+          severity: 'error',
+          code: 'file_system_stopped',
+          subject: `volume ${id}`,
+          message: `the file system of ${volume} ${stoppedText}`,
+        })
+        .catch(thrown => {
+          // A restricted client records no events, and has only the finding.
+          if (toShoalError(thrown).data?.fault !== 'restricted') throw thrown
+        })
       this.#recorded.add(id)
     }
   }

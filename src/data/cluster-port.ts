@@ -268,6 +268,10 @@ const faultHints: Partial<Record<Fault, string>> = {
   nqn_restricted: 'create one host for its iSCSI names, and another one for its NQN',
   recycled: 'it has just been deleted: shoal volume list --deleted',
   not_recycled: 'it has just been restored: shoal volume list',
+  restricted: 'use a member or a trusted client for this: shoal peer list',
+  trusted: 'only a peer that joined with the token of shoal cluster token --restricted has grants',
+  read_only_grant:
+    'attach it with --read-only, or on a member: shoal peer set PEER --grant --volume VOLUME',
   held: 'adopt a newer state or finish the recovery, as shoal status describes',
   converting:
     'the change of policy or key must finish first; see whether it is running: shoal task list',

@@ -1,7 +1,9 @@
 // Implements `shoal key`. The data processes store, distribute and rotate the cluster keys; this service
 // passes a new one to the local data process, and shows the progress. No reply contains a key.
+
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from './cluster-port.ts'
+import { isTrusted } from './grants.ts'
 import type { ClusterState, Encryption, PeerRecord, WrappedKey } from './state.ts'
 
 /** One cluster key. `wraps` counts the keys of volumes and disks that it protects. */
@@ -66,7 +68,7 @@ export async function newKey(
 export function peersWithoutKey({ keys, peers }: ClusterState): PeerRecord[] {
   if (keys.current === null) return []
   return peers.filter(
-    peer => !peer.witness && peer.state !== 'out' && !keys.holders.includes(peer.id),
+    peer => !peer.witness && isTrusted(peer) && peer.state !== 'out' && !keys.holders.includes(peer.id),
   )
 }
 

@@ -113,7 +113,7 @@ export function isAttached(volume: VolumeRecord): boolean {
 /** Returns the peer that runs the head of a volume or is expected to take it, if there is one. */
 export function headPeer(volume: VolumeRecord): number | null {
   const owner = attachmentOn(volume, volume.head.owner?.peer ?? null)
-  return (owner ?? volume.attachments[0])?.peer ?? volume.job
+  return owner?.peer ?? volume.job ?? volume.attachments[0]?.peer ?? null
 }
 
 /** Returns the snapshots of a volume that can be used, oldest first. */

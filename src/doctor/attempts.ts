@@ -11,6 +11,7 @@ import { promisify } from 'node:util'
 import { sleep } from '../common/clock.ts'
 import { dataProgram } from '../common/data-program.ts'
 import { parseHostPort } from '../common/host-port.ts'
+import { isTrusted } from '../data/grants.ts'
 import type { DataConfig } from '../data/protocol.ts'
 import type { ClusterState } from '../data/state.ts'
 import { nearestExisting } from './machine.ts'
@@ -66,9 +67,11 @@ export async function tryMachine(dir: string): Promise<Attempts> {
   return { ioUring, ublk, directory, confinement }
 }
 
-/** Connects to the data and gossip addresses of every peer that is not known to be down. */
+/** Connects to the data and gossip addresses of every trusted peer that is not known to be down. */
 export async function tryLinks(state: ClusterState): Promise<FailedLink[]> {
-  const peers = state.peers.filter(peer => peer.state !== 'down' && peer.state !== 'out')
+  const peers = state.peers
+    .filter(isTrusted)
+    .filter(peer => peer.state !== 'down' && peer.state !== 'out')
   const attempts = peers.flatMap(({ name, addresses }) =>
     [...Map.groupBy(addresses, one => one.role)].map(async ([role, all]) => {
       const reasons = await Promise.all(all.map(one => reasonOf(connect(one.address))))

@@ -1,10 +1,12 @@
 // Runs the checks of `shoal doctor`. It collects facts about the machine, the peer and the cluster,
 // and passes them to the pure check functions. The daemon calls `runDoctor`; the CLI calls
 // `runMachineChecks` if no daemon responds.
+
 import { statSync } from 'node:fs'
 import { toShoalError } from '../common/errors.ts'
 import { layersOf } from '../common/os/device-stack.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
+import { isRestricted } from '../data/grants.ts'
 import { tryLinks, tryMachine } from './attempts.ts'
 import { type Check, finding, ok, sortBySeverity } from './check.ts'
 import { clusterChecks } from './cluster-checks.ts'
@@ -87,6 +89,7 @@ async function runClusterChecks(
     init.cluster.state().then(tryLinks),
     init.cluster.data.request('net.check_mtu', {}),
   ])
+  if (isRestricted(state, self)) return [checkHealth(status)]
   const files = new Map<number, number>()
   const exposedFiles: string[] = []
   for (const disk of disks) {

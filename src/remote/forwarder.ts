@@ -2,6 +2,7 @@
 // other peers forward. Each side proves a key that the cluster state lists for it: the receiver in
 // the TLS handshake, and the sender by signing the caller's identity together with a secret of that
 // TLS session. The signature is useless on any other connection, and no clock is involved.
+
 import { once } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
 import { connect, type TLSSocket } from 'node:tls'
@@ -9,6 +10,7 @@ import { ShoalError } from '../common/errors.ts'
 import { parseHostPort } from '../common/host-port.ts'
 import type { Caller } from '../common/roles.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
+import { isRestricted, isTrusted } from '../data/grants.ts'
 import type { CertificateRequest, ClusterState } from '../data/state.ts'
 import { loadIdentity } from '../gossip/membership/identity.ts'
 import { signerOf, verifierOf } from '../gossip/membership/keys.ts'
@@ -47,12 +49,18 @@ export class Forwarder {
    * Sends a request to the peer called `name` and returns its response, or null if that is the
    * local peer.
    * @throws ShoalError `not_found` for an unknown peer; `unavailable` if the request was not sent;
-   *   `timeout` if it was sent but no response arrived.
+   *   `timeout` if it was sent but no response arrived; `refused` if either peer is a restricted client.
    */
   async send(name: string, forwarded: ForwardedRequest): Promise<IncomingMessage | null> {
     const state = await this.#cluster.state()
     const target = findTarget(state, name)
     if (target === this.#self.id()) return null
+    if (isRestricted(state, target) || isRestricted(state, this.#self.id())) {
+      throw new ShoalError('refused', `the request cannot be passed on to ${name}`, {
+        why: 'a restricted client neither takes requests from other peers nor sends any',
+        next: `run the command on ${name}; shoal volume fence ends its use of a volume by force`,
+      })
+    }
     const identity = await loadIdentity(this.#self.identityPath)
     const endpoint = state.api_endpoints.find(one => one.peer === target)
     if (!identity || !endpoint) throw notServing(name)
@@ -83,7 +91,9 @@ export class Forwarder {
     const [id, claim = '', signature = ''] = credentials.split('.')
     const signed = signedBytes(socket, claim)
     const state = await this.#cluster.state()
-    const sender = state.peers.find(peer => String(peer.id) === id && peer.state !== 'out')
+    const sender = state.peers
+      .filter(isTrusted)
+      .find(peer => String(peer.id) === id && peer.state !== 'out')
     const verify = sender && verifierOf(Buffer.from(sender.public_key, 'hex'))
     if (!sender || state.removed || !verify?.(signed, Buffer.from(signature, 'base64url'))) {
       throw new ShoalError('unauthorized', 'the request was not forwarded by a cluster member', {

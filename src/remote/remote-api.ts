@@ -14,6 +14,7 @@ import { replaceFile } from '../common/os/replace-file.ts'
 import type { PeerPaths } from '../common/paths.ts'
 import { trustedCas } from '../data/authority.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
+import { isRestricted } from '../data/grants.ts'
 import type { CertificateRequest, ClusterState } from '../data/state.ts'
 import { exportHosts } from '../data/tls-exports.ts'
 import { loadIdentity } from '../gossip/membership/identity.ts'
@@ -110,7 +111,7 @@ export class RemoteApi {
     const { cluster, paths, listen } = this.#init
     const self = this.#init.selfId()
     const state = self === null ? null : await cluster.state()
-    if (self === null || state === null || state.removed) {
+    if (self === null || state === null || state.removed || isRestricted(state, self)) {
       if (this.#isServing()) this.#running?.listener.close()
       this.#fault = null
       return true

@@ -45,9 +45,8 @@ export async function fence(cluster: ClusterPort, name: string, request: FenceRe
   const first = await cluster.state()
   const { id } = findVolume(first, name)
   const peer = findPeer(first, request.peer)
-  const current = async () => (await cluster.state()).volumes.find(one => one.id === id)
   const wasAttached = await endAttachment(cluster, id, peer.id)
-  const volume = await current()
+  const volume = (await cluster.state()).volumes.find(one => one.id === id)
   const begun = volume ? [...volume.fencing, ...(volume.shared ? volume.fenced : [])] : []
   if (!wasAttached && !request.if_attached && !begun.some(one => one.peer === peer.id)) {
     const others = volume && attachedPeers(first, volume)
@@ -56,10 +55,30 @@ export async function fence(cluster: ClusterPort, name: string, request: FenceRe
       next: `check the name of the peer: shoal volume show ${name}`,
     })
   }
-  const isComplete = async () => !(await current())?.fencing.some(one => one.peer === peer.id)
-  if (await poll(request.timeout_ms, pollMs, async () => (await isComplete()) || undefined)) return
-  const limit = formatDuration(request.timeout_ms)
-  throw new ShoalError('timeout', `writes of ${peer.name} to ${name} may still take effect`, {
+  await awaitFences(cluster, peer, request.timeout_ms, id)
+}
+
+/**
+ * Resolves once a head has confirmed each fence of `peer`, on the volume `only` or on all volumes.
+ * @throws ShoalError `timeout` if its writes may still land.
+ */
+export async function awaitFences(
+  cluster: ClusterPort,
+  peer: { id: number; name: string },
+  timeoutMs: number,
+  only?: number,
+): Promise<void> {
+  let names = ''
+  const isComplete = async () => {
+    const fencing = (await cluster.state()).volumes.filter(
+      one => (only ?? one.id) === one.id && one.fencing.some(begun => begun.peer === peer.id),
+    )
+    names = fencing.map(one => one.name).join(', ')
+    return fencing.length === 0 || undefined
+  }
+  if (await poll(timeoutMs, pollMs, isComplete)) return
+  const limit = formatDuration(timeoutMs)
+  throw new ShoalError('timeout', `writes of ${peer.name} to ${names} may still take effect`, {
     why: `its attachment has ended, but no head confirmed within ${limit} that its writes have too`,
     next: 'check that the volume can serve I/O, then repeat the command: shoal status',
   })

@@ -9,6 +9,7 @@ import { type PolicyState, type PresenceOf, worstState } from '../cluster/views.
 import { defaults } from '../common/defaults.ts'
 import { type IoLimits, limitsInForce } from '../common/io-limits.ts'
 import type { Labels } from '../common/labels.ts'
+import { isClientView } from '../data/grants.ts'
 import { iscsiUri, targetOf } from '../data/iscsi.ts'
 import { fullName, parentOf, policiesReadBy, volumeWithId } from '../data/lookups.ts'
 import type { DataMethods } from '../data/protocol.ts'
@@ -62,7 +63,8 @@ export interface VolumeView {
    * A `deleted` volume is in the recycle bin. A `retained` one was purged, and keeps only the
    * snapshots that clones depend on.
    */
-  state: PolicyState | 'deleted' | 'deleting' | 'retained'
+  /** It is `unknown` on a restricted client. */
+  state: PolicyState | 'unknown' | 'deleted' | 'deleting' | 'retained'
   /** The limits in force, including those that come from the policy. */
   limits: IoLimits
   own_limits: IoLimits
@@ -177,6 +179,7 @@ export function volumeStates(
   presenceOf: PresenceOf,
   policies: PolicyRecord[] = state.policies,
 ): StateOf {
+  if (isClientView(state)) return () => 'unknown'
   const states = new Map(
     policies.map(one => [one.id, effectivePolicyState(state, one, presenceOf)]),
   )

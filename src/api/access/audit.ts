@@ -25,7 +25,7 @@ const recorded = new WeakSet<FastifyRequest>()
  * it runs, at the cost of one more commit.
  */
 export async function audited<T>(
-  { history }: Services,
+  { history, isRestricted }: Services,
   request: FastifyRequest,
   isLoggedAhead: boolean,
   change: () => Promise<T>,
@@ -35,6 +35,8 @@ export async function audited<T>(
   const entry = history.identify(describe(request))
   const what = `${entry.actor} ran ${entry.operation} ${entry.input}`.trimEnd()
   request.log.info({ origin: entry.origin || undefined }, what)
+  // The cluster takes no reports from a restricted client.
+  if (await isRestricted()) return change()
   // A repair must remain possible on a cluster that fails to record it.
   if (isLoggedAhead)
     await history.begin(entry).catch(err => request.log.warn({ err }, 'failed to record a request'))

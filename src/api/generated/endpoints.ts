@@ -19,6 +19,7 @@ export const endpoints = {
   'cluster.tree': 'GET /v1/cluster/tree',
   'peer.list': 'GET /v1/peers',
   'peer.show': 'GET /v1/peers/:name',
+  'peer.set_access': 'POST /v1/peers/:name/access',
   'peer.maintenance': 'POST /v1/peers/:name/maintenance',
   'peer.ok_to_stop': 'GET /v1/peers/:name/ok-to-stop',
   'peer.remove': 'DELETE /v1/peers/:name',

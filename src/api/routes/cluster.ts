@@ -1,8 +1,12 @@
 // The API routes for cluster membership, cluster settings, disaster recovery and peers. The
 // handlers delegate to the services in src/cluster.
+
 import { Type } from 'typebox'
+import type { PeerView } from '../../cluster/views.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
+import type { Caller } from '../../common/roles.ts'
+import { toGrants } from '../../data/grants.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { KeyText } from './keys.ts'
@@ -119,6 +123,16 @@ const PeerSchema = Type.Object({
   only_copies: Type.Integer({ description: 'PGs whose only in-sync replica is here' }),
   out_of_sync: Type.Integer({ description: 'PGs whose replica here is not in sync' }),
   is_client: Type.Boolean(),
+  grants: Type.Optional(
+    Type.Array(
+      Type.Object({
+        kind: Type.Enum(['project', 'volume']),
+        name: Type.String(),
+        read_only: Type.Boolean(),
+      }),
+      { description: 'present if the peer is a restricted client' },
+    ),
+  ),
   is_voter: Type.Boolean(),
   is_leader: Type.Boolean(),
   version: Type.Optional(
@@ -159,7 +173,14 @@ const RetentionMs = OrNull(Type.Integer({ minimum: 0, maximum: 31_536_000_000 })
 /** Up to a century. 0 forbids new locks. */
 const LongestLockMs = OrNull(Type.Integer({ minimum: 0, maximum: 3_155_760_000_000 }))
 
+const GrantedNames = Default(Type.Array(Name, { maxItems: 256 }), [])
+
 const ByName = Type.Object({ name: Name })
+
+/** Grants name projects and volumes, which a limited token must not learn. */
+function shownTo({ prefix }: Caller, peer: PeerView): PeerView {
+  return prefix !== null && peer.grants ? { ...peer, grants: [] } : peer
+}
 
 /** The `cluster.*` and `peer.*` routes. */
 export const clusterRoutes = {
@@ -220,6 +241,20 @@ export const clusterRoutes = {
         replace: Type.Optional(
           Type.String({ description: 'a peer that is down, whose name the new peer will have' }),
         ),
+        restricted: Type.Optional(
+          Type.Object(
+            {
+              projects: GrantedNames,
+              volumes: GrantedNames,
+              read_only: Flag('the client may only read'),
+            },
+            {
+              additionalProperties: false,
+              description:
+                'admit a restricted client, which can use only these projects and volumes',
+            },
+          ),
+        ),
       }),
       reply: Type.Object({
         id: Type.String({ description: 'names the token in the list, and is no secret' }),
@@ -231,8 +266,14 @@ export const clusterRoutes = {
     },
     async ({ services, caller, body }) => {
       requireLocalCaller({ caller, services }, 'creating a join token')
+      const { restricted } = body
+      const grants =
+        restricted && toGrants(await services.cluster.state(), restricted, restricted.read_only)
       const replaced = body.replace && (await services.peers.freeName(body.replace))
-      return { ...(await services.membership.token(body.ttl_ms)), ...(replaced && { replaced }) }
+      return {
+        ...(await services.membership.token(body.ttl_ms, grants)),
+        ...(replaced && { replaced }),
+      }
     },
   ),
   'cluster.check_stop': define(
@@ -380,12 +421,26 @@ export const clusterRoutes = {
       }),
       reply: Type.Array(PeerSchema),
     },
-    ({ services, query }) =>
-      query.changes ? services.peers.listWithChanges() : services.peers.list(),
+    async ({ services: { peers }, query, caller }) =>
+      (await (query.changes ? peers.listWithChanges() : peers.list())).map(one => shownTo(caller, one)),
   ),
   'peer.show': define(
     { endpoint: 'GET /v1/peers/:name', summary: 'Show a peer', params: ByName, reply: PeerSchema },
-    ({ services, params }) => services.peers.show(params.name),
+    async ({ services, caller, params }) => shownTo(caller, await services.peers.show(params.name)),
+  ),
+  'peer.set_access': define(
+    {
+      endpoint: 'POST /v1/peers/:name/access',
+      summary: 'Grant projects and volumes to a restricted client, or withdraw them and fence it',
+      params: ByName,
+      body: Type.Object({
+        projects: GrantedNames,
+        volumes: GrantedNames,
+        access: Type.Enum(['read_write', 'read_only', 'none']),
+      }),
+      reply: PeerSchema,
+    },
+    ({ services, params, body }) => services.setAccess(params.name, body, body.access),
   ),
   'peer.maintenance': define(
     {

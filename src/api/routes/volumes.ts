@@ -88,10 +88,13 @@ export const VolumeSchema = Type.Object({
       { description: 'the change of policy that is in progress' },
     ),
   ),
-  state: Type.Enum(['ok', 'degraded', 'blocked', 'empty', 'deleted', 'deleting', 'retained'], {
-    description:
-      'a deleted volume is in the recycle bin; a retained one was purged, but clones depend on its snapshots',
-  }),
+  state: Type.Enum(
+    ['ok', 'degraded', 'blocked', 'empty', 'unknown', 'deleted', 'deleting', 'retained'],
+    {
+      description:
+        'a deleted volume is in the recycle bin; a retained one was purged, but clones depend on its snapshots; a restricted client knows no state',
+    },
+  ),
   limits: LimitsSchema,
   own_limits: { ...LimitsSchema, description: '`limits` without those of the policy' },
   snapshot_space_max: SnapshotLimit,
@@ -253,7 +256,11 @@ export const volumeRoutes = {
       params: ByName,
       reply: Type.Object({ blank: Type.Boolean() }),
     },
-    async ({ services, params }) => ({ blank: await services.volumes.isBlank(params.name) }),
+    async ({ services, params: { name }, signal }) => ({
+      blank: await ((await services.isRestricted())
+        ? services.transfers.isBlank(name, signal)
+        : services.volumes.isBlank(name)),
+    }),
   ),
   'volume.create': define(
     {

@@ -295,8 +295,15 @@ function changeDelay({ newest_change }: Peer): string {
 
 function peerRole(peer: Peer): string {
   if (peer.is_leader) return 'leader'
+  if (peer.grants) return 'restricted'
   if (peer.is_client) return 'client'
   return peer.is_voter ? 'voter' : '-'
+}
+
+/** Formats the grants of a restricted client as one line. */
+export function formatGrants(grants: NonNullable<Peer['grants']>): string {
+  const texts = grants.map(one => `${one.kind} ${one.name}${one.read_only ? ' (read-only)' : ''}`)
+  return texts.join(', ') || 'none'
 }
 
 /** Formats the output of `peer show`. */
@@ -307,6 +314,7 @@ export function formatPeer(peer: Peer): string {
     ['state', peer.state],
     ['maintenance', peer.maintenance_until && `until ${peer.maintenance_until}`],
     ['role', peerRole(peer)],
+    ['grants', peer.grants ? formatGrants(peer.grants) : null],
     ['version', peer.version ?? null],
     ['disks', String(peer.disks)],
     ['pgs', String(peer.groups)],

@@ -35,7 +35,9 @@ export function formatStatus(status: Reply<'status.show'>, io: Io | null = null)
   const reasons = status.reasons.map(
     reason => `${reason.code}: ${reason.message}\n  next: ${reason.next}`,
   )
-  return [renderFields(fields), ...reasons].join('\n')
+  // A restricted client has no figures but those of its peers.
+  const isRestricted = status.reasons.some(reason => reason.code === 'restricted_client')
+  return [renderFields(isRestricted ? fields.slice(0, 2) : fields), ...reasons].join('\n')
 }
 
 const policiesShownMax = 5

@@ -297,7 +297,8 @@ export function clusterStatus(reported: StatusInput): StatusView {
   }
 }
 
-function toReason({ health, code, message, next, planned }: Finding) {
+/** Returns a finding as the API shows it. */
+export function toReason({ health, code, message, next, planned }: Finding) {
   return { code, severity: health, message, next, ...(planned && { planned }) }
 }
 
@@ -350,7 +351,8 @@ function volumeCounts(
   return { total: states.length, degraded: count('degraded'), blocked: count('blocked', 'empty') }
 }
 
-function worst(healths: Health[]): Health {
+/** Returns the highest severity. */
+export function worst(healths: Health[]): Health {
   if (healths.includes('error')) return 'error'
   return healths.includes('warn') ? 'warn' : 'ok'
 }

@@ -18,8 +18,8 @@ export function voterFindings(
   liveness: Liveness,
   addresses: readonly Address[] = [],
 ): Finding[] {
-  if (state.duplicate) return [cloneFinding(state, self, addresses)]
-  if (isRemoved(state, self)) return [removedFinding(state)]
+  const membership = membershipFinding(state, self, addresses)
+  if (membership) return [membership]
   // This side stopped deliberately. The only open question is which side to recover.
   if (state.rival?.gives_way) return doubleRecoveryFindings(state)
   const moved = movedFindings(state, self, addresses)
@@ -33,6 +33,16 @@ export function voterFindings(
     ...lostLogFindings(state),
     ...singleVoterFindings(state),
   ]
+}
+
+/** Returns the finding of a peer that the cluster refuses, as a clone or because it was removed. */
+export function membershipFinding(
+  state: ClusterState,
+  self: number | null,
+  addresses: readonly Address[],
+): Finding | undefined {
+  if (state.duplicate) return cloneFinding(state, self, addresses)
+  return isRemoved(state, self) ? removedFinding(state) : undefined
 }
 
 /** The advice must not be to remove the peer, because that would remove the original. */

@@ -1,13 +1,14 @@
 // Implements the `shoal cluster` operations: creating, joining, leaving, inspecting, recovering and
 // upgrading a cluster. The data process does the work; this service adds the local peer's identity
 // and keeps the daemon's view of its membership current. The API routes call it.
+
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { type NetworkChoice, networksOf } from '../../data/networks.ts'
 import type { RecoveredCluster, RestoredCluster } from '../../data/protocol.ts'
 import type { Address } from '../../data/state.ts'
-import { peerName, type SettingsRecord } from '../../data/state.ts'
+import { type GrantRecord, peerName, type SettingsRecord } from '../../data/state.ts'
 import type { PresenceOf } from '../views.ts'
 import { joinTokenId } from './join-tokens.ts'
 import { type LeavingView, leavingView } from './leave.ts'
@@ -104,12 +105,17 @@ export class Membership {
     return this.#joined(joined)
   }
 
-  /** Issues a single-use join token that is valid for `ttlMs`. */
+  /** Issues a single-use join token that is valid for `ttlMs`. With `grants`, it admits a restricted client. */
   async token(
     ttlMs: number,
+    grants?: GrantRecord[],
   ): Promise<{ id: string; token: string; expires_at: string; warning?: string | undefined }> {
     const { addresses, addressWarning: warning } = this.#self
-    const issued = await this.#cluster.data.request('cluster.token', { ttl_ms: ttlMs, addresses })
+    const issued = await this.#cluster.data.request('cluster.token', {
+      ttl_ms: ttlMs,
+      addresses,
+      ...(grants && { grants }),
+    })
     return {
       id: joinTokenId(issued.hash),
       token: issued.token,

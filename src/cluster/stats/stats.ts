@@ -1,7 +1,9 @@
 // Measures the I/O of the whole cluster on request. Every peer reads its counters at the start and at
 // the end of the same interval, and keeps nothing between two requests.
+
 import type { Clock } from '../../common/clock.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import { isTrusted } from '../../data/grants.ts'
 import { findVolume } from '../../data/lookups.ts'
 import type { IoCounters } from '../../data/protocol.ts'
 import { type ClusterState, type PeerRecord, peerName } from '../../data/state.ts'
@@ -45,7 +47,7 @@ export class Stats {
    */
   async measure(windowMs: number): Promise<StatsView> {
     const state = await this.#cluster.state()
-    const peers = state.peers.filter(peer => peer.state !== 'out')
+    const peers = state.peers.filter(peer => peer.state !== 'out' && isTrusted(peer))
     const view = statsView(await this.#collect(peers, windowMs), diskOwners(state))
     this.#latest = { view, atMs: this.#init.clock.monotonicMs() }
     return view
@@ -59,7 +61,7 @@ export class Stats {
     const state = await this.#cluster.state()
     const { attachments, head } = findVolume(state, name)
     const users = new Set([head.owner?.peer, ...attachments.map(one => one.peer)])
-    const peers = state.peers.filter(peer => users.has(peer.id))
+    const peers = state.peers.filter(peer => users.has(peer.id) && isTrusted(peer))
     const down = peers.filter(peer => peer.state === 'down')
     const reports = await this.#collect(
       peers.filter(peer => !down.includes(peer)),

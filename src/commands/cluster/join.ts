@@ -9,6 +9,7 @@ import {
   membershipFlags,
   otherClusterError,
 } from '../../cli/first-membership.ts'
+import { formatGrants } from '../../cli/format/resources.ts'
 import { readSecret } from '../../cli/secret.ts'
 import { ShoalError } from '../../common/errors.ts'
 
@@ -20,7 +21,8 @@ export default class ClusterJoin extends ShoalCommand {
     'Voters are selected automatically. A cluster has one voter with 1 or 2 peers, three ' +
     'with 3 or 4, and five with 5 or more. A witness votes but stores no data; adding one ' +
     'lets a cluster of two peers survive the loss of either. A client only attaches and exports ' +
-    'volumes: it stores no data and never votes, but is trusted like any other peer.'
+    'volumes: it stores no data and never votes, but is trusted like any other peer, unless ' +
+    'its token was created with --restricted.'
   static override examples = [
     '<%= config.bin %> cluster join --disk /dev/nvme1n1 --disk /dev/nvme2n1',
     'ssh p1 shoal cluster token | <%= config.bin %> cluster join --witness',
@@ -65,9 +67,14 @@ export default class ClusterJoin extends ShoalCommand {
     const changed = !member || disks.length > 0
     this.print(flags.json, { ...joined, disks, changed }, () => '')
     if (member) return
-    this.note((await api.call('cluster.show')).safety)
+    const { grants } = await api.call('peer.show', { params: { name: joined.peer } })
+    this.note(
+      grants
+        ? `it is a restricted client; grants: ${formatGrants(grants)}`
+        : (await api.call('cluster.show')).safety,
+    )
     if (disks.length > 0) this.note(`next: ${await stepAfterDisk(api)}`)
-    else if (client) this.note('next: attach a volume: shoal attach VOLUME')
+    else if (client || grants) this.note('next: attach a volume: shoal attach VOLUME')
     else if (!witness) this.note('next: add a disk: shoal disk add DEV')
   }
 }

@@ -27,7 +27,9 @@ export default class ClusterStop extends ShoalCommand {
     const api = this.client({ ...flags, peer: undefined })
     const own = await api.call('cluster.check_stop')
     const peers = await api.call('peer.list')
-    const remote = peers.filter(one => one.name !== own.peer)
+    const remote = peers.filter(one => one.name !== own.peer && !one.grants)
+    for (const { name } of peers.filter(one => one.grants && one.state !== 'down'))
+      this.note(`warning: stop the restricted client ${name} first, or its I/O will wait`)
     // A peer that is recorded as down may be running all the same, above all while there is no leader.
     const absent = remote.filter(one => one.state === 'down' || one.state === 'out')
     const others = await askAll(

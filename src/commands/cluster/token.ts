@@ -1,6 +1,7 @@
 import { Flags } from '@oclif/core'
 import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { grantFlags, parseGrantFlags } from '../../cli/parse/grant-flags.ts'
 import { ifExistsFlag } from '../../cli/repeatable.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
@@ -21,10 +22,13 @@ export default class ClusterToken extends ShoalCommand {
   static override summary = 'Create, list or revoke tokens that let one peer join'
   static override description =
     'Prints a token for `shoal cluster join` on the new peer. The token can be used once, ' +
-    'until it expires or is revoked. It also lets the new peer authenticate the cluster.'
+    'until it expires or is revoked. It also lets the new peer authenticate the cluster.\n\n' +
+    'With --restricted, the new peer is a client that can use only the projects and volumes ' +
+    'that it is granted, and receives no keys. Any other peer is trusted with the whole cluster.'
   static override examples = [
     '<%= config.bin %> cluster token --ttl 10m',
     '<%= config.bin %> cluster token --replace p3',
+    '<%= config.bin %> cluster token --restricted --project web',
     '<%= config.bin %> cluster token --list',
     '<%= config.bin %> cluster token --revoke 3fa85f645717',
   ]
@@ -40,6 +44,11 @@ export default class ClusterToken extends ShoalCommand {
       helpValue: 'PEER',
       exclusive: ['list', 'revoke'],
     }),
+    restricted: Flags.boolean({
+      description: 'admit a restricted client',
+      exclusive: ['list', 'revoke'],
+    }),
+    ...grantFlags,
     list: Flags.boolean({ description: 'list the join tokens instead', exclusive: ['revoke'] }),
     revoke: Flags.string({ description: 'revoke this join token instead', helpValue: 'ID' }),
   }
@@ -65,7 +74,12 @@ export default class ClusterToken extends ShoalCommand {
         next: 'choose a duration from 1s to 24h',
       })
     }
-    const body = { ttl_ms, ...(flags.replace !== undefined && { replace: flags.replace }) }
+    const names = parseGrantFlags(flags, { text: '--restricted', isGiven: flags.restricted })
+    const body = {
+      ttl_ms,
+      ...(names && { restricted: { ...names, read_only: flags['read-only'] === true } }),
+      ...(flags.replace !== undefined && { replace: flags.replace }),
+    }
     const created = await this.client(flags).call('cluster.token', { body })
     this.print(flags.json, { ...created, changed: true }, () => created.token)
     if (created.warning) this.note(`warning: ${created.warning}`)

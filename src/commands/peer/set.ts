@@ -1,24 +1,32 @@
 import { Args, Flags } from '@oclif/core'
+import type { CallInput } from '../../api/client.ts'
 import { ChangeCommand, type ChangeValues, changeFlags } from '../../cli/change-command.ts'
+import { formatGrants } from '../../cli/format/resources.ts'
 import { peerSettings } from '../../cli/observed.ts'
+import { grantFlags, parseGrantFlags } from '../../cli/parse/grant-flags.ts'
 import { parseNames, parsePairs } from '../../cli/parse/lists.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 export default class PeerSet extends ChangeCommand {
-  static override summary = 'Set the rack and zone of peers, or the iSCSI portal of one'
+  static override summary =
+    'Set the rack and zone of peers, or the iSCSI portal or the grants of one'
   static override description =
     'Data moves as needed for policies that separate replicas by rack or zone. A peer ' +
     'without a rack or zone forms its own failure domain at that level. To move a rack to ' +
     'another zone, name all of its peers in one command. The settings peer.rack and ' +
     'peer.zone apply only when a peer joins.\n\n' +
     'A peer with a portal accepts iSCSI initiators at that address, and can be a gateway of ' +
-    'exports. A portal by itself exposes no volume.'
+    'exports. A portal by itself exposes no volume.\n\n' +
+    'A restricted client can use only what it is granted. A volume that it has attached is fenced ' +
+    'when its grant is withdrawn or made read-only.'
   static override examples = [
     '<%= config.bin %> peer set p3 --domain rack=r2 --dry-run',
     '<%= config.bin %> peer set p3 --domain rack=r2,zone=west',
     '<%= config.bin %> peer set p3 --domain rack=,zone=',
     '<%= config.bin %> peer set p1,p2,p3 --domain zone=west',
     '<%= config.bin %> peer set p1 --iscsi-portal 10.0.0.1:3260',
+    '<%= config.bin %> peer set c1 --grant --project web',
+    '<%= config.bin %> peer set c1 --revoke --volume db',
   ]
   static override args = {
     peers: Args.string({ required: true, description: 'comma-separated peer names' }),
@@ -33,14 +41,36 @@ export default class PeerSet extends ChangeCommand {
       helpValue: 'ADDRESS',
       exclusive: ['domain'],
     }),
+    grant: Flags.boolean({
+      description: 'grant each --project and --volume to a restricted client',
+      exclusive: ['domain', 'iscsi-portal'],
+    }),
+    revoke: Flags.boolean({
+      description: 'withdraw each --project and --volume',
+      exclusive: ['domain', 'iscsi-portal', 'grant', 'read-only'],
+    }),
+    ...grantFlags,
   }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PeerSet)
+    const names = parseGrantFlags(flags, {
+      text: '--grant or --revoke',
+      isGiven: flags.grant || flags.revoke,
+    })
+    const granted = flags['read-only'] ? 'read_only' : 'read_write'
+    if (names)
+      return this.#setAccess(
+        parseNames(args.peers),
+        { ...names, access: flags.revoke ? 'none' : granted },
+        flags,
+      )
     if (flags['iscsi-portal'] !== undefined)
       return this.#setPortal(parseNames(args.peers), flags['iscsi-portal'], flags)
     if (flags.domain === undefined)
-      throw new ShoalError('usage', 'nothing to change', { next: 'add --domain or --iscsi-portal' })
+      throw new ShoalError('usage', 'nothing to change', {
+        next: 'add --domain, --iscsi-portal, --grant or --revoke',
+      })
     const domains = parsePairs(flags.domain, ['rack', 'zone'])
     const change = {
       type: 'peer_domains' as const,
@@ -50,6 +80,24 @@ export default class PeerSet extends ChangeCommand {
     }
     await this.observe(() => peerSettings(this.client(flags), change.peers))
     await this.change(change, flags, `updated ${args.peers}`)
+  }
+
+  async #setAccess(
+    [name, ...others]: string[],
+    body: NonNullable<CallInput<'peer.set_access'>['body']>,
+    flags: ChangeValues,
+  ) {
+    if (name === undefined || others.length > 0 || flags['dry-run'])
+      throw new ShoalError(
+        'usage',
+        '--grant and --revoke take exactly one peer, and have no dry run',
+      )
+    if (body.projects.length + body.volumes.length === 0)
+      throw new ShoalError('usage', 'nothing to change', { next: 'add --project or --volume' })
+    const [api, params] = [this.client(flags), { name }]
+    await this.observe(async () => (await api.call('peer.show', { params })).grants)
+    const peer = await api.call('peer.set_access', { params, body })
+    this.print(flags.json, peer, () => `grants of ${name}: ${formatGrants(peer.grants ?? [])}`)
   }
 
   async #setPortal([name, ...others]: string[], address: string, flags: ChangeValues) {

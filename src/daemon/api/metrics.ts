@@ -20,6 +20,7 @@ const volumeValues = {
   deleted: 0,
   deleting: 0,
   retained: 0,
+  unknown: Number.NaN,
   degraded: 1,
   blocked: 2,
   empty: 2,

@@ -8,6 +8,7 @@ import type { EventQuery, Services } from '../../api/services.ts'
 import { Capacity } from '../../cluster/capacity/capacity.ts'
 import { type DiskSpaces, reportedSpace } from '../../cluster/capacity/disk-space.ts'
 import { withNamedSubjects } from '../../cluster/event-subjects.ts'
+import { clientStatus } from '../../cluster/health/client-status.ts'
 import { type Fullness, fullnessOf } from '../../cluster/health/disk-findings.ts'
 import type { DiskQueues } from '../../cluster/health/overload.ts'
 import { type FlapBackoff, flapBackoffs } from '../../cluster/health/resync-backoff.ts'
@@ -17,6 +18,7 @@ import { History } from '../../cluster/history.ts'
 import { ClusterStop } from '../../cluster/membership/cluster-stop.ts'
 import { ClusterTime } from '../../cluster/membership/cluster-time.ts'
 import { exposureOf } from '../../cluster/membership/exposure.ts'
+import { setGrants } from '../../cluster/membership/grants.ts'
 import { JoinTokens } from '../../cluster/membership/join-tokens.ts'
 import { Membership, noCluster, type Self } from '../../cluster/membership/membership.ts'
 import { Peers } from '../../cluster/membership/peers.ts'
@@ -43,6 +45,7 @@ import { systemRandom } from '../../common/random.ts'
 import { programVersion } from '../../common/version.ts'
 import { DataClient } from '../../data/client.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import { isRestricted } from '../../data/grants.ts'
 import { Keys } from '../../data/keys.ts'
 import type { Observations } from '../../data/presence.ts'
 import { type LocalDisk, protocolMax } from '../../data/protocol.ts'
@@ -84,6 +87,7 @@ import { NbdExports } from '../../volume/nbd-exports.ts'
 import { RecycleBin } from '../../volume/recycle-bin.ts'
 import { Scrubs } from '../../volume/scrubs.ts'
 import { VolumeSearch } from '../../volume/search.ts'
+import { awaitFences } from '../../volume/sharing.ts'
 import { shrinkVolume } from '../../volume/shrink.ts'
 import { Schedules } from '../../volume/snapshots/schedules.ts'
 import { Snapshots } from '../../volume/snapshots/snapshots.ts'
@@ -102,6 +106,8 @@ import { controlMetrics } from './metrics.ts'
 import { dialPartner } from './partner-client.ts'
 import { findGroup, setAccess } from './socket-access.ts'
 import { topologyMap } from './topology-map.ts'
+
+const fenceTimeoutMs = 30_000
 
 /** Dependencies that the services share. */
 export interface ServicesInit {
@@ -190,6 +196,14 @@ export function buildServices(init: ServicesInit): Services {
     isReady: () => peer.isConnected,
     onChange: call => peer.onChange(call),
   }
+}
+
+async function isRestrictedClient({ cluster, peer }: ServicesInit): Promise<boolean> {
+  if (!peer.isConnected || peer.peerId === null) return false
+  return cluster.state().then(
+    state => isRestricted(state, peer.peerId),
+    () => false,
+  )
 }
 
 async function readEvents(cluster: ClusterPort, { after, limit }: EventQuery) {
@@ -425,6 +439,7 @@ async function readStatus(
     movement.tasks(),
     readNetwork(cluster, peer),
   ])
+  if (isRestricted(state, peer.peerId)) return clientStatus(state, peer.peerId, own)
   return clusterStatus({
     state,
     time,
@@ -575,6 +590,13 @@ function runningScrubs(peer: PeerState, local: readonly LocalDisk[]): RunningScr
 function memberServices(init: ServicesInit) {
   const { cluster, paths, self, peer, stopDaemon } = init
   const secrets = new Secrets(cluster, paths)
+  const peers = peerService(init)
+  const changeGrants: Services['setAccess'] = async (name, names, access) => {
+    await setGrants(cluster, name, names, access)
+    const changed = await peers.show(name)
+    await awaitFences(cluster, changed, fenceTimeoutMs)
+    return changed
+  }
   return {
     authority: new AuthorityRotation(cluster, paths, (state, seed) =>
       secrets.resealAll(state, seed),
@@ -584,7 +606,9 @@ function memberServices(init: ServicesInit) {
     membership: new Membership(cluster, self, id => peer.presenceOf(id), peer),
     stop: new ClusterStop(cluster, { selfId: () => peer.peerId, stopDaemon }),
     time: new ClusterTime(cluster),
-    peers: peerService(init),
+    peers,
+    setAccess: changeGrants,
+    isRestricted: () => isRestrictedClient(init),
   }
 }
 

@@ -1,6 +1,7 @@
 // Supplies gossip with the current member list and publishes this peer's digest: its load, disk
 // usage and scrub progress. A digest goes out when it changes significantly, and otherwise every
 // few seconds. `Control` wakes the feed on every change.
+
 import { loadavg } from 'node:os'
 import { fullnessOf } from '../../cluster/health/disk-findings.ts'
 import { runningScrubOf } from '../../cluster/tasks/scrub-tasks.ts'
@@ -11,6 +12,7 @@ import type { Loop, Loops } from '../../common/loop.ts'
 import { faultyPaths } from '../../common/path-faults.ts'
 import { programVersion } from '../../common/version.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import { isTrusted } from '../../data/grants.ts'
 import type { LocalDisk, PathReport, PathState } from '../../data/protocol.ts'
 import { takenBytes } from '../../data/reservations.ts'
 import type { ClusterState } from '../../data/state.ts'
@@ -153,13 +155,13 @@ export class GossipFeed {
 }
 
 /**
- * Returns the membership as gossip needs it, or null if peer `self` is no longer a member. Each
+ * Returns the membership as gossip needs it, or null if peer `self` is not one of its members. Each
  * member's addresses are in the order in which the data process prefers their `paths`.
  */
 export function gossipViewOf(state: ClusterState, self: number, paths: readonly PathReport[] = []) {
   const pathsTo = Map.groupBy(paths, path => path.to)
   const members = state.peers
-    .filter(peer => peer.state !== 'out')
+    .filter(peer => peer.state !== 'out' && isTrusted(peer))
     .map(peer => ({
       peer: peer.id,
       publicKey: peer.public_key,

@@ -53,6 +53,8 @@ export class LocalMaintenance {
     const addresses = this.#addresses(own?.addresses ?? [])
     // The networks come first, because this peer may need them to reach the leader.
     await this.#cluster.data.request('net.set_networks', networksFor(state, addresses, ownHosts))
+    // No peer dials a restricted client, and it has no disks.
+    if (own?.grants) return
     await this.#updateAddresses(own, addresses)
     // The list comes first: without it, the data process has no disks that it could release.
     await this.#diskList.run(this.#peer.peerId)

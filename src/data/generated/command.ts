@@ -222,6 +222,12 @@ export type CloneOptions = {
 /** A change of the cluster state. In JSON, `type` holds the command's name in snake_case. */
 export type Command =
   | {
+      type: 'change_grants'
+      peer: number
+      add: import('./state.ts').GrantRecord[]
+      remove: import('./state.ts').GrantScope[]
+    }
+  | {
       /**
        * Raises the cluster level after all peers have been upgraded. The leader rejects it with
        * `behind` while any peer does not support that level.
@@ -1746,6 +1752,9 @@ export type EvictionTarget = { disk: DiskId } | { peer: PeerId }
 
 /** The validation rule that a command violates. */
 export type Fault =
+  | 'restricted'
+  | 'trusted'
+  | 'read_only_grant'
   | 'name'
   | 'text'
   | 'address'

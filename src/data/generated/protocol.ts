@@ -242,6 +242,7 @@ export type CreateExportParams = {
 
 /** The parameters of `cluster.token`. */
 export type CreateTokenParams = {
+  grants?: Array<import('./state.ts').GrantRecord>
   /** How long the token is valid, in milliseconds. */
   ttl_ms: number
   /** The addresses of this peer, which the joining peer may contact. */

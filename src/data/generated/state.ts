@@ -1203,6 +1203,7 @@ export type PeerId = number
 
 /** A peer that has been admitted to the cluster. */
 export type PeerRecord = {
+  grants?: Array<GrantRecord> | null
   /** Assigned at admission, and never reused. */
   id: PeerId
   /** Unique within the cluster. */
@@ -1730,6 +1731,7 @@ export type TieBreakerRecord =
 
 /** A join token. Only its hash is stored, so a stolen copy of the state cannot be used to join. */
 export type TokenRecord = {
+  grants?: Array<GrantRecord> | null
   /** The SHA-256 of the token's secret. */
   hash: string
   /** The expiry, in ms of cluster time. */
@@ -1902,3 +1904,7 @@ export type WrappedKey = {
   /** The nonce, the encrypted key and the tag. */
   sealed: string
 }
+
+export type GrantRecord = { scope: GrantScope; read_only: boolean }
+
+export type GrantScope = { type: 'prefix'; prefix: string } | { type: 'volume'; volume: number }

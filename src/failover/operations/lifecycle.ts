@@ -1,11 +1,13 @@
 // The operations that shares and NVMe exports have in common. Each changes the cluster state, and then
 // waits for the reports of the candidates (docs/internals/failover.md).
+
 import { findPeer } from '../../cluster/membership/peers.ts'
 import { poll } from '../../common/clock.ts'
 import { type ErrorCode, ShoalError } from '../../common/errors.ts'
 import { parseHostPort } from '../../common/host-port.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import { isTrusted } from '../../data/grants.ts'
 import { holdName } from '../../data/held-names.ts'
 import { findVolume, volumeWithId } from '../../data/lookups.ts'
 import {
@@ -62,7 +64,7 @@ export interface CommonChange {
 export function possibleCandidates(state: ClusterState): PeerRecord[] {
   const load = ({ id }: PeerRecord) =>
     state.services.filter(one => one.settings.candidates.some(({ peer }) => peer === id)).length
-  const peers = state.peers.filter(one => one.state === 'in' && !one.witness)
+  const peers = state.peers.filter(one => one.state === 'in' && !one.witness && isTrusted(one))
   peers.sort((a, b) => Number(a.client) - Number(b.client) || load(a) - load(b))
   return peers.slice(0, candidatesMax)
 }

@@ -1,9 +1,11 @@
 // Implements `shoal export` for NVMe over Fabrics: it validates a request, and turns it into the
 // settings of a floating service.
+
 import { isIP, SocketAddress } from 'node:net'
 import { findPeer } from '../../cluster/membership/peers.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { parseHostPort } from '../../common/host-port.ts'
+import { requireTrusted } from '../../data/grants.ts'
 import { refuseIfAttached } from '../../data/held-elsewhere.ts'
 import { portalOf } from '../../data/iscsi.ts'
 import { findVolume } from '../../data/lookups.ts'
@@ -159,7 +161,7 @@ function candidateFor(
   others: Candidate[],
 ): Candidate {
   const [name = '', given] = text.split('=')
-  const peer = findPeer(state, name)
+  const peer = requireTrusted(findPeer(state, name), 'serve NVMe')
   const host = given ?? defaultHost(state, peer)
   if (!isIP(host) || /^[0.:]+$/.test(host)) {
     throw new ShoalError('usage', `"${host}" is not an IP address at which ${name} can listen`, {

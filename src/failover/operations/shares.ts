@@ -1,11 +1,13 @@
 // Implements the `shoal share` operations: it validates a request, and turns it into the settings of a
 // floating service.
+
 import { randomBytes } from 'node:crypto'
 import { isIPv4 } from 'node:net'
 import { findPeer } from '../../cluster/membership/peers.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import { formatSize } from '../../common/units.ts'
+import { requireTrusted } from '../../data/grants.ts'
 import { refuseIfAttached } from '../../data/held-elsewhere.ts'
 import { hasIdentities, refuseIfHeld, reuseName } from '../../data/held-names.ts'
 import { findVolume } from '../../data/lookups.ts'
@@ -102,7 +104,9 @@ export class Shares {
     const { cluster } = this.#lifecycle
     const before = await cluster.state()
     const protocol = newSettings(before, request)
-    const named = [...new Set(request.peers)].map(name => findPeer(before, name))
+    const named = [...new Set(request.peers)].map(name =>
+      requireTrusted(findPeer(before, name), 'serve a share'),
+    )
     const peers = named.length > 0 ? named : possibleCandidates(before)
     const candidates = peers.map(({ id }) => ({ peer: id, portal: null, slot: 0 }))
     // No volume has the ID 0, which stands for the one that is about to be created.
@@ -136,7 +140,7 @@ export class Shares {
   async set(name: string, change: ShareChange, ask: AskSessions) {
     const found = await this.#lifecycle.find(name, 'share')
     const candidate = (peer: string) => ({
-      peer: findPeer(found.state, peer).id,
+      peer: requireTrusted(findPeer(found.state, peer), 'serve a share').id,
       portal: null,
       slot: 0,
     })

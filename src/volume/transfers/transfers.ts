@@ -7,6 +7,7 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import { refuseIfPeerRemoved } from '../../data/held-elsewhere.ts'
 import { canonicalName } from '../../data/held-names.ts'
 import { plaintextError } from '../../data/keys.ts'
+import { findVolume } from '../../data/lookups.ts'
 import { isActive, isEncrypted, snapshotsOf, type VolumeRecord } from '../../data/state.ts'
 import { transferOf } from '../../data/transfer-exports.ts'
 import {
@@ -128,6 +129,18 @@ export class Transfers {
       await this.#ownedVolume(id, lock)
       // The end of this attachment raises the generation once.
       return { offset: first?.offset ?? null, generation: locked.generation + 1 }
+    })
+  }
+
+  /** Like `Volumes.isBlank`, but asks the head. A restricted client cannot ask the disks. */
+  async isBlank(name: string, signal: AbortSignal): Promise<boolean> {
+    const state = await this.#cluster.state()
+    const volume = findVolume(state, name)
+    const exported = this.#exportOf(canonicalName(state, volume))
+    return this.sessions.run(signal, async id => {
+      await this.sessions.export(id, volume.id)
+      const firstRange = (transfer: Transfer) => transfer.changes(exported, null, 0, 1)
+      return unwrap(await withTransfer(signal, firstRange)).length === 0
     })
   }
 

@@ -21,6 +21,7 @@ const adminOnly = [
   /^(authority\.(begin|finish|cancel)|peer\.exposure)$/,
   /^(token\.(create|list|renew|revoke)|project\.(create|set|delete))$/,
   /^(disk\.(add|check_add|scan|remove)|peer\.remove|policy\.(create|delete)|volume\.(bench|recover))$/,
+  /^peer\.set_access$/,
 ]
 /** What a token of a project may use that names no volume. */
 const unnamed = `token.whoami sign_in.end version.show peer.list peer.show policy.list policy.show

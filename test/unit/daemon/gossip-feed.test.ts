@@ -171,4 +171,14 @@ feed('the gossip view excludes out peers, and is null for a non-member', () => {
   assert.is(gossipViewOf(state, 2), null)
 })
 
+feed('a restricted client is no member of gossip', () => {
+  const state = threePeers()
+  state.peers[1]!.grants = []
+  assert.equal(
+    gossipViewOf(state, 1)!.members.map(member => member.peer),
+    [1, 3],
+  )
+  assert.is(gossipViewOf(state, 2), null)
+})
+
 feed.run()

@@ -55,6 +55,10 @@ pub struct CreateTokenParams {
     pub ttl_ms: u64,
     /// The addresses of this peer, which the joining peer may contact.
     pub addresses: Vec<Address>,
+    /// If present, the token admits a restricted client with these grants.
+    #[serde(default)]
+    #[ts(optional)]
+    pub grants: Option<Vec<shoal_meta::state::Grant>>,
 }
 
 /// The parameters of `cluster.join`.

@@ -26,7 +26,7 @@ pub enum KeyStep {
 
 /// Returns whether a peer may have cluster keys. A witness is often outside the building.
 pub fn may_hold_keys(peer: &Peer) -> bool {
-    !peer.witness
+    !peer.witness && !peer.is_restricted()
 }
 
 /// Returns whether a peer may be sent a cluster key. One that is being removed remains a member until

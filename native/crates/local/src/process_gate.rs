@@ -51,6 +51,12 @@ impl ProcessGate {
         self.current.insert(peer, Current { nonce, contact_ms: now_ms });
     }
 
+    /// Lets the next process of `peer` in at once. This is only for a restricted client, which runs no head
+    /// and is never dialled, once its connection has closed.
+    pub fn forget(&mut self, peer: PeerId) {
+        self.current.remove(&peer);
+    }
+
     /// Decides on a process that is not current.
     ///
     /// The caller first dials the peer's registered addresses, after the process has connected.

@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 
 use shoal_engine::head::{ChainReport, CutPhase, HeadConfig, HeadEvent, HeadTiming};
-use shoal_engine::shared::{Barrier, ForwarderId, Notice, Roster, SharedEvent};
+use shoal_engine::shared::{Barrier, ForwarderId, Notice, Restriction, Roster, SharedEvent};
 use shoal_state::hex::ProcessNonce;
 use shoal_state::{
-    Applied, ClusterState, Command, FenceReason, HeadOwner, MemberState, Outcome, StoredUnit,
-    UnitAuthor, Volume,
+    Applied, ClusterState, Command, FenceReason, HeadOwner, MemberState, Outcome, Peer, Rights,
+    StoredUnit, UnitAuthor, Volume,
 };
 use shoal_types::{HeadEpoch, PeerId, PolicyId, VolumeId, mutant};
 
@@ -100,6 +100,8 @@ enum Phase {
     Forwarding {
         epoch: u64,
     },
+    /// The peer has no attachment and no forwarder, and runs the head for restricted clients.
+    Proxying,
     /// The forwarder has stopped, and the head may still be running.
     Stopped,
     Ended,
@@ -178,6 +180,16 @@ impl SharedAttachment {
         }
     }
 
+    /// Makes this the proxy head of the job `generation` (`docs/internals/restricted-clients.md`, rule R6).
+    pub fn into_proxy(self) -> Self {
+        Self { phase: Phase::Proxying, ..self }
+    }
+
+    /// Returns whether the peer may run the head for the forwarders.
+    fn is_serving(&self) -> bool {
+        matches!(self.phase, Phase::Forwarding { .. } | Phase::Proxying)
+    }
+
     /// Takes charge of the head that served the attachment before the volume became shared. That
     /// head completes its requests and is released. New requests must already go to the forwarder.
     pub fn succeed(&mut self, epoch: HeadEpoch, chain: ChainTracker) {
@@ -251,7 +263,8 @@ impl SharedAttachment {
         };
         self.update_head(state, volume);
         let unit = state.unit(volume.id).map(StoredUnit::version).unwrap_or_default();
-        let roster = Roster { unit, ..roster_of(volume) };
+        let roster =
+            Roster { unit, restricted: restrictions_of(state, volume), ..roster_of(volume) };
         if roster != self.roster {
             self.roster = roster.clone();
             self.send(SharedEvent::Roster(roster));
@@ -261,7 +274,7 @@ impl SharedAttachment {
     /// Returns whether the attachment exists, and no other process has replaced its forwarder.
     fn is_current(&self, volume: &Volume) -> bool {
         let current = volume.forwarder_epoch(self.generation);
-        volume.attachment_of(self.me).is_some_and(|held| held.generation == self.generation)
+        volume.generation_of(self.me) == Some(self.generation)
             && !matches!(self.phase, Phase::Forwarding { epoch } if epoch != current)
     }
 
@@ -285,7 +298,8 @@ impl SharedAttachment {
     fn should_yield(&self, state: &ClusterState, volume: &Volume) -> bool {
         let faults = state.faults();
         let can_serve = |(_, peer): &(ForwarderId, PeerId)| {
-            !faults.is_cut_off(*peer) && state.peers()[peer].state == MemberState::In
+            let record = &state.peers()[peer];
+            !faults.is_cut_off(*peer) && record.state == MemberState::In && !record.is_restricted()
         };
         faults.is_cut_off(self.me) && roster_of(volume).forwarders.iter().any(can_serve)
     }
@@ -337,7 +351,9 @@ impl SharedAttachment {
         match notice {
             Notice::Joined => {}
             Notice::Stalled => self.is_stalled = self.head.is_none(),
-            Notice::Blocking { generation, .. } if generation == self.generation => {}
+            // A proxy head may have the generation of a client.
+            Notice::Blocking { generation, .. }
+                if generation == self.generation && self.phase != Phase::Proxying => {}
             Notice::Blocking { head_epoch, generation, is_overdue } => {
                 let reason =
                     if is_overdue { FenceReason::Unresponsive } else { FenceReason::LeaseOver };
@@ -370,7 +386,7 @@ impl SharedAttachment {
     /// that owner's lease is over (rule B2).
     fn take_head(&mut self, state: &ClusterState, volume: &Volume) {
         let is_busy = [Ticket::Take, Ticket::Release].iter().any(|t| self.in_flight.contains(t));
-        if is_busy || self.head.is_some() || !matches!(self.phase, Phase::Forwarding { .. }) {
+        if is_busy || self.head.is_some() || !self.is_serving() || is_restricted(state, self.me) {
             return;
         }
         let record = (volume.head.epoch, volume.head.owner);
@@ -382,7 +398,9 @@ impl SharedAttachment {
             Some(owner) => {
                 let is_up = state.peers().get(&owner.peer).map(|p| p.state != MemberState::Down);
                 let has_work = !volume.fencing.is_empty() || volume.tree.pending().is_some();
-                self.is_stalled || has_work || is_up != Some(true)
+                // A proxy has no forwarder that could stall.
+                let is_successor = self.phase == Phase::Proxying && !volume.is_head_entitled();
+                self.is_stalled || has_work || is_successor || is_up != Some(true)
             }
             None => !self.should_yield(state, volume),
         };
@@ -397,7 +415,7 @@ impl SharedAttachment {
     /// Starts the granted head from a state that includes the grant (protocol rule 12). Returns
     /// `None` if the head is no longer wanted or no longer current.
     fn start_head(&mut self, state: &ClusterState, head_epoch: HeadEpoch) -> Option<()> {
-        let is_wanted = !self.is_fenced && matches!(self.phase, Phase::Forwarding { .. });
+        let is_wanted = !self.is_fenced && self.is_serving();
         let volume = state.volumes().get(&self.volume);
         let volume = volume.filter(|volume| is_wanted && volume.head.epoch == head_epoch)?;
         let config = head_config(state, volume, Vec::new(), HeadTiming::default())?;
@@ -486,6 +504,20 @@ impl SharedAttachment {
         let (volume, report) = (self.volume, report.into());
         self.propose(Ticket::Other, Command::ReportLayers { volume, head_epoch, report });
     }
+}
+
+/// Returns whether `peer` is a restricted client, which never runs a head.
+pub(crate) fn is_restricted(state: &ClusterState, peer: PeerId) -> bool {
+    state.peers().get(&peer).is_some_and(Peer::is_restricted)
+}
+
+fn restrictions_of(state: &ClusterState, volume: &Volume) -> Vec<(PeerId, Restriction)> {
+    let holders = volume.attachments.iter().filter_map(|held| state.peers().get(&held.peer));
+    let restriction = |peer: &Peer| match peer.rights_on(volume) {
+        Rights::Write => (peer.id, Restriction::ReadWrite),
+        Rights::Read | Rights::None => (peer.id, Restriction::ReadOnly),
+    };
+    holders.filter(|peer| peer.is_restricted()).map(restriction).collect()
 }
 
 fn roster_of(volume: &Volume) -> Roster {

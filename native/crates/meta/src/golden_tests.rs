@@ -99,6 +99,14 @@ fn messages() {
 }
 
 #[test]
+fn view_message() {
+    let answer = Some((Hex([2; 16]), Ok(shoal_state::Applied::Done)));
+    let message = ServiceMessage::View { state: vec![1].into(), answer };
+    check("meta-view-level-2.bin", &message.encode());
+    assert_eq!(ServiceMessage::decode(&message.encode()).unwrap(), message);
+}
+
+#[test]
 fn link_messages() {
     let report = LinkReport { unreachable: vec![PeerId(2)], impaired: vec![PeerId(3), PeerId(4)] };
     let messages = [ServiceMessage::Links { report }, ServiceMessage::LinksWanted {}];
@@ -115,7 +123,7 @@ fn tie_break_message() {
     assert_eq!(ServiceMessage::decode(&message.encode()).unwrap(), message);
 }
 
-fn services() -> Vec<ServiceMessage> {
+pub(crate) fn services() -> Vec<ServiceMessage> {
     use ServiceMessage as M;
     let (id, process, disk) = (Hex([1; 16]), Hex([2; 16]), DiskId(3));
     let proposal = Proposal { id, time_ms: 4, command: Command::RaiseIncarnation { expected: 1 } };

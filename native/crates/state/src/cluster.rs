@@ -332,6 +332,7 @@ impl ClusterState {
         self.disks.check(&self.peers)?;
         self.placement.check(&self.disks)?;
         self.volumes.check(&self.peers, &self.placement, &self.snapshot_groups)?;
+        crate::apply::Restrictions::check(self)?;
         self.access.check()?;
         self.exports.check(&self.journal)?;
         self.iscsi.check(&self.volumes)?;

@@ -16,6 +16,7 @@ use shoal_types::{
     DiskId, HeadEpoch, LayerId, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, SnapshotId, VolumeId,
 };
 
+use crate::apply::Restrictions;
 use crate::command_table::commands;
 use crate::hex::{ClusterId, Hex, KeyId, ProcessNonce, StoreUuid, TokenHash};
 use crate::{
@@ -236,7 +237,8 @@ commands! {
         volume: VolumeId,
         /// A name that no other active volume has.
         name: String,
-    } => cluster.volume_handler().rename_volume(*volume, name);
+    } => Restrictions(cluster)
+        .fencing_losers(|state| state.volume_handler().rename_volume(*volume, name));
 
     /// Permanently deletes a detached, unprotected volume with its snapshots. Rejected if one of those
     /// is locked or attached. The name is free immediately. The record stays while clones depend on
@@ -341,7 +343,13 @@ commands! {
         expires_ms: u64,
         /// Whether the token admits only a witness.
         witness: bool,
-    } => cluster.access.create_token(&cluster.journal, *hash, *expires_ms, *witness);
+        /// If present, the token admits a restricted client with these grants.
+        #[ts(optional = nullable)]
+        #[serde(default)]
+        grants since 2: Option<Vec<super::Grant>>,
+    } => cluster.access.create_token(
+        &cluster.journal, *hash, *expires_ms, *witness, grants.as_deref(),
+    );
 
     /// Admits a peer and marks the token as used. Rejected if the token is unknown, used or
     /// expired.
@@ -1492,6 +1500,17 @@ commands! {
         /// The key of the next authority, for compare-and-set.
         key: crate::hex::PublicKey,
     } => cluster.authority_handler().cancel_rotation(*key);
+
+    /// Changes the grants of a restricted client, and fences each of its attachments on which it then
+    /// has lower rights. Idempotent.
+    490 since 2 => ChangeGrants {
+        /// The restricted client.
+        peer: PeerId,
+        /// Each replaces a grant of the same scope.
+        add: Vec<super::Grant>,
+        /// The scopes of the grants to withdraw.
+        remove: Vec<super::GrantScope>,
+    } => Restrictions(cluster).change_grants(*peer, add, remove);
 }
 
 impl Command {

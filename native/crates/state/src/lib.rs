@@ -31,6 +31,7 @@ mod outcome_cache;
 mod proposal;
 mod queries;
 mod records;
+mod restricted_client;
 mod table_delta;
 mod tables;
 mod validate;
@@ -67,6 +68,7 @@ pub use records::event::{Event, Severity};
 pub use records::export::{Endpoint, Export, ExportOwner, Undo};
 pub use records::failed_commands::{CommandFailure, FailedCommand};
 pub use records::faults::{Exclusion, ExclusionCause, Faults, Incident};
+pub use records::grant::{Grant, GrantScope, Rights};
 pub use records::held_names::{HeldName, NameClaim, NameKind};
 pub use records::integrity::{
     BACKGROUND_SCRUB, BlockRange, DISK_CHECK_ID_MIN, Damage, DiskResult, Integrity, LostRange,
@@ -120,6 +122,7 @@ pub use records::volume::{
     VolumeState,
 };
 pub use records::voters::{ConfChange, Voters};
+pub use restricted_client::RestrictedClient;
 pub use table_delta::{PgMembers, TableDelta};
 pub use tables::{Access, Disks, Exports, Peers, Placement, Services, Volumes};
 pub use validate::Invariants;

@@ -158,3 +158,7 @@ pub const VOTERS_MAX: usize = 8;
 pub const LEASE_MS_MIN: u64 = 500;
 /// The longest lease that a peer may be configured with.
 pub const LEASE_MS_MAX: u64 = 60_000;
+/// The number of grants of one restricted client.
+pub const GRANTS_MAX: usize = 1_024;
+/// The number of exports that a restricted client may have of one volume.
+pub const RESTRICTED_EXPORTS_MAX: usize = 4;

@@ -413,6 +413,8 @@ pub enum Kind {
     Service,
     /// A record of the control processes.
     Document,
+    /// A grant of a restricted client.
+    Grant,
 }
 
 /// The validation rule that a command violates.
@@ -523,6 +525,12 @@ pub enum Fault {
     NqnRestricted,
     /// The handler of the command has panicked.
     Internal,
+    /// The peer is a restricted client.
+    Restricted,
+    /// The peer is not a restricted client.
+    Trusted,
+    /// The grant of the restricted client does not allow it to write.
+    ReadOnlyGrant,
 }
 
 impl Fault {
@@ -590,6 +598,9 @@ impl Fault {
             Self::Nqn => "an NQN begins with nqn., and has at most 223 of a-z, A-Z, 0-9 and -.:_",
             Self::NqnRestricted => "NVMe cannot enforce CHAP or networks for its NQN",
             Self::Internal => "the command met an internal error, and has changed nothing",
+            Self::Restricted => "a restricted client cannot do this",
+            Self::Trusted => "only a restricted client has grants",
+            Self::ReadOnlyGrant => "a read-only grant allows neither writing nor a takeover",
             Self::Lease => "a lease must last 1 to 60000 ms",
         }
     }
@@ -627,6 +638,7 @@ impl fmt::Display for Kind {
             Self::Key => "key",
             Self::Service => "service",
             Self::Document => "document",
+            Self::Grant => "grant",
         })
     }
 }
@@ -719,6 +731,7 @@ codec_enum!(Kind: u8 {
     110 => Key,
     230 => Service,
     231 since 2 => Document,
+    240 since 2 => Grant,
 });
 codec_enum!(Fault: u8 {
     1 => Name, 2 => Text, 3 => Address, 4 => Size, 5 => BlockSize, 6 => Shrink, 7 => Weight,
@@ -750,6 +763,9 @@ codec_enum!(Fault: u8 {
     231 => Nqn,
     232 => NqnRestricted,
     120 since 2 => Internal,
+    240 since 2 => Restricted,
+    241 since 2 => Trusted,
+    242 since 2 => ReadOnlyGrant,
 });
 
 impl Codec for Outcome {

@@ -28,6 +28,7 @@ impl LimitedVolume {
             owner: Some(peer),
             forwarders: vec![(forwarder, peer)],
             unit: UnitVersion::default(),
+            restricted: Vec::new(),
         };
         let shared = SharedVolume::new(peer, SIZE_BYTES, SharedTiming::default());
         let mut volume =

@@ -53,7 +53,8 @@ pub struct HeadEntry {
     pub size_bytes: u64,
     /// How far the entry has come.
     pub state: HeadState,
-    /// Whether the volume is detached, so that the head only cuts snapshots and sweeps layers.
+    /// Whether the volume is not attached here. The head cuts snapshots and sweeps layers, and may serve
+    /// restricted clients.
     pub is_job: bool,
     pub(super) chain: ChainTracker,
     pub(super) min_in_sync: u8,

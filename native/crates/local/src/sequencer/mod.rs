@@ -29,7 +29,7 @@ use super::ChainTracker;
 use super::heads::{
     attached_to, head_config, head_reads, is_fenced, is_taken_over, orphaned_heads,
 };
-use super::shared::{SharedAttachment, SharedInput, Step, Ticket, confirm_fences};
+use super::shared::{SharedAttachment, SharedInput, Step, Ticket, confirm_fences, is_restricted};
 use shoal_state::hex::ProcessNonce;
 use shoal_state::{Applied, Command, Outcome, Rejection, Volume};
 
@@ -236,6 +236,8 @@ impl HeadSequencer {
         let volume = record.id;
         let state = view.state?;
         let config = head_config(state, record, Vec::new(), HeadTiming::default())?;
+        let me = view.me?;
+        let is_job = record.attachment_of(me).is_none();
         self.last_key += 1;
         let entry = HeadEntry {
             key: self.last_key,
@@ -243,7 +245,7 @@ impl HeadSequencer {
             generation,
             size_bytes: record.size_bytes,
             state: HeadState::Acquiring,
-            is_job: record.job.is_some(),
+            is_job,
             chain: ChainTracker::new(record, generation, config.chain.clone()),
             min_in_sync: state.policies().get(&record.policy)?.min_in_sync,
             granted: None,
@@ -251,7 +253,12 @@ impl HeadSequencer {
             shared: None,
         };
         self.entries.insert(volume, entry);
-        if record.shared && record.job.is_none() {
+        let has_forwarders = if is_job {
+            !record.attachments.is_empty()
+        } else {
+            record.shared || is_restricted(state, me)
+        };
+        if has_forwarders {
             self.share(view, volume);
         } else {
             self.emit(volume, Action::StartHead(self.last_key, Box::new(config)));
@@ -522,6 +529,9 @@ impl HeadSequencer {
         let (Some(me), Some(entry)) = (view.me, self.entries.get_mut(&volume)) else { return };
         let key = entry.key;
         let mut attachment = SharedAttachment::new(me, self.process, volume, entry.generation);
+        if entry.is_job {
+            attachment = attachment.into_proxy();
+        }
         let head = entry.granted.take().map(|epoch| {
             attachment.succeed(epoch, entry.chain.clone());
             key

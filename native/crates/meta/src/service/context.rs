@@ -2,7 +2,7 @@
 //! queue of its outputs. [`Context`] knows none of those parts.
 
 use shoal_state::hex::{Hex, ProcessNonce, ProposalId};
-use shoal_state::{ClusterState, Command, Proposal};
+use shoal_state::{ClusterState, Command, Proposal, RestrictedClient};
 use shoal_types::PeerId;
 
 use crate::follow::Follower;
@@ -150,6 +150,11 @@ impl<S: LogStore> Context<S> {
         self.state().is_some_and(|state| state.peers().contains_key(&peer))
     }
 
+    /// Returns `peer` if the state lists it as a restricted client.
+    pub fn restricted(&self, peer: PeerId) -> Option<RestrictedClient<'_>> {
+        RestrictedClient::new(peer, self.state()?)
+    }
+
     /// Returns whether the state lists `peer` as a voter.
     pub fn is_voter(&self, peer: PeerId) -> bool {
         self.state().is_some_and(|state| state.voters().voters.contains(&peer))
@@ -230,7 +235,8 @@ impl<S: LogStore> Context<S> {
             Some(state) => {
                 let voters = &state.voters().voters;
                 likely.extend(voters);
-                others.extend(state.peers().keys().filter(|peer| !voters.contains(peer)));
+                let trusted = state.peers().values().filter(|peer| !peer.is_restricted());
+                others.extend(trusted.map(|peer| peer.id).filter(|peer| !voters.contains(peer)));
             }
         }
         likely.retain(|peer| *peer != self.config.peer);

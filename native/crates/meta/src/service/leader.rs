@@ -34,6 +34,11 @@ impl<'a> Leader<'a> {
         self.outbox.send(to, &message, self.state.level());
     }
 
+    /// Returns the peers whose reports count, which are all but the restricted clients.
+    pub fn trusted_peers(&self) -> impl Iterator<Item = PeerId> {
+        self.state.peers().values().filter(|peer| !peer.is_restricted()).map(|peer| peer.id)
+    }
+
     /// Returns whether all leases of the peer have expired.
     pub fn is_expired(&self, peer: PeerId) -> bool {
         self.sessions.is_expired(peer, self.now.boot_ms)

@@ -164,6 +164,13 @@ pub enum ServiceMessage {
     /// The sender is the only voter of a cluster with a tie-breaker. The recipient may not know yet that
     /// it has lost its vote.
     OnlyVoter {},
+    /// Sends a restricted client its view, before the reply to a `Read` or with the outcome of a proposal.
+    View {
+        /// The encoded view.
+        state: Bytes,
+        /// The ID that the proposal has in the log, and its outcome.
+        answer: Option<(ProposalId, Outcome)>,
+    },
 }
 
 /// The reason why a proposal was not appended to the log.
@@ -248,6 +255,7 @@ codec_enum!(ServiceMessage: u8 {
     60 since 2 => Links { report },
     61 since 2 => LinksWanted {},
     70 since 2 => OnlyVoter {},
+    90 since 2 => View { state, answer },
 });
 codec_enum!(ProposeRefused: u8 {
     1 => NotLeader { leader }, 2 => Busy, 3 => TooLarge, 4 => LeaderOnly, 5 => Rejected { outcome },

@@ -28,6 +28,7 @@ mod proposals;
 mod reads;
 mod reconnect;
 mod recovery;
+mod restricted;
 mod schedule;
 #[cfg(test)]
 mod tests;
@@ -55,6 +56,7 @@ use self::reads::{Purpose, Reads};
 use self::reconnect::LeaderWatch;
 use self::recovery::{InventoryWait, Recovery, Survey};
 pub use self::recovery::{RecoveryBase, RivalRecovery, STORES_OPEN_LEASES};
+use self::restricted::{RestrictedClients, install_view};
 pub use self::schedule::TickSchedule;
 use self::schedule::Ticks;
 pub use self::voters::NotAlone;
@@ -91,6 +93,7 @@ pub struct MetaService<S> {
     arrivals: Arrivals,
     proposals: Proposals,
     reads: Reads,
+    restricted: RestrictedClients,
     sessions: SessionTable,
     lease: LeaseClient,
     eviction: Eviction,
@@ -120,6 +123,7 @@ impl<S: LogStore> MetaService<S> {
             following: Following::default(),
             proposals: Proposals::default(),
             reads: Reads::default(),
+            restricted: RestrictedClients::default(),
             sessions: SessionTable::default(),
             lease: LeaseClient::default(),
             eviction: Eviction::default(),
@@ -215,6 +219,7 @@ impl<S: LogStore> MetaService<S> {
         self.drive_pair()?;
         self.link_reporter.hand_over_if_split(&mut self.cx, &self.sessions)?;
         self.drive_following();
+        self.restricted.tick(&mut self.cx);
         self.survey.tick(&mut self.cx);
         self.settle()
     }
@@ -235,6 +240,9 @@ impl<S: LogStore> MetaService<S> {
     /// Processes a message from the authenticated peer `from`. A malformed message is dropped.
     pub fn receive(&mut self, from: PeerId, bytes: &[u8], now: Now) -> Result<(), Fatal> {
         self.cx.set_time(now);
+        if self.restricted.contains(&self.cx, from) {
+            return self.on_restricted_message(from, bytes, false);
+        }
         let message = match ServiceMessage::decode(bytes) {
             Ok(message) => message,
             Err(DecodeError::Newer { level }) => {
@@ -334,6 +342,7 @@ impl<S: LogStore> MetaService<S> {
         }
         self.sessions.record_disconnect(peer);
         self.following.forget(peer);
+        self.restricted.forget_poll(peer);
         // A voter may return with an older log, which only a poll reveals to it.
         if self.cx.is_voter(peer) {
             self.gossip.unsubscribe(self.cx.applied_index());
@@ -477,6 +486,10 @@ impl<S: LogStore> MetaService<S> {
             M::Blamed { disk } => cx.outbox.push(Output::Blamed { disk }),
             M::Follow { request } => self.on_follow(from, request),
             M::Followed { reply } => self.on_followed(from, reply)?,
+            M::View { state, answer } => {
+                let Some((id, why)) = install_view(cx, state, answer)? else { return Ok(()) };
+                self.on_not_proposed(id, why);
+            }
             M::NotLeader { leader } => {
                 cx.hint_leader(leader);
                 self.following.on_redirect(cx, from);
@@ -619,6 +632,9 @@ impl<S: LogStore> MetaService<S> {
             self.finish_known_proposals();
         }
         for context in effects.reads {
+            if let Some(peer) = self.reads.remote_reader(context) {
+                self.restricted.send_view(&mut self.cx, peer, None);
+            }
             if let Some(renewals) = self.reads.on_confirmed(&mut self.cx, context) {
                 self.grant(renewals);
             }
@@ -652,6 +668,7 @@ impl<S: LogStore> MetaService<S> {
             let (index, map_epoch) = current;
             self.cx.outbox.push(Output::StateChanged { index, map_epoch });
             self.following.answer_held(&mut self.cx);
+            self.restricted.tick(&mut self.cx);
         }
     }
 }

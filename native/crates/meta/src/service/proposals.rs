@@ -14,6 +14,7 @@ use crate::raft::{Fatal, NotProposed};
 use crate::service::context::Context;
 use crate::service::eviction::Decision;
 use crate::service::leader::Leader;
+use crate::service::restricted::scoped_id;
 use crate::service::{MetaService, Output, ProposeRefused, ServiceMessage, Unavailable};
 
 /// The number of proposals that may wait at one peer.
@@ -56,6 +57,16 @@ impl Proposals {
     /// Adds a request, which is due at once.
     fn add(&mut self, id: ProposalId, pending: Pending, deadline_ms: u64) {
         self.waiting.insert(id, Waiting { pending, deadline_ms, retry_ms: 0 });
+    }
+
+    /// Returns the waiting request that an answer names. A restricted client's has another ID in the log.
+    fn resolve<S: LogStore>(&self, cx: &Context<S>, answered: ProposalId) -> Option<ProposalId> {
+        let me = cx.config.peer;
+        if cx.restricted(me).is_some() {
+            self.waiting.keys().copied().find(|id| scoped_id(*id, me) == answered)
+        } else {
+            self.waiting.contains_key(&answered).then_some(answered)
+        }
     }
 
     /// Returns the requests that need a retry, each with whether its deadline has passed.
@@ -133,9 +144,7 @@ impl<S: LogStore> MetaService<S> {
     }
 
     pub(super) fn on_not_proposed(&mut self, id: ProposalId, why: ProposeRefused) {
-        if !self.proposals.waiting.contains_key(&id) {
-            return;
-        }
+        let Some(id) = self.proposals.resolve(&self.cx, id) else { return };
         let cx = &mut self.cx;
         match why {
             // The next retry goes to that peer.
@@ -152,6 +161,7 @@ impl<S: LogStore> MetaService<S> {
     /// Completes the proposal of an entry that this peer has applied. If its handler has panicked, the
     /// next tick proposes to record that.
     pub(super) fn on_applied(&mut self, entry: AppliedEntry) {
+        self.restricted.on_applied(&mut self.cx, entry.proposal, &entry.outcome);
         self.finish_proposal(entry.proposal, entry.index, entry.outcome);
         let Some(failure) = entry.failure else { return };
         let level = self.state().expect("it has applied the entry").level();

@@ -135,6 +135,14 @@ impl Reads {
         Ok(())
     }
 
+    /// Returns the other peer for whose barrier the round was started, if any.
+    pub fn remote_reader(&self, round: u64) -> Option<PeerId> {
+        match self.rounds.get(&round)? {
+            (_, Purpose::Remote { peer, .. }) => Some(*peer),
+            _ => None,
+        }
+    }
+
     /// Ends a round that has confirmed the leadership. Returns the renewals that may now be granted.
     pub fn on_confirmed<S: LogStore>(
         &mut self,

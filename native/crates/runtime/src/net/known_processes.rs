@@ -76,6 +76,11 @@ impl KnownProcesses {
         lock(&self.gate).record_answer(peer, nonce, clock::now_ms());
     }
 
+    /// See [`ProcessGate::forget`].
+    pub fn forget(&self, peer: PeerId) {
+        lock(&self.gate).forget(peer);
+    }
+
     /// See [`ProcessGate::record_contact`].
     pub fn record_contact(&self, peer: PeerId, nonce: u64) -> bool {
         lock(&self.gate).record_contact(peer, nonce, clock::now_ms())

@@ -68,6 +68,7 @@ pub fn run(seed: u64) -> Result<(), Violation> {
         owner: Some(PeerId(0)),
         forwarders: (0..PEERS as u64).map(forwarder).collect(),
         unit: UnitVersion::default(),
+        restricted: Vec::new(),
     };
     let mut world = World {
         net: Network::new(seed),

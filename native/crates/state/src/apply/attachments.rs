@@ -7,11 +7,11 @@ use shoal_types::{HeadEpoch, PeerId, VolumeId, mutant};
 use crate::apply::claims::Action;
 use crate::apply::handlers::AttachmentHandler;
 use crate::hex::ProcessNonce;
-use crate::limits::{ATTACHMENTS_MAX, EXPORTS_MAX, FENCED_MAX};
+use crate::limits::{ATTACHMENTS_MAX, EXPORTS_MAX, FENCED_MAX, RESTRICTED_EXPORTS_MAX};
 use crate::records::volume::{check_head, check_not_recycled};
 use crate::{
     Applied, Attachment, Command, Endpoint, Export, ExportOwner, Fault, FenceReason, Fenced,
-    HeadOwner, JobExport, Kind, Outcome, Rejection, Severity, Via, Volume,
+    HeadOwner, JobExport, Kind, Outcome, Peer, Rejection, Rights, Severity, Via, Volume,
 };
 
 impl AttachmentHandler<'_> {
@@ -25,6 +25,11 @@ impl AttachmentHandler<'_> {
         };
         let volume = self.attachable(*id, *peer)?;
         self.services.check_service_owner(*id, *peer)?;
+        let displaces = takeover.is_some() || options.handover_from.is_some();
+        let needs_write = displaces || !(*read_only || *via == Via::Export);
+        if needs_write && self.peers[peer].rights_on(volume) < Rights::Write {
+            return Err(Rejection::Invalid { what: Kind::Attachment, fault: Fault::ReadOnlyGrant });
+        }
         if options.handover_from.is_some() {
             self.claims().check_claims(*id, Action::BypassService)?;
         }
@@ -69,7 +74,9 @@ impl AttachmentHandler<'_> {
     ) -> Result<&Volume, Rejection> {
         let volume = self.volumes.active(id)?;
         check_not_recycled(volume)?;
-        self.peers.peer(peer)?;
+        if self.peers.peer(peer)?.rights_on(volume) == Rights::None {
+            return Err(Rejection::NotFound { what: Kind::Volume, id: id.0 });
+        }
         self.claims().check_claims(id, Action::Serve)?;
         if volume.attachments.len() >= ATTACHMENTS_MAX && volume.attachment_of(peer).is_none() {
             return Err(Rejection::Limit { what: Kind::Attachment, max: ATTACHMENTS_MAX as u64 });
@@ -150,6 +157,13 @@ impl AttachmentHandler<'_> {
         if self.exports.len() >= EXPORTS_MAX {
             return Err(Rejection::Limit { what: Kind::Export, max: EXPORTS_MAX as u64 });
         }
+        let own = self.exports.values().filter(|export| (export.volume, export.peer) == (id, peer));
+        if self.peers[&peer].is_restricted() && own.count() >= RESTRICTED_EXPORTS_MAX {
+            return Err(Rejection::Limit {
+                what: Kind::Export,
+                max: RESTRICTED_EXPORTS_MAX as u64,
+            });
+        }
         Ok(self.add_export(id, peer, endpoint, owner))
     }
 
@@ -187,7 +201,8 @@ impl AttachmentHandler<'_> {
         self.history.check_inventory_closed()?;
         let volume = self.volumes.with_data(*id)?;
         self.claims().check_claims(*id, Action::RunJob)?;
-        let held = volume.generation_of(*peer) == Some(*generation);
+        let is_restricted = self.peers.get(peer).is_some_and(Peer::is_restricted);
+        let held = volume.generation_of(*peer) == Some(*generation) && !is_restricted;
         mutant!(GenerationUnchecked => let held = true);
         if !held {
             return Err(Rejection::NotAttached { volume: *id, generation: volume.generation });
@@ -274,8 +289,16 @@ impl AttachmentHandler<'_> {
             FenceReason::LeaseOver => "because others waited for it and its lease was over",
             FenceReason::Unresponsive => "because others waited for it and it did not respond",
         };
-        let peer = &self.peers.peer(held.peer)?.name;
-        let message = format!("the attachment of {} on {peer} was fenced {why}", volume.name);
+        self.peers.peer(held.peer)?;
+        self.fence(id, held, why);
+        Ok(Applied::Done)
+    }
+
+    /// Ends the attachment `held` by force, and lists it until a head has confirmed that (rule B7).
+    pub(crate) fn fence(&mut self, id: VolumeId, held: Attachment, why: &str) {
+        let (name, peer, generation) =
+            (&self.volumes[&id].name, self.peers.peer_name(held.peer), held.generation);
+        let message = format!("the attachment of {name} on {peer} was fenced {why}");
         self.journal.push_event(
             Severity::Warn,
             "attachment_fenced",
@@ -292,7 +315,6 @@ impl AttachmentHandler<'_> {
         volume.fencing.retain(|earlier| earlier.peer != held.peer);
         volume.fencing.push(Fenced { peer: held.peer, generation });
         self.end_attachment(id, held.peer);
-        Ok(Applied::Done)
     }
 
     pub(crate) fn confirm_fences(
@@ -314,7 +336,7 @@ impl AttachmentHandler<'_> {
     pub(crate) fn export_for_job(&mut self, id: VolumeId, export: &JobExport) -> Outcome {
         self.volumes.changeable(id)?;
         self.claims().check_claims(id, Action::RunJob)?;
-        self.peers.peer(export.peer)?;
+        self.peers.peer(export.peer)?.check_trusted()?;
         export.endpoint.check()?;
         if self.exports.len() >= EXPORTS_MAX {
             return Err(Rejection::Limit { what: Kind::Export, max: EXPORTS_MAX as u64 });
@@ -337,6 +359,8 @@ fn remove_attachment(volume: &mut Volume, peer: PeerId) {
     let Some(held) = volume.attachment_of(peer) else { return };
     volume.attachments.retain(|other| other.peer != peer);
     volume.end_handover();
+    // The generation changes next, which ends a proxy head.
+    volume.job = None;
     volume.forwarders.retain(|forwarder| forwarder.generation != held.generation);
 }
 

@@ -10,8 +10,8 @@ use crate::apply::handlers::MemberHandler;
 use crate::hex::{ProcessNonce, StoreUuid, TokenHash};
 use crate::{
     Applied, ClusterState, Command, Disk, Fault, Kind, MemberState, NewPeer, Outcome, Peer,
-    PgOutcome, PgResult, Rejection, Severity, Volume, check_addresses, check_name, check_text,
-    check_weight,
+    PgOutcome, PgResult, Rejection, Severity, Token, Volume, check_addresses, check_name,
+    check_text, check_weight,
 };
 
 impl ClusterState {
@@ -20,7 +20,8 @@ impl ClusterState {
     ///
     /// # Errors
     /// [`Rejection::NotFound`], [`Rejection::TokenUsed`] or [`Rejection::TokenExpired`];
-    /// [`Rejection::Invalid`] if the token is for a witness and `peer` is not one.
+    /// [`Rejection::Invalid`] if the token is for a witness and `peer` is not one, or the reverse for a
+    /// restricted client.
     pub fn check_token(
         &self,
         hash: TokenHash,
@@ -29,7 +30,7 @@ impl ClusterState {
         let missing = Rejection::NotFound { what: Kind::Token, id: 0 };
         let token = self.access.join_tokens().get(&hash).ok_or(missing)?;
         if let Some(by) = token.used_by {
-            return match self.admitted_before(peer) {
+            return match self.admitted_before(&as_admitted(token, peer), token) {
                 Some(id) if id == by => Ok(Some(id)),
                 _ => Err(Rejection::TokenUsed { peer: by }),
             };
@@ -37,7 +38,7 @@ impl ClusterState {
         if token.expires_ms <= self.journal.time_ms() {
             return Err(Rejection::TokenExpired { expires_ms: token.expires_ms });
         }
-        if token.witness && !peer.witness {
+        if (token.witness && !peer.witness) || (token.grants.is_some() && peer.witness) {
             return Err(Rejection::Invalid { what: Kind::Token, fault: Fault::State });
         }
         Ok(None)
@@ -48,10 +49,15 @@ impl ClusterState {
         if let Some(peer) = self.check_token(hash, peer)? {
             return Ok(Applied::Peer { peer });
         }
-        let id = match self.admitted_before(peer) {
+        let token = self.access.join_tokens()[&hash].clone();
+        let peer = &as_admitted(&token, peer);
+        let id = match self.admitted_before(peer, &token) {
             Some(id) => id,
             None => match self.member_handler().add_peer(peer)? {
-                Applied::Peer { peer } => peer,
+                Applied::Peer { peer } => {
+                    self.peers.peer_mut(&mut self.journal, peer).grants = token.grants;
+                    peer
+                }
                 other => unreachable!("add_peer gives a peer, not {other:?}"),
             },
         };
@@ -62,13 +68,14 @@ impl ClusterState {
     /// Finds an earlier admission of the same peer, which crashed before it learned its ID. The ID
     /// is reused only if that peer has never voted and has no disks, because it would have
     /// forgotten both.
-    fn admitted_before(&self, wanted: &NewPeer) -> Option<PeerId> {
+    fn admitted_before(&self, wanted: &NewPeer, token: &Token) -> Option<PeerId> {
         let same = |peer: &&Peer| {
             peer.public_key == wanted.public_key
                 && peer.name == wanted.name
                 && peer.addresses == wanted.addresses
                 && peer.domains == wanted.domains
                 && (peer.witness, peer.client) == (wanted.witness, wanted.client)
+                && peer.is_restricted() == token.grants.is_some()
                 && peer.state != MemberState::Out
         };
         let id = self.peers.values().find(same)?.id;
@@ -76,6 +83,11 @@ impl ClusterState {
             self.maintenance.voted.contains(&id) || self.disks.disks_of(id).next().is_some();
         (!has_begun).then_some(id)
     }
+}
+
+/// The token decides that a peer is a restricted client, whatever the peer has requested.
+fn as_admitted(token: &Token, peer: &NewPeer) -> NewPeer {
+    NewPeer { client: peer.client || token.grants.is_some(), ..peer.clone() }
 }
 
 impl MemberHandler<'_> {

@@ -15,11 +15,13 @@ mod membership;
 mod pgs;
 mod policies;
 mod recovery;
+mod restrictions;
 mod sites;
 mod tasks;
 mod volumes;
 
 pub use recovery::NewerDisk;
+pub(crate) use restrictions::Restrictions;
 
 use crate::records::request_history::Eviction;
 use crate::{
@@ -56,7 +58,7 @@ impl ClusterState {
             return outcome;
         }
         let outcome = self.run(&proposal.command);
-        self.finish_command();
+        self.finish_command(&proposal.command);
         self.outcomes.remember(proposal.id, &outcome);
         outcome
     }
@@ -117,11 +119,15 @@ impl ClusterState {
     }
 
     /// Does what follows from the changes of a command, whichever command has made them.
-    fn finish_command(&mut self) {
+    fn finish_command(&mut self, command: &Command) {
         let touched = self.journal.close_epoch();
-        if touched.iter().any(|part| matches!(part, Touched::Peer(_))) {
+        let have_peers_changed = touched.iter().any(|part| matches!(part, Touched::Peer(_)));
+        if have_peers_changed {
             self.layer_handler().update_jobs();
         }
+        let have_links_changed =
+            matches!(command, Command::SetCutOff { .. } | Command::SetExclusions { .. });
+        Restrictions(self).assign_proxies(have_peers_changed || have_links_changed);
         if !touched.is_empty() {
             self.integrity.complete_scrubs(&self.placement, &self.volumes);
         }

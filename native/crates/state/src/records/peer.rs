@@ -7,7 +7,7 @@ use ts_rs::TS;
 use crate::codec::{codec_enum, codec_struct};
 use crate::hex::PublicKey;
 use crate::limits::{ADDRESSES_PER_PEER_MAX, TEXT_BYTES_MAX};
-use crate::{Fault, Kind, Rejection, check_name, check_text};
+use crate::{Fault, Grant, Kind, Rejection, check_name, check_text};
 
 /// A peer that has been admitted to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -34,6 +34,10 @@ pub struct Peer {
     /// The end of a planned absence, in ms of cluster time, or 0 if there is none. No rebuild
     /// starts because of the absence until then.
     pub maintenance_until_ms: u64,
+    /// Present if the peer is a restricted client, which may use only these volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub grants: Option<Vec<Grant>>,
 }
 
 /// A peer that is about to be admitted.
@@ -136,6 +140,7 @@ impl NewPeer {
             client: self.client,
             joined_ms,
             maintenance_until_ms: 0,
+            grants: None,
         }
     }
 }
@@ -167,6 +172,7 @@ codec_struct!(Peer {
     client,
     joined_ms,
     maintenance_until_ms,
+    grants since 2,
 });
 codec_struct!(NewPeer { name, public_key, addresses, domains, witness, client });
 codec_struct!(Address { role, address });

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use shoal_types::PeerId;
 use ts_rs::TS;
 
+use crate::Grant;
 use crate::codec::codec_struct;
 use crate::hex::TokenHash;
 
@@ -20,6 +21,10 @@ pub struct Token {
     pub used_by: Option<PeerId>,
     /// Whether the token admits only a witness.
     pub witness: bool,
+    /// If present, the token admits a restricted client with these grants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub grants: Option<Vec<Grant>>,
 }
 
-codec_struct!(Token { hash, expires_ms, used_by, witness });
+codec_struct!(Token { hash, expires_ms, used_by, witness, grants since 2 });

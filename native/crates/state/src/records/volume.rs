@@ -48,7 +48,8 @@ pub struct Volume {
     /// of the old layer afterwards.
     #[serde(default)]
     pub rekey: Option<Encryption>,
-    /// The peer that runs the head of a detached volume, to cut a snapshot or to sweep layers.
+    /// The peer that runs the head of a detached volume, to cut a snapshot or to sweep layers, or the proxy
+    /// head of a volume that a restricted client has attached.
     pub job: Option<PeerId>,
     /// The progress of the merges and of the flatten, and whether they are paused.
     pub sweeps: Sweeps,

@@ -8,8 +8,9 @@ use shoal_types::PeerId;
 
 use crate::hex::TokenHash;
 use crate::limits::{API_HOSTS_MAX, CERTIFICATE_BYTES_MAX, TOKENS_MAX};
+use crate::records::grant::check_grants;
 use crate::{
-    ApiAccess, ApiEndpoint, ApiToken, Applied, Authority, CertificateRequest, Fault, Invariants,
+    ApiAccess, ApiEndpoint, ApiToken, Applied, Authority, CertificateRequest, Fault, Grant, Invariants,
     Journal, Kind, Outcome, Peers, Rejection, Role, Severity, StepKind, TimeStep, Token,
     TokenScope, Volume, Volumes, check_name, check_text, ensure,
 };
@@ -188,7 +189,9 @@ impl Access {
         hash: TokenHash,
         expires_ms: u64,
         witness: bool,
+        grants: Option<&[Grant]>,
     ) -> Outcome {
+        check_grants(grants.unwrap_or_default())?;
         if expires_ms <= journal.time_ms() {
             return Err(Rejection::TokenExpired { expires_ms });
         }
@@ -200,7 +203,8 @@ impl Access {
             return Err(Rejection::Limit { what: Kind::Token, max: TOKENS_MAX as u64 });
         }
         self.join_tokens.retain(|_, token| token.expires_ms > now_ms);
-        self.join_tokens.insert(hash, Token { hash, expires_ms, used_by: None, witness });
+        let grants = grants.map(<[Grant]>::to_vec);
+        self.join_tokens.insert(hash, Token { hash, expires_ms, used_by: None, witness, grants });
         Ok(Applied::Done)
     }
 

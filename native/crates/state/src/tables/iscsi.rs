@@ -17,7 +17,7 @@ impl Iscsi {
         peer: PeerId,
         address: Option<&str>,
     ) -> Outcome {
-        peers.peer(peer)?;
+        peers.peer(peer)?.check_trusted()?;
         if self.portal(peer).map(|portal| portal.address.as_str()) == address {
             return Ok(Applied::Done);
         }

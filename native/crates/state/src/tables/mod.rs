@@ -1,11 +1,12 @@
 //! The tables of the cluster state. Each owns its records, changes them through its own methods, and
 //! has a `check` of its invariants. A method names the other tables that it needs as parameters.
 //!
-//! The fields of a table that is defined here are visible only within this folder, for `snapshot` and
-//! `from_view`. The other tables are plain records that the control process receives as they are.
+//! The fields of a table that is defined here are visible only within this folder, for `snapshot`,
+//! `from_view` and `client_view`. The other tables are plain records that the control process receives as they are.
 
 mod access;
 mod alerts;
+mod client_view;
 mod disks;
 mod exports;
 mod faults;
@@ -28,6 +29,7 @@ mod volumes;
 
 pub use access::Access;
 pub(crate) use access::check_certificate;
+pub(crate) use client_view::client_view;
 pub use disks::Disks;
 pub use exports::Exports;
 pub use journal::Journal;

@@ -69,7 +69,12 @@ fn a_correction_moves_every_time_in_the_state_that_is_no_mere_timestamp() {
     cluster.ok(step(&cluster, StepKind::Correct, START_MS as i64));
     let now_ms = cluster.state.time_ms();
     create_api_token(&mut cluster, "api", 1);
-    cluster.ok(Command::CreateToken { hash: key(7), expires_ms: now_ms + DAY_MS, witness: false });
+    cluster.ok(Command::CreateToken {
+        hash: key(7),
+        expires_ms: now_ms + DAY_MS,
+        witness: false,
+        grants: None,
+    });
     cluster.ok(begin_snapshots(&[VolumeId(1)], "locked", Some(DAY_MS)));
     let [deleted, busy] = ["deleted", "busy"].map(|name| cluster.create_volume(name));
     cluster.ok(Command::RecycleVolume { volume: deleted });
@@ -120,7 +125,7 @@ fn a_step_prolongs_only_the_tokens_that_were_created_at_a_wrong_time() {
         let mut cluster = Cluster::new(3);
         create_api_token(&mut cluster, "old", 1);
         let expires_ms = cluster.state.time_ms() + DAY_MS;
-        cluster.ok(Command::CreateToken { hash: key(7), expires_ms, witness: false });
+        cluster.ok(Command::CreateToken { hash: key(7), expires_ms, witness: false, grants: None });
         cluster.ok(Command::SuspendExpiry { confirmed_ms: cluster.state.time_ms() });
         create_api_token(&mut cluster, "new", 2);
         cluster.ok(step(&cluster, kind, 2 * DAY_MS as i64));

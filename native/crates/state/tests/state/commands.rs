@@ -62,7 +62,7 @@ fn a_retry_returns_the_first_outcome_and_changes_nothing() {
 fn a_token_admits_one_of_two() {
     let mut cluster = Cluster::new(3);
     let expires_ms = cluster.state.time_ms() + 1_000;
-    cluster.ok(Command::CreateToken { hash: key(1), expires_ms, witness: false });
+    cluster.ok(Command::CreateToken { hash: key(1), expires_ms, witness: false, grants: None });
     let one = cluster.run(Command::UseToken { hash: key(1), peer: new_peer(8) });
     assert_eq!(one, Ok(Applied::Peer { peer: PeerId(4) }));
     let other = cluster.refused(Command::UseToken { hash: key(1), peer: new_peer(9) });
@@ -76,7 +76,7 @@ fn a_peer_that_crashed_while_joining_may_join_again() {
     let mut cluster = Cluster::new(3);
     let expires_ms = cluster.state.time_ms() + 1_000;
     for n in 1..=3 {
-        cluster.ok(Command::CreateToken { hash: key(n), expires_ms, witness: false });
+        cluster.ok(Command::CreateToken { hash: key(n), expires_ms, witness: false, grants: None });
     }
     let join = |n: u64| Command::UseToken { hash: key(n), peer: new_peer(8) };
     let admitted = Ok(Applied::Peer { peer: PeerId(4) });
@@ -95,7 +95,7 @@ fn a_peer_that_crashed_while_joining_may_join_again() {
 fn an_expired_token_is_rejected() {
     let mut cluster = Cluster::new(3);
     let expires_ms = cluster.state.time_ms() + 15;
-    cluster.ok(Command::CreateToken { hash: key(1), expires_ms, witness: false });
+    cluster.ok(Command::CreateToken { hash: key(1), expires_ms, witness: false, grants: None });
     let late = cluster.refused(Command::UseToken { hash: key(1), peer: new_peer(8) });
     assert_eq!(late, Rejection::TokenExpired { expires_ms });
     let is_open = |now_ms| cluster.state.access().has_open_token(now_ms);

@@ -43,6 +43,7 @@ pub fn every_command() -> Vec<Command> {
         upkeep_commands(),
         tie_break_commands(),
         authority_commands(),
+        grant_commands(),
     ]
     .concat()
 }
@@ -90,7 +91,7 @@ fn commands_1_to_33() -> Vec<Command> {
         Command::Detach { volume, peer, generation: 23 },
         Command::CreateExport { volume, peer, endpoint: Endpoint::NbdUnix { path: "/run/v.sock".into() }, owner: ExportOwner::Transfer { id: Hex([28; 8]), undo: Some(Undo { base: Some(SnapshotId(6)), to: "end".into() }) } },
         Command::DeleteExport { export: 24 },
-        Command::CreateToken { hash, expires_ms: 25, witness: true },
+        Command::CreateToken { hash, expires_ms: 25, witness: true, grants: None },
         Command::UseToken { hash, peer: fixture::new_peer(26) },
         Command::RevokeToken { hash },
         Command::RecordEvent { severity: Severity::Error, code: "c".into(), message: "m".into(), subject: "s".into() },
@@ -385,7 +386,7 @@ fn reversals() {
 }
 
 /// Builds a cluster that uses most parts of the state.
-fn populated_cluster() -> Cluster {
+pub fn populated_cluster() -> Cluster {
     let mut cluster = Cluster::new(4);
     let volume = cluster.create_volume("second");
     cluster.ok(Command::DeleteVolume { volume });
@@ -401,8 +402,8 @@ fn populated_cluster() -> Cluster {
     let (reason, head_epoch) = (FenceReason::Ordered, None);
     cluster.ok(Command::FenceAttachment { volume, generation: 3, reason, head_epoch });
     cluster.ok(fixture::export(volume, peer.0));
-    let expires_ms = 1_000_000;
-    cluster.ok(Command::CreateToken { hash: fixture::key(7), expires_ms, witness: false });
+    let (hash, expires_ms) = (fixture::key(7), 1_000_000);
+    cluster.ok(Command::CreateToken { hash, expires_ms, witness: false, grants: None });
     let (target, reason) = (Target::Disk(DiskId(1)), RemovalReason::SessionLapsed);
     cluster.ok(Command::PgRemove { target, reason, only: None });
     let pg = PgId { policy: fixture::POLICY, index: 0 };
@@ -588,6 +589,14 @@ fn authority_commands() -> Vec<Command> {
         Command::SwitchAuthority { key, resealed, endpoints },
         Command::WithdrawAuthority { key },
     ]
+}
+
+fn grant_commands() -> Vec<Command> {
+    let (add, remove) = (
+        vec![crate::restricted::project("web-", true)],
+        vec![GrantScope::Volume { volume: VolumeId(5) }],
+    );
+    vec![Command::ChangeGrants { peer: PeerId(3), add, remove }]
 }
 
 fn held_name_commands() -> Vec<Command> {

@@ -35,6 +35,7 @@ mod recycle_bin;
 mod request_history;
 mod reservations;
 mod restore;
+mod restricted;
 mod services;
 mod sharing;
 mod sites;

@@ -23,7 +23,11 @@ use crate::golden;
 const COMMANDS_PER_SEED: usize = 500;
 
 fn recover(state: ClusterState) -> ClusterState {
-    let survivor = *state.peers().keys().next().expect("a cluster has a peer");
+    let Some(survivor) =
+        state.peers().values().find(|peer| !peer.is_restricted()).map(|peer| peer.id)
+    else {
+        return state;
+    };
     state.recover_from(survivor, fixture::key(77), 0)
 }
 

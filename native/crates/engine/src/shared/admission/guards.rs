@@ -19,6 +19,9 @@ impl Admission {
     ) {
         // The connection may have been replaced by a newer one.
         let Some(&id) = self.links.get(&link) else { return };
+        if self.senders[&id].restriction.is_some() {
+            return self.reject(link);
+        }
         let known = self.senders[&id].requests.get(&number).copied();
         if let Some(key) = known.filter(|key| !self.requests[key].is_continued_by(&work)) {
             return self.repeat_answer(key);
@@ -45,6 +48,9 @@ impl Admission {
         // The connection may have been replaced by a newer one.
         let Some(id) = self.links.get(&link) else { return };
         let sender = self.senders.get_mut(id).expect("a link has a sender");
+        if sender.restriction.is_some() {
+            return self.reject(link);
+        }
         sender.stop_expecting(number);
         if let Some(&key) = sender.requests.get(&number) {
             self.abandon(key);

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use shoal_types::{HeadEpoch, PeerId, mutant};
 
 use super::api::{
-    Barrier, ForwarderId, FromHead, Notice, REQUEST_BYTES_MAX, Roster, SharedCommand, SharedTiming,
-    WINDOW_BYTES, WINDOW_REQUESTS,
+    Barrier, ForwarderId, FromHead, Notice, REQUEST_BYTES_MAX, Restriction, Roster, SharedCommand,
+    SharedTiming, WINDOW_BYTES, WINDOW_REQUESTS,
 };
 use super::guarded::{UnitVersion, Verdict, Work, first_difference};
 use crate::client::{ClientError, ClientOp, ClientReply, OpResult};
@@ -38,6 +38,7 @@ pub(super) struct Join {
 #[derive(Clone, Debug)]
 struct Sender {
     peer: PeerId,
+    restriction: Option<Restriction>,
     link: Option<u64>,
     attempt: u64,
     /// Whether it may have sent writes to an earlier head that have not arrived here.
@@ -147,8 +148,9 @@ impl Admission {
 
     fn add_senders(&mut self, roster: &Roster, must_resend: bool) {
         for &(id, peer) in &roster.forwarders {
-            self.senders.entry(id).or_insert_with(|| Sender {
+            let sender = self.senders.entry(id).or_insert_with(|| Sender {
                 peer,
+                restriction: None,
                 link: None,
                 attempt: 0,
                 must_resend,
@@ -157,6 +159,8 @@ impl Admission {
                 bytes: 0,
                 reports: 0,
             });
+            let restricted = roster.restricted.iter().find(|(one, _)| *one == peer);
+            sender.restriction = restricted.map(|(_, restriction)| *restriction);
         }
     }
 
@@ -220,7 +224,20 @@ impl Admission {
             cover!("forwarded request is a duplicate");
             return self.repeat_answer(key);
         }
+        let sender = self.senders.get_mut(&id).expect("a link has a sender");
+        if op.is_write() && sender.restriction == Some(Restriction::ReadOnly) {
+            sender.stop_expecting(number);
+            let message =
+                FromHead::Answer { number, result: Err(ClientError::ReadOnly), is_urgent: false };
+            return self.out.push_back(SharedCommand::Reply { link, message });
+        }
         self.accept(link, number, Work::Io(op), None);
+    }
+
+    /// Closes a link whose forwarder has violated the protocol.
+    fn reject(&mut self, link: u64) {
+        self.on_link_closed(link);
+        self.out.push_back(SharedCommand::Reject { link });
     }
 
     /// Records a request that is new to this head, and queues its lock.
@@ -233,8 +250,7 @@ impl Admission {
             && sender.requests.len() < WINDOWS_MAX * WINDOW_REQUESTS
             && sender.bytes < WINDOWS_MAX as u64 * WINDOW_BYTES;
         if !is_valid {
-            self.on_link_closed(link);
-            return self.out.push_back(SharedCommand::Reject { link });
+            return self.reject(link);
         }
         let key = self.next_key;
         self.next_key += 1;

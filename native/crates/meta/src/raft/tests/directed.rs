@@ -238,7 +238,9 @@ fn a_race_for_a_token_is_decided_by_log_order() {
     let mut cluster = three();
     let leader = cluster.leader().unwrap();
     let (hash, expires_ms) = (fixture::key(1), cluster.now + 10_000);
-    cluster.propose_on(leader, Command::CreateToken { hash, expires_ms, witness: false }).unwrap();
+    cluster
+        .propose_on(leader, Command::CreateToken { hash, expires_ms, witness: false, grants: None })
+        .unwrap();
     let race: Vec<_> = [10, 11]
         .map(|n| Command::UseToken { hash, peer: fixture::new_peer(n) })
         .into_iter()

@@ -94,7 +94,7 @@ impl Exclusions {
         if self.links.is_empty() && current.is_empty() {
             return self.bad_ports.clear();
         }
-        let peers = leader.state.peers().keys().copied();
+        let peers = leader.trusted_peers();
         let present: BTreeSet<PeerId> = peers.filter(|peer| !leader.is_expired(*peer)).collect();
         self.bad_ports = self.links.bad_ports(&present);
         self.ask_for_reports(leader, &present);

@@ -290,7 +290,7 @@ impl Eviction {
         let (state, now_ms, case) = (leader.state, leader.now.boot_ms, self.reports.case(disk));
         let report_age_ms_max = leader.config.report_age_ms;
         let reports = case.to_reports(disk);
-        let alive = |peer: &&PeerId| !leader.is_expired(**peer) && **peer != owner;
+        let alive = |peer: &PeerId| !leader.is_expired(*peer) && *peer != owner;
         let evidence = Evidence {
             disk,
             owner,
@@ -302,7 +302,7 @@ impl Eviction {
             reported_for_ms: case.last_report_ms().saturating_sub(case.since_ms()),
             probe: case.conclusive_probe(now_ms, report_age_ms_max),
             prober: Some(leader.config.peer),
-            possible_reporters: state.peers().keys().filter(alive).count(),
+            possible_reporters: leader.trusted_peers().filter(alive).count(),
             serves_others: users_of(state, disk).any(|peer| !case.has_reporter(peer)),
             now_ms,
         };

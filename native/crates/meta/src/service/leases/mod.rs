@@ -171,6 +171,8 @@ impl<S: LogStore> MetaService<S> {
                 self.on_granted(peer, sequence, duration_ms, applied, None);
             } else {
                 let time = time.clone();
+                // A restricted client runs no head, so its lease need not wait for a view.
+                let applied = if self.cx.restricted(peer).is_some() { 0 } else { applied };
                 self.cx
                     .send(peer, ServiceMessage::Granted { sequence, duration_ms, applied, time });
             }

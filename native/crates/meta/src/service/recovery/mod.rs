@@ -54,6 +54,9 @@ impl<S: LogStore> MetaService<S> {
         now: Now,
     ) -> Result<(), Fatal> {
         self.cx.set_time(now);
+        if self.restricted.contains(&self.cx, from) {
+            return self.on_restricted_message(from, bytes, true);
+        }
         match (ServiceMessage::decode(bytes), self.state().map(ClusterState::incarnation)) {
             (Ok(ServiceMessage::Follow { request }), Some(_)) => self.on_follow(from, request),
             // The sender has caught up since it connected. Two such peers would otherwise exchange
@@ -84,7 +87,8 @@ impl<S: LogStore> MetaService<S> {
         let Some(state) = self.state() else { return };
         let incarnation = state.incarnation();
         let is_absent = |peer: &PeerId| {
-            *peer != self.cx.config.peer && !self.sessions.is_held(*peer, self.cx.now_ms())
+            let is_dialled = *peer != self.cx.config.peer && self.cx.restricted(*peer).is_none();
+            is_dialled && !self.sessions.is_held(*peer, self.cx.now_ms())
         };
         let absent: Vec<PeerId> = state.peers().keys().copied().filter(is_absent).collect();
         let has_tie_breaker = state.tie_break().is_some();

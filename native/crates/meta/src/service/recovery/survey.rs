@@ -73,7 +73,7 @@ impl Survey {
         }
         self.next_ms = now_ms + 2 * cx.config.retry_ms;
         self.fetching = 0;
-        let peers = self.newest(cx).into_iter().flat_map(|state| state.peers().keys().copied());
+        let peers = self.newest(cx).into_iter().flat_map(trusted_peers);
         for peer in peers.filter(|peer| *peer != me).collect::<Vec<_>>() {
             send(cx, peer, ServiceMessage::Survey { wants_state: false });
         }
@@ -108,6 +108,11 @@ impl Survey {
             send(cx, from, ServiceMessage::Survey { wants_state: true });
         }
     }
+}
+
+/// A restricted client has only a view, from which no recovery can start.
+fn trusted_peers(state: &ClusterState) -> impl Iterator<Item = PeerId> {
+    state.peers().values().filter(|peer| !peer.is_restricted()).map(|peer| peer.id)
 }
 
 /// Level 1 lacks these messages, but its clusters are recovered too. A peer of release 1.0 ignores them,
@@ -150,7 +155,7 @@ impl<S: LogStore> MetaService<S> {
         let read: BTreeSet<&DiskId> = others.chain(&survey.disks).collect();
         Some(RecoveryBase {
             term: self.node().map_or(0, RaftNode::term),
-            absent_peers: state.peers().keys().copied().filter(is_absent).collect(),
+            absent_peers: trusted_peers(&state).filter(is_absent).collect(),
             absent_disks: state.disks().keys().copied().filter(|id| !read.contains(id)).collect(),
             state,
         })

@@ -16,4 +16,5 @@ mod mixed_versions;
 mod pair;
 mod reconnect;
 mod recovery;
+mod restricted;
 mod voters;

@@ -89,7 +89,8 @@ fn generate_token(
         hash,
         expires_at_ms: token.expires_unix_s * 1_000,
     };
-    Ok((reply, Command::CreateToken { hash, expires_ms, witness: false }))
+    let grants = request.grants.clone();
+    Ok((reply, Command::CreateToken { hash, expires_ms, witness: false, grants }))
 }
 
 /// A join request in progress.

@@ -9,6 +9,7 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use shoal_meta::state::{ClusterState, RestrictedClient};
 use shoal_wire::hello::{Greeting, HelloRefusal, Purpose};
 use shoal_wire::identity::PublicKey;
 use shoal_wire::identity::join::{JoinRefusal, JoinReply, JoinRequest};
@@ -62,6 +63,30 @@ impl ConnectionRouter {
         }
     }
 
+    /// Returns `None` for a trusted peer, and otherwise whether the connection is one that a restricted
+    /// client may open (`docs/internals/restricted-clients.md`, rule R1). Until this peer has a state, it knows
+    /// only the keys of voters.
+    fn check_restricted(&self, &Greeting { peer, purpose, .. }: &Greeting) -> Option<bool> {
+        let check = |state: &ClusterState| {
+            // The keys are updated after the state, so this may be a restricted client that was just removed.
+            if !state.peers().contains_key(&peer) {
+                return Some(false);
+            }
+            let client = RestrictedClient::new(peer, state)?;
+            Some(match purpose {
+                Purpose::Meta | Purpose::Probe => true,
+                Purpose::Forwarding(volume) => client.has_attached(volume),
+                Purpose::Replication(_)
+                | Purpose::Raft
+                | Purpose::Api
+                | Purpose::Join
+                | Purpose::Identify
+                | Purpose::Relay(_) => false,
+            })
+        };
+        self.meta.read(check).or_else(|| self.meta.shared().read_final_state(check)).flatten()
+    }
+
     /// Logs each caller and reason once, so that a non-member cannot fill the log by redialing.
     fn log_refusal(&self, caller: &str, reason: impl Display) {
         let mut logged = self.logged_refusals.lock().unwrap_or_else(PoisonError::into_inner);
@@ -77,6 +102,12 @@ impl AcceptHandler for ConnectionRouter {
     }
 
     fn admit(&self, greeting: &Greeting, from: IpAddr) -> Result<(), HelloRefusal> {
+        match self.check_restricted(greeting) {
+            Some(false) => return Err(HelloRefusal::NotServed),
+            // The epoch of a forwarder already separates the processes of its peer.
+            Some(true) if greeting.purpose != Purpose::Meta => return Ok(()),
+            Some(true) | None => {}
+        }
         let is_served = match greeting.purpose {
             Purpose::Replication(disk) => self.stores.get(disk).is_some(),
             Purpose::Raft | Purpose::Meta | Purpose::Api | Purpose::Probe | Purpose::Identify => {

@@ -15,7 +15,9 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 
 use shoal_control::{ControlError, Empty, ErrorCode, Responder, params, reply};
 use shoal_meta::hex::Hex;
-use shoal_meta::state::{AddressRole, ClusterState, Genesis, NewPeer, Peer, Severity};
+use shoal_meta::state::{
+    AddressRole, ClusterState, Genesis, NewPeer, Peer, RestrictedClient, Severity,
+};
 use shoal_types::PeerId;
 use shoal_wire::hello::Duplicate;
 use shoal_wire::identity::PublicKey;
@@ -220,7 +222,8 @@ impl Membership {
             keys.replace(peers.clone().map(|p| (PublicKey(p.public_key.0), p.id)));
             keys.replace_removed(state.removed().iter().map(|(id, key)| (PublicKey(key.0), *id)));
             let owners = state.disks().values().map(|disk| (disk.id, disk.peer));
-            book.replace(peers.map(address_of), owners);
+            // No peer dials a restricted client, because a dialling peer believes a refusal (rule R1).
+            book.replace(peers.filter(|peer| !peer.is_restricted()).map(address_of), owners);
             me.is_none_or(|me| state.peers().contains_key(&me))
         });
         self.update_paths();
@@ -234,11 +237,13 @@ impl Membership {
     fn update_paths(&self) {
         let me = self.context.peer_id();
         let members = self.context.meta.read(|state| {
-            let others = state.peers().values().filter(|peer| Some(peer.id) != me);
+            let others =
+                state.peers().values().filter(|peer| Some(peer.id) != me && !peer.is_restricted());
+            let is_trusted = me.is_none_or(|me| RestrictedClient::new(me, state).is_none());
             let member = |peer: &Peer| shoal_wire::paths::Member {
                 peer: peer.id,
                 addresses: data_addresses(peer),
-                may_relay: !peer.witness && !peer.client,
+                may_relay: is_trusted && !peer.witness && !peer.client,
             };
             others.map(member).collect()
         });

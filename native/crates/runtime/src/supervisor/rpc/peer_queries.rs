@@ -8,7 +8,7 @@ use std::rc::Rc;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use shoal_control::{ControlError, Empty, Responder, params, reply};
-use shoal_meta::state::{ClusterState, MemberState};
+use shoal_meta::state::{ClusterState, MemberState, RestrictedClient};
 use shoal_types::{DiskId, LayerId, PeerId, PgId, PolicyId, VolumeId};
 
 use super::log_deltas::local_arrival;
@@ -373,10 +373,16 @@ impl PeerQueries {
         })
     }
 
-    /// Returns `peers` without this one, up to the limit.
+    /// Returns `peers` without this one, up to the limit. A restricted client neither asks nor is asked.
     fn others(&self, peers: impl FnOnce(&ClusterState) -> BTreeSet<PeerId>) -> BTreeSet<PeerId> {
         let me = self.context.peer_id();
-        let all = self.context.meta.read(peers).unwrap_or_default();
+        let trusted = |state: &ClusterState| {
+            let is_trusted = |peer: &PeerId| RestrictedClient::new(*peer, state).is_none();
+            let mut all = peers(state);
+            all.retain(|peer| is_trusted(peer) && me.as_ref().is_none_or(is_trusted));
+            all
+        };
+        let all = self.context.meta.read(trusted).unwrap_or_default();
         all.into_iter().filter(|peer| Some(*peer) != me).take(PEERS_MAX).collect()
     }
 }

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use shoal_control::{ControlError, Empty, ErrorCode, Responder, params, reply};
 use shoal_meta::state::{
-    Applied, AttachOptions, ClusterState, Command, Endpoint, ExportOwner, NameClaim, NameKind, Via,
-    Volume,
+    Applied, AttachOptions, ClusterState, Command, Endpoint, ExportOwner, NameClaim, NameKind,
+    Rights, Via, Volume,
 };
 use shoal_nbd::Bitmap;
 use shoal_types::{LayerId, PeerId, VolumeId};
@@ -155,6 +155,10 @@ pub fn describe(context: &Context, id: VolumeId) -> Option<(shoal_nbd::Export, A
             size: volume.size_bytes,
             blocks,
             read_only: volume.reader.is_some()
+                || state
+                    .peers()
+                    .get(&me)
+                    .is_some_and(|peer| peer.rights_on(volume) < Rights::Write)
                 || own.is_some_and(|attachment| attachment.is_read_only()),
             bitmaps: bitmaps(state, volume).unwrap_or_default().into(),
         };

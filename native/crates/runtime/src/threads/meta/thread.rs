@@ -14,7 +14,7 @@ use shoal_meta::raft::{self, Fatal};
 use shoal_meta::service::{
     LinkReport, MetaService, NotAlone, Now, Output, ServiceConfig, ServiceInit, TickSchedule,
 };
-use shoal_meta::state::{Branch, ClusterState, Command, Severity};
+use shoal_meta::state::{Branch, ClusterState, Command, RestrictedClient, Severity};
 use shoal_types::{DiskId, PeerId};
 use shoal_wire::hello::Purpose;
 use shoal_wire::identity::PublicKey;
@@ -484,6 +484,11 @@ impl MetaThread {
                 }
             }),
             Some(Incoming::Disconnected { peer }) => {
+                if self.shared.read(|state| RestrictedClient::new(peer, state).is_some())
+                    == Some(true)
+                {
+                    self.start.processes.forget(peer);
+                }
                 self.drive(|service| service.disconnected(peer, now()));
             }
             Some(Incoming::Query { .. }) | None => {}

@@ -174,7 +174,7 @@ impl LayerHandler<'_> {
         let volume = &self.volumes[&id];
         let group = volume.tree.pending().map(|snapshot| &self.snapshot_groups[&snapshot.group]);
         let was_detached = group.and_then(|group| group.member(id)).is_some_and(|m| m.is_detached);
-        if !(was_detached && volume.job.is_some()) {
+        if !(was_detached && volume.job.is_some() && volume.attachments.is_empty()) {
             self.abort_snapshots_of(id);
         }
     }

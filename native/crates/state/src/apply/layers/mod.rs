@@ -59,7 +59,12 @@ impl LayerHandler<'_> {
     /// the job starts a new attachment generation.
     pub(crate) fn update_job(&mut self, id: VolumeId) {
         let Some(volume) = self.volumes.get(&id) else { return };
-        let job = self.needs_job(volume).then(|| self.peers.choose_job_peer(volume)).flatten();
+        // The job of an attached volume is its proxy head, which `Restrictions` assigns.
+        let job = if volume.attachments.is_empty() {
+            self.needs_job(volume).then(|| self.peers.choose_job_peer(volume)).flatten()
+        } else {
+            volume.job
+        };
         let (has_moved, sweeps) = (job != volume.job, volume.remaining_sweeps());
         if sweeps != volume.sweeps {
             self.volumes.volume_mut(id).sweeps = sweeps;

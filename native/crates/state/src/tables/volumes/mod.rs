@@ -81,6 +81,11 @@ impl Volumes {
         (index >= self.dropped_until).then(|| committed.chain(&self.uncommitted).copied().collect())
     }
 
+    /// Iterates over the IDs that the current command may have changed.
+    pub(crate) fn uncommitted(&self) -> impl Iterator<Item = VolumeId> {
+        self.uncommitted.iter().copied()
+    }
+
     pub(crate) fn get_mut(&mut self, id: &VolumeId) -> Option<&mut Volume> {
         self.mark(*id);
         self.records.get_mut(id)
@@ -192,7 +197,7 @@ impl Volumes {
 
 fn check_use(volume: &Volume) -> Invariants {
     let Volume { attachments, job, generation, .. } = volume;
-    ensure(job.is_none() || attachments.is_empty(), "an attachment replaces a job")?;
+
     ensure(job.is_none() || !volume.is_tombstone(), "a tombstone has no job")?;
     ensure(attachments.is_empty() || volume.is_active(), "a deleted volume is detached")?;
     ensure(volume.shared || attachments.len() <= 1, "an exclusive volume has one attachment")?;

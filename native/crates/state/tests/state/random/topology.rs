@@ -34,6 +34,12 @@ pub fn cluster(draw: &mut Draw<'_>) -> Command {
     }
 }
 
+fn any_grant(draw: &mut Draw<'_>) -> Grant {
+    let (prefix, volume) = (draw.one_of(["v", "v", "v1"]).into(), draw.volume());
+    let scope = draw.one_of([GrantScope::Prefix { prefix }, GrantScope::Volume { volume }]);
+    Grant { scope, read_only: draw.percent(20) }
+}
+
 fn any_peer(draw: &mut Draw<'_>) -> NewPeer {
     NewPeer { witness: draw.percent(15), client: draw.percent(15), ..new_peer(1 + draw.below(7)) }
 }
@@ -43,7 +49,10 @@ pub fn peers(draw: &mut Draw<'_>) -> Command {
     let (peer, hash, state) = (draw.peer(), key(draw.below(2)), draw.one_of(STATES));
     let known = draw.any(draw.state.access().join_tokens().keys().copied());
     let hash = if draw.percent(70) { known.unwrap_or(hash) } else { hash };
-    match draw.below(18) {
+    let restricted = draw.any(draw.state.peers().values().filter(|one| one.is_restricted())).map_or(peer, |one| one.id);
+    let (grant, other) = (any_grant(draw), any_grant(draw));
+    match draw.below(19) {
+        18 => Command::ChangeGrants { peer: restricted, add: vec![grant], remove: vec![other.scope] },
         17 if draw.percent(30) => Command::SetPreferredZone { zone: Some(draw.name("z", 2)) },
         17 => Command::SetExclusions { exclusions: vec![Exclusion { peer, cause: ExclusionCause::Partition, others: [draw.peer()].into() }] },
         0 => Command::AddPeer { peer: any_peer(draw) },
@@ -57,7 +66,7 @@ pub fn peers(draw: &mut Draw<'_>) -> Command {
             None => Command::ReturnPeer { peer },
         },
         7 => Command::ReturnPeer { peer },
-        8 | 11 => Command::CreateToken { hash, expires_ms: draw.state.time_ms() + draw.duration_ms(), witness: draw.percent(20) },
+        8 | 11 => Command::CreateToken { hash, expires_ms: draw.state.time_ms() + draw.duration_ms(), witness: draw.percent(20), grants: draw.maybe(40, vec![grant]) },
         9 | 12 | 13 => Command::UseToken { hash, peer: any_peer(draw) },
         10 => Command::RevokeToken { hash },
         _ => Command::SetCutOff { peer, disk: draw.disk(), is_cut_off: draw.flag() },

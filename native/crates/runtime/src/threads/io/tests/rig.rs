@@ -217,6 +217,7 @@ impl Rig {
             owner: Some(PEER),
             forwarders,
             unit: Default::default(),
+            restricted: Vec::new(),
         };
         self.send_shared(SharedMessage::Event(SharedEvent::Roster(roster)));
     }

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use shoal_engine::client::ClientOp;
 use shoal_engine::head::HeadStatus;
-use shoal_engine::shared::{Notice, SharedCommand, SharedEvent, SharedVolume, Verdict};
+use shoal_engine::shared::{
+    Notice, SharedCommand, SharedEvent, SharedVolume, Verdict, WINDOW_BYTES,
+};
 use shoal_types::{PeerId, VolumeId};
 use shoal_wire::forward::{encode_from_head, encode_to_head};
 use shoal_wire::hello::Purpose;
@@ -20,6 +22,9 @@ use crate::net::{ConnEvent, DialError, Established, Forwarded, PeerConns};
 use crate::ring::Sender;
 use crate::threads::io::IoMessage;
 use crate::threads::io::context::IoContext;
+
+/// More answers than this wait only for a forwarder that sends requests without reading the answers.
+const UNSENT_BYTES_MAX: u64 = 4 * WINDOW_BYTES;
 
 /// A message for one shared volume of an I/O thread.
 pub enum SharedMessage {
@@ -302,7 +307,12 @@ impl SharedVolumes {
                 conns.close(conn);
             }
             SharedCommand::Reply { link, message } => {
-                let sent = encode_from_head(conns.outgoing(self.conn_of(link)?)?, &message);
+                let conn = self.conn_of(link)?;
+                if conns.outgoing(conn)?.len() as u64 > UNSENT_BYTES_MAX {
+                    conns.close(conn);
+                    return None;
+                }
+                let sent = encode_from_head(conns.outgoing(conn)?, &message);
                 sent.expect("the admission accepts only requests whose answers fit a frame");
             }
             SharedCommand::Reject { link } => conns.close(self.conn_of(link)?),

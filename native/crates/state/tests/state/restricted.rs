@@ -1,0 +1,259 @@
+//! Tests of restricted clients (`docs/internals/restricted-clients.md`).
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use shoal_state::fixture::{Cluster, attach, export, key, new_disk, new_peer, seeds};
+use shoal_state::hex::Hex;
+use shoal_state::*;
+use shoal_types::{HeadEpoch, PeerId, VolumeId};
+
+use super::formats::{every_command, populated_cluster};
+use super::random::Generator;
+
+const DENIED: Rejection = Rejection::Invalid { what: Kind::Peer, fault: Fault::Restricted };
+
+pub fn project(prefix: &str, read_only: bool) -> Grant {
+    Grant { scope: GrantScope::Prefix { prefix: prefix.into() }, read_only }
+}
+
+/// Admits a peer that asks to be a member, with the token of a restricted client.
+fn admit(cluster: &mut Cluster, number: u64, grants: Vec<Grant>) -> PeerId {
+    let (hash, grants) = (key(number), Some(grants));
+    cluster.ok(Command::CreateToken { hash, expires_ms: 1_000_000, witness: false, grants });
+    match cluster.ok(Command::UseToken { hash, peer: new_peer(number) }) {
+        Applied::Peer { peer } => peer,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Returns a cluster whose client has the project `own-`, and has attached one of its volumes.
+fn attached() -> (Cluster, PeerId, VolumeId) {
+    let mut cluster = Cluster::new(3);
+    let volume = cluster.create_volume("own-db");
+    let client = admit(&mut cluster, 9, vec![project("own-", false)]);
+    cluster.ok(attach(volume, client.0, None));
+    (cluster, client, volume)
+}
+
+fn client_of(cluster: &Cluster, peer: PeerId) -> RestrictedClient<'_> {
+    RestrictedClient::new(peer, &cluster.state).expect("the peer is restricted")
+}
+
+fn set_state(peer: PeerId, state: MemberState) -> Command {
+    let (name, addresses, domains, state) = (None, None, None, Some(state));
+    Command::UpdatePeer { peer, name, addresses, domains, state, maintenance_until_ms: None }
+}
+
+#[test]
+fn the_token_decides_that_a_peer_is_restricted() {
+    let (mut cluster, client, volume) = attached();
+    let peer = &cluster.state.peers()[&client];
+    assert!(peer.client && peer.is_restricted());
+    cluster.refused(Command::AddDisk { disk: new_disk(client.0, 9) });
+    let next = cluster.state.index() + 1;
+    assert!(!cluster.state.apply_conf_change(next, ConfChange::AddLearner { peer: client }));
+    let (process, expected, basis) = (Hex([1; 16]), HeadEpoch(0), TakeBasis::Free);
+    let generation = cluster.state.volumes()[&volume].generation_of(client).unwrap();
+    cluster.refused(Command::TakeHead {
+        volume,
+        peer: client,
+        process,
+        generation,
+        expected,
+        basis,
+    });
+    let trusted = Command::ChangeGrants { peer: PeerId(2), add: vec![], remove: vec![] };
+    assert_eq!(
+        cluster.refused(trusted),
+        Rejection::Invalid { what: Kind::Peer, fault: Fault::Trusted }
+    );
+}
+
+#[test]
+fn a_foreign_volume_does_not_exist_even_if_a_member_proposes_for_the_client() {
+    let (mut cluster, client, _) = attached();
+    for id in [1, 77] {
+        let missing = Rejection::NotFound { what: Kind::Volume, id };
+        for command in [attach(VolumeId(id), client.0, None), export(VolumeId(id), client.0)] {
+            assert_eq!(client_of(&cluster, client).authorize(&command), Err(missing.clone()));
+            assert_eq!(cluster.refused(command), missing);
+        }
+    }
+}
+
+#[test]
+fn a_lower_grant_fences_the_attachment() {
+    let ways: [fn(PeerId, VolumeId) -> Command; 3] = [
+        |peer, _| Command::ChangeGrants {
+            peer,
+            add: vec![],
+            remove: vec![project("own-", false).scope],
+        },
+        |peer, _| Command::ChangeGrants { peer, add: vec![project("own-", true)], remove: vec![] },
+        |_, volume| Command::RenameVolume { volume, name: "other-db".into() },
+    ];
+    for lower in ways {
+        let (mut cluster, peer, volume) = attached();
+        cluster.ok(Command::ChangeGrants {
+            peer,
+            add: vec![project("more-", true)],
+            remove: vec![],
+        });
+        cluster.ok(Command::RenameVolume { volume, name: "own-data".into() });
+        assert!(client_of(&cluster, peer).has_attached(volume));
+        cluster.ok(lower(peer, volume));
+        let record = &cluster.state.volumes()[&volume];
+        assert_eq!((record.attachments.len(), record.job), (0, None));
+        assert!(record.fencing.iter().map(|fence| fence.peer).eq([peer]));
+        cluster.refused(attach(volume, peer.0, None));
+    }
+}
+
+#[test]
+fn a_read_only_grant_does_not_displace_a_writer() {
+    let (mut cluster, writer, volume) = attached();
+    let scope = GrantScope::Volume { volume };
+    let reader = admit(&mut cluster, 10, vec![Grant { scope, read_only: true }]);
+    let generation = cluster.state.volumes()[&volume].generation_of(writer).unwrap();
+    let read = |takeover| {
+        let (via, queues, options) = (Via::Ublk, 1, Default::default());
+        Command::Attach { volume, peer: reader, via, read_only: true, queues, takeover, options }
+    };
+    let read_only = Rejection::Invalid { what: Kind::Attachment, fault: Fault::ReadOnlyGrant };
+    assert_eq!(cluster.refused(read(Some(generation))), read_only);
+    let (reason, head_epoch) = (FenceReason::Ordered, None);
+    let fence = Command::FenceAttachment { volume, generation, reason, head_epoch };
+    assert_eq!(client_of(&cluster, reader).authorize(&fence), Err(DENIED));
+    cluster.ok(Command::Detach { volume, peer: writer, generation });
+    assert_eq!(cluster.refused(attach(volume, reader.0, None)), read_only);
+    cluster.ok(read(None));
+}
+
+#[test]
+fn a_running_server_is_the_proxy_while_the_client_has_the_volume() {
+    let (mut cluster, peer, volume) = attached();
+    let record = |cluster: &Cluster| cluster.state.volumes()[&volume].clone();
+    let first = record(&cluster);
+    let proxy = first.job.expect("a server runs the head");
+    cluster.ok(set_state(proxy, MemberState::Down));
+    let second = record(&cluster);
+    assert!(second.job.is_some_and(|job| job != proxy && job != peer));
+    assert_eq!((second.generation_of(proxy), &second.attachments), (None, &first.attachments));
+    assert!(second.generation > first.generation);
+    cluster.ok(set_state(proxy, MemberState::In));
+    assert_eq!(record(&cluster).job, second.job);
+    cluster.ok(Command::Detach { volume, peer, generation: first.attachments[0].generation });
+    assert_eq!(record(&cluster).job, None);
+}
+
+#[test]
+fn the_view_has_no_foreign_name_and_no_secret() {
+    let mut cluster = populated_cluster();
+    let own = cluster.create_volume("own-db");
+    let foreign = cluster.create_volume("planted-volume");
+    let changes = [("origin".to_owned(), Some("planted-label".to_owned()))].into();
+    cluster.ok(Command::SetLabels { volume: own, snapshot: None, changes });
+    cluster.begin_snapshot(&[own, foreign], "planted-snapshot");
+    let neighbour = admit(&mut cluster, 77, vec![project("planted-", false)]);
+    cluster.ok(export(foreign, neighbour.0));
+    let client = admit(&mut cluster, 9, vec![project("own-", false)]);
+    cluster.ok(attach(own, client.0, None));
+
+    let (whole, view) = (cluster.state.encode(), client_of(&cluster, client).view().encode());
+    let has = |bytes: &[u8], part: &[u8]| bytes.windows(part.len()).any(|window| window == part);
+    assert!(has(&view, b"own-db"));
+    let names = ["planted-", "image", "p77", "/var/lib/shoal", "/run/nbd.sock", "p2:7442"];
+    let (join_token, api_token) = (key(7), key(8));
+    for planted in names.map(str::as_bytes).into_iter().chain([&join_token.0[..], &api_token.0[..]])
+    {
+        assert!(has(&whole, planted) && !has(&view, planted), "{}", planted.escape_ascii());
+    }
+}
+
+/// Replaces the numeric fields of `value` that `targets` has too.
+fn aim(value: &mut Value, targets: &Value) {
+    for (name, field) in value.as_object_mut().into_iter().flatten() {
+        if field.is_u64() && targets[name].is_u64() {
+            *field = targets[name].clone();
+        }
+    }
+}
+
+/// Returns what the state says about everything but the volumes in `granted`.
+fn outside(state: &ClusterState, granted: &BTreeSet<VolumeId>) -> Value {
+    let mut all = state_json(state);
+    let is_granted = |id: &Value| id.as_u64().is_some_and(|id| granted.contains(&VolumeId(id)));
+    for (table, column) in
+        [("volumes", "/id"), ("exports", "/volume"), ("held_names", "/claim/owner")]
+    {
+        if let Some(rows) = all[table].as_array_mut() {
+            rows.retain(|row| !is_granted(row.pointer(column).expect("the column exists")));
+        }
+    }
+    let mut tables = all.as_object().expect("the state is an object").clone();
+    tables.retain(|_, rows| rows.as_array().is_none_or(|rows| !rows.is_empty()) && !rows.is_null());
+    for name in ["index", "time_ms", "clock", "events"] {
+        tables.remove(name);
+    }
+    Value::Object(tables)
+}
+
+/// Checks the view, and returns its volumes.
+fn check_view(cluster: &Cluster, client: PeerId) -> BTreeSet<VolumeId> {
+    let view = ClusterState::decode(&client_of(cluster, client).view().encode()).unwrap();
+    for volume in view.volumes().values() {
+        assert!(volume.name.starts_with("v1") || volume.name.starts_with("v2"));
+        assert!(volume.encryption.key().is_none_or(|key| key.sealed == Hex([0; 92])));
+    }
+    let (shown, empty) = (state_json(&view), state_json(&Cluster::empty().state));
+    let public = "index time_ms clock map_epoch topology_epoch incarnation peers peers_down voters policies volumes exports held_names";
+    for (name, table) in shown.as_object().unwrap() {
+        let is_empty = *table == empty[name] || *table == json!([]);
+        assert!(is_empty || public.split(' ').any(|one| one == name), "{name}: {table}");
+    }
+    view.volumes().keys().copied().collect()
+}
+
+/// Members apply random commands. In between, the client tries each of them and every sample: on its own
+/// volume, in its own name, and with both.
+#[test]
+fn no_command_of_a_hostile_client_changes_anything_outside_its_grant() {
+    let (samples, mut accepted) = (every_command(), BTreeSet::new());
+    for seed in seeds(3) {
+        let (mut generator, mut cluster) = (Generator::new(seed), Cluster::new(4));
+        cluster.create_volume("v1");
+        cluster.create_volume("v2");
+        let client = admit(&mut cluster, 9, vec![project("v1", false), project("v2", true)]);
+        for sample in &samples {
+            let granted = check_view(&cluster, client);
+            let drawn = generator.command(&cluster.state);
+            let own = generator.random.pick(&Vec::from_iter(granted.clone())).copied();
+            let generation = own.and_then(|id| cluster.state.volumes()[&id].generation_of(client));
+            let both = json!({"peer": client, "volume": own, "generation": generation});
+            for targets in [json!({"volume": own}), json!({"peer": client}), both] {
+                for command in [&drawn, sample] {
+                    let mut value = json!(command);
+                    aim(&mut value, &targets);
+                    let Ok(command) = serde_json::from_value::<Command>(value) else { continue };
+                    if client_of(&cluster, client).authorize(&command).is_err() {
+                        continue;
+                    }
+                    let before = outside(&cluster.state, &granted);
+                    accepted.extend(cluster.run(command.clone()).ok().map(|_| command.name()));
+                    assert_eq!(before, outside(&cluster.state, &granted), "{seed}: {command:?}");
+                }
+            }
+            if !matches!(drawn, Command::ChangeGrants { .. } | Command::RemovePeer { .. }) {
+                drop(cluster.run(drawn));
+            }
+            super::properties::check_invariants(&cluster.state);
+        }
+    }
+    let allowed =
+        "Attach CreateExport DeleteExport Detach FenceAttachment HoldName SetForwarder SetLabels";
+    assert!(
+        accepted.len() >= 3 && accepted.iter().all(|name| allowed.contains(name)),
+        "{accepted:?}"
+    );
+}
