@@ -2,6 +2,7 @@
 // section of docs/internals/performance.md.
 import type { ApiClient } from '../../../src/api/client.ts'
 import { poll } from '../../../src/common/clock.ts'
+import { peerPaths } from '../../../src/common/paths.ts'
 import { blockBytes, NbdSocket } from '../../helpers/clients/nbd-socket.ts'
 import { apiOf, createVolume, exportAt, waitUntilServed } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
@@ -34,6 +35,7 @@ class SharedBench {
   readonly rows: SharedRow[] = []
   readonly #demo: DemoCluster
   readonly #seconds: number
+  readonly #clients = new Map<string, ApiClient>()
   readonly #exports = new Map<string, { id: number; uri: string }>()
 
   constructor(demo: DemoCluster, seconds: number) {
@@ -46,9 +48,7 @@ class SharedBench {
     for (const name of ['exclusive', 'shared']) {
       await createVolume(this.#api('p1'), name, volumeBytes)
       if (name === 'shared') await this.#demo.json('p1', 'volume', 'set', name, '--shared')
-      const { uri } = await exportAt(this.#api('p1'), name, { limitMs: hangGuardMs })
-      const job = ['--name=fill', '--ioengine=nbd', '--rw=write', '--bs=1M', '--iodepth=4']
-      await tool('fio', ...job, `--uri=${uri}`, `--size=${volumeBytes}`)
+      await this.#write('p1', name)
     }
     for (const peer of peers) await this.#serve(peer)
     await this.#demo.waitForFold()
@@ -75,6 +75,35 @@ class SharedBench {
         [forwarder, head],
         "of the head's",
         'at least 0.6',
+      )
+    }
+  }
+
+  /** Each of two clients has a volume of its own. The trusted one runs its head itself. */
+  async restricted(): Promise<void> {
+    const names = ['trusted', 'restricted']
+    for (const name of names) {
+      await createVolume(this.#api('p1'), name, volumeBytes)
+      const grant = name === 'restricted' ? ['--restricted', '--volume', name] : []
+      const { token } = await this.#demo.json<{ token: string }>('p1', 'cluster', 'token', ...grant)
+      const api = apiOf(peerPaths((await this.#demo.startNonMember(name)).dir).apiSocket)
+      await api.call('cluster.join', { body: { token, client: true } })
+      this.#clients.set(name, api)
+      await this.#write(name, name)
+    }
+    await this.#demo.waitForFold()
+    for (const shape of shapes) {
+      const rates = names.map(() => [] as number[])
+      for (let turn = 0; turn < rounds * names.length; turn++) {
+        const at = (turn + Math.floor(turn / names.length)) % names.length
+        rates[at]!.push(await this.#rate(names[at]!, names[at]!, shape))
+      }
+      const [trusted, restricted] = rates.map(median) as [number, number]
+      this.#addRatio(
+        `${shape.name}, restricted client`,
+        [restricted, trusted],
+        "of a trusted client's",
+        '',
       )
     }
   }
@@ -130,6 +159,12 @@ class SharedBench {
     return Math.max(...(await Promise.all(writers)))
   }
 
+  async #write(peer: string, name: string): Promise<void> {
+    const { uri } = await exportAt(this.#api(peer), name, { limitMs: hangGuardMs })
+    const job = ['--name=fill', '--ioengine=nbd', '--rw=write', '--bs=1M', '--iodepth=4']
+    await tool('fio', ...job, `--uri=${uri}`, `--size=${volumeBytes}`)
+  }
+
   async #serve(peer: string): Promise<void> {
     this.#exports.set(peer, await exportAt(this.#api(peer), 'shared', { limitMs: hangGuardMs }))
     await waitUntilServed(this.#api(peer), 'shared', hangGuardMs)
@@ -155,7 +190,7 @@ class SharedBench {
   }
 
   #api(peer: string): ApiClient {
-    return apiOf(this.#demo.peer(peer).server)
+    return this.#clients.get(peer) ?? apiOf(this.#demo.peer(peer).server)
   }
 
   #addRatio(name: string, rates: [number, number], unit: string, aim: string): void {
@@ -178,12 +213,13 @@ class SharedBench {
 export async function measureShared(seconds: number): Promise<SharedRow[]> {
   const demo = new DemoCluster()
   try {
-    await demo.up('--disk-size', '1GiB', '--fill-disks', '--no-volume')
+    await demo.up('--disk-size', '2GiB', '--fill-disks', '--no-volume')
     const bench = new SharedBench(demo, seconds)
     await bench.fill()
     await bench.forwarding()
     await bench.detaching()
     for (const isLeader of [false, true]) await bench.killing(isLeader)
+    await bench.restricted()
     return bench.rows
   } finally {
     await demo.down()
@@ -199,6 +235,7 @@ export function withSharedSection(page: string, rows: SharedRow[]): string {
 Three peers on one machine store and export one volume. The rates come from fio over NBD on one peer at
 a time. A wait is the slowest write of the two other peers' NBD clients. Each figure is the median of
 ${rounds} rounds, or of ${detaches} for a detach.
+A restricted client forwards its requests as the other peer does.
 
 | | measured | from | aim |
 |---|--:|--:|---|

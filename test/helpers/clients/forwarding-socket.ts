@@ -14,9 +14,11 @@ export interface ForwardingHello {
   incarnation: number
   peerId: number
   volumeId: number
+  /** Another purpose than forwarding. `volumeId` is then the ID that this purpose names, or 0. */
+  purpose?: number
 }
 
-const kinds = { hello: 1, helloReply: 2, ping: 5, pong: 6, forwarded: 18 }
+const kinds = { hello: 1, helloReply: 2, ping: 5, pong: 6, forwarded: 18, reply: 19 }
 const headerBytes = 40
 const ed25519 = '300506032b6570'
 const commonName = '3010310e300c06035504030c0573686f616c'
@@ -46,8 +48,13 @@ export class ForwardingSocket {
   }
 
   /** Sends a forwarder's message. Its header announces `payloadBytes`, but no payload follows. */
-  send(meta: Buffer, payloadBytes = 0): void {
-    this.#socket.write(frame(kinds.forwarded, meta, payloadBytes))
+  send(meta: Buffer, payloadBytes = 0, number = 0): void {
+    this.#socket.write(frame(kinds.forwarded, meta, payloadBytes, number))
+  }
+
+  /** Returns the head's next message, which must have no payload, or null if the connection closes. */
+  reply(): Promise<Buffer | null> {
+    return this.#receive(kinds.reply)
   }
 
   /** Returns true if a ping is answered, and false if the connection closes first. */
@@ -92,7 +99,13 @@ function credentials(keyFile: string): { key: string; cert: string } {
   }
 }
 
-function encodeHello({ clusterId, incarnation, peerId, volumeId }: ForwardingHello): Buffer {
+function encodeHello({
+  clusterId,
+  incarnation,
+  peerId,
+  volumeId,
+  purpose,
+}: ForwardingHello): Buffer {
   const [protocol, forwarding, nonce] = [4, 8, 1]
   const meta = Buffer.alloc(77)
   meta.write('SHOAL\x01')
@@ -100,16 +113,17 @@ function encodeHello({ clusterId, incarnation, peerId, volumeId }: ForwardingHel
   meta.write(clusterId.replaceAll('-', ''), 26, 'hex')
   meta.writeUInt32LE(incarnation, 42)
   meta.writeUInt32LE(peerId, 50)
-  meta.writeUInt8(forwarding, 58)
+  meta.writeUInt8(purpose ?? forwarding, 58)
   meta.writeUInt32LE(volumeId, 59)
   meta.writeUInt32LE(nonce, 67)
   return meta
 }
 
-function frame(kind: number, meta: Buffer, payloadBytes = 0): Buffer {
+function frame(kind: number, meta: Buffer, payloadBytes = 0, number = 0): Buffer {
   const header = Buffer.alloc(headerBytes)
   header.write('SH\x01')
   header.writeUInt8(kind, 3)
+  header.writeUInt32LE(number, 8)
   header.writeUInt32LE(meta.length, 24)
   header.writeUInt32LE(payloadBytes, 28)
   header.writeUInt32LE(crc32c(meta), 32)
