@@ -68,7 +68,8 @@ export async function newKey(
 export function peersWithoutKey({ keys, peers }: ClusterState): PeerRecord[] {
   if (keys.current === null) return []
   return peers.filter(
-    peer => !peer.witness && isTrusted(peer) && peer.state !== 'out' && !keys.holders.includes(peer.id),
+    peer =>
+      !peer.witness && isTrusted(peer) && peer.state !== 'out' && !keys.holders.includes(peer.id),
   )
 }
 

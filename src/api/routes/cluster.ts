@@ -422,7 +422,9 @@ export const clusterRoutes = {
       reply: Type.Array(PeerSchema),
     },
     async ({ services: { peers }, query, caller }) =>
-      (await (query.changes ? peers.listWithChanges() : peers.list())).map(one => shownTo(caller, one)),
+      (await (query.changes ? peers.listWithChanges() : peers.list())).map(one =>
+        shownTo(caller, one),
+      ),
   ),
   'peer.show': define(
     { endpoint: 'GET /v1/peers/:name', summary: 'Show a peer', params: ByName, reply: PeerSchema },

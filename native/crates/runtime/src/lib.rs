@@ -7,9 +7,9 @@
 
 #![warn(clippy::print_stderr, missing_docs)]
 
+mod allocator;
 mod broker;
 mod confinement;
-mod allocator;
 mod control;
 mod devices;
 pub mod disk;
@@ -26,8 +26,8 @@ mod run;
 mod supervisor;
 pub mod threads;
 
-pub use confinement::check as check_confinement;
 pub use allocator::set_memory_release;
+pub use confinement::check as check_confinement;
 pub use devices::{DeviceError, force_detach, remove_devices};
 pub use run::run;
 pub use supervisor::offline;

@@ -168,8 +168,9 @@ impl<'a> Needs<'a> {
             | HoldClusterKey { .. } | RewrapKeys { .. } | RekeyVolume { .. } | SetVolumeWeight { .. } | SetThick { .. }
             | PlanReservation { .. } | RecordFailedCommand { .. } | ReuseName { .. } | MarkBackup { .. } | ChangeVerification { .. }
             | StartRestoreInPlace { .. } | WriteDocuments { .. } | AdoptDisk { .. } | SetExclusions { .. } | ShrinkVolume { .. }
-            | RenewApiToken { .. }
-            | SetPreferredZone { .. } | SetTieBreaker { .. } | ConcedeTieBreak { .. } | ChangeGrants { .. } => Self::Trust,
+            | RenewApiToken { .. } | AnnounceAuthority { .. } | HoldNextAuthority { .. } | SwitchAuthority { .. }
+            | WithdrawAuthority { .. } | ChangeGrants { .. }
+            | SetPreferredZone { .. } | SetTieBreaker { .. } | ConcedeTieBreak { .. } => Self::Trust,
         }
     }
 }

@@ -10,9 +10,9 @@ use crate::hex::TokenHash;
 use crate::limits::{API_HOSTS_MAX, CERTIFICATE_BYTES_MAX, TOKENS_MAX};
 use crate::records::grant::check_grants;
 use crate::{
-    ApiAccess, ApiEndpoint, ApiToken, Applied, Authority, CertificateRequest, Fault, Grant, Invariants,
-    Journal, Kind, Outcome, Peers, Rejection, Role, Severity, StepKind, TimeStep, Token,
-    TokenScope, Volume, Volumes, check_name, check_text, ensure,
+    ApiAccess, ApiEndpoint, ApiToken, Applied, Authority, CertificateRequest, Fault, Grant,
+    Invariants, Journal, Kind, Outcome, Peers, Rejection, Role, Severity, StepKind, TimeStep,
+    Token, TokenScope, Volume, Volumes, check_name, check_text, ensure,
 };
 
 /// The join tokens, the tokens and certificates of the remote API, and the rotation of the authority

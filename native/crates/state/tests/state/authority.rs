@@ -53,7 +53,12 @@ fn rotate(cluster: &mut Cluster, n: u64) {
 }
 
 fn create_join_token(cluster: &mut Cluster) {
-    cluster.ok(Command::CreateToken { hash: key(50), expires_ms: u64::MAX, witness: false });
+    cluster.ok(Command::CreateToken {
+        hash: key(50),
+        expires_ms: u64::MAX,
+        witness: false,
+        grants: None,
+    });
 }
 
 fn mark_out(cluster: &mut Cluster, peer: u64) {
