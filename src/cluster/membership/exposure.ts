@@ -2,7 +2,7 @@
 // can change the cluster state without a trace, so the list follows from its roles and not from the history.
 import { authorityOf } from '../../data/authority.ts'
 import { urlOf } from '../../data/sites.ts'
-import { type ClusterState, isIntact, type PeerRecord } from '../../data/state.ts'
+import { type ClusterState, type GrantRecord, isIntact, type PeerRecord } from '../../data/state.ts'
 import { storageOf } from '../../data/tie-break.ts'
 import { joinTokenId } from './join-tokens.ts'
 
@@ -45,13 +45,26 @@ export interface ExposureView {
 export function exposureOf(state: ClusterState, name: string, nowMs: number): ExposureView {
   const peer = state.peers.find(one => one.name === name)
   const hasVoted = !peer || (state.voted?.includes(peer.id) ?? true)
-  const items = [
-    ...accessItems(state, peer, nowMs),
-    authorityItem(state, name, peer, hasVoted),
-    ...(peer?.witness ? [] : keyItems(state)),
-    ...credentialItems(state, hasVoted),
-  ]
+  const items = peer?.grants
+    ? grantedItems(state, peer.grants)
+    : [
+        ...accessItems(state, peer, nowMs),
+        authorityItem(state, name, peer, hasVoted),
+        ...(peer?.witness ? [] : keyItems(state)),
+        ...credentialItems(state, hasVoted),
+      ]
   return { peer: name, is_member: Boolean(peer), items: items.filter(one => one.names.length > 0) }
+}
+
+/** A restricted client has no key and no secret. It knows the contents of its volumes. */
+function grantedItems({ volumes }: ClusterState, grants: GrantRecord[]): ExposedItem[] {
+  const granted = volumes.filter(volume =>
+    grants.some(({ scope }) =>
+      scope.type === 'volume' ? scope.volume === volume.id : volume.name.startsWith(scope.prefix),
+    ),
+  )
+  const next = 'it could read these; roll back those that it could write: shoal snapshot list'
+  return [item('volume', false, granted.filter(isIntact), next)]
 }
 
 function item(

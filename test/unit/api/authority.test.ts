@@ -93,6 +93,10 @@ test('the exposure of a peer follows from its roles', () => {
   assert.equal(known('p2'), [open, 'authority the certificate of p2', ...keys])
   assert.equal(known('p3'), [open, 'authority the certificate of p3'])
   assert.equal(known('removed'), known('p1'))
+
+  own.peers[1]!.grants = [{ scope: { type: 'prefix', prefix: 'd' }, read_only: false }]
+  const { items } = exposureOf(own, 'p2', 5)
+  assert.equal([known('p2'), items.map(one => one.names)], [[], [['db']]])
 })
 
 test.run()
