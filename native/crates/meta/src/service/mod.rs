@@ -595,7 +595,13 @@ impl<S: LogStore> MetaService<S> {
         self.lease.activate_grants(self.cx.applied_index());
         // The other sources have recorded their entries already.
         self.arrivals.record(LogSource::Raft, &self.cx, &self.clock);
-        self.publish_state();
+        let current = self.state().map(|state| (state.index(), state.map_epoch()));
+        if let Some((index, map_epoch)) = current.filter(|(index, _)| *index > self.published.0) {
+            self.published = (index, map_epoch);
+            self.cx.outbox.push(Output::StateChanged { index, map_epoch });
+            self.following.answer_held(&mut self.cx);
+            self.restricted.tick(&mut self.cx);
+        }
         Ok(())
     }
 
@@ -657,18 +663,6 @@ impl<S: LogStore> MetaService<S> {
         }
         if let Some(leader) = Leader::of(&mut self.cx, &mut self.sessions) {
             leader.sessions.inherit(leader.state.longest_lease_ms(), leader.config.lease_ms);
-        }
-    }
-
-    fn publish_state(&mut self) {
-        let Some(state) = self.state() else { return };
-        let current = (state.index(), state.map_epoch());
-        if current.0 > self.published.0 {
-            self.published = current;
-            let (index, map_epoch) = current;
-            self.cx.outbox.push(Output::StateChanged { index, map_epoch });
-            self.following.answer_held(&mut self.cx);
-            self.restricted.tick(&mut self.cx);
         }
     }
 }
