@@ -104,8 +104,14 @@ fn a_lower_grant_fences_the_attachment() {
         assert!(client_of(&cluster, peer).has_attached(volume));
         cluster.ok(lower(peer, volume));
         let record = &cluster.state.volumes()[&volume];
-        assert_eq!((record.attachments.len(), record.job), (0, None));
+        assert!(record.attachments.is_empty());
         assert!(record.fencing.iter().map(|fence| fence.peer).eq([peer]));
+        assert!(record.job.is_some_and(|job| job != peer), "a server confirms the fence");
+        let generations = vec![record.fencing[0].generation];
+        super::snapshots::take_head(&mut cluster, volume);
+        let head_epoch = cluster.state.volumes()[&volume].head.epoch;
+        cluster.ok(Command::ConfirmFences { volume, head_epoch, generations });
+        assert_eq!(cluster.state.volumes()[&volume].job, None);
         cluster.refused(attach(volume, peer.0, None));
     }
 }
@@ -159,12 +165,17 @@ fn the_view_has_no_foreign_name_and_no_secret() {
     cluster.ok(export(foreign, neighbour.0));
     let client = admit(&mut cluster, 9, vec![project("own-", false)]);
     cluster.ok(attach(own, client.0, None));
+    let (join_token, api_token) = (Hex([0xa7; 32]), Hex([0xa8; 32]));
+    let (hash, expires_ms) = (join_token, 1_000_000);
+    cluster.ok(Command::CreateToken { hash, expires_ms, witness: false, grants: None });
+    let (name, hash, role) = ("planted-token".into(), api_token, Role::Admin);
+    cluster.ok(Command::CreateApiToken { name, hash, role, ttl_ms: 9, scope: None, parent: None });
 
     let (whole, view) = (cluster.state.encode(), client_of(&cluster, client).view().encode());
     let has = |bytes: &[u8], part: &[u8]| bytes.windows(part.len()).any(|window| window == part);
     assert!(has(&view, b"own-db"));
     let names = ["planted-", "image", "p77", "/var/lib/shoal", "/run/nbd.sock", "p2:7442"];
-    let (join_token, api_token) = (key(7), key(8));
+
     for planted in names.map(str::as_bytes).into_iter().chain([&join_token.0[..], &api_token.0[..]])
     {
         assert!(has(&whole, planted) && !has(&view, planted), "{}", planted.escape_ascii());
@@ -215,8 +226,8 @@ fn check_view(cluster: &Cluster, client: PeerId) -> BTreeSet<VolumeId> {
     view.volumes().keys().copied().collect()
 }
 
-/// Members apply random commands. In between, the client tries each of them and every sample: on its own
-/// volume, in its own name, and with both.
+/// Members apply random commands. In between, the client tries each of them, every sample and its usual
+/// commands: on its own volume, in its own name, and with both.
 #[test]
 fn no_command_of_a_hostile_client_changes_anything_outside_its_grant() {
     let (samples, mut accepted) = (every_command(), BTreeSet::new());
@@ -231,8 +242,12 @@ fn no_command_of_a_hostile_client_changes_anything_outside_its_grant() {
             let own = generator.random.pick(&Vec::from_iter(granted.clone())).copied();
             let generation = own.and_then(|id| cluster.state.volumes()[&id].generation_of(client));
             let both = json!({"peer": client, "volume": own, "generation": generation});
+            let (volume, peer) = (VolumeId(1), PeerId(1));
+            let detach = Command::Detach { volume, peer, generation: 1 };
+            let usual = [attach(volume, 1, None), export(volume, 1), detach];
+            let usual = generator.random.pick(&usual).expect("the list is not empty");
             for targets in [json!({"volume": own}), json!({"peer": client}), both] {
-                for command in [&drawn, sample] {
+                for command in [&drawn, sample, usual] {
                     let mut value = json!(command);
                     aim(&mut value, &targets);
                     let Ok(command) = serde_json::from_value::<Command>(value) else { continue };

@@ -343,7 +343,9 @@ impl TestCluster {
     /// Asserts that every peer with a valid lease really owns the heads that its state assigns to
     /// it.
     pub fn check_leases(&self) {
-        let newest = self.services.values().filter_map(Service::state).max_by_key(|s| s.index());
+        // The view of a restricted client has the same index as a whole state, and fewer volumes.
+        let states = self.services.values().filter_map(Service::state);
+        let newest = states.max_by_key(|state| (state.index(), state.disks().len()));
         let newest = newest.expect("some peer has a state");
         for (id, service) in &self.services {
             let Some(state) = service.state() else { continue };
@@ -353,7 +355,9 @@ impl TestCluster {
             for volume in state.volumes().values() {
                 let by_lease = state.head_reads(volume.id) == ReadMode::Lease;
                 let owner = volume.head.owner.filter(|owner| owner.peer.0 == *id && by_lease);
-                let head = &newest.volumes()[&volume.id].head;
+                let Some(head) = newest.volumes().get(&volume.id).map(|one| &one.head) else {
+                    continue;
+                };
                 let current = head.epoch;
                 // A peer that retakes its own head stopped the previous one before it asked.
                 let own = head.owner.is_some_and(|owner| owner.peer.0 == *id);

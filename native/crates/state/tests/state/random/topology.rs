@@ -52,6 +52,10 @@ pub fn peers(draw: &mut Draw<'_>) -> Command {
     let restricted = draw.any(draw.state.peers().values().filter(|one| one.is_restricted())).map_or(peer, |one| one.id);
     let (grant, other) = (any_grant(draw), any_grant(draw));
     match draw.below(19) {
+        18 if !draw.state.peers().values().any(Peer::is_restricted) => match draw.any(draw.state.access().join_tokens().iter().filter(|(_, token)| token.grants.is_some())) {
+            Some((&hash, _)) => Command::UseToken { hash, peer: new_peer(8) },
+            None => Command::CreateToken { hash: key(2), expires_ms: u64::MAX, witness: false, grants: Some(vec![grant]) },
+        },
         18 => Command::ChangeGrants { peer: restricted, add: vec![grant], remove: vec![other.scope] },
         17 if draw.percent(30) => Command::SetPreferredZone { zone: Some(draw.name("z", 2)) },
         17 => Command::SetExclusions { exclusions: vec![Exclusion { peer, cause: ExclusionCause::Partition, others: [draw.peer()].into() }] },
