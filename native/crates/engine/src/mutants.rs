@@ -385,6 +385,8 @@ pub enum Mutant {
     ExclusionEndsByTimer,
     /// An excluded peer keeps the leadership.
     ExcludedLeaderStays,
+    /// A leader that is being removed hands the leadership to an excluded peer.
+    ExcludedPeerSucceeds,
     /// The reconciler starts resyncs to an excluded peer.
     ExcludedPeerResynced,
     /// A peer whose every path is bad is not excluded.
@@ -456,7 +458,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 197] = [
+    pub const ALL: [Self; 198] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -640,6 +642,7 @@ impl Mutant {
         Self::AbsentMemberNotReported,
         Self::ExclusionEndsByTimer,
         Self::ExcludedLeaderStays,
+        Self::ExcludedPeerSucceeds,
         Self::ExcludedPeerResynced,
         Self::BadPortIgnored,
         Self::DistantReplicaRead,

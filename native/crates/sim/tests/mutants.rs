@@ -231,6 +231,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::ReportsAcrossSplitCount,
     Mutant::SideChosenWithoutContact,
     Mutant::ExcludedLeaderStays,
+    Mutant::ExcludedPeerSucceeds,
     Mutant::SilentZoneAwaited,
     Mutant::ZoneDivided,
     Mutant::AskingLeaderIgnored,

@@ -16,6 +16,8 @@ pub enum Reliability {
     Down,
     /// The voter is up but marked out, so the operator may switch it off at any moment.
     MarkedOut,
+    /// The voter is up, but excluded because of its links. It would hand the leadership back.
+    Excluded,
     /// The voter is up and in service.
     Up,
 }
@@ -26,9 +28,12 @@ impl Reliability {
         let lost_log = state.maintenance().never_vote.contains(&peer);
         mutant!(HealthyVoterRemovedFirst => let lost_log = false);
         let is_out = state.peers().get(&peer).is_some_and(|peer| peer.state == MemberState::Out);
+        let is_excluded = state.faults().exclusion_of(peer).is_some();
+        mutant!(ExcludedPeerSucceeds => let is_excluded = false);
         match (liveness, is_out) {
             _ if lost_log => Self::Never,
             (Liveness::Present, true) => Self::MarkedOut,
+            (Liveness::Present, false) if is_excluded => Self::Excluded,
             (Liveness::Present, false) => Self::Up,
             (Liveness::Absent | Liveness::Gone, true) => Self::Never,
             (Liveness::Absent | Liveness::Gone, false) => Self::Down,

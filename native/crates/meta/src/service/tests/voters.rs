@@ -393,3 +393,23 @@ fn random_restarts_and_lost_logs_leave_a_working_cluster() {
     }
     assert!(few || wiped > 0, "no seed lost a log");
 }
+
+/// Each change of the leader restarts the wait for the end of an exclusion.
+#[test]
+fn a_leader_that_is_removed_does_not_hand_over_to_an_excluded_peer() {
+    use shoal_engine::mutants::{Mutant, enable};
+    use shoal_state::{Exclusion, ExclusionCause};
+    let settles = |mutant| {
+        let mut cluster = managed_cluster(1, 3);
+        wait_for_voters(&mut cluster, &[1, 2, 3]);
+        enable(mutant);
+        let (peer, cause, others) = (PeerId(2), ExclusionCause::BadPort, [PeerId(3)].into());
+        cluster
+            .ok(1, Command::SetExclusions { exclusions: vec![Exclusion { peer, cause, others }] });
+        set_state(&mut cluster, 1, 1, MemberState::Out);
+        cluster.run_ms(40_000);
+        enable(None);
+        !voters(&cluster).contains(&1) && cluster.state(3).faults().exclusions.is_empty()
+    };
+    assert!(settles(None) && !settles(Some(Mutant::ExcludedPeerSucceeds)));
+}
