@@ -80,6 +80,8 @@ pub struct Features {
     pub(crate) lifecycle: bool,
     /// Heads send one `Install` per disk, as at cluster level 2.
     pub(crate) batches: bool,
+    /// The voters are also lost at the worst moments: just after a split, and while voters are being added.
+    pub(crate) aimed_losses: bool,
     /// Half of the reads are queries of the block status.
     pub(crate) block_status: bool,
     /// Members do not verify their replicas after a start (rule 34). This only serves to detect
@@ -111,7 +113,7 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 9] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 10] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
@@ -120,6 +122,7 @@ impl Features {
             ("audits", &mut self.audits),
             ("lifecycle", &mut self.lifecycle),
             ("batches", &mut self.batches),
+            ("aimed-losses", &mut self.aimed_losses),
             ("block-status", &mut self.block_status),
             ("no-verification", &mut self.no_verification),
         ]
@@ -148,6 +151,7 @@ impl FromStr for Features {
                         paths: true,
                         lifecycle: true,
                         batches: true,
+                        aimed_losses: true,
                         ..features
                     }
                 }
@@ -177,7 +181,10 @@ mod tests {
     #[test]
     fn a_seed_of_all_features_is_replayed_by_the_printed_names() {
         let all: Features = "all".parse().expect("valid");
-        assert_eq!(all.of_seed(13).to_string(), "erasure,calm,liveness,paths,lifecycle,batches");
+        assert_eq!(
+            all.of_seed(13).to_string(),
+            "erasure,calm,liveness,paths,lifecycle,batches,aimed-losses"
+        );
         for seed in 0..11 {
             let features = all.of_seed(seed);
             assert_eq!(features.to_string().parse::<Features>().expect("valid"), features);

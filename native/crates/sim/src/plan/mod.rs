@@ -99,6 +99,8 @@ pub struct Plan {
     pub shared: Option<SharedPlan>,
     /// Whether recoveries may start on an outdated peer or from the disks alone, and lost voters return.
     pub has_hard_recoveries: bool,
+    /// Set by the feature `aimed-losses`, if the scenario loses voters.
+    pub aims_losses: bool,
     /// Whether the stores write the cluster state ahead (rule 37). Only a recovery reads it, and only
     /// calm periods check for delays, so other runs omit it.
     pub writes_state_ahead: bool,
@@ -161,6 +163,7 @@ impl Plan {
         plan.writes_state_ahead =
             plan.scenario.recovers || (plan.scenario.services && features.calm);
         plan.batches_installs = features.batches;
+        plan.aims_losses = features.aimed_losses && plan.scenario.weights.lost_voters > 0;
         plan.has_full_lifecycle = features.lifecycle && plan.scenario.services;
         plan.scenario.weights.graceful_shutdown += 2 * u64::from(plan.has_full_lifecycle);
         plan.allocations |= features.block_status;
@@ -311,6 +314,7 @@ impl Plan {
             snapshots: None,
             shared: None,
             has_hard_recoveries: false,
+            aims_losses: false,
             writes_state_ahead: false,
             split_weight: 0,
             has_keys: false,

@@ -17,6 +17,7 @@ use shoal_types::DiskId;
 
 use super::Operator;
 use super::commands::{eviction, key};
+use super::splits::fault_split;
 use crate::checks::{Checks, check_epochs_are_new};
 use crate::cluster::{BarrierPurpose, SimCluster};
 use crate::context::{CLUSTER, Context, Event, Handshake, id_of};
@@ -29,6 +30,8 @@ const LOSSES_MAX: u64 = 3;
 const PARTITION_US_MAX: u64 = 4_000_000;
 /// Extra partition time, longer than the interval between two reconciliation passes.
 const PARTITION_MARGIN_US: u64 = 100_000;
+/// An aimed split begins at most this long before the loss, so that no store has saved it in a state.
+const SPLIT_LEAD_US: u64 = 150_000;
 /// Maximum time until the control process restarts a data process that has exited.
 const RESTART_US_MAX: u64 = 500_000;
 /// Time after which the operator retries a recovery that has not happened.
@@ -156,6 +159,9 @@ impl Recovery {
         let (now_us, healing) = (cx.now_us, cx.healing);
 
         self.due.take_if(|_| healing);
+        if cx.plan.aims_losses && !healing {
+            self.aim_loss(cluster, cx);
+        }
         if let Some((_, spared)) = self.due.take_if(|(due_us, _)| *due_us <= now_us) {
             self.lose_voters(spared, cluster, cx);
         }
@@ -175,6 +181,32 @@ impl Recovery {
             self.saved_at_attempt = cx.disks.keys().filter_map(index).collect();
             cluster.drive(survivor, cx, MetaService::begin_survey);
             cluster.start_barrier(survivor, BarrierPurpose::Recover, cx);
+        }
+    }
+
+    /// Splits the PGs just before a loss, or begins one while the only voter has several learners.
+    fn aim_loss(&mut self, cluster: &mut SimCluster, cx: &mut Context) {
+        if let Some((due_us, _)) = self.due {
+            let is_near = due_us > cx.now_us && due_us - cx.now_us <= SPLIT_LEAD_US;
+            if is_near && cx.plan.split_weight > 0 {
+                fault_split(cluster, cx);
+            }
+            return;
+        }
+        if self.is_under_way() || self.losses >= LOSSES_MAX || !cx.has_one_incarnation() {
+            return;
+        }
+        let has_log = |peer: &u64| {
+            let service = cx.nodes[*peer].service.as_ref();
+            service.is_some_and(|one| one.node().is_some() && one.is_state_logged())
+        };
+        let (members, others): (Vec<u64>, Vec<u64>) = (0..cx.plan.peers).partition(has_log);
+        if let ([voter], 3..) = (&cx.voters()[..], members.len())
+            && let Some(&spared) = others.iter().find(|peer| *peer != voter)
+            && cx.rng.percent(20)
+        {
+            self.losses += 1;
+            self.due = Some((cx.now_us, spared));
         }
     }
 
