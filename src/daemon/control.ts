@@ -79,6 +79,9 @@ const unmountMs = 60_000
 /** How long the stores wait for the other peers to end their I/O, which includes their unmounts. */
 const clusterStopMs = unmountMs + 15_000
 
+/** The time between two reactions to changes grows with the other peers beyond the first few. */
+const wakeGap = { peersFree: 8, msPerPeer: 100, msMax: 4_000 }
+
 /** Owns all components of the control process and the lock on the peer directory. */
 export class Control {
   readonly peer: PeerState
@@ -180,11 +183,10 @@ export class Control {
     this.#diskHealth = services.diskHealth
     this.#diskHealth.start(log, loops)
     this.#stopMonitoring = this.#startMonitoring(cluster, services)
-    this.peer.onChange(() => this.#wakeAll())
     const onChange = () => this.#maintenance?.wake()
     const addresses = () => addressesOf(config)
     this.#watches = [watchAddresses({ loops, addresses, onChange }), mounts.start(loops)]
-    this.#watches.push(watchLowSpace(loops, cluster, this.peer))
+    this.#watches.push(watchLowSpace(loops, cluster, this.peer), this.#followChanges())
   }
 
   /** The previous data process could write to its configuration, which determines its confinement. */
@@ -205,13 +207,31 @@ export class Control {
     return group
   }
 
+  /** Wakes the loops after each change. A large cluster changes often, so its followers batch that. */
+  #followChanges(): Loop {
+    const { gossip, loops } = this.#init
+    const gapMs = () =>
+      Math.min((this.peer.presences.size - wakeGap.peersFree) * wakeGap.msPerPeer, wakeGap.msMax)
+    const pass = () => {
+      this.#wakeAll()
+      return Infinity
+    }
+    const loop = loops.create({ task: 'follow the changes', pass, retryMs: wakeGap.msMax, gapMs })
+    this.peer.onChange(() => {
+      // Until gossip knows a new member, it refuses that member's connections.
+      this.#feed?.wake()
+      if (gapMs() <= 0 || gossip.isLeader()) this.#wakeAll()
+      else loop.wake()
+    })
+    return loop
+  }
+
   #wakeAll(): void {
     this.#loop?.wake()
     this.#maintenance?.wake()
     this.#scheduler?.wake()
     this.#binExpiry?.wake()
     this.#conversionStarter?.wake()
-    this.#feed?.wake()
     this.#remote?.wake()
     this.#sites?.wake()
   }

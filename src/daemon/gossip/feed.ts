@@ -44,6 +44,12 @@ const stateAgeMsMax = 10_000
 const usedSteps = 100
 /** Scrub progress is compared in steps of 1/100 as well. */
 const scrubSteps = 100
+/**
+ * Every digest costs every member some work. In a larger cluster than `smallMembers`, a change that
+ * can recur at will therefore waits until the last digest is this old, per further member.
+ */
+const recurringGapMsPerMember = 500
+const smallMembers = 8
 
 /** Owns the loop that updates gossip, and remembers the last published digest. */
 export class GossipFeed {
@@ -52,7 +58,8 @@ export class GossipFeed {
   #isWoken = false
   #publishedMs = Number.NEGATIVE_INFINITY
   #updatedMs = Number.NEGATIVE_INFINITY
-  #publishedKey = ''
+  #published = { rare: '', recurring: '' }
+  readonly #version = programVersion()
   #pathStates = ''
 
   constructor(init: GossipFeedInit) {
@@ -99,17 +106,21 @@ export class GossipFeed {
       peer.retainDigests(new Set(state.peers.map(one => one.id)))
     }
     const disks = await cluster.data.request('disk.list', {})
-    this.#publishIfDue(this.#digestOf(state, disks, paths), intervalMs)
+    this.#publishIfDue(this.#digestOf(state, disks, paths), intervalMs, state.peers.length)
     // The samples divide the interval evenly, so that one falls on the time of the next digest.
     return intervalMs / Math.ceil(intervalMs / sampleIntervalMs)
   }
 
-  #publishIfDue(digest: Digest, intervalMs: number): void {
+  #publishIfDue(digest: Digest, intervalMs: number, members: number): void {
     const nowMs = this.#init.clock.monotonicMs()
-    const key = changeKeyOf(digest)
+    const [keys, ageMs] = [changeKeysOf(digest), nowMs - this.#publishedMs]
+    const gapMs = (members - smallMembers) * recurringGapMsPerMember
+    const hasNews =
+      keys.rare !== this.#published.rare ||
+      (keys.recurring !== this.#published.recurring && ageMs >= gapMs)
     // Allow for a timer that fires slightly early; the interval need not be exact.
-    if (key === this.#publishedKey && nowMs - this.#publishedMs < intervalMs * 0.9) return
-    this.#publishedKey = key
+    if (!hasNews && ageMs < intervalMs * 0.9) return
+    this.#published = keys
     this.#publishedMs = nowMs
     this.#init.gossip.publishDigest(digest)
   }
@@ -130,7 +141,7 @@ export class GossipFeed {
       sent_at_ms: clock.nowMs(),
       map_epoch: state.map_epoch,
       load_percent: Math.round(loadavg()[0]! * 100),
-      control_version: programVersion(),
+      control_version: this.#version,
       data_version: peer.dataVersion ?? '',
       disks: disks.map(disk => ({
         id: disk.disk_id,
@@ -191,24 +202,22 @@ function bestFirst(addresses: string[], paths: readonly PathReport[]): string[] 
  * Summarizes the fields whose change justifies an early digest. The map epoch is excluded, because
  * the log carries it.
  */
-function changeKeyOf(digest: Digest): string {
-  const disks = digest.disks.map(({ id, size_bytes, used_bytes, state, full, drive_removed }) => {
-    const step = size_bytes > 0 ? Math.round((usedSteps * used_bytes) / size_bytes) : 0
-    return `${id} ${size_bytes} ${step} ${state} ${full} ${drive_removed}`
-  })
+function changeKeysOf(digest: Digest): { rare: string; recurring: string } {
+  const disks = digest.disks.map(
+    ({ id, size_bytes, state, full, drive_removed }) =>
+      `${id} ${size_bytes} ${state} ${full} ${drive_removed}`,
+  )
+  const used = digest.disks.map(({ size_bytes, used_bytes }) =>
+    size_bytes > 0 ? Math.round((usedSteps * used_bytes) / size_bytes) : 0,
+  )
   const scrubs = digest.scrubs.map(({ disk, order, done, total }) => {
     return `${disk} ${order} ${Math.floor((scrubSteps * done) / Math.max(1, total))}`
   })
   const verdicts = (digest.health ?? []).map(([disk, { verdict }]) => `${disk} ${verdict}`)
   const failures = (digest.failures ?? []).map(one => one.task)
   const paths = (digest.path_faults ?? []).map(one => `${one.remote} ${one.fault}`)
-  return [
-    digest.data_version,
-    ...disks,
-    ...verdicts,
-    ...failures,
-    ...paths,
-    'scrubs',
-    ...scrubs,
-  ].join('|')
+  return {
+    rare: [digest.data_version, ...disks, ...verdicts, ...failures].join('|'),
+    recurring: [...used, ...paths, 'scrubs', ...scrubs].join('|'),
+  }
 }

@@ -82,8 +82,9 @@ export function planEvictions(
  * were given up after an absence are excluded, because they may return.
  */
 export function unusedDisks(state: ClusterState): DiskRecord[] {
-  const used = new Set(state.policies.flatMap(policy => policy.pgs.flatMap(pg => pg.members)))
+  const isUsed = (disk: DiskRecord) =>
+    state.policies.some(policy => policy.pgs.some(pg => pg.members.includes(disk.id)))
   return state.disks
-    .filter(disk => disk.state === 'out' && !used.has(disk.id))
+    .filter(disk => disk.state === 'out' && !isUsed(disk))
     .filter(disk => !state.given_up.includes(disk.id))
 }

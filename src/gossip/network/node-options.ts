@@ -86,6 +86,8 @@ export function nodeOptions(setup: NodeSetup): Libp2pOptions<NodeServices> {
       gossip: gossipsubWithCleanStop({
         ...mesh,
         ...noLazyGossip,
+        // Announcing a large message costs as much as receiving it twice.
+        idontwantMinDataSize: Number.POSITIVE_INFINITY,
         emitSelf: false,
         msgIdFn: contentHash,
         allowPublishToZeroTopicPeers: true,

@@ -107,6 +107,20 @@ feed('publishes a change of usage within two seconds, although no event announce
   gossipFeed.stop()
 })
 
+feed('among 28 members, publishes a growing usage every ten seconds', async () => {
+  const used = { bytes: 0 }
+  const { clock, state, peer, digests, gossipFeed, hello } = makeFeed(used)
+  while (state.peers.length < 28)
+    state.peers.push({ ...state.peers[0]!, id: state.peers.length + 1 })
+  peer.connected({ ...hello, peer_id: 1 })
+  for (let second = 0; second < 25; second++) {
+    used.bytes += 2 ** 31 / 50
+    await clock.pass(1_000)
+  }
+  assert.is(digests.length, 3)
+  gossipFeed.stop()
+})
+
 feed('publishes the start of a scrub, each percent of progress, and its end', async () => {
   const used: { bytes: number; scrub?: LocalDisk['scrub'] } = { bytes: 10 }
   const { clock, peer, digests, gossipFeed, hello } = makeFeed(used)
