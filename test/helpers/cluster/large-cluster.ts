@@ -12,11 +12,16 @@ const peersPerStep = 5
 
 /** Adds peers with one disk each until there are `peers`, and waits until the cluster has settled. */
 export async function growTo(demo: DemoCluster, peers: number): Promise<void> {
+  await addPeers(demo, peers)
+  await waitUntilSettled(demo)
+}
+
+/** Adds peers with one disk each until there are `peers`. */
+export async function addPeers(demo: DemoCluster, peers: number): Promise<void> {
   while (demo.peers.length < peers) {
     const size = Math.min(peers, demo.peers.length + peersPerStep)
     await demo.up('--peers', `${size}`, '--disk-size', '256MiB', '--timeout', '110s')
   }
-  await waitUntilSettled(demo)
 }
 
 /** Waits until the cluster is healthy and runs no task. */
