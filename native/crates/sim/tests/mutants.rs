@@ -92,6 +92,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::JoinNotWrittenAhead, "recovery", 0),
     (Mutant::StateNotWrittenAhead, "recovery", 0),
     (Mutant::NewerStateIgnored, "recovery", 0),
+    (Mutant::SplitNotAdopted, "splits,aimed-losses", 39),
     // These need erasure coding.
     (Mutant::CommittedAtOnce, "erasure", 1),
     (Mutant::RowWrittenBeforeCommit, "erasure", 0),
@@ -213,7 +214,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::RepairFromChangingRow,
     Mutant::BlockGivenUpAtOnce,
     Mutant::BlockGivenUpWhileDegraded,
-    Mutant::SplitNotAdopted,
+    
     Mutant::ZeroBlockDecrypted,
     Mutant::OldKeyDroppedEarly,
     Mutant::DirectReadSkipsPending,

@@ -159,7 +159,7 @@ impl Recovery {
         let (now_us, healing) = (cx.now_us, cx.healing);
 
         self.due.take_if(|_| healing);
-        if cx.plan.aims_losses && !healing {
+        if cx.plan.aims_losses {
             self.aim_loss(cluster, cx);
         }
         if let Some((_, spared)) = self.due.take_if(|(due_us, _)| *due_us <= now_us) {
@@ -193,7 +193,9 @@ impl Recovery {
             }
             return;
         }
-        if self.is_under_way() || self.losses >= LOSSES_MAX || !cx.has_one_incarnation() {
+        // One loss may follow the other faults, whose restarts would hide a learner that is stuck.
+        let losses_max = LOSSES_MAX + u64::from(cx.healing);
+        if self.is_under_way() || self.losses >= losses_max || !cx.has_one_incarnation() {
             return;
         }
         let has_log = |peer: &u64| {
@@ -203,9 +205,10 @@ impl Recovery {
         let (members, others): (Vec<u64>, Vec<u64>) = (0..cx.plan.peers).partition(has_log);
         if let ([voter], 3..) = (&cx.voters()[..], members.len())
             && let Some(&spared) = others.iter().find(|peer| *peer != voter)
-            && cx.rng.percent(20)
+            && (cx.healing || cx.rng.percent(20))
         {
-            self.losses += 1;
+            cx.counts.add_fault("loss among learners");
+            self.losses = if cx.healing { losses_max } else { self.losses + 1 };
             self.due = Some((cx.now_us, spared));
         }
     }
