@@ -87,7 +87,17 @@ function unpack(name: string, packages: () => string[]): string {
   if (existsSync(tree)) return tree
   mkdirSync(cache, { recursive: true })
   const work = mkdtempSync(`${tree}.`)
-  aptGet(['download', '-o', 'APT::Sandbox::User=root', ...packages()], work)
+  try {
+    aptGet(['download', '-o', 'APT::Sandbox::User=root', ...packages()], work)
+    renameSync(extractAll(work), tree)
+  } finally {
+    rmSync(work, { recursive: true })
+  }
+  return tree
+}
+
+/** Extracts the packages in `work` into a new directory there, and returns its path. */
+function extractAll(work: string): string {
   const files = readdirSync(work)
   // Packages still use both /lib and /usr/lib, which are one directory in an installed system.
   for (const dir of ['bin', 'sbin', 'lib']) {
@@ -97,9 +107,7 @@ function unpack(name: string, packages: () => string[]): string {
   const extract = 'dpkg-deb --fsys-tarfile "$0" | tar -x -C tree --keep-directory-symlink'
   for (const file of files)
     execFileSync('bash', ['-o', 'pipefail', '-c', extract, file], { cwd: work })
-  renameSync(join(work, 'tree'), tree)
-  rmSync(work, { recursive: true })
-  return tree
+  return join(work, 'tree')
 }
 
 /** Returns `path` after installing its package if the file is missing, which needs root. */
@@ -115,7 +123,9 @@ function aptGet(args: string[], cwd = packageRoot): string {
     execFileSync('apt-get', ['-qq', ...words], { cwd, env, encoding: 'utf8' })
   try {
     return run(...args)
-  } catch {
+  } catch (thrown) {
+    const wasInterrupted = Boolean((thrown as { signal?: string }).signal)
+    if (wasInterrupted) throw thrown
     run('update')
     return run(...args)
   }
