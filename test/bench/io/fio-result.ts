@@ -33,8 +33,12 @@ export async function measure(
   seconds: number,
   sizeBytes: number,
 ): Promise<Figures> {
-  const output = await tool(
-    'fio',
+  return parseFio(await tool('fio', ...fioJob(shape, seconds, sizeBytes), ...target), shape)
+}
+
+/** Returns the arguments of fio for a timed workload, without those that select the target. */
+export function fioJob(shape: Shape, seconds: number, sizeBytes: number): string[] {
+  return [
     '--name=bench',
     `--rw=${shape.rw}`,
     `--bs=${shape.blockBytes}`,
@@ -44,9 +48,7 @@ export async function measure(
     `--runtime=${seconds}`,
     '--randrepeat=0',
     '--output-format=json',
-    ...target,
-  )
-  return parseFio(output, shape)
+  ]
 }
 
 interface FioSide {

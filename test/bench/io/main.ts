@@ -1,7 +1,7 @@
 // `npm run bench`: measures a raw disk and a replicated volume with fio, and prints JSON. `--doc`
 // also updates docs/internals/performance.md. `--part` with `io`, `ublk`, `snapshots`, `erasure`,
 // `shared`, `iscsi`, `second-site` or `drivers` measures and updates only that part. `--part large-disk`
-// measures a store of `--gib`.
+// measures a store of `--gib`. `--part peers` is a program of its own, ../peers/main.ts.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -16,7 +16,7 @@ import { driversHeading, measureDrivers, withDriversSection } from './drivers.ts
 import { erasureHeading, measureErasure, withErasureSection } from './erasure.ts'
 import { type Figures, measure, type Shape, shapes } from './fio-result.ts'
 import { iscsiHeading, measureIscsi, withIscsiSection } from './iscsi.ts'
-import { causesHeading, comparisonHeading, performancePage, withKept } from './page.ts'
+import { causesHeading, cephHeading, comparisonHeading, performancePage, withKept } from './page.ts'
 import { measureSecondSite, siteHeading, withSiteSection } from './second-site.ts'
 import { measureShared, sharedHeading, withSharedSection } from './shared.ts'
 import { measureSnapshots, snapshotHeading, withSnapshotSection } from './snapshots.ts'
@@ -214,6 +214,7 @@ if (values.doc) {
     ublkHeading,
     causesHeading,
     comparisonHeading,
+    cephHeading,
     '## Beside a busy volume',
     '## Large disks',
   ]

@@ -6,6 +6,9 @@ import type { StartRow, StoreRow } from './store-alone.ts'
 /** The section that `npm run bench -- --against REV --doc` writes. */
 export const comparisonHeading = '## Against an earlier revision'
 
+/** The section whose results `npm run bench -- --part peers --doc` writes. */
+export const cephHeading = '## Against Ceph RBD'
+
 export function performancePage(report: Report): string {
   return `# Performance
 
