@@ -54,6 +54,11 @@ export function downDisks(state: ClusterState, self: number | null = null): Set<
   return new Set(state.disks.filter(isDiskDown).map(disk => disk.id))
 }
 
+/** Returns whether the leader has excluded `peer` because of its links. It still holds a lease. */
+export function isExcluded(state: ClusterState, peer: number): boolean {
+  return state.faults.exclusions.some(one => one.peer === peer)
+}
+
 /**
  * Returns the disks of the peers that the leader has excluded because of their links. They may join only
  * PGs that cannot be written without them.

@@ -2,6 +2,7 @@
 // a pure function of the cluster state and of what the leader observes; `Coordinator` calls it.
 import type { Command } from '../data/command.ts'
 import { volumeWithId } from '../data/lookups.ts'
+import { isExcluded } from '../data/presence.ts'
 import { candidateState, isAble, kindOf, reportOf, serviceTitle } from '../data/services.ts'
 import { reservedVolumes } from '../data/sites.ts'
 import { type ClusterState, type FloatingService, peerName } from '../data/state.ts'
@@ -23,6 +24,8 @@ export interface FailoverInput {
 
 /** This fault may be one of the leader's own gossip, to which all other peers then seem silent. */
 const silence = 'its daemon does not respond'
+/** Only a peer with blocked I/O has this fault, so a standby behind the same link lacks it. */
+const cutOff = 'it cannot reach all disks'
 
 /** Returns for how long an owner serves without a confirmation from the leader (rule F3). */
 export function holdTimeMs(leaseMs: number): number {
@@ -49,7 +52,7 @@ function peerFault(input: FailoverInput, peer: number): string | null {
   const { state, lapsed } = input
   if (lapsed.has(peer)) return 'its lease is over'
   if (state.peers.some(one => one.id === peer && one.state === 'out')) return 'it is being removed'
-  if (state.faults.cut_offs.some(([cutOff]) => cutOff === peer)) return 'it cannot reach all disks'
+  if (state.faults.cut_offs.some(([from]) => from === peer)) return cutOff
   return null
 }
 
@@ -74,6 +77,7 @@ function chooseSuccessor(
     peer !== service.owner &&
     live.has(peer) &&
     !(fault === silence && silent.has(peer)) &&
+    !(fault === cutOff && isExcluded(state, peer)) &&
     isAble(candidateState(state, service, peer)) &&
     peerFault(input, peer) === null
   const isSecondChoice = (peer: number) => {
@@ -84,7 +88,8 @@ function chooseSuccessor(
   }
   const load = (peer: number) => loads.get(peer) ?? 0
   const eligible = service.settings.candidates.map(one => one.peer).filter(isEligible)
-  return eligible.sort((a, b) => isSecondChoice(a) - isSecondChoice(b) || load(a) - load(b))[0]
+  const rank = (peer: number) => (isExcluded(state, peer) ? 2 : isSecondChoice(peer))
+  return eligible.sort((a, b) => rank(a) - rank(b) || load(a) - load(b))[0]
 }
 
 function assign(

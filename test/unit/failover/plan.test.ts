@@ -72,6 +72,19 @@ test('a service leaves an owner whose lease is over, for a standby that has one'
   assert.is(state.events.at(-1)!.message, 'share docs1 moves from p1 to p3: its lease is over')
 })
 
+test('a service leaves the excluded side of a partition, and does not move within it', () => {
+  const exclude = (state: ClusterState, ...peers: number[]) => {
+    state.faults.exclusions = peers.map(peer => ({ peer, cause: 'partition', others: [] }))
+    return state
+  }
+  const state = served()
+  apply(state, { type: 'set_cut_off', peer: 1, disk: 3, is_cut_off: true })
+  assert.equal(pass(exclude(state, 1, 2), { lapsed: new Set([3]) }), [1])
+  assert.equal(pass(state), [3])
+  assert.equal(pass(exclude(served(), 2), { lapsed: new Set([1]) }), [3])
+  assert.equal(pass(exclude(served(), 2), { lapsed: new Set([1, 3]) }), [2])
+})
+
 test("the transfer to a mirror's secondary is not fenced for its disabled share", () => {
   const state = served()
   state.services[0]!.owner = null
