@@ -57,16 +57,27 @@ export function cutOffFindings(state: ClusterState): Finding[] {
     const others = from.map(id => peerName(state, id)).join(', ')
     const named = volumes.slice(0, namesShownMax).map(volume => volume.name)
     const more = volumes.length > namesShownMax ? ` and ${volumes.length - namesShownMax} more` : ''
-    const contrast = state.peers.length > 2 ? ', although other peers can' : ''
+    const isPartition = [peer, ...from].some(id => isPartitioned(state, id))
+    const contrast = state.peers.length > 2 && !isPartition ? ', although other peers can' : ''
+    const repair = `repair the network between ${name} and ${others}`
     return {
       health: 'error',
       code: 'peer_cut_off',
       message: `${name} cannot reach ${others}${contrast}: writes to ${named.join(', ')}${more} are blocked`,
-      next:
-        `repair the network between ${name} and ${others}; or attach or export these volumes on a ` +
-        `peer that can reach both, which fences them on ${name}`,
+      next: `${repair}; ${alternative(state, peer, isPartition)}`,
     }
   })
+}
+
+/** No peer with disks reaches both sides of a partition, or it would relay. */
+function alternative(state: ClusterState, peer: number, isPartition: boolean): string {
+  if (isPartition && !isPartitioned(state, peer)) return 'these volumes need replicas on both sides'
+  const target = isPartition ? 'is not excluded' : 'can reach both'
+  return `or attach or export these volumes on a peer that ${target}, which fences them on ${peerName(state, peer)}`
+}
+
+function isPartitioned(state: ClusterState, peer: number): boolean {
+  return state.faults.exclusions.some(one => one.peer === peer && one.cause === 'partition')
 }
 
 /** Returns one `peer_excluded` warning for each excluded peer, unless it is down as well. */

@@ -65,7 +65,16 @@ test('a volume is blocked while it needs a replica on the excluded side of a par
     })
   assert.is(statusWith([1, 2]).volumes.blocked, 0)
   assert.is(statusWith([1, 3]).volumes.blocked, 1)
-  assert.match(textOf(statusWith([1, 3])), 'p2 cannot reach p3')
+  assert.match(textOf(statusWith([1, 3])), /p2 cannot reach p3: .*need replicas on both sides/)
+})
+
+test('the volumes of an excluded peer are moved to the side that was kept', () => {
+  const status = statusOf(state => {
+    state.faults.exclusions = [{ peer: 3, cause: 'partition', others: [2] }]
+    state.faults.cut_offs = [[3, 2]]
+    state.volumes[0]!.attachments = [{ peer: 3, generation: 1 } as never]
+  })
+  assert.match(textOf(status), /p3 cannot reach p2: .*on a peer that is not excluded/)
 })
 
 test('names a link, the port that faulty links share, or their network', () => {
