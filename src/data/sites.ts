@@ -1,6 +1,7 @@
 // Lookups in the records of mirrors and backups (docs/internals/mirrors.md), as pure functions of the
 // cluster state. The jobs, the health findings and the expiry of snapshots share them.
 import { createHash } from 'node:crypto'
+import { isExcluded } from './presence.ts'
 import {
   type BackupJobRecord,
   type BackupPlace,
@@ -75,13 +76,15 @@ export function hasUnacceptedGaps({ sites }: ClusterState, volume: number): bool
 
 /**
  * Returns the peer that runs a job: one of the voters that are up, because only they can decrypt
- * credentials. Rendezvous hashing moves only the jobs of a peer that fails or returns.
+ * credentials. Rendezvous hashing moves only the jobs of a peer that fails or returns. An excluded peer
+ * may reach no current replica, and is avoided.
  */
 export function runnerOf(state: ClusterState, job: string): number | null {
   const up = state.peers.filter(peer => state.voters.includes(peer.id) && peer.state !== 'down')
   const preferred = up.filter(peer => !peer.witness && peer.state === 'in')
+  const included = preferred.filter(peer => !isExcluded(state, peer.id))
   const score = (id: number) => createHash('sha256').update(`${job}/${id}`).digest().readUInt32BE()
-  const ids = (preferred.length > 0 ? preferred : up).map(peer => peer.id)
+  const ids = ([included, preferred].find(peers => peers.length > 0) ?? up).map(peer => peer.id)
   return ids.map(id => [score(id), id] as const).sort((a, b) => b[0] - a[0])[0]?.[1] ?? null
 }
 

@@ -31,6 +31,7 @@ import { checkBacking } from './backing.ts'
 import { withGrants } from './grants.ts'
 import { type BlockDevice, classOfLayers, listBlockDevices } from './lsblk.ts'
 import { assessRemoval, type MaxReplicasQuery, type RemoveCheck, safeToRemove } from './removal.ts'
+import { requireZone } from './zone-check.ts'
 
 /** States of a local store that is not serving. Its disk may have reappeared under another path. */
 const notServingStates = ['opening', 'failed', 'fenced']
@@ -185,7 +186,7 @@ export class Disks {
    * Formats a local block device or file and adds it to the cluster.
    * @throws ShoalError `bad_request` or `not_found` for an unusable path or size; `exists` if it is
    *   already a disk of this peer; `refused` if it holds data, overlaps a disk or lies on a
-   *   volume; `busy` if it is in use.
+   *   volume, or if this peer needs a zone; `busy` if it is in use.
    */
   async add(wanted: NewDisk): Promise<DiskView> {
     requireAbsolute(wanted.path)
@@ -195,6 +196,7 @@ export class Disks {
         next: `shoal disk show ${own.disk_id}`,
       })
     }
+    requireZone(await this.#cluster.state(0), this.#init.selfId())
     const stats = await stat(wanted.path).catch(() => undefined)
     if (stats && !stats.isFile() && !stats.isBlockDevice()) throw notADisk(wanted.path, stats)
     await this.#checkBacking(wanted.path)

@@ -3,6 +3,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { adjustedMinInSync } from '../../../src/cluster/policies/min-in-sync.ts'
 import { defaultMinInSync } from '../../../src/common/defaults.ts'
+import { runnerOf } from '../../../src/data/sites.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { zoneChecks } from '../../../src/doctor/zone-checks.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
@@ -42,6 +43,26 @@ test('a stretched policy keeps two replicas in each zone, and needs two', async 
     await failure(create(more), 'bad_request')
   const { copies, min_in_sync, max_per } = await create({ pg_count: 4 })
   assert.equal([copies, min_in_sync, max_per], [4, 2, { zone: 2 }])
+})
+
+test('a peer without a zone gets no disk', async ({ fixture }) => {
+  const body = { path: '/nonexistent/disk', size: null, class: null, wipe: false }
+  await failure(fixture.api.call('disk.add', { body }), 'not_found')
+  await fixture.mutate(state => {
+    state.disks[0]!.peer = addPeer(state, 'p6')
+    state.peers[5]!.domains.zone = 'east'
+    state.peers[0]!.domains.zone = ''
+  })
+  const { next } = await failure(fixture.api.call('disk.add', { body }), 'refused')
+  assert.is(next, 'shoal peer set p1 --domain zone=ZONE')
+})
+
+test('backups and mirrors run in the site that was kept', () => {
+  const state = twoSites()
+  const runners = () => new Set([...'abcdefghijklmnop'].map(job => runnerOf(state, job)))
+  assert.equal([...runners()].sort(), [1, 2, 3, 4])
+  state.faults.exclusions = [1, 2].map(peer => ({ peer, cause: 'partition', others: [3, 4] }))
+  assert.equal([...runners()].sort(), [3, 4])
 })
 
 test('the preferred zone must exist, and stays until it is reset', async ({ fixture: { api } }) => {
