@@ -2,7 +2,7 @@
 // each voter records whether it can use it.
 import { Collection } from './documents.ts'
 import { urlOf } from './sites.ts'
-import { type ClusterState, peerName, type TieBreakerRecord } from './state.ts'
+import { type ClusterState, type PolicyRecord, peerName, type TieBreakerRecord } from './state.ts'
 
 /** A tie-breaker that is a bucket or a directory. */
 export type Storage = Extract<TieBreakerRecord, { type: 'storage' }>
@@ -50,6 +50,17 @@ export function unableVoters(state: ClusterState): UnableVoter[] {
 export function canEitherContinue(state: ClusterState): boolean {
   const isOpen = state.tie_break?.generation.is_open === true
   return isOpen && storageOf(state) !== undefined && unableVoters(state).length === 0
+}
+
+/** Returns the policies that have too few replicas for a write on one of two voters that continues alone. */
+export function policiesBlockedAlone(state: ClusterState): PolicyRecord[] {
+  if (state.voters.length !== 2) return []
+  const peerOf = new Map(state.disks.map(disk => [disk.id, disk.peer]))
+  const blocksWithout = (policy: PolicyRecord, voter: number) =>
+    policy.pgs.some(
+      pg => pg.members.filter(disk => peerOf.get(disk) !== voter).length < policy.min_in_sync,
+    )
+  return state.policies.filter(policy => state.voters.some(id => blocksWithout(policy, id)))
 }
 
 /** Returns the address of the tie-breaker as the operator gives it: a URL, `operator` or `none`. */

@@ -1,7 +1,13 @@
 // The check of `shoal doctor` for a cluster with a tie-breaker: whether a peer would really keep serving
 // after the loss of the other. It is a pure function of the cluster state.
-import type { ClusterState, PolicyRecord } from '../data/state.ts'
-import { canEitherContinue, storageOf, tieBreakerName, unableVoters } from '../data/tie-break.ts'
+import type { ClusterState } from '../data/state.ts'
+import {
+  canEitherContinue,
+  policiesBlockedAlone,
+  storageOf,
+  tieBreakerName,
+  unableVoters,
+} from '../data/tie-break.ts'
 import { type Check, finding, ok } from './check.ts'
 
 const name = 'tie-breaker'
@@ -43,21 +49,12 @@ function hostChecks(state: ClusterState): Check[] {
 }
 
 function policyChecks(state: ClusterState): Check[] {
-  const peerOf = new Map(state.disks.map(disk => [disk.id, disk.peer]))
-  const blocksWithout = (policy: PolicyRecord, voter: number) =>
-    policy.pgs.some(
-      pg => pg.members.filter(disk => peerOf.get(disk) !== voter).length < policy.min_in_sync,
-    )
-  return state.policies
-    .filter(
-      policy => state.voters.length === 2 && state.voters.some(id => blocksWithout(policy, id)),
-    )
-    .map(policy =>
-      finding(
-        'warn',
-        name,
-        `volumes of policy ${policy.name} block on a peer that continues alone: too few of their replicas are there`,
-        `for a replicated policy: shoal policy set ${policy.name} --replicas 2 --min-in-sync 1`,
-      ),
-    )
+  return policiesBlockedAlone(state).map(policy =>
+    finding(
+      'warn',
+      name,
+      `volumes of policy ${policy.name} block on a peer that continues alone: too few of their replicas are there`,
+      `for a replicated policy: shoal policy set ${policy.name} --replicas 2 --min-in-sync 1`,
+    ),
+  )
 }

@@ -4,6 +4,7 @@ import { type ClusterState, type PeerRecord, peerName } from '../../data/state.t
 import {
   canEitherContinue,
   isPair,
+  policiesBlockedAlone,
   storageOf,
   tieBreakerName,
   unableVoters,
@@ -63,8 +64,12 @@ export function describeFaultTolerance(state: ClusterState, presenceOf = noPrese
 }
 
 function describePair(state: ClusterState, names: string): string {
-  if (canEitherContinue(state))
-    return `either of the voters ${names} can fail: the tie-breaker lets the other continue`
+  if (canEitherContinue(state)) {
+    const blocked = policiesBlockedAlone(state).map(policy => policy.name)
+    if (blocked.length === 0)
+      return `either of the voters ${names} can fail: the tie-breaker lets the other continue`
+    return `if one of the voters ${names} fails, the other continues, but has too few replicas for the policy ${blocked.join(', ')}: see shoal doctor`
+  }
   if (!state.tie_break!.generation.is_open)
     return `the voters ${names} are preparing the tie-breaker`
   if (!storageOf(state))

@@ -112,11 +112,13 @@ test('the outcome of a claim is reported only for the current generation', () =>
   assert.equal(claimFindings(state, 1, { generation: 6, winner: 2 }), [])
 })
 
-test('the doctor names a policy that would block on one peer', () => {
+test('the doctor and the summary name a policy that would block on one peer', () => {
   const state = pairWith(null, null)
   for (const pg of state.policies[0]!.pgs) pg.members = [1, 2]
   assert.match(tieBreakerChecks(state)[0]!.message, 'volumes of policy default block')
+  assert.match(tieBreakerView(state).safety, 'too few replicas for the policy default')
   state.policies[0]!.min_in_sync = 1
+  assert.match(tieBreakerView(state).safety, 'either of the voters p1, p2 can fail')
   assert.equal(
     tieBreakerChecks(state).map(one => one.result),
     ['ok'],
