@@ -1,5 +1,5 @@
 // Lookups about the tie-breaker of two voters (docs/internals/tie-breaker.md), and the documents in which
-// each voter records whether it can use it.
+// each voter records whether it can use it, and whether the other has continued alone too.
 import { Collection } from './documents.ts'
 import { urlOf } from './sites.ts'
 import { type ClusterState, type PolicyRecord, peerName, type TieBreakerRecord } from './state.ts'
@@ -15,6 +15,16 @@ export interface TieBreakerCheck {
 
 /** The checks by peer ID. */
 export const tieBreakerChecks = new Collection<TieBreakerCheck>('tie-breaker-check')
+
+/** The IDs of the peers that were seen to lead alone while this side did too. */
+export const divergedPeers = new Collection<true>('diverged-peer')
+
+/** Whether `peer` has a history of its own. One that holds a lease again has followed a recovery. */
+export function hasDiverged(state: ClusterState, peer: number): boolean {
+  if (state.other_only_voter === peer) return true
+  const isDown = state.peers.some(one => one.id === peer && one.state === 'down')
+  return isDown && divergedPeers.get(state, `${peer}`) !== undefined
+}
 
 /** The outcome of this peer's latest claim: the winner's ID, or why there is none. */
 export type ClaimOutcome = { generation: number } & ({ winner: number } | { error: string })

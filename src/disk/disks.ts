@@ -27,6 +27,7 @@ import type { DiskProbe, LocalDisk } from '../data/protocol.ts'
 import { takenBytes } from '../data/reservations.ts'
 import { lastScrubs } from '../data/scrub-records.ts'
 import { type ClusterState, type DiskClass, type DiskRecord, peerName } from '../data/state.ts'
+import { hasDiverged } from '../data/tie-break.ts'
 import { checkBacking } from './backing.ts'
 import { withGrants } from './grants.ts'
 import { type BlockDevice, classOfLayers, listBlockDevices } from './lsblk.ts'
@@ -304,6 +305,7 @@ export class Disks {
     const found = (await this.#probe(path).catch(() => undefined))?.found
     const state = await this.#cluster.state(0)
     const known = found && diskOfStore(state, found)
+    if (known && hasDiverged(state, known.peer)) throw divergedDiskError(path, state, known)
     if (known && known.peer !== this.#init.selfId() && !state.missing.includes(known.id))
       requireFormerOwner(path, known, peerName(state, known.peer), from_peer)
     const request = { path, size: null, class: await classOfPath(path), wipe: false }
@@ -573,6 +575,15 @@ function requireFormerOwner(path: string, disk: DiskRecord, owner: string, named
     why: `data is lost if this is an older copy of the disk, or if ${owner} can still write to it`,
     next: `if neither is so: shoal disk add ${shellQuote(path)} --existing --confirm ${owner}`,
     data: { from_peer: owner },
+  })
+}
+
+/** Its epochs belong to another history, and would fence the heads of this one. */
+function divergedDiskError(path: string, state: ClusterState, disk: DiskRecord): ShoalError {
+  const owner = peerName(state, disk.peer)
+  return new ShoalError('refused', `${path} has writes that this cluster does not know`, {
+    why: `its peer ${owner} has continued alone too`,
+    next: `copy what you need (shoal rescue --help), remove ${owner}, and add the disk with --wipe`,
   })
 }
 

@@ -4,6 +4,7 @@ import { countUsable } from '../../common/shards.ts'
 import { downDisks } from '../../data/presence.ts'
 import { adoptCommand, isReplaced } from '../../data/replaced-peers.ts'
 import { type ClusterState, type DiskRecord, dataShards, width } from '../../data/state.ts'
+import { hasDiverged } from '../../data/tie-break.ts'
 
 /** Returns the commands that write off `disks`. `remove` is their removal command, without flags. */
 export function writeOffAdvice(
@@ -41,6 +42,8 @@ export function downPeerAdvice(
 ): string {
   const remove = `shoal peer remove ${name}`
   const writeOff = writeOffAdvice(state, disks, remove)
+  if (disks.some(disk => hasDiverged(state, disk.peer)))
+    return `neither start it nor reuse its data; ${writeOff}`
   if (isReplaced(name)) {
     if (disks.length === 0) return `it was replaced: ${remove}`
     return `add its disks on the peer that has them now: ${adoptCommand(name)}; if they are permanently lost: ${writeOff}`

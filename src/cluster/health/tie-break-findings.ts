@@ -2,6 +2,7 @@
 import { type ClusterState, peerName } from '../../data/state.ts'
 import {
   type ClaimOutcome,
+  hasDiverged,
   isPair,
   storageOf,
   tieBreakerName,
@@ -16,6 +17,11 @@ const repair =
 export function tieBreakFindings(state: ClusterState): Finding[] {
   if (typeof state.other_only_voter === 'number')
     return [splitFinding(state, state.other_only_voter)]
+  const diverged = state.peers.filter(peer => hasDiverged(state, peer.id))
+  return [...diverged.map(peer => stoppedSplitFinding(peer.name)), ...readinessFindings(state)]
+}
+
+function readinessFindings(state: ClusterState): Finding[] {
   if (!isPair(state) || !state.reachable) return []
   if (!state.tie_break!.generation.is_open) return [preparing('the voters have just changed')]
   return unableVoters(state).map(({ name, error }): Finding => {
@@ -84,5 +90,14 @@ function splitFinding(state: ClusterState, other: number): Finding {
     next:
       'choose the peer whose data you want to keep, and stop shoal on the other; copy what you need from ' +
       'its disks (shoal rescue --help), remove it from the cluster, and join it as a new peer with erased disks',
+  }
+}
+
+function stoppedSplitFinding(name: string): Finding {
+  return {
+    health: 'error',
+    code: 'continued_twice',
+    message: `${name} has continued alone too, and cannot rejoin`,
+    next: `keep it stopped, and copy what you need from its disks (shoal rescue --help); then: shoal peer remove ${name} --allow-degraded`,
   }
 }

@@ -15,6 +15,7 @@ import { DirectoryBucket } from '../backups/bucket.ts'
 import type { S3Access } from '../backups/s3.ts'
 import { credentialsOf, type NewPlace, parsePlace, requireLevel2 } from '../backups/targets.ts'
 import type { SiteContext } from '../job.ts'
+import { recordDivergence } from './divergence.ts'
 import { TieBreakRecords } from './records.ts'
 
 const checkIntervalMs = 60_000
@@ -156,8 +157,10 @@ export class TieBreaker {
     const self = selfId()
     if (self === null) return Infinity
     const state = await cluster.state()
+    if (!state.voters.includes(self)) return Infinity
+    const watchMs = await recordDivergence(cluster)
     const storage = storageOf(state)
-    if (!storage || !state.voters.includes(self) || state.voters.length > 2) return Infinity
+    if (!storage || state.voters.length > 2) return watchMs
     const subject = `${storage.id} ${state.tie_break!.generation.number}`
     if (subject !== this.#lastCheck.subject || clock.monotonicMs() >= this.#lastCheck.dueMs)
       await this.#check(state, storage, subject)
@@ -174,7 +177,7 @@ export class TieBreaker {
           .map(id => tieBreakerChecks.write(current, id, undefined)),
       ])
     }
-    return dueMs - clock.monotonicMs()
+    return Math.min(watchMs, dueMs - clock.monotonicMs())
   }
 
   async #check(state: ClusterState, storage: Storage, subject: string): Promise<void> {

@@ -12,7 +12,9 @@ import type { ClusterState } from '../../../src/data/state.ts'
 import { tieBreakerChecks } from '../../../src/doctor/tie-breaker-checks.ts'
 import { type BackupObject, native, type ObjectContent } from '../../../src/native.ts'
 import { DirectoryBucket } from '../../../src/site/backups/bucket.ts'
+import { recordDivergence } from '../../../src/site/tie-breaker/divergence.ts'
 import { TieBreakRecords } from '../../../src/site/tie-breaker/records.ts'
+import { startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const test = suite('tie-breaker')
@@ -92,6 +94,33 @@ test('a voter may fail only once both have shown that they can use the tie-break
     codesOf({ ...pairWith(), voters: [1], other_only_voter: 2 }).join(),
     'continued_twice',
   )
+})
+
+test('a peer that has continued alone too is reported until it is removed or follows', async () => {
+  const { api, cluster, mutate, close } = await startApi(data => {
+    data.state = { ...pairWith(), voters: [1], other_only_voter: 2, tie_break: null }
+    data.state.peers[1]!.state = 'down'
+    data.state.disks.pop()
+    data.state.policies = []
+    data.state.volumes = []
+    data.selfId = 1
+  })
+  const adviceAfter = async (change: (state: ClusterState) => void) => {
+    await mutate(change)
+    await recordDivergence(cluster)
+    return (await api.call('status.show')).reasons.map(one => `${one.code}: ${one.next}`).join()
+  }
+  try {
+    await recordDivergence(cluster)
+    const stopped = await adviceAfter(state => Object.assign(state, { other_only_voter: null }))
+    assert.match(stopped, 'continued_twice: keep it stopped')
+    assert.not.match(stopped, '--existing')
+    await adviceAfter(state => Object.assign(state.peers[1]!, { state: 'in' }))
+    const down = await adviceAfter(state => Object.assign(state.peers[1]!, { state: 'down' }))
+    assert.match(down, '--existing')
+  } finally {
+    await close()
+  }
 })
 
 test('continue-alone is offered only to a peer that has every change', () => {
