@@ -4,6 +4,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { before } from '../../helpers/before.ts'
+import { createVolume, exportAt } from '../../helpers/cluster/api.ts'
 import { type Site, StretchCluster, siteOf, sites } from '../../helpers/cluster/stretch-cluster.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
@@ -46,8 +47,8 @@ const harness = new PartitionHarness(net)
 const users = ['p1', 'p4']
 const clientIn = (site: Site) => harness.clients[users.map(siteOf).indexOf(site)]!
 
-async function shoal(line: string): Promise<void> {
-  const env = { SHOAL_SERVER: peerPaths(net.peer('p1').dir).apiSocket }
+async function shoal(line: string, peer = 'p1'): Promise<void> {
+  const env = { SHOAL_SERVER: peerPaths(net.peer(peer).dir).apiSocket }
   const { code, stderr } = await runShoal(line.split(' '), { env })
   assert.is(code, 0, stderr)
 }
@@ -123,6 +124,26 @@ for (const leader of ['east', 'west', 'witness'] as const) {
     })
   }
 }
+
+test('detached volumes get snapshots while the link is down', async () => {
+  const { api } = net.peer('p3')
+  // Their job heads are spread over all peers with disks.
+  const names = ['a', 'b', 'c', 'd']
+  for (const name of names) {
+    await createVolume(api, name, 2 ** 22)
+    await exportAt(api, name, { limitMs: hangGuardMs })
+    await shoal(`export delete ${name}`, 'p3')
+  }
+  await startClients()
+  cluster.cut('east', 'west')
+  try {
+    await expectToContinue(['west'])
+    for (const name of names) await shoal(`snapshot create ${name}@split`, 'p3')
+  } finally {
+    net.heal()
+    await expectRecovery()
+  }
+})
 
 test('the volume of a site whose peers are killed is attached on the other', async () => {
   await cluster.moveLeader('west')

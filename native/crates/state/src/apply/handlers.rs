@@ -85,6 +85,7 @@ handler! {
         iscsi: Iscsi,
         services: Services,
         keys: ClusterKeys,
+        faults: Faults,
         maintenance: Maintenance,
     }
 }
@@ -110,6 +111,7 @@ handler! {
         services: Services,
         access: Access,
         keys: ClusterKeys,
+        faults: Faults,
         maintenance: Maintenance,
     }
 }
@@ -134,6 +136,7 @@ handler! {
         iscsi: Iscsi,
         services: Services,
         keys: ClusterKeys,
+        faults: Faults,
         maintenance: Maintenance,
     }
 }
@@ -159,6 +162,7 @@ handler! {
         peers: Peers,
         placement: Placement,
         keys: ClusterKeys,
+        faults: Faults,
         maintenance: Maintenance,
     }
 }
@@ -184,6 +188,7 @@ handler! {
         services: Services,
         access: Access,
         keys: ClusterKeys,
+        faults: Faults,
         maintenance: Maintenance,
     }
 }
@@ -209,6 +214,7 @@ handler! {
         iscsi: Iscsi,
         services: Services,
         keys: ClusterKeys,
+        faults: Faults,
         maintenance: Maintenance,
     }
 }

@@ -122,7 +122,7 @@ impl ClusterState {
     fn finish_command(&mut self, command: &Command) {
         let touched = self.journal.close_epoch();
         let have_peers_changed = touched.iter().any(|part| matches!(part, Touched::Peer(_)));
-        if have_peers_changed {
+        if have_peers_changed || matches!(command, Command::SetExclusions { .. }) {
             self.layer_handler().update_jobs();
         }
         let have_links_changed =

@@ -8,9 +8,9 @@ use shoal_types::PeerId;
 
 use crate::limits::PEERS_MAX;
 use crate::{
-    Applied, ConfChange, Disk, FailureDomain, Invariants, Journal, Kind, MemberState, NewPeer,
-    Outcome, Peer, Policy, Rejection, Rules, Severity, TieBreak, TieBreaker, Touched, Volume,
-    Voters, ensure,
+    Applied, ConfChange, Disk, FailureDomain, Faults, Invariants, Journal, Kind, MemberState,
+    NewPeer, Outcome, Peer, Policy, Rejection, Rules, Severity, TieBreak, TieBreaker, Touched,
+    Volume, Voters, ensure,
 };
 
 /// All peers by ID, and the Raft membership. Readers use it as a map.
@@ -190,7 +190,8 @@ impl Peers {
 
     /// Keeps the current peer while it is suitable, and otherwise spreads the volumes by their ID.
     /// A peer that is draining or out is a last resort, because its state does not show if it runs.
-    pub(crate) fn choose_job_peer(&self, volume: &Volume) -> Option<PeerId> {
+    /// Among equals, an excluded peer is avoided, because it may reach no current replica.
+    pub(crate) fn choose_job_peer(&self, volume: &Volume, faults: &Faults) -> Option<PeerId> {
         let with_state = |is_wanted: fn(MemberState) -> bool| -> Vec<PeerId> {
             let peers =
                 self.records.values().filter(|p| !p.witness && !p.client && is_wanted(p.state));
@@ -199,6 +200,10 @@ impl Peers {
         let mut peers = with_state(|state| state == MemberState::In);
         if peers.is_empty() {
             peers = with_state(|state| state != MemberState::Down);
+        }
+        let is_included = |peer: &PeerId| faults.exclusion_of(*peer).is_none();
+        if peers.iter().any(is_included) {
+            peers.retain(is_included);
         }
         let spread = || peers.get(volume.id.0.checked_rem(peers.len() as u64)? as usize).copied();
         volume.job.filter(|peer| peers.contains(peer)).or_else(spread)

@@ -124,6 +124,24 @@ fn a_detached_volume_that_was_written_is_cut_by_a_job_head() {
 }
 
 #[test]
+fn a_job_head_avoids_the_excluded_peers() {
+    let mut cluster = Cluster::new(3);
+    serve(&mut cluster, VOLUME);
+    cluster.ok(Command::Detach { volume: VOLUME, peer: PeerId(1), generation: 1 });
+    cluster.begin_snapshot(&[VOLUME], "a");
+    let mut job_without = |peers: &[u64]| {
+        let cause = ExclusionCause::Partition;
+        let of = |peer: &u64| Exclusion { peer: PeerId(*peer), cause, others: [].into() };
+        cluster.ok(Command::SetExclusions { exclusions: peers.iter().map(of).collect() });
+        record(&cluster, VOLUME).job.map(|peer| peer.0)
+    };
+    assert_eq!(job_without(&[]), Some(2));
+    assert_eq!(job_without(&[1, 2]), Some(3));
+    assert_eq!(job_without(&[1, 2, 3]), Some(3));
+    assert_eq!(job_without(&[]), Some(3));
+}
+
+#[test]
 fn a_lock_protects_the_snapshot_and_its_volume_until_it_ends() {
     let mut cluster = Cluster::new(3);
     cluster.ok(begin_snapshots(&[VOLUME], "a", Some(1_000)));

@@ -61,7 +61,9 @@ impl LayerHandler<'_> {
         let Some(volume) = self.volumes.get(&id) else { return };
         // The job of an attached volume is its proxy head, which `Restrictions` assigns.
         let job = if volume.attachments.is_empty() {
-            self.needs_job(volume).then(|| self.peers.choose_job_peer(volume)).flatten()
+            self.needs_job(volume)
+                .then(|| self.peers.choose_job_peer(volume, self.faults))
+                .flatten()
         } else {
             volume.job
         };
@@ -76,7 +78,7 @@ impl LayerHandler<'_> {
         }
     }
 
-    /// Updates every job, because a peer has changed.
+    /// Updates every job, because a peer or the exclusions have changed.
     pub(crate) fn update_jobs(&mut self) {
         let has_work = |volume: &&Volume| volume.job.is_some() || self.needs_job(volume);
         let ids: Vec<VolumeId> = self.volumes.values().filter(has_work).map(|v| v.id).collect();
