@@ -49,7 +49,7 @@ const slowRustTests: Record<string, Record<string, Tier>> = {
     no_hole_zeros_are_written_in_pieces: 'long',
   },
   sim: {
-    each_mutant_in_an_odd_row_is_detected: 'long',
+    the_other_mutants_are_detected: 'long',
     each_mutant_is_detected_within_a_thousand_seeds: 'long',
     the_same_seeds_pass_without_mutants: 'long',
   },
