@@ -1,5 +1,6 @@
 // Closes two ways past the prefix of a scoped token that do not name a volume: the labels by which a host
 // selects volumes, and the relatives of a volume in a reply. `register` applies both to every route.
+import type { TaskView } from '../../cluster/tasks/task-view.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { backupLabels, engineNameLabel, scheduleLabel } from '../../common/labels.ts'
 import type { Caller } from '../../common/roles.ts'
@@ -45,4 +46,17 @@ export function hideForeignRelatives(caller: Caller, reply: unknown): unknown {
   if (origin !== undefined && !isInScope(caller, origin)) visible.parent = null
   if (visible.clones) visible.clones = visible.clones.filter(name => isInScope(caller, name))
   return visible
+}
+
+/**
+ * Returns the tasks that the caller may see. A scoped token sees the sweeps of its volumes, without their
+ * messages, which can name a parent or a mirror outside the prefix.
+ */
+export function tasksInScope(caller: Caller, tasks: TaskView[]): TaskView[] {
+  if (caller.prefix === null) return tasks
+  return tasks.flatMap(task => {
+    const volume = /^(?:merge|flatten|convert)-(.+)$/.exec(task.id)?.[1]
+    if (volume === undefined || !isInScope(caller, volume)) return []
+    return { ...task, message: `${volume}: the ${task.kind} task is ${task.state}` }
+  })
 }

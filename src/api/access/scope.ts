@@ -17,6 +17,7 @@ type Subjects = (request: NamingRequest) => string[]
 /** For operations that name no volume, or that filter their reply. */
 const none: Subjects = () => []
 const inPath: Subjects = ({ params }) => [params.name]
+const inQuery: Subjects = ({ query }) => (query.volume === undefined ? [] : [query.volume])
 const inBody: Subjects = ({ body }) => [body.volume]
 const clones: Subjects = ({ params, body }) => [params.name, ...body.names]
 
@@ -32,9 +33,12 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'capacity.show': none,
   'project.list': none,
   'volume.list': none,
+  'volume.list_deleted': none,
+  'task.list': none,
   'device.list': none,
   'export.list': none,
-  'snapshot.list': ({ query }) => (query.volume === undefined ? [] : [query.volume]),
+  'snapshot.list': inQuery,
+  'schedule.list': inQuery,
   'volume.create': ({ body }) => [body.name],
   'volume.show': inPath,
   'volume.blank': inPath,
@@ -55,6 +59,7 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'volume.release': inPath,
   'volume.delete': inPath,
   'volume.rename': ({ params, body }) => [params.name, body.name],
+  'volume.restore': ({ params, body }) => [params.name, body.name ?? params.name],
   'volume.clone': clones,
   'volume.clone_current': clones,
   'snapshot.show': inPath,
@@ -78,7 +83,8 @@ export function subjectsOf(operation: string, request: NamingRequest): string[] 
 
 /** Whether the operation, if it is a change, applies to an existing volume or snapshot. */
 export function acceptsIfId(operation: string): boolean {
-  return Object.hasOwn(subjects, operation) && !['volume.create', 'sign_in.end'].includes(operation)
+  const others = ['volume.create', 'volume.restore', 'sign_in.end']
+  return Object.hasOwn(subjects, operation) && !others.includes(operation)
 }
 
 /** @throws ShoalError `denied` if the caller's token is scoped, and may not use the operation. */

@@ -2,6 +2,8 @@
 // or ends a protection, is reserved for administrators.
 import { Type } from 'typebox'
 import { requireRole } from '../../common/roles.ts'
+import { isInScope } from '../access/scope.ts'
+import { refuseSelectingLabels } from '../access/scope-leaks.ts'
 import { define } from '../route.ts'
 import { Name, Nullable, OrNull } from './schemas.ts'
 import { LabelsSchema, VolumeSchema } from './volumes.ts'
@@ -60,7 +62,8 @@ export const recycleBinRoutes = {
       summary: 'List the volumes in the recycle bin',
       reply: Type.Array(DeletedVolumeSchema),
     },
-    ({ services }) => services.recycleBin.list(),
+    async ({ services, caller }) =>
+      (await services.recycleBin.list()).filter(one => isInScope(caller, one.name)),
   ),
   'volume.show_deleted': define(
     {
@@ -82,8 +85,11 @@ export const recycleBinRoutes = {
       }),
       reply: VolumeSchema,
     },
-    async ({ services, params, body }) =>
-      services.volumes.show(await services.recycleBin.restore(params.name, body.name)),
+    async ({ services: { recycleBin, volumes }, caller, params, body }) => {
+      // A restore sets the labels of the volume again.
+      if (caller.prefix !== null) refuseSelectingLabels(caller, await recycleBin.show(params.name))
+      return volumes.show(await recycleBin.restore(params.name, body.name))
+    },
   ),
   'volume.purge': define(
     {

@@ -1,6 +1,6 @@
 // The API routes for snapshots, clones and schedules. The handlers delegate to src/volume.
 import { Type } from 'typebox'
-import { narrowToScope, requireScopedOperation } from '../access/scope.ts'
+import { isInScope, narrowToScope, requireScopedOperation } from '../access/scope.ts'
 import { define } from '../route.ts'
 import {
   Encrypt,
@@ -225,7 +225,10 @@ export const snapshotRoutes = {
       query: Type.Object({ volume: Type.Optional(Name) }),
       reply: Type.Array(ScheduleSchema),
     },
-    ({ services, query }) => services.schedules.list(query.volume ?? null),
+    async ({ services, caller, query }) => {
+      const all = await services.schedules.list(query.volume ?? null)
+      return all.filter(one => isInScope(caller, one.volume))
+    },
   ),
   'schedule.add': define(
     {

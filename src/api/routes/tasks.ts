@@ -2,6 +2,7 @@
 // can be throttled.
 import { Type } from 'typebox'
 import { requireRebalanceTask } from '../../cluster/tasks/movement.ts'
+import { tasksInScope } from '../access/scope-leaks.ts'
 import { define } from '../route.ts'
 import { Name, Nullable, OrNull, TaskSchema } from './schemas.ts'
 
@@ -37,7 +38,7 @@ export const taskRoutes = {
       reply: Type.Array(TaskSchema),
       worksWithoutCluster: true,
     },
-    ({ services }) => services.tasks(),
+    async ({ services, caller }) => tasksInScope(caller, await services.tasks()),
   ),
   'task.show': define(
     { endpoint: 'GET /v1/tasks/:id', summary: 'Show a task', params: ByTask, reply: TaskSchema },

@@ -1,7 +1,8 @@
 import { Args, Flags } from '@oclif/core'
+import type { ApiClient } from '../../api/client.ts'
 import { confirmFlags, ifIdFlag, ShoalCommand } from '../../cli/base-command.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
-import { ifExistsFlag } from '../../cli/repeatable.ts'
+import { hasCode, ifExistsFlag } from '../../cli/repeatable.ts'
 import { formatInterval } from '../../common/duration.ts'
 
 export default class VolumeDelete extends ShoalCommand {
@@ -34,7 +35,7 @@ export default class VolumeDelete extends ShoalCommand {
     const { name } = args
     const params = { name }
     const { id, snapshots } = await api.call('volume.show', { params })
-    const retentionMs = flags.purge ? 0 : (await api.call('cluster.show')).volume_retention_ms
+    const retentionMs = flags.purge ? 0 : await readRetentionMs(api)
     const keep_snapshots = flags['keep-snapshots']
     const also =
       snapshots.length > 0 && !keep_snapshots
@@ -55,5 +56,15 @@ export default class VolumeDelete extends ShoalCommand {
         `it keeps its space until ${recycled.expires_at}; to get it back: shoal volume restore ${recycled.name}`,
       )
     }
+  }
+}
+
+/** Returns 0 for a token with a prefix, which may not read the settings of the cluster. */
+async function readRetentionMs(api: ApiClient): Promise<number> {
+  try {
+    return (await api.call('cluster.show')).volume_retention_ms
+  } catch (thrown) {
+    if (hasCode(thrown, 'denied')) return 0
+    throw thrown
   }
 }

@@ -38,14 +38,20 @@ export default class VolumeFlatten extends ShoalCommand {
       )
       return this.note('dry run: nothing was changed')
     }
-    while (flags.wait && volume.parent) {
-      if (!volume.parent.flattening) throw cancelled(name)
+    // A token with a prefix sees no parent outside it, but it sees the task.
+    const isClone = async () =>
+      volume.parent !== null ||
+      (await api.call('task.list')).some(one => one.id === `flatten-${name}`)
+    let isRunning = await isClone()
+    while (flags.wait && isRunning) {
+      if (volume.parent?.flattening === false) throw cancelled(name)
       const progress = flags.json ? null : new Progress(`flatten of ${name}`, 'items')
       await followSweep(api, `flatten-${name}`, progress, text => this.note(text))
       volume = { ...(await api.call('volume.show', { params: { name } })), space }
+      isRunning = await isClone()
     }
     this.print(flags.json, volume, () =>
-      volume.parent ? `flattening ${name}: shoal task show flatten-${name}` : `flattened ${name}`,
+      isRunning ? `flattening ${name}: shoal task show flatten-${name}` : `flattened ${name}`,
     )
   }
 }

@@ -1,6 +1,8 @@
 // Sends every route over TLS with every kind of token, and compares each answer with a table. The lists
 // below repeat the rules on purpose: opening a route to more callers must need a change here too.
+import { writeFileSync } from 'node:fs'
 import { Agent, request } from 'node:https'
+import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { routes } from '../../../src/api/contract.ts'
@@ -9,6 +11,7 @@ import { before } from '../../helpers/before.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { type RemoteFixture, startRemoteApi } from '../../helpers/fixtures/remote-fixture.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
 
 const test = suite('access table')
 const agent = new Agent({ keepAlive: true })
@@ -25,7 +28,9 @@ const adminOnly = [
 ]
 /** What a token of a project may use that names no volume. */
 const unnamed = `token.whoami sign_in.end version.show peer.list peer.show policy.list policy.show
-  capacity.show project.list volume.list device.list export.list`.split(/\s+/)
+  capacity.show project.list volume.list volume.list_deleted task.list device.list export.list`.split(
+  /\s+/,
+)
 
 const policy = 'default'
 /** The other operations of such a token, each with input that names the volume `v` at every place. */
@@ -50,9 +55,11 @@ const named: Record<string, (v: string) => { query?: string; body?: object; path
   'volume.release': path => [{ path, body: { peer: 'p1' } }],
   'volume.delete': path => [{ path }],
   'volume.rename': v => [{ path: v, body: { name: 'lab-x' } }, { body: { name: v } }],
+  'volume.restore': v => [{ path: v }, { body: { name: v } }],
   'volume.clone': v => [{ path: `${v}@s`, body: { names: ['lab-x'] } }, { body: { names: [v] } }],
   'volume.clone_current': v => [{ path: v, body: { names: ['lab-x'] } }, { body: { names: [v] } }],
   'snapshot.list': v => [{ query: `volume=${v}` }],
+  'schedule.list': v => [{ query: `volume=${v}` }],
   'snapshot.show': v => [{ path: `${v}@s` }],
   'snapshot.space': v => [{ query: `snapshot=lab-x@s&snapshot=${v}@s` }],
   'snapshot.label': v => [{ path: `${v}@s`, body: { labels: {} } }],
@@ -186,6 +193,57 @@ test("the lists of a project's token have nothing of another project", async () 
   for (const list of lists) {
     const text = JSON.stringify(await api.call(list))
     assert.equal([text.includes('lab-'), text.includes('other-')], [true, false], list)
+  }
+})
+
+/** Runs the CLI with the token of the project's operator. */
+function asTenant(line: string) {
+  const ca = join(p1.dir, 'tenant-ca.pem')
+  writeFileSync(ca, p1.ca)
+  const env = { SHOAL_SERVER: p1.url, SHOAL_CA_FILE: ca, SHOAL_TOKEN: tokenOf('operator-of-lab') }
+  return runShoal(line.split(' '), { env })
+}
+
+function create(name: string, labels = {}) {
+  const body = { name, size: 4096, policy: null, block_size: 512, labels } as const
+  return p1.api.call('volume.create', { body })
+}
+
+test("a project's operator deletes its volumes, and finds and restores only those", async () => {
+  await create('lab-old')
+  await create('lab-docker', { 'docker.name': 'db' })
+  await create('other-old')
+  const deleted = await asTenant('volume delete lab-old --confirm lab-old')
+  assert.is(deleted.code, 0, deleted.stderr)
+  for (const name of ['lab-docker', 'other-old'])
+    await p1.api.call('volume.delete', { params: { name }, query: {} })
+  const api = p1.clientWith(tokenOf('operator-of-lab'))
+  const bin = (await api.call('volume.list_deleted')).map(one => one.former_name)
+  assert.equal(bin.sort(), ['lab-docker', 'lab-old'])
+  const restore = (name: string) =>
+    api.call('volume.restore', { params: { name }, body: { name: null } })
+  assert.is((await restore('lab-old')).name, 'lab-old')
+  assert.match((await failure(restore('lab-docker'), 'denied')).message, 'docker.name')
+})
+
+test("a project's operator follows its own schedules, and a flatten from a foreign parent", async () => {
+  const { id } = await create('other-image')
+  // The snapshot of a volume that never had a head needs no cut.
+  await p1.mutate(state => {
+    state.volumes.find(one => one.id === id)!.head.epoch = 0
+  })
+  const snapshot = { snapshots: ['other-image@s'], keep_ms: null, lock_ms: null, freeze: false }
+  await p1.api.call('snapshot.create', { body: snapshot })
+  const names = ['lab-vm', 'other-vm']
+  const clones = { names, policy: null }
+  await p1.api.call('volume.clone', { params: { name: 'other-image@s' }, body: clones })
+  await p1.api.call('volume.flatten', { params: { name: 'other-vm' }, query: {} })
+  assert.match((await asTenant('volume flatten lab-vm')).stdout, 'flattening lab-vm')
+  const body = { every_ms: 3.6e6, keep: [{ period_ms: 3.6e6, count: 1 }] }
+  for (const name of names) await p1.api.call('schedule.add', { params: { name }, body })
+  for (const list of ['task.list', 'schedule.list'] as const) {
+    const text = JSON.stringify(await p1.clientWith(tokenOf('viewer-of-lab')).call(list))
+    assert.equal([text.includes('lab-vm'), text.includes('other-')], [true, false], list)
   }
 })
 
