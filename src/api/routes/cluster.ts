@@ -267,9 +267,11 @@ export const clusterRoutes = {
     async ({ services, caller, body }) => {
       requireLocalCaller({ caller, services }, 'creating a join token')
       const { restricted } = body
-      const grants =
+      const named =
         restricted && toGrants(await services.cluster.state(), restricted, restricted.read_only)
       const replaced = body.replace && (await services.peers.freeName(body.replace))
+      // Reinstalling a restricted client must not make it trusted.
+      const grants = named ?? (replaced ? await services.peers.grantsOf(replaced) : undefined)
       return {
         ...(await services.membership.token(body.ttl_ms, grants)),
         ...(replaced && { replaced }),

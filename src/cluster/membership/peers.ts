@@ -18,6 +18,7 @@ import { replacedSuffix } from '../../data/replaced-peers.ts'
 import {
   attachedOn,
   type ClusterState,
+  type GrantRecord,
   isInMaintenance,
   type PeerRecord,
 } from '../../data/state.ts'
@@ -48,7 +49,7 @@ export interface PeersInit {
 
 /** Safety checks that the operator overrides for a removal. */
 export interface RemovalOptions {
-  /** Remove the peer although it holds data. Its replicas are rebuilt elsewhere. */
+  /** Remove the peer although it holds data, which is rebuilt. A restricted client is fenced. */
   force: boolean
   /** Remove the peer although some of its replicas cannot be rebuilt. */
   allow_degraded: boolean
@@ -111,16 +112,27 @@ export class Peers {
     return renamed
   }
 
+  /** Returns the grants of a restricted client, or undefined for a trusted peer. */
+  async grantsOf(name: string): Promise<GrantRecord[] | undefined> {
+    return findPeer(await this.#cluster.state(), name).grants ?? undefined
+  }
+
   /**
    * Marks the peer and its disks as `out`. The reconciler deletes them once nothing depends on
-   * them.
+   * them. A restricted client first loses its grants, which fences it.
    * @throws ShoalError `would_lose_data` if data or redundancy would be lost; `busy` if the peer
    *   holds data or has volumes attached; `conflict` if no other peer could vote.
    */
   async remove(name: string, options: RemovalOptions): Promise<PeerView> {
     const { state, peer, disks } = await this.#removable(name, options)
-    // Only the snapshots of a peer that is down can still be attached. No other peer can take them over.
-    for (const reader of attachedOn(state, peer.id)) await releaseReader(this.#cluster, reader)
+    if (peer.grants) {
+      // A hostile client could otherwise prevent its removal by attaching a volume again.
+      const remove = peer.grants.map(one => one.scope)
+      await this.#cluster.propose({ type: 'change_grants', peer: peer.id, add: [], remove })
+    } else {
+      // Only the snapshots of a peer that is down can still be attached. No other peer can take them over.
+      for (const reader of attachedOn(state, peer.id)) await releaseReader(this.#cluster, reader)
+    }
     for (const disk of disks) {
       await this.#cluster.propose(setDisk(disk.id, { state: 'out' }))
     }
@@ -138,7 +150,7 @@ export class Peers {
     const [state, seen] = await Promise.all([this.#cluster.state(), this.#init.seen()])
     const peer = findPeer(state, name)
     refuseLastVoter(state, peer)
-    refuseAttachedVolumes(state, peer)
+    if (!(peer.grants && options.force)) refuseAttachedVolumes(state, peer)
     const disks = state.disks.filter(disk => disk.peer === peer.id)
     const ids = new Set(disks.map(disk => disk.id))
     const available = availableDisks(state, seen)
@@ -268,9 +280,10 @@ function refuseLastVoter(state: ClusterState, peer: PeerRecord): void {
 function refuseAttachedVolumes(state: ClusterState, peer: PeerRecord): void {
   const held = attachedOn(state, peer.id).filter(one => !isStrandedReader(state, one))
   if (held.length === 0) return
+  const fence = peer.grants ? `; or fence it: shoal peer remove ${peer.name} --force` : ''
   throw new ShoalError('busy', `${peer.name} has volumes attached`, {
     why: held.map(volume => volume.name).join(', '),
-    next: releaseAdvice(state, held[0]!, peer.id),
+    next: releaseAdvice(state, held[0]!, peer.id) + fence,
     data: { volumes: held.map(volume => volume.name) },
   })
 }

@@ -89,9 +89,12 @@ export default class ClusterToken extends ShoalCommand {
       `next: before ${created.expires_at}, run shoal cluster join on the new peer and enter the token`,
     )
     if (!created.replaced) return
-    this.note(
-      `then add each of its disks there: shoal disk add PATH --existing --confirm ${created.replaced}`,
-    )
+    const old = await this.client(flags).call('peer.show', { params: { name: created.replaced } })
+    if (old.grants && !names) this.note('it admits a restricted client with the same grants')
+    if (!old.grants)
+      this.note(
+        `then add each of its disks there: shoal disk add PATH --existing --confirm ${created.replaced}`,
+      )
     this.note(`finally: shoal peer remove ${created.replaced}`)
   }
 }

@@ -31,7 +31,9 @@ export default class PeerRemove extends ChangeCommand {
     ...ifExistsFlag,
     ...changeFlags,
     ...confirmFlags,
-    force: Flags.boolean({ description: 'remove the peer even if its disks hold data' }),
+    force: Flags.boolean({
+      description: 'remove the peer even if its disks hold data; fence a restricted client',
+    }),
     'allow-degraded': Flags.boolean({
       description: 'accept fewer replicas than the policies require',
     }),

@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert'
 import { ApiClient } from '../../../src/api/client.ts'
 import { bucketBody } from '../../../src/cli/bucket-flags.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
-import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { addPeer, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { PretendError } from '../../helpers/pretend-data.ts'
 
 const lifecycle = suite('cluster lifecycle')
@@ -259,5 +259,41 @@ function follow(fixture: ApiFixture, lastId: string | undefined, onText: (text: 
 async function until(isDone: () => boolean): Promise<void> {
   while (!isDone()) await new Promise(resolve => setImmediate(resolve))
 }
+
+const grants = [{ scope: { type: 'prefix' as const, prefix: 'web-' }, read_only: false }]
+
+/** Starts the API of p1 in a cluster that also has the restricted client c1, which is down. */
+function startWithClient() {
+  const state = threePeers()
+  addPeer(state, 'c1')
+  Object.assign(state.peers[3]!, { client: true, state: 'down', grants })
+  state.volumes.push(makeVolume(1, 'web-db'))
+  return startApi(data => Object.assign(data, { state, selfId: 1 }))
+}
+
+lifecycle('the token that replaces a restricted client admits no trusted peer', async () => {
+  const { api, data, close } = await startWithClient()
+  // The second request finds the record under its new name.
+  for (const _ of [1, 2]) await api.call('cluster.token', { body: { ttl_ms: 1e3, replace: 'c1' } })
+  await close()
+  const requests = data.calls.filter(one => one.method === 'cluster.token')
+  assert.equal(
+    requests.map(one => one.params.grants),
+    [grants, grants],
+  )
+})
+
+lifecycle('a forced removal fences a restricted client, and leaves it no grant', async () => {
+  const { api, cluster, close } = await startWithClient()
+  const attachment = { volume: 1, peer: 4, via: 'nbd', read_only: false, queues: 1 } as const
+  await cluster.propose({ type: 'attach', ...attachment, takeover: null })
+  const remove = (force: boolean) =>
+    api.call('peer.remove', { params: { name: 'c1' }, query: { force } })
+  assert.match((await failure(remove(false), 'busy')).next!, 'shoal peer remove c1 --force')
+  await remove(true)
+  const { peers, volumes } = await cluster.state()
+  await close()
+  assert.equal([peers[3]!.state, peers[3]!.grants, volumes[0]!.attachments], ['out', [], []])
+})
 
 lifecycle.run()
