@@ -2,6 +2,7 @@
 // one peer at a time may attach or export it; these functions name that peer and tell the operator
 // how to release the volume.
 import { ShoalError } from '../common/errors.ts'
+import { isClientView } from './grants.ts'
 import { targetOf } from './iscsi.ts'
 import { serviceCommand, serviceOf, serviceTitle } from './services.ts'
 import { attachmentOn, type ClusterState, peerName, type VolumeRecord } from './state.ts'
@@ -106,9 +107,10 @@ function findHolder(state: ClusterState, volume: VolumeRecord, peer?: number): H
   const holder = peerName(state, attachment.peer)
   const isDown = state.peers.some(one => one.id === attachment.peer && one.state === 'down')
   const exports = state.exports.filter(one => one.volume === id && one.peer === attachment.peer)
-  const isTransfer = exports.every(isTransferExport)
+  const isTransfer = exports.length > 0 && exports.every(isTransferExport)
   const release = isTransfer ? transferAdvice : `shoal export delete ${name}`
-  return attachment.via === 'export' && exports.length > 0
+  // A restricted client does not know the exports of other peers.
+  return attachment.via === 'export' && (exports.length > 0 || isClientView(state))
     ? { holder, isDown, how: 'exported', release }
     : { holder, isDown, how: 'attached', release: `shoal detach ${name}` }
 }

@@ -3,6 +3,7 @@
 import { ShoalError } from '../common/errors.ts'
 import { isSnapshotName } from '../common/names.ts'
 import type { ClusterPort } from './cluster-port.ts'
+import { isRestricted } from './grants.ts'
 import { releaseAdvice } from './held-elsewhere.ts'
 import { holdName, nbdClaim } from './held-names.ts'
 import { findSnapshot, findVolume } from './lookups.ts'
@@ -46,6 +47,11 @@ export async function withAttachable<T>(
 ): Promise<T> {
   if (!isSnapshotName(name) || self === null)
     return attach(findAttachable(await cluster.state(), name, self))
+  if (isRestricted(await cluster.state(), self)) {
+    throw new ShoalError('denied', 'a restricted client cannot use a snapshot', {
+      next: `on a member, clone it, and grant the clone: shoal volume clone ${name} NAME`,
+    })
+  }
   for (let attempt = 1; ; attempt++) {
     const reader = await openReader(cluster, name, self)
     try {

@@ -18,6 +18,7 @@ const available: ReadonlySet<string> = new Set([
   'export.create',
   'export.delete',
   'export.delete_of_volume',
+  'nbd.show',
   'volume.list',
   'volume.show',
   'volume.blank',

@@ -104,6 +104,29 @@ test('it uses an encrypted volume, and continues when the peer of the head is ki
   assert.equal([health, reasons.map(one => one.code)], ['ok', ['restricted_client']])
 })
 
+test('it misses a rotation, and uses a volume whose key is replaced', async () => {
+  await onMember('volume create web-rekeyed --size 16MiB --encrypt')
+  const { uri } = await exportAt(api(client), 'web-rekeyed', limit)
+  await qemuIo(uri, 'write -P 6 0 1M')
+  const rekey = ['volume', 'set', 'web-rekeyed', '--rekey', '--wait']
+  assert.ok((await demo.json<{ changed: boolean }>('p1', ...rekey)).changed)
+  await stopPeer(client)
+  assert.equal((await api().call('authority.begin')).rotation!.missing_on, [])
+  await api().call('authority.finish')
+  await startPeer(client, hangGuardMs)
+  await until('the export', () => qemuIo(uri, 'read -P 6 0 1M').then(() => true))
+  assert.match((await onClient(['export', 'show', 'web-rekeyed'])).stdout, 'c1')
+  await api(client).call('export.delete_of_volume', { params: { name: 'web-rekeyed' }, query: {} })
+  await exportAt(api(), 'web-rekeyed', limit)
+  const taken = await onClient(['export', 'create', 'web-rekeyed'])
+  assert.match(taken.stderr, 'on p1: shoal export delete web-rekeyed')
+  const snapshot = await onClient(['export', 'create', 'web-db@s'])
+  assert.match(snapshot.stderr, 'grant the clone')
+  await api().call('export.delete_of_volume', { params: { name: 'web-rekeyed' }, query: {} })
+  await onMember('volume delete web-rekeyed --purge --confirm web-rekeyed')
+  await until('the purge', async () => (await stateOf(member())).volumes.length === 4)
+})
+
 test('the Docker plugin and the libvirt hook work on it', async () => {
   const curl = ['-sS', '--unix-socket', dockerSocketOf(client), '--data', '{"Name":"db"}']
   assert.match(await tool('curl', ...curl, 'http://plugin/VolumeDriver.Get'), 'web-db')
@@ -311,8 +334,7 @@ test('the head refuses a write under a read-only grant, whatever the client send
 
 test('a removed client learns of it, and can leave', async () => {
   await startPeer(client, hangGuardMs)
-  await onMember('peer set c1 --revoke --volume image')
-  await onMember('peer remove c1 --confirm c1')
+  await onMember('peer remove c1 --force --confirm c1')
   await until('the client to leave', () =>
     api(client)
       .call('cluster.leave')
