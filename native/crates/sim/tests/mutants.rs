@@ -214,7 +214,6 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::RepairFromChangingRow,
     Mutant::BlockGivenUpAtOnce,
     Mutant::BlockGivenUpWhileDegraded,
-    
     Mutant::ZeroBlockDecrypted,
     Mutant::OldKeyDroppedEarly,
     Mutant::DirectReadSkipsPending,

@@ -2,7 +2,7 @@
 
 use shoal_engine::insync::Probe;
 use shoal_engine::mutants::{self, Mutant};
-use shoal_state::{Command, Domains, ExclusionCause, level};
+use shoal_state::{Command, Domains, ExclusionCause, MemberState, level};
 use shoal_types::PeerId;
 
 use super::basics::{SETTLED_MS, in_sync, probed, report};
@@ -78,6 +78,29 @@ fn an_excluded_peer_hands_the_leadership_over() {
         cluster.leader() == Some(2)
     };
     assert!(!keeps_leading(None) && keeps_leading(Some(Mutant::ExcludedLeaderStays)));
+}
+
+/// Each change of the leader restarts the wait for the end of an exclusion.
+#[test]
+fn a_leader_that_is_removed_does_not_hand_over_to_an_excluded_peer() {
+    let settles = |mutant| {
+        let mut cluster = super::voters::managed_cluster(1, 4);
+        cluster.run_ms(4 * SETTLED_MS);
+        let generation = cluster.attach(3, None);
+        cluster.take(3, generation).unwrap();
+        set_links(&mut cluster, 3, &[2], &[]);
+        cluster.run_ms(5_000);
+        stall(&mut cluster, &[(2, 3), (3, 2)], 2_000);
+        assert_eq!(excluded(&cluster), [(2, ExclusionCause::Partition)]);
+        mutants::enable(mutant);
+        set_links(&mut cluster, 3, &[], &[]);
+        super::voters::set_state(&mut cluster, 1, 1, MemberState::Out);
+        cluster.run_ms(40_000);
+        mutants::enable(None);
+        let state = cluster.state(3);
+        !state.voters().voters.contains(&PeerId(1)) && state.faults().exclusions.is_empty()
+    };
+    assert_eq!([None, Some(Mutant::ExcludedPeerSucceeds)].map(settles), [true, false]);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use super::cluster::TestCluster;
 use crate::log_store::MemDir;
 use crate::service::{Output, ServiceMessage};
 
-fn managed_cluster(seed: u64, peers: u64) -> TestCluster {
+pub fn managed_cluster(seed: u64, peers: u64) -> TestCluster {
     let mut cluster = TestCluster::new(seed, peers);
     cluster.manages_voters = true;
     cluster.stop(1);
@@ -26,7 +26,7 @@ fn wait_for_voters(cluster: &mut TestCluster, wanted: &[u64]) {
     cluster.run_until(&format!("voters {wanted:?}"), |c| voters(c) == wanted);
 }
 
-fn set_state(cluster: &mut TestCluster, on: u64, peer: u64, state: MemberState) {
+pub fn set_state(cluster: &mut TestCluster, on: u64, peer: u64, state: MemberState) {
     cluster.ok(
         on,
         Command::UpdatePeer {
@@ -392,24 +392,4 @@ fn random_restarts_and_lost_logs_leave_a_working_cluster() {
         }
     }
     assert!(few || wiped > 0, "no seed lost a log");
-}
-
-/// Each change of the leader restarts the wait for the end of an exclusion.
-#[test]
-fn a_leader_that_is_removed_does_not_hand_over_to_an_excluded_peer() {
-    use shoal_engine::mutants::{Mutant, enable};
-    use shoal_state::{Exclusion, ExclusionCause};
-    let settles = |mutant| {
-        let mut cluster = managed_cluster(1, 3);
-        wait_for_voters(&mut cluster, &[1, 2, 3]);
-        enable(mutant);
-        let (peer, cause, others) = (PeerId(2), ExclusionCause::BadPort, [PeerId(3)].into());
-        cluster
-            .ok(1, Command::SetExclusions { exclusions: vec![Exclusion { peer, cause, others }] });
-        set_state(&mut cluster, 1, 1, MemberState::Out);
-        cluster.run_ms(40_000);
-        enable(None);
-        !voters(&cluster).contains(&1) && cluster.state(3).faults().exclusions.is_empty()
-    };
-    assert!(settles(None) && !settles(Some(Mutant::ExcludedPeerSucceeds)));
 }
