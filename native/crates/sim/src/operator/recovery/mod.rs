@@ -42,6 +42,8 @@ pub struct Recovery {
     losses: u64,
     /// The time of the next loss, and the peer that it spares.
     due: Option<(u64, u64)>,
+    /// The peer outside Raft from which the operator recovers after a loss among learners.
+    outsider: Option<u64>,
     /// Peers that lost their logs; cleared by the recovery.
     lost: BTreeSet<u64>,
     /// The time at which the operator next attempts a recovery.
@@ -87,7 +89,7 @@ impl Recovery {
         }
         let due_us = cx.now_us + after;
         self.losses += 1;
-        self.due = Some((due_us, spared));
+        (self.due, self.outsider) = (Some((due_us, spared)), None);
         cluster.checks.guarantees.set_loss_under_way(true);
         Some(due_us)
     }
@@ -95,8 +97,11 @@ impl Recovery {
     /// Destroys the logs, provided that the spared peer has the state on disk and so survives a
     /// crash.
     fn lose_voters(&mut self, spared: u64, cluster: &mut SimCluster, cx: &mut Context) {
-        let lost =
-            if self.has_durable_state(spared, cx) { choose_lost(spared, cx) } else { Vec::new() };
+        let lost = match (self.has_durable_state(spared, cx), self.outsider) {
+            (false, _) => Vec::new(),
+            (true, Some(_)) => cx.voters(),
+            (true, None) => choose_lost(spared, cx),
+        };
         if lost.is_empty() {
             return;
         }
@@ -209,7 +214,7 @@ impl Recovery {
         {
             cx.counts.add_fault("loss among learners");
             self.losses = if cx.healing { losses_max } else { self.losses + 1 };
-            self.due = Some((cx.now_us, spared));
+            (self.due, self.outsider) = (Some((cx.now_us, spared)), Some(spared));
         }
     }
 
@@ -229,6 +234,7 @@ impl Recovery {
     fn choose_survivor(&self, cx: &mut Context) -> Option<u64> {
         let prefers_oldest = cx.plan.has_hard_recoveries && cx.rng.percent(50);
         let survivors = (0..cx.plan.peers).filter(|p| !self.lost.contains(p) && cx.is_awake(*p));
+        let survivors = survivors.filter(|peer| self.outsider.is_none_or(|one| one == *peer));
         let is_newest =
             |peer: &u64| cx.read(*peer, ClusterState::incarnation) == Some(self.incarnation);
         let (survivors, age) =
