@@ -62,7 +62,9 @@ test('the only peer that does not vote learns of changes by gossip', async () =>
   let changes = 0
   const peers = await poll(hangGuardMs, 200, async () => {
     const listed = await api().call('peer.list', { query: { changes: true } })
-    if (listed.some(peer => peer.newest_change?.source === 'gossip')) return listed
+    // A change of the voters has no timestamp, and thus no delay.
+    const timed = listed.map(peer => peer.newest_change).filter(one => one?.delay_ms !== null)
+    if (timed.some(one => one?.source === 'gossip')) return listed
     await createVolume(api(), `change${++changes}`, 2 ** 20, 'two')
     return undefined
   })
