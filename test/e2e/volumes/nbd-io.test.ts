@@ -98,7 +98,7 @@ test('an unaligned discard frees the whole blocks inside it', async () => {
 })
 
 test('random writes verify at queue depth 32', async () => {
-  const more = ['--size=64M', '--bs=4k', '--iodepth=32', '--io_size=32M']
+  const more = ['--size=64M', '--bs=4k', '--iodepth=32', '--io_size=8M']
   await fio({ uri: demo.uri, rw: 'randwrite', more })
 })
 

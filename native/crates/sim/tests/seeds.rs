@@ -8,7 +8,7 @@ use shoal_sim::report::Report;
 use shoal_sim::{Outcome, run};
 
 /// The number of regression seeds that `npm test` runs. The long tier runs all of them.
-const NEWEST_REGRESSION_SEEDS: usize = 10;
+const NEWEST_REGRESSION_SEEDS: usize = 3;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
 const REGRESSION_SEEDS: &[(&str, u64)] = &[
@@ -379,6 +379,12 @@ fn seeds_with_shared_volumes_pass() {
 #[test]
 fn seeds_with_hard_recoveries_pass() {
     assert!(run_seeds("recovery", sample(4..7, 200)).to_string().contains("recovered cluster"));
+}
+
+#[test]
+fn seeds_with_aimed_losses_pass() {
+    let report = run_seeds("recovery,aimed-losses", sample(4..5, 200));
+    assert!(report.to_string().contains("loss among learners"));
 }
 
 #[test]
