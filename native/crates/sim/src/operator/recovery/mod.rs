@@ -89,7 +89,8 @@ impl Recovery {
         }
         let due_us = cx.now_us + after;
         self.losses += 1;
-        (self.due, self.outsider) = (Some((due_us, spared)), None);
+        self.due = Some((due_us, spared));
+        self.outsider = None;
         cluster.checks.guarantees.set_loss_under_way(true);
         Some(due_us)
     }
@@ -214,7 +215,8 @@ impl Recovery {
         {
             cx.counts.add_fault("loss among learners");
             self.losses = if cx.healing { losses_max } else { self.losses + 1 };
-            (self.due, self.outsider) = (Some((cx.now_us, spared)), Some(spared));
+            self.due = Some((cx.now_us, spared));
+            self.outsider = Some(spared);
         }
     }
 
