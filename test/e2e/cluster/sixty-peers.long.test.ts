@@ -16,10 +16,10 @@ const api = () => apiOf(demo.peer('p1').server)
 let created = 0
 
 // The peers share the machine's cores. A rebalance of 1,024 PGs after every five peers would
-// starve the leader, so the policy keeps 128 PGs, which move once.
+// starve the leader, so the policy keeps 256 PGs, which move once.
 before(test, async () => {
   await growTo(demo, 5)
-  await demo.json('p1', 'policy', 'set', 'default', '--groups', '128', '--confirm', 'default')
+  await demo.json('p1', 'policy', 'set', 'default', '--groups', '256', '--confirm', 'default')
   await waitUntilSettled(demo)
   await demo.json('p1', 'task', 'pause', 'rebalance')
   await addPeers(demo, size)
