@@ -391,6 +391,10 @@ pub enum Mutant {
     ExcludedPeerResynced,
     /// A peer whose every path is bad is not excluded.
     BadPortIgnored,
+    /// A bad port counts only if most peers have noticed it.
+    BadPortNeedsMajority,
+    /// A side is chosen while the links of a peer are returning one by one.
+    SideChosenWhileLinksReturn,
     /// A head reads from a replica in another zone, although its own zone has one.
     DistantReplicaRead,
     /// A resync copies from another zone, although its own zone has a source.
@@ -458,7 +462,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 198] = [
+    pub const ALL: [Self; 200] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -645,6 +649,8 @@ impl Mutant {
         Self::ExcludedPeerSucceeds,
         Self::ExcludedPeerResynced,
         Self::BadPortIgnored,
+        Self::BadPortNeedsMajority,
+        Self::SideChosenWhileLinksReturn,
         Self::DistantReplicaRead,
         Self::DistantSourceChosen,
         Self::SplitDecidedByLeadersZone,

@@ -133,6 +133,8 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::SplitDecidedByLeadersZone, "sites", 14),
     (Mutant::PreferredZoneIgnored, "sites", 3),
     (Mutant::BadPortIgnored, "paths", 17),
+    (Mutant::BadPortNeedsMajority, "erasure,paths,batches", 7_502_222),
+    (Mutant::SideChosenWhileLinksReturn, "plain,paths,batches", 7_503_188),
     (Mutant::IdleLinksNotProbed, "reversals,calm,liveness,paths,lifecycle", 7_100_239),
     // This needs a calm period that begins while members verify their replicas.
     (Mutant::AbsentMemberNotReported, "options,calm,liveness,paths,lifecycle", 7_201_589),

@@ -169,7 +169,10 @@ impl Exclusions {
             };
             return silent.iter().map(exclude).collect();
         }
-        if !stalls.iter().any(|(reporter, owner)| self.links.is_settled(*reporter, *owner)) {
+        let is_lasting = |&(reporter, owner): &(PeerId, PeerId)| {
+            self.links.is_settled(reporter, owner) && !self.links.may_be_returning(reporter, owner)
+        };
+        if !stalls.iter().any(is_lasting) {
             return Vec::new();
         }
         let mut severed = Severed::new();

@@ -13,6 +13,8 @@ use crate::service::link_report::GAP_MS_MAX;
 const SETTLE_MS: u64 = 2_000;
 /// A peer that others cannot reach is asked for a report five times before it counts as silent.
 const SILENT_MS: u64 = 1_500;
+/// A link that has been down for this long is not about to return together with others.
+const RETURN_AWAITED_MS_MAX: u64 = 10_000;
 
 /// An uninterrupted series of one peer's reports.
 #[derive(Debug)]
@@ -24,17 +26,22 @@ struct Series {
     impaired: BTreeSet<PeerId>,
 }
 
-/// The current reports, by their sender.
+/// The current reports, and their recent changes.
 #[derive(Debug, Default)]
-pub struct LinkMap(BTreeMap<PeerId, Series>);
+pub struct LinkMap {
+    /// By their sender.
+    reports: BTreeMap<PeerId, Series>,
+    /// When a link of each peer last returned. An entry is kept for [`SETTLE_MS`].
+    returned_ms: BTreeMap<PeerId, u64>,
+}
 
 impl LinkMap {
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.reports.is_empty()
     }
 
     pub fn record(&mut self, from: PeerId, report: LinkReport, now_ms: u64) {
-        let old = self.0.remove(&from).filter(|old| now_ms <= old.last_ms + GAP_MS_MAX);
+        let old = self.reports.remove(&from).filter(|old| now_ms <= old.last_ms + GAP_MS_MAX);
         let since_ms = |peer| old.as_ref().and_then(|old| old.unreachable.get(&peer).copied());
         let listed = report.unreachable.into_iter().filter(|peer| *peer != from);
         let series = Series {
@@ -43,21 +50,28 @@ impl LinkMap {
             unreachable: listed.map(|peer| (peer, since_ms(peer).unwrap_or(now_ms))).collect(),
             impaired: report.impaired.into_iter().collect(),
         };
-        self.0.insert(from, series);
+        let listed_before = old.iter().flat_map(|old| old.unreachable.keys());
+        for to in listed_before.filter(|to| !series.unreachable.contains_key(to)) {
+            self.returned_ms.extend([(from, now_ms), (*to, now_ms)]);
+        }
+        self.reports.insert(from, series);
     }
 
     /// Drops the series that have ended.
     pub fn expire(&mut self, now_ms: u64) {
-        self.0.retain(|_, series| now_ms <= series.last_ms + GAP_MS_MAX);
+        self.reports.retain(|_, series| now_ms <= series.last_ms + GAP_MS_MAX);
+        self.returned_ms.retain(|_, at_ms| now_ms < *at_ms + SETTLE_MS);
     }
 
     /// Iterates over the links that are down, as the reporter and the peer that it cannot reach.
     pub fn down(&self) -> impl Iterator<Item = (PeerId, PeerId)> {
-        self.0.iter().flat_map(|(from, series)| series.unreachable.keys().map(|to| (*from, *to)))
+        self.reports
+            .iter()
+            .flat_map(|(from, series)| series.unreachable.keys().map(|to| (*from, *to)))
     }
 
     fn down_since_ms(&self, a: PeerId, b: PeerId) -> Option<u64> {
-        let since_ms = |from, to| self.0.get(&from)?.unreachable.get(&to).copied();
+        let since_ms = |from, to| self.reports.get(&from)?.unreachable.get(&to).copied();
         since_ms(a, b).into_iter().chain(since_ms(b, a)).min()
     }
 
@@ -70,7 +84,7 @@ impl LinkMap {
     pub fn severed_for_ms(&self, a: PeerId, b: PeerId) -> Option<u64> {
         let since_ms = self.down_since_ms(a, b)?;
         mutant!(SideChosenWithoutContact => return Some(SETTLE_MS));
-        let (a, b) = (self.0.get(&a)?, self.0.get(&b)?);
+        let (a, b) = (self.reports.get(&a)?, self.reports.get(&b)?);
         a.last_ms.min(b.last_ms).checked_sub(since_ms.max(a.first_ms).max(b.first_ms))
     }
 
@@ -78,30 +92,44 @@ impl LinkMap {
         self.severed_for_ms(a, b).is_some_and(|ms| ms >= SETTLE_MS)
     }
 
+    /// Returns whether a link that is down may be about to return, because another link of one of its
+    /// ends just has. The links of a port return together, but their probes find that out one by one.
+    pub fn may_be_returning(&self, a: PeerId, b: PeerId) -> bool {
+        mutant!(SideChosenWhileLinksReturn => return false);
+        let Some(since_ms) = self.down_since_ms(a, b) else { return false };
+        let mut returns = [a, b].into_iter().filter_map(|end| self.returned_ms.get(&end));
+        returns.any(|at_ms| (since_ms..since_ms + RETURN_AWAITED_MS_MAX).contains(at_ms))
+    }
+
     /// Returns whether `peer` sends no report, although another one has not reached it for a while.
     pub fn is_silent(&self, peer: PeerId) -> bool {
         let has_waited = |series: &Series| {
             series.unreachable.get(&peer).is_some_and(|at_ms| series.last_ms >= at_ms + SILENT_MS)
         };
-        !self.0.contains_key(&peer) && self.0.values().any(has_waited)
+        !self.reports.contains_key(&peer) && self.reports.values().any(has_waited)
     }
 
-    /// Returns each peer whose links to at least two and to most of the `present` peers are impaired,
-    /// with those peers. If that is true of more than a third of them, the network itself is at fault,
+    /// Returns each peer that is the common end of several impaired links, with the `present` peers at
+    /// their other ends. If that is true of more than a third of them, the network itself is at fault,
     /// and none is returned.
     pub fn bad_ports(&self, present: &BTreeSet<PeerId>) -> BTreeMap<PeerId, BTreeSet<PeerId>> {
         mutant!(BadPortIgnored => return BTreeMap::new());
         let mut ends: BTreeMap<PeerId, BTreeSet<PeerId>> = BTreeMap::new();
-        for (from, series) in &self.0 {
+        for (from, series) in &self.reports {
             for (own, other) in series.impaired.iter().flat_map(|to| [(from, to), (to, from)]) {
                 if present.contains(other) {
                     ends.entry(*own).or_default().insert(*other);
                 }
             }
         }
+        // Among many peers, most links are idle and rarely probed, so no majority notices a short outage.
+        let with_one_link: BTreeSet<PeerId> =
+            ends.iter().filter(|(_, others)| others.len() == 1).map(|(peer, _)| *peer).collect();
+        mutant!(BadPortNeedsMajority => let with_one_link = BTreeSet::new());
         ends.retain(|peer, others| {
             let all = present.len() - usize::from(present.contains(peer));
-            others.len() >= 2 && others.len() * 2 > all
+            let is_majority = others.len() >= 2 && others.len() * 2 > all;
+            is_majority || others.intersection(&with_one_link).count() >= 2
         });
         if ends.len() > (present.len() / 3).max(1) {
             ends.clear();

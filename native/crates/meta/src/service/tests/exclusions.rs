@@ -152,6 +152,24 @@ fn a_bad_port_is_excluded_once_it_stalls_a_head_but_a_bad_network_is_not() {
 }
 
 #[test]
+fn no_side_is_chosen_while_the_links_of_a_port_return() {
+    let excludes = |mutant| {
+        let mut cluster = cluster_with_head(3, level::NEWEST);
+        set_links(&mut cluster, 3, &[2, 4], &[]);
+        cluster.run_ms(3_000);
+        mutants::enable(mutant);
+        set_links(&mut cluster, 3, &[2], &[]);
+        stall(&mut cluster, &[(3, 2)], 900);
+        let at_once = !excluded(&cluster).is_empty();
+        stall(&mut cluster, &[(3, 2)], 3_000);
+        mutants::enable(None);
+        assert_eq!(excluded(&cluster), [(2, ExclusionCause::Partition)], "the link stayed down");
+        at_once
+    };
+    assert_eq!([None, Some(Mutant::SideChosenWhileLinksReturn)].map(excludes), [false, true]);
+}
+
+#[test]
 fn a_cluster_of_level_1_excludes_no_peer() {
     let mut cluster = cluster_with_head(3, level::FIRST);
     level::act_as(level::NEWEST);
