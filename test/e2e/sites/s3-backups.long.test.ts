@@ -155,7 +155,7 @@ test('the script in the guide gets a raw image with age and zstd, without Shoal'
     mkdirSync(dirname(file(key)), { recursive: true })
     await s3.curl(`backups/${key}`, '-f', '-o', file(key))
   }
-  const guide = readFileSync(join(packageRoot, 'docs/operating/backup-targets.md'), 'utf8')
+  const guide = readFileSync(join(packageRoot, 'docs/internals/formats/backup-target.md'), 'utf8')
   writeFileSync(file('extract.py'), /```python\n(.*?)```/s.exec(guide)![1]!)
   const { chain, sequence, snapshot } = (await list(fresh)).findLast(one => one.sequence > 0)!
   const tools = [unpackedProgram('age', 'usr/bin/age'), unpackedProgram('zstd', 'usr/bin/zstd')]
