@@ -14,8 +14,10 @@ export default class TokenCreate extends ShoalCommand {
     'client passes it in SHOAL_TOKEN or with --token-file. A token that is created with a token ' +
     'expires no later than that one, and is revoked with it. Create lasting tokens on a peer.\n\n' +
     'A viewer can read the state of the cluster. An operator can also manage volumes, devices ' +
-    'and exports, drain disks and peers, and throttle tasks. An admin can do everything, ' +
-    'including overwriting any disk or file of a peer: treat that token like a root password.\n\n' +
+    'and exports, drain disks and peers, and throttle tasks. An admin can also purge volumes, ' +
+    'change policies and create tokens. No token can add disks or peers, or destroy a locked ' +
+    'snapshot, unless api.remote_provisioning is set. An admin token is then as powerful as ' +
+    'root on the peers.\n\n' +
     'With --project or --prefix, the token can use only the volumes of that project, or those ' +
     'whose names begin with that text, and their snapshots. Give each volume driver such a token.\n\n' +
     'The role mirror is for another cluster. It permits only to create mirrors here, and to add ' +
