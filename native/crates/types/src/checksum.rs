@@ -7,9 +7,12 @@
 //! block that was swapped with another one together with its checksum. The store keeps checksums
 //! apart from the data, which detects lost and misdirected writes.
 
+#[cfg(target_arch = "x86_64")]
+mod folding;
+
 use crc_fast::{CrcAlgorithm, Digest};
 
-use crate::{LayerId, mutant};
+use crate::{BLOCK_BYTES, LayerId, mutant};
 
 /// The polynomials in reflected form. Both CRCs start with all ones and invert their result.
 const CASTAGNOLI: u32 = 0x82F6_3B78;
@@ -37,10 +40,35 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 /// little-endian `u64`s (docs/internals/formats/store.md). A pending shard has the
 /// checksum of its row, so that a commit can move it.
 pub fn block_crc(layer: LayerId, block: u64, stored: &[u8]) -> u32 {
+    block_crc_before(layer, block, stored, &[])
+}
+
+/// Like [`block_crc`], for a caller that continues with the block at the start of `next`, which may be
+/// empty. That block is prefetched meanwhile.
+pub fn block_crc_before(layer: LayerId, block: u64, stored: &[u8], next: &[u8]) -> u32 {
     mutant!(CrcWithoutAddress => return crc32c(stored));
     let mut address = [0u8; 16];
     address[..8].copy_from_slice(&layer.0.to_le_bytes());
     address[8..].copy_from_slice(&crate::erasure::row_at(block).to_le_bytes());
+    crc_with_address(stored, address, next)
+}
+
+/// Iterates over the checksums of the whole blocks in `stored`, whose numbers start at `first`.
+pub fn run_crcs(layer: LayerId, first: u64, stored: &[u8]) -> impl Iterator<Item = u32> {
+    (0..stored.len() / BLOCK_BYTES).map(move |index| {
+        let (bytes, next) = stored[index * BLOCK_BYTES..].split_at(BLOCK_BYTES);
+        block_crc_before(layer, first + index as u64, bytes, next)
+    })
+}
+
+#[cfg_attr(not(target_arch = "x86_64"), expect(unused_variables))]
+fn crc_with_address(stored: &[u8], address: [u8; 16], next: &[u8]) -> u32 {
+    #[cfg(target_arch = "x86_64")]
+    if let Ok(block) = stored.try_into()
+        && let Some(crc) = folding::crc(block, address, next)
+    {
+        return crc;
+    }
     crc32_autosar(stored, &address)
 }
 
@@ -61,11 +89,13 @@ pub fn self_test() -> Result<(), SelfTestError> {
     for (i, byte) in block.iter_mut().enumerate() {
         *byte = (i * 31 + i / 251) as u8;
     }
+    let address = b"layer and block.";
     let passed = crc32c(b"123456789") == 0xE306_9283
         && crc32c(&block) == bitwise(CASTAGNOLI, &block)
         && crc32c(&block[1..777]) == bitwise(CASTAGNOLI, &block[1..777])
         && crc32_autosar(b"1234", b"56789") == 0x1697_D06A
-        && crc32_autosar(&block[..4080], &block[4080..]) == bitwise(AUTOSAR, &block);
+        && crc32_autosar(&block[..4080], &block[4080..]) == bitwise(AUTOSAR, &block)
+        && crc_with_address(&block, *address, &[]) == crc32_autosar(&block, address);
     if passed { Ok(()) } else { Err(SelfTestError) }
 }
 
@@ -100,6 +130,13 @@ mod tests {
         joined.extend_from_slice(&1u64.to_le_bytes());
         joined.extend_from_slice(&2u64.to_le_bytes());
         assert_eq!(sum, bitwise(AUTOSAR, &joined));
+    }
+
+    #[test]
+    fn a_run_has_the_checksums_of_its_blocks() {
+        let run: Vec<u8> = (0..3 * BLOCK_BYTES).map(|at| (at / 29) as u8).collect();
+        let single = |(block, bytes)| block_crc(LayerId(1), block, bytes);
+        assert!(run_crcs(LayerId(1), 9, &run).eq((9..).zip(run.chunks(BLOCK_BYTES)).map(single)));
     }
 
     #[test]

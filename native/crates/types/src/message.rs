@@ -180,6 +180,13 @@ pub enum BlockState {
     },
 }
 
+impl BlockState {
+    /// Returns the stored bytes, if the block has any.
+    pub fn data(&self) -> Option<&Bytes> {
+        if let Self::Data { data, .. } = self { Some(data) } else { None }
+    }
+}
+
 /// Prints only the length and checksums, so that user data never reaches a log.
 impl fmt::Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -72,10 +72,9 @@ pub fn is_valid_range(block: u64, blocks: u32) -> bool {
 /// Validates the size and the checksums of the body of a write.
 pub fn is_valid_body(layer: LayerId, block: u64, body: &Body) -> bool {
     let Body::Data { data, crcs, encoding } = body else { return true };
-    let sum = |(i, bytes)| checksum::block_crc(layer, block + i as u64, bytes);
     *encoding == Encoding::PLAIN
         && data.len() == crcs.len() * BLOCK_BYTES
-        && data.chunks_exact(BLOCK_BYTES).enumerate().map(sum).eq(crcs.iter().copied())
+        && checksum::run_crcs(layer, block, data).eq(crcs.iter().copied())
 }
 
 /// Validates the size and the checksum of a block that another member has sent.

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use shoal_types::checksum::block_crc;
+use shoal_types::checksum::block_crc_before;
 use shoal_types::message::BlockState;
 use shoal_types::{BLOCK_BYTES, LayerId, PgId, StoreError, StoreOp, StoreReply};
 
@@ -615,7 +615,9 @@ fn verify(read: &mut Read) -> Option<u64> {
             let Fetch::Cell { crc, .. } = read.blocks[at] else { continue };
             let block = read.request.block + at as u64;
             let bytes = data.slice(i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES);
-            match crc.filter(|crc| block_crc(read.request.layer, block, &bytes) == *crc) {
+            let next = &data[(i + 1) * BLOCK_BYTES..];
+            let sum = block_crc_before(read.request.layer, block, &bytes, next);
+            match crc.filter(|crc| sum == *crc) {
                 Some(crc) => read.blocks[at] = Fetch::State(BlockState::Data { data: bytes, crc }),
                 None => bad = bad.or(Some(block)),
             }

@@ -5,7 +5,7 @@
 //! passes is what the blocks held when the plan was made.
 
 use bytes::Bytes;
-use shoal_types::checksum::block_crc;
+use shoal_types::checksum::block_crc_before;
 use shoal_types::{BLOCK_BYTES, BlockState, LayerId, mutant};
 
 use super::{BlockRun, Fetch};
@@ -49,8 +49,9 @@ impl CellRead {
     /// If `data` is shorter than [`Self::bytes`].
     pub fn verify(&self, mut data: Bytes) -> Option<Vec<BlockState>> {
         let verified = |(block, &crc)| {
-            let data = data.split_to(BLOCK_BYTES);
-            (block_crc(self.layer, block, &data) == crc).then_some(BlockState::Data { data, crc })
+            let bytes = data.split_to(BLOCK_BYTES);
+            let is_intact = block_crc_before(self.layer, block, &bytes, &data) == crc;
+            is_intact.then_some(BlockState::Data { data: bytes, crc })
         };
         (self.block..).zip(&self.crcs).map(verified).collect()
     }

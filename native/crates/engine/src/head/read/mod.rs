@@ -391,12 +391,28 @@ fn is_usable(disk: DiskId, sub: &SubRequest, cx: &Context) -> bool {
         && cx.links.is_connected(disk)
 }
 
+/// Returns the layer and the number of the first block that fails its checksum. The numbers start at `first`.
+fn first_corrupt<'a>(
+    first: u64,
+    blocks: impl Iterator<Item = (LayerId, &'a BlockState)>,
+) -> Option<(LayerId, u64)> {
+    let mut blocks = (first..).zip(blocks).peekable();
+    while let Some((block, (layer, state))) = blocks.next() {
+        let next = blocks.peek().and_then(|(_, (_, next))| next.data());
+        if !passes_checksum(layer, block, state, next.map_or(&[], |data| data)) {
+            return Some((layer, block));
+        }
+    }
+    None
+}
+
 /// Verifies a block's checksum. This detects lost, torn and misdirected writes, and bit flips.
-fn passes_checksum(layer: LayerId, block: u64, state: &BlockState) -> bool {
+fn passes_checksum(layer: LayerId, block: u64, state: &BlockState, next: &[u8]) -> bool {
     match state {
         BlockState::Data { data, crc } => {
             mutant!(ChecksumIgnored => return true);
-            data.len() == BLOCK_BYTES && checksum::block_crc(layer, block, data) == *crc
+            data.len() == BLOCK_BYTES
+                && checksum::block_crc_before(layer, block, data, next) == *crc
         }
         BlockState::Absent | BlockState::Pass | BlockState::Zero => true,
         BlockState::Lost { .. } => false,

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use shoal_types::{BlockState, DiskId, LayerId, Refusal, Reply, mutant};
 
 use super::listing::{self, Page};
-use super::{ReadScheme, is_usable, passes_checksum, request};
+use super::{ReadScheme, first_corrupt, is_usable, request};
 use crate::head::context::{Context, Pg};
 use crate::head::scheme::Replicated;
 use crate::head::sub_request::{FetchStep, SubRequest, Work};
@@ -139,10 +139,8 @@ fn verify(
     {
         sub.fetch_mut().lost_crc = crc;
     }
-    let is_corrupt =
-        |(i, state): (usize, &BlockState)| !passes_checksum(layer_of(i), first + i as u64, state);
-    match blocks.iter().enumerate().position(is_corrupt) {
-        Some(at) => FetchStep::Corrupt { disk, block: Some((layer_of(at), first + at as u64)) },
+    match first_corrupt(first, blocks.iter().enumerate().map(|(at, state)| (layer_of(at), state))) {
+        block @ Some(_) => FetchStep::Corrupt { disk, block },
         None => FetchStep::Blocks(blocks),
     }
 }

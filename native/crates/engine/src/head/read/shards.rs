@@ -8,7 +8,7 @@ use shoal_types::{
 };
 
 use super::listing::{self, Page};
-use super::{ReadScheme, is_usable, passes_checksum, request};
+use super::{ReadScheme, first_corrupt, is_usable, request};
 use crate::cover::cover;
 use crate::head::context::{Context, Pg};
 use crate::head::scheme::ErasureCoded;
@@ -70,11 +70,9 @@ impl ReadScheme for ErasureCoded {
         if is_allocation || blocks.is_empty() || blocks.len() != rows as usize {
             return FetchStep::Failed(disk);
         }
-        let is_corrupt = |(at, (layer, state)): &(u64, &(LayerId, BlockState))| {
-            !passes_checksum(*layer, *at, state)
-        };
-        if let Some((at, (layer, _))) = (row..).zip(&blocks).find(is_corrupt) {
-            return FetchStep::Corrupt { disk, block: Some((*layer, at)) };
+        let block = first_corrupt(row, blocks.iter().map(|(layer, state)| (*layer, state)));
+        if block.is_some() {
+            return FetchStep::Corrupt { disk, block };
         }
         sub.fetch_mut().shards.blocks.push((shard, blocks));
         FetchStep::Send
