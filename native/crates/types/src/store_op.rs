@@ -86,6 +86,9 @@ pub struct Assignment {
 
 /// One store operation. Operations take effect and become durable in submission order, and a read
 /// sees every operation submitted before it.
+///
+/// The caller verifies the checksums of the data that it writes. The store repeats that only for data that
+/// enters its log, and otherwise a block with a wrong checksum reads as corrupt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreOp {
     /// Writes a run of blocks and raises the epochs, atomically and durably (rule 5).

@@ -63,6 +63,11 @@ impl Store {
                     background.request_fold();
                     return has_refused;
                 }
+                Verdict::Corrupt(block) => {
+                    queue.refuse_next(StoreError::BadBlock { block }, &mut cx.out);
+                    has_refused = true;
+                    continue;
+                }
                 Verdict::Refused => {
                     cx.counters.refused_no_space += 1;
                     let error = refusal_of(&op.change, cx);

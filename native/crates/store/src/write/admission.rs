@@ -62,6 +62,8 @@ pub(crate) enum Verdict {
     /// The op waits for space, so the store must request a fold.
     WaitForFold,
     Refused,
+    /// The op would put this block into the log, although it fails its checksum.
+    Corrupt(u64),
 }
 
 #[derive(Default)]
@@ -210,6 +212,11 @@ impl Admission {
         let need = if ample { data_blocks } else { assign.cells_needed(self.releasers, &cx.state) };
         if !fits_batch || need > free {
             return Verdict::WaitForFold;
+        }
+        // The member has verified the data. The log needs more than its word, because one wrong checksum
+        // there would make the whole batch look torn.
+        if let Some(block) = assign.first_corrupt_block() {
+            return Verdict::Corrupt(block);
         }
         op.need = need;
         Verdict::Admitted

@@ -1,9 +1,9 @@
 //! Validates a mutating `StoreOp` and converts it to a `Change` for the commit queue.
 //!
-//! Only checks that do not depend on the stored state happen here: ranges, encodings and checksums.
+//! Only checks that do not depend on the stored state happen here: ranges and encodings.
 
 use bytes::Bytes;
-use shoal_types::checksum::block_crc;
+use shoal_types::checksum::{block_crc, run_crcs};
 use shoal_types::message::{BlockState, Body, Encoding};
 use shoal_types::split::PgSplit;
 use shoal_types::store_op::Assignment;
@@ -168,6 +168,15 @@ impl Assign {
         self.data_runs().map(PendingRun::blocks).sum()
     }
 
+    /// Returns the first block whose data does not match its checksum.
+    pub fn first_corrupt_block(&self) -> Option<u64> {
+        self.runs.iter().find_map(|run| {
+            let PendingBody::Data { data, crcs } = &run.body else { return None };
+            let mut sums = run_crcs(self.layer, run.block, data).zip(crcs);
+            sums.position(|(sum, crc)| sum != *crc).map(|index| run.block + index as u64)
+        })
+    }
+
     /// Returns an upper bound of the number of chunks that receive zeros.
     pub fn zero_chunks(&self) -> u64 {
         let zeros = self.runs.iter().filter(|run| run.is_marker());
@@ -279,7 +288,6 @@ fn write_run(
             if encoding != Encoding::PLAIN || data.len() != crcs.len() * BLOCK_BYTES {
                 return Err(StoreError::Unsupported);
             }
-            verify_crcs(layer, block, &data, &crcs)?;
             PendingBody::Data { data, crcs }
         }
     };
@@ -325,7 +333,6 @@ fn copy_run(layer: LayerId, item: CopyItem) -> Result<PendingRun, StoreError> {
             if data.len() != BLOCK_BYTES {
                 return Err(StoreError::Unsupported);
             }
-            verify_crcs(layer, item.block, &data, &[crc])?;
             PendingBody::Data { data, crcs: vec![crc] }
         }
         BlockState::Lost { crc } => lost_body(layer, item.block, crc),
@@ -376,15 +383,4 @@ pub fn check_range(block: u64, blocks: u64) -> Result<(), StoreError> {
     let end = block.checked_add(blocks).filter(|end| *end <= BLOCKS_MAX);
     let fits = blocks > 0 && blocks <= u64::from(RUN_BLOCKS_MAX) && end.is_some();
     if fits { Ok(()) } else { Err(StoreError::Unsupported) }
-}
-
-/// Verifies the data. A wrong checksum in the log would make the whole batch look torn.
-fn verify_crcs(layer: LayerId, block: u64, data: &Bytes, crcs: &[u32]) -> Result<(), StoreError> {
-    let blocks = data.chunks_exact(BLOCK_BYTES).zip(crcs).zip(block..);
-    for ((bytes, crc), block) in blocks {
-        if block_crc(layer, block, bytes) != *crc {
-            return Err(StoreError::BadBlock { block });
-        }
-    }
-    Ok(())
 }

@@ -5,3 +5,4 @@ mod corruption;
 mod lost_blocks;
 mod repair;
 mod scrub;
+mod wrong_checksums;
