@@ -31,6 +31,8 @@ pub struct AlignedBuf {
     start: NonNull<u8>,
     len: usize,
     capacity: usize,
+    /// This many bytes are initialized even if `len` is smaller, for example by an earlier user of the pool.
+    initialized: usize,
     /// The pool to which the memory returns on drop; dangling if the buffer is not pooled.
     pool: Weak<PoolInner>,
 }
@@ -110,11 +112,38 @@ impl AlignedBuf {
     /// Returns the unused capacity as the target of a read. Call [`Self::set_len`] afterwards to
     /// include the bytes that were read.
     pub fn spare_mut(&mut self) -> &mut [MaybeUninit<u8>] {
+        self.initialized = self.len;
         // SAFETY: the range is within the allocation, and `MaybeUninit` may be uninitialized.
         unsafe {
             let end = self.start.as_ptr().add(self.len).cast();
             std::slice::from_raw_parts_mut(end, self.remaining())
         }
+    }
+
+    /// Returns the next `count` bytes of the unused capacity, with arbitrary content. Only memory that has
+    /// never been written is zeroed. Call [`Self::advance`] afterwards to include what was written.
+    ///
+    /// # Panics
+    /// If `count` exceeds the remaining capacity.
+    pub fn scratch(&mut self, count: usize) -> &mut [u8] {
+        assert!(count <= self.remaining(), "buffer of {} is full", self.capacity);
+        let (known, end) = (self.initialized.max(self.len), self.len + count);
+        if known < end {
+            // SAFETY: the capacity was checked.
+            unsafe { self.start.as_ptr().add(known).write_bytes(0, end - known) };
+        }
+        self.initialized = known.max(end);
+        // SAFETY: the range is within the allocation, and initialized.
+        unsafe { std::slice::from_raw_parts_mut(self.start.as_ptr().add(self.len), count) }
+    }
+
+    /// Appends the first `count` bytes of the preceding [`Self::scratch`].
+    ///
+    /// # Panics
+    /// If they are not initialized.
+    pub fn advance(&mut self, count: usize) {
+        assert!(count <= self.initialized.saturating_sub(self.len), "the bytes are initialized");
+        self.len += count;
     }
 
     /// Sets the length in bytes, without touching the memory.
@@ -134,7 +163,7 @@ impl AlignedBuf {
 
     fn from_raw(start: *mut u8, layout: Layout, len: usize) -> Self {
         let Some(start) = NonNull::new(start) else { handle_alloc_error(layout) };
-        Self { start, len, capacity: layout.size(), pool: Weak::new() }
+        Self { start, len, capacity: layout.size(), initialized: 0, pool: Weak::new() }
     }
 }
 
@@ -168,7 +197,7 @@ fn layout_of(bytes: usize) -> Layout {
 impl Drop for AlignedBuf {
     fn drop(&mut self) {
         if let Some(pool) = self.pool.upgrade()
-            && pool.put_back(self.start, self.capacity)
+            && pool.put_back(self.start, self.capacity, self.initialized.max(self.len))
         {
             return;
         }

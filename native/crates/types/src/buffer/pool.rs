@@ -34,8 +34,9 @@ impl BufferPool {
         let Some(class) = class_of(capacity) else { return AlignedBuf::with_capacity(capacity) };
         let weak: Weak<PoolInner> = Arc::downgrade(&self.inner);
         match self.inner.take(class) {
-            Some(start) => {
-                AlignedBuf { start, len: 0, capacity: BUFFER_ALIGN << class, pool: weak }
+            Some((start, initialized)) => {
+                let capacity = BUFFER_ALIGN << class;
+                AlignedBuf { start, len: 0, capacity, initialized, pool: weak }
             }
             None => {
                 let mut buf = AlignedBuf::with_capacity(BUFFER_ALIGN << class);
@@ -69,7 +70,8 @@ pub(super) struct PoolInner {
 
 struct Idle {
     bytes: usize,
-    classes: [Vec<NonNull<u8>>; CLASSES],
+    /// The start of each allocation, and the number of its bytes that are initialized.
+    classes: [Vec<(NonNull<u8>, usize)>; CLASSES],
 }
 
 // SAFETY: `Idle` is the sole owner of the memory behind the pointers.
@@ -77,7 +79,7 @@ unsafe impl Send for Idle {}
 
 impl PoolInner {
     /// Returns whether the pool took ownership of the memory. If not, the caller must free it.
-    pub(super) fn put_back(&self, start: NonNull<u8>, capacity: usize) -> bool {
+    pub(super) fn put_back(&self, start: NonNull<u8>, capacity: usize, initialized: usize) -> bool {
         let Some(class) = class_of(capacity) else { return false };
         debug_assert_eq!(capacity, BUFFER_ALIGN << class);
         let mut idle = self.lock();
@@ -85,15 +87,15 @@ impl PoolInner {
             return false;
         }
         idle.bytes += capacity;
-        idle.classes[class].push(start);
+        idle.classes[class].push((start, initialized));
         true
     }
 
-    fn take(&self, class: usize) -> Option<NonNull<u8>> {
+    fn take(&self, class: usize) -> Option<(NonNull<u8>, usize)> {
         let mut idle = self.lock();
-        let start = idle.classes[class].pop()?;
+        let memory = idle.classes[class].pop()?;
         idle.bytes -= BUFFER_ALIGN << class;
-        Some(start)
+        Some(memory)
     }
 
     fn lock(&self) -> MutexGuard<'_, Idle> {
@@ -106,7 +108,7 @@ impl Drop for PoolInner {
     fn drop(&mut self) {
         let idle = self.idle.get_mut().unwrap_or_else(PoisonError::into_inner);
         for (class, list) in idle.classes.iter().enumerate() {
-            for start in list {
+            for (start, _) in list {
                 // SAFETY: every pointer of a class was allocated with that class's layout.
                 unsafe { dealloc(start.as_ptr(), layout_of(BUFFER_ALIGN << class)) };
             }

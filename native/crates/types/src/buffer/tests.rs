@@ -123,3 +123,24 @@ fn small_slice_does_not_pin_the_whole_allocation() {
         "not worth a copy"
     );
 }
+
+#[test]
+fn scratch_space_is_zeroed_only_where_it_was_never_written() {
+    let pool = BufferPool::new(1 << 20);
+    let mut buf = pool.take(8192);
+    buf.extend_from_slice(&[1; 10]);
+    assert_eq!(buf.scratch(20), [0; 20]);
+    buf.scratch(20).fill(2);
+    buf.advance(5);
+    assert_eq!(buf[8..], [1, 1, 2, 2, 2, 2, 2]);
+    drop(buf);
+    assert_eq!(pool.take(8192).scratch(32), [&[1; 10][..], &[2; 20], &[0; 2]].concat());
+}
+
+#[test]
+#[should_panic(expected = "are initialized")]
+fn unwritten_memory_cannot_be_appended() {
+    let mut buf = AlignedBuf::with_capacity(4096);
+    buf.scratch(10);
+    buf.advance(11);
+}
