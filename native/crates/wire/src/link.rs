@@ -17,7 +17,7 @@ use crate::hello::{
     Greeter, Greeting, Hello, HelloRefusal, HelloReply, Purpose, check_reply, negotiate,
 };
 use crate::service::GoawayReason;
-use crate::stream::{Endpoint, Peer, Refused, SendBuf, Status, StreamError, TlsStream};
+use crate::stream::{Endpoint, Peer, Refused, SendBuf, Sink, Status, StreamError, TlsStream};
 use crate::trust::Dial;
 use crate::{Malformed, service};
 
@@ -215,10 +215,8 @@ impl Link {
         handler: &mut impl LinkHandler,
     ) -> Result<LinkStatus, LinkError> {
         let before = self.stream.status();
-        let receiver = &mut self.receiver;
-        let pending = &mut self.pending;
-        let sink = |peer: &Peer, plain: &[u8]| receiver.on_plaintext(peer, plain, pending, handler);
-        let advanced = self.stream.advance(out, sink);
+        let (receiver, pending) = (&mut self.receiver, &mut self.pending);
+        let advanced = self.stream.advance_into(out, &mut Delivery { receiver, pending, handler });
         if before == Status::Handshaking
             && matches!(self.stream.status(), Status::Open | Status::PeerClosed)
             && let Role::Dialer(hello) = &self.receiver.role
@@ -286,6 +284,27 @@ impl Link {
 
     fn take_receiver_error(&mut self) -> LinkError {
         self.receiver.error.take().expect("the receiver records why it refused plaintext")
+    }
+}
+
+/// Passes plaintext to the receiver, and lets the stream decrypt block data into its aligned buffer.
+struct Delivery<'a, H> {
+    receiver: &'a mut Receiver,
+    pending: &'a mut Outgoing,
+    handler: &'a mut H,
+}
+
+impl<H: LinkHandler> Sink for Delivery<'_, H> {
+    fn data(&mut self, peer: &Peer, plain: &[u8]) -> Result<(), Refused> {
+        self.receiver.on_plaintext(peer, plain, self.pending, self.handler)
+    }
+
+    fn space(&mut self, bytes: usize) -> Option<&mut [u8]> {
+        self.receiver.decoder.payload_space(bytes)
+    }
+
+    fn placed(&mut self, count: usize) {
+        self.receiver.decoder.payload_placed(count);
     }
 }
 

@@ -4,10 +4,12 @@
 //! [`TlsStream::seal`] encrypts frames into a [`SendBuf`]. No plaintext is delivered before the
 //! remote side has been authorized.
 
+mod aes_gcm;
 mod endpoint;
 mod incoming;
 mod records;
 mod send_buf;
+mod sink;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -18,10 +20,13 @@ use std::sync::Arc;
 
 use rustls::unbuffered::{ConnectionState, UnbufferedStatus};
 
+use aes_gcm::Library;
 pub use endpoint::{Endpoint, StreamLimits};
 use incoming::Incoming;
 use records::{Received, Records};
 pub use send_buf::SendBuf;
+use sink::FnSink;
+pub use sink::Sink;
 use tls::Tls;
 
 use crate::frame::Outgoing;
@@ -102,6 +107,7 @@ pub struct Refused;
 /// One side of a TLS connection. An [`Endpoint`] creates it.
 pub struct TlsStream {
     phase: Phase,
+    library: Library,
     keys: Arc<MemberKeys>,
     /// The dial target; `None` on the accepting side.
     dial: Option<Dial>,
@@ -199,12 +205,24 @@ impl TlsStream {
     pub fn advance(
         &mut self,
         out: &mut SendBuf,
-        mut sink: impl FnMut(&Peer, &[u8]) -> Result<(), Refused>,
+        sink: impl FnMut(&Peer, &[u8]) -> Result<(), Refused>,
+    ) -> Result<Status, StreamError> {
+        self.advance_into(out, &mut FnSink(sink))
+    }
+
+    /// Like [`Self::advance`], for a sink that can offer the space to decrypt into.
+    ///
+    /// # Errors
+    /// As for [`Self::advance`].
+    pub fn advance_into(
+        &mut self,
+        out: &mut SendBuf,
+        sink: &mut impl Sink,
     ) -> Result<Status, StreamError> {
         if self.status == Status::Closed {
             return Ok(Status::Closed);
         }
-        let advanced = self.run_handshake(out, &mut sink).and_then(|()| self.open_records(sink));
+        let advanced = self.run_handshake(out, sink).and_then(|()| self.open_records(sink));
         if let Err(error) = &advanced {
             self.end(Some(error), out);
         }
@@ -276,7 +294,7 @@ impl TlsStream {
     fn run_handshake(
         &mut self,
         out: &mut SendBuf,
-        sink: &mut impl FnMut(&Peer, &[u8]) -> Result<(), Refused>,
+        sink: &mut impl Sink,
     ) -> Result<(), StreamError> {
         while let Phase::Handshake(tls) = &mut self.phase {
             if self.status == Status::Handshaking {
@@ -316,22 +334,23 @@ impl TlsStream {
         let Phase::Handshake(tls) = std::mem::replace(&mut self.phase, Phase::Ended) else {
             unreachable!("the caller has just run the handshake")
         };
-        self.phase = Phase::Traffic(Box::new(tls.into_records()?));
+        self.phase = Phase::Traffic(Box::new(tls.into_records(self.library)?));
         Ok(())
     }
 
     /// Passes the plaintext of the complete records to `sink`, unless the handshake is still running.
-    fn open_records(
-        &mut self,
-        mut sink: impl FnMut(&Peer, &[u8]) -> Result<(), Refused>,
-    ) -> Result<(), StreamError> {
+    fn open_records(&mut self, sink: &mut impl Sink) -> Result<(), StreamError> {
         let Phase::Traffic(records) = &mut self.phase else { return Ok(()) };
         let peer = self.peer.as_ref().expect("the keys are taken after the authorization");
         while self.status == Status::Open {
-            let opened = records.open(self.incoming.filled_mut()).map_err(StreamError::Tls)?;
+            let opened =
+                records.open(self.incoming.filled_mut(), sink).map_err(StreamError::Tls)?;
             let Some((count, received)) = opened else { return Ok(()) };
             match received {
-                Received::Data(plain) => sink(peer, plain).map_err(|_| StreamError::Refused)?,
+                Received::Data(plain) => {
+                    sink.data(peer, plain).map_err(|_| StreamError::Refused)?
+                }
+                Received::Placed(count) => sink.placed(count),
                 Received::CloseNotify => self.status = Status::PeerClosed,
             }
             self.incoming.discard(count);
@@ -381,7 +400,7 @@ fn handle<D>(
     status: UnbufferedStatus<'_, '_, D>,
     peer: Option<&Peer>,
     out: &mut SendBuf,
-    sink: &mut impl FnMut(&Peer, &[u8]) -> Result<(), Refused>,
+    sink: &mut impl Sink,
 ) -> (usize, Result<Step, StreamError>) {
     let UnbufferedStatus { mut discard, state } = status;
     let step = match state {
@@ -394,7 +413,7 @@ fn handle<D>(
                     Some(Err(error)) => break Err(StreamError::Tls(error)),
                     Some(Ok(record)) => {
                         discard += record.discard;
-                        if sink(peer, record.payload).is_err() {
+                        if sink.data(peer, record.payload).is_err() {
                             break Err(StreamError::Refused);
                         }
                     }

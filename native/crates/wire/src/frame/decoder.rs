@@ -74,6 +74,33 @@ impl FrameDecoder {
         }
     }
 
+    /// Returns the number of bytes that the payload which is being received still lacks; 0 outside of one.
+    pub fn missing_payload_bytes(&self) -> usize {
+        match &self.state {
+            State::Payload(header, payload) => header.payload_bytes as usize - payload.len(),
+            _ => 0,
+        }
+    }
+
+    /// Returns the memory of the next `bytes` of the stream, if all of them belong to the current payload.
+    pub fn payload_space(&mut self, bytes: usize) -> Option<&mut [u8]> {
+        let fits = bytes <= self.missing_payload_bytes();
+        match &mut self.state {
+            State::Payload(_, payload) if fits => Some(payload.scratch(bytes)),
+            _ => None,
+        }
+    }
+
+    /// Consumes the first `count` bytes of [`Self::payload_space`].
+    ///
+    /// # Panics
+    /// If they complete the frame, which only [`Self::next`] can return.
+    pub fn payload_placed(&mut self, count: usize) {
+        assert!(count < self.missing_payload_bytes(), "the frame remains incomplete");
+        let State::Payload(_, payload) = &mut self.state else { unreachable!("bytes are missing") };
+        payload.advance(count);
+    }
+
     /// Returns whether a frame is partially received. A stream that ends now was truncated.
     pub fn is_inside_frame(&self) -> bool {
         self.header_bytes > 0 || !matches!(self.state, State::Header)

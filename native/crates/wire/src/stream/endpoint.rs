@@ -8,6 +8,7 @@ use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::ServerName;
 use rustls::server::UnbufferedServerConnection;
 
+use super::aes_gcm::Library;
 use super::incoming::Incoming;
 use super::tls::Tls;
 use super::{Phase, Status, TlsStream};
@@ -75,6 +76,7 @@ impl Endpoint {
     fn stream(&self, tls: Tls, dial: Option<Dial>, now_ns: u64) -> TlsStream {
         TlsStream {
             phase: Phase::Handshake(Box::new(tls)),
+            library: Library::fastest(),
             keys: self.keys.clone(),
             dial,
             limits: self.limits,

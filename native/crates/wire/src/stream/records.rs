@@ -2,9 +2,9 @@
 //!
 //! rustls runs the handshake and derives every key, through the interface that it offers for kernel TLS.
 //! Its own record layer copies each byte twice in each direction. This one encrypts from the caller's
-//! buffer into the send buffer, and decrypts in the receive buffer (docs/decisions/0057).
+//! buffer into the send buffer, and decrypts into the buffer of a payload or else in the receive buffer
+//! (docs/decisions/0057 and 0102).
 
-use aws_lc_rs::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use rustls::client::ClientConnectionData;
 use rustls::kernel::KernelConnection;
 use rustls::server::ServerConnectionData;
@@ -13,12 +13,12 @@ use rustls::{
     InvalidMessage,
 };
 
-use super::SendBuf;
+use super::aes_gcm::{Key, Library, RecordId, TAG_BYTES};
+use super::{SendBuf, Sink};
 
 /// The maximum amount of plaintext in one record, in bytes.
 pub(super) const RECORD_BYTES_MAX: usize = 16 << 10;
 const HEADER_BYTES: usize = 5;
-const TAG_BYTES: usize = 16;
 /// A slice of at least this many bytes is encrypted where it is. Smaller ones share a record.
 const DIRECT_BYTES_MIN: usize = 2048;
 /// The number of records after which a key is replaced. AES-GCM allows 2^24.5 (section 5.5).
@@ -39,12 +39,15 @@ pub enum KeySchedule {
 pub enum Received<'a> {
     /// Application data, which may be empty.
     Data(&'a [u8]),
+    /// This many bytes of application data are in the sink's space.
+    Placed(usize),
     /// The remote side sends nothing more.
     CloseNotify,
 }
 
 /// Encrypts and decrypts the records of one connection.
 pub struct Records {
+    library: Library,
     schedule: KeySchedule,
     send: TrafficKey,
     receive: TrafficKey,
@@ -56,29 +59,31 @@ pub struct Records {
 
 /// The key of one direction, and the number of the next record under it.
 struct TrafficKey {
-    key: LessSafeKey,
+    key: Key,
     iv: [u8; 12],
     sequence: u64,
 }
 
 impl TrafficKey {
-    fn new((sequence, secrets): (u64, ConnectionTrafficSecrets)) -> Result<Self, Error> {
-        let (algorithm, key, iv) = match secrets {
-            ConnectionTrafficSecrets::Aes128Gcm { key, iv } => (&AES_128_GCM, key, iv),
-            ConnectionTrafficSecrets::Aes256Gcm { key, iv } => (&AES_256_GCM, key, iv),
-            _ => unreachable!("the configuration allows only AES-GCM"),
+    fn new(
+        library: Library,
+        (sequence, secrets): (u64, ConnectionTrafficSecrets),
+    ) -> Result<Self, Error> {
+        let (ConnectionTrafficSecrets::Aes128Gcm { key, iv }
+        | ConnectionTrafficSecrets::Aes256Gcm { key, iv }) = secrets
+        else {
+            unreachable!("the configuration allows only AES-GCM")
         };
-        let key = UnboundKey::new(algorithm, key.as_ref()).map_err(|_| Error::EncryptError)?;
         let iv = iv.as_ref().try_into().expect("an IV of TLS 1.3 has 12 bytes");
-        Ok(Self { key: LessSafeKey::new(key), iv, sequence })
+        Ok(Self { key: Key::new(library, key.as_ref())?, iv, sequence })
     }
 
     /// Returns the nonce of the next record (section 5.3), and counts that record.
-    fn next_nonce(&mut self) -> Nonce {
+    fn next_nonce(&mut self) -> [u8; 12] {
         let mut nonce = self.iv;
         nonce[4..].iter_mut().zip(self.sequence.to_be_bytes()).for_each(|(byte, of)| *byte ^= of);
         self.sequence = self.sequence.checked_add(1).expect("2^64 records take centuries");
-        Nonce::assume_unique_for_key(nonce)
+        nonce
     }
 
     /// Appends the record of `body` and `tail`. The last byte of `tail` is the content type.
@@ -87,23 +92,25 @@ impl TrafficKey {
         assert!(length <= RECORD_BYTES_MAX + 1 + TAG_BYTES, "the plaintext fits in a record");
         let [high, low] = (length as u16).to_be_bytes();
         let header = [ContentType::ApplicationData.into(), 3, 3, high, low];
-        let nonce = self.next_nonce();
+        let id = RecordId { nonce: self.next_nonce(), header };
         out.append(HEADER_BYTES + length, |record| {
             let (start, rest) = record.split_at_mut(HEADER_BYTES);
             start.copy_from_slice(&header);
-            let (body_out, tail_out) = rest.split_at_mut(body.len());
-            self.key
-                .seal_out_of_place_scatter(nonce, Aad::from(header), body, body_out, tail, tail_out)
-                .map_err(|_| Error::EncryptError)
+            self.key.seal(id, body, tail, rest)
         })
     }
 }
 
 impl Records {
     /// Continues a connection whose handshake is complete.
-    pub fn new(secrets: ExtractedSecrets, schedule: KeySchedule) -> Result<Self, Error> {
-        let (send, receive) = (TrafficKey::new(secrets.tx)?, TrafficKey::new(secrets.rx)?);
-        Ok(Self { schedule, send, receive, tail: Vec::new(), is_update_due: false })
+    pub fn new(
+        library: Library,
+        secrets: ExtractedSecrets,
+        schedule: KeySchedule,
+    ) -> Result<Self, Error> {
+        let send = TrafficKey::new(library, secrets.tx)?;
+        let receive = TrafficKey::new(library, secrets.rx)?;
+        Ok(Self { library, schedule, send, receive, tail: Vec::new(), is_update_due: false })
     }
 
     /// Encrypts the concatenation of `parts` as application data.
@@ -144,10 +151,11 @@ impl Records {
     pub fn update_send_key(&mut self, out: &mut SendBuf) -> Result<(), Error> {
         self.send.seal(&KEY_UPDATE, &[ContentType::Handshake.into()], out)?;
         self.is_update_due = false;
-        self.send = TrafficKey::new(match &mut self.schedule {
+        let secret = match &mut self.schedule {
             KeySchedule::Client(schedule) => schedule.update_tx_secret()?,
             KeySchedule::Server(schedule) => schedule.update_tx_secret()?,
-        })?;
+        };
+        self.send = TrafficKey::new(self.library, secret)?;
         Ok(())
     }
 
@@ -166,8 +174,8 @@ impl Records {
         let _best_effort = self.send.seal(&alert, &[ContentType::Alert.into()], out);
     }
 
-    /// Decrypts the first record of `bytes` in place, and returns its length in bytes with its meaning.
-    /// Returns `None` if it is incomplete.
+    /// Decrypts the first record of `bytes`, into the space of `sink` if that offers any and otherwise in
+    /// place. Returns the record's length in bytes with its meaning, or `None` if it is incomplete.
     ///
     /// # Errors
     /// For an alert, and for a record that is too long, not authentic or unexpected. Every error ends
@@ -175,6 +183,7 @@ impl Records {
     pub fn open<'a>(
         &mut self,
         bytes: &'a mut [u8],
+        sink: &mut impl Sink,
     ) -> Result<Option<(usize, Received<'a>)>, Error> {
         let Some((header, rest)) = bytes.split_first_chunk_mut::<HEADER_BYTES>() else {
             return Ok(None);
@@ -184,19 +193,26 @@ impl Records {
             return Err(Error::PeerSentOversizedRecord);
         }
         let Some(record) = rest.get_mut(..length) else { return Ok(None) };
-        let nonce = self.receive.next_nonce();
-        let opened = self.receive.key.open_in_place(nonce, Aad::from(*header), record);
-        let inner: &[u8] = opened.map_err(|_| Error::DecryptError)?;
-        // The content type is the last byte before the padding.
-        let end = inner.iter().rposition(|byte| *byte != 0).ok_or_else(unexpected)?;
-        Ok(Some((HEADER_BYTES + length, self.interpret(inner[end].into(), &inner[..end])?)))
+        let (text, tag) = record.split_last_chunk_mut().ok_or(Error::DecryptError)?;
+        let id = RecordId { nonce: self.receive.next_nonce(), header: *header };
+        let received = if let Some(space) = sink.space(text.len()) {
+            self.receive.key.open_into(id, text, *tag, space)?;
+            match self.interpret(space)? {
+                Received::Data(data) => Received::Placed(data.len()),
+                Received::Placed(_) => unreachable!("only this function places data"),
+                Received::CloseNotify => Received::CloseNotify,
+            }
+        } else {
+            self.receive.key.open(id, text, *tag)?;
+            self.interpret(text)?
+        };
+        Ok(Some((HEADER_BYTES + length, received)))
     }
 
-    fn interpret<'a>(
-        &mut self,
-        kind: ContentType,
-        content: &'a [u8],
-    ) -> Result<Received<'a>, Error> {
+    fn interpret<'a>(&mut self, inner: &'a [u8]) -> Result<Received<'a>, Error> {
+        // The content type is the last byte before the padding.
+        let end = inner.iter().rposition(|byte| *byte != 0).ok_or_else(unexpected)?;
+        let (kind, content) = (ContentType::from(inner[end]), &inner[..end]);
         match (kind, content) {
             (ContentType::ApplicationData, _) => Ok(Received::Data(content)),
             (ContentType::Alert, &[_, description]) => match description.into() {
@@ -208,10 +224,11 @@ impl Records {
                 if content == KEY_UPDATE || content == KEY_UPDATE_WITH_REQUEST =>
             {
                 self.is_update_due |= content == KEY_UPDATE_WITH_REQUEST;
-                self.receive = TrafficKey::new(match &mut self.schedule {
+                let secret = match &mut self.schedule {
                     KeySchedule::Client(schedule) => schedule.update_rx_secret()?,
                     KeySchedule::Server(schedule) => schedule.update_rx_secret()?,
-                })?;
+                };
+                self.receive = TrafficKey::new(self.library, secret)?;
                 Ok(Received::Data(&[]))
             }
             _ => Err(unexpected()),

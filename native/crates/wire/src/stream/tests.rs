@@ -13,6 +13,7 @@ use crate::testing::{Fuzz, SeededRng};
 
 mod hostile;
 mod interop;
+mod placement;
 mod traffic;
 
 /// One end of a connection, with all the plaintext that it has delivered.

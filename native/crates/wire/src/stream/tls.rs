@@ -7,6 +7,7 @@ use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{ConnectionState, UnbufferedStatus};
 
 use super::SendBuf;
+use super::aes_gcm::Library;
 use super::incoming::Incoming;
 use super::records::{KeySchedule, Records};
 
@@ -40,15 +41,15 @@ impl Tls {
     }
 
     /// Hands the keys over. rustls must have consumed every complete record, and have no output left.
-    pub fn into_records(self) -> Result<Records, Error> {
+    pub fn into_records(self, library: Library) -> Result<Records, Error> {
         match self {
             Self::Client(tls) => {
                 let (secrets, schedule) = tls.dangerous_into_kernel_connection()?;
-                Records::new(secrets, KeySchedule::Client(schedule))
+                Records::new(library, secrets, KeySchedule::Client(schedule))
             }
             Self::Server(tls) => {
                 let (secrets, schedule) = tls.dangerous_into_kernel_connection()?;
-                Records::new(secrets, KeySchedule::Server(schedule))
+                Records::new(library, secrets, KeySchedule::Server(schedule))
             }
         }
     }

@@ -31,6 +31,10 @@ fn exchange(end: &mut End, other: &mut Connection) -> Vec<u8> {
 
 #[test]
 fn data_key_updates_and_closes_are_understood_by_rustls_in_both_roles() {
+    [Library::AwsLc, Library::Ring].into_iter().for_each(exchange_with_rustls);
+}
+
+fn exchange_with_rustls(library: Library) {
     let (one, two) = (peer(1), peer(2));
     let keys = members(&[&one, &two]);
     let (own, identity) = (endpoint(&one, &keys), TlsIdentity::new(&two.key));
@@ -42,7 +46,8 @@ fn data_key_updates_and_closes_are_understood_by_rustls_in_both_roles() {
         (own.accept(0), client.into()),
     ];
     let mut rng = SeededRng::new(1);
-    for (stream, mut other) in pairs {
+    for (mut stream, mut other) in pairs {
+        stream.library = library;
         let mut end = End::new(stream);
         other.set_buffer_limit(None);
         exchange(&mut end, &mut other);
