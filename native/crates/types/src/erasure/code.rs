@@ -28,6 +28,16 @@ impl Layout {
         parity.into_iter().map(AlignedBuf::freeze).collect()
     }
 
+    /// Appends the parity of one row's k blocks to the m buffers of `parity`.
+    ///
+    /// # Panics
+    /// If the scheme is unsupported, a number or a length is wrong, or a buffer is full.
+    pub fn append_parity(self, row: &[&[u8]], parity: &mut [AlignedBuf]) {
+        let mut outputs: Vec<_> = parity.iter_mut().map(|one| one.scratch(BLOCK_BYTES)).collect();
+        self.coder().encode(row, &mut outputs).expect("the row has the scheme's shape");
+        parity.iter_mut().for_each(|one| one.advance(BLOCK_BYTES));
+    }
+
     /// Reconstructs one shard of a row from the others. `shards` has k + m elements, of which missing
     /// and lost ones are not used, and blocks without data count as zeros.
     ///

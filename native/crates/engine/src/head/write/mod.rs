@@ -6,6 +6,7 @@
 
 mod discard_queue;
 mod no_space;
+mod row_encoder;
 mod shards;
 mod watermarks;
 
@@ -493,11 +494,10 @@ impl WriteScheme for Replicated {
     }
 }
 
-/// Builds the body of a write. This is the only place on the write path where checksums originate.
+/// Builds the body of a write. The checksums of the write path originate only here and in `row_encoder`.
 fn data_body(layer: LayerId, block: u64, data: Bytes) -> Body {
     assert!(data.len().is_multiple_of(BLOCK_BYTES), "a write consists of whole blocks");
-    let sum = |(i, bytes)| checksum::block_crc(layer, block + i as u64, bytes);
-    let crcs = data.chunks_exact(BLOCK_BYTES).enumerate().map(sum).collect();
+    let crcs = checksum::run_crcs(layer, block, &data).collect();
     Body::Data { data, crcs, encoding: Encoding::PLAIN }
 }
 

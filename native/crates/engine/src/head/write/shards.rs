@@ -6,14 +6,13 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
 use shoal_types::erasure::ShardWrite;
 use shoal_types::{
-    AlignedBuf, BLOCK_BYTES, BlockState, Body, DiskId, LayerId, Layout, Refusal, Request, Role,
-    Version, buffer, mutant,
+    BLOCK_BYTES, BlockState, Body, DiskId, LayerId, Layout, Refusal, Request, Role, Version,
+    buffer, mutant,
 };
 
-use super::{BLOCK, Target, WriteScheme, Writer, data_body, may_clear, no_space};
+use super::{BLOCK, Target, WriteScheme, Writer, may_clear, no_space, row_encoder};
 use crate::cover::cover;
 use crate::head::chain::LayerKey;
 use crate::head::context::{Context, Pg};
@@ -196,46 +195,19 @@ pub(in crate::head) fn encode_rows(
     blocks: &[BlockState],
     unchanged: u16,
 ) -> Content {
-    let (first, count) = (layout.first_block(rows.start), (rows.end - rows.start) as u32);
-    let shard = |shard: u8| {
-        let block = |row| blocks.get((layout.block_at(row, shard)? - first) as usize);
-        gather(&rows.clone().map(block).collect::<Vec<_>>())
-    };
-    let data: Vec<Option<Bytes>> = (0..layout.data).map(shard).collect();
     let has_lost = blocks.iter().any(is_lost);
-    if !has_lost && data.iter().all(Option::is_none) {
+    if !has_lost && blocks.iter().all(|state| state.data().is_none()) {
         return Content::Zero;
     }
-    let parity = layout.encode(&data, count as usize * BLOCK_BYTES).into_iter().map(Some);
-    let body = |(shard, bytes): (usize, Option<Bytes>)| match bytes {
-        _ if has_lost && blocks.get(shard).map_or(shard >= layout.data.into(), is_lost) => {
-            Body::Lost { crc: 0 }
+    let mut bodies = row_encoder::encode(layout, layer, rows, blocks);
+    for (shard, body) in bodies.iter_mut().enumerate() {
+        if has_lost && blocks.get(shard).map_or(shard >= layout.data.into(), is_lost) {
+            *body = Body::Lost { crc: 0 };
         }
-        Some(bytes) => data_body(layer, rows.start, bytes),
-        None => Body::Zero { blocks: count },
-    };
-    Content::Shards {
-        bodies: data.into_iter().chain(parity).enumerate().map(body).collect(),
-        unchanged,
     }
+    Content::Shards { bodies, unchanged }
 }
 
 fn is_lost(state: &BlockState) -> bool {
     matches!(state, BlockState::Lost { .. })
-}
-
-/// Joins one shard's blocks into a buffer. Returns `None` if none of them has data.
-fn gather(blocks: &[Option<&BlockState>]) -> Option<Bytes> {
-    if let [Some(BlockState::Data { data, .. })] = blocks {
-        return Some(data.clone());
-    }
-    blocks.iter().flatten().find(|state| matches!(state, BlockState::Data { .. }))?;
-    let mut shard = AlignedBuf::with_capacity(blocks.len() * BLOCK_BYTES);
-    for block in blocks {
-        match block {
-            Some(BlockState::Data { data, .. }) => shard.extend_from_slice(data),
-            _ => shard.extend_zeros(BLOCK_BYTES),
-        }
-    }
-    Some(shard.freeze())
 }
