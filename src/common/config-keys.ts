@@ -14,7 +14,7 @@ export type ConfigKey = KeyBase &
     | { kind: 'choice'; choices: readonly string[]; default: string }
     | { kind: 'size'; default: string | null; min: string; max: string }
     | { kind: 'duration'; default: string; min: string; max: string }
-    | { kind: 'count'; default: number; min: number; max: number }
+    | { kind: 'count'; default: number | null; min: number; max: number }
     | { kind: 'url'; default: null }
     | { kind: 'grants'; default: null }
     | { kind: 'flag'; default: boolean }
@@ -193,7 +193,18 @@ export const configKeys = {
     default: 0,
     min: 0,
     max: 64,
-    doc: 'Number of threads that serve volume I/O. 0 selects one per core, up to 4.',
+    doc:
+      'Number of threads that serve volume I/O. 0 selects one per core up to 4, or a quarter of the ' +
+      'cores if that is more.',
+  },
+  'data.link_threads': {
+    kind: 'count',
+    default: null,
+    min: 0,
+    max: 8,
+    doc:
+      'Number of threads that a heavily loaded I/O thread starts, to encrypt and send its requests ' +
+      'to other peers. 0 disables them. Default: 0 below 6 cores, 2 below 16 cores, otherwise 3.',
   },
   'data.confine': {
     kind: 'flag',

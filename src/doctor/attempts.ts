@@ -143,6 +143,7 @@ function scratchConfig(dir: string): DataConfig {
     listen: '0.0.0.0:0',
     seek: [],
     io_threads: 1,
+    link_threads: 0,
     poll_us: 0,
     memory_budget_bytes: null,
     lease_ms: 2_000,

@@ -6,11 +6,10 @@ import type { Config } from '../../common/config.ts'
 import type { PeerPaths } from '../../common/paths.ts'
 import type { DataConfig } from '../../data/protocol.ts'
 
-const ioThreadsMax = 4
 /** Owner only. The control process later extends access to the API group. */
 const nbdSocketMode = 0o600
 
-/** Resolves the data process's settings. `cores` determines the default number of I/O threads. */
+/** Resolves the data process's settings. `cores` determines the default numbers of threads. */
 export function dataConfig(config: Config, paths: PeerPaths, cores: number): DataConfig {
   return {
     dir: paths.dir,
@@ -20,11 +19,22 @@ export function dataConfig(config: Config, paths: PeerPaths, cores: number): Dat
     device_dir: paths.deviceDir,
     listen: config['net.listen'],
     seek: [...config['net.seek']],
-    io_threads: config['data.io_threads'] || Math.min(cores, ioThreadsMax),
+    io_threads: config['data.io_threads'] || defaultIoThreads(cores),
+    link_threads: config['data.link_threads'] ?? defaultLinkThreads(cores),
     poll_us: config['data.poll_us'],
     memory_budget_bytes: config['data.memory'],
     lease_ms: config['data.lease'],
   }
+}
+
+function defaultIoThreads(cores: number): number {
+  return Math.max(Math.min(cores, 4), Math.min(Math.floor(cores / 4), 64))
+}
+
+/** Link threads need cores besides those of the I/O thread, a store and the client. */
+function defaultLinkThreads(cores: number): number {
+  if (cores < 6) return 0
+  return cores < 16 ? 2 : 3
 }
 
 /** Replaces the configuration file atomically, unless its contents are already the same. */

@@ -292,6 +292,8 @@ export type DataConfig = {
   seek: Array<string>
   /** The number of threads that run heads and serve their clients, 1 to 64. */
   io_threads: number
+  /** The number of link threads that each I/O thread starts under load; 0 for none. */
+  link_threads: number
   /** How long an I/O or store thread may poll instead of sleeping, in microseconds; 0 for never. */
   poll_us: number
   /** The memory budget of all stores of this peer, in bytes. If unset, it depends on the disks. */

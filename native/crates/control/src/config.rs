@@ -29,6 +29,9 @@ pub struct DataConfig {
     pub seek: Vec<String>,
     /// The number of threads that run heads and serve their clients, 1 to 64.
     pub io_threads: usize,
+    /// The number of link threads that each I/O thread starts under load; 0 for none.
+    #[serde(default)]
+    pub link_threads: u8,
     /// How long an I/O or store thread may poll instead of sleeping, in microseconds; 0 for never.
     pub poll_us: u16,
     /// The memory budget of all stores of this peer, in bytes. If unset, it depends on the disks.
@@ -81,6 +84,8 @@ mod tests {
         assert_eq!((config.nbd_socket_mode, config.io_threads), (0o600, 2));
         assert_eq!((config.memory_budget_bytes, config.lease_ms), (Some(256 << 20), 2_000));
         let error = |text: String| DataConfig::parse(&text).unwrap_err().to_string();
+        let of_release_1 = text.replace("\"link_threads\"", "\"unknown\"");
+        assert_eq!(DataConfig::parse(&of_release_1).unwrap().link_threads, 0);
         assert!(DataConfig::parse(&text.replace("{", "{ \"more\": 1,")).is_ok());
         assert!(
             error(text.replace("\"lease_ms\"", "\"lease\"")).contains("missing field `lease_ms`")

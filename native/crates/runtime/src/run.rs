@@ -14,15 +14,16 @@ use shoal_wire::trust::MemberKeys;
 use crate::control::{ControlServer, Termination};
 use crate::metrics::SlowLog;
 use crate::net::{
-    AddressBook, Dialer, KnownProcesses, LinkMessage, Links, Listener, Paths, ReplyPort, TrustRoot,
-    start_monitor,
+    AddressBook, Dialer, KnownProcesses, LinkMessage, LinkThreadSettings, Links, Listener, Paths,
+    ReplyPort, TrustRoot, start_monitor,
 };
+use crate::os::clock::ThreadClock;
 use crate::os::error::cannot;
 use crate::os::{clock, machine, random, socket_file};
 use crate::ring::{self, Reactor, Sender, mailbox};
 use crate::supervisor::{
-    ConnectionRouter, Context, DEFAULT_MEMORY_BYTES, Event, EventSender, Keyring, PeerFiles,
-    StoreDirectory, Supervisor, event_channel, install_credentials,
+    ConnectionRouter, Context, DEFAULT_MEMORY_BYTES, Event, EventSender, IoPlacement, Keyring,
+    PeerFiles, StoreDirectory, Supervisor, event_channel, install_credentials,
 };
 use crate::threads::io::fronts::FrontParts;
 use crate::threads::io::fronts::nbd::{self, ExportDirectory};
@@ -140,6 +141,8 @@ fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context
         dialer,
         meta,
         io_threads: Vec::new(),
+        io_placement: Default::default(),
+        link_threads: Arc::default(),
         exports: Arc::new(ExportDirectory::default()),
         targets: Arc::default(),
         opening_key: Arc::new(OpeningKey::of(&identity)),
@@ -154,16 +157,17 @@ fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context
         machine_memory: machine::memory_bytes(),
         config,
     };
-    context.io_threads = start_io_threads(&context)?;
+    start_io_threads(&mut context)?;
     Ok(context)
 }
 
-fn start_io_threads(context: &Context) -> io::Result<Vec<Sender<IoMessage>>> {
+fn start_io_threads(context: &mut Context) -> io::Result<()> {
     let count = context.config.io_threads;
     let poll_us = context.config.poll_us.into();
     let mailboxes = (0..count).map(|_| mailbox()).collect::<io::Result<Vec<_>>>()?;
     let senders: Vec<Sender<IoMessage>> =
         mailboxes.iter().map(|(sender, _)| sender.clone()).collect();
+    let mut clocks = Vec::new();
     for (index, (sender, inbox)) in mailboxes.into_iter().enumerate() {
         let port: ReplyPort = Arc::new(move |message: LinkMessage| {
             sender.send(IoMessage::Link(message));
@@ -180,19 +184,27 @@ fn start_io_threads(context: &Context) -> io::Result<Vec<Sender<IoMessage>>> {
             inbox: senders[index].clone(),
             pool: context.pool.clone(),
             links: Links::new(port, context.book.clone(), context.dialer.clone()),
+            link_threads: LinkThreadSettings {
+                io_thread: index,
+                count: context.config.link_threads.into(),
+                counters: context.link_threads.clone(),
+            },
             shared_links: SharedLinks::new(index, senders.clone()),
             notices: Arc::new(move |notice| events.post(Event::Head(notice))),
             slow: context.slow_log.clone(),
         };
-        thread::Builder::new().name(format!("io-{index}")).spawn(move || {
+        let thread = thread::Builder::new().name(format!("io-{index}")).spawn(move || {
             // A ring must be created by the thread that uses it.
             let reactor = Reactor::new(io_thread::RING_ENTRIES, inbox.wake_fd())
                 .expect("an I/O thread cannot run without its ring");
             process::drop_admin().expect("dropping a capability cannot fail");
             IoThread::new(IoParts { reactor, inbox, fronts, volumes, poll_us }).run();
         })?;
+        clocks.push(ThreadClock::of(&thread)?);
     }
     let listener = socket_file::listen(&context.config.nbd_socket, context.config.nbd_socket_mode)?;
     senders[0].send(IoMessage::Front(nbd::listen(listener)));
-    Ok(senders)
+    context.io_threads = senders;
+    context.io_placement = IoPlacement::new(clocks).into();
+    Ok(())
 }

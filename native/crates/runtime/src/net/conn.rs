@@ -60,6 +60,10 @@ pub struct PeerConn {
     outstanding: Slab<Outstanding>,
     serial: u32,
     receiving: bool,
+    /// The ring's key of the latest receive.
+    receive_key: usize,
+    /// The connection is about to move to another thread, so it ends its operations on this ring.
+    pub is_departing: bool,
     sends: Sends,
     dead: bool,
 }
@@ -82,6 +86,8 @@ impl PeerConn {
             outstanding: Slab::new(),
             serial: 0,
             receiving: false,
+            receive_key: 0,
+            is_departing: false,
             sends: Sends::default(),
             dead: false,
         }
@@ -119,6 +125,11 @@ impl PeerConn {
 
     pub fn awaits_reply(&self) -> bool {
         !self.outstanding.is_empty() || self.awaits_pong
+    }
+
+    /// Returns the number of requests that await a reply.
+    pub fn outstanding(&self) -> usize {
+        self.outstanding.len()
     }
 
     pub fn has_undelivered(&self) -> bool {
@@ -179,11 +190,25 @@ impl PeerConn {
         if self.dead {
             return;
         }
+        if self.is_departing {
+            return self.wind_down(key, reactor);
+        }
         if let Err(error) = self.seal_ahead() {
             return self.close(error);
         }
         self.start_send(key, reactor);
         self.start_recv(key, reactor);
+    }
+
+    /// Lets the send finish, and then cancels the receive. Until then it must receive, because the other
+    /// side may not read while it cannot send.
+    fn wind_down(&mut self, key: usize, reactor: &mut Reactor<Tag>) {
+        if self.sends.in_flight() {
+            reactor.expedite_quiet();
+            self.start_recv(key, reactor);
+        } else if self.receiving {
+            reactor.cancel(self.receive_key);
+        }
     }
 
     fn has_unsealed(&self) -> bool {
@@ -243,7 +268,7 @@ impl PeerConn {
             .build();
         // SAFETY: the link keeps its buffer in place until `received`, and the connection is not
         // dropped until the completion.
-        unsafe { reactor.push(entry, Tag::PeerRecv(key)) };
+        self.receive_key = unsafe { reactor.push(entry, Tag::PeerRecv(key)) };
         self.receiving = true;
     }
 
@@ -261,6 +286,7 @@ impl PeerConn {
         match result {
             1.. if !self.dead => self.decode(key, result as usize, events),
             0 => self.close("closed by the peer"),
+            _ if self.is_departing && result == -libc::ECANCELED => {}
             _ if is_transient(result) => {}
             _ => self.close(format!("receive: {}", std::io::Error::from_raw_os_error(-result))),
         }

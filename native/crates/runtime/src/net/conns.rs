@@ -40,10 +40,31 @@ pub enum Forwarded {
     FromHead(FromHead),
 }
 
+/// What [`Links`](super::Links) needs of its connections, on whichever thread they run. [`PeerConns`]
+/// describes the methods.
+pub trait Connections {
+    fn adopt(
+        &mut self,
+        established: Established,
+        reactor: &mut Reactor<Tag>,
+        events: &mut Vec<ConnEvent>,
+    ) -> usize;
+    fn send_request(&mut self, conn: usize, disk: DiskId, owner: u64, id: u64, request: Request);
+    fn origin(&self, conn: usize) -> Option<(PeerId, &Origin)>;
+    fn is_drained(&self, conn: usize) -> bool;
+    fn close(&mut self, conn: usize);
+    fn reset(&mut self, conn: usize);
+}
+
 /// The connections of one thread, addressed by key.
 #[derive(Default)]
 pub struct PeerConns {
-    conns: Slab<PeerConn>,
+    /// `None` reserves the key of a connection that has departed to another thread.
+    conns: Slab<Option<PeerConn>>,
+    /// The connections that have departed since the last `take_departed`.
+    departed: Vec<(usize, Box<PeerConn>)>,
+    /// The number of requests that await a reply on this thread's connections.
+    outstanding: usize,
     /// The connections that the next `flush` must visit.
     touched: Vec<usize>,
     /// The connections whose timer runs, and the earliest of those timers.
@@ -60,6 +81,19 @@ impl PeerConns {
         Self::default()
     }
 
+    fn get(&self, conn: usize) -> Option<&PeerConn> {
+        self.conns.get(conn)?.as_ref()
+    }
+
+    fn get_mut(&mut self, conn: usize) -> Option<&mut PeerConn> {
+        self.conns.get_mut(conn)?.as_mut()
+    }
+
+    /// Returns a connection that has neither been reported as closed nor departed.
+    fn present(&mut self, conn: usize) -> &mut PeerConn {
+        self.get_mut(conn).expect("the connection is on this thread")
+    }
+
     /// Takes ownership of a connection and returns its key.
     pub fn adopt(
         &mut self,
@@ -68,9 +102,9 @@ impl PeerConns {
         events: &mut Vec<ConnEvent>,
     ) -> usize {
         let early = std::mem::take(&mut established.early);
-        let key = self.conns.insert(PeerConn::new(established));
+        let key = self.conns.insert(Some(PeerConn::new(established)));
         self.peak = self.peak.max(self.conns.len());
-        let conn = &mut self.conns[key];
+        let conn = self.present(key);
         // Membership was checked during the TLS handshake, and the hello may have come much later.
         // `close_revoked` has missed a peer that was removed in between, so check again.
         if conn.close_if_revoked() {
@@ -105,14 +139,15 @@ impl PeerConns {
         request_id: u64,
         request: Request,
     ) {
-        self.conns[conn].request(disk, owner, request_id, request);
+        self.present(conn).request(disk, owner, request_id, request);
+        self.outstanding += 1;
         self.touched.push(conn);
     }
 
     /// Queues a reply. It is dropped if the connection has closed, which the requester detects.
     /// It may overtake the replies of another `flow`.
     pub fn send_reply(&mut self, conn: usize, disk: DiskId, flow: u64, wire_id: u64, reply: Reply) {
-        if let Some(to) = self.conns.get_mut(conn) {
+        if let Some(to) = self.get_mut(conn) {
             to.reply(disk, flow, wire_id, reply);
             self.touched.push(conn);
         }
@@ -121,12 +156,12 @@ impl PeerConns {
     /// Returns a connection's queue for service frames, or `None` if the connection has closed.
     pub fn outgoing(&mut self, conn: usize) -> Option<&mut Outgoing> {
         self.touched.push(conn);
-        self.conns.get_mut(conn).map(PeerConn::outgoing)
+        self.get_mut(conn).map(PeerConn::outgoing)
     }
 
     /// Queues a ping with `padding`. Its pong is reported as [`ConnEvent::Service`].
     pub fn send_probe(&mut self, conn: usize, padding: &[u8]) {
-        if let Some(to) = self.conns.get_mut(conn) {
+        if let Some(to) = self.get_mut(conn) {
             to.probe(padding);
             self.touched.push(conn);
         }
@@ -134,35 +169,39 @@ impl PeerConns {
 
     /// Returns the peer and the origin of a connection, or `None` if it is closing or has closed.
     pub fn origin(&self, conn: usize) -> Option<(PeerId, &Origin)> {
-        let open = self.conns.get(conn).filter(|conn| !conn.is_dead())?;
+        let open = self.get(conn).filter(|conn| !conn.is_dead())?;
         Some((open.greeting.peer, &open.origin))
     }
 
     /// Returns whether TCP has data of a connection that the other side has not acknowledged.
     pub fn has_undelivered(&self, conn: usize) -> bool {
-        self.conns.get(conn).is_some_and(PeerConn::has_undelivered)
+        self.get(conn).is_some_and(PeerConn::has_undelivered)
     }
 
     /// Returns whether a connection is open, and has received the replies to all of its requests.
     pub fn is_drained(&self, conn: usize) -> bool {
-        self.conns.get(conn).is_some_and(|conn| !conn.is_dead() && !conn.awaits_reply())
+        self.get(conn).is_some_and(|conn| !conn.is_dead() && !conn.awaits_reply())
     }
 
     /// Handles the completion of a [`Tag::PeerRecv`].
     pub fn on_recv(&mut self, conn: usize, result: i32, events: &mut Vec<ConnEvent>) {
-        self.conns[conn].on_recv(conn, result, events);
+        let receiver = self.present(conn);
+        let before = receiver.outstanding();
+        receiver.on_recv(conn, result, events);
+        let answered = before - receiver.outstanding();
+        self.outstanding -= answered;
         self.touched.push(conn);
     }
 
     /// Handles the completion of a [`Tag::PeerSend`].
     pub fn on_send(&mut self, conn: usize, result: i32) {
-        self.conns[conn].on_send(result);
+        self.present(conn).on_send(result);
         self.touched.push(conn);
     }
 
     /// Closes a connection. `flush` reports it once its operations have completed.
     pub fn close(&mut self, conn: usize) {
-        if let Some(to) = self.conns.get_mut(conn) {
+        if let Some(to) = self.get_mut(conn) {
             to.close("closed locally");
             self.touched.push(conn);
         }
@@ -170,7 +209,7 @@ impl PeerConns {
 
     /// Like [`Self::close`], but discards the data that has not been sent.
     pub fn reset(&mut self, conn: usize) {
-        if let Some(to) = self.conns.get_mut(conn) {
+        if let Some(to) = self.get_mut(conn) {
             to.reset();
             self.touched.push(conn);
         }
@@ -178,16 +217,18 @@ impl PeerConns {
 
     /// Closes every connection.
     pub fn close_all(&mut self) {
-        for (key, conn) in self.conns.iter_mut() {
-            conn.close("closed locally");
-            self.touched.push(key);
+        for (key, conn) in &mut self.conns {
+            if let Some(conn) = conn {
+                conn.close("closed locally");
+                self.touched.push(key);
+            }
         }
     }
 
     /// Closes the connections to peers that have left the cluster.
     pub fn close_revoked(&mut self) {
         for (key, conn) in &mut self.conns {
-            if conn.close_if_revoked() {
+            if conn.as_mut().is_some_and(PeerConn::close_if_revoked) {
                 self.touched.push(key);
             }
         }
@@ -200,7 +241,7 @@ impl PeerConns {
             return;
         }
         for &key in &self.watched {
-            if self.conns[key].check(key, now_us, events) {
+            if self.conns[key].as_mut().is_some_and(|conn| conn.check(key, now_us, events)) {
                 self.touched.push(key);
             }
         }
@@ -218,11 +259,15 @@ impl PeerConns {
         touched.sort_unstable();
         touched.dedup();
         for key in touched.drain(..) {
-            let Some(conn) = self.conns.get_mut(key) else { continue };
+            let Some(Some(conn)) = self.conns.get_mut(key) else { continue };
             conn.pump(key, reactor);
             if conn.is_dead() && conn.is_idle() {
+                self.outstanding -= conn.outstanding();
                 self.conns.remove(key);
                 events.push(ConnEvent::Closed { conn: key });
+            } else if conn.is_departing && conn.is_idle() {
+                self.outstanding -= conn.outstanding();
+                self.departed.extend(self.conns[key].take().map(|conn| (key, Box::new(conn))));
             } else if !conn.is_dead() {
                 conn.on_used(key, self.now_us, events);
                 self.watched.extend(conn.due_us().map(|_| key));
@@ -241,10 +286,78 @@ impl PeerConns {
         self.watched.dedup();
         self.due_us = None;
         self.watched.retain(|key| {
-            let due_us = self.conns.get(*key).and_then(PeerConn::due_us);
+            let due_us = self.conns.get(*key).and_then(|conn| conn.as_ref()?.due_us());
             self.due_us = self.due_us.into_iter().chain(due_us).min();
             due_us.is_some()
         });
+    }
+
+    // Moving a connection to another thread.
+
+    /// Returns the number of requests that await a reply, without those of departed connections.
+    pub(super) fn outstanding(&self) -> usize {
+        self.outstanding
+    }
+
+    /// Makes a connection end its operations on this ring. It still queues requests, and then appears
+    /// in [`Self::take_departed`], unless it closes first.
+    pub(super) fn depart(&mut self, conn: usize) {
+        self.present(conn).is_departing = true;
+        self.touched.push(conn);
+    }
+
+    /// Returns the connections that `flush` has found ready to move. Their keys stay reserved.
+    pub(super) fn take_departed(&mut self) -> Vec<(usize, Box<PeerConn>)> {
+        std::mem::take(&mut self.departed)
+    }
+
+    /// Returns a key for [`Self::arrive`].
+    pub(super) fn reserve(&mut self) -> usize {
+        self.conns.insert(None)
+    }
+
+    /// Frees a reserved key.
+    pub(super) fn release(&mut self, key: usize) {
+        assert!(self.conns.remove(key).is_none(), "the key was only reserved");
+    }
+
+    /// Continues a departed connection under a reserved key.
+    pub(super) fn arrive(&mut self, key: usize, mut conn: PeerConn) {
+        conn.is_departing = false;
+        self.outstanding += conn.outstanding();
+        assert!(self.conns[key].replace(conn).is_none(), "the key was only reserved");
+        self.touched.push(key);
+    }
+}
+
+impl Connections for PeerConns {
+    fn adopt(
+        &mut self,
+        established: Established,
+        reactor: &mut Reactor<Tag>,
+        events: &mut Vec<ConnEvent>,
+    ) -> usize {
+        Self::adopt(self, established, reactor, events)
+    }
+
+    fn send_request(&mut self, conn: usize, disk: DiskId, owner: u64, id: u64, request: Request) {
+        Self::send_request(self, conn, disk, owner, id, request);
+    }
+
+    fn origin(&self, conn: usize) -> Option<(PeerId, &Origin)> {
+        Self::origin(self, conn)
+    }
+
+    fn is_drained(&self, conn: usize) -> bool {
+        Self::is_drained(self, conn)
+    }
+
+    fn close(&mut self, conn: usize) {
+        Self::close(self, conn);
+    }
+
+    fn reset(&mut self, conn: usize) {
+        Self::reset(self, conn);
     }
 }
 
@@ -278,13 +391,18 @@ pub(super) mod tests {
 
     /// Returns both ends of a connection: peer 1, which accepted, and peer 2, which dialled.
     pub fn established() -> (Established, Established) {
+        established_for(Purpose::Raft)
+    }
+
+    /// Like [`established`], for a connection with this purpose.
+    pub fn established_for(purpose: Purpose) -> (Established, Established) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let dialling = std::thread::spawn(move || {
             let (trust, own) = member(2);
             let socket = TcpStream::connect(address).unwrap();
             let dial = Dial::Member(key(1).public());
-            Handshake::dial(socket, &trust, dial, &own, Purpose::Raft).unwrap().finish().unwrap()
+            Handshake::dial(socket, &trust, dial, &own, purpose).unwrap().finish().unwrap()
         });
         let (trust, own) = member(1);
         let (socket, _) = listener.accept().unwrap();

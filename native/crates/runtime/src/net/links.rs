@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use shoal_types::fast_hash::FastMap;
 use shoal_types::{DiskId, PeerId, Reply, Request};
 
-use super::conns::{ConnEvent, PeerConns};
+use super::conns::{ConnEvent, Connections};
 use super::dial_error::DialError;
 use super::dial_queue::BACKOFF_US;
 use super::dialer::{DialTarget, Dialer};
@@ -175,7 +175,7 @@ impl Links {
         owner: u64,
         request_id: u64,
         request: Request,
-        conns: &mut PeerConns,
+        conns: &mut impl Connections,
         events: &mut Vec<LinkEvent>,
     ) {
         if !self.links.contains_key(&disk) {
@@ -276,7 +276,12 @@ impl Links {
     /// Returns whether the store is remote and connected. A link that has just moved is, although it has
     /// reported `Disconnected` in order to have its requests resent.
     pub fn is_connected(&self, disk: DiskId) -> bool {
-        self.links.get(&disk).and_then(Link::conn).is_some()
+        self.conn_to(disk).is_some()
+    }
+
+    /// Returns the key of the connection to a remote store, if there is one.
+    pub fn conn_to(&self, disk: DiskId) -> Option<usize> {
+        self.links.get(&disk)?.conn()
     }
 
     fn record_reply(&mut self, disk: DiskId, now_us: u64) {
@@ -332,7 +337,7 @@ impl Links {
         &mut self,
         now_us: u64,
         message: LinkMessage,
-        conns: &mut PeerConns,
+        conns: &mut impl Connections,
         reactor: &mut Reactor<Tag>,
         events: &mut Vec<LinkEvent>,
     ) {
@@ -379,7 +384,7 @@ impl Links {
         now_us: u64,
         disk: DiskId,
         store: Option<StorePort>,
-        conns: &mut PeerConns,
+        conns: &mut impl Connections,
         events: &mut Vec<LinkEvent>,
     ) {
         let was_used = self.links.contains_key(&disk);
@@ -409,7 +414,7 @@ impl Links {
         now_us: u64,
         disk: DiskId,
         conn: usize,
-        conns: &mut PeerConns,
+        conns: &mut impl Connections,
         events: &mut Vec<LinkEvent>,
     ) {
         let Some(link) = self.links.get_mut(&disk) else { return conns.close(conn) };
@@ -474,7 +479,7 @@ impl Links {
     pub fn tick(
         &mut self,
         now_us: u64,
-        conns: &mut PeerConns,
+        conns: &mut impl Connections,
         reactor: &mut Reactor<Tag>,
         events: &mut Vec<LinkEvent>,
     ) {
@@ -516,7 +521,7 @@ impl Links {
     }
 
     /// Removes the links whose connections are idle. No request is lost, so no event is reported.
-    fn close_idle(&mut self, now_us: u64, conns: &mut PeerConns) {
+    fn close_idle(&mut self, now_us: u64, conns: &mut impl Connections) {
         self.links.retain(|_, link| {
             let State::Up { conn } = link.state else { return true };
             let used_us = link.last_reply_us.max(link.connected_us);
@@ -536,13 +541,18 @@ impl Links {
     /// Returns where a connection of this thread should move, if anywhere. See [`Paths::placement`].
     ///
     /// [`Paths::placement`]: super::Paths::placement
-    pub fn placement(&self, conn: usize, slot: Option<usize>, conns: &PeerConns) -> Option<Move> {
+    pub fn placement(
+        &self,
+        conn: usize,
+        slot: Option<usize>,
+        conns: &impl Connections,
+    ) -> Option<Move> {
         let (peer, origin) = conns.origin(conn)?;
         self.dialer.paths().placement(peer, origin, slot)
     }
 
     /// Dials a new connection for each link that belongs on another path.
-    fn review(&mut self, conns: &PeerConns) {
+    fn review(&mut self, conns: &impl Connections) {
         let misplaced = self.links.iter().filter_map(|(disk, link)| match link.state {
             State::Up { conn } if !link.is_redialling => {
                 let wanted = self.placement(conn, Some(link.slot), conns)?;
@@ -563,7 +573,7 @@ impl Links {
         now_us: u64,
         disk: DiskId,
         next: Option<Box<Established>>,
-        conns: &PeerConns,
+        conns: &impl Connections,
     ) {
         self.review_at_us.get_or_insert(now_us + MOVE_RETRY_US);
         // The link may have been removed or disconnected during the dial, or its path may have recovered.
@@ -583,7 +593,7 @@ impl Links {
     fn finish_moves(
         &mut self,
         now_us: u64,
-        conns: &mut PeerConns,
+        conns: &mut impl Connections,
         reactor: &mut Reactor<Tag>,
         events: &mut Vec<LinkEvent>,
     ) {
@@ -615,7 +625,7 @@ impl Links {
         disk: DiskId,
         old: usize,
         waiting: Vec<(u64, u64, Request)>,
-        conns: &mut PeerConns,
+        conns: &mut impl Connections,
         events: &mut Vec<LinkEvent>,
     ) {
         if conns.is_drained(old) {
@@ -632,7 +642,7 @@ impl Links {
     }
 
     /// Drops the links to disks that have left the map, which would otherwise be redialled forever.
-    fn forget_removed(&mut self, conns: &mut PeerConns, events: &mut Vec<LinkEvent>) {
+    fn forget_removed(&mut self, conns: &mut impl Connections, events: &mut Vec<LinkEvent>) {
         let removed = self.links.keys().filter(|disk| !self.book.has_disk(**disk));
         for disk in removed.copied().collect::<Vec<_>>() {
             events.push(LinkEvent::Disconnected { disk });
@@ -641,7 +651,7 @@ impl Links {
     }
 
     /// Closes and removes a link.
-    fn forget(&mut self, disk: DiskId, conns: &mut PeerConns) {
+    fn forget(&mut self, disk: DiskId, conns: &mut impl Connections) {
         if let Some(conn) = self.links.remove(&disk).and_then(|link| link.conn()) {
             self.by_conn.remove(&conn);
             conns.close(conn);

@@ -2,6 +2,7 @@
 //!
 //! [`Dialer`] and [`Listener`] authenticate connections on short-lived threads. A ring thread then
 //! drives them through its [`PeerConns`], and reaches stores by disk ID through its [`Links`].
+//! A busy I/O thread lends its connections to link threads ([`LendingConns`]).
 //! [`Paths`] decides over which network each connection runs.
 
 mod address_book;
@@ -16,6 +17,7 @@ mod established;
 mod handshake;
 mod handshake_slots;
 mod known_processes;
+mod link_threads;
 mod links;
 mod listener;
 mod local_store;
@@ -32,6 +34,7 @@ pub use dialer::{DialTarget, Dialer, connect};
 pub use established::Established;
 pub use handshake::{Handshake, HandshakeError};
 pub use known_processes::KnownProcesses;
+pub use link_threads::{LendingConns, LinkThreadCounters, LinkThreadSettings, LinkThreadUpdate};
 pub use links::{LinkEvent, LinkMessage, Links, ReplyPort};
 pub use listener::{AcceptHandler, Listener};
 pub use local_store::{

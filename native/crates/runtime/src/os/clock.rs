@@ -1,6 +1,9 @@
 //! The clocks of the data process. Timeouts and leases use `CLOCK_BOOTTIME`, which keeps running
 //! during a suspend, so that a lease never outlives one.
 
+use std::io;
+use std::os::unix::thread::JoinHandleExt;
+use std::thread::JoinHandle;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// Returns the microseconds since boot.
@@ -24,6 +27,30 @@ pub fn wall_ms() -> u64 {
 /// Returns the current UTC time in RFC 3339 format, such as `2026-12-23T10:47:07.123Z`.
 pub fn wall_text() -> impl std::fmt::Display {
     humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(wall_ms()))
+}
+
+/// Measures the processor time of one thread.
+pub struct ThreadClock(libc::clockid_t);
+
+impl ThreadClock {
+    /// # Errors
+    /// If the thread has ended.
+    pub fn of<T>(thread: &JoinHandle<T>) -> io::Result<Self> {
+        let mut clock = 0;
+        // SAFETY: the handle keeps the thread's ID valid, and `clock` is valid for writes.
+        match unsafe { libc::pthread_getcpuclockid(thread.as_pthread_t(), &mut clock) } {
+            0 => Ok(Self(clock)),
+            code => Err(io::Error::from_raw_os_error(code)),
+        }
+    }
+
+    /// Returns the microseconds for which the thread has run, or `None` if it has ended.
+    pub fn used_us(&self) -> Option<u64> {
+        let mut spec = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+        // SAFETY: `spec` is valid for writes.
+        let status = unsafe { libc::clock_gettime(self.0, &mut spec) };
+        (status == 0).then(|| spec.tv_sec as u64 * 1_000_000 + spec.tv_nsec as u64 / 1_000)
+    }
 }
 
 fn read(clock: libc::clockid_t) -> libc::timespec {

@@ -73,8 +73,13 @@ impl BusyPoll {
         self.begin_wait(Awaited::Request, now_us);
         self.finished += 1;
         if self.finished > SHALLOW_BATCH_MAX {
-            self.suspend(now_us + DEEP_QUEUE_US);
+            self.on_deep_queue(now_us);
         }
+    }
+
+    /// Records that many requests, or large ones, are in flight together.
+    pub fn on_deep_queue(&mut self, now_us: u64) {
+        self.suspend(now_us + DEEP_QUEUE_US);
     }
 
     /// Like [`Reactor::wait_with`], but polls first if the wait is likely to be short.

@@ -1,6 +1,7 @@
 //! The handles that all components of the supervisor share: configuration, files, the cluster state
-//! and the other threads. `run` builds the context once, and no component modifies it.
+//! and the other threads. `run` builds the context once, and only the placement of volumes changes.
 
+use std::cell::RefCell;
 use std::sync::{Arc, OnceLock};
 use std::thread;
 
@@ -14,10 +15,10 @@ use shoal_types::{DiskId, PeerId, VolumeId};
 use shoal_wire::identity::sealed_box::OpeningKey;
 
 use super::errors::no_cluster;
-use super::{Event, EventSender, Followup, Keyring, PeerFiles, StoreDirectory};
+use super::{Event, EventSender, Followup, IoPlacement, Keyring, PeerFiles, StoreDirectory};
 use crate::control::ControlServer;
 use crate::metrics::SlowLog;
-use crate::net::{AddressBook, Dialer, Listener, TrustRoot};
+use crate::net::{AddressBook, Dialer, LinkThreadCounters, Listener, TrustRoot};
 use crate::ring::Sender;
 use crate::threads::io::IoMessage;
 use crate::threads::io::fronts::iscsi::TargetDirectory;
@@ -38,6 +39,9 @@ pub struct Context {
     pub dialer: Arc<Dialer>,
     pub meta: MetaHandle,
     pub io_threads: Vec<Sender<IoMessage>>,
+    /// Components ask [`Self::io_thread_of`].
+    pub io_placement: RefCell<IoPlacement>,
+    pub link_threads: Arc<LinkThreadCounters>,
     /// The exports that NBD clients can select.
     pub exports: Arc<ExportDirectory>,
     /// The iSCSI hosts, targets and sessions.
@@ -96,9 +100,10 @@ impl Context {
             .ok_or_else(|| ControlError::not_found(format!("there is no volume '{name}'")))
     }
 
-    /// Returns the index of the I/O thread that runs the volume's head and device.
+    /// Returns the index of the I/O thread that runs the volume's head and all of its front ends. The
+    /// answer stays the same while the volume has an attachment, a head or a device on this peer.
     pub fn io_thread_of(&self, volume: VolumeId) -> usize {
-        (volume.0 % self.io_threads.len() as u64) as usize
+        self.io_placement.borrow_mut().thread_of(volume)
     }
 
     /// Sends a message to every I/O thread.

@@ -30,6 +30,7 @@ mod errors;
 mod event;
 mod gateways;
 mod integrity;
+mod io_placement;
 mod keys;
 mod membership;
 pub mod offline;
@@ -59,6 +60,7 @@ use event::Followup;
 pub use event::{Event, EventSender, event_channel};
 use gateways::Gateways;
 use integrity::Integrity;
+pub use io_placement::IoPlacement;
 use keys::KeyAgent;
 pub use keys::Keyring;
 pub use membership::{ConnectionRouter, install_credentials};
@@ -243,6 +245,19 @@ impl Supervisor {
         self.disks.report_purges();
         self.liveness.tick();
         self.membership.update_join_gate();
+        self.review_io_placement();
+    }
+
+    fn review_io_placement(&self) {
+        let Self { context, heads, devices, .. } = self;
+        let attachment = |volume| {
+            let me = context.peer_id()?;
+            context.meta.read(|state| state.volumes().get(&volume)?.attachment_of(me))?
+        };
+        let is_used = |volume| {
+            heads.get(volume).is_some() || devices.has(volume) || attachment(volume).is_some()
+        };
+        context.io_placement.borrow_mut().tick(clock::now_us(), &context.io_threads, is_used);
     }
 
     /// Reconciles after a change. New volumes concern only the stores' lists of volumes, so their

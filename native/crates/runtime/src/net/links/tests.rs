@@ -8,7 +8,7 @@ use shoal_wire::trust::MemberKeys;
 
 use super::*;
 use crate::net::conns::tests::established;
-use crate::net::{LocalStore, TrustRoot};
+use crate::net::{LocalStore, PeerConns, TrustRoot};
 use crate::ring::{Mailbox, Sender, mailbox};
 
 const DISK: DiskId = DiskId(1);

@@ -249,6 +249,11 @@ impl Devices {
         }
     }
 
+    /// Returns whether the volume has a device, in any phase.
+    pub fn has(&self, volume: VolumeId) -> bool {
+        self.entries.contains_key(&volume)
+    }
+
     /// Stops bringing devices up. Returns the names of the volumes whose devices stay in the kernel
     /// and wait for the next process.
     pub fn begin_shutdown(&mut self) -> Vec<String> {

@@ -260,7 +260,7 @@ impl<'a> Reporter<'a> {
         }
         for (volume, report) in self.heads.reports() {
             if let Some(entry) = self.heads.get(volume).filter(|entry| !entry.is_job) {
-                head_metrics(&mut out, &entry.name, &report);
+                head_metrics(&mut out, &entry.name, &report, self.context.io_thread_of(volume));
             }
         }
         for (disk, entry) in self.stores.iter() {
@@ -270,6 +270,7 @@ impl<'a> Reporter<'a> {
             }
         }
         super::network::render_metrics(self.context, &mut out);
+        self.context.link_threads.render(&mut out);
         self.context.targets.render(&mut out);
         self.context.exports.tls.render(&mut out);
         super::log_deltas::render_metrics(self.context, &mut out);
@@ -391,7 +392,7 @@ fn ops_pending(status: &HeadStatus) -> u32 {
     status.ops_in_flight + status.ops_throttled
 }
 
-fn head_metrics(out: &mut Exposition, volume: &str, report: &PortReport) {
+fn head_metrics(out: &mut Exposition, volume: &str, report: &PortReport, thread: usize) {
     let labels = format!("volume=\"{volume}\"");
     let status = report.status;
     let gauges = [
@@ -404,6 +405,7 @@ fn head_metrics(out: &mut Exposition, volume: &str, report: &PortReport) {
         ),
         ("shoal_volume_ops_in_flight", "Operations in flight.", ops_pending(&status)),
         ("shoal_volume_nbd_clients", "NBD connections.", report.clients),
+        ("shoal_volume_io_thread", "The index of the volume's I/O thread.", thread as u32),
     ];
     for (name, help, value) in gauges {
         out.add(name, help, &labels, value);

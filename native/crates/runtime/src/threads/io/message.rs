@@ -8,7 +8,7 @@ use shoal_types::VolumeId;
 
 use super::fronts::FrontMessage;
 use super::volumes::{NewPort, PortKey, SharedLinkMessage, VolumeMessage};
-use crate::net::LinkMessage;
+use crate::net::{LinkMessage, LinkThreadUpdate};
 
 /// A request or event for an I/O thread.
 pub enum IoMessage {
@@ -21,6 +21,8 @@ pub enum IoMessage {
     Volume(VolumeMessage),
     /// A message for the thread's links to stores.
     Link(LinkMessage),
+    /// The replies and events of one of this thread's link threads.
+    LinkThread(LinkThreadUpdate),
     /// A request of one I/O thread that uses the link of another.
     SharedLink(SharedLinkMessage),
     /// A message for one front end.

@@ -1,5 +1,5 @@
 //! The I/O thread, which serves the clients of some volumes. Each volume stays on one thread, so its
-//! I/O path has no lock and no thread hop.
+//! I/O path has no lock, and no thread hop unless a heavy load makes link threads worthwhile.
 //!
 //! This module is the event loop. It passes the requests of the [`fronts`] to the [`volumes`], and
 //! their results back. The supervisor controls the thread through [`IoMessage`].
@@ -198,7 +198,10 @@ impl IoThread {
         // A change of a volume or of its clients must not overtake requests that arrived before it.
         if !matches!(
             message,
-            IoMessage::Link(_) | IoMessage::SharedLink(_) | IoMessage::FrontData(_)
+            IoMessage::Link(_)
+                | IoMessage::LinkThread(_)
+                | IoMessage::SharedLink(_)
+                | IoMessage::FrontData(_)
         ) {
             self.empty_intake();
         }
@@ -211,6 +214,7 @@ impl IoThread {
                 self.volumes.on_message(message, &mut self.context);
             }
             IoMessage::Link(message) => self.volumes.on_link_message(message, &mut self.context),
+            IoMessage::LinkThread(update) => self.volumes.on_link_thread_update(update),
             IoMessage::SharedLink(message) => self.volumes.on_shared_link_message(message),
             IoMessage::Front(message) | IoMessage::FrontData(message) => {
                 self.fronts.on_message(message, &mut self.context, self.volumes.ports());

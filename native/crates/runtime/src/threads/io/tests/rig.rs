@@ -441,6 +441,7 @@ fn threads(exports: &Arc<ExportDirectory>) -> Vec<IoThread> {
                 inbox: senders[index].clone(),
                 pool: pool.clone(),
                 links: Links::new(Arc::new(|_| {}), Arc::<AddressBook>::default(), dialer.clone()),
+                link_threads: Default::default(),
                 // Only one of the threads reaches the scripted store.
                 shared_links: SharedLinks::new(0, vec![senders[index].clone()]),
                 notices: Arc::new(|_| {}),

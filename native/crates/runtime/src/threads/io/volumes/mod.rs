@@ -34,7 +34,9 @@ pub use shared_links::{SharedLinkMessage, SharedLinks};
 use super::IoMessage;
 use super::context::IoContext;
 use crate::metrics::SlowLog;
-use crate::net::{LinkEvent, LinkMessage, Links, LocalRequest};
+use crate::net::{
+    LendingConns, LinkEvent, LinkMessage, LinkThreadSettings, LinkThreadUpdate, Links, LocalRequest,
+};
 use crate::os::clock;
 use crate::ring::{Reactor, Sender, Tag};
 
@@ -73,6 +75,7 @@ pub struct VolumeParts {
     pub inbox: Sender<IoMessage>,
     pub pool: BufferPool,
     pub links: Links,
+    pub link_threads: LinkThreadSettings,
     pub shared_links: SharedLinks,
     pub notices: HeadSink,
     pub slow: Arc<SlowLog>,
@@ -104,11 +107,14 @@ pub struct Volumes {
 
 impl Volumes {
     pub fn new(parts: VolumeParts) -> Self {
+        let inbox = parts.inbox.clone();
+        let deliver = move |update| inbox.send(IoMessage::LinkThread(update));
+        let conns = LendingConns::new(parts.link_threads, deliver);
         Self {
             ports: Ports::default(),
             heads: HeadTable::default(),
             shared: SharedVolumes::new(parts.inbox),
-            network: Network::new(parts.links, parts.shared_links, parts.pool),
+            network: Network::new(conns, parts.links, parts.shared_links, parts.pool),
             refused: VecDeque::new(),
             notices: parts.notices,
             slow: parts.slow,
@@ -224,7 +230,8 @@ impl Volumes {
             },
             HeadCommand::ReportUnreachable { disk, reason: ReportReason::Slow }
                 if self.network.links.is_responsive(disk, now_us)
-                    || self.network.links.is_queued(disk, now_us) => {}
+                    || self.network.links.is_queued(disk, now_us)
+                    || self.network.is_held_up(disk) => {}
             HeadCommand::ReportUnreachable { disk, reason: ReportReason::Disconnected }
                 if self.network.links.is_connected(disk) => {}
             command => (self.notices)(HeadNotice { key, volume: self.heads.volume(key), command }),
@@ -284,7 +291,7 @@ impl Volumes {
         if let Some(head) = self.ports.remove(port).and_then(|port| port.route.exclusive_head()) {
             self.heads.remove(head);
         }
-        self.shared.remove(port, &mut self.network.conns);
+        self.shared.remove(port, &mut self.network.conns.own);
     }
 
     /// Handles a message. [`Self::run`] must have returned `None` since the previous event.
@@ -357,6 +364,10 @@ impl Volumes {
             self.shared.review_paths(&mut self.network);
         }
         self.network.on_link_message(message, context);
+    }
+
+    pub fn on_link_thread_update(&mut self, update: LinkThreadUpdate) {
+        self.network.on_link_thread_update(update);
     }
 
     pub fn on_shared_link_message(&mut self, message: SharedLinkMessage) {

@@ -7,15 +7,15 @@ use shoal_types::buffer::BufferPool;
 use super::direct_reads::DirectReads;
 use super::shared_links::{GUEST, SharedLinkMessage, SharedLinks};
 use crate::net::{
-    ConnEvent, DirectRead, Established, LinkEvent, LinkMessage, Links, LocalReply, LocalRequest,
-    PeerConns,
+    ConnEvent, DirectRead, Established, LendingConns, LinkEvent, LinkMessage, LinkThreadUpdate,
+    Links, LocalReply, LocalRequest,
 };
 use crate::ring::{Reactor, Tag};
 use crate::threads::io::context::IoContext;
 
 /// The connections of one I/O thread, other than those of its clients.
 pub struct Network {
-    pub conns: PeerConns,
+    pub conns: LendingConns,
     pub links: Links,
     shared_links: SharedLinks,
     direct_reads: DirectReads,
@@ -24,9 +24,14 @@ pub struct Network {
 }
 
 impl Network {
-    pub fn new(links: Links, shared_links: SharedLinks, pool: BufferPool) -> Self {
+    pub fn new(
+        conns: LendingConns,
+        links: Links,
+        shared_links: SharedLinks,
+        pool: BufferPool,
+    ) -> Self {
         Self {
-            conns: PeerConns::new(),
+            conns,
             links,
             shared_links,
             direct_reads: DirectReads::new(pool),
@@ -66,13 +71,13 @@ impl Network {
 
     /// Takes ownership of a connection that another peer has dialled, and returns its key.
     pub fn accept(&mut self, established: Established, reactor: &mut Reactor<Tag>) -> usize {
-        self.conns.adopt(established, reactor, &mut self.conn_events)
+        self.conns.own.adopt(established, reactor, &mut self.conn_events)
     }
 
     pub fn on_completion(&mut self, tag: Tag, result: i32, now_us: u64) {
         match tag {
-            Tag::PeerRecv(conn) => self.conns.on_recv(conn, result, &mut self.conn_events),
-            Tag::PeerSend(conn) => self.conns.on_send(conn, result),
+            Tag::PeerRecv(conn) => self.conns.own.on_recv(conn, result, &mut self.conn_events),
+            Tag::PeerSend(conn) => self.conns.own.on_send(conn, result),
             Tag::DirectRead(key) => match self.direct_reads.finish(key, result) {
                 (disk, Ok(reply)) => {
                     self.links.on_local_reply(now_us, disk, reply, &mut self.link_events);
@@ -87,6 +92,15 @@ impl Network {
     pub fn on_link_message(&mut self, message: LinkMessage, context: &mut IoContext) {
         let IoContext { now_us, reactor, .. } = context;
         self.links.on_message(*now_us, message, &mut self.conns, reactor, &mut self.link_events);
+    }
+
+    pub fn on_link_thread_update(&mut self, update: LinkThreadUpdate) {
+        self.conns.on_update(update, &mut self.conn_events);
+    }
+
+    /// Returns whether the requests to a store wait for a stalled link thread, so that it is not to blame.
+    pub fn is_held_up(&self, disk: DiskId) -> bool {
+        self.links.conn_to(disk).is_some_and(|conn| self.conns.is_held_up(conn))
     }
 
     /// Turns the events of connections to stores into link events, and passes the others to `other`.
@@ -116,8 +130,11 @@ impl Network {
 
     /// Runs the timers of the connections and of the links.
     pub fn tick(&mut self, context: &mut IoContext) {
-        let IoContext { now_us, reactor, .. } = context;
+        let IoContext { now_us, reactor, busy_poll, .. } = context;
         self.conns.tick(*now_us, &mut self.conn_events);
+        if self.conns.is_loaded() {
+            busy_poll.on_deep_queue(*now_us);
+        }
         self.links.tick(*now_us, &mut self.conns, reactor, &mut self.link_events);
     }
 

@@ -210,7 +210,7 @@ impl SharedVolumes {
             return self.dispatch(context.now_us, key, SharedEvent::Disconnected { attempt });
         };
         // The head's peer only replies, so there are no early frames.
-        let conn = network.conns.adopt(established, &mut context.reactor, &mut Vec::new());
+        let conn = network.conns.own.adopt(established, &mut context.reactor, &mut Vec::new());
         hosted.outbound = Some(conn);
         self.by_conn.insert(conn, (key, End::Forwarder { attempt }));
         self.dispatch(context.now_us, key, SharedEvent::Connected { attempt });
@@ -220,7 +220,7 @@ impl SharedVolumes {
     pub fn review_paths(&self, network: &mut Network) {
         for conn in self.volumes.values().filter_map(|hosted| hosted.outbound) {
             if network.links.placement(conn, None, &network.conns).is_some() {
-                network.conns.reset(conn);
+                network.conns.own.reset(conn);
             }
         }
     }
@@ -271,7 +271,7 @@ impl SharedVolumes {
         command: SharedCommand,
         network: &mut Network,
     ) -> Option<LocalWork> {
-        let Network { conns, links, .. } = network;
+        let (conns, links) = (&mut network.conns.own, &network.links);
         let hosted = self.volumes.get_mut(&key)?;
         match command {
             SharedCommand::Complete { op_id, result, trace } => {

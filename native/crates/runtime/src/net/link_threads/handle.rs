@@ -1,0 +1,91 @@
+//! An I/O thread's handle of one of its link threads. It batches the orders, and watches the thread.
+
+use std::{io, thread};
+
+use super::load::WINDOW_US;
+use super::thread::{Order, UpdatePort, run};
+use crate::ring::{Sender, mailbox};
+
+/// A thread counts as stalled once it has not answered for this many windows of the I/O thread. Unlike
+/// elapsed time, these do not advance while the whole process is paused.
+const STALLED_WINDOWS: u64 = 500_000 / WINDOW_US;
+/// After this many, it has hung. A head reports a disk as overdue after twice that time.
+const HUNG_WINDOWS: u64 = 15_000_000 / WINDOW_US;
+
+/// A link thread, which ends when this is dropped.
+pub(super) struct Handle {
+    sender: Sender<Order>,
+    /// The orders of this event-loop iteration.
+    orders: Vec<Order>,
+    pub state: State,
+    /// The number of connections that the thread has.
+    pub loans: usize,
+    /// For how many windows a ping has been unanswered, if one is.
+    silent_windows: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Starting,
+    Running,
+    Failed,
+}
+
+impl Handle {
+    /// Starts a thread, which inherits the caller's confinement.
+    pub fn start(name: String, index: usize, port: UpdatePort) -> io::Result<Self> {
+        let (sender, inbox) = mailbox()?;
+        thread::Builder::new().name(name).spawn(move || run(index, inbox, port))?;
+        Ok(Self::new(sender))
+    }
+
+    pub fn new(sender: Sender<Order>) -> Self {
+        Self { sender, orders: Vec::new(), state: State::Starting, loans: 0, silent_windows: None }
+    }
+
+    /// Queues an order until [`Self::flush`].
+    pub fn push(&mut self, order: Order) {
+        self.orders.push(order);
+    }
+
+    /// Sends the queued orders, which wakes the thread at most once.
+    pub fn flush(&mut self) {
+        if !self.orders.is_empty() {
+            self.sender.send_all(self.orders.drain(..));
+        }
+    }
+
+    pub fn on_alive(&mut self) {
+        self.state = State::Running;
+        self.silent_windows = None;
+    }
+
+    /// Checks a thread that has connections. Call it once per window.
+    ///
+    /// # Panics
+    /// If the thread has hung. Its connections cannot be taken from it, whereas a new process recovers.
+    pub fn watch(&mut self) {
+        match &mut self.silent_windows {
+            _ if self.loans == 0 => {}
+            Some(windows) => {
+                *windows += 1;
+                assert!(*windows < HUNG_WINDOWS, "a link thread has hung");
+            }
+            None => {
+                self.silent_windows = Some(0);
+                self.push(Order::Ping);
+            }
+        }
+    }
+
+    pub fn is_stalled(&self) -> bool {
+        self.silent_windows.is_some_and(|windows| windows >= STALLED_WINDOWS)
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.push(Order::Stop);
+        self.flush();
+    }
+}

@@ -1,0 +1,381 @@
+//! Lets a busy I/O thread lend its connections to link threads, which then do their TLS and TCP
+//! (docs/decisions/0103-busy-connections-move-to-link-threads.md).
+//!
+//! A connection moves as a whole, with its queues and its timers, while it has no operation on a ring. It
+//! keeps its key, so [`Links`](super::Links) dials, replaces and closes it wherever it runs. It returns when
+//! the [`Load`] falls, so that a lone request never takes the hop.
+
+mod handle;
+mod load;
+#[cfg(test)]
+mod tests;
+mod thread;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use shoal_types::fast_hash::FastMap;
+use shoal_types::{DiskId, PeerId, Request};
+use tracing::warn;
+
+use handle::{Handle, State};
+use load::Load;
+pub use thread::LinkThreadUpdate;
+use thread::{Order, Report, UpdatePort};
+
+use super::conn::PeerConn;
+use super::conns::Connections;
+use super::paths::Origin;
+use super::{ConnEvent, Established, LocalRequest, PeerConns};
+use crate::metrics::Exposition;
+use crate::ring::{Reactor, Tag};
+
+/// The link threads end after this long without a high load. One that failed to start is then tried again.
+const LINGER_US: u64 = 60_000_000;
+
+/// The link threads that one I/O thread may start. The default is none.
+#[derive(Default)]
+pub struct LinkThreadSettings {
+    /// The index of the I/O thread, for the names of its link threads.
+    pub io_thread: usize,
+    pub count: usize,
+    pub counters: Arc<LinkThreadCounters>,
+}
+
+/// The totals of all link threads of the process.
+#[derive(Default)]
+pub struct LinkThreadCounters {
+    connections: AtomicU64,
+    requests: AtomicU64,
+}
+
+impl LinkThreadCounters {
+    pub fn render(&self, out: &mut Exposition) {
+        let help = "Connections to remote disks that link threads carry.";
+        out.add("shoal_link_thread_connections", help, "", self.connections.load(Relaxed));
+        let help = "Requests to remote disks that were passed to link threads.";
+        out.add("shoal_link_thread_requests_total", help, "", self.requests.load(Relaxed));
+    }
+}
+
+/// What the I/O thread knows of a connection that is on a link thread.
+struct Loan {
+    thread: usize,
+    peer: PeerId,
+    origin: Origin,
+    /// The number of requests without a reply, including those in `held`.
+    outstanding: usize,
+    /// Once the connection has been asked to return, the requests that wait for it.
+    held: Option<Vec<(DiskId, LocalRequest)>>,
+    ending: Option<Ending>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Ending {
+    Close,
+    Reset,
+    /// The link thread has reported that the connection has closed.
+    Closed,
+}
+
+/// The connections of an I/O thread, of which those to stores may be on its link threads.
+pub struct LendingConns {
+    /// The connections that this thread drives. One is lent only after [`Connections::send_request`].
+    pub own: PeerConns,
+    settings: LinkThreadSettings,
+    port: UpdatePort,
+    load: Load,
+    /// `None` until the load is high.
+    threads: Option<Vec<Handle>>,
+    loans: FastMap<usize, Loan>,
+    /// The sum of the loans' outstanding requests.
+    lent_outstanding: usize,
+    /// The loans that have closed. As in [`PeerConns`], only `flush` frees a key.
+    closed: Vec<usize>,
+    /// The requests that `flush` has yet to add to the counters.
+    uncounted: u64,
+    /// When the link threads were last needed.
+    needed_us: u64,
+}
+
+impl LendingConns {
+    /// Starts no thread. `deliver` must pass its argument to [`Self::on_update`], on the calling thread.
+    pub fn new(
+        settings: LinkThreadSettings,
+        deliver: impl Fn(LinkThreadUpdate) + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            own: PeerConns::new(),
+            settings,
+            port: Arc::new(deliver),
+            load: Load::default(),
+            threads: None,
+            loans: FastMap::default(),
+            lent_outstanding: 0,
+            closed: Vec::new(),
+            uncounted: 0,
+            needed_us: 0,
+        }
+    }
+
+    /// Returns whether connections are lent as soon as they are used.
+    pub fn is_loaded(&self) -> bool {
+        self.load.is_high()
+    }
+
+    /// Returns whether a connection is on a link thread that has stalled.
+    pub fn is_held_up(&self, conn: usize) -> bool {
+        self.loans.get(&conn).is_some_and(|loan| self.threads()[loan.thread].is_stalled())
+    }
+
+    /// Returns the number of requests that await a reply, on any thread.
+    fn outstanding(&self) -> usize {
+        self.own.outstanding() + self.lent_outstanding
+    }
+
+    fn threads(&self) -> &[Handle] {
+        self.threads.as_deref().unwrap_or_default()
+    }
+
+    fn thread(&mut self, index: usize) -> &mut Handle {
+        &mut self.threads.as_mut().expect("the threads outlive their loans")[index]
+    }
+
+    fn start_threads(&mut self) {
+        let mut threads = Vec::new();
+        for index in 0..self.settings.count {
+            let name = format!("link-{}-{index}", self.settings.io_thread);
+            match Handle::start(name, index, self.port.clone()) {
+                Ok(thread) => threads.push(thread),
+                Err(error) => {
+                    warn!(%error, "failed to start a link thread");
+                    break;
+                }
+            }
+        }
+        self.threads = Some(threads);
+    }
+
+    fn is_starting(&self) -> bool {
+        self.threads().iter().any(|thread| thread.state == State::Starting)
+    }
+
+    /// Returns the thread for the next loan, if one is due. It waits until all threads have started,
+    /// because the first would otherwise get every connection.
+    fn borrower(&self) -> Option<usize> {
+        if !self.load.is_high() || self.is_starting() {
+            return None;
+        }
+        let is_usable = |thread: &Handle| thread.state == State::Running && !thread.is_stalled();
+        let usable = self.threads().iter().enumerate().filter(|(_, thread)| is_usable(thread));
+        usable.min_by_key(|(_, thread)| thread.loans).map(|(index, _)| index)
+    }
+
+    fn lend(&mut self, key: usize, conn: Box<PeerConn>, thread: usize) {
+        let (peer, origin) = (conn.greeting.peer, conn.origin.clone());
+        let outstanding = conn.outstanding();
+        self.loans
+            .insert(key, Loan { thread, peer, origin, outstanding, held: None, ending: None });
+        self.lent_outstanding += outstanding;
+        self.settings.counters.connections.fetch_add(1, Relaxed);
+        self.thread(thread).loans += 1;
+        self.thread(thread).push(Order::Take(key, conn));
+    }
+
+    fn end_loan(&mut self, key: usize) -> Loan {
+        let loan = self.loans.remove(&key).expect("a loan ends once");
+        self.lent_outstanding -= loan.outstanding;
+        self.settings.counters.connections.fetch_sub(1, Relaxed);
+        self.thread(loan.thread).loans -= 1;
+        loan
+    }
+
+    fn loan(&mut self, key: usize) -> &mut Loan {
+        self.loans.get_mut(&key).expect("a link thread reports only on its loans")
+    }
+
+    /// Handles the reports of a link thread.
+    pub fn on_update(&mut self, update: LinkThreadUpdate, events: &mut Vec<ConnEvent>) {
+        for report in update.reports {
+            match report {
+                Report::Event(event) => self.on_event(event, events),
+                Report::Returned(key, conn) => self.on_returned(key, *conn),
+                // The answer to a last ping may arrive after the threads were dropped.
+                Report::Alive if update.thread >= self.threads().len() => {}
+                Report::Alive => self.thread(update.thread).on_alive(),
+                Report::Failed(error) => {
+                    warn!(%error, "failed to start a link thread");
+                    self.thread(update.thread).state = State::Failed;
+                }
+            }
+        }
+    }
+
+    fn on_event(&mut self, event: ConnEvent, events: &mut Vec<ConnEvent>) {
+        match event {
+            ConnEvent::Closed { conn } => {
+                self.loan(conn).ending = Some(Ending::Closed);
+                self.closed.push(conn);
+            }
+            ConnEvent::Reply { conn, .. } => {
+                self.loan(conn).outstanding -= 1;
+                self.lent_outstanding -= 1;
+                events.push(event);
+            }
+            _ => events.push(event),
+        }
+    }
+
+    fn on_returned(&mut self, key: usize, conn: PeerConn) {
+        let Loan { held, ending, .. } = self.end_loan(key);
+        self.own.arrive(key, conn);
+        for (disk, local) in held.expect("the connection was asked to return") {
+            self.own.send_request(key, disk, local.owner, local.request_id, local.request);
+        }
+        // The order to end it may have reached the link thread too late.
+        match ending {
+            Some(Ending::Close) => self.own.close(key),
+            Some(Ending::Reset) => self.own.reset(key),
+            Some(Ending::Closed) => unreachable!("a closed connection does not return"),
+            None => {}
+        }
+    }
+
+    /// Ends a connection if it is lent, and returns whether it is.
+    fn end_lent(&mut self, conn: usize, ending: Ending, order: Order) -> bool {
+        let Some(loan) = self.loans.get_mut(&conn) else { return false };
+        loan.ending = loan.ending.max(Some(ending));
+        let thread = loan.thread;
+        self.thread(thread).push(order);
+        true
+    }
+
+    /// Closes every connection.
+    pub fn close_all(&mut self) {
+        self.own.close_all();
+        for conn in self.loans.keys().copied().collect::<Vec<_>>() {
+            self.close(conn);
+        }
+    }
+
+    fn needs_threads(&self) -> bool {
+        self.load.is_high() || !self.loans.is_empty() || self.is_starting()
+    }
+
+    /// Runs the timers. Call it in each event-loop iteration, after the completions.
+    ///
+    /// # Panics
+    /// If a link thread has hung.
+    pub fn tick(&mut self, now_us: u64, events: &mut Vec<ConnEvent>) {
+        self.own.tick(now_us, events);
+        let needs_threads = self.needs_threads();
+        if !self.load.advance(now_us, self.outstanding()) {
+            return;
+        }
+        if needs_threads {
+            self.needed_us = now_us;
+        } else if now_us >= self.needed_us + LINGER_US {
+            self.threads = None;
+        }
+        let Some(threads) = &mut self.threads else { return };
+        threads.iter_mut().for_each(Handle::watch);
+        if !self.load.is_high() {
+            for (key, loan) in self.loans.iter_mut().filter(|(_, loan)| loan.held.is_none()) {
+                loan.held = Some(Vec::new());
+                threads[loan.thread].push(Order::Return(*key));
+            }
+        }
+    }
+
+    /// Returns when `tick` has work, as of the latest `flush`.
+    pub fn next_deadline_us(&self) -> Option<u64> {
+        let idle_until_us = if self.needs_threads() { 0 } else { self.needed_us + LINGER_US };
+        let check_us = self.threads.as_ref().map(|_| self.load.window_end_us().max(idle_until_us));
+        check_us.into_iter().chain(self.own.next_deadline_us()).min()
+    }
+
+    /// Sends what is queued, and reports closed connections. Call it at the end of each event-loop iteration.
+    pub fn flush(&mut self, reactor: &mut Reactor<Tag>, events: &mut Vec<ConnEvent>) {
+        self.own.flush(reactor, events);
+        for (key, conn) in self.own.take_departed() {
+            if let Some(thread) = self.borrower() {
+                self.lend(key, conn, thread);
+            } else {
+                // The load has fallen while the connection was finishing a send.
+                self.own.arrive(key, *conn);
+                reactor.stay_awake();
+            }
+        }
+        while let Some(conn) = self.closed.pop() {
+            self.end_loan(conn);
+            self.own.release(conn);
+            events.push(ConnEvent::Closed { conn });
+        }
+        self.threads.iter_mut().flatten().for_each(Handle::flush);
+        if self.uncounted > 0 {
+            self.settings.counters.requests.fetch_add(std::mem::take(&mut self.uncounted), Relaxed);
+        }
+    }
+}
+
+impl Connections for LendingConns {
+    fn adopt(
+        &mut self,
+        established: Established,
+        reactor: &mut Reactor<Tag>,
+        events: &mut Vec<ConnEvent>,
+    ) -> usize {
+        self.own.adopt(established, reactor, events)
+    }
+
+    fn send_request(&mut self, conn: usize, disk: DiskId, owner: u64, id: u64, request: Request) {
+        if self.settings.count > 0 {
+            self.load.on_request(load::blocks_of(&request), self.outstanding());
+        }
+        let Some(loan) = self.loans.get_mut(&conn) else {
+            self.own.send_request(conn, disk, owner, id, request);
+            if self.load.is_high() && self.threads.is_none() {
+                self.start_threads();
+            } else if self.borrower().is_some() {
+                self.own.depart(conn);
+            }
+            return;
+        };
+        loan.outstanding += 1;
+        self.lent_outstanding += 1;
+        let (thread, local) = (loan.thread, LocalRequest { owner, request_id: id, request });
+        if let Some(held) = &mut loan.held {
+            held.push((disk, local));
+        } else {
+            self.uncounted += 1;
+            self.thread(thread).push(Order::Send(conn, disk, local));
+        }
+    }
+
+    fn origin(&self, conn: usize) -> Option<(PeerId, &Origin)> {
+        match self.loans.get(&conn) {
+            Some(loan) => loan.ending.is_none().then_some((loan.peer, &loan.origin)),
+            None => self.own.origin(conn),
+        }
+    }
+
+    fn is_drained(&self, conn: usize) -> bool {
+        match self.loans.get(&conn) {
+            Some(loan) => loan.ending.is_none() && loan.outstanding == 0,
+            None => self.own.is_drained(conn),
+        }
+    }
+
+    fn close(&mut self, conn: usize) {
+        if !self.end_lent(conn, Ending::Close, Order::Close(conn)) {
+            self.own.close(conn);
+        }
+    }
+
+    fn reset(&mut self, conn: usize) {
+        if !self.end_lent(conn, Ending::Reset, Order::Reset(conn)) {
+            self.own.reset(conn);
+        }
+    }
+}
