@@ -21,8 +21,10 @@ const usage = `usage: npm run bench -- --against REV [OPTION...]
   --rounds N       the number of ratios whose median is taken (default: 3)
   --size SIZE      the size of the filled volume (default: 2GiB, on tmpfs 512MiB)
   --seconds N      the duration of a fio run, at most 150 (default: 10, and 60 for writes at QD 32);
-                   memory idles three times as long, and restart kills that many processes
+                   memory idles three times as long, a cluster settles as long before QD 1,
+                   and restart kills that many processes
   --volumes N      the number of volumes beside which creation is measured (default: 2000)
+  --link-threads N the setting data.link_threads (default: that of a peer, which is 0 on few cores)
   --json           print every round as JSON instead of the table
   --doc            also write the table to docs/internals/performance.md`
 
@@ -35,6 +37,7 @@ function readOptions() {
       'build-dir': text,
       rows: text,
       medium: { type: 'string', default: 'disk' },
+      'link-threads': text,
       ...sizeOptions,
       json: flag,
       doc: flag,
@@ -50,6 +53,8 @@ function readOptions() {
   if (unknown !== undefined) throw new Error(`there is no row "${unknown}"`)
   if (!['disk', 'tmpfs'].includes(values.medium))
     throw new Error(`${values.medium} is not valid for --medium`)
+  if (!/^[0-8]$/.test(values['link-threads'] ?? '0'))
+    throw new Error(`${values['link-threads']} is not valid for --link-threads`)
   const sizes: Sizes = {
     volumeBytes: parseSize(values.size ?? (values.medium === 'tmpfs' ? '512MiB' : '2GiB')),
     sustainedSeconds: count('seconds', 60, 150),
@@ -96,12 +101,22 @@ async function runRounds(
   return results
 }
 
-function writeSection(table: string, { commit, rounds, sizes, medium }: Options): void {
+/** Describes the conditions that the rows do not name. */
+function describeMachine({ 'link-threads': linkThreads }: Options): string {
+  const machine = `${cpus().length} cores (${cpus()[0]?.model}, Linux ${release()})`
+  return linkThreads === undefined
+    ? machine
+    : `${machine} and \`data.link_threads = ${linkThreads}\``
+}
+
+function writeSection(table: string, options: Options): void {
+  const { commit, rounds, sizes, medium } = options
+  const linkFlag = options['link-threads'] ? ` --link-threads ${options['link-threads']}` : ''
   const path = join(packageRoot, 'docs/internals/performance.md')
   const section = `${comparisonHeading}
 
-\`npm run bench -- --against ${commit.slice(0, 8)} --medium ${medium} --doc\` generates this section.
-Both builds ran in turns on one machine with ${cpus().length} cores (${cpus()[0]?.model}, Linux ${release()}):
+\`npm run bench -- --against ${commit.slice(0, 8)} --medium ${medium}${linkFlag} --doc\` generates this section.
+Both builds ran in turns on one machine with ${describeMachine(options)}:
 three peers, three replicas, and fio through NBD on a filled volume of ${formatSize(sizes.volumeBytes)}.
 The writes at QD 32 ran for ${sizes.sustainedSeconds} s and the other fio workloads for ${sizes.seconds} s.
 "Many" volumes are ${sizes.volumes}.
@@ -121,13 +136,14 @@ async function main(options: Options): Promise<void> {
   try {
     buildRevision(options.commit, dir)
     if (options.medium === 'tmpfs') process.env.TMPDIR = '/dev/shm'
+    if (options['link-threads']) process.env[envName('data.link_threads')] = options['link-threads']
     const rounds = await runBuilds(dir, options)
     const comparisons = compare(rounds)
     const table = renderComparison(options.commit.slice(0, 8), comparisons)
     const { commit, sizes } = options
-    console.log(
-      options.json ? JSON.stringify({ commit, sizes, comparisons, rounds }, null, 2) : table,
-    )
+    const machine = describeMachine(options)
+    const json = JSON.stringify({ commit, machine, sizes, comparisons, rounds }, null, 2)
+    console.log(options.json ? json : `${table}\n\nMeasured on ${options.medium} with ${machine}.`)
     if (options.doc) writeSection(table, options)
   } finally {
     if (!kept) rmSync(dir, { recursive: true, force: true })

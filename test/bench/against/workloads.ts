@@ -3,6 +3,7 @@
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, readFileSync, rmSync, statSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { poll } from '../../../src/common/clock.ts'
 import { apiOf, createVolume, exportAt } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
@@ -12,6 +13,7 @@ import { clusterCpuSeconds } from '../io/costs.ts'
 import { measure, type Shape } from '../io/fio-result.ts'
 import { median } from './median.ts'
 import { measureMemory, measureRestart } from './processes.ts'
+import { watchThreads } from './threads.ts'
 
 /** The sizes of a run. */
 export interface Sizes {
@@ -33,6 +35,8 @@ interface Setup {
   root: string
   /** The NBD export of the filled volume. */
   uri: string
+  /** When that volume had been filled, by `performance.now()`. */
+  filledMs: number
   /** That of a second one, once a workload has created it. */
   lightUri?: string
   /** That of an erasure-coded one, likewise. */
@@ -54,15 +58,18 @@ export const workloads = {
   memory: ({ demo, sizes }: Setup) => measureMemory(demo, 3 * sizes.seconds),
   restart: ({ demo, sizes }: Setup) => measureRestart(demo, Math.ceil(sizes.seconds / 2)),
   version: measureVersion,
-  'read-1': (setup: Setup) => measureIo(setup, 'randread', 1),
+  'new-read-1': (setup: Setup) => measureNew(setup, 'randread'),
+  'new-write-1': (setup: Setup) => measureNew(setup, 'randwrite'),
+  'read-1': (setup: Setup) => measureSettled(setup, 'randread'),
   'read-32': (setup: Setup) => measureIo(setup, 'randread', 32),
   scrub: measureScrub,
-  'write-1': (setup: Setup) => measureIo(setup, 'randwrite', 1),
+  'write-1': (setup: Setup) => measureSettled(setup, 'randwrite'),
   'write-4': (setup: Setup) => measureIo(setup, 'randwrite', 4),
   'write-16': (setup: Setup) => measureIo(setup, 'randwrite', 16),
   'write-32': (setup: Setup) => measureIo(setup, 'randwrite', 32),
   'write-1m': (setup: Setup) => measureIo(setup, 'write', 8, 2 ** 20),
   'coded-read-32': (setup: Setup) => measureCoded(setup, 'randread'),
+  'coded-read-1m': (setup: Setup) => measureCoded(setup, 'read', 8, 2 ** 20),
   'coded-write-32': (setup: Setup) => measureCoded(setup, 'randwrite'),
   snapshots: measureSnapshots,
   'neighbour-4k': (setup: Setup) => measureNeighbour(setup, 4096, 128),
@@ -81,9 +88,10 @@ export type Workload = keyof typeof workloads
 export async function runWorkloads(roots: string[], names: Workload[], sizes: Sizes) {
   const sides = roots.map(root => {
     const demo = new DemoCluster(join(root, 'bin/shoal'))
-    return { demo, root, sizes, uri: '', sample: {} as Sample }
+    return { demo, root, sizes, uri: '', filledMs: 0, sample: {} as Sample }
   })
-  const needsData = (name: Workload) => !['memory', 'restart', 'version', 'create'].includes(name)
+  const needsData = (name: Workload) =>
+    !['memory', 'restart', 'version', 'create'].includes(name) && !name.startsWith('new-')
   // The volumes of the earlier workloads still exist when a restore adds two more.
   const volumesPerDisk = names.includes('restore') && names.length > 1 ? 3.5 : 2.5
   const diskBytes = Math.max(2 ** 29, volumesPerDisk * sizes.volumeBytes)
@@ -91,8 +99,10 @@ export async function runWorkloads(roots: string[], names: Workload[], sizes: Si
   try {
     for (const { demo } of sides) await demo.up(...disks)
     for (const name of names) {
-      if (needsData(name))
-        for (const side of sides) side.uri ||= await createFilled(side.demo, sizes.volumeBytes)
+      for (const side of sides.filter(one => needsData(name) && one.uri === '')) {
+        side.uri = await createFilled(side.demo, sizes.volumeBytes)
+        side.filledMs = performance.now()
+      }
       for (const side of sides) {
         for (const { demo } of sides) await demo.waitForFold()
         const figures: Sample = await workloads[name](side)
@@ -123,9 +133,31 @@ async function measureIo(setup: Setup, rw: Shape['rw'], depth: number, blockByte
   const seconds = rw === 'randwrite' && depth === 32 ? sizes.sustainedSeconds : sizes.seconds
   const shape = { name: rw, rw, blockBytes, depth }
   const before = clusterCpuSeconds(demo.peers)
+  const threadTimes = watchThreads(demo.peers)
   const target = ['--ioengine=nbd', `--uri=${uri}`]
   const { iops, p99_us, ops } = await measure(shape, target, seconds, sizes.volumeBytes)
-  return { iops, p99_us, cpu_us: ((clusterCpuSeconds(demo.peers) - before) * 1e6) / ops }
+  const cpu_us = ((clusterCpuSeconds(demo.peers) - before) * 1e6) / ops
+  return { iops, p99_us, cpu_us, ...threadTimes(ops) }
+}
+
+/** Runs at depth 1 once the work that follows the start of a cluster has ended. */
+async function measureSettled(setup: Setup, rw: Shape['rw']) {
+  await setup.demo.waitHealthy()
+  await sleep(Math.max(0, setup.filledMs + 3_000 * setup.sizes.seconds - performance.now()))
+  return measureIo(setup, rw, 1)
+}
+
+/** Runs at depth 1 on a cluster of its own, as soon as that has started and a volume is filled. */
+async function measureNew(setup: Setup, rw: Shape['rw']) {
+  const demo = new DemoCluster(join(setup.root, 'bin/shoal'))
+  const sizes = { ...setup.sizes, volumeBytes: Math.min(setup.sizes.volumeBytes, 2 ** 27) }
+  try {
+    await demo.up('--fill-disks')
+    const uri = await createFilled(demo, sizes.volumeBytes)
+    return await measureIo({ ...setup, demo, uri, sizes }, rw, 1)
+  } finally {
+    await demo.down()
+  }
 }
 
 /** Returns the setup for a second volume of a quarter of the size. */
@@ -133,14 +165,14 @@ function quarter(setup: Setup, uri: string): Setup {
   return { ...setup, uri, sizes: { ...setup.sizes, volumeBytes: setup.sizes.volumeBytes / 4 } }
 }
 
-async function measureCoded(setup: Setup, rw: Shape['rw']) {
+async function measureCoded(setup: Setup, rw: Shape['rw'], depth = 32, blockBytes = 4096) {
   const { demo, sizes } = setup
   if (setup.codedUri === undefined) {
     await demo.json('p1', 'policy', 'create', 'coded', '--ec', '2+1')
     setup.codedUri = await createFilled(demo, sizes.volumeBytes / 4, 'coded', 'coded')
     await demo.waitForFold()
   }
-  return measureIo(quarter(setup, setup.codedUri), rw, 32)
+  return measureIo(quarter(setup, setup.codedUri), rw, depth, blockBytes)
 }
 
 /**
