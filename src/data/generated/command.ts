@@ -1733,6 +1733,22 @@ export type Command =
       key: string
     }
   | {
+      /** Sets whether a volume's reads use the cache of the peer that runs its head. */
+      type: 'set_volume_cache'
+      /** The volume to change. */
+      volume: VolumeId
+      /** The new setting. */
+      is_cached: boolean
+    }
+  | {
+      /** Sets whether the volumes that are created with a policy from now on use read caches. */
+      type: 'set_policy_cache'
+      /** The policy to change. */
+      policy: PolicyId
+      /** The new default. */
+      caches: boolean
+    }
+  | {
       /**
        * Changes the grants of a restricted client, and fences each of its attachments on which it then
        * has lower rights. Idempotent.

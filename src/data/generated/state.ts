@@ -1329,6 +1329,8 @@ export type PolicyRecord = {
   limits: IoLimits
   /** Whether a new volume of this policy is compressed. */
   compresses: boolean
+  /** Whether a new volume of this policy uses read caches. */
+  caches: boolean
   /**
    * The maximum number of members of one PG per domain of each kind. An entry for the policy's
    * failure domain overrides its default of 1.
@@ -1908,6 +1910,8 @@ export type VolumeRecord = {
   recycled: Recycled | null
   /** Whether the volume was deleted without its snapshots. It then stays named `NAME~ID`. */
   keeps_snapshots: boolean
+  /** Whether its reads use the cache of the peer that runs its head. */
+  is_cached: boolean
 }
 
 /** The life cycle state of a volume. */

@@ -1501,6 +1501,22 @@ commands! {
         key: crate::hex::PublicKey,
     } => cluster.authority_handler().cancel_rotation(*key);
 
+    /// Sets whether a volume's reads use the cache of the peer that runs its head.
+    560 since 2 => SetVolumeCache {
+        /// The volume to change.
+        volume: VolumeId,
+        /// The new setting.
+        is_cached: bool,
+    } => cluster.volumes.set_volume_cache(*volume, *is_cached);
+
+    /// Sets whether the volumes that are created with a policy from now on use read caches.
+    561 since 2 => SetPolicyCache {
+        /// The policy to change.
+        policy: PolicyId,
+        /// The new default.
+        caches: bool,
+    } => cluster.placement.set_policy_cache(&mut cluster.journal, *policy, *caches);
+
     /// Changes the grants of a restricted client, and fences each of its attachments on which it then
     /// has lower rights. Idempotent.
     490 since 2 => ChangeGrants {

@@ -169,7 +169,7 @@ impl<'a> Needs<'a> {
             | PlanReservation { .. } | RecordFailedCommand { .. } | ReuseName { .. } | MarkBackup { .. } | ChangeVerification { .. }
             | StartRestoreInPlace { .. } | WriteDocuments { .. } | AdoptDisk { .. } | SetExclusions { .. } | ShrinkVolume { .. }
             | RenewApiToken { .. } | AnnounceAuthority { .. } | HoldNextAuthority { .. } | SwitchAuthority { .. }
-            | WithdrawAuthority { .. } | ChangeGrants { .. }
+            | WithdrawAuthority { .. } | ChangeGrants { .. } | SetVolumeCache { .. } | SetPolicyCache { .. }
             | SetPreferredZone { .. } | SetTieBreaker { .. } | ConcedeTieBreak { .. } => Self::Trust,
         }
     }

@@ -185,6 +185,7 @@ impl VolumeHandler<'_> {
         })?;
         let parent = Some(Parent { volume: id, snapshot, is_flattening: options.flatten });
         let is_compressed = self.volumes[&id].is_compressed;
+        let is_cached = self.volumes[&id].is_cached;
         let mut volumes = Vec::new();
         for name in names {
             let clone = self.volumes.add_volume(
@@ -198,6 +199,7 @@ impl VolumeHandler<'_> {
             clone.parent = parent;
             clone.encryption = encryption;
             clone.is_compressed |= is_compressed;
+            clone.is_cached |= is_cached;
             clone.labels = labels.clone();
             clone.shared = options.shared;
             let clone = clone.id;

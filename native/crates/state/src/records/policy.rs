@@ -41,6 +41,9 @@ pub struct Policy {
     /// Whether a new volume of this policy is compressed.
     #[serde(default)]
     pub compresses: bool,
+    /// Whether a new volume of this policy uses read caches.
+    #[serde(default)]
+    pub caches: bool,
 }
 
 /// A policy that is about to be created.
@@ -196,6 +199,7 @@ impl NewPolicy {
             table_epoch: epoch,
             limits: IoLimits::default(),
             compresses: false,
+            caches: false,
         }
     }
 }
@@ -222,6 +226,7 @@ codec_struct!(Policy {
     table_epoch,
     limits,
     compresses,
+    caches since 2,
 });
 codec_struct!(NewPolicy {
     name,

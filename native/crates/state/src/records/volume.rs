@@ -105,6 +105,9 @@ pub struct Volume {
     /// Whether the volume was deleted without its snapshots. It then stays named `NAME~ID`.
     #[serde(default)]
     pub keeps_snapshots: bool,
+    /// Whether its reads use the cache of the peer that runs its head.
+    #[serde(default)]
+    pub is_cached: bool,
 }
 
 /// The stay of a deleted volume in the recycle bin.
@@ -538,6 +541,7 @@ codec_struct!(Volume {
     protected,
     recycled,
     keeps_snapshots,
+    is_cached since 2,
 });
 codec_struct!(Recycled { name, deleted_ms, expires_ms });
 codec_enum!(VolumeState: u8 { 1 => Active, 2 => Deleting { purge }, 3 => Retained });

@@ -97,6 +97,7 @@ fn policy_view(policy: &Policy) -> Policy {
         table_epoch: MapEpoch(0),
         limits: policy.limits,
         compresses: policy.compresses,
+        caches: policy.caches,
     }
 }
 
@@ -140,5 +141,6 @@ fn volume_view(volume: &Volume) -> Volume {
         protected: volume.protected,
         recycled: None,
         keeps_snapshots: false,
+        is_cached: volume.is_cached,
     }
 }

@@ -43,6 +43,7 @@ pub fn every_command() -> Vec<Command> {
         upkeep_commands(),
         tie_break_commands(),
         authority_commands(),
+        cache_commands(),
         grant_commands(),
     ]
     .concat()
@@ -566,6 +567,13 @@ fn upkeep_commands() -> Vec<Command> {
     vec![
         Command::ShrinkVolume { volume: VolumeId(5), size_bytes: 1 << 30, generation: 4 },
         Command::RenewApiToken { name: "ci".into(), expires_ms: 1_800_000_000_000 },
+    ]
+}
+
+fn cache_commands() -> Vec<Command> {
+    vec![
+        Command::SetVolumeCache { volume: VolumeId(5), is_cached: true },
+        Command::SetPolicyCache { policy: fixture::POLICY, caches: true },
     ]
 }
 

@@ -475,6 +475,7 @@ mod tests {
             protected: false,
             recycled: None,
             keeps_snapshots: false,
+            is_cached: false,
             is_handing_over: false,
             fencing: vec![],
             fenced: vec![],

@@ -137,6 +137,18 @@ impl Placement {
         Ok(Applied::Done)
     }
 
+    pub(crate) fn set_policy_cache(
+        &mut self,
+        journal: &mut Journal,
+        id: PolicyId,
+        is_on: bool,
+    ) -> Outcome {
+        if self.policy(id)?.caches != is_on {
+            self.policy_mut(journal, id).caches = is_on;
+        }
+        Ok(Applied::Done)
+    }
+
     pub(crate) fn drop_policy(&mut self, journal: &mut Journal, id: PolicyId) {
         self.policies.remove(&id);
         self.tables.remove(&id);

@@ -60,6 +60,7 @@ impl Volumes {
             protected: false,
             recycled: None,
             keeps_snapshots: false,
+            is_cached: placement.policies()[&policy].caches,
         };
         self.add(volume)
     }

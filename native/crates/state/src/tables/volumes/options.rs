@@ -53,6 +53,12 @@ impl Volumes {
         Ok(Applied::Done)
     }
 
+    pub(crate) fn set_volume_cache(&mut self, id: VolumeId, is_on: bool) -> Outcome {
+        self.changeable(id)?;
+        self.volume_mut(id).is_cached = is_on;
+        Ok(Applied::Done)
+    }
+
     pub(crate) fn pack_volume(&mut self, id: VolumeId) -> Outcome {
         self.changeable(id)?;
         self.volume_mut(id).pack_requests += 1;

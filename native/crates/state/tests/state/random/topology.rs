@@ -126,6 +126,7 @@ pub fn policies(draw: &mut Draw<'_>) -> Command {
         8 => Command::SetAutomaticPolicy { policy: draw.maybe(70, policy) },
         9 => Command::DeferMinInSync { policy, min_in_sync: draw.maybe(70, count) },
         10 => Command::SetPolicyLimits { policy, limits: IoLimits { iops_max: draw.maybe(50, 9), bandwidth_max: None } },
+        11 if draw.flag() => Command::SetPolicyCache { policy, caches: draw.flag() },
         11 => Command::SetPolicyCompression { policy, compresses: draw.flag() },
         _ => Command::SetPgTable { policy, expected_map_epoch: draw.state.map_epoch(), algorithm_version: 1, changes: table_change(draw, policy) },
     }

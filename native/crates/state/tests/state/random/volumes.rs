@@ -128,6 +128,7 @@ pub fn options(draw: &mut Draw<'_>) -> Command {
         3 | 4 => Command::RekeyVolume { volume, key: draw.key() },
         5 => Command::SetSchedules { volume, schedules: vec![Schedule { every_ms: 1_000, keep: vec![(2_000, 3)], lock_ms: draw.maybe(30, 50) }] },
         6 => Command::SetVolumeLimits { volume, limits: IoLimits { iops_max: draw.maybe(50, 9), bandwidth_max: None } },
+        7 if draw.flag() => Command::SetVolumeCache { volume, is_cached: draw.flag() },
         7 => Command::SetVolumeCompression { volume, is_compressed: draw.flag() },
         8 => Command::PackVolume { volume },
         9 => Command::SetVolumeWeight { volume, weight: draw.maybe(50, 7) },
