@@ -8,6 +8,7 @@
 //!
 //! - [`client`] defines the requests of a volume's clients.
 //! - [`head`] orders the I/O of one volume and replicates it.
+//! - [`cache`] keeps the index of a peer's read cache.
 //! - [`member`] guards one store against stale requests, and runs resyncs and repairs.
 //! - [`scheduler`] shares one store among its volumes.
 //! - [`shared`] lets several peers use the head of one volume.
@@ -17,6 +18,7 @@
 
 #![warn(missing_docs)]
 
+pub mod cache;
 pub mod client;
 mod common;
 pub mod cover;

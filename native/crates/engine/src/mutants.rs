@@ -24,6 +24,22 @@ pub enum Mutant {
     ClearOverBase,
     /// A clone's extent list omits its ancestors.
     ExtentsOfTopOnly,
+    /// A write leaves the entries of its blocks in the read cache.
+    CacheNotInvalidated,
+    /// A write invalidates its blocks when it arrives, so a read that is in flight caches the old data.
+    CacheInvalidatedBeforeLock,
+    /// A read from the cache completes without a lease or a confirmation round.
+    CacheHitWithoutLease,
+    /// A head finds the cache entries of its predecessors, from before a takeover or a rollback.
+    CacheOutlivesHead,
+    /// A snapshot's cache entries stay valid after a merge has changed its layer.
+    CacheOutlivesMerge,
+    /// A flatten leaves the holes that it fills in the read cache.
+    CacheOutlivesFlatten,
+    /// A slot of the cache device is reused while it is being read or written.
+    CacheSlotReusedEarly,
+    /// A block from the cache device is not verified.
+    CacheChecksumIgnored,
     /// A corrupt block of a layer reads as absent.
     BadFallsThrough,
     /// A snapshot is sealed while writes to its layer are in flight.
@@ -462,7 +478,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 200] = [
+    pub const ALL: [Self; 208] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -471,6 +487,14 @@ impl Mutant {
         Self::SplitNotAdopted,
         Self::ClearOverBase,
         Self::ExtentsOfTopOnly,
+        Self::CacheNotInvalidated,
+        Self::CacheInvalidatedBeforeLock,
+        Self::CacheHitWithoutLease,
+        Self::CacheOutlivesHead,
+        Self::CacheOutlivesMerge,
+        Self::CacheOutlivesFlatten,
+        Self::CacheSlotReusedEarly,
+        Self::CacheChecksumIgnored,
         Self::BadFallsThrough,
         Self::SealBeforeDrain,
         Self::SealAcrossHeads,

@@ -68,12 +68,13 @@ pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
         sweep: state.permitted_sweep(volume),
         is_draining: volume.is_draining(),
         placement: Some((own, policy.min_in_sync.into())),
-        // Readers serve backups and mirrors, which have their own limits.
+        // Readers serve backups and mirrors, which have their own limits and read each block once.
         limits: if volume.reader.is_some() {
             Default::default()
         } else {
             volume.limits.or(policy.limits)
         },
+        is_cached: volume.is_cached && volume.reader.is_none(),
         lost: state.losses().of(volume.lineage),
         key: volume.encryption.layer_key(),
         readable,

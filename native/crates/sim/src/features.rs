@@ -82,6 +82,8 @@ pub struct Features {
     pub(crate) batches: bool,
     /// The voters are also lost at the worst moments: just after a split, and while voters are being added.
     pub(crate) aimed_losses: bool,
+    /// Every peer has a read cache, which all volumes and snapshots use until the faults end.
+    pub(crate) cache: bool,
     /// Half of the reads are queries of the block status.
     pub(crate) block_status: bool,
     /// Members do not verify their replicas after a start (rule 34). This only serves to detect
@@ -113,7 +115,7 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 10] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 11] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
@@ -123,6 +125,7 @@ impl Features {
             ("lifecycle", &mut self.lifecycle),
             ("batches", &mut self.batches),
             ("aimed-losses", &mut self.aimed_losses),
+            ("cache", &mut self.cache),
             ("block-status", &mut self.block_status),
             ("no-verification", &mut self.no_verification),
         ]
@@ -152,6 +155,7 @@ impl FromStr for Features {
                         lifecycle: true,
                         batches: true,
                         aimed_losses: true,
+                        cache: true,
                         ..features
                     }
                 }
@@ -183,7 +187,7 @@ mod tests {
         let all: Features = "all".parse().expect("valid");
         assert_eq!(
             all.of_seed(13).to_string(),
-            "erasure,calm,liveness,paths,lifecycle,batches,aimed-losses"
+            "erasure,calm,liveness,paths,lifecycle,batches,aimed-losses,cache"
         );
         for seed in 0..11 {
             let features = all.of_seed(seed);

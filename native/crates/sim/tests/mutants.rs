@@ -145,6 +145,14 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::StaleReplicaTrusted, "plain,no-verification", 1073),
     (Mutant::EvictionWithoutProbe, "plain,no-verification", 1526),
     (Mutant::ReformattedStoreAdmitted, "plain,no-verification", 2),
+    // These need read caches.
+    (Mutant::CacheNotInvalidated, "plain,cache", 0),
+    (Mutant::CacheInvalidatedBeforeLock, "plain,cache", 0),
+    (Mutant::CacheOutlivesHead, "plain,cache", 0),
+    (Mutant::CacheChecksumIgnored, "plain,cache", 0),
+    (Mutant::CacheSlotReusedEarly, "plain,cache", 2),
+    (Mutant::CacheHitWithoutLease, "plain,cache", 321),
+    (Mutant::CacheOutlivesMerge, "snapshots,cache", 1),
 ];
 
 /// Simulates one seed with this mutant, or with none.
@@ -242,6 +250,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::CommandAboveLevel,
     Mutant::SnapshotAboveLevel,
     Mutant::RenamePanics,
+    Mutant::CacheOutlivesFlatten,
 ];
 
 #[test]

@@ -453,6 +453,14 @@ fn block_status_reports_only_zeros_as_holes() {
     assert!(queries > 1_000, "only {queries} queries were sent");
 }
 
+#[test]
+fn reads_from_the_cache_are_linearizable() {
+    let count = if is_long() { 110 } else { 2 };
+    let hits: u64 =
+        (0..count).map(|seed| assert_passes("mixed,cache", seed).counts.cache_hits).sum();
+    assert!(hits > 100, "the caches served only {hits} lookups");
+}
+
 /// Returns an even seed derived from the commit hash, so that each commit tests different seeds.
 /// Outside a git repository it is constant.
 fn fresh_seed() -> u64 {

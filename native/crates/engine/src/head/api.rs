@@ -12,6 +12,7 @@ use shoal_types::{
 };
 
 use super::chain::{Chain, ChainReport};
+use crate::cache::{CacheCommand, CacheEvent};
 
 pub use crate::client::{ClientError, ClientOp, ClientReply, Segment};
 
@@ -145,6 +146,8 @@ pub enum HeadEvent {
     },
     /// The disks that reads avoid. This replaces the previous ones.
     AvoidedDisks(Arc<AvoidedDisks>),
+    /// News from the read cache of the head's peer.
+    Cache(CacheEvent),
     /// The client submitted a request.
     Request {
         /// An ID chosen by the caller, which [`HeadCommand::Complete`] returns.
@@ -206,6 +209,8 @@ pub enum HeadCommand {
         /// The message to send.
         request: Request,
     },
+    /// Uses the read cache of the head's peer. It is never emitted before [`CacheEvent::Available`].
+    Cache(CacheCommand),
     /// Completes a client request.
     Complete {
         /// The `op_id` of the [`HeadEvent::Request`].

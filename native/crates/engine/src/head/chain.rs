@@ -41,6 +41,8 @@ pub struct Chain {
     pub placement: Option<(Placement, u32)>,
     /// The limits of the clients' requests.
     pub limits: RateLimits,
+    /// Whether the clients' reads use the cache of the head's peer, if that has one.
+    pub is_cached: bool,
 }
 
 /// The key under which layers are stored.
@@ -80,6 +82,7 @@ impl Chain {
             is_draining: false,
             placement: None,
             limits: RateLimits::default(),
+            is_cached: false,
         }
     }
 }

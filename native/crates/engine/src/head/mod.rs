@@ -35,8 +35,9 @@ mod throttle;
 mod timeouts;
 mod write;
 
-use shoal_types::{DiskId, HeadEpoch, LayerId, PgView, Refusal, Reply, mutant};
+use shoal_types::{BlockState, DiskId, HeadEpoch, LayerId, PgView, Refusal, Reply, mutant};
 
+use crate::cache::CacheEvent;
 use crate::common::Key;
 use crate::cover::cover;
 use admission::Admission;
@@ -184,6 +185,12 @@ impl Head {
             HeadEvent::Keys(ciphers) => self.cx.ready.extend(self.cx.keys.add(ciphers)),
             HeadEvent::Lease { valid_until_us } => self.cx.grant.lease_until_us = valid_until_us,
             HeadEvent::AvoidedDisks(disks) => self.cx.links.set_avoided(disks),
+            HeadEvent::Cache(CacheEvent::Available(is_available)) => {
+                self.cx.set_cache_available(is_available);
+            }
+            HeadEvent::Cache(CacheEvent::LookedUp { lookup_id, blocks }) => {
+                self.on_looked_up(lookup_id, blocks);
+            }
             HeadEvent::Disconnected { disk } => self.on_disconnected(disk),
             HeadEvent::Connected { disk } => self.on_connected(disk),
             HeadEvent::Tick => self.on_tick(),
@@ -226,6 +233,9 @@ impl Head {
 
     fn admit(&mut self, op_id: u64, op: ClientOp, throttled_us: u64) {
         if let Some(op) = self.drain.hold(op_id, op, &self.cx) {
+            mutant!(CacheInvalidatedBeforeLock => if op.is_write() {
+                self.cx.invalidate_cached(op.range().start / 4096..op.range().end.div_ceil(4096));
+            });
             self.admission.admit(op_id, op, throttled_us, &mut self.subs, &mut self.cx);
         }
     }
@@ -256,6 +266,9 @@ impl Head {
         // The sub-request of a sweep may have been cancelled while it was queued.
         let Some(sub) = self.subs.get_mut(key) else { return Next::Wait };
         let cx = &mut self.cx;
+        if cx.cache.is_on() {
+            read::cache::invalidate(sub, cx);
+        }
         if let Some(next) = sub.wait_for_key(cx) {
             return next;
         }
@@ -326,6 +339,13 @@ impl Head {
             Purpose::Settle => cx.grant.check_reply(&reply)?,
         }
         Ok(())
+    }
+
+    fn on_looked_up(&mut self, lookup_id: u64, blocks: Option<Vec<BlockState>>) {
+        let (lookups, subs) = (&mut self.reader.lookups, &mut self.subs);
+        if let Some((key, step)) = lookups.on_response(lookup_id, blocks, subs, &self.cx) {
+            self.advance(key, Next::Fetch(step));
+        }
     }
 
     /// Runs the steps of a sub-request, beginning with `next`, until it waits or has finished.
@@ -446,6 +466,7 @@ impl Head {
     /// Adopts a newer view. It restamps the requests of an active PG, and restarts a takeover (rules
     /// 8, 12).
     fn apply_view(&mut self, pg_ref: PgRef, view: PgView) {
+        self.cx.follow_cached_view(pg_ref, &view);
         let before = self.cx.pgs[pg_ref].set_view(view);
         if !self.cx.grant.is_granted() {
             return;
@@ -569,6 +590,7 @@ impl Head {
     fn on_chain(&mut self, chain: Chain, views: Vec<PgView>) {
         self.throttle.set_limits(chain.limits);
         let old = self.cx.layers.replace_chain(chain);
+        self.cx.follow_cached_chain(&old);
         self.follow_placement();
         let (subs, cx) = (&mut self.subs, &mut self.cx);
         if old.lost != cx.layers.chain().lost {

@@ -93,6 +93,9 @@ impl Head {
         let ticks = self.alarm.fire();
         self.writer.run_retries(&mut self.subs, &mut self.cx);
         self.wake_starved();
+        while let Some(lookup_id) = self.reader.lookups.overdue(self.cx.env.now_us) {
+            self.on_looked_up(lookup_id, None);
+        }
         self.reader.confirm.expire_round(&mut self.subs, &mut self.cx);
         if !self.announced || ticks.is_multiple_of(TICKS_PER_PG_CHECK) {
             for pg_ref in self.cx.pgs.refs() {

@@ -1,6 +1,7 @@
 //! Tests of a head, driven event by event.
 
 mod batches;
+mod cache;
 mod cut;
 mod extents;
 pub mod harness;

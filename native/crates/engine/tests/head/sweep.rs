@@ -329,3 +329,79 @@ fn these_tests_detect_the_mutants() {
         assert!(result.is_err(), "{mutant:?} is not detected");
     }
 }
+
+/// Tests of a clone whose holes are in the read cache (`docs/internals/read-cache.md`).
+#[cfg(feature = "mutants")]
+mod cached {
+    use shoal_engine::cache::{CacheCommand, CacheEvent, CacheIndex, Fill};
+    use shoal_engine::mutants::{Mutant, enable};
+
+    use super::*;
+
+    fn clone_of(epoch: u32, sweep: Option<SweepTask>) -> Chain {
+        let mut chain = Chain { is_cached: true, sweep, ..flattening(lost(0)) };
+        chain.ancestors[0].epoch = ChainEpoch(epoch);
+        chain
+    }
+
+    fn start(chain: Chain, parent_blocks: &[u64]) -> Volume {
+        let mut volume = Volume::new(chain, PARENT, parent_blocks);
+        volume.head.event(HeadEvent::Cache(CacheEvent::Available(true)));
+        volume
+    }
+
+    /// Reads block 3, and returns whether it has data. No write to the device ends, so only holes are found.
+    fn has_data(volume: &mut Volume, index: &mut CacheIndex) -> bool {
+        volume.head.request(1, ClientOp::Read { offset: 3 * 4096, len: 4096 });
+        while !volume.head.other.is_empty() {
+            let HeadCommand::Cache(command) = volume.head.other.remove(0) else { continue };
+            match command {
+                CacheCommand::Lookup { lookup_id, source, blocks } => {
+                    let hit = index.lookup(source, &blocks);
+                    let blocks = hit.and_then(|hit| hit.verify(Bytes::new()));
+                    volume.head.event(HeadEvent::Cache(CacheEvent::LookedUp { lookup_id, blocks }));
+                    volume.answer_until(|_| false);
+                }
+                CacheCommand::Insert { source, blocks } => {
+                    _ = index.insert(source, Fill::new(blocks))
+                }
+                CacheCommand::Invalidate { source, blocks } => index.invalidate(source, blocks),
+                CacheCommand::Forget(source) => index.forget(source),
+            }
+        }
+        let Ok(ClientReply::Read(parts)) = volume.head.done.remove(0).1 else {
+            panic!("it failed")
+        };
+        matches!(parts[..], [Segment::Data(_)])
+    }
+
+    fn assert_detects(mutant: Mutant, is_correct: impl Fn() -> bool) {
+        assert!(is_correct());
+        enable(Some(mutant));
+        assert!(!is_correct());
+        enable(None);
+    }
+
+    #[test]
+    fn a_hole_that_a_flatten_has_filled_is_not_read_as_zeros() {
+        assert_detects(Mutant::CacheOutlivesFlatten, || {
+            let (mut volume, mut index) = (start(clone_of(0, None), &[3]), CacheIndex::new(16));
+            assert!(has_data(&mut volume, &mut index));
+            volume.order(clone_of(0, Some(FLATTEN)));
+            volume.run(1);
+            assert!(volume.has_finished(FLATTEN));
+            volume.stored.0 = LAYER;
+            volume.order(Chain { is_cached: true, ..Chain::flat(LAYER) });
+            has_data(&mut volume, &mut index)
+        });
+    }
+
+    #[test]
+    fn a_snapshot_does_not_inherit_the_entries_of_the_layer_into_which_it_was_merged() {
+        assert_detects(Mutant::CacheOutlivesMerge, || {
+            let mut index = CacheIndex::new(16);
+            assert!(!has_data(&mut start(clone_of(0, None), &[]), &mut index));
+            has_data(&mut start(clone_of(2, None), &[3]), &mut index)
+        });
+    }
+}

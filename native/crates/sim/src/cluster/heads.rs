@@ -1,6 +1,7 @@
 //! The running heads, each a production `Head`. This module delivers their events, schedules their
 //! timers, and executes their commands against the simulated network and cluster state.
 
+use shoal_engine::cache::CacheEvent;
 use shoal_engine::head::{
     ClientOp, Head, HeadCommand, HeadConfig, HeadEvent, ReadMode, ReportReason,
 };
@@ -28,7 +29,7 @@ impl SimCluster {
     /// Starts a head, and passes it the `earlier` events and then its grant.
     pub fn launch_head(
         &mut self,
-        config: HeadConfig,
+        mut config: HeadConfig,
         launch: Launch,
         earlier: Vec<HeadEvent>,
         cx: &mut Context,
@@ -37,6 +38,7 @@ impl SimCluster {
             launch;
         let (id, volume) = (cx.next_head, config.volume);
         cx.next_head += 1;
+        config.chain.is_cached = cx.plan.has_caches;
         let process = HeadProcess {
             peer,
             volume,
@@ -51,6 +53,9 @@ impl SimCluster {
         };
         cx.heads.insert(id, process);
         self.head_event(id, HeadEvent::Lease { valid_until_us }, cx);
+        if cx.plan.has_caches {
+            self.head_event(id, HeadEvent::Cache(CacheEvent::Available(true)), cx);
+        }
         earlier.into_iter().for_each(|event| self.head_event(id, event, cx));
         self.head_event(id, HeadEvent::Granted { head_epoch, reads, views }, cx);
         mutant!(RecoveryZeroesVolume => if let Some(op) = zero_after_loss(id, &self.checks, cx) {
@@ -59,10 +64,13 @@ impl SimCluster {
         });
     }
 
-    pub fn head_event(&mut self, id: u64, event: HeadEvent, cx: &mut Context) {
+    pub fn head_event(&mut self, id: u64, mut event: HeadEvent, cx: &mut Context) {
         let Some(peer) = cx.heads.get(&id).map(|h| h.peer) else { return };
         if let Some(wait) = cx.remaining_pause_us(peer) {
             return cx.defer(wait, Event::HeadInput { head: id, event });
+        }
+        if let HeadEvent::Chain { chain, .. } = &mut event {
+            chain.is_cached = cx.plan.has_caches;
         }
         let local_us = cx.local_us(peer);
         let mut commands = Vec::new();
@@ -93,6 +101,12 @@ impl SimCluster {
                 self.checks.keys.check_ciphertext(&request, cx);
                 self.checks.crossings.note_request(peer, disk, &request, cx);
                 self.connections.send_request(Requester::Head(id), disk, request_id, request, cx);
+            }
+            // The response waits for the other commands of this event, as in the runtime.
+            HeadCommand::Cache(command) => {
+                if let Some(event) = self.caches.execute((peer, id), command, cx) {
+                    cx.head_event_soon(id, HeadEvent::Cache(event));
+                }
             }
             HeadCommand::Complete { op_id, result, .. } if is_snapshot_read(op_id) => {
                 self.checks.on_snapshot_read(op_id, result, cx)

@@ -4,12 +4,14 @@
 //! metadata service that it is meant for, and executes their outputs at once. Those can cause
 //! further inputs, so only this type calls itself. Its parts return what has to happen next:
 //!
+//! - `caches` has the read cache of each peer.
 //! - `clients` chooses requests and checks their replies.
 //! - `connections` and `shared_links` carry the messages to members and between forwarders and heads.
 //! - `monitors` runs each peer's path table.
 //! - `ports` has the timers and the queues of each member, and `metadata` those of each service.
 //! - `crate::supervisor` executes the life cycle of the stores.
 
+mod caches;
 mod clients;
 mod connections;
 mod heads;
@@ -33,6 +35,7 @@ use shoal_types::{MapEpoch, VolumeId};
 use crate::checks::Checks;
 use crate::context::{Context, Event, PerPeer, Requester};
 use crate::supervisor::{Health, Shutdown, Stores};
+use caches::Caches;
 use clients::Submission;
 use monitors::Monitors;
 use ports::Ports;
@@ -53,6 +56,7 @@ pub struct SimCluster {
     pub ports: Ports,
     pub meta: Metadata,
     stores: Stores,
+    caches: Caches,
     pub monitors: Monitors,
     /// Runs with the oracle have none.
     processes: PerPeer<Process>,
@@ -97,6 +101,7 @@ impl SimCluster {
             ports: Ports::default(),
             meta: Metadata::new(nodes),
             stores: Stores::new(nodes),
+            caches: Caches::default(),
             monitors: Monitors::new(cx.plan.peers),
             processes: PerPeer::new(nodes, |peer| Process::new(cx.nodes[peer].nonce)),
         }
@@ -106,6 +111,7 @@ impl SimCluster {
         cx.peers[peer].alive = false;
         cx.peers[peer].paused_until_us = 0;
         cx.net.paths.stop(peer);
+        self.caches.on_peer_crashed(peer);
         for head in cx.heads_on(peer) {
             self.drop_head(head, cx);
         }
@@ -196,6 +202,11 @@ impl SimCluster {
             }
             Event::Connection { requester, disk } => self.connections.check(requester, disk, cx),
             Event::Commit { disk, boot_id } => self.commit(disk, boot_id, cx),
+            Event::Cache { peer, serial, task } => {
+                for (head, event) in self.caches.complete((peer, serial), task, cx) {
+                    self.head_event(head, event, cx);
+                }
+            }
             Event::HeadTick { head } => self.tick_head(head, cx),
             Event::HeadInput { head, event } => self.head_event(head, event, cx),
             Event::MemberInput { disk, boot_id, event } => {

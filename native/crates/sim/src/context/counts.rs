@@ -45,6 +45,8 @@ pub struct Counts {
     pub refused_clones: u64,
     /// Erased chunks that an audit restored, or that a parity check found.
     pub repaired_chunks: u64,
+    /// Lookups that a read cache served.
+    pub cache_hits: u64,
     /// Writes that failed for lack of space.
     pub no_space: u64,
     /// Data that the stores' pack jobs wrote.

@@ -3,6 +3,7 @@
 
 use std::mem::{Discriminant, discriminant};
 
+use shoal_engine::cache::{Hit, SlotWrite};
 use shoal_engine::head::{HeadEvent, ReportReason};
 use shoal_engine::insync::Probe;
 use shoal_engine::member::{JoinFailure, MemberEvent, ResyncNeeded};
@@ -156,6 +157,19 @@ pub enum Event {
     RepairPaths {
         cuts: Vec<Cut>,
     },
+    /// The cache device with this serial number completes a command.
+    Cache {
+        peer: u64,
+        serial: u64,
+        task: CacheTask,
+    },
+}
+
+/// A command of a cache device.
+#[derive(Clone, Debug)]
+pub enum CacheTask {
+    Read { head: u64, lookup_id: u64, hit: Hit },
+    Write(SlotWrite),
 }
 
 /// An event for the monitor of one peer's paths.
@@ -196,6 +210,7 @@ impl Event {
             Self::ToPeer { peer, boot_id, .. }
             | Self::Bounce { peer, boot_id }
             | Self::Path { peer, boot_id, .. } => (*peer, *boot_id, 0),
+            Self::Cache { peer, serial, .. } => (*peer, *serial, 0),
             Self::RepairPaths { cuts } => (cuts.len() as u64, 0, 0),
             Self::Client { volume, client } => (volume.0, *client, 0),
             Self::Renew { peer } | Self::Restart { peer } => (*peer, 0, 0),

@@ -32,7 +32,9 @@ use queue::Queue;
 pub use committed::{GROWS_BY_MAX, UNUSED, USED_MAX, VolumeRecord};
 pub use counts::Counts;
 pub use disks::{DiskState, uuid_of};
-pub use event::{Event, PathEvent, Requester, ServiceEvent, SharedTask, ToCluster, ToPeer};
+pub use event::{
+    CacheTask, Event, PathEvent, Requester, ServiceEvent, SharedTask, ToCluster, ToPeer,
+};
 pub use heads::{Endpoint, HeadProcess};
 pub use network::ForcedTakeover;
 pub use nodes::{CLUSTER, Handshake, Node, Service, WALL_START_MS};

@@ -101,6 +101,8 @@ pub struct Plan {
     pub has_hard_recoveries: bool,
     /// Set by the feature `aimed-losses`, if the scenario loses voters.
     pub aims_losses: bool,
+    /// The peers have read caches.
+    pub has_caches: bool,
     /// Whether the stores write the cluster state ahead (rule 37). Only a recovery reads it, and only
     /// calm periods check for delays, so other runs omit it.
     pub writes_state_ahead: bool,
@@ -160,6 +162,7 @@ impl Plan {
             plan = Self::with_sites(features.workload(), seed).unwrap_or(plan);
         }
         plan.audits = features.audits;
+        plan.has_caches = features.cache;
         plan.writes_state_ahead =
             plan.scenario.recovers || (plan.scenario.services && features.calm);
         plan.batches_installs = features.batches;
@@ -315,6 +318,7 @@ impl Plan {
             shared: None,
             has_hard_recoveries: false,
             aims_losses: false,
+            has_caches: false,
             writes_state_ahead: false,
             split_weight: 0,
             has_keys: false,

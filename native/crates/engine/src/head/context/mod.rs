@@ -3,6 +3,7 @@
 //! [`Context`] and its parts know no client request and no sub-request. Its methods are the few
 //! actions that combine these facts: refreshing a view, opening a layer, and the effects of a refusal.
 
+mod cache;
 mod env;
 mod extents;
 mod keys;
@@ -21,6 +22,7 @@ use shoal_types::{
 use super::api::{HeadCommand, HeadConfig, ReadMode, ReportReason};
 use super::chain::{Ancestor, ChainReport, Placement};
 use crate::common::Key;
+use cache::CacheUse;
 use extents::Extents;
 use keys::Keys;
 use links::Links;
@@ -102,6 +104,7 @@ pub(crate) struct Context {
     pub(crate) extents: Extents,
     pub(crate) links: Links,
     pub(crate) open_layers: OpenLayers,
+    pub(crate) cache: CacheUse,
     /// The sub-requests that hold their locks and can start.
     pub(crate) ready: VecDeque<Key>,
 }
@@ -126,6 +129,7 @@ impl Context {
             extents: Extents::new(blocks_per_extent),
             links: Links::new(config.local_disks),
             open_layers: OpenLayers::default(),
+            cache: CacheUse::default(),
             ready: VecDeque::new(),
         };
         cx.resize(config.size_bytes);

@@ -6,6 +6,7 @@
 //! extent list are reads in every respect, so they need the same proof (rule 33).
 
 mod ancestors;
+pub(super) mod cache;
 mod confirm;
 mod listing;
 mod replicas;
@@ -22,6 +23,7 @@ use super::scheme::{ErasureCoded, Replicated, Scheme};
 use super::sub_request::{Confirmation, Fetch, FetchStep, Fetched, Next, Stage, SubRequest, Work};
 use crate::common::Key;
 use crate::cover::cover;
+use cache::Lookups;
 use confirm::Confirm;
 
 pub(super) use ancestors::{descend, interrupt_ancestor_reads};
@@ -61,6 +63,7 @@ impl Scheme {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reader {
     pub(super) confirm: Confirm,
+    pub(super) lookups: Lookups,
     /// The sub-requests that have no member to read from. Every tick retries them.
     starved: Vec<Key>,
 }
@@ -98,7 +101,8 @@ impl Reader {
             self.confirm.enqueue(sub);
         }
         sub.activate(cx);
-        self.run(sub, FetchStep::Send, cx)
+        let step = self.lookups.begin(sub, cx);
+        self.run(sub, step, cx)
     }
 
     /// Starts a listing. Even if the list is cached, it needs the same proof of ownership as a read.
@@ -153,7 +157,10 @@ impl Reader {
     ) -> Next {
         loop {
             step = match step {
-                FetchStep::Send => cx.pgs[sub.pg].scheme.reads().fetch(sub, cx),
+                FetchStep::Send => {
+                    sub.fetch_mut().lookup_id = None;
+                    cx.pgs[sub.pg].scheme.reads().fetch(sub, cx)
+                }
                 FetchStep::Sent => return Next::Wait,
                 FetchStep::Blocks(blocks) => {
                     if append_blocks(sub, blocks) {
@@ -193,10 +200,11 @@ impl Reader {
         }
     }
 
-    fn on_fetched(&mut self, sub: &mut SubRequest, cx: &Context) -> Next {
+    fn on_fetched(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
         if !sub.is_read() {
             return Next::Fetched;
         }
+        cache::offer(sub, cx);
         sub.stage.begin_confirming();
         self.try_finish(sub, cx)
     }

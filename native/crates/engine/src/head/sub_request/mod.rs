@@ -47,6 +47,8 @@ pub(crate) struct SubRequest {
     pub(crate) scope: Scope,
     /// What the higher levels hold, while the fetch is in an ancestor.
     pub(crate) above: Option<Box<Above>>,
+    /// Whether a read is part of a sequential scan, which bypasses the cache.
+    pub(crate) is_scan: bool,
     pub(crate) block: u64,
     pub(crate) blocks: u32,
     pub(crate) work: Work,
@@ -128,6 +130,7 @@ impl SubRequest {
             origin: WriteOrigin::Client,
             scope: Scope::All,
             above: None,
+            is_scan: false,
             block: blocks.start,
             blocks: (blocks.end - blocks.start) as u32,
             work,

@@ -83,6 +83,10 @@ pub(crate) struct Fetch {
     pub(crate) lost_crc: u32,
     /// When the block had first failed on every replica in both passes.
     pub(crate) unreadable_since_us: Option<u64>,
+    /// The lookup in the cache that the fetch waits for, instead of a member.
+    pub(crate) lookup_id: Option<u64>,
+    /// `CacheUse::generation` at that lookup. It is set if the result may be cached.
+    pub(crate) cache_generation: Option<u32>,
     pub(crate) result: Fetched,
 }
 

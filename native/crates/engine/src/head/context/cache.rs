@@ -1,0 +1,164 @@
+//! Decides which blocks of a head may be in the cache of its peer, and removes those that become stale.
+//! Rule numbers refer to `docs/internals/read-cache.md`.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use shoal_types::fast_hash::FastSet;
+use shoal_types::{ChainEpoch, HeadEpoch, PgView, mutant};
+
+use super::{Context, PgRef};
+use crate::cache::{CacheCommand, Source};
+use crate::head::api::HeadCommand;
+use crate::head::chain::Chain;
+
+/// The head remembers in which regions of this many blocks it has offered any.
+const REGION_BLOCKS: u64 = 256;
+/// A run of adjacent reads is a scan once it has this many blocks (4 MiB).
+const SCAN_BLOCKS: u64 = 1024;
+/// The number of runs that are followed at once.
+const RUNS_MAX: usize = 8;
+
+/// A head's use of the cache.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CacheUse {
+    is_available: bool,
+    is_on: bool,
+    /// How often the head has forgotten entries. A fetch that spans such a moment is not cached.
+    generation: u32,
+    /// The regions in which the volume's own layers may have entries. A discard of the whole volume
+    /// thus costs no more than the reads before it.
+    regions: FastSet<u64>,
+    /// The latest runs of adjacent reads, newest first.
+    runs: VecDeque<Range<u64>>,
+    last_lookup_id: u64,
+}
+
+impl CacheUse {
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    pub(crate) fn generation(&self) -> u32 {
+        self.generation
+    }
+
+    pub(crate) fn next_lookup_id(&mut self) -> u64 {
+        self.last_lookup_id += 1;
+        self.last_lookup_id
+    }
+
+    /// Notes a client's read. Returns whether it continues a sequential scan (rule C8).
+    pub(crate) fn note_read(&mut self, blocks: Range<u64>) -> bool {
+        // Unaligned reads share a block.
+        let continues = |run: &Range<u64>| (blocks.start..=blocks.start + 1).contains(&run.end);
+        let continued = self.runs.iter().position(continues).and_then(|at| self.runs.remove(at));
+        let start = continued.map_or(blocks.start, |run| run.start);
+        self.runs.truncate(RUNS_MAX - 1);
+        self.runs.push_front(start..blocks.end);
+        blocks.start - start >= SCAN_BLOCKS
+    }
+
+    /// Notes that blocks of the volume's own layers are offered to the cache.
+    pub(crate) fn note_offered(&mut self, blocks: Range<u64>) {
+        self.regions.extend(regions_of(&blocks));
+    }
+}
+
+impl Context {
+    /// Returns the source of the blocks at a level (rule C1), or `None` if they are not cached.
+    pub(crate) fn cache_source(&self, level: u8) -> Option<Source> {
+        let Some(index) = usize::from(level).checked_sub(1) else { return Some(self.own_source()) };
+        let ancestor = self.layers.chain().ancestors.get(index)?;
+        let epoch = ancestor.epoch;
+        mutant!(CacheOutlivesMerge => let epoch = ChainEpoch::ZERO);
+        let ancestors = self.layers.last_level() - level;
+        let layer = ancestor.layers.highest()?;
+        // A snapshot that has lost blocks has changed, although its source has not.
+        ancestor.lost.is_empty().then_some(Source::Snapshot { layer, epoch, ancestors })
+    }
+
+    fn own_source(&self) -> Source {
+        let epoch = self.grant.head_epoch;
+        mutant!(CacheOutlivesHead => let epoch = HeadEpoch::ZERO);
+        Source::Head { volume: self.grant.volume, epoch }
+    }
+
+    /// Removes the entries of blocks that the caller has locked, and is about to change (rule C3).
+    pub(crate) fn invalidate_cached(&mut self, blocks: Range<u64>) {
+        if regions_of(&blocks).any(|region| self.cache.regions.contains(&region)) {
+            let command = CacheCommand::Invalidate { source: self.own_source(), blocks };
+            self.env.emit(HeadCommand::Cache(command));
+        }
+    }
+
+    pub(crate) fn set_cache_available(&mut self, is_available: bool) {
+        self.cache.is_available = is_available;
+        self.switch_cache();
+    }
+
+    /// Follows a new chain. Losses and a new lineage change the blocks without a write (rule C5).
+    pub(crate) fn follow_cached_chain(&mut self, old: &Chain) {
+        let lineage = |chain: &Chain| chain.placement.map(|(placement, _)| placement.lineage);
+        let chain = self.layers.chain();
+        if self.cache.is_on && (old.lost != chain.lost || lineage(old) != lineage(chain)) {
+            self.forget_cached(0);
+        }
+        self.switch_cache();
+    }
+
+    /// Checks a view that is about to replace that of a PG. If the operator has promoted a stale
+    /// replica, the members no longer have what is cached (rule C5).
+    pub(crate) fn follow_cached_view(&mut self, pg_ref: PgRef, new: &PgView) {
+        let pg = &self.pgs[pg_ref];
+        if !self.cache.is_on || pg.view().is_none() {
+            return;
+        }
+        let has_stranger = new.in_sync.iter().any(|disk| !pg.targets().contains(disk));
+        let has_survivor = new.in_sync.iter().any(|disk| pg.in_sync().contains(disk));
+        if has_stranger || !has_survivor {
+            self.forget_cached(pg.level);
+        }
+    }
+
+    /// Starts or stops using the cache. A change of policy or key bypasses it, because the volume's old
+    /// layer is then an ancestor that may be written.
+    fn switch_cache(&mut self) {
+        let chain = self.layers.chain();
+        let is_converting = chain.ancestors.iter().any(|one| one.volume == self.grant.volume);
+        let is_on = self.cache.is_available && chain.is_cached && !is_converting;
+        if std::mem::replace(&mut self.cache.is_on, is_on) && !is_on {
+            self.forget_cached(0);
+        }
+    }
+
+    fn forget_cached(&mut self, level: u8) {
+        self.cache.generation = self.cache.generation.wrapping_add(1);
+        if level == 0 {
+            self.cache.regions = FastSet::default();
+        }
+        if let Some(source) = self.cache_source(level) {
+            self.env.emit(HeadCommand::Cache(CacheCommand::Forget(source)));
+        }
+    }
+}
+
+fn regions_of(blocks: &Range<u64>) -> Range<u64> {
+    blocks.start / REGION_BLOCKS..blocks.end.div_ceil(REGION_BLOCKS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scan_is_recognized_among_random_reads() {
+        let mut cache = CacheUse::default();
+        for step in 0..64 {
+            assert_eq!(cache.note_read(step * 32..step * 32 + 32), step >= 32, "step {step}");
+            let random = 1_000_000 + step * 7_919;
+            assert!(!cache.note_read(random..random + 1));
+        }
+        assert!(!cache.note_read(1_500..1_501), "a block of the scan is read again");
+    }
+}
