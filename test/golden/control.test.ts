@@ -100,6 +100,9 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'disk.pace_scrubs': { interval_ms: null, closed_minutes: 1_080, wait_ms: 60_000 },
   'cluster.continue_alone': {},
   'cluster.claimed': { generation: 7, breaker: { type: 'operator' }, winner: 2 },
+  'cache.add': { path: '/srv/shoal/cache', size: 2 ** 30, wipe: false },
+  'cache.get': {},
+  'cache.remove': {},
   'cluster.announce_authority': { seed: '07'.repeat(32), ca: 'pem' },
 }
 

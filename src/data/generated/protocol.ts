@@ -67,6 +67,16 @@ import type {
   WrappedKey,
 } from './state.ts'
 
+/** The parameters of `cache.add`. */
+export type AddCacheParams = {
+  /** The path of a block device or file. */
+  path: string
+  /** The size to give a file, in bytes. */
+  size: number | null
+  /** Whether to overwrite a device that is neither empty nor a former cache. */
+  wipe: boolean
+}
+
 /** The parameters of `disk.add`. */
 export type AddDiskParams = {
   /** The path of a block device or file. */
@@ -177,6 +187,9 @@ export type BenchResult = {
   /** The highest latency. */
   max_us: number
 }
+
+/** The state of a read cache. */
+export type CacheState = 'opening' | 'active' | 'failed'
 
 /** The changed PGs of one policy. */
 export type ChangedPgs = {
@@ -394,6 +407,12 @@ export type DataMethods = {
   'disk.resize': { params: ResizeDiskParams; result: ResizedDisk }
   /** Closes a store and erases its superblock. */
   'disk.remove': { params: DiskParams; result: Empty }
+  /** Labels a block device or file as the read cache of this peer, and opens it. */
+  'cache.add': { params: AddCacheParams; result: LocalCache }
+  /** Describes the read cache of this peer, if it has one. */
+  'cache.get': { params: Empty; result: LocalCache | null }
+  /** Closes the read cache of this peer, and erases its label. */
+  'cache.remove': { params: Empty; result: Empty }
   /** Attaches a volume as a block device, and replies when the device serves I/O. */
   'volume.attach': { params: AttachParams; result: AttachedDevice }
   /** Removes a volume's block device and ends its attachment. */
@@ -524,6 +543,8 @@ export type DiskContent = {
   disk_id?: DiskId
   /** The UUID in the superblock. */
   store_uuid?: string
+  /** Set if this is a read cache, which holds nothing of value. */
+  is_cache?: boolean
   /** Set if this is the log device of that store. */
   is_log?: boolean
 }
@@ -759,6 +780,28 @@ export type ListPathsParams = {
 export type ListSlowParams = {
   /** The maximum number of operations to return. */
   limit: number
+}
+
+/** The read cache of this peer. The figures are 0 unless it is active, and count from its opening. */
+export type LocalCache = {
+  /** The block device or file. */
+  path: string
+  /** Whether it serves reads. */
+  state: CacheState
+  /** Why it has failed. */
+  reason: string | null
+  /** The size of the device, in bytes. */
+  size: number
+  /** The bytes that can hold blocks. The machine's memory may limit them. */
+  capacity: number
+  /** The bytes that hold blocks. */
+  used: number
+  /** The lookups that found all of their blocks. */
+  hits: number
+  /** The other lookups. */
+  misses: number
+  /** The bytes written to the device. */
+  written: number
 }
 
 /** A disk of this peer and the status of its store. */

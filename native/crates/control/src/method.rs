@@ -105,6 +105,12 @@ methods! {
     "disk.resize" => ResizeDisk(ResizeDiskParams) -> ResizedDisk;
     /// Closes a store and erases its superblock.
     "disk.remove" => RemoveDisk(DiskParams) -> Empty;
+    /// Labels a block device or file as the read cache of this peer, and opens it.
+    "cache.add" => AddCache(AddCacheParams) -> LocalCache;
+    /// Describes the read cache of this peer, if it has one.
+    "cache.get" => GetCache(Empty) -> Option<LocalCache>;
+    /// Closes the read cache of this peer, and erases its label.
+    "cache.remove" => RemoveCache(Empty) -> Empty;
     /// Attaches a volume as a block device, and replies when the device serves I/O.
     "volume.attach" => Attach(AttachParams) -> AttachedDevice;
     /// Removes a volume's block device and ends its attachment.

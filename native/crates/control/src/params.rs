@@ -209,6 +209,18 @@ pub struct AddDiskParams {
     pub key: Option<WrappedKey>,
 }
 
+/// The parameters of `cache.add`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct AddCacheParams {
+    /// The path of a block device or file.
+    pub path: PathBuf,
+    /// The size to give a file, in bytes.
+    pub size: Option<u64>,
+    /// Whether to overwrite a device that is neither empty nor a former cache.
+    pub wipe: bool,
+}
+
 /// The parameters of the methods that take only a disk.
 #[derive(Clone, Debug, Deserialize, TS)]
 #[serde(deny_unknown_fields)]

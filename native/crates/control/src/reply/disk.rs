@@ -49,6 +49,10 @@ pub struct DiskContent {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[ts(optional)]
     pub store_uuid: Option<StoreUuid>,
+    /// Set if this is a read cache, which holds nothing of value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub is_cache: Option<bool>,
     /// Set if this is the log device of that store.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[ts(optional)]

@@ -1,6 +1,7 @@
 //! The results of the control methods, grouped by subject. The table in `method.rs` assigns these
 //! types to the methods.
 
+mod cache;
 mod cluster;
 mod counters;
 mod disk;
@@ -10,6 +11,7 @@ mod secrets;
 mod status;
 mod volume;
 
+pub use cache::*;
 pub use cluster::*;
 pub use counters::*;
 pub use disk::*;

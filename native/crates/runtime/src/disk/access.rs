@@ -6,9 +6,10 @@ use std::io;
 use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
-use shoal_store::{PROBE_BYTES, Probe, probe};
+use shoal_store::{PROBE_BYTES, Probe};
 use shoal_types::buffer::AlignedBuf;
 
+use super::cache_label;
 use crate::broker::{self, Request};
 
 /// The mode of a file that holds volume data.
@@ -85,7 +86,8 @@ fn is_blank_or_own(file: &File) -> io::Result<bool> {
     };
     let [first, last] =
         [first, last].map(|end| end.unwrap_or_else(|_| AlignedBuf::zeroed(PROBE_BYTES)));
-    Ok(!matches!(probe(&first, &last), Probe::Foreign { .. }))
+    let found = cache_label::probe(&first, &last);
+    Ok(found == cache_label::CONTENT || !matches!(found, Probe::Foreign { .. }))
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! prepares and probes disks; the store thread submits its I/O through [`port`].
 
 mod access;
+pub mod cache_label;
 mod file;
 pub mod port;
 mod prepare;

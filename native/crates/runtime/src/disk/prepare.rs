@@ -8,11 +8,12 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
-use shoal_store::{PROBE_BYTES, Probe, probe};
+use shoal_store::{PROBE_BYTES, Probe};
 use shoal_types::buffer::AlignedBuf;
 
 use super::DiskFile;
 use super::access::open_writable;
+use super::cache_label::probe;
 use super::file::or_buffered;
 
 /// The size of each write while a file is zero-filled.

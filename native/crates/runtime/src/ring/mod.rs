@@ -23,7 +23,7 @@ pub(crate) use busy_poll::BusyPoll;
 pub use mailbox::{Mailbox, Sender, mailbox};
 pub use reactor::{Completion, Reactor};
 pub use sends::Sends;
-pub use tag::{FrontTag, Tag};
+pub use tag::{CacheTag, FrontTag, Tag};
 
 /// `IORING_RECVSEND_POLL_FIRST`. A receive that directly follows another usually finds no data, so
 /// the kernel should poll without first attempting it.

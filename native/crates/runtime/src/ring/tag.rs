@@ -14,12 +14,25 @@ pub enum Tag {
     Timed(DiskOp, Device, u64),
     /// An I/O thread's read from a local disk, with this key.
     DirectRead(usize),
+    /// An I/O thread's command to the read cache.
+    Cache(CacheTag),
     /// A receive on the peer connection with this key.
     PeerRecv(usize),
     /// A send on the peer connection with this key.
     PeerSend(usize),
     /// An operation of a front end.
     Front(FrontTag),
+}
+
+/// Identifies a command to the read cache.
+#[derive(Clone, Copy, Debug)]
+pub struct CacheTag {
+    /// The number of the transfer to which it belongs.
+    pub transfer: u64,
+    /// The result with which it succeeds.
+    pub bytes: u32,
+    /// Whether it writes or reads.
+    pub is_write: bool,
 }
 
 /// Identifies an operation of one of an I/O thread's front ends.

@@ -425,7 +425,7 @@ impl Supervisor {
             | HeadCommand::Fenced { .. } => {
                 self.dispatch(VolumeEvent::Input(volume, VolumeInput::Head(key, command)).into());
             }
-            HeadCommand::Send { .. } | HeadCommand::Complete { .. } => {
+            HeadCommand::Send { .. } | HeadCommand::Cache(_) | HeadCommand::Complete { .. } => {
                 unreachable!("the I/O thread executes these commands")
             }
         }

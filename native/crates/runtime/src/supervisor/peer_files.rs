@@ -23,6 +23,7 @@ const CLUSTER: &str = "cluster.json";
 const DISKS: &str = "disks.json";
 const ADDING: &str = "adding.json";
 const SCRUBS: &str = "scrubs.json";
+const CACHE: &str = "cache.json";
 const AUTHORITY_KEY: &str = "authority.key";
 const NEXT_AUTHORITY_KEY: &str = "authority-next.key";
 const UNFINISHED_AUTHORITY_KEY: &str = "authority.key.new";
@@ -69,6 +70,21 @@ pub struct ScrubLine {
     pub next_at_ms: u64,
     /// The position of an unfinished scrub.
     pub at: Option<(u32, u64)>,
+}
+
+/// The contents of `cache.json`: the read cache of this peer, with the ID in its label.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CacheFile {
+    version: u32,
+    pub id: Hex<16>,
+    pub path: PathBuf,
+}
+
+impl CacheFile {
+    pub fn new(id: Hex<16>, path: &Path) -> Self {
+        Self { version: VERSION, id, path: path.to_owned() }
+    }
 }
 
 /// The layout of the files that have one entry per disk.
@@ -204,7 +220,7 @@ impl PeerFiles {
     /// Deletes everything that belongs to the cluster. The identity key stays.
     pub fn forget_cluster(&self) -> io::Result<()> {
         let keys = [AUTHORITY_KEY, NEXT_AUTHORITY_KEY, UNFINISHED_AUTHORITY_KEY];
-        for name in [CLUSTER, ADDING, DISKS, SCRUBS].into_iter().chain(keys) {
+        for name in [CLUSTER, ADDING, DISKS, SCRUBS, CACHE].into_iter().chain(keys) {
             ignore_missing(fs::remove_file(self.dir.join(name)))?;
         }
         ignore_missing(fs::remove_dir_all(self.dir.join("log-marks")))?;
@@ -264,6 +280,20 @@ impl PeerFiles {
 
     pub fn set_scrubs(&self, disks: Vec<ScrubLine>) -> Result<(), FileError> {
         self.replace_list(SCRUBS, disks)
+    }
+
+    pub fn cache(&self) -> Result<Option<CacheFile>, FileError> {
+        self.load(CACHE)
+    }
+
+    pub fn set_cache(&self, cache: &CacheFile) -> Result<(), FileError> {
+        self.replace(CACHE, cache)
+    }
+
+    pub fn remove_cache(&self) -> Result<(), FileError> {
+        let removed = ignore_missing(fs::remove_file(self.dir.join(CACHE)));
+        let synced = removed.and_then(|()| File::open(&self.dir)?.sync_all());
+        synced.map_err(|error| FileError::Write { name: CACHE, error })
     }
 
     fn load_list<T: DeserializeOwned>(&self, name: &'static str) -> Result<Vec<T>, FileError> {

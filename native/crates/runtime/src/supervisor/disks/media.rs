@@ -21,7 +21,8 @@ use super::discovery::is_same_store;
 use super::log_device;
 use super::store_entry::Medium;
 use crate::disk::{
-    DiskCipher, DiskFile, DiskKind, allocate_file, missing_space, prepare_file, probe_disk,
+    DiskCipher, DiskFile, DiskKind, allocate_file, cache_label, missing_space, prepare_file,
+    probe_disk,
 };
 use crate::os::clock;
 use crate::supervisor::{Event, EventSender};
@@ -54,6 +55,7 @@ impl Inspection {
             cluster_id: identity.map(|identity| Hex(identity.cluster_id)),
             disk_id: identity.map(|identity| identity.disk),
             store_uuid: identity.map(|identity| Hex(identity.store_uuid)),
+            is_cache: (self.probe == cache_label::CONTENT).then_some(true),
             is_log: matches!(self.probe, Probe::Log(_)).then_some(true),
         });
         reply::DiskProbe { size: self.size, kind, found, refusal: refusal(&self.probe) }

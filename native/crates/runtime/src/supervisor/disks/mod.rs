@@ -14,6 +14,7 @@ mod medium_watch;
 mod memory;
 mod provisioning;
 mod purges;
+mod read_cache;
 mod resizing;
 mod resyncs;
 pub mod rollback_detection;
@@ -43,6 +44,7 @@ use medium_watch::{MediumCheck, MediumFault, MediumWatch};
 pub use memory::DEFAULT_MEMORY_BYTES;
 use provisioning::{ProvisionEvent, Provisioner};
 use purges::Purger;
+use read_cache::{CacheEvent, ReadCache};
 use resizing::{Resize, Resizes};
 pub use resyncs::Resyncs;
 use state_backup::StateBackup;
@@ -122,6 +124,7 @@ pub enum DiskEvent {
     ResizeEnded(Box<Resize>),
     PurgeReported(PurgeReport),
     Provision(ProvisionEvent),
+    Cache(Box<CacheEvent>),
 }
 
 /// Receives changes of stores synchronously.
@@ -144,6 +147,7 @@ pub struct Disks {
     hotplug: HotplugWatch,
     watch: MediumWatch,
     resizes: Resizes,
+    cache: ReadCache,
 }
 
 impl Disks {
@@ -158,6 +162,7 @@ impl Disks {
             hotplug: HotplugWatch::new(),
             watch: MediumWatch::default(),
             resizes: Resizes::default(),
+            cache: ReadCache::new(context.clone()),
             context,
         }
     }
@@ -166,17 +171,23 @@ impl Disks {
         &self.stores
     }
 
+    pub fn cache(&self) -> &ReadCache {
+        &self.cache
+    }
+
     /// Begins to open the listed disks when the process starts.
     pub fn start(&mut self) {
         let listed = self.context.files.disks().unwrap_or_default();
         self.backup.set_unopened(listed.iter().map(|line| DiskId(line.disk_id)));
         self.open_listed();
+        self.cache.start();
     }
 
     /// Writes the cluster state to the disks and closes all stores. Blocks for up to a few seconds.
     pub fn close_all(&mut self) {
         self.backup.write(&self.stores);
         self.stores.close(&self.stores.ids());
+        self.cache.close();
     }
 
     pub fn handle(
@@ -224,6 +235,7 @@ impl Disks {
                 let purges = &mut self.purges.progress;
                 self.context.meta.shared().read_optional(|state| purges.on_reported(state, report));
             }
+            DiskEvent::Cache(event) => self.cache.handle(*event),
             DiskEvent::Provision(event) => self.provisioner.handle(event, &mut self.stores),
         }
     }
@@ -398,6 +410,7 @@ impl Disks {
     pub fn tick_health(&mut self) {
         self.health.tick(&mut self.stores);
         self.watch.tick(&self.context, &self.stores);
+        self.cache.tick();
     }
 
     /// Persists the log positions and the backup of the cluster state when they are due.
@@ -425,6 +438,16 @@ impl Disks {
     /// Handles `disk.add`.
     pub fn add(&mut self, request: params::AddDiskParams, responder: Responder<reply::AddedDisk>) {
         self.provisioner.add(request, responder, &self.stores);
+    }
+
+    /// Handles `cache.add`.
+    pub fn add_cache(&mut self, request: params::AddCacheParams, to: Responder<reply::LocalCache>) {
+        self.cache.add(request, to, &self.stores);
+    }
+
+    /// Handles `cache.remove`.
+    pub fn remove_cache(&mut self, responder: Responder<Empty>) {
+        self.cache.remove(responder);
     }
 
     /// Handles `disk.resize`.

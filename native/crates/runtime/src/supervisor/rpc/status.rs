@@ -269,6 +269,7 @@ impl<'a> Reporter<'a> {
                 compression_metrics(&mut out, disk, &report.stats);
             }
         }
+        self.disks.cache().render_metrics(&mut out);
         super::network::render_metrics(self.context, &mut out);
         self.context.link_threads.render(&mut out);
         self.context.targets.render(&mut out);

@@ -301,7 +301,7 @@ impl StoreThread {
             }
             Tag::PeerRecv(conn) => self.conns.on_recv(conn, result, &mut self.conn_events),
             Tag::PeerSend(conn) => self.conns.on_send(conn, result),
-            Tag::Disk(_) | Tag::DirectRead(_) | Tag::Front(_) => {
+            Tag::Disk(_) | Tag::DirectRead(_) | Tag::Cache(_) | Tag::Front(_) => {
                 unreachable!("a store thread has only timed disk commands and peer connections")
             }
         }

@@ -5,6 +5,7 @@
 //! [`Volumes::run`] returns to [`Volumes::complete`]. There is no other way into a volume, and no
 //! other place that measures a request.
 
+mod cache;
 mod direct_reads;
 mod heads;
 mod network;
@@ -15,6 +16,7 @@ mod shared_links;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use shoal_engine::cache::CacheEvent;
 use shoal_engine::client::{ClientError, ClientOp};
 use shoal_engine::head::{AvoidedDisks, HeadCommand, HeadEvent, HeadStatus, OpTrace, ReportReason};
 use shoal_engine::shared::{GatewayRequest, SharedEvent, Verdict};
@@ -22,6 +24,8 @@ pub use shoal_meta::local::HeadKey;
 use shoal_types::buffer::BufferPool;
 use shoal_types::{PgView, VolumeId};
 
+pub use cache::CacheDevice;
+use cache::CacheIo;
 pub use heads::NewHead;
 use heads::{HeadTable, Requester};
 use network::Network;
@@ -53,6 +57,8 @@ pub enum VolumeMessage {
     Lease { valid_until_us: u64 },
     /// Replaces the disks that the reads of every head on this thread avoid.
     AvoidedDisks(Arc<AvoidedDisks>),
+    /// Replaces the read cache of every head on this thread.
+    Cache(Option<Arc<CacheDevice>>),
     /// Updates the name of a port's volume.
     Rename { port: PortKey, name: String },
 }
@@ -96,6 +102,7 @@ pub struct Volumes {
     heads: HeadTable,
     shared: SharedVolumes,
     network: Network,
+    cache: CacheIo,
     /// The requests that were submitted to a port that does not exist.
     refused: VecDeque<Finished>,
     notices: HeadSink,
@@ -114,6 +121,7 @@ impl Volumes {
             ports: Ports::default(),
             heads: HeadTable::default(),
             shared: SharedVolumes::new(parts.inbox),
+            cache: CacheIo::new(parts.pool.clone()),
             network: Network::new(conns, parts.links, parts.shared_links, parts.pool),
             refused: VecDeque::new(),
             notices: parts.notices,
@@ -217,6 +225,11 @@ impl Volumes {
                 let request = LocalRequest { owner: key, request_id, request };
                 self.network.start_request(disk, request, context);
             }
+            HeadCommand::Cache(command) => {
+                if let Some(event) = self.cache.execute(key, command, context) {
+                    self.heads.dispatch(now_us, key, HeadEvent::Cache(event));
+                }
+            }
             HeadCommand::Complete { op_id, result, trace } => match self.heads.requester(key) {
                 Requester::Clients(port) => {
                     self.record_trace(port, &trace);
@@ -275,6 +288,11 @@ impl Volumes {
         self.heads.insert(new, requester);
         self.heads.dispatch(now_us, key, HeadEvent::Lease { valid_until_us: self.lease_until_us });
         self.heads.dispatch(now_us, key, HeadEvent::AvoidedDisks(self.avoided_disks.clone()));
+        self.heads.dispatch(now_us, key, self.cache_availability());
+    }
+
+    fn cache_availability(&self) -> HeadEvent {
+        HeadEvent::Cache(CacheEvent::Available(self.cache.has_device()))
     }
 
     /// Makes the exclusive head of a port fail its requests at once, even if it was never granted. The
@@ -314,6 +332,10 @@ impl Volumes {
             VolumeMessage::AvoidedDisks(disks) => {
                 self.avoided_disks = disks.clone();
                 self.heads.broadcast(now_us, &HeadEvent::AvoidedDisks(disks));
+            }
+            VolumeMessage::Cache(device) => {
+                self.cache.set_device(device);
+                self.heads.broadcast(now_us, &self.cache_availability());
             }
             VolumeMessage::Rename { port, name } => self.ports.rename(port, name),
         }
@@ -356,7 +378,10 @@ impl Volumes {
 
     /// Handles a completion that does not belong to a front end.
     pub fn on_completion(&mut self, tag: Tag, result: i32, now_us: u64) {
-        self.network.on_completion(tag, result, now_us);
+        let Tag::Cache(tag) = tag else { return self.network.on_completion(tag, result, now_us) };
+        if let Some((head, event)) = self.cache.on_completion(tag, result) {
+            self.heads.dispatch(now_us, head, HeadEvent::Cache(event));
+        }
     }
 
     pub fn on_link_message(&mut self, message: LinkMessage, context: &mut IoContext) {

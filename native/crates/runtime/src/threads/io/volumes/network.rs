@@ -84,6 +84,7 @@ impl Network {
                 }
                 (disk, Err(request)) => self.send_to_store(disk, request),
             },
+            Tag::Cache(_) => unreachable!("the volumes pass this to the cache"),
             Tag::Front(_) => unreachable!("the event loop passes this to a front end"),
             Tag::Disk(_) | Tag::Timed(..) => unreachable!("an I/O thread has no store"),
         }
