@@ -8,6 +8,7 @@ import { alertRoutes } from './routes/alerts.ts'
 import { authorityRoutes } from './routes/authority.ts'
 import { backupRoutes } from './routes/backups.ts'
 import { benchRoutes } from './routes/bench.ts'
+import { cacheRoutes } from './routes/cache.ts'
 import { capacityRoutes } from './routes/capacity.ts'
 import { clusterRoutes } from './routes/cluster.ts'
 import { compressionRoutes } from './routes/compression.ts'
@@ -55,6 +56,7 @@ export const routes = {
   ...ioLimitRoutes,
   ...keyRoutes,
   ...compressionRoutes,
+  ...cacheRoutes,
   ...snapshotRoutes,
   ...transferRoutes,
   ...mirrorRoutes,

@@ -30,6 +30,7 @@ import type { DataMethods } from '../data/protocol.ts'
 import type { EventRecord } from '../data/state.ts'
 import type { Disks } from '../disk/disks.ts'
 import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
+import type { ReadCache } from '../disk/read-cache.ts'
 import type { ScrubSchedule } from '../disk/scrub-schedule.ts'
 import type { Check } from '../doctor/check.ts'
 import type { FloatingOperations } from '../failover/operations/operations.ts'
@@ -45,6 +46,7 @@ import type { ApiTokens } from '../remote/tokens.ts'
 import type { SiteServices } from '../site/sites.ts'
 import type { Devices } from '../ublk/devices.ts'
 import type { Bench } from '../volume/bench.ts'
+import type { Caching } from '../volume/caching.ts'
 import type { Clones } from '../volume/clones.ts'
 import type { Compression } from '../volume/compression.ts'
 import type { Conversions } from '../volume/conversions.ts'
@@ -97,6 +99,8 @@ export interface Services extends FloatingOperations {
   spaceWatch: SpaceWatch
   scrubSchedule: ScrubSchedule
   compression: Compression
+  cache: ReadCache
+  caching: Caching
   clones: Clones
   releases: Releases
   recycleBin: RecycleBin

@@ -11,11 +11,11 @@ function omit(object: object, ...keys: string[]): object {
 export async function volumeSettings(api: ApiClient, name: string) {
   const volume = await api.call('volume.show', { params: { name }, query: { usage: false } })
   const { id, size, policy, limits, weight, encrypted, thick, compressed, shared } = volume
-  const { labels, schedules, conversion, snapshot_space_max, key_id } = volume
+  const { labels, schedules, conversion, snapshot_space_max, key_id, cached } = volume
   const options = { limits, weight, encrypted, thick, compressed, shared, snapshot_space_max }
   const isProtected = volume.protected
   const target = conversion?.to
-  return { id, size, policy, options, isProtected, labels, schedules, target, key_id }
+  return { id, size, policy, options, cached, isProtected, labels, schedules, target, key_id }
 }
 
 /** Returns the IDs of the named volumes, with undefined for each that does not exist. */

@@ -11,7 +11,7 @@ const daily = [
 const groups: Record<string, string[]> = {
   'VOLUMES AND ACCESS': ['volume', 'device', 'export', 'host', 'share', 'project'],
   'DATA PROTECTION': ['snapshot', 'schedule', 'backup', 'mirror', 'remote', 'key', 'rescue'],
-  'CLUSTER AND HARDWARE': ['cluster', 'peer', 'disk', 'policy', 'task', 'placement'],
+  'CLUSTER AND HARDWARE': ['cluster', 'peer', 'disk', 'cache', 'policy', 'task', 'placement'],
   DIAGNOSIS: ['doctor', 'alert', 'event', 'history', 'bench', 'support-bundle'],
 }
 const otherTitle = 'SETUP AND AUTOMATION'

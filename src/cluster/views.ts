@@ -97,6 +97,8 @@ export interface PolicyView {
   overcommit_max: number | null
   /** Whether its new volumes are compressed. */
   compresses: boolean
+  /** Whether its new volumes use read caches. */
+  caches: boolean
   blocks_per_extent: number
   volumes: number
   state: PolicyState
@@ -193,6 +195,7 @@ export function policyView(
     snapshot_space_max: spaceLimits?.snapshot_space_max ?? null,
     overcommit_max: spaceLimits?.overcommit_max ?? null,
     compresses: policy.compresses,
+    caches: policy.caches,
     blocks_per_extent: policy.blocks_per_extent,
     volumes: volumesOf(state, policy.id).filter(one => !one.recycled).length,
     state: currentState,

@@ -15,6 +15,7 @@ export const healthCodes: readonly string[] = [
   'backup_unverified',
   'blocks_lost',
   'blocks_unrepaired',
+  'cache_failed',
   'clock_skew',
   'command_failed',
   'consensus_log',

@@ -2,6 +2,7 @@
 // to the data process, local tasks, and the latest gossip from other peers. `Control` updates it;
 // the services read it and subscribe to changes.
 import { type DiskSpace, reportedSpace } from '../cluster/capacity/disk-space.ts'
+import type { CacheFailure } from '../common/cache-failure.ts'
 import type { Clock } from '../common/clock.ts'
 import type { DiskHealth } from '../common/disk-health.ts'
 import type { LoopFailure } from '../common/loop.ts'
@@ -157,6 +158,11 @@ export class PeerState {
   /** Yields the ID of each other peer and its failing background tasks, from gossip. */
   *remoteLoopFailures(): Iterable<[number, LoopFailure[]]> {
     for (const [peer, digest] of this.#digests) yield [peer, digest.failures ?? []]
+  }
+
+  /** Yields the ID of each other peer and the failure of its read cache, from gossip. */
+  *remoteCacheFailures(): Iterable<[number, CacheFailure | undefined]> {
+    for (const [peer, digest] of this.#digests) yield [peer, digest.cache_failure]
   }
 
   /** Yields the ID of each other peer and its faulty network paths, from gossip. */

@@ -20,6 +20,7 @@ const defaultTimeoutMs = 30_000
 const longTimeoutMs = 65 * 60_000
 /** The methods that write a whole disk, wait for a disk, or run for a requested duration. */
 const longMethods: ReadonlySet<MethodName> = new Set([
+  'cache.add',
   'disk.add',
   'disk.resize',
   'shutdown',

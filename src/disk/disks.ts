@@ -184,19 +184,39 @@ export class Disks {
   }
 
   /**
+   * Checks that nothing of this cluster needs the block device or file at `path`, which is to become
+   * a cache. Returns what it holds, or null if it is a file that can be created with `size` bytes.
+   * @throws ShoalError as `add` does.
+   */
+  async checkUnneeded(path: string, size: number | null): Promise<DiskProbe | null> {
+    await this.#refuseOwnDisk(path)
+    const stats = await stat(path).catch(() => undefined)
+    if (stats && !stats.isFile() && !stats.isBlockDevice()) throw notADisk(path, stats)
+    if (!stats && size === null) throw noSuchDisk(path)
+    await this.#checkBacking(path)
+    if (!stats) return null
+    const probe = await this.#probe(path)
+    await this.#refuseClusterData(path, probe)
+    return probe
+  }
+
+  async #refuseOwnDisk(path: string): Promise<void> {
+    requireAbsolute(path)
+    const own = (await this.#local()).find(disk => disk.path === path)
+    if (!own) return
+    throw new ShoalError('exists', `${path} is already a disk of this peer`, {
+      next: `shoal disk show ${own.disk_id}`,
+    })
+  }
+
+  /**
    * Formats a local block device or file and adds it to the cluster.
    * @throws ShoalError `bad_request` or `not_found` for an unusable path or size; `exists` if it is
    *   already a disk of this peer; `refused` if it holds data, overlaps a disk or lies on a
    *   volume, or if this peer needs a zone; `busy` if it is in use.
    */
   async add(wanted: NewDisk): Promise<DiskView> {
-    requireAbsolute(wanted.path)
-    const own = (await this.#local()).find(disk => disk.path === wanted.path)
-    if (own) {
-      throw new ShoalError('exists', `${wanted.path} is already a disk of this peer`, {
-        next: `shoal disk show ${own.disk_id}`,
-      })
-    }
+    await this.#refuseOwnDisk(wanted.path)
     requireZone(await this.#cluster.state(0), this.#init.selfId())
     const stats = await stat(wanted.path).catch(() => undefined)
     if (stats && !stats.isFile() && !stats.isBlockDevice()) throw notADisk(wanted.path, stats)
@@ -258,7 +278,14 @@ export class Disks {
     const disks = serving.map(async one => {
       return { id: one.disk_id, path: one.path, layers: await layersOf(one.path) }
     })
-    checkBacking(path, await layersOf(path), await Promise.all(disks))
+    const layers = await layersOf(path)
+    checkBacking(path, layers, await Promise.all(disks))
+    const cache = await this.#cluster.data.request('cache.get', {})
+    if (cache?.state === 'active' && findOverlap(layers, await layersOf(cache.path))) {
+      throw new ShoalError('refused', `${path} overlaps the read cache ${cache.path}`, {
+        next: 'choose another device, or first run: shoal cache remove',
+      })
+    }
   }
 
   /** The data process checks the log device's size, and any contents that are not of this cluster. */

@@ -58,7 +58,14 @@ const endpoints = [
   'config.show',
 ] as const satisfies EndpointName[]
 
-const peerFiles = ['shoal.toml', 'disks.json', 'adding.json', 'scrubs.json', 'docker.json']
+const peerFiles = [
+  'shoal.toml',
+  'disks.json',
+  'adding.json',
+  'scrubs.json',
+  'cache.json',
+  'docker.json',
+]
 const systemFiles = ['/etc/os-release', '/proc/version', '/proc/meminfo', '/proc/diskstats']
 
 /** Returns the parts that a daemon provides. If it does not answer the first, the others fail at once. */

@@ -82,6 +82,8 @@ export interface VolumeView {
   thick: boolean
   /** Whether the stores compress the volume's cold data. */
   compressed: boolean
+  /** Whether its reads use the cache of the peer that runs its head. */
+  cached: boolean
   /** Whether deleting the volume is refused. */
   protected: boolean
   /** Whether several peers may attach the volume at once. */
@@ -231,6 +233,7 @@ function viewOf(
     key_id: volume.encryption.kind === 'encrypted' ? volume.encryption.key.id : null,
     thick: volume.is_thick,
     compressed: isCompressed(volume),
+    cached: volume.is_cached,
     protected: volume.protected,
     shared: volume.shared && !volume.is_handing_over,
     handover: volume.is_handing_over,

@@ -12,6 +12,7 @@ import type {
   CreateExportParams,
   DataEvent,
   DataMethods,
+  LocalCache,
   LocalDisk,
   MethodName,
   TimeReport,
@@ -68,6 +69,7 @@ export class PretendData {
   hasKernel = false
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
+  #cache: LocalCache | null = null
 
   constructor() {
     this.#server = createServer(socket => this.#serve(socket))
@@ -198,6 +200,16 @@ export class PretendData {
     'log.take': () => ({ deltas: [] }),
     'log.offer': () => 'ignore',
     'log.arrivals': () => [{ peer: 2, index: 17, source: 'gossip', delay_ms: 12 }],
+    'cache.add': ({ path }) => {
+      const figures = { size: 2 ** 31, capacity: 2 ** 30, used: 0, hits: 0, misses: 0, written: 0 }
+      this.#cache = { path, state: 'active', reason: null, ...figures }
+      return this.#cache
+    },
+    'cache.get': () => this.#cache,
+    'cache.remove': () => {
+      this.#cache = null
+      return {}
+    },
     'disk.probe': () => ({ size: 2 ** 31, kind: 'file', found: null, refusal: null }),
     'disk.add': ({ path }) => {
       const disk_id = addDisk(this.#requireState(), this.selfId!)

@@ -48,6 +48,7 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'volume.set_policy': inPath,
   'volume.set_thick': inPath,
   'volume.set_compression': inPath,
+  'volume.set_cache': inPath,
   'volume.limit': inPath,
   'volume.encrypt': inPath,
   'volume.label': inPath,

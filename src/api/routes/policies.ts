@@ -47,6 +47,7 @@ const policyFields = {
   snapshot_space_max: SnapshotLimit,
   overcommit_max: OvercommitLimit,
   compresses: Type.Boolean({ description: 'its new volumes are compressed' }),
+  caches: Type.Boolean({ description: 'its new volumes use read caches' }),
   blocks_per_extent: Type.Integer(),
   volumes: Type.Integer(),
   state: Type.Enum(['ok', 'degraded', 'blocked', 'empty']),

@@ -104,6 +104,7 @@ export const VolumeSchema = Type.Object({
   key_id: Nullable(Type.String({ description: 'identifies the key with which it is written' })),
   thick: Type.Boolean({ description: 'space is reserved for all of its blocks' }),
   compressed: Type.Boolean({ description: 'the stores compress its cold data' }),
+  cached: Type.Boolean({ description: 'its reads use the cache of its peer, if that has one' }),
   protected: Type.Boolean({ description: 'deleting the volume is refused' }),
   shared: Type.Boolean({ description: 'several peers may attach or export the volume at once' }),
   handover: Type.Boolean({ description: 'two peers have it attached for a live migration' }),

@@ -41,6 +41,7 @@ const fields = {
   groups: is.orNone(is.count(262_144), 'auto'),
   reads: is.choice('lease', 'confirmed'),
   compress: is.flag,
+  cache: is.flag,
   ...limitFields,
   snapshot_space_max: snapshotSpace,
   overcommit_max: ratio,
@@ -84,6 +85,7 @@ export const policies = defineKind({
       groups: one.follows_disks ? null : one.pg_count,
       reads: one.reads as Policy['reads'],
       compress: one.compresses,
+      cache: one.caches,
       ...one.limits,
       snapshot_space_max: one.snapshot_space_max,
       overcommit_max: one.overcommit_max,
@@ -109,6 +111,8 @@ export const policies = defineKind({
       const created = await api.call('policy.create', { body })
       const rest = {
         compress,
+        // A cluster below level 2 has no caches, and rejects even the default.
+        cache: wanted.cache || undefined,
         iops_max,
         bandwidth_max,
         snapshot_space_max,
@@ -158,6 +162,8 @@ async function update(api: ApiClient, name: string, changes: Policy): Promise<vo
   }
   if (compress !== undefined)
     await api.call('policy.set_compression', { params, body: { compresses: compress } })
+  if (changes.cache !== undefined)
+    await api.call('policy.set_cache', { params, body: { caches: changes.cache } })
   if (iops_max !== undefined || bandwidth_max !== undefined)
     await api.call('policy.limit', { params, body: { iops_max, bandwidth_max } })
   const { snapshot_space_max, overcommit_max } = changes

@@ -22,6 +22,7 @@ const fields = {
   encrypt: is.flag,
   thick: is.flag,
   compress: is.flag,
+  cache: is.flag,
   protect: is.flag,
   ...limitFields,
   snapshot_space_max: snapshotSpace,
@@ -56,6 +57,7 @@ export const volumes = defineKind({
           // A conversion within one policy is an encryption.
           encrypt: one.encrypted || (conversion !== null && conversion.from === conversion.to),
           compress: one.compressed,
+          cache: one.cached,
           protect: one.protected,
           ...(one.own_limits ?? one.limits),
           snapshot_space_max: one.own_snapshot_space_max,
@@ -101,7 +103,8 @@ export const volumes = defineKind({
         next: 'correct the file, or copy the data to a new volume',
       })
     }
-    const volume = { name: current.name, id: ids.get(current)!, labels: current.labels! }
+    const { name, labels, cache } = current
+    const volume = { name, id: ids.get(current)!, labels: labels!, cached: cache! }
     return {
       risk: (await risksOf(current, changes, context)).join('; ') || undefined,
       run: () => update(context.api, volume, changes),
@@ -148,7 +151,7 @@ function driverLabels(labels: Labels): Labels {
 
 async function update(
   api: ApiClient,
-  volume: { name: string; id: number; labels: Labels },
+  volume: { name: string; id: number; labels: Labels; cached: boolean },
   changes: Volume,
 ): Promise<void> {
   const { size, policy, shared, thick, compress, protect, weight, iops_max, bandwidth_max } =
@@ -167,6 +170,9 @@ async function update(
   if (size !== undefined) await api.call('volume.resize', { ...byId, body: { size } })
   if (compress !== undefined)
     await api.call('volume.set_compression', { ...byName, body: { compressed: compress } })
+  // A cluster below level 2 has no caches, and rejects even the default.
+  if (changes.cache !== undefined && changes.cache !== volume.cached)
+    await api.call('volume.set_cache', { ...byName, body: { cached: changes.cache } })
   if (iops_max !== undefined || bandwidth_max !== undefined)
     await api.call('volume.limit', { ...byName, body: { iops_max, bandwidth_max } })
   const { snapshot_space_max } = changes

@@ -77,6 +77,7 @@ export function formatVolume(volume: Volume & Measurements): string {
     ['state', volume.state],
     ...(volume.encrypted ? [['encrypted', 'yes'] as const] : []),
     ...(volume.thick ? [['thick', 'yes'] as const] : []),
+    ...(volume.cached ? [['read cache', 'on'] as const] : []),
     ...limitFields('limits', volume.limits),
     ...(volume.snapshot_space_max ? [['snapshot limit', volume.snapshot_space_max] as const] : []),
     ...(volume.weight === defaults.weight ? [] : [['weight', String(volume.weight)] as const]),
@@ -359,6 +360,7 @@ export function formatPolicy(policy: Policy | Reply<'policy.show'>): string {
     ...(policy.snapshot_space_max ? [['snapshot limit', policy.snapshot_space_max] as const] : []),
     ...(policy.overcommit_max ? [['overcommit max', `${policy.overcommit_max}`] as const] : []),
     ...(policy.compresses ? [['new volumes', 'compressed'] as const] : []),
+    ...(policy.caches ? [['read cache', 'on for new volumes'] as const] : []),
     ['state', policy.state],
     ...('capacity' in policy ? capacityFields(policy.capacity) : []),
   ])

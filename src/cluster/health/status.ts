@@ -42,6 +42,7 @@ import { ageFindings } from './age-findings.ts'
 import { alertTargetFindings } from './alert-findings.ts'
 import { authorityFindings } from './authority-findings.ts'
 import { blockedIoFindings, blockingPeers, effectivePolicyState } from './blocked-io.ts'
+import { type CacheFailures, cacheFindings } from './cache-findings.ts'
 import { clockFindings } from './clock-findings.ts'
 import { commandFindings } from './command-findings.ts'
 import { cutOffFindings, cutOffVolumes, exclusionFindings } from './cut-off-peers.ts'
@@ -161,6 +162,7 @@ export interface StatusInput extends Sightings {
   /** The outcome of this peer's latest claim at the tie-breaker. */
   claim?: ClaimOutcome | undefined
   loopFailures?: LoopFailures
+  cacheFailures?: CacheFailures
   pathFaults?: PathFaults
   tasks: readonly TaskProgress[]
   /** Scrubs that are reported as running anywhere in the cluster. */
@@ -191,6 +193,7 @@ function reportedDiskFindings({ state, ...input }: StatusInput): Finding[] {
     ...reservationFindings(state, input.overcommitted ?? new Set()),
     ...damagedIndexFindings(state, input.damagedIndexes ?? new Set()),
     ...outgrownBackupFindings(state, input.outgrownBackups ?? new Set()),
+    ...cacheFindings(state, input.cacheFailures, input.presenceOf),
   ]
 }
 

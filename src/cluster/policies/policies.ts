@@ -318,6 +318,7 @@ function withDraft(
     table_epoch: 0,
     limits,
     compresses: false,
+    caches: false,
     pgs: [],
   }
   return { ...state, policies: [...state.policies, draft] }

@@ -8,9 +8,9 @@ import {
 } from '../../cli/add-disks.ts'
 import { type ClientValues, confirmFlags } from '../../cli/base-command.ts'
 import { type Change, ChangeCommand, changeFlags } from '../../cli/change-command.ts'
+import { withTargetFlags } from '../../cli/errors/target-flags.ts'
 import { differentError, ifAbsentFlag } from '../../cli/repeatable.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
-import { shellQuote } from '../../common/text/shell-quote.ts'
 import { parseSize } from '../../common/units.ts'
 
 export default class DiskAdd extends ChangeCommand {
@@ -99,18 +99,6 @@ export default class DiskAdd extends ChangeCommand {
     const diskClass = (flags.class ?? found?.class ?? 'ssd') as 'nvme' | 'ssd' | 'hdd'
     return { type: 'disk_add', peer: null, size, class: diskClass }
   }
-}
-
-/**
- * Adds the flags that select the peer to the disk commands that an error suggests. Without them, a
- * pasted `disk add --wipe` would destroy the device of the same name on another machine.
- */
-function withTargetFlags({ code, message, why, next, data }: ShoalError, flags: ClientValues) {
-  const target = (['server', 'ca-file', 'token-file', 'peer'] as const)
-    .map(name => (flags[name] ? ` --${name} ${shellQuote(flags[name])}` : ''))
-    .join('')
-  const advice = next?.replace(/shoal disk (add|scan)/g, command => `${command}${target}`) ?? null
-  return new ShoalError(code, message, { why, next: advice, data })
 }
 
 interface DiskFlags extends ClientValues {

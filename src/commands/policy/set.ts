@@ -50,6 +50,10 @@ export default class PolicySet extends ChangeCommand {
       description: 'compress the volumes that are created from now on',
       allowNo: true,
     }),
+    cache: Flags.boolean({
+      description: 'let the volumes that are created from now on use read caches',
+      allowNo: true,
+    }),
     rename: Flags.string({ description: 'new name of the policy', helpValue: 'NAME' }),
     replicas: Flags.integer({
       aliases: ['copies'],
@@ -113,12 +117,16 @@ export default class PolicySet extends ChangeCommand {
     }
     const isUnchanged = Object.values(change).every(value => value === null)
     const [body, space] = [parseLimits(flags), parseSpaceLimits(flags)]
-    if (flags.compress !== undefined) {
+    if ((flags.compress ?? flags.cache) !== undefined) {
       if (!isUnchanged || body || space || flags['dry-run'])
-        throw new ShoalError('usage', 'compression cannot be combined with other options', {
-          next: 'set it in a command of its own',
-        })
-      return this.#setCompression(args.name, flags.compress, flags)
+        throw new ShoalError(
+          'usage',
+          '--compress and --cache cannot be combined with other options',
+          {
+            next: 'set them in a command of its own',
+          },
+        )
+      return this.#setDefaults(args.name, flags)
     }
     if (body || space) {
       if (!isUnchanged || flags['dry-run'])
@@ -155,15 +163,22 @@ export default class PolicySet extends ChangeCommand {
     this.print(flags.json, { ...ofIo, ...ofSpace }, () => lines.filter(Boolean).join('\n'))
   }
 
-  async #setCompression(
+  async #setDefaults(
     name: string,
-    compresses: boolean,
-    flags: ClientValues & { json: boolean },
+    flags: ClientValues & { json: boolean; compress?: boolean; cache?: boolean },
   ): Promise<void> {
-    const request = { params: { name }, body: { compresses } }
-    const reply = await this.client(flags).call('policy.set_compression', request)
-    const text = `new volumes of ${name} are ${compresses ? '' : 'not '}compressed`
-    this.print(flags.json, reply, () => text)
+    const { compress: compresses, cache: caches } = flags
+    const [api, params] = [this.client(flags), { name }]
+    const lines: string[] = []
+    if (compresses !== undefined) {
+      await api.call('policy.set_compression', { params, body: { compresses } })
+      lines.push(`new volumes of ${name} are ${compresses ? '' : 'not '}compressed`)
+    }
+    if (caches !== undefined) {
+      await api.call('policy.set_cache', { params, body: { caches } })
+      lines.push(`new volumes of ${name} ${caches ? '' : 'do not '}use read caches`)
+    }
+    this.print(flags.json, { compresses, caches }, () => lines.join('\n'))
   }
 
   async #reportMinInSync(name: string, flags: ClientValues): Promise<void> {

@@ -35,6 +35,7 @@ import { type RunningScrub, runningScrubOf, scrubTasks } from '../../cluster/tas
 import { TaskControl } from '../../cluster/tasks/task-control.ts'
 import type { TaskView } from '../../cluster/tasks/task-view.ts'
 import type { PresenceOf } from '../../cluster/views.ts'
+import { cacheFailureOf } from '../../common/cache-failure.ts'
 import type { Clock } from '../../common/clock.ts'
 import type { Config } from '../../common/config.ts'
 import type { ConfigReport } from '../../common/config-report.ts'
@@ -54,6 +55,7 @@ import type { Address, ClusterState } from '../../data/state.ts'
 import { Disks } from '../../disk/disks.ts'
 import { identifyDrive } from '../../disk/drive-identity.ts'
 import { DiskHealthMonitor } from '../../disk/health-monitor.ts'
+import { ReadCache } from '../../disk/read-cache.ts'
 import { assessRemoval } from '../../disk/removal.ts'
 import { ScrubSchedule } from '../../disk/scrub-schedule.ts'
 import { readSmart } from '../../disk/smartctl.ts'
@@ -77,6 +79,7 @@ import { Devices } from '../../ublk/devices.ts'
 import { loadDriver } from '../../ublk/drivers.ts'
 import { DeviceLinks } from '../../ublk/links.ts'
 import { Bench } from '../../volume/bench.ts'
+import { Caching } from '../../volume/caching.ts'
 import { Clones } from '../../volume/clones.ts'
 import { Compression } from '../../volume/compression.ts'
 import { Conversions } from '../../volume/conversions.ts'
@@ -155,7 +158,7 @@ export function buildServices(init: ServicesInit): Services {
     ...memberServices(init),
     keys: new Keys(cluster),
     networks: new Networks(cluster),
-    disks: diskService(init, diskHealth),
+    ...diskServices(init, diskHealth),
     diskHealth,
     policies: new Policies(cluster, presenceOf),
     ...monitoringServices(init, capacity, usage, tasks),
@@ -333,9 +336,9 @@ function smartData({ peer, clock }: ServicesInit, local: DiskHealthMonitor): Sma
   return { disks: new Map([...peer.remoteDiskHealth(), ...local.readings()]), nowMs: clock.nowMs() }
 }
 
-function diskService(init: ServicesInit, health: DiskHealthMonitor): Disks {
+function diskServices(init: ServicesInit, health: DiskHealthMonitor) {
   const { cluster, paths, peer } = init
-  return new Disks(cluster, {
+  const disks = new Disks(cluster, {
     grantDir: paths.grantDir,
     smart: () => smartData(init, health),
     whyHealthUnknown: disk => health.whyUnknown(disk),
@@ -347,6 +350,11 @@ function diskService(init: ServicesInit, health: DiskHealthMonitor): Disks {
     failTask: (id, message) => peer.tasks.fail(id, message),
     listFault: () => diskListFault(paths.dir)?.why ?? null,
   })
+  return {
+    disks,
+    cache: new ReadCache(cluster, disks, paths.grantDir),
+    caching: new Caching(cluster),
+  }
 }
 
 /** Creates the services that authenticate and record requests. */
@@ -431,11 +439,12 @@ async function readStatus(
   backoffs: (state: ClusterState, nowMs: number) => FlapBackoff[],
   own: ReturnType<typeof localFacts>,
 ) {
-  const [state, time, data, local, moving, network] = await Promise.all([
+  const [state, time, data, local, cache, moving, network] = await Promise.all([
     cluster.state(),
     cluster.time(),
     cluster.data.request('status.get', { elsewhere: true }),
     cluster.data.request('disk.list', {}),
+    cluster.data.request('cache.get', {}),
     movement.tasks(),
     readNetwork(cluster, peer),
   ])
@@ -472,6 +481,7 @@ async function readStatus(
       ...local.filter(disk => disk.stats.overcommitted_bytes).map(disk => disk.disk_id),
     ]),
     queues: queuesOf(peer, local),
+    cacheFailures: new Map([...peer.remoteCacheFailures(), [peer.peerId, cacheFailureOf(cache)]]),
     self: peer.peerId,
     ...own,
     ...network,

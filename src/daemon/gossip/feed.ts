@@ -5,6 +5,7 @@
 import { loadavg } from 'node:os'
 import { fullnessOf } from '../../cluster/health/disk-findings.ts'
 import { runningScrubOf } from '../../cluster/tasks/scrub-tasks.ts'
+import { cacheFailureOf } from '../../common/cache-failure.ts'
 import type { Clock } from '../../common/clock.ts'
 import type { DiskHealth } from '../../common/disk-health.ts'
 import { parseHostPort } from '../../common/host-port.ts'
@@ -106,7 +107,12 @@ export class GossipFeed {
       peer.retainDigests(new Set(state.peers.map(one => one.id)))
     }
     const disks = await cluster.data.request('disk.list', {})
-    this.#publishIfDue(this.#digestOf(state, disks, paths), intervalMs, state.peers.length)
+    const cache_failure = cacheFailureOf(await cluster.data.request('cache.get', {}))
+    const digest = {
+      ...this.#digestOf(state, disks, paths),
+      ...(cache_failure && { cache_failure }),
+    }
+    this.#publishIfDue(digest, intervalMs, state.peers.length)
     // The samples divide the interval evenly, so that one falls on the time of the next digest.
     return intervalMs / Math.ceil(intervalMs / sampleIntervalMs)
   }
@@ -217,7 +223,13 @@ function changeKeysOf(digest: Digest): { rare: string; recurring: string } {
   const failures = (digest.failures ?? []).map(one => one.task)
   const paths = (digest.path_faults ?? []).map(one => `${one.remote} ${one.fault}`)
   return {
-    rare: [digest.data_version, ...disks, ...verdicts, ...failures].join('|'),
+    rare: [
+      digest.data_version,
+      ...disks,
+      ...verdicts,
+      ...failures,
+      digest.cache_failure?.path,
+    ].join('|'),
     recurring: [...used, ...paths, 'scrubs', ...scrubs].join('|'),
   }
 }

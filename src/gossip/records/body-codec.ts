@@ -2,6 +2,7 @@
 // Decoding ignores bytes after the last known field, so that a later version can append fields.
 // `record-codec.ts` adds the envelope and the signature.
 
+import type { CacheFailure } from '../../common/cache-failure.ts'
 import { type DiskHealth, verdicts } from '../../common/disk-health.ts'
 import type { LoopFailure } from '../../common/loop.ts'
 import { type FaultyPath, pathFaultKinds } from '../../common/path-faults.ts'
@@ -120,10 +121,24 @@ function writeDigest(out: ByteWriter, body: DigestBody): void {
   for (const disk of disks) out.u64(disk.free_bytes)
   for (const disk of disks) out.u8(disk.queue ?? 0)
   writeScrubs(out, body.scrubs)
-  const { health = [], failures = [], path_faults = [] } = body
-  if (health.length + failures.length + path_faults.length > 0) writeHealth(out, health)
-  if (failures.length + path_faults.length > 0) writeFailures(out, failures)
-  if (path_faults.length > 0) writePathFaults(out, path_faults)
+  const { health = [], failures = [], path_faults = [], cache_failure } = body
+  // A section is written if it, or one that follows it, has any content.
+  const needsPaths = path_faults.length > 0 || cache_failure !== undefined
+  const needsFailures = failures.length > 0 || needsPaths
+  if (health.length > 0 || needsFailures) writeHealth(out, health)
+  if (needsFailures) writeFailures(out, failures)
+  if (needsPaths) writePathFaults(out, path_faults)
+  if (cache_failure) writeCacheFailure(out, cache_failure)
+}
+
+function writeCacheFailure(out: ByteWriter, { path, reason }: CacheFailure): void {
+  // With less room, the lists that precede it may have been left out.
+  if (recordBytesMax - envelopeBytes - out.length < 2 * failureBytesMax) return
+  out.text(path, failureTextBytesMax).text(reason, failureTextBytesMax)
+}
+
+function readCacheFailure(from: ByteReader): CacheFailure {
+  return { path: from.text(failureTextBytesMax), reason: from.text(failureTextBytesMax) }
 }
 
 /** Writes as many faulty paths as fit in the record. */
@@ -237,6 +252,7 @@ function readDigest(from: ByteReader): DigestBody {
   const health = from.left > 0 ? readHealth(from) : []
   const failures = from.left > 0 ? readFailures(from) : []
   const path_faults = from.left > 0 ? readPathFaults(from) : []
+  const cache_failure = from.left > 0 ? readCacheFailure(from) : undefined
   const times = { sent_at_ms, map_epoch, load_percent }
   return {
     kind: 'digest',
@@ -249,6 +265,7 @@ function readDigest(from: ByteReader): DigestBody {
     ...(health.length > 0 && { health }),
     ...(failures.length > 0 && { failures }),
     ...(path_faults.length > 0 && { path_faults }),
+    ...(cache_failure && { cache_failure }),
   }
 }
 

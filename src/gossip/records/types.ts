@@ -1,5 +1,6 @@
 // The decoded form of gossip records. The daemon publishes and consumes these types; their encoding
 // is specified in docs/internals/formats/gossip.md, section 2.
+import type { CacheFailure } from '../../common/cache-failure.ts'
 import type { DiskHealth } from '../../common/disk-health.ts'
 import type { LoopFailure } from '../../common/loop.ts'
 import type { FaultyPath } from '../../common/path-faults.ts'
@@ -85,6 +86,8 @@ export interface DigestBody {
   failures?: LoopFailure[]
   /** The faulty network paths that start at the peer; absent if there is none. */
   path_faults?: FaultyPath[]
+  /** Set if an error has disabled the peer's read cache. */
+  cache_failure?: CacheFailure
 }
 
 /** A cluster event. `time_ms` is Unix time. */

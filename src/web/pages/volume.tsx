@@ -140,6 +140,7 @@ function Properties({ volume }: { volume: Volume }) {
     'Block size': show.size(volume.block_size),
     Shared: volume.shared ? 'Yes' : 'No',
     Compressed: volume.compressed ? 'Yes' : 'No',
+    'Read cache': volume.cached && 'On',
     Encrypted: volume.encrypted ? 'Yes' : 'No',
     'Inherited data': parent?.unencrypted ? 'Not encrypted' : false,
     Provisioning: volume.thick ? 'Thick' : 'Thin',

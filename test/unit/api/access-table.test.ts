@@ -43,6 +43,7 @@ const named: Record<string, (v: string) => { query?: string; body?: object; path
   'volume.set': path => [{ path, body: { shared: true } }],
   'volume.set_policy': path => [{ path, body: { policy } }],
   'volume.set_thick': path => [{ path, body: { thick: true } }],
+  'volume.set_cache': path => [{ path, body: { cached: true } }],
   'volume.set_compression': path => [{ path, body: { compressed: true } }],
   'volume.limit': path => [{ path }],
   'volume.encrypt': path => [{ path }],

@@ -43,6 +43,7 @@ test('a token cannot admit a peer, overwrite a disk or force a removal', async (
     () => admin.call('cluster.token', { body: { ttl_ms: 60_000 } }),
     () => admin.call('disk.add', { body: disk }),
     () => admin.call('disk.add', { body: { ...disk, wipe: false } }),
+    () => admin.call('cache.add', { body: { path: '/dev/sdb', size: null, wipe: false } }),
     () => admin.call('disk.remove', { params: { id: 3 }, query: { force: true } }),
     () => admin.call('peer.remove', { params: { name: 'p3' }, query: { allow_degraded: true } }),
     () => admin.call('cluster.recover', { body: { name: 'test', dry_run: false } }),

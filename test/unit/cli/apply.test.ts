@@ -58,6 +58,7 @@ name = "db"
 size = "1G"
 policy = "two"
 weight = 200
+cache = true
 labels = { team = "shop", "docker.name" = "Db" }
 [[policy]]
 name = "two"
@@ -65,6 +66,7 @@ replicas = 2
 iops_max = 1000
 snapshot_space_max = "50%"
 overcommit_max = 2.5
+cache = true
 [[host]]
 name = "esx"
 initiators = ["IQN.1998-01.com.vmware:B", "iqn.1998-01.com.vmware:a"]
@@ -79,8 +81,8 @@ test('a file creates its objects in a possible order, and prints no secret', asy
   const order = changes.map(line => line.split(' ')[1])
   assert.equal(order, ['alert_target', 'policy', 'host', 'volume', 'snapshot_schedule'])
   assert.not.match(changes.join(), 'SECRET')
-  const { size, policy, weight, limits } = await show('db')
-  assert.equal([size, policy, weight, limits.iops_max], [2 ** 30, 'two', 200, 1000])
+  const { size, policy, weight, limits, cached } = await show('db')
+  assert.equal([size, policy, weight, limits.iops_max, cached], [2 ** 30, 'two', 200, 1000, true])
 })
 
 test('a dump matches its cluster in both formats, and restores a changed setting', async () => {

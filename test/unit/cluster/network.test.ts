@@ -186,11 +186,12 @@ test('replicas that are about to be placed need no further disks', () => {
   assert.match(textOf(status), /^policy default: .*; wait for the replicas to be created$/)
 })
 
-test('a digest carries the faulty paths', () => {
+test('a digest carries the faulty paths and a failed cache', () => {
   const digest: DigestBody = {
     ...{ kind: 'digest', state: 'up', sent_at_ms: 1, map_epoch: 2, load_percent: 3 },
     ...{ control_version: '1', data_version: '1', disks: [], scrubs: [] },
     path_faults: [faulty(1, 2, 'slow'), faulty(1, 3, 'down')],
+    cache_failure: { path: '/dev/sdb', reason: 'it returned a corrupt block' },
   }
   const out = new ByteWriter()
   writeBody(out, digest)

@@ -23,6 +23,7 @@ function makeFeed(used: { bytes: number; scrub?: LocalDisk['scrub'] }) {
   const answers: Record<string, () => unknown> = {
     'state.get': () => state,
     'net.paths': () => [],
+    'cache.get': () => null,
     'disk.list': () => [
       { disk_id: 1, path: '/srv/disk1', state: 'open', stats: stats(), scrub: used.scrub ?? null },
     ],

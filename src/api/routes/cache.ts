@@ -1,0 +1,84 @@
+// The API routes that manage the read cache of a peer, and select the volumes that use one.
+import { Type } from 'typebox'
+import { requireLocalCaller } from '../access/provisioning.ts'
+import { define } from '../route.ts'
+import { Flag, Name, Nullable, OrNull } from './schemas.ts'
+import { VolumeSchema } from './volumes.ts'
+
+const ByName = Type.Object({ name: Name })
+const DefaultSchema = Type.Object({ caches: Type.Boolean() })
+
+const CacheSchema = Type.Object(
+  {
+    path: Type.String(),
+    state: Type.Enum(['opening', 'active', 'failed']),
+    reason: Nullable(Type.String({ description: 'why it has failed' })),
+    size: Type.Integer({ description: 'bytes' }),
+    capacity: Type.Integer({ description: 'bytes that can hold blocks; memory may limit them' }),
+    used: Type.Integer({ description: 'bytes' }),
+    hits: Type.Integer({ description: 'lookups that found all of their blocks' }),
+    misses: Type.Integer(),
+    written: Type.Integer({ description: 'bytes' }),
+  },
+  { description: 'the figures are 0 unless it is active, and count from its opening' },
+)
+
+/** The routes of the read cache. */
+export const cacheRoutes = {
+  'cache.show': define(
+    { endpoint: 'GET /v1/cache', summary: 'Show the read cache of this peer', reply: CacheSchema },
+    ({ services }) => services.cache.show(),
+  ),
+  'cache.add': define(
+    {
+      endpoint: 'POST /v1/cache',
+      summary: 'Use a block device, partition or file as the read cache of this peer',
+      body: Type.Object({
+        path: Name,
+        size: OrNull(
+          Type.Integer({ minimum: 1, description: 'bytes; the size of a file to create' }),
+        ),
+        wipe: Flag(),
+      }),
+      reply: CacheSchema,
+    },
+    ({ services, caller, body }) => {
+      requireLocalCaller({ caller, services }, 'adding a cache')
+      return services.cache.add(body)
+    },
+  ),
+  'cache.remove': define(
+    {
+      endpoint: 'DELETE /v1/cache',
+      worksWithoutQuorum: true,
+      summary: 'Stop using the read cache of this peer',
+      reply: CacheSchema,
+    },
+    ({ services }) => services.cache.remove(),
+  ),
+  'volume.set_cache': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/cache',
+      role: 'operator',
+      summary: 'Set whether the reads of a volume use the cache of its peer',
+      params: ByName,
+      body: Type.Object({ cached: Type.Boolean() }),
+      reply: VolumeSchema,
+    },
+    async ({ services, params, body }) => {
+      await services.caching.set(params.name, body.cached)
+      return services.volumes.show(params.name, false)
+    },
+  ),
+  'policy.set_cache': define(
+    {
+      endpoint: 'POST /v1/policies/:name/cache',
+      role: 'admin',
+      summary: 'Set whether the new volumes of a policy use read caches',
+      params: ByName,
+      body: DefaultSchema,
+      reply: DefaultSchema,
+    },
+    ({ services, params, body }) => services.caching.setDefault(params.name, body.caches),
+  ),
+}
