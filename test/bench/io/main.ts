@@ -1,6 +1,6 @@
 // `npm run bench`: measures a raw disk and a replicated volume with fio, and prints JSON. `--doc`
 // also updates docs/internals/performance.md. `--part` with `io`, `ublk`, `snapshots`, `erasure`,
-// `shared`, `iscsi`, `second-site` or `drivers` measures and updates only that part. `--part large-disk`
+// `shared`, `iscsi`, `cache`, `second-site` or `drivers` measures and updates only that part. `--part large-disk`
 // measures a store of `--gib`. `--part peers` is a program of its own, ../peers/main.ts.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -11,6 +11,7 @@ import { parseArgs } from 'node:util'
 import type { BenchView } from '../../../src/volume/bench.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { sleep } from '../../helpers/sleep.ts'
+import { cacheHeading, measureCache, withCacheSection } from './cache.ts'
 import { dataMemoryPeak, readCosts } from './costs.ts'
 import { driversHeading, measureDrivers, withDriversSection } from './drivers.ts'
 import { erasureHeading, measureErasure, withErasureSection } from './erasure.ts'
@@ -194,13 +195,15 @@ const snapshots = wants('snapshots') ? await measureSnapshots(seconds) : undefin
 const erasure = wants('erasure') ? await measureErasure(seconds) : undefined
 const shared = wants('shared') ? await measureShared(seconds) : undefined
 const iscsi = wants('iscsi') ? await measureIscsi(seconds) : undefined
+const cache = wants('cache') ? await measureCache(seconds) : undefined
 const second_site = wants('second-site')
   ? await measureSecondSite(seconds, Number(values.mib))
   : undefined
 const drivers = wants('drivers') ? await measureDrivers() : undefined
 const ublk = wants('ublk') ? await measureUblk() : undefined
 const large_disk = wants('large-disk') ? await measureLargeDisk(Number(values.gib)) : undefined
-const report = { ...io, snapshots, erasure, shared, iscsi, second_site, drivers, ublk, large_disk }
+const parts = { snapshots, erasure, shared, iscsi, cache, second_site, drivers, ublk, large_disk }
+const report = { ...io, ...parts }
 process.stdout.write(`${JSON.stringify(report, null, 2)}\n`)
 if (values.doc) {
   let page = readFileSync(path, 'utf8')
@@ -209,6 +212,7 @@ if (values.doc) {
     erasureHeading,
     sharedHeading,
     iscsiHeading,
+    cacheHeading,
     siteHeading,
     driversHeading,
     ublkHeading,
@@ -223,6 +227,7 @@ if (values.doc) {
   if (erasure) page = withErasureSection(page, erasure)
   if (shared) page = withSharedSection(page, shared)
   if (iscsi) page = withIscsiSection(page, iscsi)
+  if (cache) page = withCacheSection(page, cache)
   if (second_site) page = withSiteSection(page, second_site)
   if (drivers) page = withDriversSection(page, drivers)
   writeFileSync(path, ublk === undefined ? page : withUblkSection(page, ublk))
