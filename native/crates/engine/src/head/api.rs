@@ -116,6 +116,9 @@ pub enum HeadEvent {
         /// The ID of the request, which may have started or ended already.
         op_id: u64,
     },
+    /// All requests that wait for the volume's limits must start now, in their order, because a virtual
+    /// machine is blocked until they complete.
+    LiftLimits,
     /// The cluster state shows that another head holds the volume, or that the attachment is
     /// fenced.
     Revoked,

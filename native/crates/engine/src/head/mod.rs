@@ -168,6 +168,11 @@ impl Head {
                     self.admit(op_id, held.op, self.cx.env.now_us - held.trace.arrived_us);
                 }
             }
+            HeadEvent::LiftLimits => {
+                while let Some(held) = self.throttle.release_free() {
+                    self.admit(held.op_id, held.op, self.cx.env.now_us - held.trace.arrived_us);
+                }
+            }
             HeadEvent::Reply { disk, request_id, reply } => {
                 if let Err(Deposed(installed)) = self.on_reply(disk, Key(request_id), reply) {
                     self.fence(installed);
