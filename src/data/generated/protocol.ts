@@ -618,7 +618,7 @@ export type ErrorData =
   | RejectionReason
 
 /** The protocol of a new export. */
-export type ExportKind = 'nbd'
+export type ExportKind = 'nbd' | 'vhost_user'
 
 /** What one gateway does for a target. */
 export type GatewayStatus = {

@@ -692,6 +692,11 @@ export type ExportEndpoint =
       /** Why the peer has last failed to listen, unless it has succeeded since. */
       error: string | null
     }
+  | {
+      type: 'vhost_user'
+      /** The path of the socket. */
+      path: string
+    }
 
 /** The owner of an export. */
 export type ExportOwner =

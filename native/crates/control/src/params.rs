@@ -404,6 +404,8 @@ pub struct TlsExportParams {
 pub enum ExportKind {
     /// The Network Block Device protocol.
     Nbd,
+    /// vhost-user-blk. Its socket is in the directory `vhost.d` beside the NBD socket.
+    VhostUser,
 }
 
 /// The parameters of `export.delete`.

@@ -12,6 +12,7 @@ mod peers;
 mod scsi;
 mod stored;
 mod tls;
+mod vhost;
 
 /// Checks the parsers of one group with one input.
 pub type Target = fn(&[u8]);
@@ -33,6 +34,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("scsi-unit", stored::unit_record),
     ("nbd", clients::nbd),
     ("iscsi", clients::iscsi),
+    ("vhost-user", vhost::device),
 ];
 
 #[cfg(test)]

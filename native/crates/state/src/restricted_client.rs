@@ -131,7 +131,7 @@ impl<'a> Needs<'a> {
             Attach { volume, peer, via: _, read_only: _, queues: _, takeover: _, options: _ }
             | Detach { volume, peer, generation: _ }
             | CreateExport {
-                volume, peer, endpoint: Endpoint::NbdUnix { path: _ },
+                volume, peer, endpoint: Endpoint::NbdUnix { path: _ } | Endpoint::VhostUser { path: _ },
                 owner: ExportOwner::Operator | ExportOwner::Transfer { id: _, undo: None },
             } => Self::Own { volume: *volume, peer: *peer },
             DeleteExport { export } => Self::Export(*export),

@@ -96,7 +96,8 @@ fn execute(config: &DataConfig, request: Request, fd: Option<OwnedFd>) -> Reply 
 fn is_own_socket(config: &DataConfig, path: &Path) -> bool {
     path == config.control_socket
         || path == config.nbd_socket
-        || socket_file::is_for_one_export(&config.nbd_socket, path)
+        || socket_file::is_in(socket_file::EXPORT_DIR, &config.nbd_socket, path)
+        || socket_file::is_in(socket_file::VHOST_DIR, &config.nbd_socket, path)
 }
 
 fn value(result: impl Serialize) -> Reply {

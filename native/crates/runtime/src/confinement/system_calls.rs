@@ -30,7 +30,7 @@ const ALLOWED: &[c_long] = &[
     SYS_accept4, SYS_bind, SYS_connect, SYS_getpeername, SYS_getsockname, SYS_getsockopt, SYS_listen,
     SYS_recvfrom, SYS_recvmsg, SYS_sendmsg, SYS_sendto, SYS_setsockopt, SYS_shutdown,
     // Memory.
-    SYS_brk, SYS_getcpu, SYS_madvise, SYS_mremap, SYS_munmap,
+    SYS_brk, SYS_getcpu, SYS_madvise, SYS_memfd_create, SYS_mremap, SYS_munmap,
     // Threads and signals.
     SYS_capget, SYS_capset, SYS_exit, SYS_exit_group, SYS_futex, SYS_restart_syscall, SYS_rseq,
     SYS_rt_sigaction, SYS_rt_sigprocmask, SYS_rt_sigreturn, SYS_rt_sigtimedwait, SYS_sched_getaffinity,

@@ -12,10 +12,12 @@ use crate::broker::{self, Request};
 
 /// The directory of the sockets that serve one NBD export each, beside the common socket.
 pub const EXPORT_DIR: &str = "nbd.d";
+/// The directory of the sockets of vhost-user exports, beside it too.
+pub const VHOST_DIR: &str = "vhost.d";
 
-/// Returns whether `path` is a place for the socket of a single export.
-pub fn is_for_one_export(common_socket: &Path, path: &Path) -> bool {
-    let directory = common_socket.with_file_name(EXPORT_DIR);
+/// Returns whether `path` is a place for a socket in one of those directories.
+pub fn is_in(directory: &str, common_socket: &Path, path: &Path) -> bool {
+    let directory = common_socket.with_file_name(directory);
     path.file_name().is_some() && path.parent() == Some(&directory)
 }
 

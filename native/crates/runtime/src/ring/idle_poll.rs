@@ -24,6 +24,11 @@ use super::mailbox::new_eventfd;
 pub(super) struct SocketWait(libc::pollfd);
 
 impl SocketWait {
+    /// Returns the wait for input on a socket or an eventfd.
+    pub(super) fn input(fd: RawFd) -> Self {
+        Self(libc::pollfd { fd, events: libc::POLLIN, revents: 0 })
+    }
+
     /// Returns `None` unless `entry` is a socket operation.
     pub(super) fn of(entry: &squeue::Entry) -> Option<Self> {
         let events = match entry.get_opcode() as u8 {

@@ -116,6 +116,16 @@ impl<T> Reactor<T> {
         key
     }
 
+    /// Like [`Self::push`], for a poll or a read that waits until `fd` is readable.
+    ///
+    /// # Safety
+    /// As for [`Self::push`].
+    pub unsafe fn push_awaiting_input(&mut self, entry: squeue::Entry, fd: RawFd, tag: T) -> usize {
+        let key = self.tags.insert(InFlight { tag, socket: Some(SocketWait::input(fd)) });
+        self.push_raw(entry.user_data(key as u64));
+        key
+    }
+
     /// Queues an operation that finishes during submission, such as a non-blocking send.
     ///
     /// Its success does not wake the thread. It is reported, with `success_result`, by the next

@@ -44,6 +44,11 @@ pub enum Endpoint {
         /// Why the peer has last failed to listen, unless it has succeeded since.
         error: Option<String>,
     },
+    /// vhost-user-blk on a unix socket, for one virtual machine on the peer.
+    VhostUser {
+        /// The path of the socket.
+        path: String,
+    },
 }
 
 /// The owner of an export.
@@ -74,10 +79,10 @@ pub struct Undo {
 impl Endpoint {
     pub(crate) fn check(&self) -> Result<(), Rejection> {
         match self {
-            Self::NbdUnix { path } if path.is_empty() => {
+            Self::NbdUnix { path } | Self::VhostUser { path } if path.is_empty() => {
                 Err(Rejection::Invalid { what: Kind::Export, fault: Fault::Text })
             }
-            Self::NbdUnix { path } => check_text(Kind::Export, path),
+            Self::NbdUnix { path } | Self::VhostUser { path } => check_text(Kind::Export, path),
             Self::NbdTls { address, error, .. } => {
                 check_text(Kind::Export, error.as_deref().unwrap_or(""))?;
                 check_portal_address(address)
@@ -89,7 +94,7 @@ impl Endpoint {
     pub fn tls(&self) -> Option<(&str, &[HostAccess])> {
         match self {
             Self::NbdTls { address, access, .. } => Some((address, access)),
-            Self::NbdUnix { .. } => None,
+            Self::NbdUnix { .. } | Self::VhostUser { .. } => None,
         }
     }
 }
@@ -104,6 +109,10 @@ impl ExportOwner {
 }
 
 codec_struct!(Export { id, volume, peer, endpoint, owner });
-codec_enum!(Endpoint: u8 { 1 => NbdUnix { path }, 2 => NbdTls { address, access, error } });
+codec_enum!(Endpoint: u8 {
+    1 => NbdUnix { path },
+    2 => NbdTls { address, access, error },
+    3 since 2 => VhostUser { path },
+});
 codec_enum!(ExportOwner: u8 { 1 => Operator, 2 => Transfer { id, undo } });
 codec_struct!(Undo { base, to });

@@ -458,6 +458,14 @@ pub fn populated_cluster() -> Cluster {
 }
 
 #[test]
+fn endpoint_for_vhost_user() {
+    let endpoint = Endpoint::VhostUser { path: "/run/vhost.d/v~1.sock".into() };
+    let (level, bytes) = encode_lowest(&[], &endpoint, u32::MAX);
+    assert_eq!(level, 2);
+    check("meta-endpoint-vhost-user.bin", &bytes);
+}
+
+#[test]
 fn endpoint_with_tls() {
     let access = vec![HostAccess { host: "h".into(), read_only: true }];
     let (address, error) = ("10.0.0.1:10809".into(), Some("e".into()));

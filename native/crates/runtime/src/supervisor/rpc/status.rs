@@ -405,7 +405,7 @@ fn head_metrics(out: &mut Exposition, volume: &str, report: &PortReport, thread:
             status.pgs_below_min,
         ),
         ("shoal_volume_ops_in_flight", "Operations in flight.", ops_pending(&status)),
-        ("shoal_volume_nbd_clients", "NBD connections.", report.clients),
+        ("shoal_volume_nbd_clients", "NBD and vhost-user connections.", report.clients),
         ("shoal_volume_io_thread", "The index of the volume's I/O thread.", thread as u32),
     ];
     for (name, help, value) in gauges {

@@ -17,7 +17,7 @@ use crate::threads::io::fronts::nbd;
 
 /// Returns whether `path` is a place for the socket of a single export.
 pub fn is_private(context: &Context, path: &Path) -> bool {
-    socket_file::is_for_one_export(&context.config.nbd_socket, path)
+    socket_file::is_in(socket_file::EXPORT_DIR, &context.config.nbd_socket, path)
 }
 
 /// The open sockets, at most one per volume.

@@ -1,4 +1,4 @@
-//! Creates and deletes the NBD exports of this peer on request of the control process. Exports are
+//! Creates and deletes the NBD and vhost-user exports of this peer on request of the control process. Exports are
 //! part of the cluster state, and [`Heads`] publishes them when it reconciles.
 
 use std::collections::HashSet;
@@ -13,7 +13,7 @@ use shoal_meta::state::{
 use shoal_nbd::Bitmap;
 use shoal_types::{LayerId, PeerId, VolumeId};
 
-use super::{Heads, export_sockets, generation_to_fence};
+use super::{Heads, export_sockets, generation_to_fence, vhost_sockets};
 use crate::supervisor::context::ProposalResult;
 use crate::supervisor::errors::{applied, no_cluster, unexpected_outcome};
 use crate::supervisor::{Context, Followup};
@@ -45,23 +45,12 @@ pub fn create(
     let Some(peer) = context.peer_id() else { return responder.answer(Err(no_cluster())) };
     let common = context.config.nbd_socket.display().to_string();
     let socket = request.socket.clone().unwrap_or_else(|| common.clone());
-    if socket != common && !export_sockets::is_private(context, Path::new(&socket)) {
-        let message = format!("NBD exports of this peer are on {common}");
-        return responder.answer(Err(ControlError::bad_request(message)));
-    }
-    let volume = match context.find_volume(&request.volume) {
-        Ok(volume) => volume,
+    // The checks of the endpoint precede the attachment, which may fence another peer.
+    let checked = endpoint_for(context, request, &socket)
+        .and_then(|endpoint| Ok((endpoint, context.find_volume(&request.volume)?)));
+    let (endpoint, volume) = match checked {
+        Ok(checked) => checked,
         Err(error) => return responder.answer(Err(error)),
-    };
-    let endpoint = match (request.kind, request.tls.clone()) {
-        (params::ExportKind::Nbd, None) => Endpoint::NbdUnix { path: socket.clone() },
-        (params::ExportKind::Nbd, Some(params::TlsExportParams { address, access })) => {
-            // This precedes the attachment, which may fence another peer.
-            if let Err(error) = check_can_listen(context, &address) {
-                return responder.answer(Err(error));
-            }
-            Endpoint::NbdTls { address, access, error: None }
-        }
     };
     let command = Command::CreateExport { volume, peer, endpoint, owner: ExportOwner::Operator };
     let export = NewExport { command, socket, responder };
@@ -77,6 +66,33 @@ pub fn create(
     let (via, read_only, queues) = (Via::Export, false, 0);
     let attach = Command::Attach { volume, peer, via, read_only, queues, takeover, options };
     context.propose(attach, move |result| ExportEvent::Claimed { export, result });
+}
+
+fn endpoint_for(
+    context: &Context,
+    request: &params::CreateExportParams,
+    socket: &str,
+) -> Result<Endpoint, ControlError> {
+    let (common, path) = (&context.config.nbd_socket, Path::new(socket));
+    match (request.kind, request.tls.clone()) {
+        (params::ExportKind::VhostUser, None) if vhost_sockets::is_valid(context, path) => {
+            Ok(Endpoint::VhostUser { path: socket.to_owned() })
+        }
+        (params::ExportKind::VhostUser, _) => Err(ControlError::bad_request(
+            "a vhost-user export has a socket in vhost.d, and no TLS",
+        )),
+        (params::ExportKind::Nbd, _)
+            if path != common && !export_sockets::is_private(context, path) =>
+        {
+            let message = format!("NBD exports of this peer are on {}", common.display());
+            Err(ControlError::bad_request(message))
+        }
+        (params::ExportKind::Nbd, None) => Ok(Endpoint::NbdUnix { path: socket.to_owned() }),
+        (params::ExportKind::Nbd, Some(params::TlsExportParams { address, access })) => {
+            check_can_listen(context, &address)?;
+            Ok(Endpoint::NbdTls { address, access, error: None })
+        }
+    }
 }
 
 fn check_can_listen(context: &Context, text: &str) -> Result<(), ControlError> {
@@ -130,7 +146,7 @@ pub fn delete(
     let clients = if request.force { Some(0) } else { heads.count_nbd_clients(volume) };
     if clients != Some(0) {
         let are = if clients.is_some() { "are" } else { "may be" };
-        let message = format!("NBD clients {are} connected; disconnect them, or use --force");
+        let message = format!("clients {are} connected; disconnect them, or use --force");
         return responder.answer(Err(ControlError::new(ErrorCode::Busy, message)));
     }
     context.propose(Command::DeleteExport { export }, move |result| {
@@ -144,7 +160,6 @@ pub fn describe(context: &Context, id: VolumeId) -> Option<(shoal_nbd::Export, A
     let export = |state: &ClusterState| {
         let volume = state.volumes().get(&id)?;
         let (me, claim) = (context.peer_id()?, state.volumes().nbd_claim(id)?);
-        let own = volume.attachment_of(me);
         let blocks = match volume.block_size {
             512 => shoal_nbd::BlockSizes::BYTES,
             _ => shoal_nbd::BlockSizes::BLOCKS,
@@ -154,17 +169,19 @@ pub fn describe(context: &Context, id: VolumeId) -> Option<(shoal_nbd::Export, A
             description: String::new(),
             size: volume.size_bytes,
             blocks,
-            read_only: volume.reader.is_some()
-                || state
-                    .peers()
-                    .get(&me)
-                    .is_some_and(|peer| peer.rights_on(volume) < Rights::Write)
-                || own.is_some_and(|attachment| attachment.is_read_only()),
+            read_only: is_read_only(state, volume, me),
             bitmaps: bitmaps(state, volume).unwrap_or_default().into(),
         };
         Some((export, aliases(state, me, id, &claim)))
     };
     context.meta.read(export).flatten()
+}
+
+/// Returns whether the exports of a volume on the peer `me` refuse writes.
+pub fn is_read_only(state: &ClusterState, volume: &Volume, me: PeerId) -> bool {
+    volume.reader.is_some()
+        || state.peers().get(&me).is_some_and(|peer| peer.rights_on(volume) < Rights::Write)
+        || volume.attachment_of(me).is_some_and(|attachment| attachment.is_read_only())
 }
 
 /// The empty name may have meant any export, including one that is not served at the moment.

@@ -22,6 +22,7 @@ use shoal_types::{DiskId, PgId, PgView, VolumeId};
 
 use super::export_sockets::ExportSockets;
 use super::exports;
+use super::vhost_sockets::VhostSockets;
 use crate::metrics::VolumeMetrics;
 use crate::net::Established;
 use crate::os::clock;
@@ -105,6 +106,7 @@ pub struct Heads {
     /// The disks that reads avoid, as the I/O threads know them.
     avoided_disks: Arc<AvoidedDisks>,
     sockets: ExportSockets,
+    vhost_sockets: VhostSockets,
 }
 
 impl Heads {
@@ -117,6 +119,7 @@ impl Heads {
             local_disks: Vec::new(),
             avoided_disks: Arc::default(),
             sockets: ExportSockets::default(),
+            vhost_sockets: VhostSockets::default(),
         }
     }
 
@@ -168,6 +171,7 @@ impl Heads {
         self.send_avoided_disks();
         self.sockets.reconcile(&self.context);
         self.apply(Input::Reconcile, observer);
+        self.vhost_sockets.reconcile(&self.context, self.sequencer.entries());
     }
 
     fn send_avoided_disks(&mut self) {
@@ -382,6 +386,8 @@ impl Heads {
 
     /// Creates the port of the entry `key`, or changes its route.
     fn add_port(&mut self, volume: VolumeId, key: HeadKey, route: NewRoute) {
+        let generation = self.get(volume).map_or(0, |entry| entry.generation);
+        self.vhost_sockets.on_new_port(&self.context, volume, generation);
         let metrics = self.metrics.entry(key).or_default().clone();
         let name = self.get(volume).map(|entry| entry.name.clone()).unwrap_or_default();
         let new = NewPort { key: PortKey(key), volume, name, metrics, route };

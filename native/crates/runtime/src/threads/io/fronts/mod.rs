@@ -12,6 +12,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 pub mod ublk;
+pub mod vhost;
 
 use std::any::{Any, TypeId};
 use std::sync::Arc;
@@ -36,6 +37,7 @@ const FRONT_ENDS: &[Constructor] = &[
     nbd::tls::front_end,
     load::front_end,
     iscsi::front_end,
+    vhost::front_end,
     #[cfg(test)]
     tests::memory::front_end,
 ];

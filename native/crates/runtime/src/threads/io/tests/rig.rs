@@ -148,7 +148,7 @@ impl Rig {
         self.threads[1 - HOME].on_message(message);
     }
 
-    fn send_to_head(&mut self, event: HeadEvent) {
+    pub fn send_to_head(&mut self, event: HeadEvent) {
         self.send(VolumeMessage::Head { key: self.head, event });
     }
 

@@ -61,6 +61,8 @@ pub enum VolumeMessage {
     Cache(Option<Arc<CacheDevice>>),
     /// Updates the name of a port's volume.
     Rename { port: PortKey, name: String },
+    /// Admits the requests that the limits hold back, if the port's head is on this peer.
+    LiftLimits { port: PortKey },
 }
 
 /// A head's command that needs the cluster (`ReportUnreachable`, `RefreshView`, `BadBlock`,
@@ -338,6 +340,12 @@ impl Volumes {
                 self.heads.broadcast(now_us, &self.cache_availability());
             }
             VolumeMessage::Rename { port, name } => self.ports.rename(port, name),
+            VolumeMessage::LiftLimits { port } => {
+                let exclusive = self.ports.get(port).and_then(|port| port.route.exclusive_head());
+                for head in exclusive.into_iter().chain(self.shared.head(port)) {
+                    self.heads.dispatch(now_us, head, HeadEvent::LiftLimits);
+                }
+            }
         }
     }
 

@@ -153,6 +153,11 @@ impl SharedVolumes {
         }
     }
 
+    /// Returns the head behind a forwarder, if it is on this peer.
+    pub fn head(&self, key: PortKey) -> Option<HeadKey> {
+        self.volumes.get(&key)?.head
+    }
+
     /// Passes an event to a volume and queues its commands. Does nothing if the volume is gone.
     pub fn dispatch(&mut self, now_us: u64, key: PortKey, event: SharedEvent) {
         let Some(hosted) = self.volumes.get_mut(&key) else { return };

@@ -1,0 +1,151 @@
+//! The sockets of this peer's vhost-user exports. [`VhostSockets`] owns their files, and keeps the I/O
+//! threads informed. [`Heads`](super::Heads) has it follow the cluster state.
+
+use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+use shoal_meta::local::HeadEntry;
+use shoal_meta::state::{ClusterState, Endpoint};
+use shoal_types::VolumeId;
+use shoal_vhost::{Attachment, Disk};
+use tracing::warn;
+
+use super::exports;
+use crate::os::socket_file;
+use crate::supervisor::Context;
+use crate::threads::io::IoMessage;
+use crate::threads::io::fronts::{FrontMessage, vhost};
+use crate::threads::io::volumes::PortKey;
+
+/// Returns whether `path` is a place for the socket of a vhost-user export.
+pub fn is_valid(context: &Context, path: &Path) -> bool {
+    socket_file::is_in(socket_file::VHOST_DIR, &context.config.nbd_socket, path)
+}
+
+/// An export as the cluster state has it.
+struct Wanted {
+    id: u64,
+    path: PathBuf,
+    disk: Disk,
+}
+
+struct Served {
+    export: Wanted,
+    listener: Arc<OwnedFd>,
+    thread: usize,
+}
+
+impl Served {
+    fn send(&self, context: &Context, message: FrontMessage) {
+        context.io_threads[self.thread].send(IoMessage::Front(message));
+    }
+
+    fn start(&self, context: &Context, volume: VolumeId, port: PortKey) {
+        self.send(
+            context,
+            vhost::serve(volume, port, self.export.disk.clone(), self.listener.clone()),
+        );
+    }
+}
+
+/// The open sockets, at most one per volume.
+#[derive(Default)]
+pub struct VhostSockets {
+    served: BTreeMap<VolumeId, Served>,
+}
+
+impl VhostSockets {
+    /// Opens, updates and closes sockets to match this peer's exports, whose heads are `entries`. A
+    /// socket that fails to open is tried again at the next call.
+    pub fn reconcile(&mut self, context: &Context, entries: &BTreeMap<VolumeId, HeadEntry>) {
+        let Some(wanted) = context.meta.read(|state| wanted_exports(context, state)) else {
+            return;
+        };
+        let identity = |export: &Wanted| (export.id, export.disk.attachment);
+        self.close_where(context, |volume, export| {
+            wanted.get(&volume).map(identity) != Some(identity(export))
+        });
+        for (volume, export) in wanted {
+            let generation = export.disk.attachment.generation;
+            let entry = entries.get(&volume).filter(|entry| entry.generation == generation);
+            // The export waits for the head of its attachment.
+            let Some(entry) = entry else { continue };
+            // The guest must not learn of a size before the head does.
+            let disk = Disk { size_bytes: entry.size_bytes, ..export.disk };
+            let export = Wanted { disk, ..export };
+            if let Err(error) = self.serve(context, volume, PortKey(entry.key), export) {
+                warn!(%error, "failed to open the socket of an export");
+            }
+        }
+    }
+
+    /// Must precede the creation of a port, to which the front end would otherwise pass the parked
+    /// requests of an earlier attachment.
+    pub fn on_new_port(&mut self, context: &Context, volume: VolumeId, generation: u64) {
+        self.close_where(context, |other, export| {
+            other == volume && export.disk.attachment.generation != generation
+        });
+    }
+
+    fn serve(
+        &mut self,
+        context: &Context,
+        volume: VolumeId,
+        port: PortKey,
+        export: Wanted,
+    ) -> io::Result<()> {
+        let thread = context.io_thread_of(volume);
+        let Some(served) = self.served.get_mut(&volume) else {
+            fs::create_dir_all(context.config.nbd_socket.with_file_name(socket_file::VHOST_DIR))?;
+            let listener = socket_file::listen(&export.path, context.config.nbd_socket_mode)?;
+            let served = Served { export, listener: Arc::new(listener.into()), thread };
+            self.served.entry(volume).or_insert(served).start(context, volume, port);
+            return Ok(());
+        };
+        let previous = std::mem::replace(&mut served.export, export);
+        if served.thread != thread {
+            served.send(context, vhost::hand_over(volume));
+            served.thread = thread;
+            served.start(context, volume, port);
+        } else if previous.disk != served.export.disk {
+            served.send(context, vhost::update(volume, served.export.disk.clone()));
+        }
+        Ok(())
+    }
+
+    fn close_where(&mut self, context: &Context, has_ended: impl Fn(VolumeId, &Wanted) -> bool) {
+        for (volume, served) in self.served.extract_if(.., |id, one| has_ended(*id, &one.export)) {
+            served.send(context, vhost::withdraw(volume));
+            let path = served.export.path;
+            if let Err(error) = fs::remove_file(&path) {
+                warn!(%error, path = %path.display(), "failed to remove the socket of an export");
+            }
+        }
+    }
+}
+
+fn wanted_exports(context: &Context, state: &ClusterState) -> BTreeMap<VolumeId, Wanted> {
+    let me = context.peer_id();
+    let mut wanted = BTreeMap::new();
+    for export in state.exports().values().filter(|export| Some(export.peer) == me) {
+        if let Endpoint::VhostUser { path } = &export.endpoint
+            && is_valid(context, Path::new(path))
+            && let Some(volume) = state.volumes().get(&export.volume)
+            && let Some(held) = volume.attachment_of(export.peer)
+            && let Some(claim) = state.volumes().nbd_claim(export.volume)
+        {
+            let disk = Disk {
+                attachment: Attachment { volume: volume.id.0, generation: held.generation },
+                size_bytes: volume.size_bytes,
+                block_bytes: volume.block_size,
+                is_read_only: exports::is_read_only(state, volume, export.peer),
+                serial: format!("shoal-{}", claim.owner),
+            };
+            wanted.entry(volume.id).or_insert(Wanted { id: export.id, path: path.into(), disk });
+        }
+    }
+    wanted
+}

@@ -1,0 +1,38 @@
+//! An export as its I/O thread knows it: the listener, the port, and what must outlast a connection.
+
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+use shoal_vhost::{Disk, Violation};
+
+use crate::threads::io::volumes::PortKey;
+
+/// A guest can stop its queues at will, so the limits are lifted only for this long in each interval.
+const LIFT_US: u64 = 2_000_000;
+const LIFT_INTERVAL_US: u64 = 60_000_000;
+
+pub struct Export {
+    pub listener: Arc<OwnedFd>,
+    pub disk: Disk,
+    /// The volume's newest port, which may have been removed.
+    pub port: PortKey,
+    /// Whether the port accepts requests. Otherwise they are parked.
+    pub is_open: bool,
+    /// The key of the only client, which is never fenced.
+    pub client: Option<usize>,
+    /// The violation that was logged last. A client that reconnects repeats it every second.
+    pub logged: Option<Violation>,
+    lifted_us: Option<u64>,
+}
+
+impl Export {
+    pub fn new(listener: Arc<OwnedFd>, disk: Disk, port: PortKey, is_open: bool) -> Self {
+        Self { listener, disk, port, is_open, client: None, logged: None, lifted_us: None }
+    }
+
+    /// Returns whether the volume's limits may be lifted for a queue that is draining (rule V8).
+    pub fn may_lift_limits(&mut self, now_us: u64) -> bool {
+        self.lifted_us.take_if(|since_us| now_us >= *since_us + LIFT_INTERVAL_US);
+        now_us < *self.lifted_us.get_or_insert(now_us) + LIFT_US
+    }
+}

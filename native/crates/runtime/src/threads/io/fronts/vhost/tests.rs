@@ -1,0 +1,251 @@
+//! Tests of the vhost-user front end over real sockets, eventfds and shared memory. The client is the
+//! `Frontend` of rust-vmm. It waits for each reply, so it runs on a thread of its own.
+
+use std::io::Read;
+use std::os::fd::AsRawFd;
+use std::os::unix::net::{SocketAddr, UnixStream};
+use std::thread;
+
+use shoal_engine::head::{Chain, HeadEvent, RateLimits};
+use shoal_vhost::Attachment;
+use shoal_vhost::testing::*;
+use vhost::vhost_user::message::{VhostUserConfigFlags, VhostUserHeaderFlag, VhostUserInflight};
+use vhost::vhost_user::{Frontend, VhostUserFrontend};
+use vhost::{VhostBackend, VhostUserMemoryRegionInfo, VringConfigData};
+use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
+
+use super::*;
+use crate::threads::io::fronts::stream::tests::listener;
+use crate::threads::io::tests::rig::{BLOCK, Rig, Route, VOLUME, VOLUME_BLOCKS, head_config};
+use crate::threads::io::tests::suite::{Outcome, TestClient, front_end_suite};
+
+/// Exports the rig's volume under an attachment, and returns the address of the socket.
+fn export(rig: &mut Rig, generation: u64) -> SocketAddr {
+    let (listener, address) = listener();
+    let attachment = Attachment { volume: VOLUME.0, generation };
+    let disk = Disk { attachment, ..disk(VOLUME_BLOCKS * BLOCK) };
+    rig.send(IoMessage::Front(serve(VOLUME, rig.port, disk, Arc::new(listener.into()))));
+    address
+}
+
+/// Runs the rig until a blocking call has returned.
+fn while_running<T: Send>(rig: &mut Rig, call: impl FnOnce() -> T + Send) -> T {
+    let result = thread::scope(|scope| {
+        let caller = scope.spawn(call);
+        while !caller.is_finished() {
+            rig.run();
+            thread::yield_now();
+        }
+        caller.join().unwrap()
+    });
+    rig.run();
+    result
+}
+
+struct Machine {
+    guest: Guest,
+    frontend: Frontend,
+    kick: EventFd,
+    call: EventFd,
+    channel: UnixStream,
+}
+
+impl Machine {
+    /// Connects a guest, which may have been connected before.
+    fn start(rig: &mut Rig, address: &SocketAddr, guest: Guest) -> Self {
+        let frontend = Frontend::from_stream(UnixStream::connect_addr(address).unwrap(), 1);
+        let [kick, call] = [(); 2].map(|()| EventFd::new(EFD_NONBLOCK).unwrap());
+        let (channel, theirs) = UnixStream::pair().unwrap();
+        channel.set_nonblocking(true).unwrap();
+        let mut machine = Self { guest, frontend, kick, call, channel };
+        while_running(rig, || machine.set_up(&theirs)).unwrap();
+        machine
+    }
+
+    fn set_up(&mut self, channel: &UnixStream) -> vhost::Result<()> {
+        let Self { guest, frontend, kick, call, .. } = self;
+        assert_eq!(frontend.get_features()? & FEATURES, FEATURES);
+        frontend.set_features(FEATURES)?;
+        let offered = frontend.get_protocol_features()?;
+        frontend.set_protocol_features(offered)?;
+        frontend.set_hdr_flags(VhostUserHeaderFlag::NEED_REPLY);
+        frontend.set_owner()?;
+        frontend.set_backend_request_fd(channel)?;
+        if guest.region.is_none() {
+            guest.region =
+                Some(frontend.get_inflight_fd(&VhostUserInflight::new(0, 0, 1, ENTRIES))?.1);
+        }
+        let region = guest.region.as_ref().unwrap();
+        let sizes = VhostUserInflight::new(region.metadata().unwrap().len(), 0, 1, ENTRIES);
+        frontend.set_inflight_fd(&sizes, region.as_raw_fd())?;
+        frontend.set_mem_table(&[VhostUserMemoryRegionInfo {
+            memory_size: MEMORY_BYTES,
+            userspace_addr: CLIENT_BASE,
+            mmap_handle: guest.memory.as_raw_fd(),
+            ..Default::default()
+        }])?;
+        frontend.set_vring_num(0, ENTRIES)?;
+        frontend.set_vring_base(0, guest.index(USED + 2))?;
+        let rings = VringConfigData {
+            desc_table_addr: CLIENT_BASE + DESCRIPTORS,
+            used_ring_addr: CLIENT_BASE + USED,
+            avail_ring_addr: CLIENT_BASE + AVAILABLE,
+            ..Default::default()
+        };
+        frontend.set_vring_addr(0, &rings)?;
+        frontend.set_vring_kick(0, kick)?;
+        frontend.set_vring_call(0, call)?;
+        frontend.set_vring_enable(0, true)
+    }
+
+    /// Closes the connection as a crash would.
+    fn into_guest(self) -> Guest {
+        self.guest
+    }
+
+    fn submit(&mut self, head: u16, block: u64) {
+        self.guest.submit(head, WRITE, block * BLOCK, &[(DATA, BLOCK as u32)]);
+        self.kick.write(1).unwrap();
+    }
+
+    fn is_connected(&self, rig: &mut Rig) -> bool {
+        while_running(rig, || self.frontend.get_features().is_ok())
+    }
+
+    /// Returns the size in blocks, if the device has announced a change.
+    fn announced_blocks(&mut self, rig: &mut Rig) -> Option<u64> {
+        let mut notice = [0; 12];
+        self.channel.read_exact(&mut notice).ok()?;
+        assert_eq!(notice, [2_u32, 1, 0].map(u32::to_ne_bytes).as_flattened());
+        let get = || self.frontend.get_config(0, 8, VhostUserConfigFlags::empty(), &[0; 8]);
+        let (_, sectors) = while_running(rig, get).unwrap();
+        Some(u64::from_le_bytes(sectors.try_into().unwrap()) * 512 / BLOCK)
+    }
+}
+
+impl TestClient for Machine {
+    const OUTLIVES_PORT: bool = true;
+    const USES_EXPORT: bool = true;
+
+    fn connect(rig: &mut Rig) -> Self {
+        let address = export(rig, 1);
+        Self::start(rig, &address, Guest::default())
+    }
+
+    fn start_write(&mut self, _rig: &mut Rig, block: u64) {
+        // This consumes the interrupts of the start, if there are any.
+        let _ = self.call.read();
+        self.submit(0, block);
+    }
+
+    fn outcome(&mut self, _rig: &mut Rig) -> Outcome {
+        let Some((_, status)) = self.guest.take_used() else { return Outcome::Pending };
+        self.call.read().expect("a completion has an interrupt");
+        if status == 0 { Outcome::Done } else { Outcome::Failed }
+    }
+}
+
+front_end_suite!(suite, Machine);
+
+fn started(route: Route) -> (Rig, SocketAddr, Machine) {
+    let mut rig = Rig::new(route);
+    let address = export(&mut rig, 1);
+    let machine = Machine::start(&mut rig, &address, Guest::default());
+    (rig, address, machine)
+}
+
+#[test]
+fn a_second_client_is_refused() {
+    let (mut rig, address, first) = started(Route::Head);
+    let second = Frontend::from_stream(UnixStream::connect_addr(&address).unwrap(), 1);
+    assert!(while_running(&mut rig, || second.get_features()).is_err());
+    assert!(first.is_connected(&mut rig));
+}
+
+#[test]
+fn a_resubmitted_write_waits_for_that_of_the_previous_connection() {
+    let (mut rig, address, mut first) = started(Route::Head);
+    rig.hold_writes();
+    first.submit(0, 2);
+    rig.run();
+    let mut second = Machine::start(&mut rig, &address, first.into_guest());
+    assert_eq!((rig.writes.len(), rig.report().status.ops_in_flight), (1, 1));
+    rig.release_writes();
+    assert_eq!((second.outcome(&mut rig), rig.writes.len()), (Outcome::Done, 2));
+}
+
+#[test]
+fn the_guest_of_an_earlier_attachment_neither_writes_nor_blocks_the_export() {
+    let (mut rig, _, mut old) = started(Route::Head);
+    old.submit(0, 2);
+    let guest = old.into_guest();
+    let address = export(&mut rig, 3);
+    rig.run();
+    let mut old = Machine::start(&mut rig, &address, guest);
+    old.submit(3, 2);
+    rig.run();
+    assert_eq!([old.guest.take_used(), old.guest.take_used()], [Some((0, 1)), Some((3, 1))]);
+    assert_eq!((rig.report().clients, rig.writes.len()), (0, 0));
+    let mut new = Machine::start(&mut rig, &address, Guest::default());
+    new.submit(0, 2);
+    rig.run();
+    assert_eq!(new.outcome(&mut rig), Outcome::Done);
+}
+
+#[test]
+fn growth_is_announced_at_once_or_after_a_reconnection() {
+    let (mut rig, address, mut first) = started(Route::Head);
+    assert_eq!(first.announced_blocks(&mut rig), Some(VOLUME_BLOCKS));
+    assert_eq!(first.announced_blocks(&mut rig), None);
+    rig.grow(20 * BLOCK);
+    rig.run();
+    assert_eq!(first.announced_blocks(&mut rig), Some(20));
+    let guest = first.into_guest();
+    rig.run();
+    rig.grow(30 * BLOCK);
+    assert_eq!(Machine::start(&mut rig, &address, guest).announced_blocks(&mut rig), Some(30));
+}
+
+#[test]
+fn a_queue_that_stops_drains_without_the_limits() {
+    for route in [Route::Head, Route::Forwarder] {
+        let (mut rig, _, mut machine) = started(route);
+        let limits = RateLimits { iops: std::num::NonZeroU64::new(1), ..RateLimits::default() };
+        let chain = Box::new(Chain { limits, ..head_config().chain });
+        rig.send_to_head(HeadEvent::Chain { chain, views: Vec::new() });
+        (0..5).for_each(|request| machine.submit(3 * request, request.into()));
+        rig.run();
+        assert!(rig.writes.len() < 5, "the limit holds some requests back");
+        // The rig's clock stands still, so this returns only if the limit is lifted.
+        assert_eq!(while_running(&mut rig, || machine.frontend.get_vring_base(0)).unwrap(), 5);
+        assert_eq!((machine.guest.index(USED + 2), rig.writes.len()), (5, 5));
+    }
+}
+
+#[test]
+fn a_hostile_client_loses_only_its_own_connection() {
+    let attacks: [fn(&mut Machine); 3] = [
+        |machine| machine.guest.make_available(ENTRIES),
+        |machine| machine.guest.memory.set_len(0).unwrap(),
+        |machine| machine.guest.region.as_ref().unwrap().set_len(0).unwrap(),
+    ];
+    for attack in attacks {
+        let (mut rig, address, mut hostile) = started(Route::Head);
+        rig.hold_writes();
+        hostile.submit(0, 1);
+        rig.run();
+        attack(&mut hostile);
+        hostile.kick.write(1).unwrap();
+        rig.release_writes();
+        assert!(!hostile.is_connected(&mut rig));
+        let mut next = Machine::start(&mut rig, &address, Guest::default());
+        next.submit(0, 2);
+        rig.run();
+        assert_eq!(next.outcome(&mut rig), Outcome::Done);
+    }
+}
+
+#[test]
+fn a_notifier_must_be_an_eventfd() {
+    assert!(socket::require_eventfd(memory_file(8).unwrap().into()).is_err());
+}
