@@ -22,7 +22,8 @@ export async function awaitDeviceGrowth(
   if (exports.some(one => one.kind === 'iscsi'))
     return ['iSCSI hosts see the new size after a rescan; on Linux: iscsiadm -m session --rescan']
   if (exports.some(one => one.kind === 'nvme')) return ['the NVMe export grows automatically']
-  const notes = exports.length > 0 ? ['NBD clients see the new size when they next connect'] : []
+  const hasNbd = exports.some(one => one.kind !== 'vhost-user')
+  const notes = hasNbd ? ['NBD clients see the new size when they next connect'] : []
   if (!attached || attached.via === 'export') return notes
   const isOwn = (one: Device) =>
     one.volume === name && one.kind !== 'export' && one.generation === attached.generation

@@ -11,6 +11,7 @@ export const nvmeFlags = {
     exclusive: [
       'nbd',
       'iscsi',
+      'vhost-user',
       'listen',
       'takeover',
       'own-socket',

@@ -26,6 +26,8 @@ export interface PeerPaths {
   nbdSocket: string
   /** The directory of the sockets that serve one export each. */
   nbdSocketDir: string
+  /** The directory of the sockets of vhost-user exports. */
+  vhostSocketDir: string
   deviceDir: string
   /** The files that the data process may create or overwrite, while they are being added as disks. */
   grantDir: string
@@ -62,6 +64,7 @@ export function peerPaths(dir: string): PeerPaths {
     dataPid: join(run, 'data.pid'),
     nbdSocket: join(run, 'nbd.sock'),
     nbdSocketDir: join(run, 'nbd.d'),
+    vhostSocketDir: join(run, 'vhost.d'),
     deviceDir: join(run, 'devices'),
     grantDir: join(run, 'disk-grants'),
     identity: join(dir, 'identity.key'),

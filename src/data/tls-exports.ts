@@ -13,7 +13,7 @@ export function tlsExports(state: ClusterState): TlsExport[] {
 
 /** Returns the path of an export's unix socket, or null if it is served over TCP. */
 export function socketOf({ endpoint }: ExportRecord): string | null {
-  return endpoint.type === 'nbd_unix' ? endpoint.path : null
+  return endpoint.type === 'nbd_tls' ? null : endpoint.path
 }
 
 /** Returns the volume or the reader that an export serves. */

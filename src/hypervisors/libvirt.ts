@@ -21,8 +21,10 @@ const clusterRetryMs = 1_000
 export interface DomainDisk {
   volume: string
   socket: string | null
-  /** The ID in an export name of the form `NAME~ID`. */
+  /** The ID in an export name or a socket name of the form `NAME~ID`. */
   id?: number
+  /** Set unless the socket is one for NBD. */
+  kind?: 'vhost-user'
 }
 
 /** What the hook needs to know about a domain. */
@@ -38,6 +40,10 @@ export function parseDomain(xml: string, linkDir: string): Domain {
   const disks = sources.flatMap((source): DomainDisk[] => {
     const device = source.getAttribute('dev') ?? ''
     if (dirname(device) === linkDir) return [{ volume: basename(device), socket: null }]
+    const path = source.getAttribute('path') ?? ''
+    const vhost = /\/vhost\.d\/([^/]+)~(\d+)\.sock$/.exec(path)
+    if (vhost)
+      return [{ volume: vhost[1]!, socket: path, id: Number(vhost[2]), kind: 'vhost-user' }]
     const socket = select(source, 'host')[0]?.getAttribute('socket') ?? ''
     const isOwnSocket =
       source.getAttribute('protocol') === 'nbd' && basename(dirname(socket)) === 'nbd.d'
@@ -149,7 +155,7 @@ export class DomainVolumes {
   }
 
   async #attachOne(
-    { volume, socket, id: ifId }: DomainDisk,
+    { volume, socket, id: ifId, kind }: DomainDisk,
     handover_from: string | undefined,
   ): Promise<void> {
     const common = { volume, handover_from, transient: true }
@@ -159,10 +165,10 @@ export class DomainVolumes {
       return
     }
     const { uri } = await this.#api.call('export.create', {
-      body: { ...common, kind: 'nbd', own_socket: true },
+      body: { ...common, kind: kind ?? 'nbd', own_socket: true },
       ifId,
     })
-    const served = new URL(uri).searchParams.get('socket')!
+    const served = kind ? uri : new URL(uri).searchParams.get('socket')!
     const [actual, wanted] = await Promise.all(
       [served, socket].map(path => stat(path).catch(() => null)),
     )

@@ -1,4 +1,4 @@
-// Implements the `shoal export` operations. An export serves a volume to NBD clients on a Unix
+// Implements the `shoal export` operations. An export serves a volume over NBD or vhost-user on a Unix
 // socket of this peer. The data process serves it; this service validates requests and explains
 // refusals. It also lists and deletes iSCSI exports, which `iscsi/` creates.
 import { existsSync } from 'node:fs'
@@ -37,6 +37,8 @@ const socketPathBytesMax = 107
 
 /** The optional parameters of `shoal export create`. */
 export interface ExportSettings extends AttachSettings {
+  /** The protocol; the default is NBD. */
+  kind?: 'nbd' | 'vhost-user' | undefined
   /** Serve the export on a socket of its own, which offers no other. */
   own_socket?: boolean | undefined
   /** Serve the export over TCP with TLS (`nbd-exports.ts`). */
@@ -54,6 +56,8 @@ export interface ExportsInit {
   socketPath: string
   /** The directory of the sockets that serve one export each. */
   socketDir: string
+  /** The directory of the sockets of vhost-user exports. */
+  vhostDir: string
   /** Opens such a socket to `export.group`. */
   shareSocket: (path: string) => Promise<void>
   /** Returns the ID of the local peer, or null while it belongs to no cluster. */
@@ -74,7 +78,10 @@ export class Exports {
     const state = await this.#cluster.state()
     const targets = state.iscsi.targets.map(one => targetAsExport(state, one))
     return [
-      ...state.exports.map(one => ({ ...exportView(state, one), ...holdOf(state, one.volume) })),
+      ...state.exports.map(one => ({
+        ...exportView(state, one),
+        ...(one.endpoint.type !== 'vhost_user' && holdOf(state, one.volume)),
+      })),
       ...targets,
       ...nvmeExportViews(state),
     ]
@@ -107,7 +114,8 @@ export class Exports {
     const self = this.#init.selfId()
     const volumeName = volume.name
     refuseIfReceiving(state, volume)
-    const socket = settings.own_socket ? this.#ownSocket(state, volume) : this.#init.socketPath
+    const isVhost = settings.kind === 'vhost-user'
+    const socket = this.#socketFor(state, volume, settings)
     const here = lastingExports(state, volume.id).find(
       one => one.peer === self && socketOf(one) === (settings.tls ? null : socket),
     )
@@ -115,7 +123,7 @@ export class Exports {
     try {
       created = await this.#request({
         volume: volumeName,
-        kind: 'nbd',
+        kind: isVhost ? 'vhost_user' : 'nbd',
         socket,
         ...(settings.tls && { tls: settings.tls }),
         takeover,
@@ -129,12 +137,12 @@ export class Exports {
     this.#cluster.invalidate()
     if (settings.reuse_name) await reuseName(this.#cluster, nbdClaim(volume))
     await this.#untilServed(created.export_id, volume.id, volumeName)
-    if (settings.own_socket) await this.#share(socket)
+    if (socket !== this.#init.socketPath) await this.#share(socket)
 
+    const identity = { id: created.export_id, volume: volumeName, peer: peerName(state, self) }
+    if (isVhost) return { ...identity, kind: 'vhost-user', uri: socket }
     return {
-      id: created.export_id,
-      volume: volumeName,
-      peer: peerName(state, self),
+      ...identity,
       kind: 'nbd',
       uri: nbdUri(canonicalName(state, servedBy(volume)), created.socket),
       ...holdOf(await this.#cluster.state(), volume.id),
@@ -159,15 +167,31 @@ export class Exports {
     })
   }
 
-  /** The path depends only on the name, so that a migrating machine finds it on every host. */
-  #ownSocket(state: ClusterState, { id, name }: VolumeRecord): string {
-    const path = join(this.#init.socketDir, `${name}.sock`)
-    if (Buffer.byteLength(path) > socketPathBytesMax) {
-      throw new ShoalError('usage', `${path} is too long for a unix socket`, {
-        next: 'give the volume a shorter name, or use the common socket',
+  #socketFor(state: ClusterState, volume: VolumeRecord, settings: ExportSettings): string {
+    if (settings.kind === 'vhost-user') return this.#vhostSocket(state, volume)
+    return settings.own_socket ? this.#ownSocket(state, volume) : this.#init.socketPath
+  }
+
+  /** The protocol has no export name, so the path has the ID (decision 0060). A rename keeps it. */
+  #vhostSocket(state: ClusterState, volume: VolumeRecord): string {
+    if (state.level < 2) {
+      throw new ShoalError('refused', 'vhost-user exports need cluster level 2', {
+        next: 'upgrade every peer, then: shoal cluster upgrade',
       })
     }
-    const own = state.exports.filter(one => this.#hasOwnSocket(one))
+    const existing = lastingExports(state, volume.id).find(
+      one => one.peer === this.#init.selfId() && one.endpoint.type === 'vhost_user',
+    )
+    if (existing) return socketOf(existing)!
+    return socketIn(this.#init.vhostDir, canonicalName(state, servedBy(volume)))
+  }
+
+  /** The path depends only on the name, so that a migrating machine finds it on every host. */
+  #ownSocket(state: ClusterState, { id, name }: VolumeRecord): string {
+    const path = socketIn(this.#init.socketDir, name)
+    const own = state.exports.filter(
+      one => this.#hasOwnSocket(one) && one.endpoint.type === 'nbd_unix',
+    )
     const renamed = own.find(one => (socketOf(one) === path) !== (one.volume === id))
     if (!renamed) return path
     const { volume } = exportView(state, renamed)
@@ -264,6 +288,14 @@ export class Exports {
     await this.delete(found.id, force)
     return exportView(state, found)
   }
+}
+
+function socketIn(dir: string, name: string): string {
+  const path = join(dir, `${name}.sock`)
+  if (Buffer.byteLength(path) <= socketPathBytesMax) return path
+  throw new ShoalError('usage', `${path} is too long for a unix socket`, {
+    next: 'give the volume a shorter name, or use the common socket',
+  })
 }
 
 /** Returns the exports of a volume, without the temporary ones of transfers. */

@@ -93,7 +93,7 @@ export class NbdExports {
   }
 
   /**
-   * Returns the NBD exports of a volume on all peers, with the sessions of those that use TLS.
+   * Returns the NBD and vhost-user exports of a volume on all peers, with the sessions that use TLS.
    * @throws ShoalError `not_found` if it has none.
    */
   async show(name: string) {
@@ -204,7 +204,7 @@ function pathState(
   status: GatewayStatus | undefined,
 ): (typeof nbdPathStates)[number] {
   const isDown = state.peers.some(one => one.id === peer && one.state === 'down')
-  if (endpoint.type === 'nbd_unix') return isDown ? 'unreachable' : 'active'
+  if (endpoint.type !== 'nbd_tls') return isDown ? 'unreachable' : 'active'
   if (!status) return 'unreachable'
   if (status.is_serving) return 'active'
   return endpoint.error === null ? 'starting' : 'failed'

@@ -4,9 +4,13 @@ import { canonicalName, servedBy } from '../data/held-names.ts'
 import type { ClusterState, ExportRecord } from '../data/state.ts'
 import { exportedRecord } from '../data/tls-exports.ts'
 
-/** Returns the URI of an export. A client of `nbds` adds `?tls-certificates=DIR`. */
+/**
+ * Returns the URI of an export. A client of `nbds` adds `?tls-certificates=DIR`. vhost-user has no
+ * scheme, so its address is the path of its socket.
+ */
 export function exportUri(state: ClusterState, record: ExportRecord): string {
   const { endpoint } = record
+  if (endpoint.type === 'vhost_user') return endpoint.path
   const exported = exportedRecord(state, record)
   const name = exported ? canonicalName(state, servedBy(exported)) : `~${record.volume}`
   if (endpoint.type === 'nbd_unix') return nbdUri(name, endpoint.path)

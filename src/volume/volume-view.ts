@@ -127,7 +127,7 @@ export interface AttachmentView {
   transient: boolean
 }
 
-/** An export as the API shows it. `uri` is the address for NBD clients. */
+/** An export as the API shows it. `uri` is the address for its clients. */
 export interface ExportView {
   id: number
   volume: string
@@ -286,11 +286,12 @@ function conversionView(state: ClusterState, volume: VolumeRecord): VolumeView['
 
 /** Builds the view of one export. */
 export function exportView(state: ClusterState, record: ExportRecord): ExportView {
+  const protocol = record.endpoint.type === 'vhost_user' ? 'vhost-user' : 'nbd'
   return {
     id: record.id,
     volume: exportedName(state, record),
     peer: peerName(state, record.peer),
-    kind: isTransferExport(record) ? 'transfer' : 'nbd',
+    kind: isTransferExport(record) ? 'transfer' : protocol,
     uri: exportUri(state, record),
   }
 }

@@ -352,14 +352,14 @@ export class PretendData {
     return { device: `/dev/ublkb${volume.id}`, kind: 'ublk', generation }
   }
 
-  #createExport({ volume: name, socket, takeover }: CreateExportParams): CreatedExport {
+  #createExport({ volume: name, kind, socket, takeover }: CreateExportParams): CreatedExport {
     const [volume, peer, path] = [this.#findVolume(name), this.selfId!, socket!]
     if (takeover && !attachmentOn(volume, peer)) this.#attach(volume, 'export', true)
     const applied = this.#commit({
       type: 'create_export',
       volume: volume.id,
       peer,
-      endpoint: { type: 'nbd_unix', path },
+      endpoint: { type: kind === 'nbd' ? 'nbd_unix' : 'vhost_user', path },
       owner: { type: 'operator' },
     })
     if (applied.type !== 'export') throw new Error(`unexpected outcome ${applied.type}`)

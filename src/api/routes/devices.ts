@@ -97,10 +97,11 @@ export const deviceRoutes = {
     {
       endpoint: 'POST /v1/exports',
       role: 'operator',
-      summary: 'Export a volume or VOLUME@SNAPSHOT over NBD on a unix socket of this peer',
+      summary:
+        'Export a volume or VOLUME@SNAPSHOT over NBD or vhost-user on a unix socket of this peer',
       body: Type.Object({
         volume: Name,
-        kind: Default(Type.Literal('nbd'), 'nbd'),
+        kind: Default(Type.Enum(['nbd', 'vhost-user']), 'nbd'),
         ...attachFields,
         own_socket: Type.Optional(
           Type.Boolean({ description: 'use a socket that serves only this export' }),

@@ -79,7 +79,7 @@ export const nbdExports = defineKind({
     const all = await showAll(api, 'nbd', name => api.call('nbd.show', { params: { name } }))
     return all.flatMap(({ volume, paths }) =>
       paths
-        .filter(one => !one.uri.includes('/nbd.d/'))
+        .filter(one => one.uri.startsWith('nbd') && !one.uri.includes('/nbd.d/'))
         // A file has one entry for each peer, so an export with TLS hides one on the unix socket.
         .filter(one => one.hosts || !paths.some(other => other.peer === one.peer && other.hosts))
 

@@ -18,7 +18,10 @@ export const accessFlags = {
 
 /** Returns whether a volume or a snapshot is exported over NBD. */
 export async function hasNbdExport(api: ApiClient, name: string): Promise<boolean> {
-  return (await api.call('export.list')).some(one => one.volume === name && one.kind === 'nbd')
+  const kinds = ['nbd', 'vhost-user']
+  return (await api.call('export.list')).some(
+    one => one.volume === name && kinds.includes(one.kind),
+  )
 }
 
 /** The flags of `shoal host create` and `shoal host set`. */

@@ -39,7 +39,7 @@ export function okToStop(
   const reasons = [
     ...quorumLoss,
     ...replicaReasons(state, peer, availableDisks(state, seen), blockedIo),
-    ...(isRestart ? [] : headReasons(state, peer)),
+    ...(isRestart ? migrationReasons(state, peer) : headReasons(state, peer)),
   ]
   return { ok: reasons.length === 0, reasons }
 }
@@ -106,6 +106,16 @@ function replicaReasons(
 }
 
 /** The clients of a volume on the peer lose it, even if other peers share it. */
+/** A guest can lose a vhost-user disk that reconnects during its migration (rule V11). */
+function migrationReasons(state: ClusterState, peer: PeerRecord): string[] {
+  const own = state.exports.filter(
+    one => one.peer === peer.id && one.endpoint.type === 'vhost_user',
+  )
+  return state.volumes
+    .filter(volume => volume.is_handing_over && own.some(one => one.volume === volume.id))
+    .map(volume => `the virtual machine that uses ${volume.name} is migrating`)
+}
+
 function headReasons(state: ClusterState, peer: PeerRecord): string[] {
   const held = attachedOn(state, peer.id)
   if (held.length === 0) return []

@@ -9,7 +9,8 @@ import { ShoalError } from '../../common/errors.ts'
 import { formatNvmeConnect } from '../../common/nvme-connect.ts'
 
 export default class ExportCreate extends ShoalCommand {
-  static override summary = 'Export a volume over NBD on this peer, or over iSCSI or NVMe'
+  static override summary =
+    'Export a volume over NBD or vhost-user on this peer, or over iSCSI or NVMe'
   static override description =
     'NBD is served on a unix socket of this peer. ' +
     'The command prints the URI for clients such as nbdinfo, nbdcopy and QEMU. If this peer already ' +
@@ -20,6 +21,9 @@ export default class ExportCreate extends ShoalCommand {
     'volume of that name was taken from its clients by force.\n\n' +
     'A virtual machine survives a restart of the peer if QEMU reconnects. To enable that, ' +
     'set reconnect-delay on the drive, for example to 600 seconds.\n\n' +
+    'With --vhost-user, one virtual machine on this peer uses the volume through shared memory, ' +
+    'which is faster than NBD. The command prints the path of the socket. The machine needs ' +
+    'QEMU 10.0 or newer, and its memory must be shared.\n\n' +
     'With --listen, NBD is served over TCP with TLS, to the named hosts only; see shoal host ' +
     'create --tls-dir. Never combine the NBD exports of a shared volume with multipath.\n\n' +
     'With --iscsi, several peers serve the volume at once as its gateways, and the command prints ' +
@@ -31,6 +35,7 @@ export default class ExportCreate extends ShoalCommand {
   static override examples = [
     '<%= config.bin %> export create db0 --nbd --json',
     '<%= config.bin %> export create db0@monday --nbd',
+    '<%= config.bin %> export create vm0 --vhost-user',
     '<%= config.bin %> export create img --nbd --listen 10.0.0.1 --host kvm1',
     '<%= config.bin %> export create vm0 --iscsi --host esx1,esx2',
     '<%= config.bin %> export create db0 --nvme --host db1',
@@ -54,6 +59,10 @@ export default class ExportCreate extends ShoalCommand {
       exclusive: ['nvme'],
     }),
     nbd: Flags.boolean({ description: 'export over NBD (the default)' }),
+    'vhost-user': Flags.boolean({
+      description: 'export as a vhost-user-blk device, for one virtual machine on this peer',
+      exclusive: ['nbd', 'iscsi', 'listen', 'own-socket', 'reuse-name'],
+    }),
     iscsi: Flags.boolean({
       description: 'export over iSCSI',
       exclusive: ['nbd', 'takeover', 'own-socket', 'handover-from', 'transient'],
@@ -114,7 +123,7 @@ export default class ExportCreate extends ShoalCommand {
     const created = await this.client({ ...server, peer: peers[0] }).call('export.create', {
       body: {
         volume: args.volume,
-        kind: 'nbd',
+        kind: flags['vhost-user'] ? 'vhost-user' : 'nbd',
         takeover: flags.takeover === true,
         handover_from: flags['handover-from'],
         transient: flags.transient,

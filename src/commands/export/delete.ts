@@ -5,7 +5,8 @@ import { ifExistsFlag } from '../../cli/repeatable.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 export default class ExportDelete extends ShoalCommand {
-  static override summary = 'Delete an NBD export of this peer, or an iSCSI or NVMe export'
+  static override summary =
+    'Delete an NBD or vhost-user export of this peer, or an iSCSI or NVMe export'
   static override description =
     'The volume and its data are kept. The SCSI reservations of an iSCSI export are deleted with it.'
   static override examples = [

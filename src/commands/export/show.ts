@@ -10,7 +10,7 @@ export default class ExportShow extends ShoalCommand {
   static override summary = 'Show the paths, sessions and reservations of an export'
   static override description =
     "The path that is `optimized` leads to the peer that runs the volume's head. The `active` " +
-    'paths serve I/O too, with one more network hop. An NBD export has one path per peer.'
+    'paths serve I/O too, with one more network hop. An NBD or vhost-user export has one path per peer.'
   static override examples = ['<%= config.bin %> export show vm0']
   static override args = { name: Args.string({ required: true, description: 'volume name' }) }
 

@@ -3,6 +3,7 @@
 // those of remote disks from gossip digests.
 
 import { chmodSync } from 'node:fs'
+import { dirname } from 'node:path'
 import { Releases } from '../../api/releases.ts'
 import type { EventQuery, Services } from '../../api/services.ts'
 import { Capacity } from '../../cluster/capacity/capacity.ts'
@@ -267,11 +268,11 @@ function attachmentServices({ cluster, config, paths, peer }: ServicesInit, forw
   const shareSocket = async (path: string) => {
     group ??= findExportGroup()
     // The data process creates the directory for its own user only.
-    chmodSync(paths.nbdSocketDir, 0o711)
+    chmodSync(dirname(path), 0o711)
     setAccess(path, await group)
   }
   const sockets = { socketPath: paths.nbdSocket, socketDir: paths.nbdSocketDir, shareSocket }
-  const exports = new Exports(cluster, { ...sockets, selfId })
+  const exports = new Exports(cluster, { ...sockets, vhostDir: paths.vhostSocketDir, selfId })
   const releases = new Releases(cluster, { devices, exports, forwarder, selfId })
   const nbd = new NbdExports(cluster, exports, selfId)
   const floating = floatingOperations(cluster, selfId, config['data.lease'])

@@ -111,6 +111,19 @@ stop('a restart accepts the attached volumes, but no other consequence', () => {
   assert.match(check().reasons.join(), /quorum would be lost.*blocks reads and writes/)
 })
 
+stop('a restart waits for the migration of a machine with a vhost-user disk', () => {
+  const state = threePeers()
+  const volume = makeVolume(1, 'vm')
+  const endpoint = { type: 'vhost_user', path: '/run/vhost.d/vm~1.sock' } as const
+  state.volumes.push(volume)
+  state.exports.push({ id: 1, volume: 1, peer: 2, endpoint, owner: { type: 'operator' } })
+  const reasons = (peer: number) =>
+    okToStop(state, state.peers[peer - 1]!, noObservations, true).reasons
+  assert.equal(reasons(2), [])
+  volume.is_handing_over = true
+  assert.equal([reasons(1), reasons(2)], [[], ['the virtual machine that uses vm is migrating']])
+})
+
 stop('objects if no leader is reachable', () => {
   const check = of(2, state => {
     state.reachable = false

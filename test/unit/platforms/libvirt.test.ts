@@ -14,6 +14,8 @@ test('it finds links and sockets of their own, and ignores other disks', () => {
     "<source file='/dev/shoal/d'/>",
     nbd('/run/nbd.sock'),
     nbd('/run/nbd.d/e.sock').replace('protocol', "name='e~17' protocol"),
+    "<source type='unix' path='/run/vhost.d/f~18.sock'/>",
+    "<source type='unix' path='/run/spdk/g~19.sock'/>",
     '',
   ]
   const disks = sources.map(one => `<disk>${one}</disk>`).join('')
@@ -25,6 +27,7 @@ test('it finds links and sockets of their own, and ignores other disks', () => {
         { volume: 'a', socket: null },
         { volume: 'b', socket: '/run/nbd.d/b.sock' },
         { volume: 'e', socket: '/run/nbd.d/e.sock', id: 17 },
+        { volume: 'f', socket: '/run/vhost.d/f~18.sock', id: 18, kind: 'vhost-user' },
       ],
     },
   )

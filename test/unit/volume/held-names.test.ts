@@ -140,4 +140,14 @@ test('a cluster at level 1 holds nothing, and prints what version 1.0 accepts', 
   assert.is((await share('old', 'smb')).uri, 'smb://10.0.0.50/old')
 })
 
+test('a cluster at level 1 refuses a vhost-user export, whose address needs an ID', async () => {
+  await fixture.mutate(state => {
+    state.level = 1
+  })
+  const body = { volume: 'old', kind: 'vhost-user' } as const
+  const error = await failure(fixture.api.call('export.create', { body }), 'refused')
+  assert.match(error.message, 'need cluster level 2')
+  assert.equal((await cluster.state()).volumes[0]!.attachments, [])
+})
+
 test.run()

@@ -1,0 +1,58 @@
+// A minimal guest boots from a vhost-user export and writes to it. test/vm/vhost-user.long.test.ts has
+// crashes and a migration.
+import { type ChildProcess, spawn } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { before } from '../../helpers/before.ts'
+import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { buildCountingGuest, countedSectors } from '../../helpers/platforms/counting-guest.ts'
+import { until } from '../../helpers/until.ts'
+
+const test = suite('vhost-user')
+const demo = new DemoCluster()
+let qemu: ChildProcess | undefined
+before(test, async () => {
+  await demo.up('--peers', '1')
+})
+test.after(async () => {
+  qemu?.kill('SIGKILL')
+  await demo.down()
+})
+
+const create = () =>
+  demo.json<{ id: number; kind: string; uri: string }>(
+    'p1',
+    'export',
+    'create',
+    'demo',
+    '--vhost-user',
+  )
+
+test('a guest uses the export, which cannot be deleted meanwhile', async () => {
+  const image = await buildCountingGuest(demo.dir)
+  await tool('qemu-img', 'convert', '-n', '-f', 'raw', '-O', 'raw', image, demo.uri)
+  const created = await create()
+  assert.is(created.kind, 'vhost-user')
+  assert.match(created.uri, /\/run\/vhost\.d\/demo~\d+\.sock$/)
+  assert.equal(await create(), { ...created, changed: false })
+  qemu = spawn(
+    'qemu-system-x86_64',
+    [
+      ...['-nodefaults', '-display', 'none', '-m', '16', '-machine', 'memory-backend=ram'],
+      ...['-object', 'memory-backend-memfd,id=ram,size=16M,share=on'],
+      ...['-chardev', `socket,id=disk,path=${created.uri}`],
+      ...['-device', 'vhost-user-blk-pci,chardev=disk'],
+    ],
+    { stdio: ['ignore', 'inherit', 'inherit'] },
+  )
+  await until('the writes of the guest', async () => (await countedSectors(demo.uri, demo.dir)) > 5)
+  const remove = (...flags: string[]) =>
+    demo.shoal('p1', 'export', 'delete', `${created.id}`, ...flags)
+  assert.match((await remove()).stderr, 'clients are connected')
+  assert.is((await remove('--force')).code, 0)
+  assert.not(existsSync(created.uri))
+  assert.ok((await countedSectors(demo.uri, demo.dir, true)) > 5)
+})
+
+test.run()
