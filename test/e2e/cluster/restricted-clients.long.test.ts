@@ -18,6 +18,7 @@ import { apiOf, createVolume, exportAt } from '../../helpers/cluster/api.ts'
 import { askData, propose } from '../../helpers/cluster/data-socket.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
+import { recentQemu, vhostImage } from '../../helpers/platforms/recent-qemu.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 import { until } from '../../helpers/until.ts'
 
@@ -146,6 +147,25 @@ test('the Docker plugin and the libvirt hook work on it', async () => {
   await hook('release')
   const { attachments, labels } = await volumeOf('web-vm')
   assert.equal([attachments, labels], [[], { 'libvirt.domain': 'u1' }])
+})
+
+test('the libvirt hook serves a vhost-user disk on it', async () => {
+  const { id } = await volumeOf('web-vm')
+  const socket = join(peerPaths(client.dir).vhostSocketDir, `web-vm~${id}.sock`)
+  const disk = `<disk type="vhostuser"><source type="unix" path="${socket}"/></disk>`
+  const xml = `<domain><uuid>u1</uuid><devices>${disk}</devices></domain>`
+  const hook = async (operation: string) => {
+    const { code, stderr } = await onClient(
+      ['libvirt-hook', '--', 'vm', operation, 'begin', '-'],
+      xml,
+    )
+    assert.is(code, 0, stderr)
+  }
+  await hook('prepare')
+  const commands = ['write -P 4 12M 2M', 'read -P 4 12M 2M'].flatMap(one => ['-c', one])
+  await tool(...recentQemu('qemu-io'), ...vhostImage(socket), ...commands)
+  await hook('release')
+  assert.equal((await volumeOf('web-vm')).attachments, [])
 })
 
 test('neither its directory nor its view has a secret or a foreign name', async () => {
