@@ -115,7 +115,7 @@ export async function whileTicking<T>(
   const ended = new AbortController()
   const ticks = async () => {
     while (!ended.signal.aborted) {
-      await sleep(ms, AbortSignal.any([ended.signal]))
+      await sleep(ms, ended.signal)
       if (!ended.signal.aborted) await tick().catch(() => undefined)
     }
   }

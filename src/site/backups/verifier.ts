@@ -144,7 +144,7 @@ export class Verifier {
       reading.position = part.key
       done += part.bytes
       const waitMs = startedMs + (part.bytes / limit) * 1_000 - clock.monotonicMs()
-      await sleep(Math.max(waitMs, 0), AbortSignal.any([attempt.signal]))
+      await sleep(Math.max(waitMs, 0), attempt.signal)
       startedMs = clock.monotonicMs()
     }
     for (const ids of Map.groupBy(all, one => `${one.volume}/${one.chain}`).values()) {
