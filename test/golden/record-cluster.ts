@@ -17,6 +17,7 @@ import { ModelledCluster } from '../helpers/cluster/rescue.ts'
 import { noise } from '../helpers/cluster/site.ts'
 import { waitForStateBackups } from '../helpers/cluster/state-backups.ts'
 import { until } from '../helpers/until.ts'
+import { recordClient, useLevel2 } from './record-level-2.ts'
 import { createMirrors, createSchedules, createServices } from './record-services.ts'
 
 const MiB = 2 ** 20
@@ -32,6 +33,7 @@ const shown = {
   packed: { compressed: true },
   secret: { encrypted: true, policy: 'coded' },
   shared: { shared: true },
+  shrunk: { size: 8 * MiB },
 }
 
 let patterns = 0
@@ -61,21 +63,24 @@ export async function recordCluster(name: string): Promise<void> {
   const [demo, far] = [new ModelledCluster(), new ModelledCluster()]
   try {
     const { iscsi, backup } = await populate(demo, far, '64MiB').finally(() => far.down())
+    await useLevel2(demo, line => demo.run(line))
 
     await restart(demo)
     // A disabled service is a warning, so the cluster is not healthy from here on.
     await createServices(demo)
+    await demo.run('share set nfs --privileged-ports')
+    const client = await recordClient(demo)
     await waitForStateBackups(demo)
     for (const volume of ['plain', 'coded', 'secret', 'packed', 'copy']) {
       await demo.put(volume, 3, pattern(1))
       await demo.put(volume, 5, blockBytes)
     }
     const { level } = await demo.api.call('cluster.show')
-    const records = await readRecords(demo.api, demo.peer('p1').dir)
+    const records = await readRecords(demo.api, demo.peer('p1').dir, level)
     await demo.put('plain', 4, pattern(2))
     await demo.killAtOnce(...peers)
     const images = Object.fromEntries([...demo.images].map(([id, image]) => [id, sha256(image)]))
-    packCluster(name, { level, dir: demo.dir, images, shown, iscsi, backup, records })
+    packCluster(name, { level, dir: demo.dir, images, shown, iscsi, backup, client, records })
   } finally {
     await demo.down()
   }

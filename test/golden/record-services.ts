@@ -56,7 +56,9 @@ export async function createServices(demo: ModelledCluster): Promise<void> {
     squashes_root: true,
     users: [],
   })
-  await createService(demo, 'nfs', { type: 'nfs', ...share('198.51.100.5/24') })
+  const { level } = await demo.api.call('cluster.show')
+  const exportId = level >= 2 && { export_id: 77 }
+  await createService(demo, 'nfs', { type: 'nfs', ...share('198.51.100.5/24'), ...exportId })
   await createService(demo, 'smb', { type: 'smb', ...share('198.51.100.6/24') })
   const user = { params: { name: 'smb', user: 'alice' } }
   await demo.api.call('share.set_user', {

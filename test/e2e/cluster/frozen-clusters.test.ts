@@ -1,20 +1,21 @@
 // Starts this version on the peer directories and disks that each release has frozen
 // (test/golden/record-cluster.ts), and verifies all data.
 import { closeSync, existsSync, openSync, readFileSync, readSync, writeSync } from 'node:fs'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Reply } from '../../../src/api/contract.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { readDemo } from '../../../src/demo/demo-file.ts'
-import { startPeer } from '../../../src/demo/peer-process.ts'
+import { startPeer, stopPeer } from '../../../src/demo/peer-process.ts'
 import { before } from '../../helpers/before.ts'
 import { blockBytes, NbdSocket } from '../../helpers/clients/nbd-socket.ts'
 import { apiOf, exportAt, retry } from '../../helpers/cluster/api.ts'
-import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
 import {
   type FrozenContents,
   frozenClusters,
+  readLun,
   sha256,
   unpackCluster,
 } from '../../helpers/cluster/frozen-cluster.ts'
@@ -46,9 +47,9 @@ class ThawedCluster {
   }
 
   /** Returns the SHA-256 of a volume or a snapshot, as read over NBD. */
-  async hashOf(name: string): Promise<string> {
-    await exportAt(this.api(), name, { limitMs: hangGuardMs })
-    const uri = `nbd+unix:///${name}?socket=${peerPaths(join(this.demo.dir, 'p1')).nbdSocket}`
+  async hashOf(name: string, peer = 'p1'): Promise<string> {
+    await exportAt(this.api(peer), name, { limitMs: hangGuardMs })
+    const uri = `nbd+unix:///${name}?socket=${peerPaths(join(this.demo.dir, peer)).nbdSocket}`
     let socket: NbdSocket | null = null
     await until(`the export of ${name}`, async () => {
       socket = await NbdSocket.open(uri)
@@ -59,26 +60,13 @@ class ThawedCluster {
     return sha256((read as { data: Buffer }).data)
   }
 
-  /** Returns the SHA-256 of the volume that is exported over iSCSI, as read with its CHAP secret. */
-  async hashOfLun(): Promise<string> {
-    const { volume, host, initiator, secret } = this.contents.iscsi
-    const copy = join(this.demo.dir, 'lun.img')
-    await until('a login', async () => {
-      const { paths } = await this.api().call('iscsi.show', { params: { name: volume } })
-      const { portal, uri } = paths.find(one => one.state === 'optimized')!
-      const login = { user: host, password: secret, 'initiator-name': initiator }
-      const file = {
-        driver: 'iscsi',
-        transport: 'tcp',
-        portal,
-        target: uri.split('/')[3],
-        lun: 0,
-        ...login,
-      }
-      await tool('qemu-img', 'convert', '-f', 'raw', `json:${JSON.stringify({ file })}`, copy)
-      return true
-    })
-    return sha256(readFileSync(copy))
+  /** Starts the restricted client, and returns the SHA-256 of its volume as it reads it. */
+  async hashAtClient(): Promise<string> {
+    const { peer, volume } = this.contents.client!
+    const folder = basename(peer.dir)
+    const client = { ...peer, dir: join(this.demo.dir, folder) }
+    await startPeer(client, hangGuardMs)
+    return this.hashOf(volume, folder).finally(() => stopPeer(client))
   }
 
   async check({ id, peer }: { id: number; peer: string }) {
@@ -131,10 +119,14 @@ for (const name of frozenClusters()) {
 
   test('every volume and snapshot has its data and its settings', async () => {
     await cluster.start()
-    const { level, images, shown, iscsi } = cluster.contents
+    const { level, images, shown, iscsi, client } = cluster.contents
     const restore = { params: { name: 'deleted' }, body: { name: null } }
     await retry(hangGuardMs, () => cluster.api().call('volume.restore', restore))
-    const read = (id: string) => (id === iscsi.volume ? cluster.hashOfLun() : cluster.hashOf(id))
+    const read = (id: string) => {
+      if (id === client?.volume) return cluster.hashAtClient()
+      if (id !== iscsi.volume) return cluster.hashOf(id)
+      return readLun(cluster.api(), iscsi, pathOf('lun.img')).then(sha256)
+    }
     const found = await Promise.all(Object.keys(images).map(async id => [id, await read(id)]))
     assert.equal(Object.fromEntries(found), images)
     for (const [volume, values] of Object.entries(shown)) {
@@ -144,9 +136,9 @@ for (const name of frozenClusters()) {
     assert.is((await cluster.api().call('cluster.show')).level, level)
   })
 
-  test('the schedules, mirrors, shares and NVMe exports have their settings', async () => {
-    const found = await readRecords(cluster.api(), pathOf('p1'))
-    const { records } = cluster.contents
+  test('the schedules, mirrors, shares and other records have their settings', async () => {
+    const { level, records } = cluster.contents
+    const found = await readRecords(cluster.api(), pathOf('p1'), level)
     assert.equal(withoutNewFields(found, records), records)
   })
 
@@ -161,6 +153,9 @@ for (const name of frozenClusters()) {
     await shoal(`backup target add ${target} file://${pathOf(directory)} --replace`)
     await shoal(`backup restore ${target}/${volume}@${snapshot} restored --policy three --wait`)
     assert.is(await cluster.hashOf('restored'), images[volume])
+    const stored = await cluster.api().call('backup.list', { params: { name: target } })
+    const pinned = stored.filter(one => one.pinned).map(one => one.volume)
+    assert.equal(pinned.sort(), cluster.contents.level >= 2 ? ['packed', 'shrunk'] : [])
   })
 
   test('every disk is intact, and none was rebuilt', async () => {

@@ -2,9 +2,13 @@
 // holds the peer directories with their disks. Its keys and secrets protect nothing.
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { constants, zstdCompressSync, zstdDecompressSync } from 'node:zlib'
+import type { ApiClient } from '../../../src/api/client.ts'
+import type { DemoPeer } from '../../../src/demo/plan.ts'
+import { until } from '../until.ts'
+import { tool } from './demo-cluster.ts'
 
 const clustersDir = join(import.meta.dirname, '../../golden/clusters')
 
@@ -20,6 +24,8 @@ export interface FrozenContents {
   iscsi: { volume: string; host: string; initiator: string; secret: string }
   /** A backup of a volume of `images`. Its directory is relative to `dir`. */
   backup: { target: string; directory: string; volume: string; snapshot: string }
+  /** From level 2 on: a restricted client, and a volume of `images` that it may use. */
+  client?: { peer: DemoPeer; volume: string }
   /** What `readRecords` returned. */
   records: Record<string, unknown>
 }
@@ -33,6 +39,25 @@ export function frozenClusters(): string[] {
 
 export function sha256(bytes: Buffer): string {
   return createHash('sha256').update(bytes).digest('hex')
+}
+
+/** Reads the volume that is exported over iSCSI with its CHAP secret, through the file `copy`. */
+export async function readLun(
+  api: ApiClient,
+  iscsi: FrozenContents['iscsi'],
+  copy: string,
+): Promise<Buffer> {
+  const { volume, host, initiator, secret } = iscsi
+  await until('a login', async () => {
+    const { paths } = await api.call('iscsi.show', { params: { name: volume } })
+    const { portal, uri } = paths.find(one => one.state === 'optimized')!
+    const login = { user: host, password: secret, 'initiator-name': initiator }
+    const target = uri.split('/')[3]
+    const file = { driver: 'iscsi', transport: 'tcp', portal, target, lun: 0, ...login }
+    await tool('qemu-img', 'convert', '-f', 'raw', `json:${JSON.stringify({ file })}`, copy)
+    return true
+  })
+  return readFileSync(copy)
 }
 
 /** Stores the cluster in `contents.dir`, without its logs, sockets and pid files. */
@@ -56,7 +81,8 @@ export function unpackCluster(name: string, dir: string): FrozenContents {
   )
   for (const peer of readdirSync(dir).filter(entry => /^p\d$/.test(entry))) {
     for (const path of ['shoal.toml', 'disks.json'].map(file => join(dir, peer, file)))
-      writeFileSync(path, readFileSync(path, 'utf8').replaceAll(contents.dir, dir))
+      if (existsSync(path))
+        writeFileSync(path, readFileSync(path, 'utf8').replaceAll(contents.dir, dir))
   }
   return contents
 }

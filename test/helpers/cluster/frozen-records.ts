@@ -4,8 +4,15 @@ import type { ApiClient } from '../../../src/api/client.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { askData } from './data-socket.ts'
 
-/** Returns the values that do not change with time. `dir` is the directory of the shares' peer. */
-export async function readRecords(api: ApiClient, dir: string): Promise<Record<string, unknown>> {
+/**
+ * Returns the values that do not change with time. `dir` is the directory of the shares' peer, and
+ * `level` that of the cluster.
+ */
+export async function readRecords(
+  api: ApiClient,
+  dir: string,
+  level: number,
+): Promise<Record<string, unknown>> {
   const snapshots = await api.call('snapshot.list')
   const { backups } = await api.call('backup.status')
   const nvme = await api.call('nvme.show', { params: { name: 'nvme' } })
@@ -25,6 +32,34 @@ export async function readRecords(api: ApiClient, dir: string): Promise<Record<s
     ),
     nvme: pick([nvme], 'nqn uuid transports hosts'),
     password_hashes: await openPasswordHashes(dir),
+    ...(level >= 2 && (await readLevel2(api))),
+  }
+}
+
+/** Returns what test/golden/record-level-2.ts has added. */
+async function readLevel2(api: ApiClient): Promise<Record<string, unknown>> {
+  const cluster = await api.call('cluster.show')
+  return {
+    settings: pick([cluster], 'networks preferred_zone scrub_interval_ms scrub_window'),
+    tie_breaker: pick([await api.call('tie_breaker.show')], 'url'),
+    authority: pick([await api.call('remote.show')], 'ca'),
+    projects: pick(
+      await api.call('project.list'),
+      'name prefix size_max volumes_max lock_max_ms policies',
+    ),
+    tokens: pick(await api.call('token.list'), 'name role prefix parent'),
+    grants: pick([await api.call('peer.show', { params: { name: 'c1' } })], 'grants'),
+    named_schedules: pick(
+      await api.call('named_schedule.list'),
+      'name every_ms keep group volumes',
+    ),
+    mirror_settings: pick(await api.call('mirror.list'), 'name auto_yield'),
+    share_settings: pick(await api.call('share.list'), 'volume privileged_ports'),
+    volume_limits: pick(
+      [await api.call('volume.show', { params: { name: 'plain' } })],
+      'snapshot_space_max',
+    ),
+    policy_limits: pick(await api.call('policy.list'), 'name overcommit_max'),
   }
 }
 
