@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { blockBytes } from '../../helpers/clients/nbd-socket.ts'
 import type { Client } from './clients.ts'
 import type { Image } from './image.ts'
+import { receivePoint, sendPoint } from './mirrors.ts'
 import { Operator } from './operator.ts'
 import { scheduleMs, volumeNames } from './volumes.ts'
 
@@ -19,6 +20,8 @@ export const chores: [Chore, number][] = [
   [snapshotGroup, 15_000],
   [readScheduledSnapshot, 20_000],
   [backUpAndRestore, 20_000],
+  [sendPoint, 20_000],
+  [receivePoint, 20_000],
   [scrubAndCompress, 15_000],
   [addAndRemoveDisk, 30_000],
   [monitor, 5_000],
@@ -144,7 +147,7 @@ async function scrubAndCompress(operator: Operator) {
 
 /** Gives each peer in turn another disk, waits until that holds data, and drains and removes it. */
 async function addAndRemoveDisk({ run, dice }: Operator, _: Client[], round: number) {
-  const operator = new Operator(run, dice, run.net.peers[round % run.net.peers.length])
+  const operator = new Operator(run, dice, run.members[round % run.members.length])
   const path = join(operator.peer.dir, `disks/spare${round}`)
   const disk = { path, size: 256 << 20, class: null, wipe: false, reserve: true }
   await operator.change('disk.add', { body: { ...disk, encrypt: round % 2 === 1 } }, 'exists')
@@ -162,7 +165,13 @@ async function addAndRemoveDisk({ run, dice }: Operator, _: Client[], round: num
 
 /** Asks what a dashboard and Prometheus would. */
 async function monitor(operator: Operator) {
-  for (const name of ['status.show', 'capacity.show', 'task.list', 'event.list'] as const)
+  for (const name of [
+    'status.show',
+    'capacity.show',
+    'task.list',
+    'event.list',
+    'network.links',
+  ] as const)
     await operator.ask(name)
   await operator.run.until('the metrics', () => operator.peer.api.text('/metrics'))
 }

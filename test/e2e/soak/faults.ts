@@ -3,19 +3,25 @@
 import { readFileSync } from 'node:fs'
 import { peerPaths } from '../../../src/common/paths.ts'
 import type { Dice } from '../../helpers/dice.ts'
+import { LinkFaults, switchFaults } from '../../helpers/faults/links.ts'
 import { partitions } from '../../helpers/faults/partitions.ts'
 import { pause, resume } from '../../helpers/faults/pause.ts'
 import { sleep } from '../../helpers/sleep.ts'
+import { partner } from './mirrors.ts'
 import type { Run } from './run.ts'
+import { restrictedClient } from './volumes.ts'
 
 /** These peers are paused and partitioned, but never killed, because a restart would hide a leak. */
-export const survivors = ['p1', 'p2']
+export const survivors = ['p1', 'p2', restrictedClient, partner]
 /** The two processes of a peer. */
 export const parts = ['data', 'control'] as const
 
+/** The number of switches. Each peer has a port at each. */
+export const networks = 2
+
 const mortals = ['p3', 'p4', 'p5']
 const durationsMs = [500, 2_000, 4_000, 7_000, 12_000, 25_000]
-const kinds = ['kill', 'kill', 'pause', 'partition', 'partition'] as const
+const kinds = ['kill', 'kill', 'pause', 'partition', 'partition', 'path', 'path'] as const
 
 /** A fault that is in effect. */
 interface Fault {
@@ -27,11 +33,13 @@ interface Fault {
 export class Faults {
   readonly #run: Run
   readonly #dice: Dice
+  readonly #links: LinkFaults
   readonly #pids = new Map<string, string>()
 
   constructor(run: Run, dice: Dice) {
     this.#run = run
     this.#dice = dice
+    this.#links = new LinkFaults(run.net)
     for (const name of run.net.names) this.#recordPids(name)
   }
 
@@ -48,7 +56,7 @@ export class Faults {
     for (const kind of chosen) {
       if (kind === 'kill') faults.push(await this.#kill(victims))
       else if (kind === 'pause') faults.push(await this.#pause(dice.pick(others)))
-      else faults.push(this.#partition())
+      else faults.push(kind === 'path' ? this.#failPath() : this.#partition())
       this.#run.count(`faults: ${kind}`)
     }
     const ms = dice.pick(durationsMs)
@@ -102,10 +110,27 @@ export class Faults {
 
   #partition(): Fault {
     const { net } = this.#run
-    const [head, ...others] = this.#dice.shuffle(net.names)
+    const members = this.#dice.shuffle(this.#run.members.map(peer => peer.name))
+    // The shapes are those of the members. The other two peers are on the far side.
+    const [head, ...others] = [...members, restrictedClient, partner]
     const { name, cut } = this.#dice.pick(partitions)
     cut(net, head!, others)
     return { text: `${name} (${head}; ${others.join(' ')})`, end: () => net.heal() }
+  }
+
+  /** Fails a switch, or makes one port lossy, slow or unable to receive large packets. */
+  #failPath(): Fault {
+    const [dice, links] = [this.#dice, this.#links]
+    const [name, network] = [dice.pick(this.#run.net.names), dice.below(networks)]
+    const [port, kind] = [`port ${network} of ${name}`, dice.pick(switchFaults)]
+    const [text, inject] = dice.pick<[string, () => void]>([
+      [`switch ${network} fails (${kind})`, () => links.failSwitch(network, kind)],
+      [`${port} loses 5 %`, () => links.losePackets(name, 0.05, network)],
+      [`${port} runs at 10 Mbit/s`, () => links.limitRate(name, 10, network)],
+      [`${port} drops large packets`, () => links.dropLargePackets(name, network)],
+    ])
+    inject()
+    return { text, end: () => links.repair() }
   }
 
   #recordPids(name: string): void {

@@ -17,7 +17,7 @@ export class Operator {
   readonly dice: Dice
   readonly peer: NetPeer
 
-  constructor(run: Run, dice: Dice, peer = dice.pick(run.net.peers)) {
+  constructor(run: Run, dice: Dice, peer = dice.pick(run.members)) {
     this.run = run
     this.dice = dice
     this.peer = peer

@@ -2,11 +2,15 @@
 // stayed flat.
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 
-/** How far the median of the last quarter may exceed that of the second. The first is the warm-up. */
+/**
+ * The highest median of the last quarter, given those of the second and the third. The first is the
+ * warm-up. Memory that still grows by 2 % in a quarter has not levelled off.
+ */
 const limits = {
-  'RSS in MiB': (before: number) => 1.1 * before,
-  descriptors: (before: number) => before + 10,
-  threads: (before: number) => before + 2,
+  'RSS in MiB': (second: number, third: number) =>
+    Math.min(1.1 * second, 1.02 * Math.max(second, third)),
+  descriptors: (second: number) => second + 10,
+  threads: (second: number) => second + 2,
 }
 
 type Measure = keyof typeof limits
@@ -39,8 +43,8 @@ export class Resources {
   report(): { text: string; isFlat: boolean }[] {
     return (Object.keys(limits) as Measure[]).map(measure => {
       const medians = [0, 1, 2, 3].map(quarter => this.#median(measure, quarter))
-      const limit = limits[measure](medians[1]!)
-      const figures = `${medians.map(Math.round).join(', ')} (limit ${Math.round(limit)})`
+      const limit = limits[measure](medians[1]!, medians[2]!)
+      const figures = `${medians.map(rounded).join(', ')} (limit ${rounded(limit)})`
       return { text: `${this.#name}, ${measure}: ${figures}`, isFlat: medians[3]! <= limit }
     })
   }
@@ -52,6 +56,8 @@ export class Resources {
     return values[values.length >> 1]!
   }
 }
+
+const rounded = (value: number) => Math.round(10 * value) / 10
 
 /** The kernel starts and ends the workers of io_uring as it sees fit. */
 function isOwnThread(dir: string): boolean {

@@ -1,7 +1,7 @@
 // What the activities of a soak test share: the cluster, the counters, and the end of the run, which
 // comes with the first failure at the latest.
 import { ShoalError } from '../../../src/common/errors.ts'
-import type { NetCluster } from '../../helpers/cluster/net-cluster.ts'
+import type { NetCluster, NetPeer } from '../../helpers/cluster/net-cluster.ts'
 import { sleep, within } from '../../helpers/sleep.ts'
 
 /** The limit of every wait. Faults keep interrupting the work, so it exceeds the usual hang guard. */
@@ -11,6 +11,8 @@ const retryMs = 500
 /** One run of the soak test. */
 export class Run {
   readonly net: NetCluster
+  /** The trusted peers of the cluster. `net` also has a restricted client and another cluster. */
+  readonly members: NetPeer[] = []
   readonly counts = new Map<string, number>()
   /** The crashes and internal errors so far. */
   readonly bugs = new Set<string>()

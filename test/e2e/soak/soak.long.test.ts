@@ -1,6 +1,6 @@
-// Runs five peers for an hour with verified clients, constant administration, and random kills, pauses
-// and partitions. No data may be wrong, no process may crash, and the peers that are never killed must
-// not grow.
+// Runs five peers, a restricted client and the partner of two mirrors for an hour, with verified clients,
+// constant administration, and random kills, pauses, partitions and path faults. No data may be wrong, no
+// process may crash, and the peers that are never killed must stop growing.
 //
 // SHOAL_SOAK_MINUTES and SHOAL_SOAK_SEED set the duration and the seed. The seed fixes the faults, but
 // not their timing. After a failure, the peers' directories are kept.
@@ -18,7 +18,8 @@ import { requireRoot } from '../../helpers/require-root.ts'
 import { sleep } from '../../helpers/sleep.ts'
 import { chores } from './chores.ts'
 import type { Client, SharingClient } from './clients.ts'
-import { Faults, parts, survivors } from './faults.ts'
+import { Faults, networks, parts, survivors } from './faults.ts'
+import { incoming, provisionMirrors } from './mirrors.ts'
 import { Operator } from './operator.ts'
 import { Resources } from './resources.ts'
 import { Run } from './run.ts'
@@ -30,9 +31,10 @@ const durationMs = Number(process.env.SHOAL_SOAK_MINUTES ?? 60) * 60_000
 const seed = Number(process.env.SHOAL_SOAK_SEED ?? 1)
 const calmMsMax = 20_000
 const sampleMs = 2_000
+const permanent = [...volumeNames, incoming]
 
 const test = suite('soak')
-const net = new NetCluster({ peers: 5, diskBytes: 384 << 20, resyncBackoff: false })
+const net = new NetCluster({ peers: 5, networks, diskBytes: 384 << 20, resyncBackoff: false })
 const [run, dice, history] = [new Run(net), new Dice(seed), new History()]
 const watched: Resources[] = []
 let sole: Client[] = []
@@ -72,7 +74,9 @@ async function waitForEveryClient(): Promise<void> {
 
 before(test, async () => {
   await net.up()
+  run.members.push(...net.peers)
   await provision(run)
+  await provisionMirrors(run)
   sole = soleClients(run, dice)
   clients = [...sole, ...sharingClients(run, dice, history)]
   await Promise.all(sole.map(client => client.fill()))
@@ -120,13 +124,13 @@ step('the cluster becomes healthy, and finishes its tasks', async () => {
   const operator = new Operator(run, dice)
   await operator.change('schedule.remove', { params: { name: 'scheduled' } })
   await operator.ask('task.list', {}, tasks => tasks.length === 0)
-  await operator.ask('volume.list', {}, volumes => volumes.length === volumeNames.length)
+  await operator.ask('volume.list', {}, volumes => volumes.length === permanent.length)
   for (const peer of net.peers)
     await new Operator(run, dice, peer).ask('status.show', {}, isHealthy)
 })
 
 step('a scrub finds nothing, and all data is read back', async () => {
-  for (const name of volumeNames) assert.ok(await new Operator(run, dice).scrub(name), name)
+  for (const name of permanent) assert.ok(await new Operator(run, dice).scrub(name), name)
   for (const client of clients) await client.verify()
   run.log(`the shared volume: ${JSON.stringify(await history.expectLinearizable())}`)
   assert.ok(run.counts.has('compression seen'), 'the compressed volume was never compressed')

@@ -16,6 +16,9 @@ const blocks = 2048
 /** The interval of the snapshot schedule of the volume "scheduled". */
 export const scheduleMs = 20_000
 
+/** The peer that may use only the volume "granted". */
+export const restrictedClient = 'p6'
+
 const volumes = {
   plain: {},
   coded: { policy: 'coded' },
@@ -27,12 +30,17 @@ const volumes = {
   scheduled: {},
   lun: {},
   shared: { shared: true },
+  granted: { encrypt: true },
+  outgoing: {},
 }
 
 /** The names of the permanent volumes. */
 export const volumeNames = Object.keys(volumes)
 
-/** Adds a key, an encrypted disk, an erasure code, the volumes, an iSCSI export and a backup target. */
+/**
+ * Adds a key, an encrypted disk, an erasure code, the volumes, an iSCSI export, a backup target and the
+ * restricted client.
+ */
 export async function provision(run: Run): Promise<void> {
   const { net } = run
   const { api, dir } = net.peer('p1')
@@ -60,6 +68,15 @@ export async function provision(run: Run): Promise<void> {
   await api.call('schedule.add', { ...named('scheduled'), body: schedule })
   await addBackupTarget(run)
   await exportLun(run)
+  await addRestrictedClient(run)
+}
+
+async function addRestrictedClient({ net }: Run): Promise<void> {
+  const { api } = await net.addPeer(restrictedClient)
+  const restricted = { projects: [], volumes: ['granted'], read_only: false }
+  const body = { ttl_ms: 600_000, restricted }
+  const { token } = await net.peer('p1').api.call('cluster.token', { body })
+  await api.call('cluster.join', { body: { token, witness: false } })
 }
 
 async function addBackupTarget({ net }: Run): Promise<void> {
@@ -95,7 +112,10 @@ export function soleClients(run: Run, dice: Dice): Client[] {
     .filter(name => name !== 'shared')
     .map(name => {
       const own = dice.fork()
-      const open = () => (name === 'lun' ? logIn(run, own) : takeOver(run, own, name))
+      const open = () => {
+        if (name === 'granted') return openAtClient(run, name)
+        return name === 'lun' ? logIn(run, own) : takeOver(run, own, name)
+      }
       return new Client(run, own, { name, image: new Image(blocks), open })
     })
 }
@@ -109,16 +129,20 @@ export function sharingClients(run: Run, dice: Dice, history: History): SharingC
 }
 
 async function takeOver(run: Run, dice: Dice, volume: string): Promise<Connection | null> {
-  const socket = await openSocket(dice.pick(run.net.peers), volume, true)
+  const socket = await openSocket(dice.pick(run.members), volume, true)
   if (socket) run.count('NBD connections with a takeover')
   return socket && overNbd(run, socket)
 }
 
+async function openAtClient(run: Run, volume: string): Promise<Connection | null> {
+  const socket = await openSocket(run.net.peer(restrictedClient), volume, false)
+  if (socket) run.count('NBD connections at the restricted client')
+  return socket && overNbd(run, socket)
+}
+
 async function logIn(run: Run, dice: Dice): Promise<Connection | null> {
-  const { uris } = await dice
-    .pick(run.net.peers)
-    .api.call('iscsi.show', { params: { name: 'lun' } })
-  const connection = await overIscsi(run, dice.pick(run.net.peers), dice.pick(uris))
+  const { uris } = await dice.pick(run.members).api.call('iscsi.show', { params: { name: 'lun' } })
+  const connection = await overIscsi(run, dice.pick(run.members), dice.pick(uris))
   if (connection) run.count('iSCSI logins')
   return connection
 }
