@@ -1,7 +1,7 @@
 // Upgrades three peers one by one under verified I/O, downgrades one, and raises the cluster level. The
 // old version is then refused wherever it meets the new level. test/helpers/cluster/versions.ts describes
 // the two versions, and how to select an earlier release as the old one.
-import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { cpSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -13,9 +13,13 @@ import { ReconnectingLoad } from '../../helpers/clients/reconnecting-load.ts'
 import { apiOf, createPolicy, exportAt } from '../../helpers/cluster/api.ts'
 import { askData, propose } from '../../helpers/cluster/data-socket.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
-import { sha256 } from '../../helpers/cluster/frozen-cluster.ts'
 import { waitForStateBackups } from '../../helpers/cluster/state-backups.ts'
-import { buildNextVersion, install, oldVersion } from '../../helpers/cluster/versions.ts'
+import {
+  buildNextVersion,
+  hashesOfPeer,
+  install,
+  oldVersion,
+} from '../../helpers/cluster/versions.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 import { until } from '../../helpers/until.ts'
@@ -32,6 +36,7 @@ const api = (peer: string) => apiOf(demo.peer(peer).server)
 const dirOf = (peer: string) => demo.peer(peer).dir
 const pidOf = (peer: string, file: 'controlPid' | 'dataPid') =>
   readPidFile(peerPaths(dirOf(peer))[file])?.pid
+const filesOf = (peer: string) => hashesOfPeer(dirOf(peer))
 const needsLevel = () => `needs cluster level ${levels.next}`
 
 interface State {
@@ -82,13 +87,6 @@ async function restartWith(peer: string, version: string): Promise<void> {
   install(version, join(roots, peer))
   await demo.act('stop', peer)
   await resume(peer, version)
-}
-
-/** Returns the hashes of a peer's consensus files, membership and disk. */
-function filesOf(peer: string): string[] {
-  const meta = readdirSync(join(dirOf(peer), 'meta')).map(name => `meta/${name}`)
-  const names = [...meta, 'cluster.json', 'disks.json', 'disks/disk1']
-  return names.map(name => `${name} ${sha256(readFileSync(join(dirOf(peer), name)))}`)
 }
 
 /** Starts the old version, waits until its data process has exited with `message`, and stops it. */

@@ -1,24 +1,31 @@
 // Builds release 1.0, creates a cluster with every kind of record, and upgrades it to this version one
 // peer at a time under verified I/O over NBD and iSCSI. The partner of its mirrors stays at 1.0.
-// SHOAL_UPGRADE_BUILD_DIR names a folder that keeps the build.
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+// SHOAL_UPGRADE_BUILD_DIR names a folder that keeps the build. upgrade-two-servers.long.test.ts has the
+// features that need two peers, and test/vm/upgrade.long.test.ts the block devices.
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { packageRoot } from '../../../src/common/version.ts'
 import { populate } from '../../golden/record-cluster.ts'
+import { joinClient, useLevel2 } from '../../golden/record-level-2.ts'
 import { createServices } from '../../golden/record-services.ts'
 import { before } from '../../helpers/before.ts'
 import { IscsiLoad } from '../../helpers/clients/iscsi-load.ts'
 import { blockBytes } from '../../helpers/clients/nbd-socket.ts'
 import { ReconnectingLoad } from '../../helpers/clients/reconnecting-load.ts'
 import { apiOf, exportAt } from '../../helpers/cluster/api.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { ModelledCluster } from '../../helpers/cluster/rescue.ts'
 import { noise } from '../../helpers/cluster/site.ts'
-import { builtVersion, install } from '../../helpers/cluster/versions.ts'
+import { builtVersion, expectRefusedStart, install } from '../../helpers/cluster/versions.ts'
+import { goldenKey } from '../../helpers/fixtures/golden-backups.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
+import { MinioServer } from '../../helpers/object-stores/minio.ts'
+import { s3AccountFile } from '../../helpers/object-stores/object-store.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
+import { ExistingAccess } from '../../helpers/scenarios/existing-access.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('upgrade from release 1.0')
@@ -26,15 +33,26 @@ const release = builtVersion('38565611')
 const roots = mkdtempSync(join(tmpdir(), 'shoal-versions-'))
 const demo = new ModelledCluster(join(release, 'bin/shoal'))
 const far = new ModelledCluster(join(release, 'bin/shoal'))
+const s3 = new MinioServer()
 const peers = ['p1', 'p2', 'p3']
 const loads: (ReconnectingLoad | IscsiLoad)[] = []
 const initiator = 'iqn.2026-01.test:load'
 /** The codes of the warnings that release 1.0 reports for this cluster. */
 let knownCodes: string[] = []
+let access: ExistingAccess
 let oldBackup = ''
 let changes = 0
-/** A command that needs level 2. */
-const shrink = 'volume resize spare 8MiB --shrink --confirm spare'
+/** Commands that need level 2. */
+const newCommands = [
+  'volume resize spare 8MiB --shrink --confirm spare',
+  'volume set spare --snapshot-space-max 32MiB',
+  'project create lab',
+  'schedule add team --label team=a --every 1h --keep 24h',
+  'cluster set --scrub-window 22:00-06:00',
+  'share set nfs --privileged-ports',
+  'token renew viewer --ttl 400d',
+  'cluster token --restricted --volume spare',
+]
 
 /** Commands that ask other peers for their part of the answer. */
 const reports = [
@@ -88,6 +106,7 @@ async function restartWith(peer: string, version: string): Promise<void> {
 /** Runs the reports on a peer, and changes the cluster through it. */
 async function use(peer: string): Promise<void> {
   for (const line of reports) assert.not.match(await on(peer, line), /undefined|NaN/, line)
+  await access.verify()
   const name = `mixed${++changes}`
   await on(peer, `snapshot create load0@${name} load1@${name}`)
   await on(peer, `volume clone load1@${name} ${name}`)
@@ -98,8 +117,47 @@ async function use(peer: string): Promise<void> {
 
 /** Changes the primary of a mirror, and compares the point that arrives at the secondary. */
 async function transfer(name: string, from: ModelledCluster, to: ModelledCluster): Promise<void> {
-  await from.write(name, from.images.get(name)!, ++changes * blockBytes, noise(changes, blockBytes))
-  await to.assertContent(`${name}@${await from.sync(name)}`, from.images.get(name)!)
+  const { volumes } = await from.api.call('mirror.show', { params: { name } })
+  for (const volume of volumes)
+    await from.write(
+      volume,
+      from.images.get(volume)!,
+      ++changes * blockBytes,
+      noise(changes, blockBytes),
+    )
+  const point = await from.sync(name)
+  for (const volume of volumes)
+    await to.assertContent(`${volume}@${point}`, from.images.get(volume)!)
+}
+
+/** Returns the command that adds a target in the bucket, whose backups are encrypted. */
+function addBucket(name: string): string {
+  const files = `--key-file ${join(roots, 'key')} --credentials-file ${join(roots, 'account')}`
+  return `backup target add ${name} s3://backups/${name} ${s3.flags} ${files}`
+}
+
+/** Adds a backup of an encrypted volume in a bucket, and a mirror of two volumes. */
+async function addSites(): Promise<void> {
+  await s3.start(join(roots, 's3'))
+  await s3.createBucket('backups', { hasLock: true })
+  writeFileSync(join(roots, 'key'), goldenKey)
+  writeFileSync(join(roots, 'account'), s3AccountFile)
+  await demo.run(addBucket('bucket'))
+  await demo.backUp('secret', 'bucket')
+  await demo.create('pair1', 4, '--policy coded')
+  await demo.create('pair2', 4, '--policy three --encrypt')
+  await demo.run(
+    'mirror create pair pair1 pair2 --to far --every 365d --remote-policy three --decrypt --wait',
+  )
+}
+
+/** Gives the site of release 1.0, which has no `remote set`, the current authority. */
+async function trustAgain(): Promise<void> {
+  const settings = { name: 'far-2', role: 'mirror', ttl_ms: 86_400_000 } as const
+  const { token } = await demo.api.call('token.create', { body: settings })
+  const { ca, urls } = await demo.api.call('remote.show')
+  const body = { name: 'far', urls, token, ca, replace: true }
+  await until('the remote', () => far.api.call('remote.add', { body }).then(Boolean))
 }
 
 async function startLoads(): Promise<void> {
@@ -121,7 +179,10 @@ async function startLoads(): Promise<void> {
 
 before(test, async () => {
   for (const peer of peers) install(release, join(roots, peer))
-  oldBackup = (await populate(demo, far, '256MiB')).backup.snapshot
+  const { backup, iscsi } = await populate(demo, far, '256MiB')
+  oldBackup = backup.snapshot
+  await addSites()
+  access = await ExistingAccess.create(demo, iscsi)
   await demo.run('mirror resume sent')
   // Two of its five disks are on one peer.
   await demo.run('policy set all --min-in-sync 3 --yes --confirm all')
@@ -139,7 +200,7 @@ before(test, async () => {
 
 test.after(async () => {
   await Promise.allSettled(loads.map(load => load.stop()))
-  await Promise.all([demo.down(), far.down()])
+  await Promise.all([demo.down(), far.down(), s3.stop()])
   rmSync(roots, { recursive: true })
 })
 
@@ -150,7 +211,10 @@ test('an upgraded peer works with old ones, and the new level is refused', async
   for (const line of ['peer links', 'schedule status', 'cluster dump']) await on('p2', line)
   assert.match(await on('p2', 'cluster upgrade', 5), /unlike .*p1/)
   await on('p1', 'volume create spare --size 16MiB --policy three')
-  assert.match(await on('p2', shrink, 1), 'shoal cluster upgrade')
+  const dump = await on('p2', 'cluster dump')
+  for (const line of newCommands) assert.match(await on('p2', line, 1), 'shoal cluster upgrade')
+  assert.is(await on('p2', 'cluster dump'), dump)
+  assert.is((await demo.api.call('cluster.show')).level, 1)
 })
 
 test('mirrors and backups run while the peers differ', async () => {
@@ -159,7 +223,10 @@ test('mirrors and backups run while the peers differ', async () => {
   await use('p3')
   await transfer('sent', demo, far)
   await transfer('received', far, demo)
+  await transfer('pair', demo, far)
   await demo.backUp('lun', 'nas')
+  await demo.put('secret', 70, noise(70, blockBytes))
+  await demo.backUp('secret', 'bucket')
 })
 
 test('a peer returns to release 1.0 after all have been upgraded, and forward again', async () => {
@@ -174,13 +241,25 @@ test('a peer returns to release 1.0 after all have been upgraded, and forward ag
 test('the level is raised, and the new features work on the old volumes', async () => {
   await on('p2', 'cluster upgrade')
   assert.is((await demo.api.call('cluster.show')).level, 2)
-  await on('p2', shrink)
+  for (const line of newCommands) await on('p2', line)
+  await access.verify()
+  await useLevel2(demo, line => on('p1', line))
+  // The rotation of the authority has revoked the certificates that the clients know.
+  await on('p1', `cluster ca --update ${join(demo.dir, 'tls/ca-cert.pem')}`)
+  await trustAgain()
 
-  await on('p3', 'volume set plain --snapshot-space-max 32MiB')
-  await on('p1', 'token renew frozen --ttl 400d')
-  await on('p2', 'cluster set --scrub-interval 14d --networks 127.0.0.0/8')
-  await on('p3', 'schedule add team --label team=a --every 1h --keep 24h')
   await on('p1', 'backup verify nas/lun --restore')
+  await on('p1', 'mirror sync pair --new-point --wait')
+  await on('p3', 'volume set secret-copy --rekey --delete-snapshots --wait --confirm secret-copy')
+  await on('p1', `key rotate --recovery-file ${join(roots, 'recovery-2.key')} --wait`)
+  await on('p2', `${addBucket('vault')} --immutable-for 1d`)
+  await demo.backUp('secret', 'vault')
+  const [locked] = await demo.api.call('backup.list', { params: { name: 'vault' } })
+  assert.ok(locked!.locked_until)
+  const copy = join(roots, 'web-db')
+  await tool('nbdcopy', (await joinClient(demo)).uri, copy)
+  assert.ok(readFileSync(copy).equals(demo.images.get('web-db')!))
+  await on('p1', 'peer remove c1 --force --confirm c1')
   const file = join(demo.dir, 'cluster.toml')
   writeFileSync(file, await on('p2', 'cluster dump'))
   assert.match(await on('p3', `apply ${file} --json`), '"changed": false')
@@ -210,6 +289,8 @@ test('release 1.0 restores a backup that this version has added to its chain', a
   await far.run(`backup target add nas file://${join(demo.dir, 'backups')}`)
   await far.run(`backup restore nas/lun@${snapshot} lun --policy three --wait`)
   await far.assertContent('lun', demo.images.get('lun')!)
+  await on('p1', 'backup restore bucket/secret from-bucket --policy three --encrypt --wait')
+  await demo.assertContent('from-bucket', demo.images.get('secret')!)
   await on('p1', `backup restore nas/lun@${oldBackup} before --policy three --wait`)
   await demo.assertContent(
     'before',
@@ -229,6 +310,11 @@ test('all data is intact, and no client has seen an error', async () => {
     await on(peer, `disk scrub ${id} --wait`)
   const codes = (await demo.api.call('event.list')).map(event => event.code)
   assert.not.match(codes.join(' '), /replica_rolled_back|blocks_repaired|command_failed/)
+})
+
+test('release 1.0 refuses a peer of level 2, says why, and changes nothing', async () => {
+  await demo.act('kill', 'p3')
+  await expectRefusedStart(demo, 'p3', release, 'needs cluster level 2')
 })
 
 test.run()

@@ -6,9 +6,9 @@
 // more cluster level with a new field, and other versions of the wire and control protocols.
 import { execFileSync } from 'node:child_process'
 import {
-  cpSync,
   existsSync,
   mkdirSync,
+  readdirSync,
   readFileSync,
   rmSync,
   symlinkSync,
@@ -17,18 +17,60 @@ import {
 import { dirname, join } from 'node:path'
 import * as assert from 'uvu/assert'
 import { clippyEnv } from '../../../scripts/testing/clippy.ts'
+import { peerPaths } from '../../../src/common/paths.ts'
 import { packageRoot } from '../../../src/common/version.ts'
 import { buildRevision, resolveCommit } from '../../bench/against/revision.ts'
+import { runShoal } from '../run-shoal.ts'
+import { until } from '../until.ts'
+import { apiOf } from './api.ts'
+import type { DemoCluster } from './demo-cluster.ts'
+import { sha256 } from './frozen-cluster.ts'
 
 /** Makes `root` an installation of the version in `from`. Processes that run from it continue. */
 export function install(from: string, root: string): void {
   rmSync(root, { recursive: true, force: true })
-  for (const name of ['bin', 'src', 'package.json'])
-    cpSync(join(from, name), join(root, name), { recursive: true })
+  mkdirSync(root, { recursive: true })
+  // A bundle is used only while its sources have their exact times, which `cpSync` would round.
+  const copied = ['bin', 'src', 'package.json', 'package-lock.json', 'dist/bundle']
+  const present = copied.filter(name => existsSync(join(from, name)))
+  execFileSync('cp', ['--archive', '--parents', ...present, root], { cwd: from })
   for (const name of ['node_modules', 'native/shoal.node', 'native/shoal-data', 'dist/web']) {
     mkdirSync(dirname(join(root, name)), { recursive: true })
     if (existsSync(join(from, name))) symlinkSync(join(from, name), join(root, name))
   }
+}
+
+/** Returns the hashes of the consensus files, the membership and the first disk in a peer's directory. */
+export function hashesOfPeer(dir: string): string[] {
+  const meta = readdirSync(join(dir, 'meta')).map(name => `meta/${name}`)
+  const names = [...meta, 'cluster.json', 'disks.json', 'disks/disk1']
+  return names.map(name => `${name} ${sha256(readFileSync(join(dir, name)))}`)
+}
+
+/**
+ * Starts a stopped peer with the version in `root`, and kills it once its API explains the refusal with
+ * `reason`. Asserts that the peer's files are unchanged.
+ */
+export async function expectRefusedStart(
+  demo: DemoCluster,
+  peer: string,
+  root: string,
+  reason: string,
+): Promise<void> {
+  const { dir } = demo.peer(peer)
+  const hashes = hashesOfPeer(dir)
+  const program = join(root, 'bin/shoal')
+  const { code } = await runShoal(['demo', 'start', peer, '--dir', demo.dir], { program })
+  assert.is.not(code, 0, 'the peer has started')
+  await until(`the refusal: ${reason}`, async () => {
+    const { why } = await apiOf(peerPaths(dir).apiSocket)
+      .call('cluster.show')
+      .catch(error => error)
+    assert.match(why, reason)
+    return true
+  })
+  await demo.act('kill', peer)
+  assert.equal(hashesOfPeer(dir), hashes)
 }
 
 /** Returns the directory of the old version, after building it if necessary. */
