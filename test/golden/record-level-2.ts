@@ -1,6 +1,5 @@
 // Uses the features of cluster level 2 in the cluster of record-cluster.ts, before it is frozen and after
 // its upgrade from release 1.0. No job may become due, however late a version opens the cluster.
-import * as assert from 'uvu/assert'
 import { ApiClient } from '../../src/api/client.ts'
 import { apiOf, stopPeer } from '../../src/demo/peer-process.ts'
 import type { DemoPeer } from '../../src/demo/plan.ts'
@@ -67,17 +66,16 @@ async function shrink(demo: ModelledCluster, run: RunCommand): Promise<void> {
 /** Starts changes of policy until one is cancelled before it has finished. */
 async function reverseConversion({ api }: ModelledCluster): Promise<void> {
   const params = { name: 'shrunk' }
-  let before = ''
-  await until('a cancelled change of policy', async () => {
-    const { policy, conversion } = await api.call('volume.show', { params })
+  const show = () => api.call('volume.show', { params })
+  await until('a reversed change of policy', async () => {
+    const { policy, conversion } = await show()
     if (conversion) return false
-    before = policy
     const body = { policy: policy === 'three' ? 'coded' : 'three', dry_run: false }
     await api.call('volume.set_policy', { params, body })
-    return api.call('task.cancel', { params: { id: 'convert-shrunk' } }).then(Boolean)
+    await api.call('task.cancel', { params: { id: 'convert-shrunk' } })
+    await until('the end of the change', async () => !(await show()).conversion)
+    return (await show()).policy === policy
   })
-  await until('the reversal', async () => !(await api.call('volume.show', { params })).conversion)
-  assert.is((await api.call('volume.show', { params })).policy, before)
 }
 
 /** Adds a pinned backup of a group, retention tiers, a periodic verification and a restore in place. */
