@@ -267,6 +267,8 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("reversals,calm,liveness,paths,lifecycle", 7_300_065),
     // After a salvage, a takeover voided an acknowledged write, and its block returned older data.
     ("erasure,calm,liveness,paths,lifecycle", 7_400_483),
+    // The model of the control plane restarted a join at once, which a takeover had cancelled.
+    ("erasure,paths,batches", 7_600_980),
 ];
 
 /// Returns `fixed`, or in the long tier `count` seeds that no other commit has tested.

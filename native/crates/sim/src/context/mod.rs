@@ -83,6 +83,8 @@ pub struct Context {
     pub may_lack_space: bool,
     /// The last time at which a store that was full refused an operation.
     pub last_full_us: Option<u64>,
+    /// Until this time, the control plane starts no join.
+    pub joins_held_until_us: u64,
     pub next_head: u64,
     queue: Queue,
     failure: Option<String>,
@@ -115,6 +117,7 @@ impl Context {
             beyond_redundancy: BTreeMap::new(),
             may_lack_space: plan.can_run_full(),
             last_full_us: None,
+            joins_held_until_us: 0,
             next_head: 1,
             queue: Queue::default(),
             failure: None,

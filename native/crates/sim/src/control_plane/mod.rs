@@ -97,7 +97,8 @@ impl ControlPlane {
             commands.extend(cancels(&state, &presence.serving));
             commands.extend(self.next_table(&state, &presence, cx));
             // As in production, a full disk retries its join rarely. No takeover could finish otherwise.
-            if !cx.may_lack_space || cx.rng.percent(FULL_JOIN_PERCENT) {
+            let is_due = !cx.may_lack_space || cx.rng.percent(FULL_JOIN_PERCENT);
+            if is_due && cx.now_us >= cx.joins_held_until_us {
                 commands.extend(joins(&state, &presence.serving));
             }
             let is_due = |command: &Command| match command {
