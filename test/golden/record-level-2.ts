@@ -23,6 +23,7 @@ export async function useLevel2(demo: ModelledCluster, run: RunCommand): Promise
   await shrink(demo, run)
   await reverseConversion(demo)
   await useBackups(demo, run)
+  await useCacheAndVhost(run)
   await run('mirror set sent --auto-yield')
   await run('cluster rotate-authority')
   await run('cluster rotate-authority --finish')
@@ -52,6 +53,13 @@ async function useProject(demo: ModelledCluster, run: RunCommand): Promise<void>
   await run(`schedule add gold --label tier=gold --group --every ${century} --keep ${century}`)
   await until('the first snapshot', async () => (await demo.snapshotsOf('web-db')).length > 0)
   await unexport(demo, 'web-db')
+}
+
+async function useCacheAndVhost(run: RunCommand): Promise<void> {
+  await run('policy set coded --cache --no-prompt')
+  await run('volume create guest --size 8MiB --policy three')
+  await run('volume set guest --cache')
+  await run('export create guest --vhost-user')
 }
 
 async function shrink(demo: ModelledCluster, run: RunCommand): Promise<void> {
