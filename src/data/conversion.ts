@@ -15,6 +15,20 @@ export function cancelConversion({ id, policy, conversion }: VolumeRecord): Comm
     : { type: 'cancel_task', task: { kind: 'conversion', volume: id } }
 }
 
+/**
+ * Checks the outcome of `cancelConversion(before)`, which is also accepted if the copy has just finished.
+ * @throws ShoalError `refused` if the volume has kept its new policy or key.
+ */
+export function refuseIfFinished(state: ClusterState, before: VolumeRecord): void {
+  const after = state.volumes.find(volume => volume.id === before.id)
+  const hasNewLineage = before.conversion?.phase === 'copying' && after?.lineage === before.lineage
+  if (!hasNewLineage || after.conversion) return
+  throw new ShoalError('refused', `the change of ${before.name} was not cancelled`, {
+    why: 'it had just finished',
+    next: `to undo it, start another change: shoal volume set ${before.name}`,
+  })
+}
+
 /** Returns why the volume cannot return to its old layer now, and the next step; null if it can. */
 export function reversalObstacle(
   state: ClusterState,

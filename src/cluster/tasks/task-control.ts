@@ -3,7 +3,7 @@
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { PausableTask } from '../../data/command.ts'
-import { cancelConversion, refuseIrreversible } from '../../data/conversion.ts'
+import { cancelConversion, refuseIfFinished, refuseIrreversible } from '../../data/conversion.ts'
 import { pendingConversions, waitingVolumes } from '../../data/pending-conversions.ts'
 import { type ClusterState, conversionOf, policyName, type VolumeRecord } from '../../data/state.ts'
 import type { PlacementService } from '../planning/placement-service.ts'
@@ -103,7 +103,10 @@ export class TaskControl {
     refuseIrreversible(state, sweep.volume)
     return {
       effect: describeReturn(state, sweep.volume),
-      run: () => this.#cluster.propose(cancelConversion(sweep.volume)),
+      run: async () => {
+        await this.#cluster.propose(cancelConversion(sweep.volume))
+        refuseIfFinished(await this.#cluster.state(), sweep.volume)
+      },
     }
   }
 

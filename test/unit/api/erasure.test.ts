@@ -4,6 +4,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { PolicyChange } from '../../../src/cli/change-command.ts'
 import { describeReplicas } from '../../../src/cli/format/resources.ts'
+import type { Command } from '../../../src/data/command.ts'
 import { createPolicy, createVolume } from '../../helpers/cluster/api.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { addDisk, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -121,6 +122,25 @@ test('a change of policy is a task, and excludes snapshots and other changes', a
   assert.is(fixture.data.state!.volumes[0]!.conversion, null)
   const inUse = await failure(api.call('policy.delete', { params: { name: 'default' } }), 'busy')
   assert.match(inUse.next!, 'shoal volume set db --policy')
+})
+
+test('a change that finishes just before its cancellation is not called cancelled', async ({
+  fixture,
+}) => {
+  const { api, data } = fixture
+  await prepare(fixture, 'db')
+  await fixture.mutate(({ volumes }) => {
+    volumes[0]!.conversion = { phase: 'copying', policy: 2, lineage: 9, layer: 9 }
+  })
+  data.overrides.set('propose', ({ command }) => {
+    if ((command as Command).type === 'cancel_task') data.state!.volumes[0]!.conversion = null
+    return { outcome: data.apply(command as Command), index: data.state!.index }
+  })
+  const params = { id: 'convert-db' }
+  assert.is(
+    (await failure(api.call('task.cancel', { params }), 'refused')).why,
+    'it had just finished',
+  )
 })
 
 test('a change of policy needs room, a healthy target and a single layer', async ({ fixture }) => {
