@@ -237,13 +237,14 @@ impl Handshake {
         if self.link.is_timed_out(now_ns()) {
             return Err(HandshakeError::TooSlow);
         }
-        match self.socket.read(self.link.space())? {
-            0 => Err(HandshakeError::Ended),
-            count => {
-                self.link.received(count);
-                Ok(())
-            }
+        match self.socket.read(self.link.space()) {
+            Ok(0) => return Err(HandshakeError::Ended),
+            Ok(count) => self.link.received(count),
+            // The kernel never restarts a read that has a timeout. The caller reads again.
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error.into()),
         }
+        Ok(())
     }
 
     fn flush(&mut self) -> Result<(), HandshakeError> {
