@@ -25,6 +25,8 @@ use crate::threads::io::context::IoContext;
 const SLOW_US: u64 = 100_000;
 /// A device that has a command older than this is disabled.
 const STALLED_US: u64 = 10_000_000;
+/// After a pause of the process or of the machine, any command may look that old. It gets this much longer.
+const GRACE_US: u64 = 1_000_000;
 /// A thread inserts nothing while it has this many bytes of writes in flight.
 const WRITING_BYTES_MAX: usize = 8 << 20;
 /// A thread bypasses the device while it has this many transfers in flight.
@@ -106,6 +108,8 @@ pub struct CacheIo {
     last_transfer: u64,
     /// The transfers up to this number are those of an earlier device, and say nothing about this one.
     last_inherited: u64,
+    /// The number of the transfer that was last found to have stalled, and when it first was.
+    suspect: Option<(u64, u64)>,
     writing_bytes: usize,
 }
 
@@ -118,6 +122,7 @@ impl CacheIo {
             transfers,
             last_transfer: 0,
             last_inherited: 0,
+            suspect: None,
             writing_bytes: 0,
         }
     }
@@ -139,6 +144,7 @@ impl CacheIo {
         command: CacheCommand,
         context: &mut IoContext,
     ) -> Option<CacheEvent> {
+        self.disable_if_stalled(context.now_us);
         match (command, &self.device) {
             (CacheCommand::Lookup { lookup_id, source, blocks }, _) => {
                 let device = self.responsive_device(context.now_us);
@@ -166,14 +172,28 @@ impl CacheIo {
         None
     }
 
-    /// Returns the device unless it has failed, is slow or is overloaded. Disables one that has stalled.
+    /// Returns the number and the age of the oldest transfer of the current device.
+    fn oldest_transfer(&self, now_us: u64) -> Option<(u64, u64)> {
+        let (number, transfer) = self.transfers.range(self.last_inherited + 1..).next()?;
+        Some((*number, now_us - transfer.started_us))
+    }
+
+    fn disable_if_stalled(&mut self, now_us: u64) {
+        let stalled = self.oldest_transfer(now_us).filter(|(_, waited_us)| *waited_us > STALLED_US);
+        let Some((number, _)) = stalled else { return };
+        self.suspect.take_if(|(suspect, _)| *suspect != number);
+        let (_, since_us) = *self.suspect.get_or_insert((number, now_us));
+        if now_us >= since_us + GRACE_US {
+            let reason = format!("it has not responded for {} s", STALLED_US / 1_000_000);
+            self.transfers[&number].device.fail(reason);
+        }
+    }
+
+    /// Returns the device unless it has failed, is slow or is overloaded.
     fn responsive_device(&self, now_us: u64) -> Option<&CacheDevice> {
         let device = self.device.as_deref()?;
-        let oldest = self.transfers.range(self.last_inherited + 1..).next();
-        let waited_us = oldest.map_or(0, |(_, transfer)| now_us - transfer.started_us);
-        if waited_us > STALLED_US {
-            device.fail(format!("it has not responded for {} s", STALLED_US / 1_000_000));
-        }
+        let oldest = self.oldest_transfer(now_us);
+        let waited_us = oldest.map_or(0, |(_, waited_us)| waited_us);
         let is_busy = oldest.is_some() && self.transfers.len() >= TRANSFERS_MAX;
         (device.failure().is_none() && waited_us <= SLOW_US && !is_busy).then_some(device)
     }
@@ -286,4 +306,49 @@ fn describe_failure(tag: CacheTag, result: i32) -> String {
 
 fn bytes_of(slots: &Range<u32>) -> usize {
     slots.len() * BLOCK_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_engine::cache::Source;
+    use shoal_types::{HeadEpoch, VolumeId};
+
+    use super::*;
+    use crate::ring::{BusyPoll, Reactor, mailbox};
+
+    #[test]
+    fn a_pause_of_the_process_is_not_a_hang_of_the_device() {
+        let path = std::env::temp_dir().join(format!("shoal-cache-{}", std::process::id()));
+        std::fs::File::create(&path).unwrap().set_len(4 * cache_label::MARGIN_BYTES).unwrap();
+        let device = Arc::new(CacheDevice::new(DiskFile::open(&path).unwrap(), 64));
+        std::fs::remove_file(&path).unwrap();
+        let mut cache = CacheIo::new(BufferPool::new(0));
+        cache.set_device(Some(device.clone()));
+        let (_sender, inbox) = mailbox::<()>().unwrap();
+        let reactor = Reactor::new(8, inbox.wake_fd()).unwrap();
+        let mut context = IoContext { now_us: 0, reactor, busy_poll: BusyPoll::new(0) };
+        let source = Source::Head { volume: VolumeId(1), epoch: HeadEpoch(1) };
+        // Inserts a block at each of these times, and handles the completion only after the last.
+        let mut has_failed_after = |block: u64, seconds: &[u64]| {
+            for second in seconds {
+                context.now_us = second * 1_000_000;
+                let state = BlockState::Data { data: vec![1; BLOCK_BYTES].into(), crc: 0 };
+                let insert = CacheCommand::Insert { source, blocks: vec![(block, state)] };
+                cache.execute(1, insert, &mut context);
+            }
+            let mut done = Vec::new();
+            while done.is_empty() {
+                context.reactor.wait(None, &mut done).unwrap();
+            }
+            let Tag::Cache(tag) = done[0].tag else { panic!("the ring has only the cache") };
+            cache.on_completion(tag, done[0].result);
+            device.failure().is_some()
+        };
+        assert!(!has_failed_after(0, &[0, 60, 60]));
+        assert!(!has_failed_after(1, &[100, 101, 200, 200]), "a second pause");
+        assert!(
+            has_failed_after(2, &[300, 309, 311, 313]),
+            "the thread runs, and the device hangs"
+        );
+    }
 }
