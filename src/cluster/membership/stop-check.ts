@@ -105,7 +105,6 @@ function replicaReasons(
   })
 }
 
-/** The clients of a volume on the peer lose it, even if other peers share it. */
 /** A guest can lose a vhost-user disk that reconnects during its migration (rule V11). */
 function migrationReasons(state: ClusterState, peer: PeerRecord): string[] {
   const own = state.exports.filter(
@@ -116,6 +115,7 @@ function migrationReasons(state: ClusterState, peer: PeerRecord): string[] {
     .map(volume => `the virtual machine that uses ${volume.name} is migrating`)
 }
 
+/** The clients of a volume on the peer lose it, even if other peers share it. */
 function headReasons(state: ClusterState, peer: PeerRecord): string[] {
   const held = attachedOn(state, peer.id)
   if (held.length === 0) return []
