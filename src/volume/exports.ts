@@ -267,7 +267,8 @@ export class Exports {
   }
 
   /**
-   * Deletes this peer's export of a volume, and returns it.
+   * Deletes this peer's export of a volume, and returns it. Of several, one for vhost-user is the last,
+   * because its virtual machine would lose the disk permanently.
    * @throws ShoalError `not_found` if the volume is unknown or not exported; otherwise as `delete`.
    */
   async deleteOfVolume(name: string, force: boolean): Promise<ExportView> {
@@ -279,7 +280,8 @@ export class Exports {
       return targetAsExport(state, target)
     }
     const all = lastingExports(state, id)
-    const found = all.find(one => one.peer === this.#init.selfId()) ?? all[0]
+    const own = all.filter(one => one.peer === this.#init.selfId())
+    const found = own.find(one => one.endpoint.type !== 'vhost_user') ?? own[0] ?? all[0]
     if (!found) {
       throw new ShoalError('not_found', `volume ${name} is not exported`, {
         next: 'list the exports: shoal export list',

@@ -29,7 +29,7 @@ const create = () =>
     '--vhost-user',
   )
 
-test('a guest uses the export, which cannot be deleted meanwhile', async () => {
+test('a guest uses the export, which alone cannot be deleted meanwhile', async () => {
   const image = await buildCountingGuest(demo.dir)
   await tool('qemu-img', 'convert', '-n', '-f', 'raw', '-O', 'raw', image, demo.uri)
   const created = await create()
@@ -47,6 +47,12 @@ test('a guest uses the export, which cannot be deleted meanwhile', async () => {
     { stdio: ['ignore', 'inherit', 'inherit'] },
   )
   await until('the writes of the guest', async () => (await countedSectors(demo.uri, demo.dir)) > 5)
+  const lookedAt = await demo.json<{ id: number }>('p1', 'export', 'create', 'demo', '--own-socket')
+  const deleteByName = () => demo.json<{ deleted: number }>('p1', 'export', 'delete', 'demo')
+  // The guest is no client of the NBD exports, of which one is older than its own and one newer.
+  assert.ok((await deleteByName()).deleted < created.id)
+  assert.is((await deleteByName()).deleted, lookedAt.id)
+  await demo.json('p1', 'export', 'create', 'demo')
   const remove = (...flags: string[]) =>
     demo.shoal('p1', 'export', 'delete', `${created.id}`, ...flags)
   assert.match((await remove()).stderr, 'clients are connected')

@@ -13,6 +13,7 @@ use shoal_meta::state::{
 use shoal_nbd::Bitmap;
 use shoal_types::{LayerId, PeerId, VolumeId};
 
+use super::heads::Clients;
 use super::{Heads, export_sockets, generation_to_fence, vhost_sockets};
 use crate::supervisor::context::ProposalResult;
 use crate::supervisor::errors::{applied, no_cluster, unexpected_outcome};
@@ -138,12 +139,17 @@ pub fn delete(
     heads: &Heads,
 ) {
     let export = request.export_id;
-    let volume_of = |state: &ClusterState| state.exports().get(&export).map(|e| e.volume);
-    let Some(Some(volume)) = context.meta.read(volume_of) else {
+    let find = |state: &ClusterState| {
+        let found = state.exports().get(&export)?;
+        Some((found.volume, matches!(found.endpoint, Endpoint::VhostUser { .. })))
+    };
+    let Some(Some((volume, is_vhost))) = context.meta.read(find) else {
         let error = ControlError::not_found(format!("there is no export {export}"));
         return responder.answer(Err(error));
     };
-    let clients = if request.force { Some(0) } else { heads.count_nbd_clients(volume) };
+    // A virtual machine depends only on its own export, whereas NBD clients can use one of any kind.
+    let count = |all: Clients| if is_vhost { all.nbd + all.vhost_user } else { all.nbd };
+    let clients = if request.force { Some(0) } else { heads.count_clients(volume).map(count) };
     if clients != Some(0) {
         let are = if clients.is_some() { "are" } else { "may be" };
         let message = format!("clients {are} connected; disconnect them, or use --force");

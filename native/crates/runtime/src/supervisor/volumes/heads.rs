@@ -414,11 +414,11 @@ impl Heads {
         reports.map(|report| (report.volume, report)).collect()
     }
 
-    /// Returns the number of NBD clients of the volume on this peer. `None` means that its I/O
-    /// thread timed out, so there may be some.
-    pub fn count_nbd_clients(&self, volume: VolumeId) -> Option<u32> {
-        let Some(entry) = self.get(volume) else { return Some(0) };
-        query_nbd_clients(self.thread_of(volume), PortKey(entry.key))
+    /// Returns the clients of the volume's exports on this peer. `None` means that its I/O thread
+    /// timed out, so there may be some.
+    pub fn count_clients(&self, volume: VolumeId) -> Option<Clients> {
+        let Some(entry) = self.get(volume) else { return Some(Clients::default()) };
+        query_clients(self.thread_of(volume), PortKey(entry.key))
     }
 }
 
@@ -429,10 +429,19 @@ fn query_reports(thread: &Sender<IoMessage>) -> Option<Vec<PortReport>> {
     reports.recv_timeout(REPORT_TIMEOUT).ok()
 }
 
-fn query_nbd_clients(thread: &Sender<IoMessage>, port: PortKey) -> Option<u32> {
+/// The number of a volume's clients, by protocol.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Clients {
+    pub nbd: u32,
+    pub vhost_user: u32,
+}
+
+fn query_clients(thread: &Sender<IoMessage>, port: PortKey) -> Option<Clients> {
     let reports = query_reports(thread)?;
     let report = reports.iter().find(|report| report.port == port);
-    Some(report.map_or(0, |report| report.clients))
+    let count =
+        |one: &PortReport| Clients { nbd: one.clients - one.machines, vhost_user: one.machines };
+    Some(report.map(count).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -443,7 +452,7 @@ mod tests {
     #[test]
     fn an_unresponsive_thread_may_have_clients() {
         let (thread, mut inbox) = mailbox().unwrap();
-        assert_eq!(query_nbd_clients(&thread, PortKey(7)), None);
+        assert_eq!(query_clients(&thread, PortKey(7)), None);
         let idle = std::thread::spawn(move || {
             let mut messages = Vec::new();
             while messages.len() < 2 {
@@ -453,7 +462,8 @@ mod tests {
             let Some(IoMessage::Status(reply)) = messages.pop() else { panic!("not a query") };
             reply.send(Vec::new()).unwrap();
         });
-        assert_eq!(query_nbd_clients(&thread, PortKey(7)), Some(0), "the thread has no such port");
+        let clients = query_clients(&thread, PortKey(7));
+        assert_eq!(clients, Some(Clients::default()), "the thread has no such port");
         idle.join().unwrap();
     }
 }

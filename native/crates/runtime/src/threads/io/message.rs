@@ -59,4 +59,6 @@ pub struct PortReport {
     pub status: HeadStatus,
     /// The number of clients that are connected through the volume's export.
     pub clients: u32,
+    /// How many of those are virtual machines on a vhost-user export.
+    pub machines: u32,
 }

@@ -266,6 +266,7 @@ impl IoThread {
             volume,
             status,
             clients: self.fronts.clients(port),
+            machines: self.fronts.machines(port),
         };
         self.volumes.statuses().map(report).collect()
     }

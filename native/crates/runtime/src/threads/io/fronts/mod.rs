@@ -90,6 +90,11 @@ pub trait FrontEnd: Any {
         0
     }
 
+    /// Returns how many of those clients are virtual machines on a vhost-user export.
+    fn machines(&self, _port: PortKey) -> u32 {
+        0
+    }
+
     /// Returns a port that this front end may access only while it has no user. Once it has one, the
     /// front end receives [`VolumeChange::InUse`] before any further request is submitted.
     fn exclusive_port(&self) -> Option<PortKey> {
@@ -342,6 +347,11 @@ impl Fronts {
     /// Returns the number of clients that are connected through the port's export.
     pub fn clients(&self, port: PortKey) -> u32 {
         self.list.iter().map(|front| front.clients(port)).sum()
+    }
+
+    /// Returns how many of those clients are virtual machines on a vhost-user export.
+    pub fn machines(&self, port: PortKey) -> u32 {
+        self.list.iter().map(|front| front.machines(port)).sum()
     }
 
     /// Returns whether no request is queued.

@@ -208,6 +208,10 @@ impl FrontEnd for VhostFront {
     fn clients(&self, port: PortKey) -> u32 {
         self.volume_of(port).is_some_and(|volume| self.is_used(port, volume)).into()
     }
+
+    fn machines(&self, port: PortKey) -> u32 {
+        self.clients(port)
+    }
 }
 
 /// The path of a request.
