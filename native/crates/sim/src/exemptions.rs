@@ -60,7 +60,7 @@ exemptions! {
     DamageUndone: "damage undone", 25;
     /// A disk's wipe, rollback or damage was undone when it was opened, because a PG needed it.
     DiskReverted: "disk reverted at its start", 25;
-    /// A production store stayed full, so the operator deleted volumes.
+    /// A production store stayed full, so the operator deleted volumes, or a salvage needed more space.
     StoreStayedFull: "store stayed full", 5;
     /// Thick volumes left a flatten no space, so the operator made them thin.
     FlattenBesideThick: "flatten beside thick volumes", 5;

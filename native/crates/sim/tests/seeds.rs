@@ -269,6 +269,8 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("erasure,calm,liveness,paths,lifecycle", 7_400_483),
     // The model of the control plane restarted a join at once, which a takeover had cancelled.
     ("erasure,paths,batches", 7_600_980),
+    // A salvage waited for space on full disks, which the operator never added.
+    ("erasure,paths,batches", 7_603_136),
 ];
 
 /// Returns `fixed`, or in the long tier `count` seeds that no other commit has tested.

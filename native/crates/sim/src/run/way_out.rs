@@ -33,6 +33,8 @@ enum Trouble {
     LostBlocks(PgId),
     LostIndexPage,
     FullStore,
+    /// A salvage needs a block for each row that it gives up, and its PG serves nothing until then.
+    SalvageWithoutSpace,
     FlattenBesideThick,
 }
 
@@ -101,6 +103,10 @@ impl WayOut {
             Trouble::FullStore => {
                 cx.exempt(Exemption::StoreStayedFull);
                 self.is_evacuating = true;
+            }
+            Trouble::SalvageWithoutSpace => {
+                cx.exempt(Exemption::StoreStayedFull);
+                set_extra_space(true, cx);
             }
             Trouble::FlattenBesideThick => {
                 cx.exempt(Exemption::FlattenBesideThick);
@@ -171,6 +177,10 @@ fn find_troubles(atlas: &Atlas, cx: &Context) -> Vec<Trouble> {
     let is_full = cx.last_full_us.is_some_and(|at_us| at_us + OFFLINE_US > cx.now_us);
     if is_full && is_degraded && cx.plan.production_store && !cx.may_lack_space {
         troubles.push(Trouble::FullStore);
+    }
+    let is_salvaging = |one: &PgRecord| one.is_salvaged() && !one.is_served_by(|_| true);
+    if is_full && cx.may_lack_space && cx.committed.records.values().any(is_salvaging) {
+        troubles.push(Trouble::SalvageWithoutSpace);
     }
     let is_stalled = |state: &ClusterState| {
         let lacks_space =
