@@ -127,12 +127,12 @@ async function exportOn(peer: string, ...flags: string[]): Promise<string> {
 }
 
 before(test, async () => {
+  recentQemu('qemu-img')
+  await demo.up('--no-volume')
   mkdirSync(join(demo.dir, 'initramfs'))
   writeFileSync(join(demo.dir, 'initramfs/init'), init, { mode: 0o755 })
   const pack = `{ cat ${kernelDir()}/initramfs.gz; echo init | cpio -o -H newc --quiet | gzip; } >../initrd`
   execFileSync('sh', ['-ec', pack], { cwd: join(demo.dir, 'initramfs') })
-  recentQemu('qemu-img')
-  await demo.up('--no-volume')
   await demo.waitForCluster('three voters', 'p1', cluster => cluster.may_fail === 1)
   await demo.json('p1', 'volume', 'create', 'vm0', '--size', '64MiB')
   await new Machine('p1', await exportOn('p1')).keepsVerifying(64)
