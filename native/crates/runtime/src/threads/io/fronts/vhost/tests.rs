@@ -216,7 +216,7 @@ fn a_queue_that_stops_drains_without_the_limits() {
         (0..5).for_each(|request| machine.submit(3 * request, request.into()));
         rig.run();
         assert!(rig.writes.len() < 5, "the limit holds some requests back");
-        // The rig's clock stands still, so this returns only if the limit is lifted.
+        // The rig's clock does not advance, so this returns only if the limit is lifted.
         assert_eq!(while_running(&mut rig, || machine.frontend.get_vring_base(0)).unwrap(), 5);
         assert_eq!((machine.guest.index(USED + 2), rig.writes.len()), (5, 5));
     }
