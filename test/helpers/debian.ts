@@ -58,6 +58,32 @@ export function unpackedTree(...packages: string[]): string {
  * dependencies. No script of theirs has run. A private configuration leaves this machine's apt alone.
  */
 export function unpackedSuite(suite: string, ...packages: string[]): string {
+  return unpack(`${suite}+${packages.join('+')}`, () => {
+    const options = privateApt(suite, 'deb')
+    const install = ['install', '--simulate', '--no-install-recommends', ...packages]
+    return [...options, ...aptGet([...options, ...install]).match(/(?<=^Inst )\S+/gm)!]
+  })
+}
+
+/** Extracts the upstream sources of a package of `suite` into the empty directory `dir`. */
+export function extractSource(suite: string, debianPackage: string, dir: string): void {
+  const files = aptGet([...privateApt(suite, 'deb-src'), 'source', '--print-uris', debianPackage])
+  const [, uri, name, hash] = /^'(\S+)' (\S+\.orig\.tar\.\w+) \d+ (\S+)$/m.exec(files)!
+  const archive = join(dir, name!)
+  const download = ['-o', 'APT::Sandbox::User=root', 'download-file', uri!, archive, hash!]
+  execFileSync('/usr/lib/apt/apt-helper', download)
+  execFileSync('tar', ['-xf', archive, '--strip-components=1'], { cwd: dir })
+}
+
+/** Returns the command that runs a program of an unpacked suite, with that suite's C library. */
+export function commandIn(tree: string, path: string): [string, ...string[]] {
+  const libraries = join(tree, `usr/lib/${machine()}-linux-gnu`)
+  const loader = readdirSync(libraries).find(name => name.startsWith('ld-linux'))!
+  return [join(libraries, loader), '--library-path', libraries, join(tree, path)]
+}
+
+/** Fetches a list of `suite`, and returns the options with which apt-get uses only that list. */
+function privateApt(suite: string, kind: 'deb' | 'deb-src'): string[] {
   const apt = join(cache, `apt-${suite}`)
   const options = Object.entries({
     'Dir::Etc::SourceList': join(apt, 'sources.list'),
@@ -67,15 +93,12 @@ export function unpackedSuite(suite: string, ...packages: string[]): string {
     'Dir::Cache': apt,
     'APT::Sandbox::User': 'root',
   }).flatMap(([key, value]) => ['-o', `${key}=${value}`])
-  return unpack(`${suite}+${packages.join('+')}`, () => {
-    mkdirSync(join(apt, 'lists/partial'), { recursive: true })
-    const keyring = '[signed-by=/usr/share/keyrings/debian-archive-keyring.gpg]'
-    const source = `deb ${keyring} http://deb.debian.org/debian ${suite} main\n`
-    writeFileSync(join(apt, 'sources.list'), source)
-    aptGet([...options, 'update'])
-    const install = ['install', '--simulate', '--no-install-recommends', ...packages]
-    return [...options, ...aptGet([...options, ...install]).match(/(?<=^Inst )\S+/gm)!]
-  })
+  mkdirSync(join(apt, 'lists/partial'), { recursive: true })
+  const keyring = '[signed-by=/usr/share/keyrings/debian-archive-keyring.gpg]'
+  const source = `${kind} ${keyring} http://deb.debian.org/debian ${suite} main\n`
+  writeFileSync(join(apt, 'sources.list'), source)
+  aptGet([...options, 'update'])
+  return options
 }
 
 /**

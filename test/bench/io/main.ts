@@ -219,7 +219,10 @@ if (values.doc) {
     causesHeading,
     comparisonHeading,
     cephHeading,
+    '## vhost-user-blk',
+    '## Targets of release 1.1',
     '## Beside a busy volume',
+    '## Many peers',
     '## Large disks',
   ]
   if (io) page = withKept(performancePage({ ...io, ublk: null }), page, kept)

@@ -1,20 +1,17 @@
 // QEMU from Debian sid. Debian 12's has no client for vhost-user-blk besides a guest, and its guests can
 // lose such a disk when they reconnect.
-import { readdirSync } from 'node:fs'
 import { machine } from 'node:os'
 import { join } from 'node:path'
-import { unpackedSuite } from '../debian.ts'
+import { commandIn, unpackedSuite } from '../debian.ts'
 
 /** Returns the command that runs one of its programs, with the C library of that suite. */
 export function recentQemu(program: string): [string, ...string[]] {
   const tree = unpackedSuite('sid', 'qemu-system-x86', 'qemu-utils', 'qemu-block-extra')
-  const libraries = join(tree, `usr/lib/${machine()}-linux-gnu`)
-  const loader = join(libraries, readdirSync(libraries).find(name => name.startsWith('ld-linux'))!)
   const firmware = ['qemu', 'seabios'].flatMap(dir => ['-L', join(tree, 'usr/share', dir)])
   return [
     'env',
-    `QEMU_MODULE_DIR=${join(libraries, 'qemu')}`,
-    ...[loader, '--library-path', libraries, join(tree, 'usr/bin', program)],
+    `QEMU_MODULE_DIR=${tree}/usr/lib/${machine()}-linux-gnu/qemu`,
+    ...commandIn(tree, `usr/bin/${program}`),
     ...(program.startsWith('qemu-system') ? firmware : []),
   ]
 }
