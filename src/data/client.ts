@@ -5,6 +5,7 @@ import { createConnection, type Socket } from 'node:net'
 import type { Clock } from '../common/clock.ts'
 import { isErrorCode, ShoalError } from '../common/errors.ts'
 import { encodeFrame, FrameDecoder } from './frame.ts'
+import { levelAdvice } from './level.ts'
 import {
   type ControlError,
   type DataEvent,
@@ -185,7 +186,11 @@ function remoteError(raw: unknown): ShoalError {
   const code = isErrorCode(error.code) ? error.code : 'internal'
   const isObject = typeof error.data === 'object' && error.data !== null
   const data = isObject ? (error.data as Record<string, unknown>) : null
-  return new ShoalError(code, String(error.message ?? 'the data process gave no reason'), {
+  const message = String(error.message ?? 'the data process gave no reason')
+  // The cluster has rejected a command that the data process proposed.
+  if (data?.code === 'level')
+    return new ShoalError('unsupported', message, { next: levelAdvice, data })
+  return new ShoalError(code, message, {
     next: typeof data?.next === 'string' ? data.next : null,
     data,
   })

@@ -7,6 +7,7 @@ import { type ErrorCode, ShoalError } from '../common/errors.ts'
 import type { Random } from '../common/random.ts'
 import type { DataPort } from './client.ts'
 import type { Applied, Command, Fault, Rejection, RejectionSubject } from './command.ts'
+import { levelAdvice } from './level.ts'
 import { ProjectAdmission } from './project-admission.ts'
 import type { TimeReport } from './protocol.ts'
 import { describeRejection } from './rejection-text.ts'
@@ -238,7 +239,7 @@ const rejectionHints: Partial<Record<Rejection['code'], string>> = {
   unreserved: 'another operation changed the volume concurrently; retry',
   hearing: 'retry in a few seconds: the cluster stops waiting for disks that do not report',
   head_held: 'wait until the lease of the current holder expires',
-  level: 'upgrade every peer, then: shoal cluster upgrade',
+  level: levelAdvice,
   behind:
     'upgrade and start these peers, or remove those that are permanently gone: shoal peer remove PEER',
   quota: 'delete volumes, or have an admin replace the token that sets the quota: shoal token list',

@@ -2,6 +2,7 @@
 // (docs/internals/erasure-coding.md, rules E18 and E19).
 import { ShoalError } from '../common/errors.ts'
 import type { Command } from './command.ts'
+import { levelAdvice } from './level.ts'
 import type { ClusterState, VolumeRecord } from './state.ts'
 
 /** The cluster level that has added reversals. */
@@ -39,7 +40,7 @@ export function reversalObstacle(
   if (state.level < reversalLevel)
     return {
       why: 'it needs cluster level 2',
-      next: 'upgrade all peers, and run: shoal cluster upgrade',
+      next: levelAdvice,
     }
   const isLost = state.losses.some(loss => loss.lineages.some(([id]) => id === conversion.lineage))
   if (!isLost) return null

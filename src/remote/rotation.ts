@@ -7,6 +7,7 @@ import { systemRandom } from '../common/random.ts'
 import { authorityOf, canSwitchTo, votersWithout } from '../data/authority.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { Resealed } from '../data/command.ts'
+import { requireLevel2 } from '../data/level.ts'
 import { type ClusterState, type NextAuthorityRecord, peerName } from '../data/state.ts'
 import { type AuthorityPaths, loadAuthoritySeed } from './authority-key.ts'
 import { createCa, signEndpoints } from './issuance.ts'
@@ -61,11 +62,7 @@ export class AuthorityRotation {
    */
   async begin(): Promise<AuthorityView> {
     const state = await this.#cluster.state()
-    if (state.level < 2) {
-      throw new ShoalError('unsupported', 'rotating the authority needs cluster level 2', {
-        next: 'upgrade every peer, then: shoal cluster upgrade',
-      })
-    }
+    requireLevel2(state, 'rotations of the authority')
     if (authorityOf(state).next === null) {
       const seed = systemRandom.hex(32)
       const ca = await createCa(state, Buffer.from(seed, 'hex'), ` ${systemRandom.hex(4)}`)

@@ -21,6 +21,7 @@ import {
   servedBy,
 } from '../data/held-names.ts'
 import { targetOf } from '../data/iscsi.ts'
+import { requireLevel2 } from '../data/level.ts'
 import type { CreateExportParams, TlsExportParams } from '../data/protocol.ts'
 import { findAttachable, withAttachable } from '../data/readers.ts'
 import { type ClusterState, type ExportRecord, peerName, type VolumeRecord } from '../data/state.ts'
@@ -174,11 +175,7 @@ export class Exports {
 
   /** The protocol has no export name, so the path has the ID (decision 0060). A rename keeps it. */
   #vhostSocket(state: ClusterState, volume: VolumeRecord): string {
-    if (state.level < 2) {
-      throw new ShoalError('refused', 'vhost-user exports need cluster level 2', {
-        next: 'upgrade every peer, then: shoal cluster upgrade',
-      })
-    }
+    requireLevel2(state, 'vhost-user exports')
     const existing = lastingExports(state, volume.id).find(
       one => one.peer === this.#init.selfId() && one.endpoint.type === 'vhost_user',
     )

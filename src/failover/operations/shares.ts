@@ -10,6 +10,7 @@ import { formatSize } from '../../common/units.ts'
 import { requireTrusted } from '../../data/grants.ts'
 import { refuseIfAttached } from '../../data/held-elsewhere.ts'
 import { hasIdentities, refuseIfHeld, reuseName } from '../../data/held-names.ts'
+import { requireLevel2 } from '../../data/level.ts'
 import { findVolume } from '../../data/lookups.ts'
 import { isServed, kindOf, serviceName, serviceOf, shareHost } from '../../data/services.ts'
 import { type ShareTask, shareRecordOf, updateShareRecord } from '../../data/share-records.ts'
@@ -215,10 +216,7 @@ export class Shares {
    */
   async #request({ state, service }: Found, task: ShareTask, prepare: () => Promise<void>) {
     const volume = serviceName(state, service)
-    if (state.level < 2)
-      throw new ShoalError('unsupported', 'the maintenance of shares needs cluster level 2', {
-        next: 'shoal cluster upgrade',
-      })
+    requireLevel2(state, 'checks and trims of shares')
     let chosen = chooseTask(volume, service, shareRecordOf(state, service).task, task)
     if (chosen === task) {
       await prepare()

@@ -8,6 +8,7 @@ import { systemRandom } from '../../common/random.ts'
 import { backupJobs, queuedSnapshots, queueLabels } from '../../data/backup-queue.ts'
 import type { BackupStep } from '../../data/command.ts'
 import { newKey, plaintextError } from '../../data/keys.ts'
+import { requireLevel2 } from '../../data/level.ts'
 import { findIntactVolume, findVolume, recycledNamed } from '../../data/lookups.ts'
 import { backupSchedulesIn, type NamedSchedule } from '../../data/named-schedules.ts'
 import {
@@ -61,7 +62,7 @@ import {
   type RetentionRules,
 } from './retention.ts'
 import { settingCommands, type VolumeSettings } from './settings.ts'
-import { findTarget, refuseUnfit, requireLevel2, type Targets } from './targets.ts'
+import { findTarget, refuseUnfit, type Targets } from './targets.ts'
 import type { TestRestores } from './test-restores.ts'
 import type { Verifier, VerifyView } from './verifier.ts'
 
@@ -212,7 +213,7 @@ export class Backups {
 
   /**
    * Takes one snapshot of each volume at the same instant, which queues their backups, and returns the name
-   * that they share. It throws like `Snapshots.create`, and `refused` at level 1.
+   * that they share. It throws like `Snapshots.create`, and `unsupported` at level 1.
    */
   async createGroup(
     { volumes, target, full, limit, freeze }: NewGroup,
@@ -254,7 +255,7 @@ export class Backups {
 
   /**
    * Pins a backup and the others of its group, or removes their pins, and returns their names. Idempotent.
-   * @throws ShoalError `refused` at level 1, whose peers would ignore the pin.
+   * @throws ShoalError `unsupported` at level 1, whose peers would ignore the pin.
    */
   async pin(
     selector: BackupSelector,

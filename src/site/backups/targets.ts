@@ -7,6 +7,7 @@ import { formatInterval } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import { backupJobs, queuedSnapshots } from '../../data/backup-queue.ts'
+import { requireLevel2 } from '../../data/level.ts'
 import { namedSchedules } from '../../data/named-schedules.ts'
 import { urlOf, volumeById } from '../../data/sites.ts'
 import {
@@ -235,14 +236,6 @@ function refuseDroppingKey(state: ClusterState, name: string): void {
   throw new ShoalError('refused', message, {
     why: 'the target has a key, and its replacement has none',
     next: `add --key-file, or first end those backups: shoal backup schedule remove ${exposed.name} --to ${name}`,
-  })
-}
-
-/** @throws ShoalError `refused` while voters may run release 1.0, which would ignore `what`. */
-export function requireLevel2({ level }: ClusterState, what: string): void {
-  if (level >= 2) return
-  throw new ShoalError('refused', `${what} need cluster level 2`, {
-    next: 'upgrade every peer, then: shoal cluster upgrade',
   })
 }
 

@@ -6,6 +6,7 @@ import { checkName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { type CoverageState, coverageOf, coverageStates } from '../../data/coverage.ts'
 import { transact } from '../../data/documents.ts'
+import { requireLevel2 } from '../../data/level.ts'
 import {
   type NamedSchedule,
   namedSchedules,
@@ -18,7 +19,7 @@ import type { ClusterState } from '../../data/state.ts'
 import { refuseLongLock } from '../../volume/snapshots/guards.ts'
 import { checkSchedules } from '../../volume/snapshots/schedules.ts'
 import { choosePolicy } from '../../volume/volumes.ts'
-import { findTarget, refuseUnfit, requireLevel2 } from '../backups/targets.ts'
+import { findTarget, refuseUnfit } from '../backups/targets.ts'
 import { shortenedVolumes } from './losses.ts'
 
 /** Leaves room for the time in the names of its snapshots. */
@@ -63,7 +64,7 @@ export class NamedSchedules {
 
   /**
    * Adds or replaces a schedule, and says whether that changes anything. Idempotent.
-   * @throws ShoalError `usage`; `not_found` for its target or policy; `refused` at level 1, or if it
+   * @throws ShoalError `usage`; `not_found` for its target or policy; `unsupported` at level 1; `refused` if it
    *   could not capture the volumes that it selects now.
    */
   async set(wanted: NamedSchedule, isDryRun: boolean): Promise<NamedScheduleView & ScheduleChange> {

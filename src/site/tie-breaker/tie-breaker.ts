@@ -4,6 +4,7 @@ import { ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import { systemRandom } from '../../common/random.ts'
 import { transact } from '../../data/documents.ts'
+import { requireLevel2 } from '../../data/level.ts'
 import type { ClusterState, TieBreakerRecord } from '../../data/state.ts'
 import {
   type ClaimOutcome,
@@ -13,7 +14,7 @@ import {
 } from '../../data/tie-break.ts'
 import { DirectoryBucket } from '../backups/bucket.ts'
 import type { S3Access } from '../backups/s3.ts'
-import { credentialsOf, type NewPlace, parsePlace, requireLevel2 } from '../backups/targets.ts'
+import { credentialsOf, type NewPlace, parsePlace } from '../backups/targets.ts'
 import type { SiteContext } from '../job.ts'
 import { recordDivergence } from './divergence.ts'
 import { TieBreakRecords } from './records.ts'
