@@ -250,6 +250,7 @@ test('the level is raised, and the new features work on the old volumes', async 
 
   await on('p1', 'backup verify nas/lun --restore')
   await on('p1', 'mirror sync pair --new-point --wait')
+  await on('p3', 'volume flatten secret-copy --wait')
   await on('p3', 'volume set secret-copy --rekey --delete-snapshots --wait --confirm secret-copy')
   await on('p1', `key rotate --recovery-file ${join(roots, 'recovery-2.key')} --wait`)
   await on('p2', `${addBucket('vault')} --immutable-for 1d`)
@@ -299,7 +300,7 @@ test('release 1.0 restores a backup that this version has added to its chain', a
 })
 
 test('all data is intact, and no client has seen an error', async () => {
-  for (const load of loads) console.log(await load.stop())
+  console.log((await Promise.all(loads.splice(0).map(load => load.stop()))).join('\n'))
   await on('p1', 'volume restore deleted')
   for (const [name, image] of demo.images) {
     if (/^(sent|received)/.test(name)) continue
