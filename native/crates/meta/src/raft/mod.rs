@@ -22,7 +22,7 @@ pub use admit::Refused;
 pub use config::RaftConfig;
 pub use message::{MESSAGE_BYTES_MAX, MessageKind, RaftMessage};
 pub use node::{Effects, Fatal, NotProposed, RaftNode};
-pub use node::{bootstrap, bootstrap_recovered, committed_state};
+pub use node::{bootstrap, bootstrap_recovered, committed_state, holds_unfinished_recovery};
 
 #[cfg(test)]
 pub(crate) mod tests;

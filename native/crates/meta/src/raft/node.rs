@@ -165,6 +165,15 @@ pub fn committed_state(log: &Recovered) -> Option<ClusterState> {
     Some(replay(state, log.entries.iter().filter(|e| committed.contains(&e.index)).cloned()))
 }
 
+/// Returns whether a log starts with a recovery of release 1.0 that none of its entries finishes.
+pub fn holds_unfinished_recovery(log: Recovered) -> bool {
+    let state = log.snapshot.and_then(|snapshot| ClusterState::decode(&snapshot.state).ok());
+    let Some(state) = state.filter(ClusterState::has_unfinished_recovery) else { return false };
+    let first_index = state.index() + 1;
+    let later = log.entries.into_iter().filter(|entry| entry.index >= first_index);
+    replay(state, later).has_unfinished_recovery()
+}
+
 /// Applies entries up to the first one that this version cannot decode.
 fn replay(state: ClusterState, entries: impl IntoIterator<Item = LogEntry>) -> ClusterState {
     let mut machine = StateMachine::new(state);

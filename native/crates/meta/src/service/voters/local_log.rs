@@ -9,7 +9,7 @@ use shoal_types::{PeerId, mutant};
 
 use crate::follow::Follower;
 use crate::log_store::{LogError, LogStore};
-use crate::raft::{Fatal, RaftNode, committed_state};
+use crate::raft::{Fatal, RaftNode, committed_state, holds_unfinished_recovery};
 use crate::service::context::Context;
 use crate::service::{Output, ServiceMessage};
 
@@ -75,6 +75,10 @@ impl<S: LogStore> LocalLog<S> {
         if !has_log {
             self.closed = Some(log);
             return Ok(());
+        }
+        // Loading rewrites the log, and a refused upgrade must change nothing.
+        if holds_unfinished_recovery(log.peek()) {
+            return Err(Fatal::UnfinishedRecovery);
         }
         match log.load() {
             Ok(recovered) => {
