@@ -55,7 +55,14 @@ const slowRustTests: Record<string, Record<string, Tier>> = {
     the_same_seeds_pass_without_mutants: 'long',
   },
   state: { 'properties::': 'standard', 'random_sequences::': 'standard' },
-  store: { random_crashes: 'standard', near_full: 'standard', random_ops: 'standard' },
+  store: {
+    random_crashes: 'standard',
+    'random_crashes::catches_recovery_without_sync': 'long',
+    'random_crashes::catches_packing_under_an_overwrite': 'long',
+    'random_crashes::every_crash_state_of_packing': 'long',
+    near_full: 'standard',
+    random_ops: 'standard',
+  },
 }
 
 /**
