@@ -8,6 +8,7 @@ const allowedSkips: [RegExp, string][] = [
   [/^--allow-sanitize flag is not set/, 'SANITIZE is not supported'],
   [/^READDEFECTDATA1[02] is not implemented/, 'a volume has no defect list'],
   [/^(ORWRITE|WRITEATOMIC16) is not implemented/, 'these optional commands are not supported'],
+  [/^BLK_TO_BLK_OFF_SEG_DESCR not supported/, 'EXTENDED COPY has no optional byte offsets'],
   [/^(Logical unit|Media) is not removable/, 'a volume is a fixed disk'],
   [/^WRITESAME1[06] does not support 0-blocks/, 'the block limits demand a length (WSNZ)'],
   [/^This test requires an iSCSI session with CHAP/, 'QEMU and the unit tests cover CHAP'],
