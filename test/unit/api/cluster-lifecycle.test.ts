@@ -159,7 +159,7 @@ lifecycle('upgrade raises the cluster level to that of this peer, and is idempot
     data.selfId = 1
   })
   const body = { url: 'operator', ...bucketBody('operator', {} as never) }
-  const refused = await failure(fixture.api.call('tie_breaker.set', { body }), 'refused')
+  const refused = await failure(fixture.api.call('tie_breaker.set', { body }), 'unsupported')
   assert.match(refused.next!, 'shoal cluster upgrade')
   assert.equal(await fixture.api.call('cluster.upgrade'), { was: 1, level: 2 })
   assert.equal(await fixture.api.call('cluster.upgrade'), { was: 2, level: 2 })

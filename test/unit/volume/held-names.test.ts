@@ -145,7 +145,7 @@ test('a cluster at level 1 refuses a vhost-user export, whose address needs an I
     state.level = 1
   })
   const body = { volume: 'old', kind: 'vhost-user' } as const
-  const error = await failure(fixture.api.call('export.create', { body }), 'refused')
+  const error = await failure(fixture.api.call('export.create', { body }), 'unsupported')
   assert.match(error.message, 'need cluster level 2')
   assert.equal((await cluster.state()).volumes[0]!.attachments, [])
 })
