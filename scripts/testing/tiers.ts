@@ -53,6 +53,10 @@ const slowRustTests: Record<string, Record<string, Tier>> = {
     the_other_mutants_are_detected: 'long',
     each_mutant_is_detected_within_a_thousand_seeds: 'long',
     the_same_seeds_pass_without_mutants: 'long',
+    // The seeds with the liveness check have these workloads too.
+    seeds_with_snapshots_pass: 'long',
+    seeds_with_shared_volumes_pass: 'long',
+    seeds_with_erasure_coding_pass: 'long',
   },
   state: { 'properties::': 'standard', 'random_sequences::': 'standard' },
   store: {
