@@ -10,7 +10,7 @@ export const journalPath = 'test/long-results.jsonl'
 /** The generated page, relative to the repository. */
 export const tablePath = 'docs/internals/long-tests.md'
 
-/** The folder that keeps the output of failed tests, relative to the repository. */
+/** The folder that keeps the output of long tests, relative to the repository. */
 export const outputPath = '.cache/long-tests'
 
 /** What a test ran on, and when. */

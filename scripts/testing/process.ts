@@ -1,6 +1,8 @@
 // Runs a child process under a time limit. The child gets its own process group, which is killed at
 // the end, so that a test cannot leave processes behind.
 import { spawn } from 'node:child_process'
+import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs'
+import { dirname } from 'node:path'
 
 /** How a process ended. `output` is the last 4 MiB of its stdout and stderr, interleaved. */
 export interface Finished {
@@ -20,6 +22,8 @@ export interface Limits {
   isDone?: (output: string) => boolean
   /** Receives the ID of the process, unless it failed to start. */
   onStart?: (pid: number) => void
+  /** A file that receives the output as it arrives. It is replaced, and its folder is created. */
+  logPath?: string | undefined
 }
 
 const outputCharsMax = 4 * 1024 * 1024
@@ -29,6 +33,11 @@ const graceMs = 5_000
  * Runs `command` to its end or its limit. Never rejects: a failure to start gives exit code 127.
  */
 export function runLimited(command: string, args: string[], limits: Limits): Promise<Finished> {
+  const { logPath } = limits
+  if (logPath) {
+    mkdirSync(dirname(logPath), { recursive: true })
+    writeFileSync(logPath, '')
+  }
   const started = performance.now()
   const child = spawn(command, args, {
     cwd: limits.cwd,
@@ -46,6 +55,7 @@ export function runLimited(command: string, args: string[], limits: Limits): Pro
   let timer = setTimeout(expire, limits.limitMs)
   let isGraceRunning = false
   const collect = (chunk: Buffer) => {
+    if (logPath) appendFileSync(logPath, chunk)
     output = (output + chunk.toString('utf8')).slice(-outputCharsMax)
     if (isGraceRunning || !limits.isDone?.(output)) return
     isGraceRunning = true

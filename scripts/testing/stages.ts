@@ -7,6 +7,7 @@ import type { Background } from './background.ts'
 import { crateResultName, crates, runCargo } from './cargo.ts'
 import { buildChecker } from './checker.ts'
 import { clippyEnv } from './clippy.ts'
+import { outputPath } from './journal.ts'
 import { type Finished, runLimited } from './process.ts'
 import { failedOne, type Result } from './result.ts'
 import { crashEnumerations, runStateSpaces, type Subject, searches } from './state-space.ts'
@@ -28,7 +29,7 @@ interface UvuStage {
   tier: Tier
   /** A test file or a folder, relative to the repository. */
   path: string
-  /** After this time a file counts as hung. The long tier allows ten times as much. */
+  /** After this time a file counts as hung. The long tier allows 15 times as much. */
   limitMs: number
   /** Number of files that run at the same time. */
   concurrency: number
@@ -133,7 +134,8 @@ async function* runUvuStage(
       prefix,
       name: fileResultName(path),
       path: join(root, path),
-      limitMs: stage.limitMs * (tier === 'long' ? 10 : 1),
+      limitMs: stage.limitMs * (tier === 'long' ? 15 : 1),
+      logPath: tier === 'long' ? join(root, outputPath, `${fileResultName(path)}.log`) : undefined,
       root,
     }),
   )

@@ -28,6 +28,8 @@ export interface UvuFile {
   root: string
   /** A wrapper command with its arguments, such as `unshare`. */
   prefix?: readonly string[]
+  /** A file that receives the output as it arrives. */
+  logPath?: string | undefined
 }
 
 /** Runs the file. Crashes and timeouts are reported as a failed result. */
@@ -37,6 +39,7 @@ export async function runUvuFile(file: UvuFile): Promise<Result> {
   const [command, ...args] = [...(file.prefix ?? []), process.execPath, cacheOption, file.path]
   const run = await runLimited(command!, args, {
     limitMs: file.limitMs,
+    logPath: file.logPath,
     cwd: file.root,
     env: { ...process.env, NO_COLOR: '1', FORCE_COLOR: '0' },
     isDone: output => summaryPattern.test(output),

@@ -1,4 +1,4 @@
-// Runs five peers, a restricted client and the partner of two mirrors for an hour, with verified clients,
+// Runs five peers, a restricted client and the partner of two mirrors for two hours, with verified clients,
 // constant administration, and random kills, pauses, partitions and path faults. No data may be wrong, no
 // process may crash, and the peers that are never killed must stop growing.
 //
@@ -27,7 +27,7 @@ import { provision, sharingClients, soleClients, volumeNames } from './volumes.t
 
 requireRoot('creating network namespaces')
 
-const durationMs = Number(process.env.SHOAL_SOAK_MINUTES ?? 60) * 60_000
+const durationMs = Number(process.env.SHOAL_SOAK_MINUTES ?? 120) * 60_000
 const seed = Number(process.env.SHOAL_SOAK_SEED ?? 1)
 const calmMsMax = 20_000
 const sampleMs = 2_000
