@@ -70,6 +70,7 @@ use rpc::{LivenessEvents, PeerQueries, Reporter, StateQueries};
 use shutdown::Shutdown;
 use volumes::{Heads, VolumeEvent};
 
+use crate::allocator::MemoryTrimmer;
 use crate::os::clock;
 use crate::threads::io::volumes::{HeadNotice, VolumeMessage};
 use crate::threads::meta::MetaNotice;
@@ -98,6 +99,7 @@ pub struct Supervisor {
     state_queries: StateQueries,
     peer_queries: PeerQueries,
     liveness: LivenessEvents,
+    memory: MemoryTrimmer,
     /// The map epoch whose PG views the stores and heads have received.
     distributed_epoch: Option<MapEpoch>,
     /// The state that every component has been brought into agreement with.
@@ -123,6 +125,7 @@ impl Supervisor {
             state_queries: StateQueries::new(context.clone()),
             peer_queries: PeerQueries::new(context.clone()),
             liveness: LivenessEvents::new(context.clone()),
+            memory: MemoryTrimmer::new(context.pool.clone()),
             distributed_epoch: None,
             reconciled: None,
             must_exit: false,
@@ -246,6 +249,7 @@ impl Supervisor {
         self.liveness.tick();
         self.membership.update_join_gate();
         self.review_io_placement();
+        self.memory.tick(clock::now_ms());
     }
 
     fn review_io_placement(&self) {

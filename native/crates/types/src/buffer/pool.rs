@@ -24,7 +24,7 @@ pub struct BufferPool {
 impl BufferPool {
     /// Creates a pool that retains at most `idle_bytes_max` bytes of unused memory.
     pub fn new(idle_bytes_max: usize) -> Self {
-        let idle = Idle { bytes: 0, classes: Default::default() };
+        let idle = Idle { bytes: 0, classes: Default::default(), unused: [0; CLASSES] };
         Self { inner: Arc::new(PoolInner { idle_bytes_max, idle: Mutex::new(idle) }) }
     }
 
@@ -43,6 +43,16 @@ impl BufferPool {
                 buf.pool = weak;
                 buf
             }
+        }
+    }
+
+    /// Frees the buffers that have been idle since the previous call. Without this, each size class
+    /// would keep the memory of its largest burst.
+    pub fn trim(&self) {
+        for class in 0..CLASSES {
+            let unused = self.inner.lock().take_unused(class);
+            // SAFETY: the buffers have left the free list of this class.
+            unsafe { free(class, unused) };
         }
     }
 
@@ -72,6 +82,18 @@ struct Idle {
     bytes: usize,
     /// The start of each allocation, and the number of its bytes that are initialized.
     classes: [Vec<(NonNull<u8>, usize)>; CLASSES],
+    /// The shortest length of each list since the last trim. The lists are stacks, so that many
+    /// buffers at the bottom have not been taken.
+    unused: [usize; CLASSES],
+}
+
+impl Idle {
+    fn take_unused(&mut self, class: usize) -> Vec<(NonNull<u8>, usize)> {
+        let unused: Vec<_> = self.classes[class].drain(..self.unused[class]).collect();
+        self.unused[class] = self.classes[class].len();
+        self.bytes -= unused.len() * (BUFFER_ALIGN << class);
+        unused
+    }
 }
 
 // SAFETY: `Idle` is the sole owner of the memory behind the pointers.
@@ -95,6 +117,7 @@ impl PoolInner {
         let mut idle = self.lock();
         let memory = idle.classes[class].pop()?;
         idle.bytes -= BUFFER_ALIGN << class;
+        idle.unused[class] = idle.unused[class].min(idle.classes[class].len());
         Some(memory)
     }
 
@@ -107,12 +130,19 @@ impl PoolInner {
 impl Drop for PoolInner {
     fn drop(&mut self) {
         let idle = self.idle.get_mut().unwrap_or_else(PoisonError::into_inner);
-        for (class, list) in idle.classes.iter().enumerate() {
-            for (start, _) in list {
-                // SAFETY: every pointer of a class was allocated with that class's layout.
-                unsafe { dealloc(start.as_ptr(), layout_of(BUFFER_ALIGN << class)) };
-            }
+        for (class, list) in std::mem::take(&mut idle.classes).into_iter().enumerate() {
+            // SAFETY: the buffers have left the free list of this class.
+            unsafe { free(class, list) };
         }
+    }
+}
+
+/// # Safety
+/// The caller must own the buffers, which must have been allocated with the layout of `class`.
+unsafe fn free(class: usize, buffers: Vec<(NonNull<u8>, usize)>) {
+    for (start, _) in buffers {
+        // SAFETY: guaranteed by the caller.
+        unsafe { dealloc(start.as_ptr(), layout_of(BUFFER_ALIGN << class)) };
     }
 }
 

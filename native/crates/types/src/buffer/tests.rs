@@ -90,6 +90,22 @@ fn pool_is_bounded_and_may_be_dropped_before_its_buffers() {
 }
 
 #[test]
+fn a_trim_frees_only_the_buffers_that_were_idle_since_the_previous_one() {
+    let pool = BufferPool::new(1 << 20);
+    let burst = |count, bytes| drop((0..count).map(|_| pool.take(bytes)).collect::<Vec<_>>());
+    burst(8, 4096);
+    burst(2, 16 << 10);
+    pool.trim();
+    assert_eq!(pool.idle_bytes(), 64 << 10);
+    burst(3, 4096);
+    burst(1, 4096);
+    pool.trim();
+    assert_eq!(pool.idle_bytes(), 3 * 4096);
+    pool.trim();
+    assert_eq!(pool.idle_bytes(), 0);
+}
+
+#[test]
 fn buffers_of_a_pool_may_be_dropped_on_any_thread() {
     let pool = BufferPool::new(1 << 20);
     let frozen: Vec<Bytes> = (0..64u8)
