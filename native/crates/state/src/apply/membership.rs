@@ -122,7 +122,14 @@ impl MemberHandler<'_> {
             domains.check()?;
             peer.domains.clone_from(domains);
         }
-        peer.state = state.unwrap_or(peer.state);
+        // A report of liveness can be older than the operator's decision, and must not undo it.
+        let is_outdated = matches!(
+            (peer.state, state),
+            (MemberState::Out, _) | (MemberState::Draining, Some(MemberState::Down))
+        );
+        if !is_outdated || self.journal.level() < 2 {
+            peer.state = state.unwrap_or(peer.state);
+        }
         peer.maintenance_until_ms = maintenance_until_ms.unwrap_or(peer.maintenance_until_ms);
         if self.peers[&id] != peer {
             self.maintenance.track_peer_state(self.journal, id, peer.state);
@@ -201,8 +208,11 @@ impl MemberHandler<'_> {
             unreachable!("dispatched by variant");
         };
         let mut disk = self.disks.disk(*id)?.clone();
-        disk.state = state.unwrap_or(disk.state);
-        let new_state = *state;
+        // A report of the disk's health can be older than its removal, and must not undo it.
+        let is_removed = disk.state == MemberState::Out && !self.maintenance.given_up.contains(id);
+        let is_outdated = is_removed && *state != Some(MemberState::Out);
+        let new_state = if is_outdated && self.journal.level() >= 2 { None } else { *state };
+        disk.state = new_state.unwrap_or(disk.state);
         disk.weight = weight.unwrap_or(disk.weight);
         check_weight(disk.weight)?;
         disk.size_bytes = size_bytes.unwrap_or(disk.size_bytes);

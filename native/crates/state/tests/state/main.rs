@@ -32,6 +32,7 @@ mod properties;
 mod random;
 mod random_sequences;
 mod recycle_bin;
+mod removals;
 mod request_history;
 mod reservations;
 mod restore;

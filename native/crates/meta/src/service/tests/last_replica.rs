@@ -62,11 +62,12 @@ fn no_stale_replica_is_promoted_while_an_in_sync_one_may_be_available() {
     let owner = stale_but_one(&mut cluster);
     let served = Err(Rejection::Served { pg: PG, disk: DiskId(3), peer: owner });
     assert_eq!(promote(&mut cluster, 1), served);
-    for state in [MemberState::Draining, MemberState::Out, MemberState::Down] {
+    for state in [MemberState::Down, MemberState::Draining, MemberState::Out] {
         set_state(&mut cluster, None, owner.0, state);
         assert_eq!(promote(&mut cluster, 2), served, "its peer is {state:?}, but alive");
     }
-    set_state(&mut cluster, None, owner.0, MemberState::In);
+    let mut cluster = TestCluster::new(1, 3);
+    assert_eq!(stale_but_one(&mut cluster), owner);
     for state in [MemberState::Draining, MemberState::Out] {
         set_state(&mut cluster, Some(3), 0, state);
         assert_eq!(promote(&mut cluster, 2), served, "the disk is {state:?}, and can be read");
