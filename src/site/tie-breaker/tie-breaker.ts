@@ -16,6 +16,7 @@ import { DirectoryBucket } from '../backups/bucket.ts'
 import type { S3Access } from '../backups/s3.ts'
 import { credentialsOf, type NewPlace, parsePlace } from '../backups/targets.ts'
 import type { SiteContext } from '../job.ts'
+import { ClaimAttempts } from './claim-attempts.ts'
 import { recordDivergence } from './divergence.ts'
 import { TieBreakRecords } from './records.ts'
 
@@ -29,21 +30,20 @@ const answerTimeoutMs = 10_000
 /** The tie-breaker service. The constructor performs no I/O. */
 export class TieBreaker {
   readonly #context: Pick<SiteContext, 'cluster' | 'secrets' | 'clock' | 'selfId'>
+  readonly #claims = new ClaimAttempts()
   #opened: { id: string; records: TieBreakRecords } | undefined
   #loop: Loop | undefined
-  /** A storage that hangs holds at most one check and one claim. */
+  /** A storage that hangs holds at most one check. */
   #checking: Promise<number | null> | undefined
-  #isClaiming = false
   #lastCheck = { subject: '', error: null as string | null, dueMs: 0 }
   #failingSinceMs: number | undefined
-  #lastClaim: ClaimOutcome | undefined
 
   constructor(context: Pick<SiteContext, 'cluster' | 'secrets' | 'clock' | 'selfId'>) {
     this.#context = context
   }
 
   get lastClaim(): ClaimOutcome | undefined {
-    return this.#lastClaim
+    return this.#claims.outcome
   }
 
   /**
@@ -84,21 +84,19 @@ export class TieBreaker {
 
   /** Handles the event `claim.wanted`, which the data process repeats until it has an answer. */
   async claim(generation: number, breaker: TieBreakerRecord): Promise<void> {
-    const { cluster, selfId } = this.#context
+    const { cluster, clock, selfId } = this.#context
     const self = selfId()
-    if (this.#isClaiming || breaker.type !== 'storage' || self === null) return
-    this.#isClaiming = true
-    const attempt = async () => {
+    if (breaker.type !== 'storage' || self === null) return
+    const attempt = this.#claims.begin(breaker.place.type, clock.monotonicMs())
+    if (!attempt) return
+    const run = async () => {
       const winner = await (await this.#open(breaker)).claim(generation, self)
       await cluster.data.request('cluster.claimed', { generation, breaker, winner })
-      this.#lastClaim = { generation, winner }
+      attempt.report({ generation, winner })
     }
-    const running = attempt().finally(() => {
-      this.#isClaiming = false
-    })
-    await this.#within(running).catch(thrown => {
-      this.#lastClaim = { generation, error: describe(thrown) }
-    })
+    await this.#within(run().finally(attempt.end)).catch(thrown =>
+      attempt.report({ generation, error: describe(thrown) }),
+    )
   }
 
   /** Starts the periodic checks. */

@@ -12,6 +12,7 @@ import type { ClusterState } from '../../../src/data/state.ts'
 import { tieBreakerChecks } from '../../../src/doctor/tie-breaker-checks.ts'
 import { type BackupObject, native, type ObjectContent } from '../../../src/native.ts'
 import { DirectoryBucket } from '../../../src/site/backups/bucket.ts'
+import { ClaimAttempts } from '../../../src/site/tie-breaker/claim-attempts.ts'
 import { recordDivergence } from '../../../src/site/tie-breaker/divergence.ts'
 import { TieBreakRecords } from '../../../src/site/tie-breaker/records.ts'
 import { startApi } from '../../helpers/fixtures/api-fixture.ts'
@@ -36,6 +37,25 @@ test('each generation has one winner, for any peer and any repetition', async ()
     'generation-8',
     'marker',
   ])
+})
+
+test('a claim that hangs on a connection delays the next by 2 s, and its outcome is outdated', () => {
+  const claims = new ClaimAttempts()
+  const hung = claims.begin('s3', 0)!
+  assert.not.ok(claims.begin('s3', 1_999))
+  claims.begin('s3', 2_000)!.report({ generation: 8, winner: 1 })
+  hung.report({ generation: 7, error: 'it does not respond' })
+  assert.equal(claims.outcome, { generation: 8, winner: 1 })
+})
+
+test('a storage that hangs holds a bounded number of claims', () => {
+  const claims = new ClaimAttempts()
+  const timesMs = Array.from({ length: 100 }, (_, at) => at * 2_000)
+  const onMount = timesMs.flatMap(ms => claims.begin('directory', ms) ?? [])
+  assert.is(onMount.length, 1)
+  assert.is(timesMs.filter(ms => claims.begin('s3', ms)).length, 30)
+  onMount[0]!.end()
+  assert.ok(claims.begin('directory', 200_000))
 })
 
 test('a directory that is not the tested one decides nothing', async () => {
