@@ -16,10 +16,11 @@ import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
 import { Dice } from '../../helpers/dice.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
 import { sleep } from '../../helpers/sleep.ts'
+import { fillHistory } from './aging.ts'
 import { chores } from './chores.ts'
 import type { Client, SharingClient } from './clients.ts'
 import { Faults, networks, parts, survivors } from './faults.ts'
-import { incoming, provisionMirrors } from './mirrors.ts'
+import { incoming, partner, provisionMirrors } from './mirrors.ts'
 import { Operator } from './operator.ts'
 import { Resources } from './resources.ts'
 import { Run } from './run.ts'
@@ -77,6 +78,10 @@ before(test, async () => {
   run.members.push(...net.peers)
   await provision(run)
   await provisionMirrors(run)
+  await Promise.all([
+    fillHistory(run, net.peer('p3'), 'plain'),
+    fillHistory(run, net.peer(partner), incoming),
+  ])
   sole = soleClients(run, dice)
   clients = [...sole, ...sharingClients(run, dice, history)]
   await Promise.all(sole.map(client => client.fill()))
