@@ -5,6 +5,7 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
@@ -33,7 +34,7 @@ test('a former sole voter follows the survivor', async () => {
   await verifyAtEach(['p1', 'p2'], ['read -P 0x22 0 1M', 'read -P 0x11 1M 7M'])
 })
 
-test('a majority that served without the survivor steps down and discards its writes', async () => {
+test('a majority that served without the survivor steps down, and its disks must be wiped', async () => {
   demo = new DemoCluster()
   await demo.up()
   await until('three voters', async () => (await show('p1', 'may_fail')) === 1)
@@ -53,6 +54,7 @@ test('a majority that served without the survivor steps down and discards its wr
   await sleep(4_000)
   await demo.act('start', 'p3')
   for (const name of ['p1', 'p2']) await waitUntilFollowing(name)
+  for (const name of ['p1', 'p2']) await wipeNewerDisk(name)
   await demo.waitHealthy(limitMs)
   const expected = ['read -P 0x33 0 1M', 'read -P 0x11 1M 3M', 'read -P 0x33 4M 1M']
   await verifyAtEach(['p1', 'p2', 'p3'], [...expected, 'read -P 0x11 5M 3M'])
@@ -99,6 +101,21 @@ test('voters that were removed in the meantime serve nothing', async () => {
     assert.is.not(tried.code, 0)
   }
 })
+
+/** Follows docs/operating/disaster-recovery.md, "A disk returns with a newer state". */
+async function wipeNewerDisk(peer: string): Promise<void> {
+  const disks = await apiOf(demo.peer(peer).server).call('disk.list')
+  const { id, path } = disks.find(disk => disk.peer === peer)!
+  await until(`disk ${id} is known to be newer`, async () => {
+    const { stdout } = await demo.shoal(peer, 'disk', 'show', `${id}`)
+    return stdout.includes('than the recovered cluster')
+  })
+  await demo.json(peer, ...`disk remove ${id} --force --allow-degraded --confirm ${id}`.split(' '))
+  await until(`disk ${id} is added again`, async () => {
+    const { code } = await demo.shoal(peer, 'disk', 'add', path, '--wipe', '--confirm', path)
+    return code === 0
+  })
+}
 
 async function removePeer(at: string, peer: string): Promise<void> {
   await demo.json(at, 'peer', 'remove', peer, '--allow-degraded', '--confirm', peer)
