@@ -20,6 +20,8 @@ const excluded = [
   'disk.add',
   // These would lock the remaining requests out.
   ...['token.revoke', 'cluster.recover', 'tie_breaker.set', 'authority.finish'],
+  // It would stop the daemon.
+  'cluster.stop',
   // These run for up to an hour, or forever.
   ...['volume.bench', 'event.watch'],
 ]
