@@ -48,7 +48,10 @@ test('libvirt moves a machine that is writing to another peer', async () => {
   const { uri } = await exportAt(api, 'vm0', { limitMs })
   const [disk, migrate] = codeBlocks('shared-volumes.md', 'Live migration')
   assert.match(uri, `${demo.peer('p1').dir}/run/nbd.sock`)
-  writeFileSync(join(demo.dir, 'vm0.xml'), domain(disk!))
+  // The name of an export contains the volume's ID, and the one in the guide is an example.
+  const name = new URL(uri).pathname.slice(1)
+  assert.match(name, /^vm0~\d+$/)
+  writeFileSync(join(demo.dir, 'vm0.xml'), domain(disk!.replace(/vm0~\d+/, name)))
   await Promise.all(['p1', 'p2'].map(startLibvirt))
   await onHost('p1', `virsh create ${demo.dir}/vm0.xml`)
   await keepsCounting()
