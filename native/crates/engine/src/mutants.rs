@@ -419,6 +419,8 @@ pub enum Mutant {
     SplitDecidedByLeadersZone,
     /// The leader chooses a side from the links that it knows of, and not by whole zones.
     ZoneDivided,
+    /// A peer has a bad port even if all of its impaired links lead into one other zone.
+    ZoneLinkTakenForPort,
     /// The preferred zone does not count when the leader chooses a side.
     PreferredZoneIgnored,
     /// The peers of a silent zone are evicted only after failed probes or their leases.
@@ -478,7 +480,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 208] = [
+    pub const ALL: [Self; 209] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -679,6 +681,7 @@ impl Mutant {
         Self::DistantSourceChosen,
         Self::SplitDecidedByLeadersZone,
         Self::ZoneDivided,
+        Self::ZoneLinkTakenForPort,
         Self::PreferredZoneIgnored,
         Self::SilentZoneAwaited,
         Self::AskingLeaderIgnored,

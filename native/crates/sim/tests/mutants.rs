@@ -244,6 +244,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::ExcludedPeerSucceeds,
     Mutant::SilentZoneAwaited,
     Mutant::ZoneDivided,
+    Mutant::ZoneLinkTakenForPort,
     Mutant::AskingLeaderIgnored,
     Mutant::LevelRaisedEarly,
     Mutant::LevelOfAbsentPeerTrusted,

@@ -18,7 +18,7 @@ use super::link_map::LinkMap;
 use super::reports::FailureReports;
 use super::sides::{Severed, choose_losers};
 use super::store_checks::{Loss, StoreChecks};
-use super::zones::{is_in_lost_zone, sever_zones};
+use super::zones::{is_in_lost_zone, is_zone_link_at_fault, sever_zones};
 use crate::service::leader::Leader;
 use crate::service::link_report::REPEAT_MS;
 use crate::service::{LinkReport, ServiceMessage};
@@ -97,6 +97,8 @@ impl Exclusions {
         let peers = leader.trusted_peers();
         let present: BTreeSet<PeerId> = peers.filter(|peer| !leader.is_expired(*peer)).collect();
         self.bad_ports = self.links.bad_ports(&present);
+        self.bad_ports
+            .retain(|peer, others| !is_zone_link_at_fault(leader.state, &present, *peer, others));
         self.ask_for_reports(leader, &present);
         if self.proposal.is_some() {
             return;

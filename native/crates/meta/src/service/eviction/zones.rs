@@ -1,4 +1,4 @@
-//! The rules that treat a zone as a whole (`docs/internals/paths.md`, rules 12 to 14). They are pure
+//! The rules that treat a zone as a whole (`docs/internals/paths.md`, rules 9 and 12 to 14). They are pure
 //! functions of the state and of the failed links. A peer without a zone, and a witness, is in none.
 
 use std::collections::BTreeSet;
@@ -24,6 +24,21 @@ pub fn is_in_lost_zone(
     let mut voters = voters.filter(|voter| zone_of(state, *voter) == Some(zone)).peekable();
     let is_down = |voter| state.peers()[&voter].state == MemberState::Down;
     voters.peek().is_some() && voters.all(|voter| is_down(voter) || is_lost(voter))
+}
+
+/// Returns whether the link between two zones explains the impaired links of `peer` to `others`: all of
+/// them lead into one other zone, although a further peer of its own zone is `present`.
+pub fn is_zone_link_at_fault(
+    state: &ClusterState,
+    present: &BTreeSet<PeerId>,
+    peer: PeerId,
+    others: &BTreeSet<PeerId>,
+) -> bool {
+    mutant!(ZoneLinkTakenForPort => return false);
+    let Some(here) = zone_of(state, peer) else { return false };
+    let Some(there) = others.first().and_then(|other| zone_of(state, *other)) else { return false };
+    let has_mate = present.iter().any(|one| *one != peer && zone_of(state, *one) == Some(here));
+    here != there && has_mate && others.iter().all(|other| zone_of(state, *other) == Some(there))
 }
 
 /// Adds all links between the `kept` peers of two zones, if one of them is severed.

@@ -216,6 +216,23 @@ fn a_silent_zone_is_excluded_before_its_leases_end() {
 }
 
 #[test]
+fn an_impaired_link_between_two_zones_is_no_bad_port() {
+    let excludes = |mutant, zones: &[&str]| {
+        let mut cluster = cluster_with_head(2, level::NEWEST);
+        set_zones(&mut cluster, zones);
+        mutants::enable(mutant);
+        set_links(&mut cluster, 3, &[], &[1, 2]);
+        stall(&mut cluster, &[(2, 3)], 900);
+        mutants::enable(None);
+        excluded(&cluster) == [(3, ExclusionCause::BadPort)]
+    };
+    assert!(!excludes(None, &["a", "a", "b", "b"]));
+    assert!(excludes(None, &["a", "b", "b", "b"]), "a link within the zone is impaired too");
+    assert!(excludes(None, &["a", "a", "b", "c"]), "the peer is alone in its zone");
+    assert!(excludes(Some(Mutant::ZoneLinkTakenForPort), &["a", "a", "b", "b"]));
+}
+
+#[test]
 fn a_link_between_two_zones_counts_for_all_unless_an_end_is_cut_off_in_its_own() {
     let mut cluster = TestCluster::new(1, 4);
     set_zones(&mut cluster, &["a", "a", "b", "b"]);
