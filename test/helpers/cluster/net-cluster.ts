@@ -251,8 +251,9 @@ export class NetCluster {
   }
 
   /** Drops all packets that `from` sends to `to`. */
-  cut(from: string, to: string): void {
-    const sources = this.#bridges.map((_, network) => addressIn(network, this.peer(from)))
+  cut(from: string | string[], to: string): void {
+    const peers = [from].flat().map(name => this.peer(name))
+    const sources = this.#bridges.flatMap((_, at) => peers.map(peer => addressIn(at, peer)))
     const rule = ['-s', sources.join(), '-j', 'DROP']
     inside(this.peer(to), 'iptables', '-w', '-A', 'INPUT', ...rule)
   }
@@ -264,7 +265,11 @@ export class NetCluster {
 
   /** Cuts every link between the two sets of peers, in both directions. */
   split(one: string[], other: string[]): void {
-    for (const here of one) for (const there of other) this.cutBoth(here, there)
+    if (one.length === 0 || other.length === 0) return
+    // Each peer loses the whole other side at once. On a loaded machine, a command per link takes
+    // longer than a lease, and the peers would seem to fail one by one.
+    for (const here of one) this.cut(other, here)
+    for (const there of other) this.cut(one, there)
   }
 
   /** Sets the MTU of a peer's interface and of its bridge port, which silently drops larger frames. */
