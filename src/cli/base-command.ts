@@ -3,6 +3,7 @@
 
 import { Command, Flags, type Interfaces } from '@oclif/core'
 import { ApiClient } from '../api/client.ts'
+import { explainNoField } from '../api/version-mismatch.ts'
 import { ShoalError } from '../common/errors.ts'
 import { checkName } from '../common/names.ts'
 import { type ConfirmValues, confirm } from './confirm.ts'
@@ -151,10 +152,11 @@ export abstract class ShoalCommand extends PrintingCommand {
     if (!changed) this.note(unchangedNote)
   }
 
-  /** Implements `--if-exists`. */
+  /** Implements `--if-exists`, and explains the failures that an older daemon causes. */
   protected override async catch(error: Error): Promise<void> {
     const flags = this.#flags
-    if (!flags['if-exists'] || !meansAbsent(error)) throw error
+    const fetchVersion = async () => (await this.client(flags).call('version.show')).control
+    if (!flags['if-exists'] || !meansAbsent(error)) throw await explainNoField(error, fetchVersion)
     // The answer may have come from an outdated state, or may have concerned --peer. This call fails
     // in the latter case, and otherwise brings the state up to date.
     const query = { current: true, usage: false, limit: 1 }

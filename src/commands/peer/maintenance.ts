@@ -48,7 +48,8 @@ export default class PeerMaintenance extends ShoalCommand {
       throw new ShoalError('usage', '--wait applies only to off', { next: 'omit --wait' })
     if (flags.wait) await this.#awaitResync(api, args.peer)
     await this.observe(() => peerSettings(api, [args.peer]))
-    const body = { for_ms, force: flags.force === true }
+    // This command often runs between an installation and the restart, and release 1.0 lacks the field.
+    const body = { for_ms, ...(flags.force && { force: true }) }
     const peer = await api.call('peer.maintenance', { params, body })
     const mayStop = for_ms > 0 && !flags.force && peer.state !== 'down'
     const check = mayStop ? await api.call('peer.ok_to_stop', { params }) : null
@@ -63,6 +64,7 @@ export default class PeerMaintenance extends ShoalCommand {
   async #awaitResync(api: ApiClient, name: string): Promise<void> {
     for (let noted = ''; ; await sleep(pollMs)) {
       const { state, out_of_sync } = await api.call('peer.show', { params: { name } })
+      if (out_of_sync === undefined) throw new TypeError('it lacks out_of_sync')
       const isAway = state === 'down' || state === 'suspect'
       if (state === 'out' || (!isAway && out_of_sync === 0)) return
       const awaited = isAway ? `waiting for ${name} to return` : `waiting for the resync of ${name}`

@@ -204,6 +204,20 @@ test.after(async () => {
   rmSync(roots, { recursive: true })
 })
 
+test('before the restart, a new command works with the old daemon or names it as the cause', async () => {
+  const env = { SHOAL_SERVER: demo.peer('p1').server }
+  const run = (line: string) => runShoal(line.split(' '), { env })
+  const working = ['peer maintenance p3 on', 'peer maintenance p3 off', 'snapshot list plain']
+  for (const line of [...working, 'status']) {
+    const { code, stdout, stderr } = await run(line)
+    assert.is(code, 0, `${line}: ${stderr}`)
+    assert.not.match(stdout, /undefined|NaN/, line)
+  }
+  const failing = ['peer maintenance p3 on --force', 'peer maintenance p3 off --wait']
+  for (const line of [...failing, 'backup status'])
+    assert.match((await run(line)).stderr, 'the daemon is older than this command', line)
+})
+
 test('an upgraded peer works with old ones, and the new level is refused', async () => {
   await restartWith('p2', packageRoot)
   await use('p2')
