@@ -56,8 +56,10 @@ export async function startPeer(peer: DemoPeer, readyMs = defaultReadyMs): Promi
     return (await probeReady(peer)) ? true : undefined
   })
   if (isReady) return !isRunning
+  const logged = lastLine(paths.controlLog) ?? lastLine(paths.dataLog) ?? 'its logs are empty'
+  const late = `it is running, but was not ready within ${readyMs / 1000} s; last logged: ${logged}`
   throw new ShoalError('unreachable', `peer ${peer.name} did not start`, {
-    why: lastLine(paths.controlLog) ?? lastLine(paths.dataLog) ?? 'its logs are empty',
+    why: isReady === false ? logged : late,
     next: `see ${paths.controlLog} and ${paths.dataLog}`,
   })
 }
