@@ -1,6 +1,7 @@
 // Decides which commands the leader's control process proposes next, as a pure function of its
 // input. The input may be stale and a command may be proposed twice; this is safe because every
-// command is a compare-and-set. `ReconcileLoop` calls it in each pass.
+// command is a compare-and-set, or a peer's liveness, which the next pass corrects.
+// `ReconcileLoop` calls it in each pass.
 
 import type { DiskSpaces } from '../../cluster/capacity/disk-space.ts'
 import type { DiskQueues } from '../../cluster/health/overload.ts'
