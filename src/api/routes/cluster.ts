@@ -7,6 +7,7 @@ import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
 import type { Caller } from '../../common/roles.ts'
 import { toGrants } from '../../data/grants.ts'
+import { checkLayers, refuseNewerData } from '../../disk/newer-data.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { KeyText } from './keys.ts'
@@ -109,6 +110,12 @@ const RestoredSchema = Type.Object({
   older: Type.Array(Type.String(), { description: 'disks with an older state or none' }),
   unknown: Type.Array(Type.String(), { description: 'disks that are not part of the state' }),
   unreadable: Type.Array(Type.String()),
+  newer_volumes: Type.Optional(
+    Type.Array(Type.String(), { description: 'volumes whose layers are newer than the state' }),
+  ),
+  unchecked: Type.Optional(
+    Type.Array(Type.String(), { description: 'disks that could not be checked for newer layers' }),
+  ),
 })
 
 const PeerSchema = Type.Object({
@@ -355,13 +362,21 @@ export const clusterRoutes = {
         without_keys: Type.Optional(
           Type.Boolean({ description: 'proceed although encrypted data stays locked' }),
         ),
+        allow_data_loss: Type.Optional(
+          Type.Boolean({ description: 'discard data that is newer than the state' }),
+        ),
       }),
       reply: RestoredSchema,
       worksWithoutCluster: true,
     },
-    ({ services, caller, body }) => {
+    async ({ services, caller, body }) => {
       requireLocalCaller({ caller, services }, 'recovering the cluster')
-      return services.membership.recoverFromDisks(body)
+      const { allow_data_loss, ...wanted } = body
+      const chosen = await services.membership.recoverFromDisks({ ...wanted, dry_run: true })
+      const check = await checkLayers(wanted, chosen)
+      if (wanted.dry_run) return { ...chosen, ...check }
+      if (!allow_data_loss) refuseNewerData(check)
+      return { ...(await services.membership.recoverFromDisks(wanted)), ...check }
     },
   ),
   'cluster.set': define(

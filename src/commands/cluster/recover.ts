@@ -20,6 +20,7 @@ interface RestoreFlags {
   'dry-run': boolean
   'recovery-file'?: string[] | undefined
   'without-keys': boolean
+  'allow-data-loss': boolean
 }
 
 export default class ClusterRecover extends ShoalCommand {
@@ -44,7 +45,8 @@ export default class ClusterRecover extends ShoalCommand {
     'the peer on which --dry-run shows the highest index. It becomes the only member. Other peers ' +
     'then join with a token and add their disks with shoal disk add PATH --existing. Volumes ' +
     'stay blocked until all disks are back, so remove permanently lost ones with shoal disk ' +
-    'remove ID --force.'
+    'remove ID --force. The recovery is refused if a named disk holds layers or volumes that are ' +
+    'newer than the state. Name the log devices too, because that check needs them.'
   static override examples = [
     '<%= config.bin %> cluster recover --dry-run',
     '<%= config.bin %> cluster recover --confirm prod',
@@ -68,6 +70,10 @@ export default class ClusterRecover extends ShoalCommand {
     }),
     'without-keys': Flags.boolean({
       description: 'with --from-disks, proceed although encrypted data stays locked',
+      dependsOn: ['from-disks'],
+    }),
+    'allow-data-loss': Flags.boolean({
+      description: 'with --from-disks, discard data that is newer than the saved state',
       dependsOn: ['from-disks'],
     }),
     'dry-run': Flags.boolean({
@@ -138,7 +144,8 @@ export default class ClusterRecover extends ShoalCommand {
     this.note(formatRestoredState(found))
     const action = 'restore this state and discard all later changes'
     await this.confirmDestructive(action, found.name, flags)
-    const body = { ...dryRun, name: found.name, dry_run: false }
+    const override = flags['allow-data-loss'] ? { allow_data_loss: true } : {}
+    const body = { ...dryRun, ...override, name: found.name, dry_run: false }
     const restored = await api.call('cluster.recover_from_disks', { body })
     if (restored.index < found.index)
       throw new ShoalError('conflict', 'the state on the disks changed during recovery')
@@ -169,6 +176,8 @@ function formatPresentState({ index, time_ms, absent_peers, absent_disks }: Reco
 }
 
 function formatRestoredState(found: Restored): string {
+  // A daemon of release 1.0 reports neither.
+  const { newer_volumes = [], unchecked = [] } = found
   const missing = found.disks.filter(disk => disk.found_at === null)
   const lines = [
     `cluster ${found.name} (${found.cluster_id}), volumes: ${found.volumes}`,
@@ -181,7 +190,14 @@ function formatRestoredState(found: Restored): string {
     ...found.older.map(path => `older or no state: ${path}`),
     ...found.unknown.map(path => `not part of this state, left unchanged: ${path}`),
     ...found.unreadable.map(why => `unreadable: ${why}`),
+    ...unchecked.map(why => `not checked for newer data: ${why}`),
   ]
+  if (newer_volumes.length > 0) {
+    lines.push(
+      `volumes that are newer than this state: ${newer_volumes.join(', ')}`,
+      'the recovery needs --allow-data-loss; first try a disk with a newer state, or shoal rescue extract',
+    )
+  }
   if (missing.length > 0) {
     const count = missing.length
     lines.push(

@@ -1,0 +1,96 @@
+// The cluster state outgrows its slots on the disks, which then hold layers that their saved state
+// lacks. A recovery from those disks must not free them unless the operator allows it.
+import { readdirSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import type { LayerCheck } from '../../../src/disk/newer-data.ts'
+import { before } from '../../helpers/before.ts'
+import { qemuIo } from '../../helpers/clients/qemu-io.ts'
+import { apiOf, createPolicy, createVolume, exportAt } from '../../helpers/cluster/api.ts'
+import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
+import { waitForStateBackups } from '../../helpers/cluster/state-backups.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
+
+const test = suite('recovery from disks with an outdated state')
+const demo = new DemoCluster()
+const api = () => apiOf(demo.peer('p1').server)
+const uriOf = async (name: string) => (await exportAt(api(), name, { limitMs: hangGuardMs })).uri
+const pathOf = (name: string) => join(demo.peer('p1').dir, 'disks', name)
+const keyFile = () => join(dirname(demo.peer('p1').dir), 'key')
+const allDisks = ['disk1', 'disk2', 'log']
+
+function recover(disks = allDisks): string[] {
+  const named = disks.flatMap(name => ['--from-disks', pathOf(name)])
+  return ['cluster', 'recover', ...named, '--recovery-file', keyFile(), '--confirm', 'demo']
+}
+
+async function losePeerDirectory(): Promise<void> {
+  await demo.killAtOnce('p1')
+  const { dir } = demo.peer('p1')
+  for (const entry of readdirSync(dir))
+    if (entry !== 'disks') rmSync(join(dir, entry), { recursive: true })
+  await demo.act('start', 'p1')
+}
+
+before(test, () => demo.up('--peers', '1', '--disk-size', '128MiB', '--no-volume'))
+test.after(() => demo.down())
+
+test('deletions, encryption and a log device cause no refusal', async () => {
+  await demo.json('p1', 'key', 'create', '--recovery-file', keyFile())
+  writeFileSync(pathOf('log'), '')
+  truncateSync(pathOf('log'), 2 ** 25)
+  const flags = ['--size', '128MiB', '--encrypt', '--log', pathOf('log')]
+  await demo.json('p1', 'disk', 'add', pathOf('disk2'), ...flags)
+  await createPolicy(api(), 'one', { copies: 1, pg_count: 4 })
+  for (const name of ['v', 'deleted']) {
+    await createVolume(api(), name, 2 ** 24, 'one')
+    await qemuIo(await uriOf(name), 'write -P 0x11 0 64k')
+  }
+  await demo.json('p1', 'snapshot', 'create', 'v@merged')
+  await qemuIo(await uriOf('v'), 'write -P 0x22 0 64k')
+  const body = { snapshots: ['v@merged'], force: false, dry_run: false }
+  await api().call('snapshot.delete', { body })
+  await demo.json('p1', 'export', 'delete', 'deleted')
+  await demo.json('p1', 'volume', 'delete', 'deleted', '--confirm', 'deleted')
+  await waitForStateBackups(demo, ['disk1', 'disk2'])
+  await losePeerDirectory()
+
+  const withoutLog = await demo.json<LayerCheck>('p1', ...recover(['disk1', 'disk2']), '--dry-run')
+  assert.equal(withoutLog.newer_volumes, [])
+  assert.match(withoutLog.unchecked.join(), /disk2: .*log device/)
+  assert.equal((await demo.json<LayerCheck>('p1', ...recover())).unchecked, [])
+  await qemuIo(await uriOf('v'), 'read -P 0x22 0 64k')
+})
+
+test('newer layers and volumes are reported, and the disks stay unchanged', async () => {
+  const labels = Object.fromEntries(
+    Array.from({ length: 30 }, (_, n) => [`k${n}`, 'x'.repeat(255)]),
+  )
+  for (let n = 0; n < 45; n++) {
+    const body = { name: `f${n}`, size: 2 ** 20, policy: 'one', block_size: 512, labels } as const
+    await api().call('volume.create', { body })
+  }
+  await demo.waitFor('the outgrown slots', ({ reasons }) =>
+    reasons.some(one => one.code === 'state_backup_stale' && one.message.includes('disks 1, 2')),
+  )
+  await demo.json('p1', 'snapshot', 'create', 'v@unsaved')
+  const { id } = await createVolume(api(), 'late', 2 ** 24, 'one')
+  for (const name of ['v', 'late']) await qemuIo(await uriOf(name), 'write -P 0x44 0 64k')
+  await losePeerDirectory()
+
+  const writeTimes = () => allDisks.map(name => statSync(pathOf(name)).mtimeMs)
+  const written = writeTimes()
+  assert.match((await demo.shoal('p1', ...recover(), '--dry-run')).stdout, `state: v, ID ${id}`)
+  const refused = await demo.shoal('p1', ...recover())
+  assert.is.not(refused.code, 0)
+  assert.match(refused.stderr, `newer than the saved cluster state: v, ID ${id}`)
+  assert.equal(writeTimes(), written)
+})
+
+test('--allow-data-loss returns to the saved state', async () => {
+  await demo.json('p1', ...recover(), '--allow-data-loss')
+  await qemuIo(await uriOf('v'), 'read -P 0x22 0 64k')
+})
+
+test.run()
