@@ -16,6 +16,7 @@ import { addressOf, connectionError, openRequest, type Server } from './transpor
 import { explainNoRoute } from './version-mismatch.ts'
 
 export type { Server } from './transport.ts'
+export { explainNoField } from './version-mismatch.ts'
 
 const replyBytesMax = 256 * 1024 * 1024
 /**

@@ -2,8 +2,7 @@
 // output helpers and the confirmation prompt.
 
 import { Command, Flags, type Interfaces } from '@oclif/core'
-import { ApiClient } from '../api/client.ts'
-import { explainNoField } from '../api/version-mismatch.ts'
+import { ApiClient, explainNoField } from '../api/client.ts'
 import { ShoalError } from '../common/errors.ts'
 import { checkName } from '../common/names.ts'
 import { type ConfirmValues, confirm } from './confirm.ts'
