@@ -35,6 +35,7 @@ fn main() {
 
 fn run(config: &Path) -> io::Result<i32> {
     let unreadable = |error| io::Error::other(format!("cannot read {}: {error}", config.display()));
+    ALLOCATOR.enable_huge_pages();
     shoal_runtime::set_memory_release(allocator::release);
     shoal_runtime::run(&std::fs::read_to_string(config).map_err(unreadable)?)
 }

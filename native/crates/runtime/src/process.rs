@@ -71,7 +71,7 @@ fn prepare_child() -> io::Result<()> {
         libc::setsid();
         libc::umask(UMASK);
         libc::prctl(PR_SET_IO_FLUSHER, 1, 0, 0, 0);
-        // The allocator of `shoal-data` enables huge pages when the process has grown.
+        // The allocator of `shoal-data` enables huge pages for its large buffers.
         libc::prctl(libc::PR_SET_THP_DISABLE, 1_u64, 0_u64, 0_u64, 0_u64);
         let path = c"/proc/self/oom_score_adj";
         let fd = libc::open(path.as_ptr(), libc::O_WRONLY | libc::O_CLOEXEC);
