@@ -24,7 +24,7 @@ import { incoming, partner, provisionMirrors } from './mirrors.ts'
 import { Operator } from './operator.ts'
 import { Resources } from './resources.ts'
 import { Run } from './run.ts'
-import { provision, sharingClients, soleClients, volumeNames } from './volumes.ts'
+import { diskBytes, provision, sharingClients, soleClients, volumeNames } from './volumes.ts'
 
 requireRoot('creating network namespaces')
 
@@ -35,7 +35,7 @@ const sampleMs = 2_000
 const permanent = [...volumeNames, incoming]
 
 const test = suite('soak')
-const net = new NetCluster({ peers: 5, networks, diskBytes: 384 << 20, resyncBackoff: false })
+const net = new NetCluster({ peers: 5, networks, diskBytes, resyncBackoff: false })
 const [run, dice, history] = [new Run(net), new Dice(seed), new History()]
 const watched: Resources[] = []
 let sole: Client[] = []

@@ -16,6 +16,12 @@ const blocks = 2048
 /** The interval of the snapshot schedule of the volume "scheduled". */
 export const scheduleMs = 20_000
 
+/**
+ * The size of the permanent disks, of which 1/4096 holds the cluster state. That grows by about 35 KiB an
+ * hour, because it holds the name of each export that was deleted by force for a day.
+ */
+export const diskBytes = 768 << 20
+
 /** The peer that may use only the volume "granted". */
 export const restrictedClient = 'p6'
 
@@ -46,7 +52,7 @@ export async function provision(run: Run): Promise<void> {
   const { api, dir } = net.peer('p1')
   await setClusterKey(api, join(net.dir, 'recovery.key'), null)
   const path = join(dir, 'disks/encrypted')
-  const disk = { path, size: 256 << 20, class: null, wipe: false, reserve: true, encrypt: true }
+  const disk = { path, size: diskBytes, class: null, wipe: false, reserve: true, encrypt: true }
   await run.until('the encrypted disk', () => api.call('disk.add', { body: disk }))
   await createPolicy(api, 'coded', { ec: '2+2', pg_count: 8 })
   // The longer faults then start a rebuild.
