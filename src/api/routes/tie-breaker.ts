@@ -25,7 +25,11 @@ export const tieBreakerRoutes = {
       summary: 'Show the tie-breaker, and whether both voters can use it',
       reply: TieBreakerSchema,
     },
-    async ({ services }) => tieBreakerView(await services.cluster.state()),
+    async ({ services }) => {
+      // A change is forwarded to a voter, so this peer may not have applied it yet.
+      await services.cluster.tryCatchUp()
+      return tieBreakerView(await services.cluster.state())
+    },
   ),
   'tie_breaker.set': define(
     {
