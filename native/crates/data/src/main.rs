@@ -2,6 +2,7 @@
 //! its configuration (docs/internals/formats/data-config.md), and redirects its output to the data log.
 
 mod allocator;
+mod buffer_arena;
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -35,8 +36,10 @@ fn main() {
 
 fn run(config: &Path) -> io::Result<i32> {
     let unreadable = |error| io::Error::other(format!("cannot read {}: {error}", config.display()));
-    ALLOCATOR.enable_huge_pages();
-    shoal_runtime::set_memory_release(allocator::release);
+    if let Err(error) = ALLOCATOR.enable_huge_pages() {
+        let _ = writeln!(io::stderr(), "no huge pages, so large requests are slower: {error}");
+    }
+    shoal_runtime::set_memory_release(|| ALLOCATOR.release());
     shoal_runtime::run(&std::fs::read_to_string(config).map_err(unreadable)?)
 }
 
