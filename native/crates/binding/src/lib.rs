@@ -11,15 +11,11 @@ mod transfer;
 
 pub use backup_object::{BackupObject, HttpConnections, PartBuffer};
 pub use eraser::Eraser;
-use mimalloc::MiMalloc;
 use napi::bindgen_prelude::{Error, Result};
 use napi_derive::napi;
 pub use rescue::Rescue;
 use shoal_runtime::process;
 pub use transfer::Transfer;
-
-#[global_allocator]
-static ALLOCATOR: MiMalloc = MiMalloc;
 
 /// Returns the addon's version. The control process refuses an addon of another version.
 #[napi]
