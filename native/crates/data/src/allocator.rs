@@ -1,6 +1,6 @@
-//! The allocator of the data process: a [`BufferArena`] for large I/O buffers, and mimalloc for the rest.
-//! Only the arena has transparent huge pages, which speed up large requests. mimalloc's heap is sparse,
-//! because every thread touches a few bytes of many regions, and khugepaged would keep filling the gaps
+//! The allocator of the data process: two [`Arena`]s for sizes from 32 KiB to 2 MiB, and mimalloc for the
+//! rest. mimalloc reserves up to 4 MiB for each thread and each of those sizes, which gradually become
+//! resident. Only the arena of I/O buffers has transparent huge pages, which speed up large requests
 //! (docs/decisions/0111-only-large-buffers-have-huge-pages.md).
 //!
 //! `spawn_data` starts the process with huge pages disabled, and `main` enables them through this module.
@@ -13,11 +13,11 @@ use std::{fs, io};
 
 use mimalloc::MiMalloc;
 
-use crate::buffer_arena::BufferArena;
+use crate::arena::{Arena, CHUNK_BYTES, Pages};
 
 /// I/O buffers are recognized by this alignment.
 const BUFFER_ALIGN: usize = 4096;
-/// Buffers up to this size come from the ordinary heap.
+/// Allocations up to this size come from mimalloc, which needs no lock.
 const SMALL_BYTES_MAX: usize = 32 << 10;
 
 unsafe extern "C" {
@@ -27,21 +27,23 @@ unsafe extern "C" {
 
 /// The global allocator.
 pub struct Allocator {
-    buffers: OnceLock<BufferArena>,
+    buffers: OnceLock<Arena>,
+    objects: OnceLock<Arena>,
 }
 
 impl Allocator {
     pub const fn new() -> Self {
-        Self { buffers: OnceLock::new() }
+        Self { buffers: OnceLock::new(), objects: OnceLock::new() }
     }
 
-    /// Enables huge pages, except for the first GiB of mimalloc's heap. Call it once.
+    /// Creates the arenas and enables huge pages, except for the first GiB of mimalloc's heap. Call it once.
     ///
     /// # Errors
     /// If the kernel has no huge pages, or `/proc` is not mounted. The allocator still works.
-    pub fn enable_huge_pages(&self) -> io::Result<()> {
-        let arena = BufferArena::new()?;
-        self.buffers.get_or_init(|| arena);
+    pub fn init(&self) -> io::Result<()> {
+        let (buffers, objects) = (Arena::new(Pages::Huge)?, Arena::new(Pages::Ordinary)?);
+        self.buffers.get_or_init(|| buffers);
+        self.objects.get_or_init(|| objects);
         let object = Box::new(0_u8);
         let address = (&raw const *object).addr();
         let maps = fs::read_to_string("/proc/self/maps")?;
@@ -58,15 +60,21 @@ impl Allocator {
     /// Returns free memory to the kernel. Other threads keep what they have cached.
     pub fn release(&self) {
         mi_collect(true);
-        if let Some(arena) = self.buffers.get() {
+        for arena in [&self.buffers, &self.objects].into_iter().filter_map(OnceLock::get) {
             arena.trim();
         }
     }
 
     #[inline]
-    fn arena_for(&self, layout: Layout) -> Option<&BufferArena> {
-        let is_large_buffer = layout.size() > SMALL_BYTES_MAX && layout.align() == BUFFER_ALIGN;
-        if is_large_buffer { self.buffers.get() } else { None }
+    fn arena_for(&self, layout: Layout) -> Option<&Arena> {
+        if layout.size() <= SMALL_BYTES_MAX || layout.size() > CHUNK_BYTES {
+            return None;
+        }
+        match layout.align() {
+            ..BUFFER_ALIGN => self.objects.get(),
+            BUFFER_ALIGN => self.buffers.get(),
+            _ => None,
+        }
     }
 }
 
@@ -80,22 +88,24 @@ fn address_range(line: &str) -> Option<Range<usize>> {
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        let buffer = self.arena_for(layout).and_then(|arena| arena.alloc(layout.size()));
-        buffer.map_or_else(|| unsafe { MiMalloc.alloc(layout) }, NonNull::as_ptr)
+        let start = self.arena_for(layout).and_then(|arena| arena.alloc(layout.size()));
+        start.map_or_else(|| unsafe { MiMalloc.alloc(layout) }, NonNull::as_ptr)
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        unsafe { MiMalloc.alloc_zeroed(layout) }
+        let start = self.arena_for(layout).and_then(|arena| arena.alloc_zeroed(layout.size()));
+        start.map_or_else(|| unsafe { MiMalloc.alloc_zeroed(layout) }, NonNull::as_ptr)
     }
 
     #[inline]
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
-        if self.arena_for(layout).is_none() {
+        let new_layout = unsafe { Layout::from_size_align_unchecked(new_size, layout.align()) };
+        if self.arena_for(layout).is_none() && self.arena_for(new_layout).is_none() {
             return unsafe { MiMalloc.realloc(pointer, layout, new_size) };
         }
         unsafe {
-            let moved = self.alloc(Layout::from_size_align_unchecked(new_size, layout.align()));
+            let moved = self.alloc(new_layout);
             if !moved.is_null() {
                 moved.copy_from_nonoverlapping(pointer, layout.size().min(new_size));
                 self.dealloc(pointer, layout);
@@ -138,12 +148,31 @@ mod tests {
     #[test]
     fn only_large_buffers_have_huge_pages_and_a_full_arena_is_no_error() {
         let is_supported = Path::new("/sys/kernel/mm/transparent_hugepage").exists();
-        assert_eq!(crate::ALLOCATOR.enable_huge_pages().is_ok(), is_supported);
+        assert_eq!(crate::ALLOCATOR.init().is_ok(), is_supported);
         let large = std::thread::spawn(|| buffer(1 << 20)).join().unwrap();
         assert_eq!(has_flag(&large, "hg"), is_supported);
         assert_eq!(has_flag(&buffer(4096), "nh"), is_supported);
         assert_eq!(has_flag(&vec![1_u8; 1 << 20], "nh"), is_supported);
         let all: Vec<_> = (0..=512).map(|_| buffer(2 << 20)).collect();
         assert!(!has_flag(all.last().unwrap(), "hg"));
+    }
+
+    #[test]
+    fn a_resized_allocation_keeps_its_data_when_it_enters_and_leaves_an_arena() {
+        let allocator = Allocator::new();
+        let arena = allocator.objects.get_or_init(|| Arena::new(Pages::Ordinary).unwrap());
+        let layout = |kib: usize| Layout::array::<u8>(kib << 10).unwrap();
+        // SAFETY: each call names the current size, and only initialized bytes are read.
+        unsafe {
+            let (mut start, mut old) = (allocator.alloc(layout(1)), 1);
+            for (mark, new) in (1..).zip([32, 33, 2048, 2049, 100, 1]) {
+                start.write_bytes(mark, old << 10);
+                start = allocator.realloc(start, layout(old), new << 10);
+                let kept = old.min(new) << 10;
+                assert!(std::slice::from_raw_parts(start, kept) == vec![mark; kept]);
+                assert_eq!(arena.contains(start), (33..=2048).contains(&new));
+                old = new;
+            }
+        }
     }
 }

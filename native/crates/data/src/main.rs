@@ -2,7 +2,7 @@
 //! its configuration (docs/internals/formats/data-config.md), and redirects its output to the data log.
 
 mod allocator;
-mod buffer_arena;
+mod arena;
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -36,7 +36,7 @@ fn main() {
 
 fn run(config: &Path) -> io::Result<i32> {
     let unreadable = |error| io::Error::other(format!("cannot read {}: {error}", config.display()));
-    if let Err(error) = ALLOCATOR.enable_huge_pages() {
+    if let Err(error) = ALLOCATOR.init() {
         let _ = writeln!(io::stderr(), "no huge pages, so large requests are slower: {error}");
     }
     shoal_runtime::set_memory_release(|| ALLOCATOR.release());
