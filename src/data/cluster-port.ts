@@ -19,6 +19,8 @@ import { applyDelta } from './state-delta.ts'
 const defaultMaxAgeMs = 250
 /** How long `tryCatchUp` waits for the leader. */
 const catchUpTimeoutMs = 1_000
+/** The most requests for the state in flight. After a stall, each queued event would start one. */
+const fetchesMax = 4
 
 /** Dependencies of a `ClusterPort`. `random` generates proposal IDs. */
 export interface ClusterPortInit {
@@ -33,6 +35,7 @@ export class ClusterPort {
   readonly #clock: Clock
   readonly #random: Random
   readonly #projects: ProjectAdmission
+  readonly #fetches = new Set<Promise<ClusterState>>()
   #cached: { state: ClusterState; readAtMs: number } | undefined
   #reading: Promise<ClusterState> | undefined
   /** The most recent state received, regardless of its age. */
@@ -73,6 +76,10 @@ export class ClusterPort {
     const cached = this.#cached
     if (cached && this.#clock.monotonicMs() - cached.readAtMs < maxAgeMs)
       return Promise.resolve(cached.state)
+    if (!this.#reading && this.#fetches.size >= fetchesMax) {
+      const retry = () => this.state(maxAgeMs)
+      return Promise.race(this.#fetches).then(retry, retry)
+    }
     this.#reading ??= this.#read(this.#generation)
     return this.#reading
   }
@@ -180,11 +187,14 @@ export class ClusterPort {
 
   async #read(generation: number): Promise<ClusterState> {
     const readAtMs = this.#clock.monotonicMs()
+    const fetch = this.#fetch()
+    this.#fetches.add(fetch)
     try {
-      const state = await this.#fetch()
+      const state = await fetch
       if (generation === this.#generation) this.#cached = { state, readAtMs }
       return state
     } finally {
+      this.#fetches.delete(fetch)
       if (generation === this.#generation) this.#reading = undefined
     }
   }

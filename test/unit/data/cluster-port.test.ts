@@ -40,6 +40,19 @@ port('reuses the previous state object while its tag is unchanged', async () => 
   assert.equal(requests, [{}, { known: 'a' }, { known: 'a' }, { known: 'b' }])
 })
 
+port('a backlog of changes causes few requests, and no caller gets an outdated state', async () => {
+  const now = { tag: '' }
+  const { requests, cluster } = makePort(now)
+  const reads = Array.from({ length: 100 }, (_, change) => {
+    now.tag = String(change)
+    cluster.invalidate()
+    return cluster.state()
+  })
+  const tags = (await Promise.all(reads)).map(state => Number(state.tag))
+  assert.ok(tags.every((tag, change) => tag >= change))
+  assert.is(requests.length, 5)
+})
+
 port('the error for a rejected promotion names the disk and the next step', () => {
   const message = 'pg1.0 has an in-sync replica on disk 3, which peer 2 can serve'
   const error = rejectionError({
