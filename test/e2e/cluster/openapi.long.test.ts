@@ -1,5 +1,7 @@
 // Sends requests that schemathesis generates from the committed OpenAPI document to a real peer.
 // None may cause a server error, and every reply must match the document.
+//
+// SHOAL_OPENAPI_PATHS is a regular expression that selects some paths, to repeat a failure quickly.
 import { spawnSync } from 'node:child_process'
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -40,6 +42,11 @@ checks.not_a_server_error.expected-statuses = ["2xx", "4xx", "503"]
 include-path = "/v1/volumes/{name}/provisioning"
 checks.not_a_server_error.expected-statuses = ["2xx", "4xx", "507"]
 
+# It can also exceed a generated limit on overcommitment.
+[[operations]]
+include-path = "/v1/transfers/receive"
+checks.not_a_server_error.expected-statuses = ["2xx", "4xx", "507"]
+
 # A raw digest hashes every byte of such a volume, which takes hours.
 [[operations]]
 include-operation-id = "snapshot.digest"
@@ -76,6 +83,7 @@ test('schemathesis finds no server error and no undocumented reply', async () =>
     ...['--checks', 'not_a_server_error,content_type_conformance,response_schema_conformance'],
     ...['--phases', 'coverage,fuzzing', '--max-examples', '20', '--seed', '1'],
     ...['--request-timeout', '120', '--suppress-health-check', 'all', '--warnings', 'off'],
+    ...['--include-path-regex', process.env.SHOAL_OPENAPI_PATHS ?? '.'],
     ...excluded.flatMap(name => ['--exclude-operation-id', name]),
   ]
   // With FORCE_COLOR, even if it is 0, the program prints megabytes of progress animation.
