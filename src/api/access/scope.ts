@@ -64,7 +64,7 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'volume.clone': clones,
   'volume.clone_current': clones,
   'snapshot.show': inPath,
-  'snapshot.space': ({ query }) => query.snapshot,
+  'snapshot.space': ({ body }) => body.snapshots,
   'snapshot.label': inPath,
   'snapshot.rollback': inPath,
   'snapshot.create': ({ body }) => body.snapshots.map(name => name.split('@')[0]!),

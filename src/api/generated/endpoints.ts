@@ -92,7 +92,7 @@ export const endpoints = {
   'policy.set_cache': 'POST /v1/policies/:name/cache',
   'snapshot.list': 'GET /v1/snapshots',
   'snapshot.show': 'GET /v1/snapshots/:name',
-  'snapshot.space': 'GET /v1/snapshot-space',
+  'snapshot.space': 'POST /v1/snapshot-space',
   'snapshot.label': 'POST /v1/snapshots/:name/labels',
   'snapshot.create': 'POST /v1/snapshots',
   'snapshot.delete': 'POST /v1/snapshots/delete',

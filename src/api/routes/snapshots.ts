@@ -98,15 +98,17 @@ export const snapshotRoutes = {
   ),
   'snapshot.space': define(
     {
-      endpoint: 'GET /v1/snapshot-space',
+      endpoint: 'POST /v1/snapshot-space',
+      role: 'operator',
+      isReadOnly: true,
       summary: 'Measure the space that deleting some snapshots together would free',
-      query: Type.Object({ snapshot: SnapshotNames }),
+      body: Type.Object({ snapshots: SnapshotNames }),
       reply: Type.Object({
         frees: Nullable(Type.Integer({ description: 'bytes; null if the disks did not reply' })),
         is_estimate: Type.Boolean(),
       }),
     },
-    ({ services, query }) => services.snapshots.spaceOf(query.snapshot),
+    ({ services, body }) => services.snapshots.spaceOf(body.snapshots),
   ),
   'snapshot.label': define(
     {

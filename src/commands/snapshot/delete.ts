@@ -42,7 +42,7 @@ export default class SnapshotDelete extends ShoalCommand {
       api.call('snapshot.delete', { body: { snapshots, force: flags.force, dry_run } })
     await remove(true)
     if (flags['dry-run']) {
-      const space = await api.call('snapshot.space', { query: { snapshot: snapshots } })
+      const space = await api.call('snapshot.space', { body: { snapshots } })
       const size = space.frees === null ? 'an unknown amount' : formatSize(space.frees)
       const text = `deleting ${abbreviate(snapshots)} would free ${space.is_estimate ? 'about ' : ''}${size}`
       this.print(flags.json, { snapshots, ...space }, () => text)

@@ -105,7 +105,7 @@ export function deleteSnapshot({ id, name, clone_count }: Snapshot): Action {
     preview: async client => {
       await client.call('snapshot.delete', request(true))
       if (clone_count === 0) {
-        const { frees } = await client.call('snapshot.space', { query: { snapshot: [name] } })
+        const { frees } = await client.call('snapshot.space', { body: { snapshots: [name] } })
         return frees !== null && <Callout tone="info">This frees {show.size(frees)}.</Callout>
       }
       return (

@@ -62,7 +62,7 @@ const named: Record<string, (v: string) => { query?: string; body?: object; path
   'snapshot.list': v => [{ query: `volume=${v}` }],
   'schedule.list': v => [{ query: `volume=${v}` }],
   'snapshot.show': v => [{ path: `${v}@s` }],
-  'snapshot.space': v => [{ query: `snapshot=lab-x@s&snapshot=${v}@s` }],
+  'snapshot.space': v => [{ body: { snapshots: ['lab-x@s', `${v}@s`] } }],
   'snapshot.label': v => [{ path: `${v}@s`, body: { labels: {} } }],
   'snapshot.rollback': v => [{ path: `${v}@s` }],
   'snapshot.create': v => [{ body: { snapshots: ['lab-x@s', `${v}@s`] } }],

@@ -337,4 +337,11 @@ test('the size that is suggested for an invalid one is accepted', async () => {
   assert.is((await resize(parseSize(next!.replace('for example ', '')))).size, 6676 * 2 ** 20)
 })
 
+test('the space of more snapshots than fit into a URL can be requested', async () => {
+  await create(['a@s'])
+  const snapshots = [...Array.from({ length: 5000 }, () => 'a@s'), 'a@missing']
+  const error = await failure(call('snapshot.space', { body: { snapshots } }), 'not_found')
+  assert.match(error.message, 'missing')
+})
+
 test.run()
