@@ -59,6 +59,8 @@ export interface NewDisk {
   wipe: boolean
   /** The disk already holds a store of this cluster, which is adopted unchanged. */
   existing?: boolean | undefined
+  /** Discard the data of an existing disk that a recovery of the cluster has missed. */
+  allow_data_loss?: boolean | undefined
   /** The name of the peer from which an existing disk is taken over. */
   from_peer?: string | undefined
   /**
@@ -216,7 +218,8 @@ export class Disks {
    *   volume, or if this peer needs a zone; `busy` if it is in use.
    */
   async add(wanted: NewDisk): Promise<DiskView> {
-    await this.#refuseOwnDisk(wanted.path)
+    // That override is also for a disk of this peer that stays closed.
+    if (!wanted.existing || !wanted.allow_data_loss) await this.#refuseOwnDisk(wanted.path)
     requireZone(await this.#cluster.state(0), this.#init.selfId())
     const stats = await stat(wanted.path).catch(() => undefined)
     if (stats && !stats.isFile() && !stats.isBlockDevice()) throw notADisk(wanted.path, stats)
@@ -327,7 +330,7 @@ export class Disks {
   }
 
   /** Adopts an existing store: from another peer, after a restore from disks, or under a new path. */
-  async #adopt({ path, from_peer }: NewDisk): Promise<DiskView> {
+  async #adopt({ path, from_peer, allow_data_loss }: NewDisk): Promise<DiskView> {
     // The probe fails for a disk that this peer is serving, which the data process then refuses.
     const found = (await this.#probe(path).catch(() => undefined))?.found
     const state = await this.#cluster.state(0)
@@ -336,7 +339,11 @@ export class Disks {
     if (known && known.peer !== this.#init.selfId() && !state.missing.includes(known.id))
       requireFormerOwner(path, known, peerName(state, known.peer), from_peer)
     const request = { path, size: null, class: await classOfPath(path), wipe: false }
-    const adding = this.#cluster.data.request('disk.add', { ...request, existing: true })
+    const adding = this.#cluster.data.request('disk.add', {
+      ...request,
+      existing: true,
+      ...(allow_data_loss && { allow_data_loss }),
+    })
     const added = await adding.catch(thrown => {
       if (known && thrown instanceof ShoalError && thrown.code === 'io') {
         throw new ShoalError('io', `disk ${known.id} does not open on this peer`, {

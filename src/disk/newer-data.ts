@@ -1,6 +1,6 @@
 // Guards a recovery from disks whose cluster state was not written ahead (docs/internals/protocol.md,
-// rule 37), because it outgrew its slot or release 1.0 wrote it. The recovered cluster would free the
-// layers that its state lacks. The API route finds them first, with the reader of `shoal rescue`.
+// rule 37), because it outgrew its slot or release 1.0 wrote it. Disks with layers that the state lacks
+// would stay closed (rule 39). The API route finds them before the recovery, with the rescue reader.
 import { ShoalError } from '../common/errors.ts'
 import type { ControlError, RestoredCluster } from '../data/generated/protocol.ts'
 import type { RescueInput, RescueListing } from '../data/generated/rescue.ts'

@@ -369,13 +369,12 @@ export const clusterRoutes = {
       reply: RestoredSchema,
       worksWithoutCluster: true,
     },
-    async ({ services, caller, body }) => {
+    async ({ services, caller, body: wanted }) => {
       requireLocalCaller({ caller, services }, 'recovering the cluster')
-      const { allow_data_loss, ...wanted } = body
       const chosen = await services.membership.recoverFromDisks({ ...wanted, dry_run: true })
       const check = await checkLayers(wanted, chosen)
       if (wanted.dry_run) return { ...chosen, ...check }
-      if (!allow_data_loss) refuseNewerData(check)
+      if (!wanted.allow_data_loss) refuseNewerData(check)
       return { ...(await services.membership.recoverFromDisks(wanted)), ...check }
     },
   ),

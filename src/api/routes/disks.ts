@@ -110,6 +110,9 @@ export const diskRoutes = {
             description: 'adopt the store of this cluster that is already on the disk',
           }),
         ),
+        allow_data_loss: Type.Optional(
+          Type.Boolean({ description: 'with existing: discard data that a recovery has missed' }),
+        ),
         from_peer: Type.Optional(
           Type.String({
             description: 'with existing: the peer that can no longer write to the disk',

@@ -77,6 +77,7 @@ export interface RestoreRequest {
   /** The contents of recovery files. */
   keys?: string[]
   without_keys?: boolean
+  allow_data_loss?: boolean
 }
 
 /** The local peer's cluster operations. Errors of the data process propagate as `ShoalError`. */

@@ -53,6 +53,10 @@ export default class DiskAdd extends ChangeCommand {
       default: false,
       exclusive: ['wipe', 'size', 'log', 'class', 'encrypt', 'dry-run'],
     }),
+    'allow-data-loss': Flags.boolean({
+      description: 'with --existing: discard data that a recovery of the cluster has missed',
+      exclusive: ['if-absent'],
+    }),
   }
 
   async run(): Promise<void> {
@@ -60,6 +64,8 @@ export default class DiskAdd extends ChangeCommand {
     if (flags['dry-run']) return this.preview(await this.#describeChange(args.path, flags), flags)
     if (!flags.wipe && !flags.existing && flags.confirm !== undefined)
       throw new ShoalError('usage', '--confirm requires --wipe or --existing')
+    if (flags['allow-data-loss'] && !flags.existing)
+      throw new ShoalError('usage', '--allow-data-loss requires --existing')
     const api = this.client(flags)
     const own = flags['if-absent'] ? await findOwnDisk(api, args.path) : undefined
     if (own) {
@@ -79,6 +85,7 @@ export default class DiskAdd extends ChangeCommand {
       ...(flags.encrypt && { encrypt: true }),
       wipe: flags.wipe,
       existing: flags.existing,
+      ...(flags['allow-data-loss'] && { allow_data_loss: true }),
       ...(flags.existing && flags.confirm !== undefined && { from_peer: flags.confirm }),
     }).catch(thrown => {
       throw api.isLocal ? thrown : withTargetFlags(toShoalError(thrown), flags)

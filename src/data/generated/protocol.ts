@@ -91,6 +91,8 @@ export type AddDiskParams = {
   wipe: boolean
   /** Whether the disk holds a store of this cluster, which is adopted with its data. */
   existing: boolean
+  /** Whether to discard data that is newer than the state of a recovered cluster. */
+  allow_data_loss?: boolean
   /** Whether most of a new file is only allocated instead of written. */
   reserve?: boolean
   /** The key with which the store is encrypted, from `key.generate`. */
@@ -1288,6 +1290,8 @@ export type RestoreClusterParams = {
   keys?: Array<KeyText>
   /** Whether to restore the cluster although its encrypted volumes and disks stay locked. */
   without_keys?: boolean
+  /** Whether to discard data that is newer than the state of a recovered cluster. */
+  allow_data_loss?: boolean
 }
 
 /** The newest state backup that `cluster.recover_from_disks` found, and the disks that it read. */

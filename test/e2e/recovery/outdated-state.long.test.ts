@@ -4,6 +4,8 @@ import { readdirSync, rmSync, statSync, truncateSync, writeFileSync } from 'node
 import { dirname, join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { poll } from '../../../src/common/clock.ts'
+import type { DiskView } from '../../../src/disk/disks.ts'
 import type { LayerCheck } from '../../../src/disk/newer-data.ts'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
@@ -31,6 +33,19 @@ async function losePeerDirectory(): Promise<void> {
   for (const entry of readdirSync(dir))
     if (entry !== 'disks') rmSync(join(dir, entry), { recursive: true })
   await demo.act('start', 'p1')
+}
+
+async function outgrowSlots(cluster: DemoCluster, policy: string, disks: string): Promise<void> {
+  const labels = Object.fromEntries(
+    Array.from({ length: 30 }, (_, n) => [`k${n}`, 'x'.repeat(255)]),
+  )
+  for (let n = 0; n < 45; n++) {
+    const body = { name: `f${n}`, size: 2 ** 20, policy, block_size: 512, labels } as const
+    await apiOf(cluster.peer('p1').server).call('volume.create', { body })
+  }
+  await cluster.waitFor('the outgrown slots', ({ reasons }) =>
+    reasons.some(one => one.code === 'state_backup_stale' && one.message.includes(disks)),
+  )
 }
 
 before(test, () => demo.up('--peers', '1', '--disk-size', '128MiB', '--no-volume'))
@@ -64,16 +79,7 @@ test('deletions, encryption and a log device cause no refusal', async () => {
 })
 
 test('newer layers and volumes are reported, and the disks stay unchanged', async () => {
-  const labels = Object.fromEntries(
-    Array.from({ length: 30 }, (_, n) => [`k${n}`, 'x'.repeat(255)]),
-  )
-  for (let n = 0; n < 45; n++) {
-    const body = { name: `f${n}`, size: 2 ** 20, policy: 'one', block_size: 512, labels } as const
-    await api().call('volume.create', { body })
-  }
-  await demo.waitFor('the outgrown slots', ({ reasons }) =>
-    reasons.some(one => one.code === 'state_backup_stale' && one.message.includes('disks 1, 2')),
-  )
+  await outgrowSlots(demo, 'one', 'disks 1, 2')
   await demo.json('p1', 'snapshot', 'create', 'v@unsaved')
   const { id } = await createVolume(api(), 'late', 2 ** 24, 'one')
   for (const name of ['v', 'late']) await qemuIo(await uriOf(name), 'write -P 0x44 0 64k')
@@ -88,9 +94,55 @@ test('newer layers and volumes are reported, and the disks stay unchanged', asyn
   assert.equal(writeTimes(), written)
 })
 
+const addDisk1 = () => ['disk', 'add', pathOf('disk1'), '--existing']
+
+test('a disk that returns after the recovery stays unchanged too', async () => {
+  const { mtimeMs } = statSync(pathOf('disk1'))
+  await demo.json('p1', ...recover(['disk2', 'log']), '--allow-data-loss')
+  const refused = await demo.shoal('p1', ...addDisk1())
+  assert.match(refused.stderr, /newer data of these volumes.*: v, ID \d+/)
+  assert.is(statSync(pathOf('disk1')).mtimeMs, mtimeMs)
+})
+
 test('--allow-data-loss returns to the saved state', async () => {
-  await demo.json('p1', ...recover(), '--allow-data-loss')
+  await demo.json('p1', ...addDisk1(), '--allow-data-loss')
   await qemuIo(await uriOf('v'), 'read -P 0x22 0 64k')
+})
+
+test('after a recovery from a stale survivor, the newer data can still be rescued', async () => {
+  const trio = new DemoCluster()
+  try {
+    await trio.up('--disk-size', '128MiB')
+    await qemuIo(trio.uri, 'write -P 0x11 0 64k')
+    await waitForStateBackups(trio)
+    await outgrowSlots(trio, 'default', 'disk')
+    await trio.act('stop', 'p3')
+    await trio.json('p1', 'snapshot', 'create', 'demo@missed')
+    await qemuIo(trio.uri, 'write -P 0x22 0 64k')
+    await trio.killAtOnce('p1', 'p2')
+    await trio.act('start', 'p3')
+    await trio.json('p3', 'cluster', 'recover', '--confirm', 'demo')
+    await trio.waitForCluster('p3 to lead', 'p3', ({ leader }) => leader === 'p3')
+    await trio.waitForInventory('p3')
+    await trio.act('start', 'p2')
+
+    const disks = await trio.json<DiskView[]>('p3', 'disk', 'list')
+    const { id, path } = disks.find(one => one.peer === 'p2')!
+    const show = async () => (await trio.shoal('p2', 'disk', 'show', `${id}`, '--json')).stdout
+    const isClosed = async () => /newer data of these volumes.*: demo;/.exec(await show())?.[0]
+    assert.ok(await poll(hangGuardMs, 500, isClosed), 'the disk stays closed')
+    await trio.act('stop', 'p2')
+    const image = join(dirname(trio.peer('p2').dir), 'rescued')
+    await trio.shoal('p3', 'rescue', 'extract', path, '--volume', 'demo', '--to', image)
+    await qemuIo(image, 'read -P 0x22 0 64k')
+
+    await trio.act('start', 'p2')
+    assert.ok(await poll(hangGuardMs, 500, isClosed), 'also after a restart')
+    await trio.json('p2', 'disk', 'add', path, '--existing', '--allow-data-loss')
+    assert.not.ok(await isClosed())
+  } finally {
+    await trio.down()
+  }
 })
 
 test.run()

@@ -115,6 +115,10 @@ pub struct RestoreClusterParams {
     #[serde(default)]
     #[ts(as = "Option<bool>", optional)]
     pub without_keys: bool,
+    /// Whether to discard data that is newer than the state of a recovered cluster.
+    #[serde(default)]
+    #[ts(as = "Option<bool>", optional)]
+    pub allow_data_loss: bool,
 }
 
 /// A secret key as text, such as the content of a recovery file. It is never printed.
@@ -199,6 +203,10 @@ pub struct AddDiskParams {
     /// Whether the disk holds a store of this cluster, which is adopted with its data.
     #[serde(default)]
     pub existing: bool,
+    /// Whether to discard data that is newer than the state of a recovered cluster.
+    #[serde(default)]
+    #[ts(as = "Option<bool>", optional)]
+    pub allow_data_loss: bool,
     /// Whether most of a new file is only allocated instead of written.
     #[serde(default)]
     #[ts(as = "Option<bool>", optional)]

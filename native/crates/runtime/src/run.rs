@@ -142,6 +142,7 @@ fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context
         meta,
         io_threads: Vec::new(),
         io_placement: Default::default(),
+        loss_consents: Default::default(),
         link_threads: Arc::default(),
         exports: Arc::new(ExportDirectory::default()),
         targets: Arc::default(),

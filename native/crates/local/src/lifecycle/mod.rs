@@ -7,6 +7,7 @@ mod lost_store;
 mod purges;
 mod registration;
 mod resyncs;
+mod unsaved_layers;
 
 pub use departure::{Activity, Departure, DepartureStep};
 pub use lost_store::{LossStep, LossTracker};

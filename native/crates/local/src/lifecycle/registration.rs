@@ -23,14 +23,18 @@ use shoal_engine::member::Recovered;
 use shoal_state::hex::StoreUuid;
 use shoal_state::{ClusterState, Command, HeldLayers, NewerDisk, Outcome, Rejection};
 use shoal_types::pg::HeldReplica;
-use shoal_types::{DiskId, PeerId, PgEpoch, PgId, mutant};
+use shoal_types::{DiskId, PeerId, PgEpoch, PgId, VolumeId, mutant};
 
 use RegistrationInput as Input;
 use RegistrationStep as Step;
 
+use super::unsaved_layers::UnsavedLayers;
 use crate::sources::{check_sources, sources_to_probe};
 use crate::stores::{has_invalid_last_replica, is_announced};
 use crate::{invalid_replicas, is_fully_evicted, is_rebuilt, last_in_sync};
+
+/// The number of volumes that a message names.
+const NAMES_MAX: usize = 16;
 
 /// The cluster state that a store has saved on its disk (rule 37).
 #[derive(Clone, Debug)]
@@ -51,6 +55,7 @@ pub struct FoundStore {
     replicas: Vec<HeldReplica>,
     layers: HeldLayers,
     saved: StateOnDisk,
+    unsaved: UnsavedLayers,
 }
 
 impl FoundStore {
@@ -64,7 +69,17 @@ impl FoundStore {
         saved: StateOnDisk,
     ) -> Self {
         let (replicas, layers) = (held.replicas(newest_stamp), HeldLayers::of(held));
-        Self { uuid, position, replicas, layers, saved }
+        let unsaved = match &saved {
+            StateOnDisk::Readable(state) => UnsavedLayers::of(held, Some(state)),
+            StateOnDisk::Absent | StateOnDisk::Unreadable(_) => UnsavedLayers::of(held, None),
+        };
+        Self { uuid, position, replicas, layers, saved, unsaved }
+    }
+
+    /// Overrides [`Refusal::UnsavedLayers`]. The cluster then frees the layers that it lacks.
+    #[must_use]
+    pub fn allowing_data_loss(self) -> Self {
+        Self { unsaved: UnsavedLayers::default(), ..self }
     }
 }
 
@@ -126,6 +141,8 @@ pub enum Refusal {
     LastReplica,
     /// The disk was absent from a cluster recovery, and has acted on a newer state (rule 39).
     Newer(NewerDisk),
+    /// It has changed layers that neither its saved state nor the recovered cluster knows (rule 39).
+    UnsavedLayers,
 }
 
 /// The parts of an accepted store that it must not serve as they are.
@@ -243,6 +260,19 @@ impl Registration {
     // A store that was recovered.
 
     fn refuse_if_newer(&self, state: &ClusterState) -> Option<Step> {
+        self.refuse_newer_state(state).or_else(|| self.refuse_unsaved_layers(state))
+    }
+
+    fn refuse_unsaved_layers(&self, state: &ClusterState) -> Option<Step> {
+        if !state.inventory().unreported.contains(&self.disk) {
+            return None;
+        }
+        let volumes = self.store().unsaved.missed_by(state);
+        let refusal = || Step::Refuse(Refusal::UnsavedLayers, describe_unsaved(state, &volumes));
+        (!volumes.is_empty()).then(refusal)
+    }
+
+    fn refuse_newer_state(&self, state: &ClusterState) -> Option<Step> {
         let reason = match &self.store().saved {
             StateOnDisk::Absent => return None,
             StateOnDisk::Readable(saved) => state.check_late_disk(self.disk, saved).err()?,
@@ -411,5 +441,21 @@ fn describe_newer(reason: &NewerDisk) -> String {
     format!(
         "{reason}; it is left unchanged: {extra}continue from its state with 'shoal cluster recover \
          --from-disks', or wipe it ('shoal rescue' can copy its data first)"
+    )
+}
+
+fn describe_unsaved(state: &ClusterState, volumes: &BTreeSet<VolumeId>) -> String {
+    let name = |id: &VolumeId| match state.volumes().get(id) {
+        Some(volume) => volume.name.clone(),
+        None => format!("ID {}", id.0),
+    };
+    let mut names: Vec<String> = volumes.iter().take(NAMES_MAX).map(name).collect();
+    if volumes.len() > NAMES_MAX {
+        names.push(format!("and {} more", volumes.len() - NAMES_MAX));
+    }
+    format!(
+        "it has newer data of these volumes than the recovered cluster: {}; it is left unchanged: copy \
+         them with 'shoal rescue', then run 'shoal disk add PATH --existing --allow-data-loss'",
+        names.join(", ")
     )
 }

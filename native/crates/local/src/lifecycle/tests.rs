@@ -7,9 +7,10 @@ use shoal_engine::mutants::{Mutant, enable};
 use shoal_state::fixture::{Cluster, key};
 use shoal_state::hex::{Hex, ProcessNonce, StoreUuid};
 use shoal_state::{
-    Command, ConfChange, InSyncItem, JoinItem, RemovalReason, TakeBasis, Target, TieBreaker,
+    ClusterState, Command, ConfChange, InSyncItem, JoinItem, RemovalReason, TakeBasis, Target,
+    TieBreaker,
 };
-use shoal_types::{DiskId, PeerId, PgId, VolumeId};
+use shoal_types::{DiskId, LayerId, PeerId, PgId, VolumeId};
 
 use super::*;
 use crate::{DeletedVolumes, PeerView, last_in_sync, set_down};
@@ -447,5 +448,54 @@ fn each_mutant_is_detected() {
         let result = std::panic::catch_unwind(test);
         enable(None);
         assert!(result.is_err(), "{mutant:?} is not detected");
+    }
+}
+
+fn store_with(held: &Recovered, saved: Option<&ClusterState>) -> FoundStore {
+    let saved = saved.map_or(StateOnDisk::Absent, |one| StateOnDisk::Readable(one.clone().into()));
+    FoundStore::new(uuid(), RECORDED, held, |_| Default::default(), saved)
+}
+
+fn has_unsaved_layers(state: &ClusterState, found: FoundStore) -> bool {
+    let mut registration = Registration::new(DISK, ME, "disk".into(), Ok(found), 0);
+    let step = registration.advance(Some(state), RegistrationInput::Start);
+    matches!(step, RegistrationStep::Refuse(Refusal::UnsavedLayers, _))
+}
+
+fn recovered_from(state: &ClusterState) -> ClusterState {
+    state.clone().recover_from(ME, key(77), state.time_ms() + 1)
+}
+
+#[test]
+fn a_disk_with_layers_that_a_recovery_has_missed_stays_closed_until_their_loss_is_allowed() {
+    let old = cluster().state;
+    let (top, newer) = (old.volumes()[&V].tree.top, LayerId(old.counters().layer + 1));
+    let recovered = recovered_from(&old);
+    for held in [
+        Recovered { layers: vec![(V, top), (V, newer)], ..Default::default() },
+        Recovered { layers: vec![(VolumeId(9), newer)], ..Default::default() },
+        Recovered { deleted_layers: vec![(V, top)], ..Default::default() },
+    ] {
+        for saved in [Some(&old), None] {
+            let found = || store_with(&held, saved);
+            assert!(has_unsaved_layers(&recovered, found()));
+            assert!(!has_unsaved_layers(&recovered, found().allowing_data_loss()));
+            assert!(!has_unsaved_layers(&old, found()), "there was no recovery");
+            enable(Some(Mutant::NewerDiskServes));
+            assert!(!has_unsaved_layers(&recovered, found()));
+            enable(None);
+        }
+    }
+}
+
+#[test]
+fn an_outdated_state_on_a_disk_is_harmless_if_the_recovered_cluster_knows_its_layers() {
+    let mut cluster = cluster();
+    let old = cluster.state.clone();
+    let late = cluster.create_volume("late");
+    let layers = [V, late].map(|id| (id, cluster.state.volumes()[&id].tree.top)).to_vec();
+    let held = Recovered { layers, ..Default::default() };
+    for saved in [Some(&old), None] {
+        assert!(!has_unsaved_layers(&recovered_from(&cluster.state), store_with(&held, saved)));
     }
 }

@@ -52,6 +52,7 @@ pub struct Context {
     pub keys: Arc<Keyring>,
     /// The stores that other peers can connect to.
     pub open_stores: Arc<StoreDirectory>,
+    pub loss_consents: super::LossConsents,
     pub slow_log: Arc<SlowLog>,
     pub pool: BufferPool,
     /// Accepts the connections of other peers.

@@ -437,7 +437,7 @@ impl Disks {
 
     /// Handles `disk.add`.
     pub fn add(&mut self, request: params::AddDiskParams, responder: Responder<reply::AddedDisk>) {
-        self.provisioner.add(request, responder, &self.stores);
+        self.provisioner.add(request, responder, &mut self.stores);
     }
 
     /// Handles `cache.add`.

@@ -27,6 +27,7 @@ use tracing::{error, info, warn};
 
 use super::discovery::identity_of;
 use super::state_backup::{self, BackupError, DiskBackup};
+use super::store_entry::StoreState;
 use super::{DiskEvent, StoreEntry, Stores, media};
 use crate::supervisor::context::ProposalResult;
 use crate::supervisor::errors::{applied, internal_error, io_error, no_cluster};
@@ -70,7 +71,11 @@ pub enum ProvisionEvent {
     /// The proposal that gives a new disk its share of the data has completed.
     FirstShareProposed { disk: DiskId, succeeded: bool },
     /// A disk that is to be added with its existing store has been read.
-    ExistingRead { responder: Responder<reply::AddedDisk>, result: Result<DiskBackup, BackupError> },
+    ExistingRead {
+        responder: Responder<reply::AddedDisk>,
+        allow_data_loss: bool,
+        result: Result<DiskBackup, BackupError>,
+    },
     /// The proposal to take a disk over from another peer has completed.
     Adopted { found: DiskBackup, responder: Responder<reply::AddedDisk>, result: ProposalResult },
     /// The proposal to remove the disk has completed.
@@ -131,8 +136,13 @@ impl Provisioner {
             E::FirstShareProposed { disk, succeeded: false } => {
                 self.proposing_share.remove(&disk);
             }
-            E::ExistingRead { responder, result } => match result {
-                Ok(found) => self.add_existing(found, responder, stores),
+            E::ExistingRead { responder, allow_data_loss, result } => match result {
+                Ok(found) => {
+                    if allow_data_loss {
+                        self.allow_data_loss(found.identity.disk, Hex(found.identity.store_uuid));
+                    }
+                    self.add_existing(found, responder, stores);
+                }
                 Err(error) => {
                     responder.answer(Err(ControlError::new(ErrorCode::Refused, error.to_string())))
                 }
@@ -183,9 +193,15 @@ impl Provisioner {
         &mut self,
         request: params::AddDiskParams,
         responder: Responder<reply::AddedDisk>,
-        stores: &Stores,
+        stores: &mut Stores,
     ) {
         let Some(peer) = self.context.peer_id() else { return responder.answer(Err(no_cluster())) };
+        if request.existing
+            && request.allow_data_loss
+            && let Some(disk) = closed_disk_at(&request.path, stores)
+        {
+            return self.open_with_data_loss(disk, responder, stores);
+        }
         // A listed disk holds one of this peer's stores, even if that store is not open.
         let is_listed = match self.context.files.disks() {
             Ok(lines) => lines.iter().any(|line| {
@@ -198,6 +214,7 @@ impl Provisioner {
             let keys = self.context.keys.all();
             return self.context.spawn(THREAD_NAME, move || ProvisionEvent::ExistingRead {
                 responder,
+                allow_data_loss: request.allow_data_loss,
                 result: state_backup::read(&request.path, &keys),
             });
         }
@@ -431,6 +448,35 @@ impl Provisioner {
         );
     }
 
+    /// Repeats the opening of a listed disk, and replies with the result.
+    fn open_with_data_loss(
+        &self,
+        disk: DiskId,
+        responder: Responder<reply::AddedDisk>,
+        stores: &mut Stores,
+    ) {
+        let record = self.context.meta.read(|state| state.disks().get(&disk).cloned());
+        let (Some(record), Some(entry)) = (record.flatten(), stores.get_mut(disk)) else {
+            return responder.answer(Err(ControlError::not_found("the disk has been removed")));
+        };
+        self.allow_data_loss(disk, record.store);
+        let reply =
+            reply::AddedDisk { disk_id: disk, store_uuid: record.store, size: record.size_bytes };
+        entry.set_add_request(responder, reply);
+        if entry.has_failed() {
+            stores.start(disk);
+        }
+    }
+
+    /// Ignores a store of another cluster, whose disk ID means nothing here.
+    fn allow_data_loss(&self, disk: DiskId, store: StoreUuid) {
+        self.context.meta.read(|state| {
+            if state.disks().get(&disk).is_some_and(|record| record.store == store) {
+                self.context.loss_consents.grant(disk, state.incarnation());
+            }
+        });
+    }
+
     // Removing.
 
     /// The cluster rejects the removal while the disk is still needed.
@@ -526,4 +572,9 @@ fn unresponsive() -> ControlError {
     let next = "unplug it; before you reuse it: shoal disk add PATH --wipe --confirm PATH";
     let message = "the disk is removed, but it does not respond, so its data could not be erased";
     ControlError::new(ErrorCode::Io, message).with_next(next)
+}
+
+fn closed_disk_at(path: &Path, stores: &Stores) -> Option<DiskId> {
+    let (disk, entry) = stores.iter().find(|(_, entry)| entry.path() == path)?;
+    matches!(entry.state(), StoreState::Opening | StoreState::Failed { .. }).then_some(disk)
 }

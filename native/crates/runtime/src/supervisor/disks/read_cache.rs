@@ -272,8 +272,17 @@ fn label(
     }
     let was_cache = existing.and_then(|disk| probe_disk(&disk).ok()) == Some(cache_label::CONTENT);
     let (class, wipe) = (DiskClass::Ssd, wipe || was_cache);
-    let (log, key, existing, reserve) = (None, None, false, true);
-    let as_disk = params::AddDiskParams { path, size, log, class, wipe, existing, reserve, key };
+    let as_disk = params::AddDiskParams {
+        path,
+        size,
+        log: None,
+        class,
+        wipe,
+        existing: false,
+        allow_data_loss: false,
+        reserve: true,
+        key: None,
+    };
     media::prepare(&as_disk, in_service, events)?;
     let disk = DiskFile::open_when_free(&file.path).map_err(cannot("open", &file.path))?;
     match probe_disk(&disk).map_err(cannot("read", &file.path))? {

@@ -36,7 +36,7 @@ use crate::net::{AddressBook, Dialer, LinkMessage, Links, ReplyPort};
 use crate::os::clock;
 use crate::ring::Tag;
 use crate::ring::{Mailbox, Reactor, Sender, mailbox};
-use crate::supervisor::{Event, EventSender, Keyring};
+use crate::supervisor::{Event, EventSender, Keyring, LossConsents};
 use crate::threads::meta::{MetaHandle, MetaMessage};
 use crate::threads::store::{
     self as store_thread, DirectReads, PeerThrottle, StoreMessage, StoreParts, StoreThread,
@@ -57,6 +57,7 @@ pub(super) struct StoreStartup {
     pub budget: Budget,
     pub keys: Arc<Keyring>,
     pub log_marks: LogMarks,
+    pub loss_consents: LossConsents,
     pub events: EventSender,
     pub book: Arc<AddressBook>,
     pub dialer: Arc<Dialer>,
@@ -159,7 +160,11 @@ impl StoreStartup {
             self.meta.send(MetaMessage::DiskRead { disk, state });
         }
         let (uuid, held) = (Hex(store.identity().store_uuid), member_state(store, vec![]));
-        FoundStore::new(uuid, store.log_position(), &held, |pg| store.newest_stamp(pg), saved)
+        let found =
+            FoundStore::new(uuid, store.log_position(), &held, |pg| store.newest_stamp(pg), saved);
+        let has_consent =
+            self.meta.read(|state| self.loss_consents.covers(disk, state.incarnation()));
+        if has_consent == Some(true) { found.allowing_data_loss() } else { found }
     }
 
     /// Returns whether this peer is the only voter, and started from an older cluster state than the
@@ -230,7 +235,10 @@ impl StoreStartup {
                 Step::Refuse(Refusal::Undecided, reason) => {
                     break DiskEvent::OpenFailed { disk, reason };
                 }
-                Step::Refuse(Refusal::Damaged | Refusal::Newer(_), reason) => {
+                Step::Refuse(
+                    Refusal::Damaged | Refusal::Newer(_) | Refusal::UnsavedLayers,
+                    reason,
+                ) => {
                     break DiskEvent::Lost { disk, reason, retry: Retry::Soon };
                 }
                 Step::Refuse(Refusal::LastReplica, reason) => {

@@ -175,6 +175,7 @@ impl Stores {
             budget: self.budgets()[&disk],
             keys: self.context.keys.clone(),
             log_marks: self.context.files.log_marks(),
+            loss_consents: self.context.loss_consents.clone(),
             events: self.context.events.clone(),
             meta: self.context.meta.clone(),
             book: self.context.book.clone(),

@@ -199,6 +199,9 @@ fn restore(
     bootstrap_recovered(&mut log, &state, 0).map_err(io_error)?;
     for disk in backup_selection::registered(&scan.found, backup) {
         files.add_disk(disk.identity.disk, &disk.path).map_err(io_error)?;
+        if request.allow_data_loss {
+            context.loss_consents.grant(disk.identity.disk, state.incarnation());
+        }
     }
     let file = credentials::self_signed(&state, me, &identity, &authority);
     credentials::enter_cluster(context, &file).map_err(internal_error)?;

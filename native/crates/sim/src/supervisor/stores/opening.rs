@@ -50,7 +50,9 @@ impl Stores {
             let held = entry.opened.insert(recovered);
             let saved = store.saved_state().map_or(StateOnDisk::Absent, StateOnDisk::Readable);
             let newest_stamp = |pg| store.newest_stamp(pg);
+            // Simulated states always fit their slots, so rule 37 must protect the data by itself.
             FoundStore::new(uuid_of(disk), store.position(), held, newest_stamp, saved)
+                .allowing_data_loss()
         });
         let peer = id_of(cx.plan.peer_of(disk));
         entry.registration = Some(Registration::new(disk, peer, disk.to_string(), found, 0));
@@ -113,6 +115,7 @@ impl Stores {
                 cx.note(|| format!("{disk} stays closed: {reason}"));
                 match refusal {
                     Refusal::Undecided => {}
+                    Refusal::UnsavedLayers => unreachable!("it was overridden"),
                     Refusal::Damaged => self.on_lost(disk, cx.plan.has_full_lifecycle, cx),
                     Refusal::Newer(reason) => {
                         cx.disk(disk).closed_as = Some(reason);
