@@ -36,6 +36,8 @@ interface UvuStage {
   needsAddon: boolean
   /** The tests listen on TCP ports, so concurrent files each need a network namespace. */
   usesPorts?: boolean
+  /** Each file needs a mount namespace, or one that a test creates would hold the mounts of another. */
+  usesMounts?: boolean
 }
 
 /** Lets a run omit work that has been done before. */
@@ -47,6 +49,7 @@ export interface Reuse {
 }
 
 const noReuse: Reuse = { isWanted: () => true, keepsAddon: false }
+const networkNamespace = ['unshare', '--net', 'sh', '-c', 'ip link set lo up && exec "$@"', 'sh']
 const minuteMs = 60_000
 const buildLimitMs = 30 * minuteMs
 const inProcess = { tier: 'fast', limitMs: 3 * minuteMs, concurrency: 2, needsAddon: true } as const
@@ -94,7 +97,7 @@ export function allStages(
     { name: 'style', tier: 'fast', run: filter => runStyle(root, filter) },
     { name: 'lint', tier: null, run: () => runLints(root) },
     { name: 'rust', tier: 'fast', run: rust },
-    uvu({ ...inProcess, name: 'unit', path: 'test/unit' }),
+    uvu({ ...inProcess, name: 'unit', path: 'test/unit', usesMounts: true }),
     uvu({ ...inProcess, name: 'golden', path: 'test/golden' }),
     { name: 'crash', tier: 'long', run: stateSpaces(crashEnumerations) },
     { name: 'search', tier: 'long', run: stateSpaces(searches) },
@@ -125,13 +128,14 @@ async function* runUvuStage(
   paths: string[],
 ): AsyncGenerator<Result> {
   // Long tests measure latencies, so they have the machine to themselves.
-  const prefix = stage.usesPorts && tier !== 'long' ? networkNamespacePrefix() : []
+  const prefix = stage.usesPorts && tier !== 'long' ? ifPermitted(networkNamespace) : []
   // Go cannot download modules inside a namespace. A test that needs the checker reports a failure.
   if (prefix.length > 0) await buildChecker().catch(() => undefined)
   const concurrency = stage.usesPorts && prefix.length === 0 ? 1 : stage.concurrency
+  const mountPrefix = stage.usesMounts ? ifPermitted(['unshare', '--mount']) : []
   yield* runConcurrently(paths, concurrency, path =>
     runUvuFile({
-      prefix,
+      prefix: [...prefix, ...mountPrefix],
       name: fileResultName(path),
       path: join(root, path),
       limitMs: stage.limitMs * (tier === 'long' ? 15 : 1),
@@ -141,9 +145,8 @@ async function* runUvuStage(
   )
 }
 
-/** Returns a command prefix for a private network namespace, or none if that is not permitted. */
-function networkNamespacePrefix(): string[] {
-  const prefix = ['unshare', '--net', 'sh', '-c', 'ip link set lo up && exec "$@"', 'sh']
+/** Returns this command prefix, or none if it fails on this machine. */
+function ifPermitted(prefix: string[]): string[] {
   return spawnSync(prefix[0]!, [...prefix.slice(1), 'true']).status === 0 ? prefix : []
 }
 
