@@ -52,11 +52,23 @@ export async function checkLayers(
   }
 }
 
-/** @throws ShoalError `refused` if the recovery would destroy data that the disks still hold. */
-export function refuseNewerData({ newer_volumes }: LayerCheck): void {
-  if (newer_volumes.length === 0) return
-  const names = newer_volumes.join(', ')
-  throw new ShoalError(
+/** @throws ShoalError `refused` if the recovery would miss changes on which the disks have acted. */
+export function refuseNewerData(check: LayerCheck, { newer = [] }: RestoredCluster): void {
+  if (check.newer_volumes.length > 0) throw newerVolumesError(check.newer_volumes.join(', '))
+  if (newer.length > 0) throw newerDisksError(newer.join(', '))
+}
+
+function newerDisksError(paths: string): ShoalError {
+  return new ShoalError('refused', `these disks have served under a newer state: ${paths}`, {
+    why: 'a volume may return with its old size, and a deleted volume or snapshot with wrong data',
+    next:
+      'name a disk with a newer state; or add --allow-data-loss, and repeat the last resizes and ' +
+      'deletions before you attach anything',
+  })
+}
+
+function newerVolumesError(names: string): ShoalError {
+  return new ShoalError(
     'refused',
     `these volumes are newer than the saved cluster state: ${names}`,
     {

@@ -108,6 +108,12 @@ const RestoredSchema = Type.Object({
     }),
   ),
   older: Type.Array(Type.String(), { description: 'disks with an older state or none' }),
+  newer: Type.Optional(
+    Type.Array(Type.String(), {
+      description: 'disks that have served under a newer state, of which they have no copy',
+    }),
+  ),
+  level: Type.Optional(Type.Integer({ description: 'the cluster level of the state' })),
   unknown: Type.Array(Type.String(), { description: 'disks that are not part of the state' }),
   unreadable: Type.Array(Type.String()),
   newer_volumes: Type.Optional(
@@ -374,7 +380,7 @@ export const clusterRoutes = {
       const chosen = await services.membership.recoverFromDisks({ ...wanted, dry_run: true })
       const check = await checkLayers(wanted, chosen)
       if (wanted.dry_run) return { ...chosen, ...check }
-      if (!wanted.allow_data_loss) refuseNewerData(check)
+      if (!wanted.allow_data_loss) refuseNewerData(check, chosen)
       return { ...(await services.membership.recoverFromDisks(wanted)), ...check }
     },
   ),

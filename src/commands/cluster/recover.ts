@@ -23,6 +23,10 @@ interface RestoreFlags {
   'allow-data-loss': boolean
 }
 
+const firstLevelNote =
+  'a disk that release 1.0 last wrote may have missed a resize or a deletion unnoticed: check the ' +
+  'volumes and snapshots after the recovery, and repeat such changes before you attach anything'
+
 export default class ClusterRecover extends ShoalCommand {
   static override summary = 'Recover the cluster after permanently losing its voters'
   static override description =
@@ -105,6 +109,7 @@ export default class ClusterRecover extends ShoalCommand {
       this.note(`these devices will return EIO until they are detached: ${devices.join(', ')}`)
     await this.#noteShards(api)
     if (level < 2) this.note('this raises the cluster to level 2, which release 1.0 cannot follow')
+    if (level < 2) this.note(firstLevelNote)
     const action = 'permanently abandon the other voters and their most recent decisions'
     await this.confirmDestructive(action, name, flags)
     const recovered = await api.call('cluster.recover', { body: { name, dry_run: false } })
@@ -176,8 +181,8 @@ function formatPresentState({ index, time_ms, absent_peers, absent_disks }: Reco
 }
 
 function formatRestoredState(found: Restored): string {
-  // A daemon of release 1.0 reports neither.
-  const { newer_volumes = [], unchecked = [] } = found
+  // A daemon of release 1.0 reports none of these.
+  const { newer = [], newer_volumes = [], unchecked = [] } = found
   const missing = found.disks.filter(disk => disk.found_at === null)
   const lines = [
     `cluster ${found.name} (${found.cluster_id}), volumes: ${found.volumes}`,
@@ -191,10 +196,13 @@ function formatRestoredState(found: Restored): string {
     ...found.unknown.map(path => `not part of this state, left unchanged: ${path}`),
     ...found.unreadable.map(why => `unreadable: ${why}`),
     ...unchecked.map(why => `not checked for newer data: ${why}`),
+    ...newer.map(path => `served under a newer state, of which it has no copy: ${path}`),
   ]
-  if (newer_volumes.length > 0) {
+  if (found.level === 1) lines.push(firstLevelNote)
+  if (newer_volumes.length > 0)
+    lines.push(`volumes that are newer than this state: ${newer_volumes.join(', ')}`)
+  if (newer.length > 0 || newer_volumes.length > 0) {
     lines.push(
-      `volumes that are newer than this state: ${newer_volumes.join(', ')}`,
       'the recovery needs --allow-data-loss; first try a disk with a newer state, or shoal rescue extract',
     )
   }

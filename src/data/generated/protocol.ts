@@ -1306,6 +1306,8 @@ export type RestoredCluster = {
   map_epoch: MapEpoch
   /** The log index of the backup. */
   index: number
+  /** The cluster level of the backup. */
+  level: number
   /** The cluster time of the backup, in milliseconds since the Unix epoch. */
   time_ms: number
   /** The number of active volumes. */
@@ -1314,6 +1316,8 @@ export type RestoredCluster = {
   disks: Array<RestoredDisk>
   /** The paths of the disks that do not hold the newest backup. */
   older: Array<string>
+  /** The paths of the disks that have served under a newer state, of which they have no copy. */
+  newer: Array<string>
   /** The paths of the disks whose stores the backup does not list. */
   unknown: Array<string>
   /** The disks that could not be read, each with the reason. */

@@ -1,6 +1,6 @@
 // The cluster state outgrows its slots on the disks, which then hold layers that their saved state
 // lacks. A recovery from those disks must not free them unless the operator allows it.
-import { readdirSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs'
+import { statSync, truncateSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -11,7 +11,11 @@ import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
 import { apiOf, createPolicy, createVolume, exportAt } from '../../helpers/cluster/api.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
-import { waitForStateBackups } from '../../helpers/cluster/state-backups.ts'
+import {
+  losePeerDirectory,
+  outgrowSlots,
+  waitForStateBackups,
+} from '../../helpers/cluster/state-backups.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 const test = suite('recovery from disks with an outdated state')
@@ -25,27 +29,6 @@ const allDisks = ['disk1', 'disk2', 'log']
 function recover(disks = allDisks): string[] {
   const named = disks.flatMap(name => ['--from-disks', pathOf(name)])
   return ['cluster', 'recover', ...named, '--recovery-file', keyFile(), '--confirm', 'demo']
-}
-
-async function losePeerDirectory(): Promise<void> {
-  await demo.killAtOnce('p1')
-  const { dir } = demo.peer('p1')
-  for (const entry of readdirSync(dir))
-    if (entry !== 'disks') rmSync(join(dir, entry), { recursive: true })
-  await demo.act('start', 'p1')
-}
-
-async function outgrowSlots(cluster: DemoCluster, policy: string, disks: string): Promise<void> {
-  const labels = Object.fromEntries(
-    Array.from({ length: 30 }, (_, n) => [`k${n}`, 'x'.repeat(255)]),
-  )
-  for (let n = 0; n < 45; n++) {
-    const body = { name: `f${n}`, size: 2 ** 20, policy, block_size: 512, labels } as const
-    await apiOf(cluster.peer('p1').server).call('volume.create', { body })
-  }
-  await cluster.waitFor('the outgrown slots', ({ reasons }) =>
-    reasons.some(one => one.code === 'state_backup_stale' && one.message.includes(disks)),
-  )
 }
 
 before(test, () => demo.up('--peers', '1', '--disk-size', '128MiB', '--no-volume'))
@@ -69,7 +52,7 @@ test('deletions, encryption and a log device cause no refusal', async () => {
   await demo.json('p1', 'export', 'delete', 'deleted')
   await demo.json('p1', 'volume', 'delete', 'deleted', '--confirm', 'deleted')
   await waitForStateBackups(demo, ['disk1', 'disk2'])
-  await losePeerDirectory()
+  await losePeerDirectory(demo)
 
   const withoutLog = await demo.json<LayerCheck>('p1', ...recover(['disk1', 'disk2']), '--dry-run')
   assert.equal(withoutLog.newer_volumes, [])
@@ -83,7 +66,7 @@ test('newer layers and volumes are reported, and the disks stay unchanged', asyn
   await demo.json('p1', 'snapshot', 'create', 'v@unsaved')
   const { id } = await createVolume(api(), 'late', 2 ** 24, 'one')
   for (const name of ['v', 'late']) await qemuIo(await uriOf(name), 'write -P 0x44 0 64k')
-  await losePeerDirectory()
+  await losePeerDirectory(demo)
 
   const writeTimes = () => allDisks.map(name => statSync(pathOf(name)).mtimeMs)
   const written = writeTimes()

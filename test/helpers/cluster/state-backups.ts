@@ -1,12 +1,15 @@
-// Reads the backups of the cluster state from the disk files of a demo cluster.
+// Reads the backups of the cluster state from the disk files of a demo cluster, and prepares
+// recoveries from them.
+import { readdirSync, rmSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { hangGuardMs } from '../hang-guard.ts'
+import { apiOf } from './api.ts'
 import { askData } from './data-socket.ts'
-import type { DemoCluster } from './demo-cluster.ts'
+import { type DemoCluster, tool } from './demo-cluster.ts'
 
 /** The header cell of a state backup (docs/internals/formats/store.md); offsets are in bytes. */
 export const backupHeader = { magic: 'SHOAL\x01MP', indexOffset: 24, cellBytes: 4096 }
@@ -48,4 +51,32 @@ export async function startOf(path: string): Promise<Buffer> {
   } finally {
     await file.close()
   }
+}
+
+/** Restarts p1 with only its disks, and with a copy of the directory `backup` if that is given. */
+export async function losePeerDirectory(demo: DemoCluster, backup?: string): Promise<void> {
+  await demo.killAtOnce('p1')
+  const { dir } = demo.peer('p1')
+  for (const entry of readdirSync(dir))
+    if (entry !== 'disks') rmSync(join(dir, entry), { recursive: true })
+  if (backup) await tool('cp', '-a', `${backup}/.`, dir)
+  await demo.act('start', 'p1')
+}
+
+/** Creates volumes until the status reports that the state does not fit on `disks`, which is a text. */
+export async function outgrowSlots(
+  cluster: DemoCluster,
+  policy: string,
+  disks: string,
+): Promise<void> {
+  const labels = Object.fromEntries(
+    Array.from({ length: 30 }, (_, n) => [`k${n}`, 'x'.repeat(255)]),
+  )
+  for (let n = 0; n < 45; n++) {
+    const body = { name: `f${n}`, size: 2 ** 20, policy, block_size: 512, labels } as const
+    await apiOf(cluster.peer('p1').server).call('volume.create', { body })
+  }
+  await cluster.waitFor('the outgrown slots', ({ reasons }) =>
+    reasons.some(one => one.code === 'state_backup_stale' && one.message.includes(disks)),
+  )
 }

@@ -53,6 +53,15 @@ impl SavedState {
         !state.inventory().is_open
     }
 
+    fn covers_same_as(&self, other: &Self) -> bool {
+        let Self { index: _, newest_volume, newest_layer, volumes, layers_in_use, restarting } =
+            self;
+        (*newest_volume, *newest_layer) == (other.newest_volume, other.newest_layer)
+            && *volumes == other.volumes
+            && *layers_in_use == other.layers_in_use
+            && *restarting == other.restarting
+    }
+
     fn covers_request(&self, request: &Request) -> bool {
         mutant!(StateNotWrittenAhead => return true);
         let (volume, pg, layer, epoch, end) = match request {
@@ -165,6 +174,12 @@ impl WriteAhead {
         let is_due = !self.held.is_empty() && self.rounds_saved == self.rounds_begun;
         self.rounds_begun += u64::from(is_due);
         is_due
+    }
+
+    /// Returns whether passing this state to [`Self::on_saving`] could change what the store may do.
+    pub fn depends_on(&self, state: &SavedState, is_current: bool) -> bool {
+        let newest = self.saving.back().map_or(&self.saved, |(state, _)| state);
+        is_current || !state.covers_same_as(newest)
     }
 
     /// Records that the store was given a state to save. `is_current` is set if it answers the round.
@@ -281,6 +296,14 @@ mod tests {
     }
 
     #[test]
+    fn a_store_depends_on_a_state_with_the_same_volumes_only_if_it_has_asked_for_one() {
+        let (store, mut cluster) = started();
+        cluster.state.apply_empty(cluster.state.index() + 1);
+        let later = SavedState::of(&cluster.state);
+        assert!(!store.depends_on(&later, false) && store.depends_on(&later, true));
+    }
+
+    #[test]
     fn a_write_waits_for_the_state_that_it_depends_on() {
         let changes: [fn(&mut Cluster); 3] = [
             |cluster| _ = cluster.begin_snapshot(&[VOLUME], "a"),
@@ -298,6 +321,7 @@ mod tests {
         for change in changes {
             assert!(store.admit_request(TO, write(&cluster)).is_some() && !store.begin_round());
             change(&mut cluster);
+            assert!(store.depends_on(&SavedState::of(&cluster.state), false));
             assert!(store.admit_request(TO, write(&cluster)).is_none());
             assert_eq!(save(&mut store, &cluster, false).len(), 1, "a periodic save suffices");
         }

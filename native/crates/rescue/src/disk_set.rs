@@ -220,8 +220,8 @@ fn open_paths<'a>(
         match medium::open(path) {
             Ok(Opened::Store(medium)) => {
                 let (identity, layout) = (medium.superblock.identity, medium.superblock.layout);
-                let state = offline::read_newest(&medium.file, &layout, &identity, &keys.all());
-                found.push((*medium, DiskBackup { path: path.clone(), identity, state }));
+                let backup = DiskBackup::read(path, &medium.file, &layout, identity, &keys.all());
+                found.push((*medium, backup));
             }
             Ok(Opened::Log(owner, file)) => logs.push((path.as_path(), owner, file)),
             Err(why) => others.ignore(path, why),
@@ -278,5 +278,12 @@ fn choose_state(mut backups: Vec<DiskBackup>) -> Result<(ClusterState, Vec<Strin
         let path = backup.path.display();
         may_be_newer.then(|| format!("{path} may have a newer cluster state, but {error}"))
     };
-    Ok((state.clone(), backups.iter().filter_map(warning).collect()))
+    let unsaved = |backup: &DiskBackup| {
+        let path = backup.path.display();
+        backup.has_unsaved_state(state).then(|| format!(
+            "{path} has served under a newer cluster state, of which it has no copy; a volume that has grown since is cut at its old size"
+        ))
+    };
+    let warnings = backups.iter().filter_map(|backup| warning(backup).or_else(|| unsaved(backup)));
+    Ok((state.clone(), warnings.collect()))
 }

@@ -3,7 +3,8 @@
 //!
 //! There are two slots, and the one with the newest valid state is never overwritten, so a torn or
 //! lost write leaves the previous state (docs/internals/formats/store.md, "Slot of the cluster
-//! state").
+//! state"). Of a state that does not fit, only the header is written. It shows a recovery that the
+//! state in the other slot is outdated.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -66,6 +67,18 @@ pub enum SlotHeader {
     },
     /// The header is valid and has the current version.
     Valid(MapHeader),
+    /// The header is valid, but the state of this age was too large to follow it.
+    Oversized(MapOrder),
+}
+
+impl SlotHeader {
+    /// Returns the age of the state that the header names, whether or not the slot holds it intact.
+    pub fn order(self) -> Option<MapOrder> {
+        match self {
+            Self::Valid(MapHeader { order, .. }) | Self::Oversized(order) => Some(order),
+            Self::Empty | Self::Newer { .. } => None,
+        }
+    }
 }
 
 impl MapHeader {
@@ -94,26 +107,37 @@ fn parse(cell: &[u8], seal: Seal, room: u64) -> Option<SlotHeader> {
     }
     let order = MapOrder { incarnation: r.u64().ok()?, index: r.u64().ok()? };
     let (body_bytes, body_crc) = (r.u64().ok()?, r.u32().ok()?);
-    (body_bytes <= room).then_some(SlotHeader::Valid(MapHeader { order, body_bytes, body_crc }))
+    if body_bytes > room {
+        return Some(SlotHeader::Oversized(order));
+    }
+    Some(SlotHeader::Valid(MapHeader { order, body_bytes, body_crc }))
 }
 
 /// Encodes the header cell and the body, padded to whole cells.
 pub(crate) fn encode(order: MapOrder, body: &[u8], seal: Seal) -> Bytes {
-    let cells = (body.len() as u64).next_multiple_of(CELL_BYTES) + CELL_BYTES;
-    let mut out = BytesMut::with_capacity(cells as usize);
+    let header = MapHeader { order, body_bytes: body.len() as u64, body_crc: seal.sum(body) };
+    let padded = body.len().next_multiple_of(CELL_BYTES as usize);
+    let mut out = encode_header(header, seal);
+    out.reserve(padded);
+    out.put_slice(body);
+    out.put_bytes(0, padded - body.len());
+    out.freeze()
+}
+
+/// Two headers differ only in their first sector, so one replaces another atomically.
+fn encode_header(header: MapHeader, seal: Seal) -> BytesMut {
+    let mut out = BytesMut::with_capacity(CELL_BYTES as usize);
     out.put_slice(&MAGIC);
     out.put_u32_le(0);
     out.put_u16_le(MAP_VERSION);
     out.put_u16_le(0);
-    out.put_u64_le(order.incarnation);
-    out.put_u64_le(order.index);
-    out.put_u64_le(body.len() as u64);
-    out.put_u32_le(seal.sum(body));
+    out.put_u64_le(header.order.incarnation);
+    out.put_u64_le(header.order.index);
+    out.put_u64_le(header.body_bytes);
+    out.put_u32_le(header.body_crc);
     out.resize(CELL_BYTES as usize, 0);
     set_header_crc(&mut out, |bytes| seal.sum(bytes));
-    out.put_slice(body);
-    out.resize(cells as usize, 0);
-    out.freeze()
+    out
 }
 
 /// Tracks the newest saved state and the save in progress.
@@ -121,6 +145,8 @@ pub(crate) fn encode(order: MapOrder, body: &[u8], seal: Seal) -> Bytes {
 pub(crate) struct StateBackup {
     /// Slot and age of the newest valid state.
     newest: Option<(u64, MapOrder)>,
+    /// The newest age in a durable header without an intact state.
+    unsaved: Option<MapOrder>,
     /// The slot to write when `newest` is `None`. The other slot may still hold a valid older
     /// state.
     damaged: u64,
@@ -132,6 +158,7 @@ pub(crate) struct StateBackup {
 struct Writing {
     slot: u64,
     order: MapOrder,
+    has_body: bool,
     at: u64,
     rest: Bytes,
 }
@@ -153,10 +180,16 @@ impl StateBackup {
             return saved;
         }
         for slot in 0..2 {
-            if let Some(order) = load_slot(disk, layout.map_slot(slot), seal).await
-                && saved.newest.is_none_or(|(_, newest)| newest < order)
-            {
-                saved.newest = Some((slot, order));
+            let region = layout.map_slot(slot);
+            match load_header(disk, region, seal).await {
+                Some(SlotHeader::Valid(header))
+                    if has_intact_body(disk, region, header, seal).await =>
+                {
+                    if saved.newest.is_none_or(|(_, newest)| newest < header.order) {
+                        saved.newest = Some((slot, header.order));
+                    }
+                }
+                other => saved.unsaved = saved.unsaved.max(other.and_then(SlotHeader::order)),
             }
         }
         saved
@@ -171,11 +204,19 @@ impl StateBackup {
         self.newest
     }
 
-    /// Saves a state, unless one at least as new is saved, being written or queued.
+    /// Returns the age of a newer state than that, of which only the header is intact.
+    pub fn unsaved(&self) -> Option<MapOrder> {
+        self.unsaved.filter(|unsaved| self.newest.is_none_or(|(_, newest)| newest < *unsaved))
+    }
+
+    /// Saves a state, or only its header if it does not fit, unless one at least as new is saved, being
+    /// written or queued.
     pub fn save(&mut self, order: MapOrder, body: &Bytes, cx: &mut Context) {
         let next = self.next.as_ref().map(|(order, _)| *order);
         let writing = self.writing.as_ref().map(|writing| writing.order);
         if next.or(writing).or(self.newest.map(|(_, order)| order)) < Some(order) {
+            // A later header is from an abandoned recovery, and does not stand for this state.
+            self.unsaved.take_if(|unsaved| *unsaved > order);
             self.next = Some((order, body.clone()));
             self.write_next(cx);
         }
@@ -187,8 +228,14 @@ impl StateBackup {
         {
             let slot = self.newest.map_or(self.damaged, |(newest, _)| 1 - newest);
             let at = cx.layout.map_slot(slot).offset();
-            let rest = encode(order, &body, cx.seal);
-            self.writing.insert(Writing { slot, order, at, rest }).write_piece(cx);
+            let body_bytes = body.len() as u64;
+            let has_body = body_bytes <= cx.layout.map_bytes_max();
+            let rest = if has_body {
+                encode(order, &body, cx.seal)
+            } else {
+                encode_header(MapHeader { order, body_bytes, body_crc: 0 }, cx.seal).freeze()
+            };
+            self.writing.insert(Writing { slot, order, has_body, at, rest }).write_piece(cx);
         }
     }
 
@@ -197,7 +244,10 @@ impl StateBackup {
         if !writing.rest.is_empty() {
             return writing.write_piece(cx);
         }
-        if let Some((slot, order)) = self.newest.replace((writing.slot, writing.order)) {
+        self.unsaved = (!writing.has_body).then_some(writing.order);
+        if writing.has_body
+            && let Some((slot, order)) = self.newest.replace((writing.slot, writing.order))
+        {
             assert!(slot != writing.slot && order < writing.order, "the newest state is kept");
         }
         self.writing = None;
@@ -218,17 +268,17 @@ impl StateBackup {
     }
 }
 
-async fn load_slot(disk: &Disk, slot: Region, seal: Seal) -> Option<MapOrder> {
+async fn load_header(disk: &Disk, slot: Region, seal: Seal) -> Option<SlotHeader> {
     let cell = disk.read(slot.offset(), CELL_BYTES).await.ok()?;
-    let room = (slot.cells - 1) * CELL_BYTES;
-    let Some(SlotHeader::Valid(header)) = parse(&cell, seal, room) else { return None };
-    let length = header.body_bytes.next_multiple_of(CELL_BYTES);
-    let body = match length {
-        0 => Bytes::new(),
-        _ => disk.read(slot.offset() + CELL_BYTES, length).await.ok()?,
+    parse(&cell, seal, (slot.cells - 1) * CELL_BYTES)
+}
+
+async fn has_intact_body(disk: &Disk, slot: Region, header: MapHeader, seal: Seal) -> bool {
+    let body = match header.body_bytes.next_multiple_of(CELL_BYTES) {
+        0 => Ok(Bytes::new()),
+        length => disk.read(slot.offset() + CELL_BYTES, length).await,
     };
-    let body = &body[..header.body_bytes as usize];
-    header.matches(body, seal).then_some(header.order)
+    body.is_ok_and(|body| header.matches(&body[..header.body_bytes as usize], seal))
 }
 
 /// Returns whether `image`, which is a whole slot, holds the state of this age.

@@ -72,6 +72,8 @@ pub struct RestoredCluster {
     pub map_epoch: MapEpoch,
     /// The log index of the backup.
     pub index: u64,
+    /// The cluster level of the backup.
+    pub level: u32,
     /// The cluster time of the backup, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// The number of active volumes.
@@ -80,6 +82,8 @@ pub struct RestoredCluster {
     pub disks: Vec<RestoredDisk>,
     /// The paths of the disks that do not hold the newest backup.
     pub older: Vec<String>,
+    /// The paths of the disks that have served under a newer state, of which they have no copy.
+    pub newer: Vec<String>,
     /// The paths of the disks whose stores the backup does not list.
     pub unknown: Vec<String>,
     /// The disks that could not be read, each with the reason.

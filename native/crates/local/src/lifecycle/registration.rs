@@ -56,6 +56,7 @@ pub struct FoundStore {
     layers: HeldLayers,
     saved: StateOnDisk,
     unsaved: UnsavedLayers,
+    unsaved_index: Option<u64>,
 }
 
 impl FoundStore {
@@ -73,13 +74,19 @@ impl FoundStore {
             StateOnDisk::Readable(state) => UnsavedLayers::of(held, Some(state)),
             StateOnDisk::Absent | StateOnDisk::Unreadable(_) => UnsavedLayers::of(held, None),
         };
-        Self { uuid, position, replicas, layers, saved, unsaved }
+        Self { uuid, position, replicas, layers, saved, unsaved, unsaved_index: None }
     }
 
-    /// Overrides [`Refusal::UnsavedLayers`]. The cluster then frees the layers that it lacks.
+    /// Adds the log index of a state newer than the saved one, of which the disk has only the header.
+    #[must_use]
+    pub fn with_unsaved_state(self, index: Option<u64>) -> Self {
+        Self { unsaved_index: index, ..self }
+    }
+
+    /// Overrides [`Refusal::UnsavedChanges`]. The cluster then frees the layers that it lacks.
     #[must_use]
     pub fn allowing_data_loss(self) -> Self {
-        Self { unsaved: UnsavedLayers::default(), ..self }
+        Self { unsaved: UnsavedLayers::default(), unsaved_index: None, ..self }
     }
 }
 
@@ -141,8 +148,8 @@ pub enum Refusal {
     LastReplica,
     /// The disk was absent from a cluster recovery, and has acted on a newer state (rule 39).
     Newer(NewerDisk),
-    /// It has changed layers that neither its saved state nor the recovered cluster knows (rule 39).
-    UnsavedLayers,
+    /// It has acted on changes that neither its saved state nor the recovered cluster knows (rule 39).
+    UnsavedChanges,
 }
 
 /// The parts of an accepted store that it must not serve as they are.
@@ -260,16 +267,20 @@ impl Registration {
     // A store that was recovered.
 
     fn refuse_if_newer(&self, state: &ClusterState) -> Option<Step> {
-        self.refuse_newer_state(state).or_else(|| self.refuse_unsaved_layers(state))
+        self.refuse_newer_state(state).or_else(|| self.refuse_unsaved_changes(state))
     }
 
-    fn refuse_unsaved_layers(&self, state: &ClusterState) -> Option<Step> {
+    fn refuse_unsaved_changes(&self, state: &ClusterState) -> Option<Step> {
         if !state.inventory().unreported.contains(&self.disk) {
             return None;
         }
         let volumes = self.store().unsaved.missed_by(state);
-        let refusal = || Step::Refuse(Refusal::UnsavedLayers, describe_unsaved(state, &volumes));
-        (!volumes.is_empty()).then(refusal)
+        if !volumes.is_empty() {
+            return Some(Step::Refuse(Refusal::UnsavedChanges, describe_unsaved(state, &volumes)));
+        }
+        let index = self.store().unsaved_index?;
+        let refusal = || Step::Refuse(Refusal::UnsavedChanges, describe_unsaved_state(index));
+        state.check_unreadable_disk(self.disk, index).is_err().then(refusal)
     }
 
     fn refuse_newer_state(&self, state: &ClusterState) -> Option<Step> {
@@ -457,5 +468,13 @@ fn describe_unsaved(state: &ClusterState, volumes: &BTreeSet<VolumeId>) -> Strin
         "it has newer data of these volumes than the recovered cluster: {}; it is left unchanged: copy \
          them with 'shoal rescue', then run 'shoal disk add PATH --existing --allow-data-loss'",
         names.join(", ")
+    )
+}
+
+fn describe_unsaved_state(index: u64) -> String {
+    format!(
+        "it has served under a newer state (index {index}) than the recovered cluster, and has no copy \
+         of it; it is left unchanged: recover from a disk with that state, or run 'shoal disk add PATH \
+         --existing --allow-data-loss' and repeat the last resizes and deletions"
     )
 }

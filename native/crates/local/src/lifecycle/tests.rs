@@ -456,10 +456,10 @@ fn store_with(held: &Recovered, saved: Option<&ClusterState>) -> FoundStore {
     FoundStore::new(uuid(), RECORDED, held, |_| Default::default(), saved)
 }
 
-fn has_unsaved_layers(state: &ClusterState, found: FoundStore) -> bool {
+fn has_unsaved_changes(state: &ClusterState, found: FoundStore) -> bool {
     let mut registration = Registration::new(DISK, ME, "disk".into(), Ok(found), 0);
     let step = registration.advance(Some(state), RegistrationInput::Start);
-    matches!(step, RegistrationStep::Refuse(Refusal::UnsavedLayers, _))
+    matches!(step, RegistrationStep::Refuse(Refusal::UnsavedChanges, _))
 }
 
 fn recovered_from(state: &ClusterState) -> ClusterState {
@@ -478,11 +478,11 @@ fn a_disk_with_layers_that_a_recovery_has_missed_stays_closed_until_their_loss_i
     ] {
         for saved in [Some(&old), None] {
             let found = || store_with(&held, saved);
-            assert!(has_unsaved_layers(&recovered, found()));
-            assert!(!has_unsaved_layers(&recovered, found().allowing_data_loss()));
-            assert!(!has_unsaved_layers(&old, found()), "there was no recovery");
+            assert!(has_unsaved_changes(&recovered, found()));
+            assert!(!has_unsaved_changes(&recovered, found().allowing_data_loss()));
+            assert!(!has_unsaved_changes(&old, found()), "there was no recovery");
             enable(Some(Mutant::NewerDiskServes));
-            assert!(!has_unsaved_layers(&recovered, found()));
+            assert!(!has_unsaved_changes(&recovered, found()));
             enable(None);
         }
     }
@@ -496,6 +496,22 @@ fn an_outdated_state_on_a_disk_is_harmless_if_the_recovered_cluster_knows_its_la
     let layers = [V, late].map(|id| (id, cluster.state.volumes()[&id].tree.top)).to_vec();
     let held = Recovered { layers, ..Default::default() };
     for saved in [Some(&old), None] {
-        assert!(!has_unsaved_layers(&recovered_from(&cluster.state), store_with(&held, saved)));
+        assert!(!has_unsaved_changes(&recovered_from(&cluster.state), store_with(&held, saved)));
     }
+}
+
+#[test]
+fn a_disk_stays_closed_if_a_recovery_has_missed_the_state_of_which_it_has_only_the_header() {
+    let mut cluster = cluster();
+    let old = cluster.state.clone();
+    let expected = old.volumes()[&V].size_bytes;
+    cluster.ok(Command::ResizeVolume { volume: V, size_bytes: 2 * expected, expected });
+    let index = Some(cluster.state.index());
+    let found = || store_with(&Recovered::default(), Some(&old)).with_unsaved_state(index);
+    let recovered = recovered_from(&old);
+    assert!(has_unsaved_changes(&recovered, found()));
+    assert!(has_unsaved_changes(&recovered_from(&recovered), found()), "also after two");
+    assert!(!has_unsaved_changes(&recovered, found().allowing_data_loss()));
+    assert!(!has_unsaved_changes(&recovered_from(&cluster.state), found()));
+    assert!(!has_unsaved_changes(&old, found()), "there was no recovery");
 }

@@ -422,4 +422,16 @@ impl Store {
         }
         Ok(())
     }
+
+    /// Saves the header of a state that [`Self::save_map`] has refused as too large. The previous state
+    /// remains, and [`Self::unsaved_map`] returns `order` once the header is durable.
+    ///
+    /// # Panics
+    /// If the disk has no slots.
+    pub fn save_map_header(&mut self, order: MapOrder, body: &Bytes) {
+        assert!(self.cx.layout.map.cells > 0, "only a disk with slots finds a state too large");
+        if !self.is_fenced() {
+            self.backup.save(order, body, &mut self.cx);
+        }
+    }
 }

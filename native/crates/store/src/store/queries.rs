@@ -174,6 +174,12 @@ impl Store {
         self.backup.newest().map(|(_, order)| order)
     }
 
+    /// Returns the age of a newer state than [`Self::saved_map`] on which the store may have acted. The
+    /// disk holds only its header, because it was too large, or is torn or corrupt.
+    pub fn unsaved_map(&self) -> Option<MapOrder> {
+        self.backup.unsaved()
+    }
+
     /// Returns whether a growth has started, and has neither finished nor failed.
     pub fn is_growing(&self) -> bool {
         self.growth.is_some() && !self.is_fenced()

@@ -163,7 +163,8 @@ fn foreign_newer_and_mismatched_slots_are_ignored() {
     // A valid header followed by a body that does not match it.
     image.write(first, &encode(order(1, 3), &body(1, 5_000), seal));
     image.write(second, &encode(order(1, 4), &body(2, 5_000), seal)[..CELL_BYTES as usize]);
-    assert_eq!(start(image, &mut rng).store.saved_map(), Some(order(1, 3)));
+    let store = start(image, &mut rng).store;
+    assert_eq!((store.saved_map(), store.unsaved_map()), (Some(order(1, 3)), Some(order(1, 4))));
 }
 
 #[test]
@@ -177,6 +178,50 @@ fn oversized_state_is_refused() {
     assert_eq!(refused, Err(MapRefused::TooLarge { bytes, max_bytes }));
     rig.settle(&mut rng);
     assert_eq!(rig.store.saved_map(), Some(order(1, 1)));
+}
+
+fn save_header(rig: &mut Rig, order: MapOrder) {
+    rig.store.save_map_header(order, &vec![0; layout().map_bytes_max() as usize + 1].into());
+    rig.drain();
+}
+
+fn outgrown(rng: &mut SeededRng) -> Image {
+    let mut rig = start(formatted(DISK_BYTES), rng);
+    save(&mut rig, order(1, 1), &body(1, 5_000));
+    save_header(&mut rig, order(1, 5));
+    assert_eq!(rig.store.unsaved_map(), None, "it is not durable yet");
+    rig.settle(rng);
+    assert_eq!(rig.store.unsaved_map(), Some(order(1, 5)));
+    rig.disk.settle()
+}
+
+#[test]
+fn power_cut_leaves_the_last_state_that_fitted_and_the_header_of_a_newer_one() {
+    let image = outgrown(&mut SeededRng::new(8));
+    let mut found = std::collections::BTreeSet::new();
+    for seed in 0..50 {
+        let mut rng = SeededRng::new(seed);
+        let mut rig = start(image.clone(), &mut rng);
+        save_header(&mut rig, order(1, 6));
+        let store = start(rig.disk.power_cut(&mut rng), &mut rng).store;
+        assert_eq!(store.saved_map(), Some(order(1, 1)));
+        found.insert(store.unsaved_map());
+    }
+    assert_eq!(found, [Some(order(1, 5)), Some(order(1, 6))].into());
+}
+
+/// A recovery from the saved state may continue below the header's age.
+#[test]
+fn any_newer_state_that_fits_replaces_the_header() {
+    let mut rng = SeededRng::new(9);
+    for next in [order(1, 3), order(1, 6)] {
+        let mut rig = start(outgrown(&mut rng), &mut rng);
+        save(&mut rig, next, &body(2, 100));
+        assert!(rig.store.unsaved_map() < Some(next), "it is not durable yet");
+        rig.settle(&mut rng);
+        let store = start(rig.disk.settle(), &mut rng).store;
+        assert_eq!((store.saved_map(), store.unsaved_map()), (Some(next), None));
+    }
 }
 
 #[test]

@@ -219,6 +219,33 @@ pub struct DiskBackup {
     pub identity: Identity,
     /// The newest intact cluster state on the disk.
     pub state: Result<Box<ClusterState>, BackupError>,
+    /// The newest version that a slot's header names, even if its state was too large or is corrupt.
+    pub newest_header: Option<MapOrder>,
+}
+
+impl DiskBackup {
+    /// Reads both slots of the store with this layout and identity. `keys` may open them. Blocks.
+    pub fn read(
+        path: &Path,
+        disk: &DiskFile,
+        layout: &Layout,
+        identity: Identity,
+        keys: &[Key],
+    ) -> Self {
+        let state = read_newest(disk, layout, &identity, keys);
+        let slots = (0..2).filter(|_| layout.map.cells > 0);
+        let orders =
+            slots.filter_map(|slot| read_header(disk, layout, slot, &identity).ok()?.order());
+        Self { path: path.to_owned(), identity, state, newest_header: orders.max() }
+    }
+
+    /// Returns whether the store may have acted on a newer state than `newest`, which is the newest
+    /// readable one, and no key would reveal that state.
+    pub fn has_unsaved_state(&self, newest: &ClusterState) -> bool {
+        let version = version_of(newest);
+        self.newest_header > Some(version)
+            && !self.state.as_ref().is_err_and(|error| error.hides_newer_than(version))
+    }
 }
 
 /// Why a disk provides no cluster state.
@@ -272,8 +299,7 @@ pub fn read(path: &Path, keys: &[Key]) -> Result<DiskBackup, BackupError> {
     let read = || {
         let disk = DiskFile::open_when_free(path)?;
         let (identity, layout) = read_superblock(&disk)?;
-        let state = read_newest(&disk, &layout, &identity, keys);
-        Ok(DiskBackup { path: path.to_owned(), identity, state })
+        Ok(DiskBackup::read(path, &disk, &layout, identity, keys))
     };
     read().map_err(|error| BackupError::Disk { path: path.to_owned(), error: Box::new(error) })
 }
@@ -299,7 +325,7 @@ fn read_superblock(disk: &DiskFile) -> Result<(Identity, Layout), BackupError> {
 /// # Errors
 /// If neither slot holds one, a newer one is under a key that `keys` lacks, or one needs a newer
 /// version of Shoal.
-pub fn read_newest(
+fn read_newest(
     disk: &DiskFile,
     layout: &Layout,
     identity: &Identity,
@@ -337,7 +363,17 @@ fn newest_of(
     best
 }
 
-/// Returns `None` if the slot was never written, or its write was torn.
+fn read_header(
+    disk: &DiskFile,
+    layout: &Layout,
+    slot: u64,
+    identity: &Identity,
+) -> Result<SlotHeader, BackupError> {
+    let cell = read_at(disk, layout.map_slot(slot).offset(), CELL_BYTES)?;
+    Ok(MapHeader::parse(&cell, &identity.store_uuid, layout.map_bytes_max()))
+}
+
+/// Returns `None` if the slot was never written, has only a header, or its write was torn.
 fn read_slot(
     disk: &DiskFile,
     layout: &Layout,
@@ -346,10 +382,8 @@ fn read_slot(
     keys: &[Key],
 ) -> Result<Option<Box<ClusterState>>, BackupError> {
     let region = layout.map_slot(slot);
-    let cell = read_at(disk, region.offset(), CELL_BYTES)?;
-    let capacity = (region.cells - 1) * CELL_BYTES;
-    let header = match MapHeader::parse(&cell, &identity.store_uuid, capacity) {
-        SlotHeader::Empty => return Ok(None),
+    let header = match read_header(disk, layout, slot, identity)? {
+        SlotHeader::Empty | SlotHeader::Oversized(_) => return Ok(None),
         SlotHeader::Newer { version } => return Err(BackupError::NewerFormat(version.into())),
         SlotHeader::Valid(header) => header,
     };

@@ -18,8 +18,8 @@ use shoal_meta::local::{
 };
 use shoal_meta::state::{Command, Outcome};
 use shoal_store::{
-    Budget, Identity, LayerState, Params, Probe, RecoveredStore, RecoveryError, RecoveryStats,
-    Store,
+    Budget, Identity, LayerState, MapOrder, Params, Probe, RecoveredStore, RecoveryError,
+    RecoveryStats, Store,
 };
 use shoal_types::buffer::BufferPool;
 use shoal_types::cipher::Cipher;
@@ -161,28 +161,48 @@ impl StoreStartup {
         }
         let (uuid, held) = (Hex(store.identity().store_uuid), member_state(store, vec![]));
         let found =
-            FoundStore::new(uuid, store.log_position(), &held, |pg| store.newest_stamp(pg), saved);
-        let has_consent =
-            self.meta.read(|state| self.loss_consents.covers(disk, state.incarnation()));
-        if has_consent == Some(true) { found.allowing_data_loss() } else { found }
+            FoundStore::new(uuid, store.log_position(), &held, |pg| store.newest_stamp(pg), saved)
+                .with_unsaved_state(store.unsaved_map().map(|version| version.index));
+        if self.may_lose_data() { found.allowing_data_loss() } else { found }
+    }
+
+    fn may_lose_data(&self) -> bool {
+        self.meta.read(|state| self.loss_consents.covers(self.disk, state.incarnation()))
+            == Some(true)
     }
 
     /// Returns whether this peer is the only voter, and started from an older cluster state than the
-    /// disk's backup.
-    fn has_newer_state(&self, recovered: &UnregisteredStore) -> bool {
-        let Some(version) = recovered.found.saved_map() else { return false };
+    /// one of this version on the disk.
+    fn is_newer_than_log(&self, version: Option<MapOrder>) -> bool {
+        let Some(version) = version else { return false };
         let (reply, response) = sync_channel(1);
         self.events.post(DiskEvent::BackupFound { disk: self.disk, version, reply });
         // Without a reply, the process is exiting.
         response.recv() == Ok(true)
     }
 
-    /// Makes the process exit, and restart with the cluster state from the disk.
-    fn adopt_state(&self, recovered: &UnregisteredStore) {
-        match state_backup::read_open_disk(&recovered.file, &self.keys.all()) {
+    /// A peer that has already lost its log would gain nothing from a header, and restart forever.
+    fn is_header_newer_than_log(&self, recovered: &UnregisteredStore) -> bool {
+        self.is_newer_than_log(recovered.found.unsaved_map())
+            && !self.meta.shared().lost_log()
+            && !self.may_lose_data()
+    }
+
+    /// Returns whether the disk is newer than the consensus log. The process then exits, and restarts
+    /// with the disk's state, or with its own if the disk has only the header of a newer one.
+    fn abandon_stale_log(&self, recovered: &UnregisteredStore) -> bool {
+        let state = if self.is_newer_than_log(recovered.found.saved_map()) {
+            state_backup::read_open_disk(&recovered.file, &self.keys.all())
+        } else if self.is_header_newer_than_log(recovered) {
+            self.meta.read(|state| Box::new(state.clone())).ok_or(state_backup::BackupError::Empty)
+        } else {
+            return false;
+        };
+        match state {
             Ok(state) => self.meta.send(MetaMessage::StaleLog { disk: self.disk, state }),
             Err(error) => self.report_failed(error),
         }
+        true
     }
 
     /// Executes the registration of a store that was recovered, or has the given damage.
@@ -204,9 +224,7 @@ impl StoreStartup {
             let step = self.meta.shared().read_optional(|state| registration.advance(state, input));
             input = match step {
                 Step::CompareWithLog => {
-                    let recovered = unwritten.as_ref().expect("it was recovered");
-                    if self.has_newer_state(recovered) {
-                        self.adopt_state(recovered);
+                    if self.abandon_stale_log(unwritten.as_ref().expect("it was recovered")) {
                         return None;
                     }
                     Input::LogIsCurrent
@@ -236,7 +254,7 @@ impl StoreStartup {
                     break DiskEvent::OpenFailed { disk, reason };
                 }
                 Step::Refuse(
-                    Refusal::Damaged | Refusal::Newer(_) | Refusal::UnsavedLayers,
+                    Refusal::Damaged | Refusal::Newer(_) | Refusal::UnsavedChanges,
                     reason,
                 ) => {
                     break DiskEvent::Lost { disk, reason, retry: Retry::Soon };

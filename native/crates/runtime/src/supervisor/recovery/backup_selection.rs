@@ -133,16 +133,19 @@ pub fn summarize(
     let index = |disk: &DiskBackup| disk.state.as_ref().ok().map(|state| state.index());
     let older = found.iter().filter(|disk| index(disk) != Some(state.index()));
     let unknown = found.iter().filter(|disk| !registered.iter().any(|r| r.path == disk.path));
+    let newer = registered.iter().copied().filter(|disk| disk.has_unsaved_state(state));
     reply::RestoredCluster {
         name: state.name().to_owned(),
         cluster_id: state.cluster_id(),
         incarnation: state.incarnation(),
         map_epoch: state.map_epoch(),
         index: state.index(),
+        level: state.level(),
         time_ms: state.time_ms(),
         volumes: state.volumes().values().filter(|v| v.is_active()).count(),
         disks,
         older: older.map(path_of).collect::<Vec<_>>(),
+        newer: newer.map(path_of).collect(),
         unknown: unknown.map(path_of).collect::<Vec<_>>(),
         unreadable: unreadable.to_vec(),
         peer_id: None,
@@ -203,7 +206,12 @@ mod tests {
         };
         let backup =
             backup.map(Box::new).map_err(|text| BackupError::Open(std::io::Error::other(text)));
-        DiskBackup { path: PathBuf::from(format!("/dev/d{n}")), identity, state: backup }
+        DiskBackup {
+            path: PathBuf::from(format!("/dev/d{n}")),
+            identity,
+            state: backup,
+            newest_header: None,
+        }
     }
 
     #[test]

@@ -2,17 +2,25 @@
 //! (docs/internals/protocol.md, rule 37). [`shoal_meta::local::WriteAhead`] decides what waits.
 
 use shoal_meta::local::Released;
+use shoal_store::MapRefused;
 
 use super::{StateToSave, StoreNotice, StoreThread};
 
 impl StoreThread {
-    /// A disk without room for the state serves regardless, and the operator is warned.
+    /// A disk without room for the state serves regardless, and the operator is warned. It saves the
+    /// header instead, but only of the states that it depends on, because a recovery may miss the others.
     pub(super) fn save_state(&mut self, state: StateToSave) {
         let StateToSave { order, body, summary, is_current } = state;
-        self.write_ahead.on_saving(summary, is_current);
-        if let Err(refused) = self.store.save_map(order, &body) {
-            self.notify(StoreNotice::MapRefused(refused));
-            self.release(order.index);
+        let Err(refused) = self.store.save_map(order, &body) else {
+            return self.write_ahead.on_saving(summary, is_current);
+        };
+        self.notify(StoreNotice::MapRefused(refused));
+        if self.write_ahead.depends_on(&summary, is_current) {
+            self.write_ahead.on_saving(summary, is_current);
+            match refused {
+                MapRefused::TooLarge { .. } => self.store.save_map_header(order, &body),
+                MapRefused::NoRegion => self.release(order.index),
+            }
         }
     }
 
@@ -21,7 +29,8 @@ impl StoreThread {
         if !self.write_ahead.is_saving() {
             return;
         }
-        let saved = self.store.saved_map().map_or(0, |order| order.index);
+        let saved =
+            self.store.unsaved_map().or(self.store.saved_map()).map_or(0, |order| order.index);
         self.release(if self.store.is_fenced() { u64::MAX } else { saved });
     }
 

@@ -115,7 +115,7 @@ impl Stores {
                 cx.note(|| format!("{disk} stays closed: {reason}"));
                 match refusal {
                     Refusal::Undecided => {}
-                    Refusal::UnsavedLayers => unreachable!("it was overridden"),
+                    Refusal::UnsavedChanges => unreachable!("it was overridden"),
                     Refusal::Damaged => self.on_lost(disk, cx.plan.has_full_lifecycle, cx),
                     Refusal::Newer(reason) => {
                         cx.disk(disk).closed_as = Some(reason);
