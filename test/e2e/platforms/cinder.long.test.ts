@@ -59,6 +59,9 @@ log_file = ${dir}/log
 cinder_internal_tenant_project_id = internal
 cinder_internal_tenant_user_id = internal
 verify_glance_signatures = disabled
+# The volume that Shoal's quota refuses stays in Cinder's database, and would use up Cinder's.
+quota_gigabytes = -1
+quota_volumes = -1
 [database]
 connection = sqlite:///${dir}/db
 sqlite_synchronous = false
