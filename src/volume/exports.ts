@@ -4,6 +4,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { poll } from '../common/clock.ts'
+import { coalesce } from '../common/coalesce.ts'
 import { ShoalError } from '../common/errors.ts'
 import { type AttachSettings, attachOptions } from '../data/attach-options.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
@@ -69,6 +70,8 @@ export interface ExportsInit {
 export class Exports {
   readonly #cluster: ClusterPort
   readonly #init: ExportsInit
+  /** The list grows with every export, and a failover creates many at once. */
+  readonly #listServed = coalesce(() => this.#cluster.data.request('device.list', {}))
 
   constructor(cluster: ClusterPort, init: ExportsInit) {
     this.#cluster = cluster
@@ -153,7 +156,7 @@ export class Exports {
   /** The export waits for the volume's previous head to stop, for example that of a flatten. */
   async #untilServed(id: number, volume: number, name: string): Promise<void> {
     const isServed = await poll(serveTimeoutMs, servePollMs, async () => {
-      const served = await this.#cluster.data.request('device.list', {})
+      const served = await this.#listServed()
       if (served.some(one => one.volume_id === volume && one.exported)) return true
       if ((await this.#cluster.state()).exports.some(one => one.id === id)) return undefined
       throw new ShoalError('conflict', `the export of ${name} ended before it was served`, {
