@@ -233,7 +233,7 @@ impl DiskBackup {
         keys: &[Key],
     ) -> Self {
         let state = read_newest(disk, layout, &identity, keys);
-        let slots = (0..2).filter(|_| layout.map.cells > 0);
+        let slots = if layout.map.cells == 0 { 0..0 } else { 0..2 };
         let orders =
             slots.filter_map(|slot| read_header(disk, layout, slot, &identity).ok()?.order());
         Self { path: path.to_owned(), identity, state, newest_header: orders.max() }
