@@ -84,8 +84,8 @@ tidy('a circle is detected, also through a re-export, but not through a test', (
   assert.is(circlesWith([...testModule, '// See crate::a.']), 0)
   assert.is(circlesWith(['mod checks;']), 3)
   assert.is(circlesWith([...testModule, 'use crate::Exported;']), 3)
-  const there = { from: 'src/volume/a/x.ts', to: 'src/volume/b/c/y.ts' }
-  assert.is(newCircles([there, { from: there.to, to: 'src/volume/z.ts' }]).length, 0)
+  const there = { from: 'src/services/volume/a/x.ts', to: 'src/services/volume/b/c/y.ts' }
+  assert.is(newCircles([there, { from: there.to, to: 'src/services/volume/z.ts' }]).length, 0)
   assert.is(newCircles([there, { from: there.to, to: there.from }]).length, 2)
 })
 
@@ -199,7 +199,7 @@ tidy('only src/common reads the clock, sets timers or draws random numbers', () 
   const allowed = ['src/common/clock.ts', 'src/common/random.ts']
   none(
     product
-      .filter(file => !allowed.includes(file.path) && !file.path.startsWith('src/web/'))
+      .filter(file => !allowed.includes(file.path) && !file.path.startsWith('src/clients/web/'))
       .flatMap(file =>
         file.lines.flatMap((line, index) =>
           banned.test(line.replace(/\/\/.*/, '')) ? [`${file.path}:${index + 1}: ${line}`] : [],
@@ -238,7 +238,7 @@ tidy('type names avoid the terms that the glossary excludes', () => {
 tidy('every source file is used', () => {
   const used = new Set(typescript.flatMap(importsOf).map(one => one.to))
   // The entry points that bin/ and the console's page start.
-  const entries = ['src/cli/main.ts', 'src/web/main.tsx']
+  const entries = ['src/cli/main.ts', 'src/clients/web/main.tsx']
   none(
     product
       .filter(file => !used.has(file.path) && !file.path.startsWith('src/commands/'))
@@ -292,7 +292,7 @@ tidy('every metric is documented, and the alerts and the dashboard use no others
 tidy("the operator's guide has one entry for each health code, and no others", () => {
   // Outside the folder of the findings, only a code that follows a severity is a health code.
   const patternFor = (path: string) =>
-    path.startsWith('src/cluster/health/')
+    path.startsWith('src/services/cluster/health/')
       ? /(?<=(?:code: |\bwarn\(\s*)['`])[^'`]+/g
       : /(?<=health: '\w+'(?: as const)?,\s+code: ')\w+/g
   const raised = product

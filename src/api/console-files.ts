@@ -1,4 +1,4 @@
-// Serves the files of the web console, which scripts/build compiles from src/web. They contain no
+// Serves the files of the web console, which scripts/build compiles from src/clients/web. They contain no
 // cluster data and need no token. Their content security policy confines the page to this origin.
 import { readFile } from 'node:fs/promises'
 import { extname, join } from 'node:path'

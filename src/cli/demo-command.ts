@@ -2,9 +2,9 @@
 // daemon, so they take --dir instead of --server.
 import { resolve } from 'node:path'
 import { Args, Flags } from '@oclif/core'
-import { defaultDemoDir } from '../demo/demo-file.ts'
-import { controlDemoPeer, type PeerAction } from '../demo/down.ts'
-import { formatDemo } from '../demo/view.ts'
+import { defaultDemoDir } from '../clients/demo/demo-file.ts'
+import { controlDemoPeer, type PeerAction } from '../clients/demo/down.ts'
+import { formatDemo } from '../clients/demo/view.ts'
 import { jsonFlag, PrintingCommand } from './base-command.ts'
 
 const dirFlag = Flags.string({

@@ -60,7 +60,7 @@ async function newFiles(api: ApiClient, host: string) {
       next: 'wait for it: shoal cluster ca',
     })
   }
-  const { createHostCredentials } = await import('../remote/x509.ts')
+  const { createHostCredentials } = await import('../services/remote-api/x509.ts')
   const { key, certificate, issuer } = createHostCredentials(host)
   return { 'ca-cert.pem': ca + issuer, 'client-cert.pem': certificate, 'client-key.pem': key }
 }

@@ -2,10 +2,16 @@ import { readFileSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { text as readText } from 'node:stream/consumers'
 import { Args, Flags } from '@oclif/core'
-import { located, parseFile } from '../apply/file.ts'
-import { kinds } from '../apply/kinds/index.ts'
-import { type Change, formatChange, neededSections, Planner, readInventory } from '../apply/plan.ts'
 import { confirmFlags, ShoalCommand } from '../cli/base-command.ts'
+import { located, parseFile } from '../clients/apply/file.ts'
+import { kinds } from '../clients/apply/kinds/index.ts'
+import {
+  type Change,
+  formatChange,
+  neededSections,
+  Planner,
+  readInventory,
+} from '../clients/apply/plan.ts'
 import { ShoalError } from '../common/errors.ts'
 
 export default class Apply extends ShoalCommand {

@@ -65,7 +65,7 @@ export default class Csi extends ShoalCommand {
           }
     // Imported lazily, so that other commands do not load gRPC.
     const [{ CsiServer }, { createLog }] = await Promise.all([
-      import('../csi/server.ts'),
+      import('../drivers/csi/server.ts'),
       import('../common/log.ts'),
     ])
     const server = new CsiServer(createLog('info'))

@@ -3,8 +3,8 @@ import type { Reply } from '../api/contract.ts'
 import { type ClientValues, ShoalCommand } from '../cli/base-command.ts'
 import { ShoalError } from '../common/errors.ts'
 import { exitCode } from '../common/exit-code.ts'
-import { runMachineChecks } from '../doctor/doctor.ts'
-import { runIscsiHostChecks } from '../doctor/iscsi-host.ts'
+import { runMachineChecks } from '../services/doctor/doctor.ts'
+import { runIscsiHostChecks } from '../services/doctor/iscsi-host.ts'
 
 type Checks = Reply<'doctor.show'>['checks']
 

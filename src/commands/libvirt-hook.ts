@@ -34,7 +34,7 @@ export default class LibvirtHook extends ShoalCommand {
     const xml = await text(process.stdin)
     if (!['prepare', 'migrate', 'release'].includes(args.operation)) return
     // Imported lazily, so that other commands do not load the XML parser.
-    const { DomainVolumes, parseDomain } = await import('../hypervisors/libvirt.ts')
+    const { DomainVolumes, parseDomain } = await import('../drivers/hypervisors/libvirt.ts')
     const domain = parseDomain(xml, flags['link-dir'])
     if (domain.disks.length === 0) return
     const volumes = new DomainVolumes(this.localClient(flags), domain)

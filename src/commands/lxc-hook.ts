@@ -2,8 +2,8 @@ import { Args } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
 import { mountFlags, mountRequest } from '../cli/parse/mount-flags.ts'
 import { ShoalError } from '../common/errors.ts'
-import { acquireMount, releaseMount } from '../mount/lxc-mounts.ts'
-import { Mounter } from '../mount/mounter.ts'
+import { acquireMount, releaseMount } from '../drivers/mount/lxc-mounts.ts'
+import { Mounter } from '../drivers/mount/mounter.ts'
 
 export default class LxcHook extends ShoalCommand {
   static override summary = 'Mount a volume for the lifetime of an LXC container'

@@ -1,8 +1,8 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
 import { mountFlags, mountRequest } from '../cli/parse/mount-flags.ts'
-import { Fstab, networkOption } from '../mount/fstab.ts'
-import { canonicalDir, Mounter } from '../mount/mounter.ts'
+import { canonicalDir, Mounter } from '../drivers/mount/mounter.ts'
+import { Fstab, networkOption } from '../filesystems/fstab.ts'
 
 export default class Mount extends ShoalCommand {
   static override summary = 'Attach a volume and mount its file system'

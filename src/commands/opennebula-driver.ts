@@ -3,7 +3,7 @@ import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
 import { importImage, inspectImage } from '../cli/import-image.ts'
 import { ShoalError } from '../common/errors.ts'
-import type { Importer } from '../hypervisors/opennebula/datastore.ts'
+import type { Importer } from '../drivers/hypervisors/opennebula/datastore.ts'
 
 export default class OpennebulaDriver extends ShoalCommand {
   static override summary = 'Run a datastore or transfer script of OpenNebula (preview)'
@@ -45,12 +45,12 @@ export default class OpennebulaDriver extends ShoalCommand {
     const api = this.localClient(flags)
     // Imported lazily, so that other commands do not load the XML parser.
     if (args.kind === 'tm') {
-      const { TransferScripts } = await import('../hypervisors/opennebula/transfer.ts')
+      const { TransferScripts } = await import('../drivers/hypervisors/opennebula/transfer.ts')
       const scripts = new TransferScripts(api, parsePeerMap(flags['peer-map'] ?? ''))
       return scripts.run(args.script, argv.slice(2).map(String), () => text(process.stdin))
     }
-    const { DatastoreScripts } = await import('../hypervisors/opennebula/datastore.ts')
-    const { parseImageAction } = await import('../hypervisors/opennebula/documents.ts')
+    const { DatastoreScripts } = await import('../drivers/hypervisors/opennebula/datastore.ts')
+    const { parseImageAction } = await import('../drivers/hypervisors/opennebula/documents.ts')
     const importer: Importer = async (file, format, volume, policy) => {
       const image = await inspectImage(file, format, false)
       const stream = { from: null, to: 'import', identities: null, size: image.size }

@@ -3,10 +3,10 @@ import { dirname, resolve } from 'node:path'
 import { Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
 import { defaultDir, findRunDir } from '../cli/server-address.ts'
+import { writeBundle } from '../clients/support/bundle.ts'
+import { apiParts, machineParts } from '../clients/support/parts.ts'
 import { systemClock } from '../common/clock.ts'
 import { formatSize } from '../common/units.ts'
-import { writeBundle } from '../support/bundle.ts'
-import { apiParts, machineParts } from '../support/parts.ts'
 
 export default class SupportBundle extends ShoalCommand {
   static override summary = 'Collect logs, state and versions for a bug report'

@@ -2,8 +2,8 @@ import { Args } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
 import { ifExistsFlag } from '../cli/repeatable.ts'
 import { ShoalError } from '../common/errors.ts'
-import { Fstab } from '../mount/fstab.ts'
-import { canonicalDir, Mounter } from '../mount/mounter.ts'
+import { canonicalDir, Mounter } from '../drivers/mount/mounter.ts'
+import { Fstab } from '../filesystems/fstab.ts'
 
 export default class Umount extends ShoalCommand {
   static override summary = 'Unmount a volume and detach it'

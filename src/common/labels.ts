@@ -18,7 +18,7 @@ export const cloneSourceLabel = 'shoal.source'
 /** The label of a snapshot that a named schedule has taken. Its value is the schedule's name. */
 export const scheduleLabel = 'shoal.schedule'
 
-/** The labels by which a snapshot queues its own backup (src/data/backup-queue.ts). */
+/** The labels by which a snapshot queues its own backup (src/state/backup-queue.ts). */
 export const backupLabels = {
   target: 'shoal.backup-target',
   groupSize: 'shoal.backup-group-size',

@@ -22,9 +22,10 @@ import { programVersion } from '../common/version.ts'
 import { ClusterPort } from '../data/cluster-port.ts'
 import type { DataEvent } from '../data/protocol.ts'
 import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
-import { AlertDispatcher } from '../monitoring/alerts/dispatcher.ts'
-import { Grower } from '../mount/grower.ts'
-import type { RemoteApi } from '../remote/remote-api.ts'
+import { Grower } from '../drivers/mount/grower.ts'
+import { projectAdmission } from '../services/cluster/projects/admission.ts'
+import { AlertDispatcher } from '../services/monitoring/alerts/dispatcher.ts'
+import type { RemoteApi } from '../services/remote-api/remote-api.ts'
 import type { Devices } from '../ublk/devices.ts'
 import { flushAll, unmountAll } from '../ublk/unmount.ts'
 import { listen } from './api/listener.ts'
@@ -142,7 +143,7 @@ export class Control {
       onStart: () => this.#prepareDataStart(),
       onOutdated: this.#init.onOutdated,
     })
-    const cluster = new ClusterPort(link, { clock, random })
+    const cluster = new ClusterPort(link, { clock, random, admission: projectAdmission })
     const mounts = new StoppedMounts(cluster)
     const services = buildServices({
       ...this.#init,

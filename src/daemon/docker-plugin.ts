@@ -9,8 +9,8 @@ import type { Log } from '../common/log.ts'
 import type { Loops } from '../common/loop.ts'
 import type { PeerPaths } from '../common/paths.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
-import { VolumeDriver } from '../docker/driver.ts'
-import { createPluginServer } from '../docker/server.ts'
+import { VolumeDriver } from '../drivers/docker/driver.ts'
+import { createPluginServer } from '../drivers/docker/server.ts'
 import { listen } from './api/listener.ts'
 
 /** Dependencies of the plugin. */

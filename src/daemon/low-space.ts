@@ -1,7 +1,7 @@
 // Keeps this peer's iSCSI gateway informed of the volumes that are low on space.
 import type { Loop, Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
-import { reportLowSpace } from '../volume/iscsi/low-space.ts'
+import { reportLowSpace } from '../services/volume/iscsi/low-space.ts'
 import { readSpaces } from './api/services.ts'
 import type { PeerState } from './peer-state.ts'
 

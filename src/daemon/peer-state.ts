@@ -1,7 +1,7 @@
 // The control process's in-memory knowledge beyond the cluster state: its peer ID, the connection
 // to the data process, local tasks, and the latest gossip from other peers. `Control` updates it;
 // the services read it and subscribe to changes.
-import { type DiskSpace, reportedSpace } from '../cluster/capacity/disk-space.ts'
+
 import type { CacheFailure } from '../common/cache-failure.ts'
 import type { Clock } from '../common/clock.ts'
 import type { DiskHealth } from '../common/disk-health.ts'
@@ -10,6 +10,7 @@ import type { FaultyPath } from '../common/path-faults.ts'
 import type { Hello, TaskProgress } from '../data/protocol.ts'
 import type { Presence } from '../gossip/membership/failure-detector.ts'
 import type { DigestScrub, Fullness } from '../gossip/records/types.ts'
+import { type DiskSpace, reportedSpace } from '../services/cluster/capacity/disk-space.ts'
 import type { Digest } from './gossip/port.ts'
 
 /** Holds the volatile state of the local peer and notifies listeners of changes. */

@@ -4,7 +4,6 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { SocketAddress } from 'node:net'
 import { hostname, networkInterfaces } from 'node:os'
-import type { Self } from '../cluster/membership/membership.ts'
 import type { Config } from '../common/config.ts'
 import { floatingAddressLabel } from '../common/defaults.ts'
 import { ShoalError } from '../common/errors.ts'
@@ -12,6 +11,7 @@ import { isLoopback, isWildcard, parseHostPort } from '../common/host-port.ts'
 import type { Loop, Loops } from '../common/loop.ts'
 import { isName } from '../common/names.ts'
 import type { Address } from '../data/state.ts'
+import type { Self } from '../services/cluster/membership/membership.ts'
 
 const addressesMax = 8
 /** The interfaces that container engines and hypervisors create for their guests. */

@@ -1,13 +1,13 @@
 // Watches the file systems on this peer's devices, including those that other programs have mounted. One that has stopped after
 // an error is a finding in this peer's status, and an event for the whole cluster.
 
-import type { Finding } from '../cluster/health/status.ts'
 import { toShoalError } from '../common/errors.ts'
 import type { Loop, Loops } from '../common/loop.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
-import { deviceNumber, ownMounts } from '../mount/mount-table.ts'
-import { hasStopped, stoppedText } from '../mount/stopped.ts'
+import { deviceNumber, ownMounts } from '../filesystems/mount-table.ts'
+import { hasStopped, stoppedText } from '../filesystems/stopped.ts'
+import type { Finding } from '../services/cluster/health/status.ts'
 
 const checkMs = 10_000
 

@@ -8,7 +8,6 @@ import type { Random } from '../common/random.ts'
 import type { DataPort } from './client.ts'
 import type { Applied, Command, Fault, Rejection, RejectionSubject } from './command.ts'
 import { levelAdvice } from './level.ts'
-import { ProjectAdmission } from './project-admission.ts'
 import type { TimeReport } from './protocol.ts'
 import { describeRejection } from './rejection-text.ts'
 import { reserve, unreservedOf } from './reservations.ts'
@@ -22,10 +21,18 @@ const catchUpTimeoutMs = 1_000
 /** The most requests for the state in flight. After a stall, each queued event would start one. */
 const fetchesMax = 4
 
+/** Decides whether a command may be proposed, by rules that the cluster state does not enforce. */
+export interface Admission {
+  /** Returns the result of `propose`. @throws ShoalError without calling it if `command` is not allowed. */
+  admit<T>(command: Command, propose: () => Promise<T>): Promise<T>
+}
+
 /** Dependencies of a `ClusterPort`. `random` generates proposal IDs. */
 export interface ClusterPortInit {
   clock: Clock
   random: Random
+  /** Creates the admission that every proposal passes. Without one, only the cluster rejects commands. */
+  admission?: (cluster: ClusterPort, init: ClusterPortInit) => Admission
 }
 
 /** Cached access to the cluster state, through the local data process. */
@@ -34,7 +41,7 @@ export class ClusterPort {
   readonly data: DataPort
   readonly #clock: Clock
   readonly #random: Random
-  readonly #projects: ProjectAdmission
+  readonly #admission: Admission | undefined
   readonly #fetches = new Set<Promise<ClusterState>>()
   #cached: { state: ClusterState; readAtMs: number } | undefined
   #reading: Promise<ClusterState> | undefined
@@ -50,7 +57,7 @@ export class ClusterPort {
     }
     this.#clock = init.clock
     this.#random = init.random
-    this.#projects = new ProjectAdmission(this, init)
+    this.#admission = init.admission?.(this, init)
   }
 
   /** Drops the cached state. Call it after a `state.changed` event and after a reconnect. */
@@ -119,14 +126,15 @@ export class ClusterPort {
   }
 
   /**
-   * Proposes a command and resolves after this peer has applied it. It first checks the limits of the
-   * projects, and reserves the space that the command makes thick volumes need.
+   * Proposes a command and resolves after this peer has applied it. It first passes the admission,
+   * and reserves the space that the command makes thick volumes need.
    *
    * @throws ShoalError if the cluster rejects the command (see `rejectionError`) or cannot commit
-   *   it; `no_space` if a reservation does not fit; and the errors of `ProjectAdmission`.
+   *   it; `no_space` if a reservation does not fit; and the errors of the admission.
    */
   propose(command: Command): Promise<Applied> {
-    return this.#projects.admit(command, () => this.#reserveAndCommit(command))
+    const propose = () => this.#reserveAndCommit(command)
+    return this.#admission ? this.#admission.admit(command, propose) : propose()
   }
 
   async #reserveAndCommit(command: Command): Promise<Applied> {

@@ -2,7 +2,6 @@
 // the cluster state, which the disk and peer services call before they remove anything.
 
 import { countPositions, countUsable, hasShards } from '../common/shards.ts'
-import { describeLoss } from '../data/holdings.ts'
 import {
   type ClusterState,
   type DiskRecord,
@@ -11,6 +10,7 @@ import {
   type PolicyRecord,
   width,
 } from '../data/state.ts'
+import { describeLoss } from '../state/holdings.ts'
 
 /**
  * Computes how many replicas of one PG of a policy can be placed without the disks in `gone`. The

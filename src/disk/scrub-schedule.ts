@@ -11,13 +11,13 @@ import type { Loop, Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { transact } from '../data/documents.ts'
 import type { LocalDisk } from '../data/protocol.ts'
+import type { ClusterState } from '../data/state.ts'
 import {
   type DiskScrub,
   diskScrubs,
   scrubSettings,
   scrubSettingsOf,
-} from '../data/scrub-records.ts'
-import type { ClusterState } from '../data/state.ts'
+} from '../state/documents/scrub-records.ts'
 
 /** It bounds how long a scrub continues after its window has closed. */
 const passMs = 30_000

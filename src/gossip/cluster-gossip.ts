@@ -13,7 +13,7 @@ import { signerOf } from './membership/keys.ts'
 import { type Member, MemberTable } from './membership/member-table.ts'
 import { GossipNode, type OnDelta } from './network/node.ts'
 import type { MeasureIo } from './network/stats-stream.ts'
-import { RecordExchange } from './records/record-exchange.ts'
+import { RecordExchange } from './record-exchange.ts'
 import type { DigestBody, EventBody, GossipRecord } from './records/types.ts'
 
 /** The settings `gossip.digest_interval`, `gossip.sync_interval` and `gossip.down_after`. */

@@ -5,13 +5,6 @@ import { moveDirectly } from './assignment/direct-moves.ts'
 import { DiskSampler } from './assignment/disk-sampler.ts'
 import { fillHoles } from './assignment/fill-holes.ts'
 import { keepPositions } from './assignment/positions.ts'
-import { balanceReaders } from './assignment/read-balancing.ts'
-import { removeViolations } from './assignment/violations.ts'
-import { WorkingTable } from './assignment/working-table.ts'
-import { resolveChains } from './augmenting/augmenting-paths.ts'
-import { cancelNegativeCycles } from './augmenting/cycle-cancelling.ts'
-import { hashOrder, hashText } from './hash.ts'
-import { type CheckedPolicy, choosePgCount } from './input/policy.ts'
 import {
   checkGrowth,
   fromTreeIndexes,
@@ -19,7 +12,14 @@ import {
   reshape,
   toTopologyIndexes,
   toTreeIndexes,
-} from './input/previous-table.ts'
+} from './assignment/previous-table.ts'
+import { balanceReaders } from './assignment/read-balancing.ts'
+import { removeViolations } from './assignment/violations.ts'
+import { WorkingTable } from './assignment/working-table.ts'
+import { resolveChains } from './augmenting/augmenting-paths.ts'
+import { cancelNegativeCycles } from './augmenting/cycle-cancelling.ts'
+import { hashOrder, hashText } from './hash.ts'
+import { type CheckedPolicy, choosePgCount } from './input/policy.ts'
 import type { CheckedTopology } from './input/topology.ts'
 import { GRID, HOLE } from './limits.ts'
 import { spreadOf } from './reports/spread.ts'

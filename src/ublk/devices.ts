@@ -3,22 +3,22 @@
 // links in /dev/shoal and explains refusals.
 
 import { isOutage, ShoalError } from '../common/errors.ts'
-import { type AttachSettings, attachOptions } from '../data/attach-options.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
+import type { ServedDevice } from '../data/protocol.ts'
+import { attachmentOn, type ClusterState, type VolumeRecord } from '../data/state.ts'
+import { volumeNamed } from '../data/state-delta.ts'
+import type { Fstab } from '../filesystems/fstab.ts'
+import { findHolders } from '../filesystems/holders.ts'
+import { type AttachSettings, attachOptions } from '../state/exports/attach-options.ts'
 import {
   attachedElsewhereError,
   isAttachedElsewhere,
   refuseIfAttached,
   refuseIfPeerRemoved,
-} from '../data/held-elsewhere.ts'
-import { servedBy } from '../data/held-names.ts'
-import type { ServedDevice } from '../data/protocol.ts'
-import { findAttachable, withAttachable } from '../data/readers.ts'
-import { attachmentOn, type ClusterState, type VolumeRecord } from '../data/state.ts'
-import { volumeNamed } from '../data/state-delta.ts'
-import { refuseIfReceiving } from '../data/transfer-exports.ts'
-import type { Fstab } from '../mount/fstab.ts'
-import { findHolders } from '../mount/holders.ts'
+} from '../state/exports/held-elsewhere.ts'
+import { servedBy } from '../state/exports/held-names.ts'
+import { findAttachable, withAttachable } from '../state/exports/readers.ts'
+import { refuseIfReceiving } from '../state/exports/transfer-exports.ts'
 import type { DeviceLinks } from './links.ts'
 
 /** Parameters of `shoal attach`. */

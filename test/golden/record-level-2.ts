@@ -1,8 +1,8 @@
 // Uses the features of cluster level 2 in the cluster of record-cluster.ts, before it is frozen and after
 // its upgrade from release 1.0. No job may become due, however late a version opens the cluster.
 import { ApiClient } from '../../src/api/client.ts'
-import { apiOf, stopPeer } from '../../src/demo/peer-process.ts'
-import type { DemoPeer } from '../../src/demo/plan.ts'
+import { apiOf, stopPeer } from '../../src/clients/demo/peer-process.ts'
+import type { DemoPeer } from '../../src/clients/demo/plan.ts'
 import { blockBytes } from '../helpers/clients/nbd-socket.ts'
 import { exportAt } from '../helpers/cluster/api.ts'
 import type { ModelledCluster } from '../helpers/cluster/rescue.ts'

@@ -4,7 +4,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { json, text } from 'node:stream/consumers'
 import { SMTPServer } from 'smtp-server'
-import type { AlertMessage } from '../../src/monitoring/alerts/message.ts'
+import type { AlertMessage } from '../../src/services/monitoring/alerts/message.ts'
 
 /** The secret of both receivers. It occurs nowhere else. */
 export const receiverSecret = 'hunter2-s3cret'

@@ -3,83 +3,126 @@
 import { dirname, join, normalize } from 'node:path'
 import type { SourceFile } from './sources.ts'
 
-/** `native` is src/native.ts, the only importer of the addon. */
+/** The folders that only group others. Each folder in them has its own entry. */
+const groups = ['clients', 'drivers', 'services']
+
+const clusterState = ['data', 'state']
+const apiClient = ['api/client', 'api/contract']
+const mounting = ['drivers/mount', 'filesystems']
+const jobs = [...clusterState, 'native', 'services/jobs', 'services/volume']
+
+/** From the bottom up. `native` is src/native.ts, the only importer of the addon. */
 const allowedImports: Record<string, readonly string[]> = {
   common: [],
   placement: [],
   native: [],
-  data: [],
   gossip: [],
-  cluster: ['data', 'placement'],
-  volume: ['data', 'cluster', 'native', 'placement'],
-  disk: ['data', 'native'],
-  ublk: ['data', 'mount/fstab', 'mount/holders', 'native'],
-  doctor: ['data', 'failover/requirements'],
-  failover: ['data', 'cluster', 'mount', 'ublk', 'volume'],
-  monitoring: ['data', 'cluster'],
-  remote: ['data', 'gossip/membership/identity', 'gossip/membership/keys'],
-  site: ['data', 'cluster/history', 'volume', 'native', 'remote/listener', 'remote/authority-key'],
-  api: [
-    'cluster',
-    'site',
-    'volume',
-    'disk',
-    'ublk',
-    'data',
-    'placement',
-    'doctor',
-    'remote',
-    'monitoring',
-    'failover',
-  ],
-  mount: ['api/client', 'api/contract', 'native'],
-  web: ['api/client', 'api/contract', 'api/endpoints'],
-  docker: ['api/client', 'data', 'mount'],
-  csi: ['api/client', 'api/contract', 'mount'],
-  hypervisors: ['api/client', 'api/contract', 'mount'],
-  apply: ['api/client', 'api/contract'],
-  support: ['api/client', 'api/endpoints', 'doctor'],
-  demo: ['api/client', 'api/contract', 'mount'],
-  cli: ['api/client', 'api/contract', 'demo', 'mount', 'placement'],
-  commands: ['cli', 'api/client', 'api/contract', 'demo', 'mount', 'placement'],
-  daemon: [
-    'api',
-    'cluster',
-    'data',
-    'disk',
-    'docker',
-    'failover',
-    'gossip',
-    'monitoring',
-    'mount',
+  data: [],
+  state: ['data'],
+  filesystems: ['native'],
+  disk: [...clusterState, 'native'],
+  ublk: [...clusterState, 'filesystems/fstab', 'filesystems/holders', 'native'],
+
+  'services/schedule-rules': clusterState,
+  'services/cluster': [...clusterState, 'placement', 'services/schedule-rules'],
+  'services/volume': [
+    ...clusterState,
     'native',
     'placement',
-    'ublk',
-    'volume',
-    'doctor',
-    'remote',
-    'site',
+    'services/cluster',
+    'services/schedule-rules',
   ],
+  'services/monitoring': [...clusterState, 'services/cluster'],
+  'services/remote-api': [
+    ...clusterState,
+    'gossip/membership/identity',
+    'gossip/membership/keys',
+    'services/cluster/projects',
+  ],
+  'services/credentials': [...clusterState, 'native', 'services/remote-api/authority-key'],
+  'services/jobs': [
+    ...jobs,
+    'services/cluster/history',
+    'services/credentials',
+    'services/remote-api/listener',
+  ],
+  'services/mirrors': [...jobs, 'services/credentials'],
+  'services/backups': [
+    ...jobs,
+    'services/credentials',
+    'services/mirrors/mirror-view',
+    'services/schedule-rules',
+  ],
+  'services/schedules': [
+    ...jobs,
+    'services/backups',
+    'services/cluster/capacity/space-limits',
+    'services/cluster/projects',
+    'services/schedule-rules',
+  ],
+  'services/tie-breaker': [...clusterState, 'native', 'services/backups', 'services/jobs'],
+  'services/sites': [
+    ...jobs,
+    'services/backups',
+    'services/mirrors',
+    'services/schedules',
+    'services/tie-breaker',
+  ],
+  'services/failover': [
+    ...clusterState,
+    'filesystems',
+    'services/cluster',
+    'services/volume',
+    'ublk',
+  ],
+  'services/doctor': [...clusterState, 'services/failover/requirements'],
+
+  api: [...clusterState, 'disk', 'placement', 'services', 'ublk'],
+
+  'drivers/mount': [...apiClient, 'filesystems'],
+  'drivers/docker': [...apiClient, ...mounting, 'data/state', 'state/lookups'],
+  'drivers/csi': [...apiClient, ...mounting],
+  'drivers/hypervisors': [...apiClient, ...mounting],
+
+  'clients/web': [...apiClient, 'api/endpoints'],
+  'clients/apply': apiClient,
+  'clients/support': [...apiClient, 'api/endpoints', 'services/doctor'],
+  'clients/demo': [...apiClient, ...mounting],
+
+  daemon: [
+    ...clusterState,
+    ...mounting,
+    'api',
+    'disk',
+    'drivers/docker',
+    'gossip',
+    'native',
+    'placement',
+    'services',
+    'ublk',
+  ],
+  cli: [...apiClient, ...mounting, 'clients/demo', 'placement'],
+  commands: [...apiClient, ...mounting, 'cli', 'clients/demo', 'placement'],
 }
 
 /** Additional imports that are allowed for single files. */
 const exceptions: Record<string, readonly string[]> = {
   'src/cli/daemon-main.ts': ['daemon'],
-  'src/cli/host-certificates.ts': ['remote/x509'],
+  'src/cli/host-certificates.ts': ['services/remote-api/x509'],
   'src/cli/erase-disk.ts': ['native'],
   'src/cli/format/rescue.ts': ['data/generated'],
   'src/cli/rescue.ts': ['native', 'data/generated'],
   'src/cli/transfer.ts': ['native'],
-  'src/commands/apply.ts': ['apply'],
-  'src/commands/cluster/dump.ts': ['apply'],
-  'src/commands/csi.ts': ['csi'],
-  'src/commands/libvirt-hook.ts': ['hypervisors'],
-  'src/commands/opennebula-driver.ts': ['hypervisors'],
+  'src/commands/apply.ts': ['clients/apply'],
+  'src/commands/cluster/dump.ts': ['clients/apply'],
+  'src/commands/csi.ts': ['drivers/csi'],
+  'src/commands/libvirt-hook.ts': ['drivers/hypervisors'],
+  'src/commands/opennebula-driver.ts': ['drivers/hypervisors'],
   'src/commands/daemon/remove-devices.ts': ['daemon'],
   'src/commands/detach.ts': ['ublk'],
-  'src/commands/doctor.ts': ['doctor'],
-  'src/commands/support-bundle.ts': ['support'],
-  'src/demo/down.ts': ['ublk'],
+  'src/commands/doctor.ts': ['services/doctor'],
+  'src/commands/support-bundle.ts': ['clients/support'],
+  'src/clients/demo/down.ts': ['ublk'],
 }
 
 /** An import edge. Both paths are relative to the repository. */
@@ -97,14 +140,15 @@ export function importsOf(file: SourceFile): Import[] {
   }))
 }
 
-function topFolder(path: string): string {
-  const [, second = ''] = path.split('/')
-  return second.replace(/\.ts$/, '')
+/** Returns the key of `allowedImports` that applies to a file. */
+function folderOf(path: string): string {
+  const [, top = '', inner] = path.replace(/\.ts$/, '').split('/')
+  return groups.includes(top) ? `${top}/${inner}` : top
 }
 
 /** Explains why the import is not allowed, or returns undefined if it is. */
 export function forbidden(one: Import): string | undefined {
-  const [from, to] = [topFolder(one.from), topFolder(one.to)]
+  const [from, to] = [folderOf(one.from), folderOf(one.to)]
   if (from === to || to === 'common') return undefined
   const allowed = [...(allowedImports[from] ?? []), ...(exceptions[one.from] ?? [])]
   const isAllowed = allowed.some(

@@ -2,10 +2,10 @@
 // history (docs/operating/history.md). `register` runs changes through `audited`, and the server's
 // error handler passes every error to `auditRefusal`.
 import type { FastifyRequest } from 'fastify'
-import { type AuditedRequest, describeError } from '../../cluster/history.ts'
 import type { ShoalError } from '../../common/errors.ts'
 import type { Caller } from '../../common/roles.ts'
 import { redact } from '../../common/text/redact.ts'
+import { type AuditedRequest, describeError } from '../../services/cluster/history.ts'
 import type { Services } from '../services.ts'
 
 declare module 'fastify' {

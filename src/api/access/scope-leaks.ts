@@ -1,9 +1,10 @@
 // Closes two ways past the prefix of a scoped token that do not name a volume: the labels by which a host
 // selects volumes, and the relatives of a volume in a reply. `register` applies both to every route.
-import type { TaskView } from '../../cluster/tasks/task-view.ts'
+
 import { ShoalError } from '../../common/errors.ts'
 import { backupLabels, engineNameLabel, scheduleLabel } from '../../common/labels.ts'
 import type { Caller } from '../../common/roles.ts'
+import type { TaskView } from '../../services/cluster/tasks/task-view.ts'
 import { isInScope } from './scope.ts'
 
 /** The fields of a volume or a snapshot in a reply that name other volumes. */

@@ -1,7 +1,7 @@
 // The API routes that rotate the cluster's authority, and list what a compromised peer exposes. A rotation
 // needs a local caller: with a stolen token, it would lock every client out.
 import { Type } from 'typebox'
-import { exposedKinds } from '../../cluster/membership/exposure.ts'
+import { exposedKinds } from '../../services/cluster/membership/exposure.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { Name, Nullable } from './schemas.ts'

@@ -1,8 +1,8 @@
-// The API routes for backup targets, backups and restores. The handlers delegate to src/site/backups.
+// The API routes for backup targets, backups and restores. The handlers delegate to src/services/backups.
 import { Type } from 'typebox'
 import { requireRole } from '../../common/roles.ts'
-import { groupVolumesMax } from '../../data/named-schedules.ts'
-import { keepReasons } from '../../site/backups/retention.ts'
+import { keepReasons } from '../../services/backups/retention.ts'
+import { groupVolumesMax } from '../../services/schedule-rules/records.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'

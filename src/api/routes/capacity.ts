@@ -1,6 +1,6 @@
 // The API route of `shoal df`, and the capacity schemas that the status and policy routes share.
 import { Type } from 'typebox'
-import { peerLossOutcomes } from '../../cluster/capacity/peer-loss.ts'
+import { peerLossOutcomes } from '../../services/cluster/capacity/peer-loss.ts'
 import { define } from '../route.ts'
 import { ProjectSchema } from './projects.ts'
 import { Nullable } from './schemas.ts'

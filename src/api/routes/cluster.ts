@@ -1,13 +1,13 @@
 // The API routes for cluster membership, cluster settings, disaster recovery and peers. The
-// handlers delegate to the services in src/cluster.
+// handlers delegate to the services in src/services/cluster.
 
 import { Type } from 'typebox'
-import type { PeerView } from '../../cluster/views.ts'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
 import type { Caller } from '../../common/roles.ts'
-import { toGrants } from '../../data/grants.ts'
 import { checkLayers, refuseNewerData } from '../../disk/newer-data.ts'
+import { toGrants } from '../../services/cluster/projects/grant-names.ts'
+import type { PeerView } from '../../services/cluster/views.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { KeyText } from './keys.ts'

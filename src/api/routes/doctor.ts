@@ -1,4 +1,4 @@
-// The API route of `shoal doctor`. The checks are implemented in src/doctor.
+// The API route of `shoal doctor`. The checks are implemented in src/services/doctor.
 import { Type } from 'typebox'
 import { define } from '../route.ts'
 import { Nullable } from './schemas.ts'

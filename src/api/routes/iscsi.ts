@@ -1,9 +1,9 @@
 // The API routes for iSCSI: portals, hosts, targets and SCSI reservations. The `export.*` routes list
 // and delete targets together with the other exports.
 import { Type } from 'typebox'
-import { findHost, hostView } from '../../volume/iscsi/hosts.ts'
-import { portalView } from '../../volume/iscsi/portals.ts'
-import { pathStates } from '../../volume/iscsi/target-view.ts'
+import { findHost, hostView } from '../../services/volume/iscsi/hosts.ts'
+import { portalView } from '../../services/volume/iscsi/portals.ts'
+import { pathStates } from '../../services/volume/iscsi/target-view.ts'
 import { define } from '../route.ts'
 import { Default, Flag, Name, Nullable, OrNull, ReuseName } from './schemas.ts'
 

@@ -1,7 +1,7 @@
 // The API routes through which the operator manages remotes and mirrors. The handlers delegate to
-// src/site/mirrors.
+// src/services/mirrors.
 import { Type } from 'typebox'
-import { mirrorStates } from '../../site/mirrors/mirror-view.ts'
+import { mirrorStates } from '../../services/mirrors/mirror-view.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
 import { Decrypt, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'

@@ -1,6 +1,6 @@
 // The API routes for NBD exports over TCP with TLS. The `export.*` routes list and delete them.
 import { Type } from 'typebox'
-import { nbdPathStates } from '../../volume/nbd-exports.ts'
+import { nbdPathStates } from '../../services/volume/nbd-exports.ts'
 import { define } from '../route.ts'
 import { grants, Names } from './iscsi.ts'
 import { Flag, Name, Nullable, ReuseName } from './schemas.ts'

@@ -1,6 +1,6 @@
-// The API routes for named schedules. The handlers delegate to src/site/schedules.
+// The API routes for named schedules. The handlers delegate to src/services/schedules.
 import { Type } from 'typebox'
-import { coverageStates } from '../../data/coverage.ts'
+import { coverageStates } from '../../services/schedule-rules/coverage.ts'
 import { define } from '../route.ts'
 import { Interval, Rate } from './mirrors.ts'
 import { Default, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'

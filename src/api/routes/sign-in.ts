@@ -3,7 +3,7 @@ import { Type } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import { roles } from '../../common/roles.ts'
 import { parseSignInTokenName } from '../../common/sign-in.ts'
-import type { Identity } from '../../remote/sign-in/provider.ts'
+import type { Identity } from '../../services/remote-api/sign-in/provider.ts'
 import { define, definePublic, type PublicInput } from '../route.ts'
 import { Name, Nullable, OrNull } from './schemas.ts'
 

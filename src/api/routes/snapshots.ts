@@ -1,4 +1,4 @@
-// The API routes for snapshots, clones and schedules. The handlers delegate to src/volume.
+// The API routes for snapshots, clones and schedules. The handlers delegate to src/services/volume.
 import { Type } from 'typebox'
 import { isInScope, narrowToScope, requireScopedOperation } from '../access/scope.ts'
 import { define } from '../route.ts'

@@ -1,7 +1,7 @@
 // The API routes that measure the I/O of the whole cluster, for `shoal top`, and of one volume.
 import { Type } from 'typebox'
-import { delayCauses } from '../../cluster/stats/delay.ts'
-import { windowMsLimits } from '../../cluster/stats/stats.ts'
+import { delayCauses } from '../../services/cluster/stats/delay.ts'
+import { windowMsLimits } from '../../services/cluster/stats/stats.ts'
 import { define } from '../route.ts'
 import { Name, Nullable } from './schemas.ts'
 

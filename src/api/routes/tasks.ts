@@ -1,7 +1,7 @@
 // The API routes for background tasks. They can be listed, paused and cancelled, and the rebalance
 // can be throttled.
 import { Type } from 'typebox'
-import { requireRebalanceTask } from '../../cluster/tasks/movement.ts'
+import { requireRebalanceTask } from '../../services/cluster/tasks/movement.ts'
 import { tasksInScope } from '../access/scope-leaks.ts'
 import { define } from '../route.ts'
 import { Name, Nullable, OrNull, TaskSchema } from './schemas.ts'

@@ -1,7 +1,7 @@
 // The API routes for the tie-breaker of a cluster with two voters. The handlers delegate to
-// src/site/tie-breaker.
+// src/services/tie-breaker.
 import { Type } from 'typebox'
-import { tieBreakerView } from '../../cluster/membership/voters.ts'
+import { tieBreakerView } from '../../services/cluster/membership/voters.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { bucketFields } from './backups.ts'

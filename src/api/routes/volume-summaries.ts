@@ -1,7 +1,7 @@
 // The API routes that summarize volumes for the console: its tables, and the redundancy of one.
 import { Type } from 'typebox'
-import { absenceCauses } from '../../volume/redundancy.ts'
-import { sortKeys } from '../../volume/search.ts'
+import { absenceCauses } from '../../services/volume/redundancy.ts'
+import { sortKeys } from '../../services/volume/search.ts'
 import { define } from '../route.ts'
 import { Name, Nullable } from './schemas.ts'
 

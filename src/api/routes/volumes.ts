@@ -1,4 +1,4 @@
-// The API routes for the life cycle of volumes. The handlers delegate to src/volume.
+// The API routes for the life cycle of volumes. The handlers delegate to src/services/volume.
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { requireRole } from '../../common/roles.ts'

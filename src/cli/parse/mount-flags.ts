@@ -1,7 +1,7 @@
 // The flags that `shoal mount` and `shoal lxc-hook` share, and their conversion to a request.
 import { Flags } from '@oclif/core'
-import { type FileSystemType, fileSystemTypes } from '../../mount/file-systems.ts'
-import type { MountRequest } from '../../mount/mounter.ts'
+import { type FileSystemType, fileSystemTypes } from '../../filesystems/file-systems.ts'
+import type { MountRequest } from '../../filesystems/volume-mounter.ts'
 import { parseNames } from './lists.ts'
 
 /** The flags that select the file system and its options. */

@@ -1,6 +1,6 @@
-import { formatToml, toDocument } from '../../apply/file.ts'
-import { readInventory } from '../../apply/plan.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { formatToml, toDocument } from '../../clients/apply/file.ts'
+import { readInventory } from '../../clients/apply/plan.ts'
 
 export default class ClusterDump extends ShoalCommand {
   static override summary = 'Print the policies, volumes, exports, schedules and targets as a file'

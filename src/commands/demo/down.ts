@@ -1,6 +1,6 @@
 import { Flags } from '@oclif/core'
 import { DemoCommand } from '../../cli/demo-command.ts'
-import { demoDown } from '../../demo/down.ts'
+import { demoDown } from '../../clients/demo/down.ts'
 
 export default class DemoDown extends DemoCommand {
   static override summary = 'Stop the demo cluster and delete its data'

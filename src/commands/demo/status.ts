@@ -1,6 +1,6 @@
 import { DemoCommand } from '../../cli/demo-command.ts'
-import { demoStatus } from '../../demo/down.ts'
-import { formatDemo } from '../../demo/view.ts'
+import { demoStatus } from '../../clients/demo/down.ts'
+import { formatDemo } from '../../clients/demo/view.ts'
 
 export default class DemoStatus extends DemoCommand {
   static override summary = 'Show which demo peers are running'

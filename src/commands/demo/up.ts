@@ -1,18 +1,18 @@
 import { Flags } from '@oclif/core'
 import { DemoCommand } from '../../cli/demo-command.ts'
 import { formatStatus } from '../../cli/format/status.ts'
-import { parseDuration } from '../../common/duration.ts'
-import { parseSize } from '../../common/units.ts'
-import { requireDemo } from '../../demo/demo-file.ts'
-import type { Demo } from '../../demo/plan.ts'
-import { demoUp } from '../../demo/up.ts'
+import { requireDemo } from '../../clients/demo/demo-file.ts'
+import type { Demo } from '../../clients/demo/plan.ts'
+import { demoUp } from '../../clients/demo/up.ts'
 import {
   type DemoView,
   demoHealth,
   formatConsole,
   formatDemo,
   formatNextCommands,
-} from '../../demo/view.ts'
+} from '../../clients/demo/view.ts'
+import { parseDuration } from '../../common/duration.ts'
+import { parseSize } from '../../common/units.ts'
 
 export default class DemoUp extends DemoCommand {
   static override summary = 'Start a demo cluster on this machine'

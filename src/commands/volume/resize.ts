@@ -9,7 +9,7 @@ import { volumeSettings } from '../../cli/observed.ts'
 import type { ShoalError } from '../../common/errors.ts'
 import { describeOversize } from '../../common/pool-size.ts'
 import { formatSize, parseNewSize } from '../../common/units.ts'
-import { growableMount, growMounted } from '../../mount/grower.ts'
+import { growableMount, growMounted } from '../../drivers/mount/grower.ts'
 
 export default class VolumeResize extends ShoalCommand {
   static override summary = 'Grow a volume, or give back a range that holds no data'

@@ -1,10 +1,7 @@
 // Renders the metrics that describe the whole cluster. Only the leader exports them, so that a sum over
 // all peers counts each object once.
-import type { StatusView } from '../../cluster/health/status.ts'
-import { type ProjectView, projectViews } from '../../cluster/projects.ts'
+
 import { parseSignInTokenName } from '../../common/sign-in.ts'
-import { lastScrubs } from '../../data/scrub-records.ts'
-import { snapshotLimitsInBytes } from '../../data/space-limits.ts'
 import {
   type ClusterState,
   isActive,
@@ -12,7 +9,11 @@ import {
   snapshotsOf,
   type VolumeRecord,
 } from '../../data/state.ts'
-import type { SpaceWatch } from '../../volume/space/watch.ts'
+import { snapshotLimitsInBytes } from '../../services/cluster/capacity/space-limits.ts'
+import type { StatusView } from '../../services/cluster/health/status.ts'
+import { type ProjectView, projectViews } from '../../services/cluster/projects/projects.ts'
+import type { SpaceWatch } from '../../services/volume/space/watch.ts'
+import { lastScrubs } from '../../state/documents/scrub-records.ts'
 
 /** The labels of a series, and its value. A series without a value is omitted. */
 export type Sample = [labels: Record<string, string | number>, value: number | null | undefined]

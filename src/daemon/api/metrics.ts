@@ -1,14 +1,15 @@
 // Renders the metrics endpoint in the Prometheus text format. It emits the control process's
 // metrics and appends those of the data process.
-import type { StatusView } from '../../cluster/health/status.ts'
+
 import type { DiskHealth } from '../../common/disk-health.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { TimeReport } from '../../data/protocol.ts'
 import { type ClusterState, peerName } from '../../data/state.ts'
 import type { DiskHealthMonitor } from '../../disk/health-monitor.ts'
-import { plannedCodes } from '../../monitoring/alerts/changes.ts'
-import type { SpaceWatch } from '../../volume/space/watch.ts'
-import { volumeViews } from '../../volume/volume-view.ts'
+import type { StatusView } from '../../services/cluster/health/status.ts'
+import { plannedCodes } from '../../services/monitoring/alerts/changes.ts'
+import type { SpaceWatch } from '../../services/volume/space/watch.ts'
+import { volumeViews } from '../../services/volume/volume-view.ts'
 import type { PeerState } from '../peer-state.ts'
 import { clusterLines, gauge, spaceLines } from './cluster-metrics.ts'
 import { serviceLines } from './service-metrics.ts'

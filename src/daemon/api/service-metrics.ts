@@ -1,7 +1,8 @@
 // Renders the metrics of the shares and NVMe exports of which this peer is a candidate.
-import { candidateState, kindOf, serviceName } from '../../data/services.ts'
+
 import type { ClusterState, FloatingService } from '../../data/state.ts'
-import { connectionsOf } from '../../failover/operations/lifecycle.ts'
+import { connectionsOf } from '../../services/failover/operations/lifecycle.ts'
+import { candidateState, kindOf, serviceName } from '../../state/exports/services.ts'
 
 /** Returns the lines for the peer `self`. */
 export async function serviceLines(state: ClusterState, self: number): Promise<string[]> {

@@ -1,7 +1,9 @@
 // Renders the metrics of mirrors and backups. Each job's series come from the peer that runs it, or
 // would, so that a scrape of all peers has each of them once.
-import { coverageOf, coverageStates } from '../../data/coverage.ts'
-import { backupSchedulesIn } from '../../data/named-schedules.ts'
+
+import { type ClusterState, isActive } from '../../data/state.ts'
+import { coverageOf, coverageStates } from '../../services/schedule-rules/coverage.ts'
+import { backupSchedulesIn } from '../../services/schedule-rules/records.ts'
 import {
   backupJobId,
   isBackupLate,
@@ -12,8 +14,7 @@ import {
   runnerOf,
   verifyJobId,
   volumeById,
-} from '../../data/sites.ts'
-import { type ClusterState, isActive } from '../../data/state.ts'
+} from '../../state/sites.ts'
 
 type Sample = [labels: string, value: number | boolean | null]
 

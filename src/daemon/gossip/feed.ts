@@ -3,8 +3,6 @@
 // few seconds. `Control` wakes the feed on every change.
 
 import { loadavg } from 'node:os'
-import { fullnessOf } from '../../cluster/health/disk-findings.ts'
-import { runningScrubOf } from '../../cluster/tasks/scrub-tasks.ts'
 import { cacheFailureOf } from '../../common/cache-failure.ts'
 import type { Clock } from '../../common/clock.ts'
 import type { DiskHealth } from '../../common/disk-health.ts'
@@ -13,11 +11,13 @@ import type { Loop, Loops } from '../../common/loop.ts'
 import { faultyPaths } from '../../common/path-faults.ts'
 import { programVersion } from '../../common/version.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { isTrusted } from '../../data/grants.ts'
 import type { LocalDisk, PathReport, PathState } from '../../data/protocol.ts'
 import { takenBytes } from '../../data/reservations.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { digestIntervalMs } from '../../gossip/membership/failure-detector.ts'
+import { fullnessOf } from '../../services/cluster/health/disk-findings.ts'
+import { runningScrubOf } from '../../services/cluster/tasks/scrub-tasks.ts'
+import { isTrusted } from '../../state/grants.ts'
 import type { PeerState } from '../peer-state.ts'
 import type { Digest, Gossip } from './port.ts'
 

@@ -1,9 +1,10 @@
 // Gives up the disks that have been down for longer than `rebuild_after_ms`, so that their replicas
 // are rebuilt elsewhere. A disk that returns is taken back, whether or not it has been replaced in
 // the meantime. `ReconcileLoop` owns the tracker, and `decide` calls the planning function.
-import { worthGivingUp } from '../../cluster/planning/worth-giving-up.ts'
+
 import type { Command } from '../../data/command.ts'
 import type { ClusterState } from '../../data/state.ts'
+import { worthGivingUp } from '../../services/cluster/planning/worth-giving-up.ts'
 
 /**
  * How long each peer and disk has been down in ms, by ID. `nowMs` is cluster time, for

@@ -1,10 +1,11 @@
 // Purges the volumes whose time in the recycle bin has ended. It runs on the leader. This loop only
 // decides when to ask: the cluster rejects an expiry that its own time has not reached.
-import type { History } from '../../cluster/history.ts'
+
 import type { Log } from '../../common/log.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { isRecycled, type RecycledVolume } from '../../data/state.ts'
+import type { History } from '../../services/cluster/history.ts'
 
 /** Bounds the number of passes while the cluster state changes constantly. */
 const passGapMsMin = 1_000

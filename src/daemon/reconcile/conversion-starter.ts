@@ -4,15 +4,15 @@ import { ShoalError } from '../../common/errors.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Command } from '../../data/command.ts'
-import { newKey } from '../../data/keys.ts'
-import { volumeWithId } from '../../data/lookups.ts'
+import { type ClusterState, isActive, snapshotsOf, type VolumeRecord } from '../../data/state.ts'
 import {
   type PendingConversion,
   pendingConversions,
   snapshotObstacle,
-} from '../../data/pending-conversions.ts'
-import { snapshotWith } from '../../data/sites.ts'
-import { type ClusterState, isActive, snapshotsOf, type VolumeRecord } from '../../data/state.ts'
+} from '../../state/documents/pending-conversions.ts'
+import { newKey } from '../../state/keys.ts'
+import { volumeWithId } from '../../state/lookups.ts'
+import { snapshotWith } from '../../state/sites.ts'
 
 const passGapMs = 1_000
 /** A lock ends without a change of the state. */

@@ -3,19 +3,19 @@
 // command is a compare-and-set, or a peer's liveness, which the next pass corrects.
 // `ReconcileLoop` calls it in each pass.
 
-import type { DiskSpaces } from '../../cluster/capacity/disk-space.ts'
-import type { DiskQueues } from '../../cluster/health/overload.ts'
-import {
-  disksInJoinBackoff,
-  flapBackoffs,
-  flappingDisks,
-} from '../../cluster/health/resync-backoff.ts'
-import { planAutomaticPolicy } from '../../cluster/policies/default-policy.ts'
-import { planMinInSync } from '../../cluster/policies/min-in-sync.ts'
 import type { Command } from '../../data/command.ts'
 import { availableDisks } from '../../data/presence.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Batch } from '../../placement/index.ts'
+import type { DiskSpaces } from '../../services/cluster/capacity/disk-space.ts'
+import type { DiskQueues } from '../../services/cluster/health/overload.ts'
+import {
+  disksInJoinBackoff,
+  flapBackoffs,
+  flappingDisks,
+} from '../../services/cluster/health/resync-backoff.ts'
+import { planAutomaticPolicy } from '../../services/cluster/policies/default-policy.ts'
+import { planMinInSync } from '../../services/cluster/policies/min-in-sync.ts'
 import { type AbsenceTimes, planAbsences } from './absences.ts'
 import { planFillFactors } from './fill-factors.ts'
 import { type JoinLimits, planCancels, planJoins } from './joins.ts'

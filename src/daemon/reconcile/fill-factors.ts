@@ -1,11 +1,12 @@
 // Corrects uneven disk usage. A disk that is fuller than the others of its class gets a lower fill
 // factor, and so a smaller share in placement; an emptier one gets a higher factor. `decide` calls
 // this when there is nothing else to do. While space is ample, an overloaded disk gets a lower factor too.
-import { type DiskQueues, overloadedDisks } from '../../cluster/health/overload.ts'
-import { fillFactorOne, topologyOf } from '../../cluster/planning/placement-input.ts'
+
 import type { Command } from '../../data/command.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { nextFillFactors } from '../../placement/index.ts'
+import { type DiskQueues, overloadedDisks } from '../../services/cluster/health/overload.ts'
+import { fillFactorOne, topologyOf } from '../../services/cluster/placement-input.ts'
 
 /** Time between corrections, so that the effect of one is measured before the next. */
 export const fillIntervalMs = 600_000

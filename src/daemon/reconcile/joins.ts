@@ -11,7 +11,6 @@ import {
   needsFullRebuild,
 } from '../../common/shards.ts'
 import type { Command } from '../../data/command.ts'
-import { movementLimits } from '../../data/movement-limits.ts'
 import { excludedDisks } from '../../data/presence.ts'
 import {
   type ClusterState,
@@ -23,6 +22,7 @@ import {
   vacancyHolders,
   width,
 } from '../../data/state.ts'
+import { movementLimits } from '../../services/cluster/tasks/movement-limits.ts'
 
 /** Maximum number of members that a head writes to: the in-sync set plus the joiner. */
 const targetsMax = { replica: 8, shard: 2 * widthMax + 1 }

@@ -2,12 +2,12 @@
 // state. It updates the device links, the networks and the registered addresses, repairs the disk list, and
 // releases removed disks. `Control` runs it in a loop.
 
-import { networksFor } from '../../cluster/network/networks.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { updatePeer } from '../../data/command.ts'
 import type { Address, PeerRecord } from '../../data/state.ts'
+import { networksFor } from '../../services/cluster/network/networks.ts'
 import type { Devices } from '../../ublk/devices.ts'
 import type { DiskListRepair } from '../directory/disk-list-repair.ts'
 import type { PeerState } from '../peer-state.ts'

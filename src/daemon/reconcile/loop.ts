@@ -2,11 +2,6 @@
 // resulting commands. A pass runs after every change and also on a timer, because absences and
 // backoffs expire without an event. `Control` owns the loop.
 
-import { type DiskSpaces, liveSpaces, usedBytesOf } from '../../cluster/capacity/disk-space.ts'
-import type { DiskQueues } from '../../cluster/health/overload.ts'
-import { disksInJoinBackoff, flapBackoffs } from '../../cluster/health/resync-backoff.ts'
-import { byTopology, Planner } from '../../cluster/planning/planner.ts'
-import { refuseOversizedSplit } from '../../cluster/policies/split-room.ts'
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
@@ -18,6 +13,15 @@ import type { DataStatus } from '../../data/protocol.ts'
 import { SessionFilter } from '../../data/sessions.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Batch, SpaceBudget } from '../../placement/index.ts'
+import {
+  type DiskSpaces,
+  liveSpaces,
+  usedBytesOf,
+} from '../../services/cluster/capacity/disk-space.ts'
+import type { DiskQueues } from '../../services/cluster/health/overload.ts'
+import { disksInJoinBackoff, flapBackoffs } from '../../services/cluster/health/resync-backoff.ts'
+import { byTopology, Planner } from '../../services/cluster/planning/planner.ts'
+import { refuseOversizedSplit } from '../../services/cluster/policies/split-room.ts'
 import { AbsenceTracker, countOverdueDisks } from './absences.ts'
 import { decide, type Limits, presentDisks, type ReconcileInput } from './decide.ts'
 import { fillIntervalMs } from './fill-factors.ts'

@@ -1,9 +1,10 @@
 // Splits the PGs of a policy as the cluster grows, to keep the number of PGs per disk near its
 // target. The halves begin on their parent's disks, and the next plan moves some of them. `decide`
 // calls this when there is nothing else to do.
-import { allowedPgCount, isFullyPlaced } from '../../cluster/policies/pg-count.ts'
+
 import type { Command } from '../../data/command.ts'
 import type { ClusterState, PolicyRecord } from '../../data/state.ts'
+import { allowedPgCount, isFullyPlaced } from '../../services/cluster/policies/pg-count.ts'
 
 /**
  * Returns the commands that grow at most one policy, which must be fully placed and in sync. PG

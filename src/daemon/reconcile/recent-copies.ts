@@ -1,10 +1,14 @@
 // Remembers the replicas that were copied in the last few seconds. The usage that a disk reports
 // lags behind, and in that time a fast rebuild could fill a small disk. `ReconcileLoop` owns the
 // record and charges these bytes to the movement budget.
-import type { DiskSpaces } from '../../cluster/capacity/disk-space.ts'
-import { type MovementBudget, movementBudget } from '../../cluster/capacity/movement-budget.ts'
-import { addTo } from '../../cluster/capacity/replica-sizes.ts'
+
 import { type ClusterState, isNewMember } from '../../data/state.ts'
+import type { DiskSpaces } from '../../services/cluster/capacity/disk-space.ts'
+import {
+  type MovementBudget,
+  movementBudget,
+} from '../../services/cluster/capacity/movement-budget.ts'
+import { addTo } from '../../services/cluster/capacity/replica-sizes.ts'
 
 /** Time for a store to fold a copy, and for its peer to sample and gossip the new usage. */
 const reportLagMs = 6_000

@@ -1,9 +1,14 @@
 // Gives up a change of policy that would otherwise take the last space. Its copy stops at 90 %, but
 // every overwrite of the volume still takes new space, until the change has ended or is reversed.
-import { type DiskSpaces, fillOf, suspendRatio } from '../../cluster/capacity/disk-space.ts'
+
 import type { Command } from '../../data/command.ts'
-import { cancelConversion, reversalObstacle } from '../../data/conversion.ts'
 import { type ClusterState, isActive, pgsOf, type VolumeRecord } from '../../data/state.ts'
+import {
+  type DiskSpaces,
+  fillOf,
+  suspendRatio,
+} from '../../services/cluster/capacity/disk-space.ts'
+import { cancelConversion, reversalObstacle } from '../../state/conversion.ts'
 
 /**
  * Returns a command for each change of policy that waits for space while a disk of its new policy

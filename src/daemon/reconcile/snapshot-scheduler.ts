@@ -7,12 +7,15 @@ import type { Log } from '../../common/log.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { pendingConversionOf } from '../../data/pending-conversions.ts'
-import { refuseScheduledSnapshot } from '../../data/space-limits.ts'
 import type { ClusterState, VolumeRecord } from '../../data/state.ts'
-import { describeDelay, newIdentity } from '../../volume/snapshots/cut.ts'
-import { type Housekeeping, planHousekeeping } from '../../volume/snapshots/housekeeping.ts'
-import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts'
+import { refuseScheduledSnapshot } from '../../services/cluster/capacity/space-limits.ts'
+import { describeDelay, newIdentity } from '../../services/volume/snapshots/cut.ts'
+import {
+  type Housekeeping,
+  planHousekeeping,
+} from '../../services/volume/snapshots/housekeeping.ts'
+import { readIndexUsage, refuseFullIndex } from '../../services/volume/snapshots/space.ts'
+import { pendingConversionOf } from '../../state/documents/pending-conversions.ts'
 
 const passGapMsMin = 500
 /** Bounds the error of the timer, because the cluster time does not follow the local clock exactly. */

@@ -2,15 +2,8 @@
 // the member that it replaces is dropped once the new one is in sync. `ReconcileLoop` computes the
 // batch, and `decide` turns it into commands.
 
-import {
-  algorithmVersion,
-  retainedDisks,
-  tablesWithTargets,
-  topologyOf,
-} from '../../cluster/planning/placement-input.ts'
 import { hasShards } from '../../common/shards.ts'
 import type { Command, PgMembers } from '../../data/command.ts'
-import { movementLimits } from '../../data/movement-limits.ts'
 import type { ClusterState, PgRecord, PolicyRecord } from '../../data/state.ts'
 import {
   type Batch,
@@ -20,6 +13,13 @@ import {
   type RowChange,
   type SpaceBudget,
 } from '../../placement/index.ts'
+import {
+  algorithmVersion,
+  retainedDisks,
+  tablesWithTargets,
+  topologyOf,
+} from '../../services/cluster/placement-input.ts'
+import { movementLimits } from '../../services/cluster/tasks/movement-limits.ts'
 
 /** Limits on the size of a proposal. */
 export interface TableLimits {

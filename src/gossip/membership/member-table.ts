@@ -4,8 +4,8 @@
 import { publicKeyFromRaw } from '@libp2p/crypto/keys'
 import { peerIdFromPublicKey } from '@libp2p/peer-id'
 import { addressesPerMemberMax } from '../limits.ts'
-import { toMultiaddr } from '../network/multiaddr.ts'
 import { parsePublicKey, type Verifier, verifierOf } from './keys.ts'
+import { toMultiaddr } from './multiaddr.ts'
 
 /** A member as listed in the cluster state. */
 export interface Member {

@@ -8,7 +8,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { cpus, release, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import type { BenchView } from '../../../src/volume/bench.ts'
+import type { BenchView } from '../../../src/services/volume/bench.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { sleep } from '../../helpers/sleep.ts'
 import { cacheHeading, measureCache, withCacheSection } from './cache.ts'

@@ -2,10 +2,10 @@
 // peer must then serve the volume without the other, as it does after a power failure.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { findProcesses, startPeer, stopPeer } from '../../../src/clients/demo/peer-process.ts'
+import type { DemoPeer } from '../../../src/clients/demo/plan.ts'
 import { identifyProcess } from '../../../src/common/os/process-identity.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
-import { findProcesses, startPeer, stopPeer } from '../../../src/demo/peer-process.ts'
-import type { DemoPeer } from '../../../src/demo/plan.ts'
 import { before } from '../../helpers/before.ts'
 import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster, fio, tool } from '../../helpers/cluster/demo-cluster.ts'

@@ -3,8 +3,8 @@
 
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { readDemo } from '../../../src/demo/demo-file.ts'
-import { dockerSocketOf } from '../../../src/demo/plan.ts'
+import { readDemo } from '../../../src/clients/demo/demo-file.ts'
+import { dockerSocketOf } from '../../../src/clients/demo/plan.ts'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
 import { apiOf, exportAt } from '../../helpers/cluster/api.ts'

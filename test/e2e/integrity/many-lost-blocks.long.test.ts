@@ -2,8 +2,8 @@
 // alternating scrubs and overwrites must find all of them.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import type { Damage } from '../../../src/cluster/health/lost-blocks.ts'
 import type { DiskView } from '../../../src/disk/disks.ts'
+import type { Damage } from '../../../src/services/cluster/health/lost-blocks.ts'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { cellsOf, flipAt } from '../../helpers/faults/disk-corruption.ts'

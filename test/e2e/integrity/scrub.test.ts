@@ -2,7 +2,7 @@
 // repair them from other replicas, and must report the blocks that have no good replica.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import type { Damage } from '../../../src/cluster/health/lost-blocks.ts'
+import type { Damage } from '../../../src/services/cluster/health/lost-blocks.ts'
 import { before } from '../../helpers/before.ts'
 import { ScrubbedCluster } from '../../helpers/cluster/scrubbed-cluster.ts'
 import { flipBits } from '../../helpers/faults/disk-corruption.ts'

@@ -8,8 +8,8 @@ import { setDefaultCACertificates } from 'node:tls'
 import { SMTPServer, type SMTPServerOptions } from 'smtp-server'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { deliver } from '../../../src/monitoring/alerts/channels.ts'
-import { messageOf } from '../../../src/monitoring/alerts/message.ts'
+import { deliver } from '../../../src/services/monitoring/alerts/channels.ts'
+import { messageOf } from '../../../src/services/monitoring/alerts/message.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 
 const test = suite('mail with TLS')

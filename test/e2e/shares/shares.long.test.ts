@@ -4,7 +4,7 @@ import { chownSync, existsSync, readFileSync, rmSync, statSync, writeFileSync } 
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { usageOf } from '../../../src/mount/bind-mounts.ts'
+import { usageOf } from '../../../src/filesystems/bind-mounts.ts'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
 import { exportAt } from '../../helpers/cluster/api.ts'

@@ -10,9 +10,12 @@ import { ApiClient } from '../../../src/api/client.ts'
 import { poll, systemClock } from '../../../src/common/clock.ts'
 import type { ShoalError } from '../../../src/common/errors.ts'
 import { createLog } from '../../../src/common/log.ts'
-import type { ServiceContext } from '../../../src/failover/servers/server.ts'
-import { ShareServer, type ShareServerInit } from '../../../src/failover/servers/share-server.ts'
-import { Mounter } from '../../../src/mount/mounter.ts'
+import { Mounter } from '../../../src/drivers/mount/mounter.ts'
+import type { ServiceContext } from '../../../src/services/failover/servers/server.ts'
+import {
+  ShareServer,
+  type ShareServerInit,
+} from '../../../src/services/failover/servers/share-server.ts'
 import { unpackedTree } from '../../helpers/debian.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { requireRoot } from '../../helpers/require-root.ts'

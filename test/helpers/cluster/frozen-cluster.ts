@@ -6,7 +6,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 
 import { basename, join } from 'node:path'
 import { constants, zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import type { ApiClient } from '../../../src/api/client.ts'
-import type { DemoPeer } from '../../../src/demo/plan.ts'
+import type { DemoPeer } from '../../../src/clients/demo/plan.ts'
 import { until } from '../until.ts'
 import { tool } from './demo-cluster.ts'
 

@@ -7,7 +7,6 @@ import { closeSync, mkdirSync, mkdtempSync, openSync, rmSync, writeFileSync } fr
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { ApiClient } from '../../../src/api/client.ts'
-import { votersWanted } from '../../../src/cluster/membership/voters.ts'
 import { poll } from '../../../src/common/clock.ts'
 import { envName } from '../../../src/common/config.ts'
 import {
@@ -18,6 +17,7 @@ import {
 } from '../../../src/common/os/process-identity.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import type { DiskClass } from '../../../src/data/state.ts'
+import { votersWanted } from '../../../src/services/cluster/membership/voters.ts'
 import { hangGuardMs } from '../hang-guard.ts'
 import { shoalPath } from '../run-shoal.ts'
 import { sleep } from '../sleep.ts'

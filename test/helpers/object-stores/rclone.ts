@@ -1,8 +1,8 @@
 // Runs `rclone serve s3` from conda-forge. It accepts requests about object lock, and has none.
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
+import { findFreePorts } from '../../../src/clients/demo/free-port.ts'
 import { systemRandom } from '../../../src/common/random.ts'
-import { findFreePorts } from '../../../src/demo/free-port.ts'
 import { condaPrograms } from '../platforms/tools.ts'
 import { ObjectStore, s3Account } from './object-store.ts'
 

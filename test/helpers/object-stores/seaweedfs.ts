@@ -2,9 +2,9 @@
 // micromamba, and is kept in `.cache`.
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { findFreePorts } from '../../../src/clients/demo/free-port.ts'
 import { systemRandom } from '../../../src/common/random.ts'
 import { packageRoot } from '../../../src/common/version.ts'
-import { findFreePorts } from '../../../src/demo/free-port.ts'
 import { tool } from '../cluster/demo-cluster.ts'
 import { until } from '../until.ts'
 import { ObjectStore, s3Account } from './object-store.ts'

@@ -7,9 +7,9 @@ import { systemClock } from '../../../src/common/clock.ts'
 import { systemRandom } from '../../../src/common/random.ts'
 import { DataClient, type DataPort } from '../../../src/data/client.ts'
 import { ClusterPort } from '../../../src/data/cluster-port.ts'
-import { findVolume } from '../../../src/data/lookups.ts'
 import type { DataMethods, ServedDevice } from '../../../src/data/protocol.ts'
-import { run } from '../../../src/mount/file-systems.ts'
+import { run } from '../../../src/filesystems/file-systems.ts'
+import { findVolume } from '../../../src/state/lookups.ts'
 
 const original = DataClient.prototype.request
 /** The path of each volume's loop device. */

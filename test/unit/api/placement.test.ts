@@ -2,9 +2,9 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Change } from '../../../src/cli/change-command.ts'
-import { planMinInSync } from '../../../src/cluster/policies/min-in-sync.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import type { TreeNode } from '../../../src/placement/index.ts'
+import { planMinInSync } from '../../../src/services/cluster/policies/min-in-sync.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import {
   addDisk,

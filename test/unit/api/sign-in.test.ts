@@ -13,7 +13,7 @@ import {
   chooseGrant,
   signInTokensMax,
   tokensPerUserMax,
-} from '../../../src/remote/sign-in/sign-in.ts'
+} from '../../../src/services/remote-api/sign-in/sign-in.ts'
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'

@@ -3,10 +3,15 @@
 
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { retention } from '../../../src/apply/fields.ts'
-import { formatToml, parseFile, toDocument } from '../../../src/apply/file.ts'
-import { kinds } from '../../../src/apply/kinds/index.ts'
-import { formatChange, neededSections, Planner, readInventory } from '../../../src/apply/plan.ts'
+import { retention } from '../../../src/clients/apply/fields.ts'
+import { formatToml, parseFile, toDocument } from '../../../src/clients/apply/file.ts'
+import { kinds } from '../../../src/clients/apply/kinds/index.ts'
+import {
+  formatChange,
+  neededSections,
+  Planner,
+  readInventory,
+} from '../../../src/clients/apply/plan.ts'
 import { keepsLess } from '../../../src/common/retention.ts'
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, startApi } from '../../helpers/fixtures/api-fixture.ts'

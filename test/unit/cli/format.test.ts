@@ -7,8 +7,8 @@ import {
   formatPolicy,
   formatVolume,
 } from '../../../src/cli/format/resources.ts'
-import { peerView, policyView } from '../../../src/cluster/views.ts'
-import { volumeView } from '../../../src/volume/volume-view.ts'
+import { peerView, policyView } from '../../../src/services/cluster/views.ts'
+import { volumeView } from '../../../src/services/volume/volume-view.ts'
 import { startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 

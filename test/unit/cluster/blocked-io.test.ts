@@ -1,8 +1,8 @@
 // Tests how the status reports I/O that is blocked without a quorum.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import type { StatusInput } from '../../../src/cluster/health/status.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
+import type { StatusInput } from '../../../src/services/cluster/health/status.ts'
 import { statusOf as of } from '../../helpers/fixtures/status-fixture.ts'
 
 const waits = suite('blocked I/O')

@@ -1,11 +1,11 @@
 // Tests the policy that a cluster creates for itself, and how it follows the number of peers.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { type ClusterState, width } from '../../../src/data/state.ts'
 import {
   initialRedundancy,
   planAutomaticPolicy,
-} from '../../../src/cluster/policies/default-policy.ts'
-import { type ClusterState, width } from '../../../src/data/state.ts'
+} from '../../../src/services/cluster/policies/default-policy.ts'
 import { failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
 import {

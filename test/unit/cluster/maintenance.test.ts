@@ -5,7 +5,11 @@ import * as assert from 'uvu/assert'
 import { peerColumns } from '../../../src/cli/format/resources.ts'
 import { renderTable } from '../../../src/common/text/table.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
-import { alertsOf, compareAlerts, plannedCodes } from '../../../src/monitoring/alerts/changes.ts'
+import {
+  alertsOf,
+  compareAlerts,
+  plannedCodes,
+} from '../../../src/services/monitoring/alerts/changes.ts'
 import { failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makePg, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { statusOf } from '../../helpers/fixtures/status-fixture.ts'

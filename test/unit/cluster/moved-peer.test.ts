@@ -1,8 +1,8 @@
 // Tests how the status reports a peer whose address changed.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { voterFindings } from '../../../src/cluster/health/voter-findings.ts'
 import type { Address } from '../../../src/data/state.ts'
+import { voterFindings } from '../../../src/services/cluster/health/voter-findings.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const unseen = { presenceOf: () => undefined, isRunning: () => false }

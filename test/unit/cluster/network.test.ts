@@ -1,7 +1,6 @@
 // Tests what `shoal status` says about the network, and that its parts agree on which peers run.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import type { StatusView } from '../../../src/cluster/health/status.ts'
 import { type FaultyPath, faultyPaths } from '../../../src/common/path-faults.ts'
 import { gossipViewOf } from '../../../src/daemon/gossip/feed.ts'
 import { ownHosts, withUnpluggedHosts } from '../../../src/daemon/self.ts'
@@ -10,6 +9,7 @@ import type { ClusterState } from '../../../src/data/state.ts'
 import { readBody, writeBody } from '../../../src/gossip/records/body-codec.ts'
 import { ByteReader, ByteWriter } from '../../../src/gossip/records/bytes.ts'
 import type { DigestBody } from '../../../src/gossip/records/types.ts'
+import type { StatusView } from '../../../src/services/cluster/health/status.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { statusOf as plainStatusOf } from '../../helpers/fixtures/status-fixture.ts'
 

@@ -1,10 +1,10 @@
 // Tests the translation of the cluster state into the planner's input.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { planInput, planState, topologyOf } from '../../../src/cluster/planning/placement-input.ts'
-import { byTables, byTopology, Planner } from '../../../src/cluster/planning/planner.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { HOLE, type PgTable, plan as planNow } from '../../../src/placement/index.ts'
+import { planInput, planState, topologyOf } from '../../../src/services/cluster/placement-input.ts'
+import { byTables, byTopology, Planner } from '../../../src/services/cluster/planning/planner.ts'
 import {
   addDisk,
   addPeer,

@@ -1,8 +1,8 @@
 // Tests the warning that a planned change does not fit on the disks.
 import { test } from 'uvu'
 import * as assert from 'uvu/assert'
-import { noSpaceWarnings } from '../../../src/cluster/capacity/plan-fit.ts'
 import type { PolicyOutput } from '../../../src/placement/index.ts'
+import { noSpaceWarnings } from '../../../src/services/cluster/capacity/plan-fit.ts'
 import { addDisk, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 /** Returns the warnings for moving 1,000 bytes from disk 3 to an empty disk with `free` bytes. */

@@ -1,13 +1,13 @@
 // Tests the resync backoff of peers and disks that fail repeatedly.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import type { EvictionTarget, RemovalReason } from '../../../src/data/command.ts'
+import type { ClusterState } from '../../../src/data/state.ts'
 import {
   disksInJoinBackoff,
   flapBackoffs,
   flappingDisks,
-} from '../../../src/cluster/health/resync-backoff.ts'
-import type { EvictionTarget, RemovalReason } from '../../../src/data/command.ts'
-import type { ClusterState } from '../../../src/data/state.ts'
+} from '../../../src/services/cluster/health/resync-backoff.ts'
 import { applyCommand, overflowEventLog } from '../../helpers/fixtures/apply-command.ts'
 import { addDisk, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 

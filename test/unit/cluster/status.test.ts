@@ -1,11 +1,14 @@
 // Tests the health findings of `shoal status` and the next steps that they suggest.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { type Fullness, fullnessOf } from '../../../src/cluster/health/disk-findings.ts'
-import type { StatusInput } from '../../../src/cluster/health/status.ts'
-import { describeFaultTolerance, votersView } from '../../../src/cluster/membership/voters.ts'
-import { joinTasks } from '../../../src/cluster/tasks/join-tasks.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
+import { type Fullness, fullnessOf } from '../../../src/services/cluster/health/disk-findings.ts'
+import type { StatusInput } from '../../../src/services/cluster/health/status.ts'
+import {
+  describeFaultTolerance,
+  votersView,
+} from '../../../src/services/cluster/membership/voters.ts'
+import { joinTasks } from '../../../src/services/cluster/tasks/join-tasks.ts'
 import { applyCommand, overflowEventLog } from '../../helpers/fixtures/apply-command.ts'
 
 import {

@@ -1,11 +1,11 @@
 // Tests the checks of whether a peer can be stopped safely.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { okToStop } from '../../../src/cluster/membership/stop-check.ts'
-import { maxReplicasWithout } from '../../../src/cluster/planning/placement-input.ts'
 import { availableDisks, noObservations, type Observations } from '../../../src/data/presence.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { safeToRemove } from '../../../src/disk/removal.ts'
+import { okToStop } from '../../../src/services/cluster/membership/stop-check.ts'
+import { maxReplicasWithout } from '../../../src/services/cluster/placement-input.ts'
 import { addDisk, addPeer, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const stop = suite('stop check')

@@ -1,11 +1,11 @@
 // Tests the policy, the preferred zone and the checks of a stretch cluster against the real state machine.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { adjustedMinInSync } from '../../../src/cluster/policies/min-in-sync.ts'
 import { defaultMinInSync } from '../../../src/common/defaults.ts'
-import { runnerOf } from '../../../src/data/sites.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
-import { zoneChecks } from '../../../src/doctor/zone-checks.ts'
+import { adjustedMinInSync } from '../../../src/services/cluster/policies/min-in-sync.ts'
+import { zoneChecks } from '../../../src/services/doctor/zone-checks.ts'
+import { runnerOf } from '../../../src/state/sites.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { addDisk, addPeer, makePg, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 

@@ -1,9 +1,9 @@
 // Tests the health findings about voters and cluster membership.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { voterFindings } from '../../../src/cluster/health/voter-findings.ts'
-import { describeFaultTolerance } from '../../../src/cluster/membership/voters.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
+import { voterFindings } from '../../../src/services/cluster/health/voter-findings.ts'
+import { describeFaultTolerance } from '../../../src/services/cluster/membership/voters.ts'
 
 import { addPeer, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 

@@ -1,16 +1,16 @@
 // Tests the weight corrections that even out the fill of disks.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import {
-  planInput,
-  tablesWithTargets,
-  topologyOf,
-} from '../../../src/cluster/planning/placement-input.ts'
 import { decide } from '../../../src/daemon/reconcile/decide.ts'
 import { planFillFactors } from '../../../src/daemon/reconcile/fill-factors.ts'
 import { stepsOf } from '../../../src/daemon/reconcile/tables.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { nextBatch, plan } from '../../../src/placement/index.ts'
+import {
+  planInput,
+  tablesWithTargets,
+  topologyOf,
+} from '../../../src/services/cluster/placement-input.ts'
 import { absenceTimes } from '../../helpers/fixtures/absence-times.ts'
 import {
   addDisk,

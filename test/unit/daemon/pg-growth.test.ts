@@ -2,18 +2,18 @@
 import { readFileSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { addTo } from '../../../src/cluster/capacity/replica-sizes.ts'
-import {
-  planInput,
-  tablesWithTargets,
-  topologyOf,
-} from '../../../src/cluster/planning/placement-input.ts'
-import { allowedPgCount, pgsTotalMax } from '../../../src/cluster/policies/pg-count.ts'
 import { decide } from '../../../src/daemon/reconcile/decide.ts'
 import { planGrowth } from '../../../src/daemon/reconcile/pg-growth.ts'
 import { stepsOf } from '../../../src/daemon/reconcile/tables.ts'
 import type { ClusterState, PolicyRecord } from '../../../src/data/state.ts'
 import { nextBatch, pgOf, plan } from '../../../src/placement/index.ts'
+import { addTo } from '../../../src/services/cluster/capacity/replica-sizes.ts'
+import {
+  planInput,
+  tablesWithTargets,
+  topologyOf,
+} from '../../../src/services/cluster/placement-input.ts'
+import { allowedPgCount, pgsTotalMax } from '../../../src/services/cluster/policies/pg-count.ts'
 import { absenceTimes } from '../../helpers/fixtures/absence-times.ts'
 import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
 import {

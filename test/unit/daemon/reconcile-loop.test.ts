@@ -1,7 +1,6 @@
 // Tests the scheduling of reconciliation passes and their proposals.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { planInput } from '../../../src/cluster/planning/placement-input.ts'
 import { createLog } from '../../../src/common/log.ts'
 import { Loops } from '../../../src/common/loop.ts'
 import { seededRandom } from '../../../src/common/random.ts'
@@ -10,6 +9,7 @@ import type { DataPort } from '../../../src/data/client.ts'
 import { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { Command } from '../../../src/data/command.ts'
 import { plan } from '../../../src/placement/index.ts'
+import { planInput } from '../../../src/services/cluster/placement-input.ts'
 import { makePg, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
 

@@ -7,7 +7,7 @@ import { planJoins } from '../../../src/daemon/reconcile/joins.ts'
 import { planEvictions } from '../../../src/daemon/reconcile/removals.ts'
 import { setDisk } from '../../../src/data/command.ts'
 import type { ClusterState, PgRecord } from '../../../src/data/state.ts'
-import { planRecovery } from '../../../src/volume/recovery.ts'
+import { planRecovery } from '../../../src/services/volume/recovery.ts'
 import { codedCluster, commit, reconcile } from '../../helpers/fixtures/erasure-fixture.ts'
 import { limits } from '../../helpers/fixtures/reconcile-fixture.ts'
 

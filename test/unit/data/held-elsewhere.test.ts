@@ -2,7 +2,7 @@
 import { test } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { ShoalError } from '../../../src/common/errors.ts'
-import { refuseIfAttached } from '../../../src/data/held-elsewhere.ts'
+import { refuseIfAttached } from '../../../src/state/exports/held-elsewhere.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 test('a refusal names every peer that uses a shared volume', () => {

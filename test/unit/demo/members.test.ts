@@ -1,11 +1,11 @@
 // Tests how the demo detects peers that were removed from its cluster.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { peerView } from '../../../src/cluster/views.ts'
+import { markRemoved } from '../../../src/clients/demo/members.ts'
+import { planDemo } from '../../../src/clients/demo/plan.ts'
+import { demoView, formatDemo } from '../../../src/clients/demo/view.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
-import { markRemoved } from '../../../src/demo/members.ts'
-import { planDemo } from '../../../src/demo/plan.ts'
-import { demoView, formatDemo } from '../../../src/demo/view.ts'
+import { peerView } from '../../../src/services/cluster/views.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const members = suite('demo membership')

@@ -5,10 +5,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { writeDemo } from '../../../src/clients/demo/demo-file.ts'
+import { demoDown, demoStatus } from '../../../src/clients/demo/down.ts'
+import { planDemo } from '../../../src/clients/demo/plan.ts'
 import { identifyProcess, isAlive, writePidFile } from '../../../src/common/os/process-identity.ts'
-import { writeDemo } from '../../../src/demo/demo-file.ts'
-import { demoDown, demoStatus } from '../../../src/demo/down.ts'
-import { planDemo } from '../../../src/demo/plan.ts'
 
 const processes = suite('demo processes')
 const root = mkdtempSync(join(tmpdir(), 'shoal-demo-'))

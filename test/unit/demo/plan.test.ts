@@ -14,11 +14,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { loadConfig } from '../../../src/common/config.ts'
-import { seededRandom } from '../../../src/common/random.ts'
-import { makeDemoDir, readDemo, withDemoLock, writeDemo } from '../../../src/demo/demo-file.ts'
-import { demoDown, demoStatus } from '../../../src/demo/down.ts'
-import { findFreePorts } from '../../../src/demo/free-port.ts'
+import {
+  makeDemoDir,
+  readDemo,
+  withDemoLock,
+  writeDemo,
+} from '../../../src/clients/demo/demo-file.ts'
+import { demoDown, demoStatus } from '../../../src/clients/demo/down.ts'
+import { findFreePorts } from '../../../src/clients/demo/free-port.ts'
 import {
   demoPolicy,
   diskPath,
@@ -26,8 +29,10 @@ import {
   nextCommands,
   peerSettings,
   planDemo,
-} from '../../../src/demo/plan.ts'
-import { demoUp } from '../../../src/demo/up.ts'
+} from '../../../src/clients/demo/plan.ts'
+import { demoUp } from '../../../src/clients/demo/up.ts'
+import { loadConfig } from '../../../src/common/config.ts'
+import { seededRandom } from '../../../src/common/random.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 
 const demo = suite('demo plan')

@@ -1,11 +1,11 @@
 // Tests the listing of block devices and the assessment of disk removals.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { maxReplicasWithout } from '../../../src/cluster/planning/placement-input.ts'
 import { availableDisks, noObservations } from '../../../src/data/presence.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { classOfLayers, parseLsblk } from '../../../src/disk/lsblk.ts'
 import { assessRemoval, safeToRemove } from '../../../src/disk/removal.ts'
+import { maxReplicasWithout } from '../../../src/services/cluster/placement-input.ts'
 import {
   addDisk,
   addPeer,

@@ -1,10 +1,10 @@
 // Tests the removal of disks through the disk service.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { maxReplicasWithout } from '../../../src/cluster/planning/placement-input.ts'
 import type { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { Disks } from '../../../src/disk/disks.ts'
+import { maxReplicasWithout } from '../../../src/services/cluster/placement-input.ts'
 import { addDisk, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { settled } from '../../helpers/fixtures/reconcile-fixture.ts'
 

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { probe } from '../../../src/mount/file-systems.ts'
+import { probe } from '../../../src/filesystems/file-systems.ts'
 
 const signature = suite('disk signature')
 

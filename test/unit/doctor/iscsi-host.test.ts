@@ -5,7 +5,7 @@ import { dirname, join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { packageRoot } from '../../../src/common/version.ts'
-import { runIscsiHostChecks } from '../../../src/doctor/iscsi-host.ts'
+import { runIscsiHostChecks } from '../../../src/services/doctor/iscsi-host.ts'
 
 const test = suite('doctor for iSCSI hosts')
 const root = mkdtempSync(join(tmpdir(), 'shoal-doctor-'))

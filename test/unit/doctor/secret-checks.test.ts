@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { isOnDmCrypt, secretChecks } from '../../../src/doctor/secret-checks.ts'
+import { isOnDmCrypt, secretChecks } from '../../../src/services/doctor/secret-checks.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const test = suite('secret checks')

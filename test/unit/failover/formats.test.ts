@@ -4,10 +4,13 @@ import { type AddressInfo, connect, createServer } from 'node:net'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { ownHosts } from '../../../src/daemon/self.ts'
-import { parseNetwork, parseShareAddress } from '../../../src/failover/operations/shares.ts'
-import { md4, ntHash } from '../../../src/failover/passwords.ts'
-import { whyCannotBind } from '../../../src/failover/servers/ganesha.ts'
-import { parseSockets, socketsOn } from '../../../src/failover/sockets.ts'
+import {
+  parseNetwork,
+  parseShareAddress,
+} from '../../../src/services/failover/operations/shares.ts'
+import { md4, ntHash } from '../../../src/services/failover/passwords.ts'
+import { whyCannotBind } from '../../../src/services/failover/servers/ganesha.ts'
+import { parseSockets, socketsOn } from '../../../src/services/failover/sockets.ts'
 
 const test = suite('formats of shares')
 

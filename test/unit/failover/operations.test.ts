@@ -2,9 +2,9 @@
 // test sends the reports of the candidates.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { serviceFindings } from '../../../src/cluster/health/service-findings.ts'
-import { updateShareRecord, withOutcome } from '../../../src/data/share-records.ts'
 import type { ServicePhase } from '../../../src/data/state.ts'
+import { serviceFindings } from '../../../src/services/cluster/health/service-findings.ts'
+import { updateShareRecord, withOutcome } from '../../../src/state/exports/share-records.ts'
 import { startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { until } from '../../helpers/until.ts'

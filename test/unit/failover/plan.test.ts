@@ -2,11 +2,11 @@
 // findings and checks that describe them.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { serviceFindings } from '../../../src/cluster/health/service-findings.ts'
 import type { Command } from '../../../src/data/command.ts'
 import type { ClusterState, MirrorRecord, ServicePhase } from '../../../src/data/state.ts'
-import { serviceChecks } from '../../../src/doctor/service-checks.ts'
-import { type FailoverInput, planFailover } from '../../../src/failover/plan.ts'
+import { serviceFindings } from '../../../src/services/cluster/health/service-findings.ts'
+import { serviceChecks } from '../../../src/services/doctor/service-checks.ts'
+import { type FailoverInput, planFailover } from '../../../src/services/failover/plan.ts'
 import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 

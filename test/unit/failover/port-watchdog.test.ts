@@ -5,7 +5,7 @@ import { existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync 
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { PortWatchdog } from '../../../src/failover/servers/port-watchdog.ts'
+import { PortWatchdog } from '../../../src/services/failover/servers/port-watchdog.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('port watchdog')

@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { ShareVolume } from '../../../src/failover/servers/share-volume.ts'
-import { parseMountTable } from '../../../src/mount/mount-table.ts'
+import { parseMountTable } from '../../../src/filesystems/mount-table.ts'
+import { ShareVolume } from '../../../src/services/failover/servers/share-volume.ts'
 
 const test = suite('volume of a share')
 const [own, former] = ['1'.repeat(32), 'a'.repeat(32)]

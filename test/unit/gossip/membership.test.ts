@@ -14,7 +14,7 @@ import {
   FailureDetector,
   silenceMsMax,
 } from '../../../src/gossip/membership/failure-detector.ts'
-import { toMultiaddr } from '../../../src/gossip/network/multiaddr.ts'
+import { toMultiaddr } from '../../../src/gossip/membership/multiaddr.ts'
 
 const test = suite('gossip membership')
 const none = () => false

@@ -6,9 +6,13 @@ import { Loops } from '../../../src/common/loop.ts'
 import { seededRandom } from '../../../src/common/random.ts'
 import type { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { Command } from '../../../src/data/command.ts'
-import { alertsOf, compareAlerts, Settling } from '../../../src/monitoring/alerts/changes.ts'
-import { checkChannel, describeChannel } from '../../../src/monitoring/alerts/channels.ts'
-import { AlertDispatcher } from '../../../src/monitoring/alerts/dispatcher.ts'
+import {
+  alertsOf,
+  compareAlerts,
+  Settling,
+} from '../../../src/services/monitoring/alerts/changes.ts'
+import { checkChannel, describeChannel } from '../../../src/services/monitoring/alerts/channels.ts'
+import { AlertDispatcher } from '../../../src/services/monitoring/alerts/dispatcher.ts'
 import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
 import { addPeer, emptyState } from '../../helpers/fixtures/cluster-fixture.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'

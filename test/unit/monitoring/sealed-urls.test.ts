@@ -2,8 +2,8 @@
 // a real peer for it.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { sealedUrls } from '../../../src/data/alert-urls.ts'
-import { secretChecks } from '../../../src/doctor/secret-checks.ts'
+import { secretChecks } from '../../../src/services/doctor/secret-checks.ts'
+import { sealedUrls } from '../../../src/state/documents/alert-urls.ts'
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'

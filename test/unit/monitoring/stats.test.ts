@@ -2,10 +2,10 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { formatIoLine, formatTop } from '../../../src/cli/format/stats.ts'
-import { activityBetween } from '../../../src/cluster/stats/activity.ts'
-import { statsView } from '../../../src/cluster/stats/stats-view.ts'
 import { formatCount, formatLatency } from '../../../src/common/text/figures.ts'
 import type { DiskCounters, VolumeCounters } from '../../../src/data/protocol.ts'
+import { activityBetween } from '../../../src/services/cluster/stats/activity.ts'
+import { statsView } from '../../../src/services/cluster/stats/stats-view.ts'
 
 const test = suite('stats')
 

@@ -1,16 +1,16 @@
 // Tests the recorded series, the capacity forecast, the log of finished tasks and drive identities.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { statsView } from '../../../src/cluster/stats/stats-view.ts'
 import { parseDriveIdentity } from '../../../src/disk/drive-identity.ts'
+import { statsView } from '../../../src/services/cluster/stats/stats-view.ts'
 import {
   addSample,
   forecast,
   ioColumns,
   type Series,
   type Space,
-} from '../../../src/monitoring/trends/series.ts'
-import { observeTasks, type TaskLog } from '../../../src/monitoring/trends/task-log.ts'
+} from '../../../src/services/monitoring/trends/series.ts'
+import { observeTasks, type TaskLog } from '../../../src/services/monitoring/trends/task-log.ts'
 
 const test = suite('trends')
 const [hourMs, dayMs] = [3_600_000, 86_400_000]

@@ -5,8 +5,8 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { whileFrozen } from '../../../src/mount/freeze.ts'
-import { Mounter } from '../../../src/mount/mounter.ts'
+import { Mounter } from '../../../src/drivers/mount/mounter.ts'
+import { whileFrozen } from '../../../src/filesystems/freeze.ts'
 import { before } from '../../helpers/before.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { LoopVolumes, needLoopDevices } from '../../helpers/fixtures/loop-volumes.ts'
@@ -53,7 +53,7 @@ test('it is thawed when the work outlasts the limit, which is reported', async (
 
 test('it is thawed when the process group that froze it is killed', async () => {
   const code = `
-    const { whileFrozen } = await import('${import.meta.resolve('../../../src/mount/freeze.ts')}')
+    const { whileFrozen } = await import('${import.meta.resolve('../../../src/filesystems/freeze.ts')}')
     const hang = () => new Promise(() => console.log('frozen'))
     await whileFrozen(['${device}'], new AbortController().signal, hang, 3_600_000)`
   const child = spawn(process.execPath, ['--input-type=module', '-e', code], { detached: true })

@@ -4,10 +4,15 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { ApiClient } from '../../../src/api/client.ts'
 import { isName } from '../../../src/common/names.ts'
-import { toCsiError } from '../../../src/csi/errors.ts'
-import { accessModes } from '../../../src/csi/messages.ts'
-import { chooseSize, parseAccess, parseParameters, shoalName } from '../../../src/csi/requests.ts'
-import { VolumeService } from '../../../src/csi/volume-service.ts'
+import { toCsiError } from '../../../src/drivers/csi/errors.ts'
+import { accessModes } from '../../../src/drivers/csi/messages.ts'
+import {
+  chooseSize,
+  parseAccess,
+  parseParameters,
+  shoalName,
+} from '../../../src/drivers/csi/requests.ts'
+import { VolumeService } from '../../../src/drivers/csi/volume-service.ts'
 
 const test = suite('CSI driver')
 

@@ -1,7 +1,7 @@
 // Which disks of a domain the libvirt hook treats as Shoal's.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { parseDomain } from '../../../src/hypervisors/libvirt.ts'
+import { parseDomain } from '../../../src/drivers/hypervisors/libvirt.ts'
 
 const test = suite('libvirt hook')
 

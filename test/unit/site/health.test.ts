@@ -1,13 +1,13 @@
 // Tests when mirrors and backups are reported as late or failing, in the health findings and in the metrics.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { iscsiFindings } from '../../../src/cluster/health/iscsi-findings.ts'
-import { serviceFindings } from '../../../src/cluster/health/service-findings.ts'
-import { siteFindings } from '../../../src/cluster/health/site-findings.ts'
 import { siteLines } from '../../../src/daemon/api/site-metrics.ts'
 import type { ClusterState, SnapshotRecord } from '../../../src/data/state.ts'
-import { backupDueMs } from '../../../src/site/backups/backup-writer.ts'
-import { isRequested } from '../../../src/site/mirrors/points.ts'
+import { backupDueMs } from '../../../src/services/backups/backup-writer.ts'
+import { iscsiFindings } from '../../../src/services/cluster/health/iscsi-findings.ts'
+import { serviceFindings } from '../../../src/services/cluster/health/service-findings.ts'
+import { siteFindings } from '../../../src/services/cluster/health/site-findings.ts'
+import { isRequested } from '../../../src/services/mirrors/points.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const test = suite('health of the second site')

@@ -2,15 +2,15 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { parseBackupRetention } from '../../../src/common/retention.ts'
-import type { Entry } from '../../../src/site/backups/catalog.ts'
-import { type Manifest, nextChain } from '../../../src/site/backups/layout.ts'
+import type { Entry } from '../../../src/services/backups/catalog.ts'
+import { type Manifest, nextChain } from '../../../src/services/backups/layout.ts'
 import {
   expiredPositions,
   keptBackups,
   type RetentionRules,
   recordedRules,
-} from '../../../src/site/backups/retention.ts'
-import { timeStamp } from '../../../src/site/job.ts'
+} from '../../../src/services/backups/retention.ts'
+import { timeStamp } from '../../../src/services/jobs/job.ts'
 
 const test = suite('backup retention')
 const dayMs = 86_400_000

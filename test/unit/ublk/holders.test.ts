@@ -1,7 +1,7 @@
 // Tests how the holders of a busy device are read from the output of lsblk.
 import { test } from 'uvu'
 import * as assert from 'uvu/assert'
-import { holdersIn } from '../../../src/mount/holders.ts'
+import { holdersIn } from '../../../src/filesystems/holders.ts'
 
 test('mounts, swap and stacked devices are holders, but partitions are not', () => {
   const lvm = { path: '/dev/mapper/vg-db', type: 'lvm', mountpoints: ['/srv/db'] }

@@ -3,7 +3,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { parseRetention } from '../../../src/common/retention.ts'
 import type { SnapshotRecord } from '../../../src/data/state.ts'
-import { planHousekeeping } from '../../../src/volume/snapshots/housekeeping.ts'
+import { planHousekeeping } from '../../../src/services/volume/snapshots/housekeeping.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const hourMs = 3_600_000

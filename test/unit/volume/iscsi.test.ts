@@ -1,12 +1,12 @@
 // Tests the choice of gateways, the syntax of portals, and the health findings of iSCSI.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { iscsiFindings } from '../../../src/cluster/health/iscsi-findings.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
-import { volumesLowOnSpace } from '../../../src/volume/iscsi/low-space.ts'
-import { parsePortal } from '../../../src/volume/iscsi/portals.ts'
-import { chooseGateways } from '../../../src/volume/iscsi/targets.ts'
-import { volumeViews } from '../../../src/volume/volume-view.ts'
+import { iscsiFindings } from '../../../src/services/cluster/health/iscsi-findings.ts'
+import { volumesLowOnSpace } from '../../../src/services/volume/iscsi/low-space.ts'
+import { parsePortal } from '../../../src/services/volume/iscsi/portals.ts'
+import { chooseGateways } from '../../../src/services/volume/iscsi/targets.ts'
+import { volumeViews } from '../../../src/services/volume/volume-view.ts'
 import { addPeer, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const test = suite('iSCSI')

@@ -1,7 +1,7 @@
 // Tests the encoding of NBD URIs.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { nbdUri } from '../../../src/volume/nbd-uri.ts'
+import { nbdUri } from '../../../src/services/volume/nbd-uri.ts'
 
 const uri = suite('nbd uri')
 

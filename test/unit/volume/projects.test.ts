@@ -8,9 +8,9 @@ import {
   checkProjects,
   claimLifetimeMs,
   projectClaims,
-} from '../../../src/data/project-admission.ts'
-import { longestLockMs } from '../../../src/data/projects.ts'
-import { ProjectMeter } from '../../../src/volume/space/project-meter.ts'
+} from '../../../src/services/cluster/projects/admission.ts'
+import { longestLockMs } from '../../../src/services/cluster/projects/records.ts'
+import { ProjectMeter } from '../../../src/services/volume/space/project-meter.ts'
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makePolicy, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'

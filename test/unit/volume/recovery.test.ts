@@ -2,8 +2,8 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { absentDisks, type Observations } from '../../../src/data/presence.ts'
-import { planRecovery } from '../../../src/volume/recovery.ts'
-import { volumeView } from '../../../src/volume/volume-view.ts'
+import { planRecovery } from '../../../src/services/volume/recovery.ts'
+import { volumeView } from '../../../src/services/volume/volume-view.ts'
 import {
   makePg,
   makePolicy,

@@ -2,14 +2,14 @@
 // never attached can be sealed; test/e2e covers the data.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { ReplicaSizes } from '../../../src/cluster/capacity/replica-sizes.ts'
 import { systemClock } from '../../../src/common/clock.ts'
 import { seededRandom } from '../../../src/common/random.ts'
 import { parseSize } from '../../../src/common/units.ts'
 import { DataClient } from '../../../src/data/client.ts'
 import { ClusterPort } from '../../../src/data/cluster-port.ts'
-import { findVolume } from '../../../src/data/lookups.ts'
-import { cutGroup } from '../../../src/volume/snapshots/cut.ts'
+import { ReplicaSizes } from '../../../src/services/cluster/capacity/replica-sizes.ts'
+import { cutGroup } from '../../../src/services/volume/snapshots/cut.ts'
+import { findVolume } from '../../../src/state/lookups.ts'
 import { createPolicy } from '../../helpers/cluster/api.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import {

@@ -2,9 +2,9 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { firstRows } from '../../../src/api/routes/first-rows.ts'
-import { withNamedSubjects } from '../../../src/cluster/event-subjects.ts'
 import type { EventRecord } from '../../../src/data/state.ts'
-import { redundancyOf } from '../../../src/volume/redundancy.ts'
+import { withNamedSubjects } from '../../../src/services/cluster/event-subjects.ts'
+import { redundancyOf } from '../../../src/services/volume/redundancy.ts'
 import { startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makePg, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 

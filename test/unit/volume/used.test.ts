@@ -1,7 +1,7 @@
 // Tests the computation of the space that a volume uses.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { usedBytes } from '../../../src/volume/volume-view.ts'
+import { usedBytes } from '../../../src/services/volume/volume-view.ts'
 import {
   addDisk,
   addPeer,

@@ -7,11 +7,11 @@ import fastify from 'fastify'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { serveConsole } from '../../../src/api/console-files.ts'
-import { statsView } from '../../../src/cluster/stats/stats-view.ts'
-import { failureDomains } from '../../../src/web/data/failure-domains.ts'
-import { historyMs, IoHistory } from '../../../src/web/data/io-history.ts'
-import { worstFirst } from '../../../src/web/data/reasons.ts'
-import { sentence, splitCommands } from '../../../src/web/data/text.ts'
+import { failureDomains } from '../../../src/clients/web/data/failure-domains.ts'
+import { historyMs, IoHistory } from '../../../src/clients/web/data/io-history.ts'
+import { worstFirst } from '../../../src/clients/web/data/reasons.ts'
+import { sentence, splitCommands } from '../../../src/clients/web/data/text.ts'
+import { statsView } from '../../../src/services/cluster/stats/stats-view.ts'
 
 const test = suite('console')
 

@@ -6,8 +6,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 
 const load = path => import(`${process.env.SHOAL_VM_PROGRAM}/dist/${path}.js`)
 const { ApiClient } = await load('api/client')
-const { NodeService } = await load('csi/node-service')
-const { VolumeService } = await load('csi/volume-service')
+const { NodeService } = await load('drivers/csi/node-service')
+const { VolumeService } = await load('drivers/csi/volume-service')
 
 const api = new ApiClient(process.argv[2])
 const [controller, node] = [new VolumeService(api, 'k8s-'), new NodeService(api, console.log)]

@@ -5,7 +5,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 
 const load = path => import(`${process.env.SHOAL_VM_PROGRAM}/dist/${path}.js`)
 const { ApiClient } = await load('api/client')
-const { NodeService } = await load('csi/node-service')
+const { NodeService } = await load('drivers/csi/node-service')
 
 const [socket, volume_id] = process.argv.slice(2)
 const node = new NodeService(new ApiClient(socket), console.log)

@@ -1,0 +1,156 @@
+// The types of the values in a cluster file (docs/operating/automation.md). Each one parses what TOML or
+// JSON yields into a value that can be compared, and formats such a value so that it parses again.
+import { isDeepStrictEqual } from 'node:util'
+import { formatInterval, parsePositiveDuration } from '../../common/duration.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { checkName } from '../../common/names.ts'
+import { parseRetention, type Tier } from '../../common/retention.ts'
+import { formatExactSize, parseSize } from '../../common/units.ts'
+
+/** An entry of the file, or its parsed form. */
+export type Table = Record<string, unknown>
+
+/** The type of one key. `entry` holds the parsed values of the keys that are declared before it. */
+export interface Field<T> {
+  /** @throws ShoalError `usage`. */
+  parse(raw: unknown, entry: Table): T
+  format(value: T, entry: Table): unknown
+  /** The cluster does not show the value, so it is neither compared, dumped nor printed. */
+  isWriteOnly?: boolean
+}
+
+/** Returns the error for a value of the wrong type. */
+export function expected(what: string): ShoalError {
+  return new ShoalError('usage', `expected ${what}`)
+}
+
+/** Returns whether `raw` is a TOML table or a JSON object. */
+export function isTable(raw: unknown): raw is Table {
+  return typeof raw === 'object' && raw !== null && !Array.isArray(raw) && !(raw instanceof Date)
+}
+
+/** A string, which `parse` converts and `format` restores. */
+export function textual<T>(parse: (text: string) => T, format: (value: T) => string): Field<T> {
+  return {
+    parse: raw => {
+      if (typeof raw !== 'string') throw expected('a quoted string')
+      return parse(raw)
+    },
+    format,
+  }
+}
+
+/** Any string. */
+export const text = textual(String, String)
+/** Bytes, written as in `10GiB`. */
+export const size = textual(parseSize, formatExactSize)
+/** Milliseconds, written as in `1h`. */
+export const duration = textual(parsePositiveDuration, formatInterval)
+
+/** The name of a `kind` of object. */
+export function name(kind: Parameters<typeof checkName>[0]): Field<string> {
+  return textual(given => checkName(kind, given), String)
+}
+
+/** True or false. */
+export const flag: Field<boolean> = {
+  parse: raw => {
+    if (typeof raw !== 'boolean') throw expected('true or false')
+    return raw
+  },
+  format: value => value,
+}
+
+/** A whole number from 1 to `max`. */
+export function count(max = Number.MAX_SAFE_INTEGER): Field<number> {
+  return {
+    parse: raw => {
+      if (typeof raw === 'number' && Number.isInteger(raw) && raw >= 1 && raw <= max) return raw
+      throw expected(`a whole number from 1${max < Number.MAX_SAFE_INTEGER ? ` to ${max}` : ' on'}`)
+    },
+    format: value => value,
+  }
+}
+
+/** One of `options`. */
+export function choice<const T extends string | number>(...options: T[]): Field<T> {
+  return {
+    parse: raw => {
+      if (options.includes(raw as T)) return raw as T
+      throw expected(`one of ${options.join(', ')}`)
+    },
+    format: value => value,
+  }
+}
+
+/** Also accepts `word`, as null. TOML has no such value. */
+export function orNone<T>(field: Field<T>, word = 'none'): Field<T | null> {
+  return {
+    parse: (raw, entry) => (raw === word ? null : field.parse(raw, entry)),
+    format: (value, entry) => (value === null ? word : field.format(value, entry)),
+  }
+}
+
+/** A list whose order does not matter. The parsed one is sorted. */
+export function set<T extends string>(item: Field<T>): Field<T[]> {
+  return {
+    parse: (raw, entry) => {
+      if (!Array.isArray(raw)) throw expected('a list, such as ["a", "b"]')
+      return [...new Set(raw.map(one => item.parse(one, entry)))].sort()
+    },
+    format: value => value,
+  }
+}
+
+/** A table with values of one type. */
+export function table<T>(item: Field<T>): Field<Record<string, T>> {
+  return {
+    parse: (raw, entry) => {
+      if (!isTable(raw)) throw expected('a table, such as { key = value }')
+      return Object.fromEntries(
+        Object.entries(raw).map(([key, one]) => [key, item.parse(one, entry)]),
+      )
+    },
+    format: value => value,
+  }
+}
+
+/** See `Field.isWriteOnly`. */
+export function writeOnly<T>(field: Field<T>): Field<T> {
+  return { ...field, isWriteOnly: true }
+}
+
+/**
+ * The retention of a schedule whose interval is the key `every`, written as for `--keep`. The API can
+ * create tiers that this text cannot express. They are a list such as `[{ period = "2h", count = 3 }]`.
+ */
+export const retention: Field<Tier[]> = {
+  parse: (raw, entry) => {
+    if (typeof entry.every !== 'number') throw expected('the key "every" in the same entry')
+    if (!Array.isArray(raw)) return parseRetention(text.parse(raw, entry), entry.every)
+    return raw.map(tier => ({
+      period_ms: duration.parse(tier?.period, entry),
+      count: count().parse(tier?.count, entry),
+    }))
+  },
+  format: (tiers, entry) => {
+    const written = tiers.map((tier, index) => formatTier(tier, index === 0)).join()
+    if (parsesTo(written, entry.every as number, tiers)) return written
+    return tiers.map(tier => ({ period: formatInterval(tier.period_ms), count: tier.count }))
+  },
+}
+
+function formatTier({ period_ms, count }: Tier, isFirst: boolean): string {
+  const unit = /^1([a-z])$/.exec(formatInterval(period_ms))?.[1]
+  if (unit) return `${count}${unit}`
+  const isMonthly = !isFirst && formatInterval(period_ms) === '30d'
+  return isMonthly ? `${count}mo` : formatInterval(period_ms * count)
+}
+
+function parsesTo(written: string, everyMs: number, tiers: Tier[]): boolean {
+  try {
+    return isDeepStrictEqual(parseRetention(written, everyMs), tiers)
+  } catch {
+    return false
+  }
+}

@@ -1,0 +1,79 @@
+// The interface of a kind of object in a cluster file, such as `[[volume]]`. A kind declares its keys,
+// reads its objects from the API, and turns a difference into API calls. `plan.ts` does the rest.
+import type { ApiClient } from '../../api/client.ts'
+import { ShoalError } from '../../common/errors.ts'
+import type { Field, Table } from './fields.ts'
+
+type Fields = Record<string, Field<unknown>>
+
+/** The parsed values of some of the keys. */
+export type Values<F extends Fields> = { [K in keyof F]?: ReturnType<F[K]['parse']> }
+/** An object, which has at least the keys `Id` that identify it. */
+export type Entry<F extends Fields, Id extends keyof F> = Values<F> & Required<Pick<Values<F>, Id>>
+
+/** One change of the cluster. */
+export interface Step {
+  /** What would be lost, as in "This will ...". Such a step needs a confirmation. */
+  risk?: string | undefined
+  /** What the operator may not expect, although nothing is lost. */
+  note?: string | undefined
+  run: () => Promise<unknown>
+}
+
+/** What a kind may use while it plans. */
+export interface Context {
+  api: ApiClient
+  /** Reads a file that the cluster file names. @throws ShoalError `usage`. */
+  readFile: (path: string) => string
+  /** Returns an object as it will be after the plan has run. @throws ShoalError `not_found`. */
+  require: (section: string, name: string) => Table
+}
+
+/** The methods that plan a step change nothing. They throw `ShoalError` if it is impossible. */
+export interface Kind<F extends Fields = Fields, Id extends keyof F = keyof F> {
+  section: string
+  fields: F
+  /** The keys that identify an object. */
+  id: Id[]
+  /** The keys that cannot be changed, each with the alternative. */
+  fixed?: Partial<Record<keyof F, string>>
+  /** Its deletions come before all other steps, because they make room for them. */
+  isRemovedFirst?: boolean
+  /** Returns the existing objects. Lists are sorted. */
+  read(api: ApiClient): Promise<Entry<F, Id>[]>
+  /** Returns the sections and names of the objects that `wanted` refers to. */
+  references?(wanted: Entry<F, Id>): [section: string, name: string | undefined][]
+  /** Returns the values that satisfy `wanted`, where those are not simply its own. */
+  adjust?(wanted: Entry<F, Id>, current: Entry<F, Id>): Values<F>
+  /** Returns whether the write-only keys differ, for a kind that can find out. */
+  hasHiddenChange?(wanted: Entry<F, Id>, current: Entry<F, Id>, context: Context): Promise<boolean>
+  create(wanted: Entry<F, Id>, context: Context): Step | Promise<Step>
+  /** `changes` holds the keys that differ, and the write-only ones. */
+  change(
+    current: Entry<F, Id>,
+    changes: Values<F>,
+    context: Context,
+    wanted: Entry<F, Id>,
+  ): Step | Promise<Step>
+  remove(current: Entry<F, Id>, context: Context): Step
+}
+
+/** Infers the types of a kind's methods from its fields, and then erases them. */
+export function defineKind<F extends Fields, Id extends keyof F>(
+  kind: { fields: F; id: Id[] } & NoInfer<Kind<F, Id>>,
+): Kind {
+  return kind as unknown as Kind
+}
+
+/** Returns `value`. @throws ShoalError `usage` if the file omits this `key`. */
+export function required<T>(value: T | undefined, key: string): T {
+  if (value !== undefined) return value
+  throw new ShoalError('usage', `the key "${key}" is missing`, {
+    next: 'add it to the entry; if it is a secret, a dump has omitted it',
+  })
+}
+
+/** Returns the members of `list` that `other` lacks. Without both, there are none. */
+export function missingFrom(other: string[] | undefined, list: string[] | undefined): string[] {
+  return other && list ? list.filter(one => !other.includes(one)) : []
+}

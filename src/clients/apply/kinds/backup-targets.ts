@@ -1,0 +1,74 @@
+// The section `[[backup_target]]` of a cluster file.
+import { parseCredentials } from '../../../common/s3-credentials.ts'
+import * as is from '../fields.ts'
+import { type Context, defineKind, type Entry, required } from '../kind.ts'
+
+const url = is.textual(text => text.replace(/\/+$/, ''), String)
+
+const fields = {
+  name: is.name('target'),
+  url,
+  endpoint: url,
+  region: is.text,
+  encrypt: is.flag,
+  immutable_for: is.orNone(is.duration),
+  key_file: is.writeOnly(is.text),
+  credentials_file: is.writeOnly(is.text),
+  peer_credentials: is.writeOnly(is.flag),
+  endpoint_ca_file: is.writeOnly(is.text),
+  proxy: is.writeOnly(is.text),
+  virtual_hosted: is.writeOnly(is.flag),
+}
+
+/** The kind. It omits the targets that show the past of a bucket, which serve one restore. */
+export const backupTargets = defineKind({
+  section: 'backup_target',
+  fields,
+  id: ['name'],
+  read: async api =>
+    (await api.call('backup_target.list'))
+      .filter(one => !one.as_of)
+      .map(one => ({
+        name: one.name,
+        url: one.url,
+        endpoint: one.endpoint ?? undefined,
+        region: one.region ?? undefined,
+        encrypt: one.encrypted,
+        immutable_for: one.lock_ms ?? null,
+      })),
+  adjust: ({ encrypt, key_file }) => ({ encrypt: key_file === undefined ? encrypt : true }),
+  create: (wanted, context) => {
+    const body = { ...requestOf(wanted, context), replace: false }
+    return { run: () => context.api.call('backup_target.add', { body }) }
+  },
+  change: (current, changes, context) => {
+    const body = { ...requestOf({ ...current, ...changes }, context), replace: true }
+    return {
+      risk: `replace backup target ${current.name}, with its credentials and its key`,
+      run: () => context.api.call('backup_target.add', { body }),
+    }
+  },
+  remove: ({ name, encrypt }, { api }) => ({
+    risk: encrypt ? `forget the key of backup target ${name}` : undefined,
+    run: () => api.call('backup_target.remove', { params: { name } }),
+  }),
+})
+
+function requestOf(target: Entry<typeof fields, 'name'>, { readFile }: Context) {
+  const { name, peer_credentials, proxy, virtual_hosted } = target
+  const read = (path: string | undefined) => (path === undefined ? null : readFile(path))
+  const place = required(target.url, 'url')
+  const hasCredentials = place.startsWith('s3:') && !peer_credentials
+  return {
+    ...{ name, peer_credentials, proxy, virtual_hosted },
+    url: place,
+    endpoint: target.endpoint ?? null,
+    region: target.region ?? null,
+    ca: read(target.endpoint_ca_file),
+    ...(hasCredentials
+      ? parseCredentials(read(target.credentials_file), process.env)
+      : { access_key_id: null, secret_access_key: null }),
+    key: read(target.encrypt ? required(target.key_file, 'key_file') : target.key_file),
+    lock_ms: target.immutable_for,
+  }
+}

@@ -1,0 +1,174 @@
+// The sections of a cluster file that hold exports: `[[nbd_export]]`, `[[iscsi_export]]` and
+// `[[nvme_export]]`. No step is forced, so an export with clients is never deleted.
+import { isIPv6 } from 'node:net'
+import type { ApiClient } from '../../../api/client.ts'
+import { parseHostPort } from '../../../common/host-port.ts'
+import * as is from '../fields.ts'
+import { type Context, defineKind, missingFrom, type Values } from '../kind.ts'
+
+const nbdPort = 10_809
+const names = is.set(is.text)
+const accessFields = { hosts: names, read_only_hosts: names }
+const recreate = 'delete the export first: shoal export delete VOLUME'
+
+type Access = Values<typeof accessFields>
+
+function references({ volume, hosts = [], read_only_hosts = [] }: Access & { volume: string }) {
+  const used = [...hosts, ...read_only_hosts].map((host): [string, string] => ['host', host])
+  return [['volume', volume.split('@')[0]!] as [string, string], ...used]
+}
+
+function accessOf(hosts: { name: string; read_only: boolean }[]): Required<Access> {
+  const select = (isReader: boolean) =>
+    hosts.flatMap(one => (one.read_only === isReader ? [one.name] : [])).sort()
+  return { hosts: select(false), read_only_hosts: select(true) }
+}
+
+/** A host that the file puts into one list leaves the other, also if the file omits that. */
+function adjustAccess(wanted: Access, current: Access): Access {
+  const { hosts, read_only_hosts } = wanted
+  return {
+    hosts: hosts ?? (read_only_hosts && missingFrom(read_only_hosts, current.hosts)),
+    read_only_hosts: read_only_hosts ?? (hosts && missingFrom(hosts, current.read_only_hosts)),
+  }
+}
+
+function grantsOf({ hosts = [], read_only_hosts = [] }: Access) {
+  return { hosts, read_only_hosts }
+}
+
+function accessChange(current: Access, changes: Access) {
+  const all = (access: Access) => Object.values(grantsOf(access)).flat()
+  const next = { ...current, ...changes }
+  return { ...grantsOf(next), remove_hosts: missingFrom(all(next), all(current)) }
+}
+
+function peerChange(current: string[] | undefined, wanted: string[] | undefined) {
+  const peers = {
+    add_peers: missingFrom(current, wanted),
+    remove_peers: missingFrom(wanted, current),
+  }
+  return { ...peers, enabled: null, force: false }
+}
+
+/** Calls `show` for each volume that has an export of `kind`. */
+async function showAll<T>(api: ApiClient, kind: string, show: (name: string) => Promise<T>) {
+  const exports = (await api.call('export.list')).filter(one => one.kind === kind)
+  const shown: T[] = []
+  for (const name of new Set(exports.map(one => one.volume))) shown.push(await show(name))
+  return shown
+}
+
+function removeExport({ volume }: { volume: string }, { api }: Context) {
+  return { run: () => api.call('export.delete_of_volume', { params: { name: volume } }) }
+}
+
+function withPort(address: string): string {
+  if (address === 'none' || parseHostPort(address)) return address
+  return `${isIPv6(address) ? `[${address}]` : address}:${nbdPort}`
+}
+
+/** The kind `[[nbd_export]]`. It omits the exports with a socket of their own, which drivers create. */
+export const nbdExports = defineKind({
+  section: 'nbd_export',
+  fields: { volume: is.text, peer: is.text, listen: is.textual(withPort, String), ...accessFields },
+  id: ['volume', 'peer'],
+  fixed: { listen: recreate },
+  isRemovedFirst: true,
+  read: async api => {
+    const all = await showAll(api, 'nbd', name => api.call('nbd.show', { params: { name } }))
+    return all.flatMap(({ volume, paths }) =>
+      paths
+        .filter(one => one.uri.startsWith('nbd') && !one.uri.includes('/nbd.d/'))
+        // A file has one entry for each peer, so an export with TLS hides one on the unix socket.
+        .filter(one => one.hosts || !paths.some(other => other.peer === one.peer && other.hosts))
+
+        .map(({ peer, uri, hosts }) =>
+          hosts
+            ? { volume, peer, listen: new URL(uri).host, ...accessOf(hosts) }
+            : { volume, peer, listen: 'none' },
+        ),
+    )
+  },
+  references,
+  adjust: adjustAccess,
+  create: (wanted, { api }) => {
+    const { volume, peer, listen = 'none' } = wanted
+    const grants = grantsOf(wanted)
+    if (listen !== 'none') {
+      const body = { volume, listen, ...grants, takeover: false }
+      return { run: () => api.onPeer(peer).call('nbd.create', { body }) }
+    }
+    if (Object.values(grants).flat().length > 0)
+      throw is.expected('"listen" for an export with hosts')
+    return { run: () => api.onPeer(peer).call('export.create', { body: { volume, kind: 'nbd' } }) }
+  },
+  change: (current, changes, { api }) => {
+    if (current.listen === 'none') throw is.expected('no hosts for an export on a unix socket')
+    const body = accessChange(current, changes)
+    return { run: () => api.call('nbd.set', { params: { name: current.volume }, body }) }
+  },
+  remove: (current, context) =>
+    removeExport(current, { ...context, api: context.api.onPeer(current.peer) }),
+})
+
+/** The kind `[[iscsi_export]]`. A dump omits the target's name, which belongs to one volume's ID. */
+export const iscsiExports = defineKind({
+  section: 'iscsi_export',
+  fields: { volume: is.text, peers: names, ...accessFields, target: is.writeOnly(is.text) },
+  id: ['volume'],
+  isRemovedFirst: true,
+  read: api =>
+    showAll(api, 'iscsi', async name => {
+      const { hosts, paths } = await api.call('iscsi.show', { params: { name } })
+      return { volume: name, peers: paths.map(one => one.peer).sort(), ...accessOf(hosts) }
+    }),
+  references,
+  adjust: adjustAccess,
+  create: (wanted, { api }) => {
+    const { volume, peers = [], target = null } = wanted
+    const body = { volume, peers, target, ...grantsOf(wanted) }
+    return { run: () => api.call('iscsi.create', { body }) }
+  },
+  change: (current, changes, { api }) => {
+    const body = { ...accessChange(current, changes), ...peerChange(current.peers, changes.peers) }
+    return { run: () => api.call('iscsi.set', { params: { name: current.volume }, body }) }
+  },
+  remove: removeExport,
+})
+
+/** The kind `[[nvme_export]]`. */
+export const nvmeExports = defineKind({
+  section: 'nvme_export',
+  fields: {
+    volume: is.text,
+    peers: names,
+    hosts: names,
+    transports: is.set<'tcp' | 'rdma'>(is.choice('tcp', 'rdma')),
+    port: is.writeOnly(is.count(65_535)),
+  },
+  id: ['volume'],
+  fixed: { transports: recreate },
+  isRemovedFirst: true,
+  read: api =>
+    showAll(api, 'nvme', async name => {
+      const { hosts, peers, transports } = await api.call('nvme.show', { params: { name } })
+      const sorted = { hosts: hosts.toSorted(), transports: transports.toSorted() }
+      return { volume: name, peers: peers.map(one => one.name).sort(), ...sorted }
+    }),
+  references,
+  create: ({ volume, peers = [], hosts = [], transports = ['tcp'], port = null }, { api }) => ({
+    run: () => api.call('nvme.create', { body: { volume, peers, hosts, transports, port } }),
+  }),
+  change: (current, changes, { api }) => {
+    const { hosts, remove_hosts } = accessChange(current, changes)
+    const body = {
+      hosts,
+      remove_hosts,
+      ...peerChange(current.peers, changes.peers),
+      serve_on: null,
+    }
+    return { run: () => api.call('nvme.set', { params: { name: current.volume }, body }) }
+  },
+  remove: removeExport,
+})

@@ -1,0 +1,62 @@
+// The section `[[host]]` of a cluster file.
+import { ShoalError } from '../../../common/errors.ts'
+import { canonicalInitiator, withPrefixLength } from '../../../common/initiators.ts'
+import * as is from '../fields.ts'
+import { type Context, defineKind, required, type Values } from '../kind.ts'
+
+const fields = {
+  name: is.name('host'),
+  initiators: is.set(is.textual(canonicalInitiator, String)),
+  networks: is.set(is.textual(withPrefixLength, String)),
+  certificates: is.set(is.text),
+  chap: is.choice('none', 'one_way', 'mutual'),
+  secret_file: is.writeOnly(is.text),
+}
+
+/** The kind. */
+export const hosts = defineKind({
+  section: 'host',
+  fields,
+  id: ['name'],
+  read: async api =>
+    (await api.call('host.list')).map(({ name, chap, initiators, networks, certificates }) => ({
+      name,
+      initiators: initiators.toSorted(),
+      networks: networks.toSorted(),
+      certificates: certificates.toSorted(),
+      chap,
+    })),
+  create: (wanted, context) => {
+    const body = { name: wanted.name, ...settingsOf(wanted, context) }
+    return { run: () => context.api.call('host.create', { body }) }
+  },
+  change: ({ name }, changes, context) => {
+    if (changes.initiators?.length === 0) {
+      throw new ShoalError('refused', 'the last initiator of a host cannot be removed', {
+        next: 'delete the host, and create it again',
+      })
+    }
+    const body = settingsOf(changes, context)
+    return { run: () => context.api.call('host.set', { params: { name }, body }) }
+  },
+  remove: ({ name }, { api }) => ({ run: () => api.call('host.delete', { params: { name } }) }),
+})
+
+/** A generated secret would have to be printed, and would end up in the log of a playbook. */
+function settingsOf(values: Values<typeof fields>, { readFile }: Context) {
+  const { initiators = [], networks = null, certificates, chap = null } = values
+  if (chap === 'mutual') {
+    throw new ShoalError('refused', 'mutual CHAP needs a secret that the cluster generates', {
+      next: 'first run: shoal host create NAME --mutual-chap',
+    })
+  }
+  const secret =
+    chap === 'one_way' ? readFile(required(values.secret_file, 'secret_file')).trim() : null
+  return {
+    initiators: initiators.length > 0 ? initiators : null,
+    networks,
+    certificates,
+    chap,
+    secret,
+  }
+}

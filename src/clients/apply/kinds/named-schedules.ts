@@ -1,0 +1,88 @@
+// The section `[[schedule]]` of a cluster file: the schedules that select volumes by label or policy.
+import { defaults } from '../../../common/defaults.ts'
+import { ShoalError } from '../../../common/errors.ts'
+import { describeShortening, keepsLess } from '../../../common/retention.ts'
+import * as is from '../fields.ts'
+import { type Context, defineKind, type Entry, required, type Step } from '../kind.ts'
+
+const fields = {
+  name: is.name('schedule'),
+  labels: is.set(is.text),
+  policy: is.orNone(is.text, 'any'),
+  every: is.duration,
+  at: is.orNone(is.textual(text => text.toLowerCase(), String)),
+  time_zone: is.text,
+  keep: is.retention,
+  group: is.flag,
+  freeze: is.flag,
+  lock_for: is.orNone(is.duration),
+  target: is.orNone(is.text),
+  keep_min: is.orNone(is.count(100_000), 'auto'),
+  full_every: is.orNone(is.duration, 'auto'),
+  limit: is.orNone(is.size),
+  decrypt: is.flag,
+}
+
+/** The number of intact backups that a schedule keeps by default. */
+const keepMinDefault = 3
+const undecidedCodes = ['not_found', 'refused', 'conflict', 'denied']
+
+/** The kind. */
+export const namedSchedules = defineKind({
+  section: 'schedule',
+  fields,
+  id: ['name'],
+  isRemovedFirst: true,
+  read: async api =>
+    (await api.call('named_schedule.list')).map(one => {
+      const { name, policy, at, time_zone, keep, group, freeze, target, keep_min, limit } = one
+      return {
+        ...{ name, policy, at, time_zone, keep, group, freeze, target, keep_min, limit },
+        labels: one.labels.toSorted(),
+        every: one.every_ms,
+        lock_for: one.lock_ms,
+        full_every: one.full_every_ms,
+        decrypt: one.decrypt,
+      }
+    }),
+  references: ({ policy, target }) => [
+    ['policy', policy === defaults.policyName ? undefined : (policy ?? undefined)],
+    ['backup_target', target ?? undefined],
+  ],
+  create: (wanted, context) => {
+    // A schedule that selects every volume must say so, with an empty list.
+    if (!wanted.policy) required(wanted.labels, 'labels')
+    return setSchedule(wanted, context)
+  },
+  change: async (current, changes, context) => {
+    const next = { ...current, ...changes }
+    const hasLowerMin = (next.keep_min ?? keepMinDefault) < (current.keep_min ?? keepMinDefault)
+    const isShorter = hasLowerMin || keepsLess(current.keep!, next.keep!)
+    const step = await setSchedule(next, context)
+    return isShorter ? { ...step, risk: `shorten the retention of schedule ${current.name}` } : step
+  },
+  remove: ({ name }, { api }) => ({
+    run: () => api.call('named_schedule.remove', { params: { name } }),
+  }),
+})
+
+/** A dry run finds the risk of the step, and its invalid values. */
+async function setSchedule(wanted: Entry<typeof fields, 'name'>, { api }: Context): Promise<Step> {
+  const { name, labels = [], policy = null, at = null, time_zone = 'UTC', target = null } = wanted
+  const { group = false, freeze = false, decrypt = false, keep_min = null, limit = null } = wanted
+  const body = {
+    ...{ name, labels, policy, at, time_zone, group, freeze, target, keep_min, limit, decrypt },
+    every_ms: required(wanted.every, 'every'),
+    keep: required(wanted.keep, 'keep'),
+    lock_ms: wanted.lock_for ?? null,
+    full_every_ms: wanted.full_every ?? null,
+  }
+  const send = (dry_run: boolean) => api.call('named_schedule.set', { body: { ...body, dry_run } })
+  const { shortens } = await send(true).catch(thrown => {
+    // An earlier step may create the target or remove the obstacle, and a viewer may plan.
+    const isUndecided = thrown instanceof ShoalError && undecidedCodes.includes(thrown.code)
+    if (isUndecided) return { shortens: [] }
+    throw thrown
+  })
+  return { risk: describeShortening(shortens), run: () => send(false) }
+}

@@ -1,0 +1,172 @@
+// The section `[[policy]]` of a cluster file.
+
+import type { ApiClient } from '../../../api/client.ts'
+import { defaults } from '../../../common/defaults.ts'
+import { widthMax } from '../../../common/erasure-code.ts'
+import { parseOvercommit, parseSnapshotLimit } from '../../../common/space-limits.ts'
+import * as is from '../fields.ts'
+import { defineKind, type Values } from '../kind.ts'
+
+/** The keys of the I/O limits, which volumes have too. */
+export const limitFields = { iops_max: is.orNone(is.count()), bandwidth_max: is.orNone(is.size) }
+
+/** A size, or a percentage of the volume's size. */
+export const snapshotSpace = is.textual(parseSnapshotLimit, limit => limit ?? 'none')
+
+/** Returns the risk of a new limit on snapshot space, at which schedules delete their oldest snapshots. */
+export function snapshotSpaceRisk(subject: string, limit: string | null | undefined): string[] {
+  return limit
+    ? [`limit the snapshots of ${subject} to ${limit}, beyond which scheduled ones are deleted`]
+    : []
+}
+
+const ratio: is.Field<number | null> = {
+  parse: raw => parseOvercommit(String(raw)),
+  format: value => value ?? 'none',
+}
+
+/** From the smallest to the largest. */
+const domains = ['disk', 'peer', 'rack', 'zone'] as const
+
+const fields = {
+  name: is.name('policy'),
+  replicas: is.count(7),
+  ec: is.text,
+  min_in_sync: is.count(widthMax),
+  domain: is.choice(...domains),
+  class: is.choice('nvme', 'ssd', 'hdd', 'any'),
+  max_per: is.table(is.count(16)),
+  labels: is.set(is.text),
+  localize: is.text,
+  groups: is.orNone(is.count(262_144), 'auto'),
+  reads: is.choice('lease', 'confirmed'),
+  compress: is.flag,
+  cache: is.flag,
+  ...limitFields,
+  snapshot_space_max: snapshotSpace,
+  overcommit_max: ratio,
+  allow_short: is.writeOnly(is.flag),
+}
+
+type Policy = Values<typeof fields>
+
+/** Returns whether `next` survives fewer failures than `previous`, or only those of a smaller domain. */
+export function isWeaker(previous: Policy, next: Policy): boolean {
+  return toleranceOf(next) < toleranceOf(previous) || hasSmallerDomain(previous, next)
+}
+
+/** Returns the number of replicas or shards of a block that may be lost. */
+function toleranceOf({ ec, replicas = defaults.copies }: Policy): number {
+  return ec === undefined ? replicas - 1 : Number(ec.split('+')[1])
+}
+
+/** The domain of a single replica protects nothing. */
+function hasSmallerDomain(previous: Policy, next: Policy): boolean {
+  const rank = ({ domain = defaults.failureDomain }: Policy) => domains.indexOf(domain)
+  return toleranceOf(previous) > 0 && rank(next) < rank(previous)
+}
+
+/** The kind. */
+export const policies = defineKind({
+  section: 'policy',
+  fields,
+  id: ['name'],
+  fixed: { ec: 'add another policy, and name that one in the entries of the volumes' },
+  read: async api =>
+    (await api.call('policy.list')).map(one => ({
+      name: one.name,
+      ...(one.ec === null ? { replicas: one.width } : { ec: one.ec }),
+      min_in_sync: one.deferred_min_in_sync ?? one.min_in_sync,
+      domain: one.failure_domain as Policy['domain'],
+      class: (one.class ?? 'any') as Policy['class'],
+      max_per: one.max_per,
+      labels: one.labels.toSorted(),
+      localize: one.localize ?? 'none',
+      groups: one.follows_disks ? null : one.pg_count,
+      reads: one.reads as Policy['reads'],
+      compress: one.compresses,
+      cache: one.caches,
+      ...one.limits,
+      snapshot_space_max: one.snapshot_space_max,
+      overcommit_max: one.overcommit_max,
+    })),
+  create: (wanted, { api }) => ({
+    run: async () => {
+      const { name, reads, compress, iops_max, bandwidth_max, snapshot_space_max, overcommit_max } =
+        wanted
+      const body = {
+        name,
+        copies: wanted.replicas ?? null,
+        ec: wanted.ec ?? null,
+        min_in_sync: wanted.min_in_sync ?? null,
+        failure_domain: wanted.domain ?? defaults.failureDomain,
+        class: wanted.class === 'any' ? null : (wanted.class ?? null),
+        pg_count: wanted.groups ?? null,
+        max_per: wanted.max_per,
+        labels: wanted.labels,
+        localize: wanted.localize === 'none' ? null : wanted.localize,
+        allow_short: wanted.allow_short,
+        dry_run: false,
+      }
+      const created = await api.call('policy.create', { body })
+      const rest = {
+        compress,
+        // A cluster below level 2 has no caches, and rejects even the default.
+        cache: wanted.cache || undefined,
+        iops_max,
+        bandwidth_max,
+        snapshot_space_max,
+        overcommit_max,
+        allow_short: wanted.allow_short,
+      }
+      await update(api, name, reads === created.reads ? rest : { ...rest, reads })
+    },
+  }),
+  change: (current, changes, { api }, wanted) => {
+    const { name, replicas = 0 } = current
+    const hasFewer = changes.replicas !== undefined && changes.replicas < replicas
+    const risks = snapshotSpaceRisk(`policy ${name}`, changes.snapshot_space_max)
+    if (hasFewer)
+      risks.push(`reduce policy ${name} from ${replicas} to ${changes.replicas} replicas`)
+    if (hasSmallerDomain(current, { ...current, ...changes }))
+      risks.push(`let one ${current.domain} hold several replicas or shards of policy ${name}`)
+    // Otherwise the cluster would adjust it to the new number of replicas.
+    const min_in_sync = changes.replicas === undefined ? changes.min_in_sync : wanted.min_in_sync
+    return {
+      risk: risks.join('; ') || undefined,
+      run: () => update(api, name, { ...changes, min_in_sync }),
+    }
+  },
+  remove: ({ name }, { api }) => ({ run: () => api.call('policy.delete', { params: { name } }) }),
+})
+
+async function update(api: ApiClient, name: string, changes: Policy): Promise<void> {
+  const { groups, compress, iops_max, bandwidth_max, allow_short } = changes
+  const change = {
+    name: null,
+    copies: changes.replicas ?? null,
+    min_in_sync: changes.min_in_sync ?? null,
+    failure_domain: changes.domain ?? null,
+    class: changes.class ?? null,
+    reads: changes.reads ?? null,
+    max_per: changes.max_per ?? null,
+    labels: changes.labels ?? null,
+    localize: changes.localize ?? null,
+    pg_count: groups ?? null,
+    follows_disks: groups === undefined ? null : groups === null,
+  }
+  const params = { name }
+  if (Object.values(change).some(value => value !== null)) {
+    const body = { change: { type: 'policy_set', policy: name, change } as const, allow_short }
+    await api.call('placement.change', { body })
+  }
+  if (compress !== undefined)
+    await api.call('policy.set_compression', { params, body: { compresses: compress } })
+  if (changes.cache !== undefined)
+    await api.call('policy.set_cache', { params, body: { caches: changes.cache } })
+  if (iops_max !== undefined || bandwidth_max !== undefined)
+    await api.call('policy.limit', { params, body: { iops_max, bandwidth_max } })
+  const { snapshot_space_max, overcommit_max } = changes
+  if (snapshot_space_max !== undefined || overcommit_max !== undefined)
+    await api.call('policy.limit_space', { params, body: { snapshot_space_max, overcommit_max } })
+}

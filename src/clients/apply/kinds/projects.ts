@@ -1,0 +1,52 @@
+// The section `[[project]]` of a cluster file.
+import { formatInterval, parseDuration } from '../../../common/duration.ts'
+import * as is from '../fields.ts'
+import { defineKind, type Values } from '../kind.ts'
+
+/** A limit of 0 forbids what it counts. */
+const count: is.Field<number> = {
+  parse: (raw, entry) => (raw === 0 ? 0 : is.count().parse(raw, entry)),
+  format: value => value,
+}
+
+const fields = {
+  name: is.name('project'),
+  prefix: is.name('prefix'),
+  size_max: is.orNone(is.size),
+  used_max: is.orNone(is.size),
+  volumes_max: is.orNone(count),
+  snapshots_max: is.orNone(count),
+  lock_max: is.orNone(is.textual(parseDuration, ms => (ms === 0 ? '0s' : formatInterval(ms)))),
+  policies: is.orNone(is.set(is.name('policy')), 'any'),
+}
+
+/** The kind. */
+export const projects = defineKind({
+  section: 'project',
+  fields,
+  id: ['name'],
+  fixed: { prefix: 'delete the project, which keeps its volumes, and create it again' },
+  read: async api =>
+    (await api.call('project.list')).map(one => ({
+      name: one.name,
+      prefix: one.prefix,
+      size_max: one.size_max,
+      used_max: one.used_max,
+      volumes_max: one.volumes_max,
+      snapshots_max: one.snapshots_max,
+      lock_max: one.lock_max_ms,
+      policies: one.policies,
+    })),
+  references: ({ policies }) => (policies ?? []).map(name => ['policy', name]),
+  create: ({ name, prefix = null, ...limits }, { api }) => ({
+    run: () => api.call('project.create', { body: { name, prefix, ...limitsOf(limits) } }),
+  }),
+  change: ({ name }, changes, { api }) => ({
+    run: () => api.call('project.set', { params: { name }, body: limitsOf(changes) }),
+  }),
+  remove: ({ name }, { api }) => ({ run: () => api.call('project.delete', { params: { name } }) }),
+})
+
+function limitsOf({ lock_max, ...others }: Omit<Values<typeof fields>, 'name' | 'prefix'>) {
+  return { ...others, ...(lock_max !== undefined && { lock_max_ms: lock_max }) }
+}

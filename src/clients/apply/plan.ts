@@ -1,0 +1,168 @@
+// Compares a cluster file with the cluster, and returns the changes that make the cluster match
+// (docs/decisions/0070-a-cluster-file-is-applied-by-a-client.md). Planning changes nothing.
+import { isDeepStrictEqual } from 'node:util'
+import type { ApiClient } from '../../api/client.ts'
+import { ShoalError } from '../../common/errors.ts'
+import type { Table } from './fields.ts'
+import { formatEntry, formatValue, type Inventory, located, nameOf } from './file.ts'
+import type { Context, Kind, Step } from './kind.ts'
+import { kinds } from './kinds/index.ts'
+
+/** A step with its description. `from` and `to` hold the keys that differ, as the file writes them. */
+export interface Change extends Step {
+  action: 'create' | 'change' | 'delete'
+  kind: string
+  name: string
+  from: Table
+  to: Table
+}
+
+/**
+ * Returns the sections that a plan depends on. A token may not be allowed to read the others.
+ * @throws ShoalError `usage` if an empty file would prune, because a failed pipe or template looks like one.
+ */
+export function neededSections(wanted: Inventory, pruned: readonly string[]): Set<string> {
+  const named = [...wanted].flatMap(([kind, entries]) =>
+    entries.flatMap(entry => [
+      kind.section,
+      ...(kind.references?.(entry) ?? []).map(([one]) => one),
+    ]),
+  )
+  if (named.length === 0 && pruned.length > 0) {
+    throw new ShoalError('usage', 'the file has no entries, so --prune would delete everything', {
+      next: 'check the file, or the command that writes it',
+    })
+  }
+  // The risks of a volume depend on its current policy, which the file need not name.
+  return new Set([...named, ...pruned, 'policy'])
+}
+
+/** Reads the objects of all `sections`, including every acknowledged change. */
+export async function readInventory(
+  api: ApiClient,
+  sections = new Set(kinds.map(kind => kind.section)),
+): Promise<Inventory> {
+  await api.call('volume.list', { query: { current: true, usage: false, limit: 1 } })
+  const read = async (kind: Kind) => (sections.has(kind.section) ? kind.read(api) : [])
+  return new Map(await Promise.all(kinds.map(async kind => [kind, await read(kind)] as const)))
+}
+
+/** Plans the changes from one inventory to another. */
+export class Planner {
+  readonly #wanted: Map<Kind, Map<string, Table>>
+  readonly #current: Map<Kind, Map<string, Table>>
+  readonly #pruned: readonly string[]
+  readonly #context: Context
+
+  /** The objects of the sections `pruned` are deleted unless `wanted` has them. */
+  constructor(
+    { wanted, current }: { wanted: Inventory; current: Inventory },
+    pruned: readonly string[],
+    access: Pick<Context, 'api' | 'readFile'>,
+  ) {
+    this.#wanted = byName(wanted)
+    this.#current = byName(current)
+    this.#pruned = pruned
+    this.#context = { ...access, require: (section, name) => this.#require(section, name) }
+  }
+
+  /**
+   * Returns the changes in an order in which each object exists while another refers to it.
+   * @throws ShoalError for the first entry that cannot be made to match.
+   */
+  async plan(): Promise<Change[]> {
+    const updates: Change[] = []
+    for (const kind of kinds) {
+      for (const [name, entry] of this.#wanted.get(kind)!) {
+        const update = await this.#update(kind, name, entry).catch(thrown => {
+          throw located(`${kind.section} ${name}`, thrown)
+        })
+        if (update) updates.push(update)
+      }
+    }
+    const pruned = kinds.filter(kind => this.#pruned.includes(kind.section)).reverse()
+    const first = pruned.filter(kind => kind.isRemovedFirst).flatMap(kind => this.#removals(kind))
+    const last = pruned.filter(kind => !kind.isRemovedFirst).flatMap(kind => this.#removals(kind))
+    return [...first, ...updates, ...last]
+  }
+
+  async #update(kind: Kind, name: string, entry: Table): Promise<Change | undefined> {
+    const context = this.#context
+    for (const [section, other] of kind.references?.(entry) ?? [])
+      if (other !== undefined) this.#require(section, other)
+    const current = this.#current.get(kind)!.get(name)
+    const subject = { kind: kind.section, name }
+    if (!current) {
+      const to = pick(formatEntry(kind, entry), key => !kind.id.includes(key))
+      return { action: 'create', ...subject, from: {}, to, ...(await kind.create(entry, context)) }
+    }
+    const wanted = { ...entry, ...kind.adjust?.(entry, current) }
+    const isWriteOnly = (key: string) => kind.fields[key]!.isWriteOnly === true
+    const differs = (key: string) =>
+      wanted[key] !== undefined &&
+      !isWriteOnly(key) &&
+      !isDeepStrictEqual(wanted[key], current[key])
+    const keys = Object.keys(wanted).filter(differs)
+    const isHidden = await kind.hasHiddenChange?.(wanted, current, context)
+    if (keys.length === 0 && !isHidden) return undefined
+    const from = pick(formatEntry(kind, current), differs)
+    const to = pick(formatEntry(kind, wanted), differs)
+    const fixed = keys.find(key => kind.fixed?.[key])
+    if (fixed) {
+      const values = `from ${formatValue(from[fixed] ?? 'none')} to ${formatValue(to[fixed])}`
+      throw new ShoalError('refused', `${fixed} cannot change ${values}`, {
+        next: kind.fixed![fixed]!,
+      })
+    }
+    const changes = pick(wanted, key => differs(key) || isWriteOnly(key))
+    return {
+      action: 'change',
+      ...subject,
+      from,
+      to,
+      ...(await kind.change(current, changes, context, wanted)),
+    }
+  }
+
+  #removals(kind: Kind): Change[] {
+    const unwanted = [...this.#current.get(kind)!].filter(
+      ([name]) => !this.#wanted.get(kind)!.has(name),
+    )
+    return unwanted.map(([name, entry]) => {
+      const step = kind.remove(entry, this.#context)
+      return { action: 'delete', kind: kind.section, name, from: {}, to: {}, ...step }
+    })
+  }
+
+  #require(section: string, name: string): Table {
+    const kind = kinds.find(one => one.section === section)!
+    const wanted = this.#wanted.get(kind)!.get(name)
+    const current = this.#current.get(kind)!.get(name)
+    if (wanted || (current && !this.#pruned.includes(section))) return { ...current, ...wanted }
+    throw new ShoalError(
+      'not_found',
+      `${section} ${name} ${current ? 'would be pruned' : 'does not exist'}`,
+      {
+        next: `check the name, or add it to the file as a [[${section}]]`,
+      },
+    )
+  }
+}
+
+function byName(inventory: Inventory): Map<Kind, Map<string, Table>> {
+  const index = (kind: Kind) => new Map(inventory.get(kind)!.map(one => [nameOf(kind, one), one]))
+  return new Map(kinds.map(kind => [kind, index(kind)]))
+}
+
+function pick(table: Table, isKept: (key: string) => boolean): Table {
+  return Object.fromEntries(Object.entries(table).filter(([key]) => isKept(key)))
+}
+
+/** Describes a change on one line, as in `change volume db0: size "1GiB" -> "2GiB"`. */
+export function formatChange({ action, kind, name, from, to }: Change): string {
+  const keys = Object.entries(to).map(([key, value]) => {
+    const previous = key in from ? `${formatValue(from[key])} -> ` : ''
+    return `${key} ${previous}${formatValue(value)}`
+  })
+  return `${action} ${kind} ${name}${keys.length > 0 ? `: ${keys.join(', ')}` : ''}`
+}

@@ -1,0 +1,237 @@
+// The actions on backup targets, backup jobs and the backups in a target.
+import type { Reply } from '../../../api/contract.ts'
+import { parsePositiveDuration } from '../../../common/duration.ts'
+import { checkName, checkNewVolumeName } from '../../../common/names.ts'
+import { parseBackupRetention } from '../../../common/retention.ts'
+import { Callout } from '../components/ui.tsx'
+import type { Action, Field } from '../data/action.ts'
+import { counted, someOf } from '../data/text.ts'
+import { limitField, parseRate, policyNames } from './volumes.tsx'
+
+type Target = Reply<'backup_target.add'>
+type Backup = Reply<'backup.list'>[number]
+
+const keyHint = 'An identity from age-keygen. Keep a copy: nothing can be restored without it.'
+const bucketFields: Field[] = [
+  { name: 'name', label: 'Name', placeholder: 'offsite' },
+  { name: 'url', label: 'Bucket', placeholder: 's3://BUCKET/PREFIX' },
+  { name: 'endpoint', label: 'Endpoint', placeholder: 'Amazon S3', isOptional: true },
+  { name: 'region', label: 'Region', placeholder: 'us-east-1', isOptional: true },
+  { name: 'ca', label: 'CA certificate of the endpoint', type: 'lines', isOptional: true },
+  { name: 'access_key_id', label: 'Access key ID' },
+  { name: 'secret_access_key', label: 'Secret access key', type: 'password' },
+  { name: 'key', label: 'Encryption key', type: 'password', isOptional: true, hint: keyHint },
+  { name: 'replace', label: 'Replace the target of this name', type: 'checkbox' },
+]
+
+/** `shoal backup target add`. A directory can be added only on a peer itself. */
+export function addBucket(): Action {
+  return {
+    label: 'Add target',
+    title: 'Add an S3 bucket for backups',
+    submitLabel: 'Add',
+    role: 'admin',
+    fields: bucketFields,
+    command: form =>
+      [
+        `shoal backup target add ${form.word('name')} ${form.word('url')}`,
+        form.flags({ endpoint: 'endpoint', region: 'region', replace: 'replace' }),
+        ' --credentials-file PATH',
+        form.isSet('ca') ? ' --endpoint-ca-file PATH' : '',
+        form.isSet('key') ? ' --key-file PATH' : '',
+      ].join(''),
+    run: async (client, form) => {
+      const body = {
+        name: form.parse('name', text => checkName('backup target', text)),
+        url: form.text('url'),
+        endpoint: form.optional('endpoint', String),
+        region: form.optional('region', String),
+        ca: form.optional('ca', String),
+        access_key_id: form.text('access_key_id'),
+        secret_access_key: form.text('secret_access_key'),
+        key: form.optional('key', String),
+        replace: form.isSet('replace'),
+      }
+      return `Added backup target ${(await client.call('backup_target.add', { body })).name}`
+    },
+  }
+}
+
+/** `shoal backup target remove` */
+export function removeTarget({ name, encrypted }: Target): Action {
+  const key = encrypted ? ' The cluster forgets the key, without which none can be restored.' : ''
+  return {
+    label: 'Remove',
+    title: `Remove backup target ${name}`,
+    role: 'admin',
+    isDestructive: true,
+    description: `Its backups remain where they are.${key}`,
+    confirm: () => (encrypted ? name : null),
+    command: () => `shoal backup target remove ${name}`,
+    run: async client => {
+      await client.call('backup_target.remove', { params: { name } })
+      return `Removed backup target ${name}`
+    },
+  }
+}
+
+function jobFields(targets: string[], volume?: string): Field[] {
+  return [
+    { name: 'volume', label: 'Volume', placeholder: 'db0', initial: volume },
+    { name: 'target', label: 'Target', options: targets },
+  ]
+}
+
+/** `shoal backup create`. `targets` must not be empty. */
+export function createBackup(targets: string[], volume?: string): Action {
+  return {
+    label: 'Back up',
+    title: 'Back a volume up now',
+    role: 'operator',
+    description: 'Only what has changed since the previous backup is uploaded.',
+    fields: [
+      ...jobFields(targets, volume),
+      limitField,
+      { name: 'full', label: 'Upload all data, as the start of a new chain', type: 'checkbox' },
+    ],
+    command: form =>
+      `shoal backup create ${form.word('volume')}${form.flags({ to: 'target', limit: 'limit', full: 'full' })}`,
+    run: async (client, form) => {
+      const body = {
+        volume: form.text('volume'),
+        target: form.text('target'),
+        full: form.isSet('full'),
+        limit: form.optional('limit', parseRate),
+      }
+      return `Backing up ${(await client.call('backup.create', { body })).volume}`
+    },
+  }
+}
+
+/** `shoal backup schedule add`. `targets` must not be empty. */
+export function scheduleBackups(targets: string[], volume?: string): Action {
+  return {
+    label: 'Add schedule',
+    title: 'Back a volume up periodically',
+    role: 'admin',
+    description: "The first backup starts now. This replaces the volume's schedule for the target.",
+    fields: [
+      ...jobFields(targets, volume),
+      { name: 'every_ms', label: 'Every', initial: '1d' },
+      { name: 'keep_ms', label: 'Keep for at least', initial: '4w' },
+      limitField,
+    ],
+    command: form =>
+      `shoal backup schedule add ${form.word('volume')}${form.flags({ to: 'target', every: 'every_ms', keep: 'keep_ms', limit: 'limit' })}`,
+    run: async (client, form) => {
+      const every_ms = form.parse('every_ms', parsePositiveDuration)
+      const body = {
+        volume: form.text('volume'),
+        target: form.text('target'),
+        every_ms,
+        ...form.parse('keep_ms', text => parseBackupRetention(text, every_ms)),
+        full_every_ms: null,
+        limit: form.optional('limit', parseRate),
+      }
+      return `Scheduled backups of ${(await client.call('backup.schedule', { body })).volume}`
+    },
+  }
+}
+
+/** `shoal backup schedule remove` */
+export function unscheduleBackups({ volume, target }: Reply<'backup.schedule'>): Action {
+  return {
+    label: 'Remove schedule',
+    title: `Stop backing ${volume} up to ${target}`,
+    role: 'admin',
+    description: 'Its backups are kept. They expire only while another schedule uses this target.',
+    command: () => `shoal backup schedule remove ${volume} --to ${target}`,
+    run: async client => {
+      await client.call('backup.unschedule', { params: { volume, target } })
+      return `Removed the schedule of ${volume}`
+    },
+  }
+}
+
+const cancellations = {
+  backup: ['Cancel', 'Cancel the backup of', 'A schedule stays, and starts its backup again.'],
+  restore: ['Cancel', 'Cancel the restore of', 'The incomplete volume is deleted.'],
+  restore_in_place: [
+    'Cancel',
+    'Cancel the restore of',
+    'The volume gets its earlier content back.',
+  ],
+  notice: ['Dismiss', 'Dismiss the warning about', 'The damaged ranges keep older data or zeros.'],
+} as const
+
+/** `shoal backup cancel`. `what` is the job that it is expected to end. */
+export function cancelJob(volume: string, what: keyof typeof cancellations): Action {
+  const [label, title, description] = cancellations[what]
+  return {
+    label,
+    title: `${title} ${volume}`,
+    submitLabel: what === 'notice' ? label : `Cancel ${what.split('_')[0]}`,
+    role: 'operator',
+    isDestructive: what === 'restore',
+    description,
+    command: () => `shoal backup cancel ${volume}`,
+    run: async client => {
+      const { cancelled } = await client.call('backup.cancel', { body: { volume } })
+      return cancelled === 'notice'
+        ? 'Dismissed the warning'
+        : `Cancelled the ${cancelled.split('_')[0]}`
+    },
+  }
+}
+
+/** `shoal backup restore` */
+export function restoreBackup(backup: Backup, status: Reply<'status.show'>): Action {
+  const { target, volume, snapshot } = backup
+  return {
+    label: 'Restore',
+    title: `Restore ${backup.name}`,
+    role: 'operator',
+    description: 'The new volume cannot be used until the restore is complete.',
+    fields: [
+      { name: 'name', label: 'Name of the new volume' },
+      { name: 'policy', label: 'Policy', options: policyNames(status) },
+      { name: 'skip_damaged', label: 'Restore what is left if it is damaged', type: 'checkbox' },
+    ],
+    command: form =>
+      `shoal backup restore ${backup.name} ${form.word('name')}${form.flags({ policy: 'policy', 'skip-damaged': 'skip_damaged' })}`,
+    run: async (client, form) => {
+      const name = form.parse('name', checkNewVolumeName)
+      const options = { policy: form.text('policy'), skip_damaged: form.isSet('skip_damaged') }
+      await client.call('backup.restore', { body: { target, volume, snapshot, name, ...options } })
+      location.hash = '#/backups'
+      return `Restoring ${backup.name} into ${name}`
+    },
+  }
+}
+
+/** `shoal backup delete` */
+export function deleteBackup({ name, target, volume, snapshot }: Backup): Action {
+  const request = (dry_run: boolean) => ({ body: { target, volume, snapshot, dry_run } })
+  return {
+    label: 'Delete',
+    title: `Delete ${name}`,
+    submitLabel: 'Delete backups',
+    role: 'admin',
+    isDestructive: true,
+    description: 'The later backups of its chain build on it, and are deleted too.',
+    preview: async client => {
+      const { deleted } = await client.call('backup.delete', request(true))
+      return (
+        <Callout tone="warn">
+          This destroys {counted(deleted.length, 'backup')}: {someOf(deleted)}
+        </Callout>
+      )
+    },
+    confirm: () => volume,
+    command: () => `shoal backup delete ${name}`,
+    run: async client => {
+      const { deleted } = await client.call('backup.delete', request(false))
+      return `Deleted ${counted(deleted.length, 'backup')}`
+    },
+  }
+}

@@ -1,0 +1,204 @@
+// The buttons that offer actions, and the modal form that runs one. The shell renders the dialog, so
+// that it outlives the row from which it was opened.
+import type { ComponentChildren } from 'preact'
+import { useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks'
+import { Callout, ErrorNote } from '../components/ui.tsx'
+import { type Action, type Field, Form, fieldOf, type Secret } from '../data/action.ts'
+import { useAction, useSession } from '../data/hooks.ts'
+import { FieldInput } from './fields.tsx'
+
+/** The pause in typing after which the preview is repeated. */
+const previewDelayMs = 350
+
+/**
+ * Shows a button for each action that the session's role permits. With a `subject`, which screen
+ * readers append to each label, they are the small buttons of a row.
+ */
+export function ActionButtons(props: {
+  actions: (Action | false | null | undefined)[]
+  subject?: string
+  isPrimary?: boolean
+}) {
+  const session = useSession()
+  const offered = props.actions.filter((one): one is Action => !!one && session.may(one.role))
+  if (offered.length === 0) return null
+  const classOf = (action: Action, index: number) =>
+    [
+      props.subject && 'small',
+      action.isDestructive ? 'destructive' : props.isPrimary && index === 0 && 'primary',
+    ].filter(Boolean)
+  return (
+    <span class="buttons">
+      {offered.map((action, index) => (
+        <button
+          key={action.label}
+          type="button"
+          class={classOf(action, index).join(' ')}
+          aria-label={props.subject && `${action.label} ${props.subject}`}
+          onClick={() => session.show(action)}
+        >
+          {action.label}
+        </button>
+      ))}
+    </span>
+  )
+}
+
+/** A dialog that closes when its action succeeds, and otherwise shows the error and keeps the input. */
+export function ActionDialog({ action }: { action: Action }) {
+  const session = useSession()
+  const attempt = useAction()
+  const [result, setResult] = useState<Secret | null>(null)
+  const dialog = useRef<HTMLDialogElement>(null)
+  const titleId = useId()
+  useLayoutEffect(() => dialog.current!.showModal(), [])
+  const close = () => dialog.current?.close()
+  const submit = async (form: Form) => {
+    const outcome = await action.run(session.client, form)
+    session.report(typeof outcome === 'string' ? outcome : outcome.notice)
+    if (typeof outcome === 'string') close()
+    else setResult(outcome)
+  }
+  return (
+    <dialog
+      ref={dialog}
+      aria-labelledby={titleId}
+      onClose={() => session.action === action && session.show(null)}
+      // Closing would not stop the request, but would hide its error.
+      onCancel={event => attempt.isBusy && event.preventDefault()}
+    >
+      <h2 id={titleId}>{action.title}</h2>
+      {result ? (
+        <form method="dialog">
+          <Callout tone="warn">Copy it now. It is not shown again.</Callout>
+          <code class="secret">{result.secret}</code>
+          <footer>
+            <button type="submit" class="primary" ref={button => button?.focus()}>
+              Done
+            </button>
+          </footer>
+        </form>
+      ) : (
+        <ActionForm
+          action={action}
+          attempt={attempt}
+          onSubmit={form => void attempt.run(() => submit(form))}
+          onCancel={close}
+        />
+      )}
+    </dialog>
+  )
+}
+
+interface FormProps {
+  action: Action
+  attempt: { isBusy: boolean; error: unknown }
+  onSubmit: (form: Form) => void
+  onCancel: () => void
+}
+
+function ActionForm({ action, attempt, onSubmit, onCancel }: FormProps) {
+  const { fields = [] } = action
+  const [values, setValues] = useState(() => initialValues(fields))
+  const [submitted, setSubmitted] = useState(values)
+  const [typed, setTyped] = useState('')
+  const form = new Form(values)
+  const preview = usePreview(action, values)
+  const name = action.confirm?.(form) ?? null
+  const isReady = preview.isPassed && !attempt.isBusy && (name === null || typed.trim() === name)
+  const error = preview.error ?? (submitted === values ? attempt.error : null)
+  const faulty = fieldOf(error, fields)
+  return (
+    <form
+      onSubmit={event => {
+        event.preventDefault()
+        setSubmitted(values)
+        if (isReady) onSubmit(form)
+      }}
+    >
+      {action.description && <p>{action.description}</p>}
+      {fields.map(field => (
+        <FieldInput
+          key={field.name}
+          field={field}
+          value={values[field.name]!}
+          error={field.name === faulty ? error : null}
+          onChange={value => setValues(old => ({ ...old, [field.name]: value }))}
+        />
+      ))}
+      {preview.content}
+      {faulty === undefined && <ErrorNote error={error} />}
+      {name !== null && (
+        <FieldInput
+          field={{ name: 'confirm', label: `Type ${name} to continue` }}
+          value={typed}
+          error={null}
+          onChange={setTyped}
+        />
+      )}
+      <Command text={action.command(form)} />
+      <footer>
+        <button type="button" disabled={attempt.isBusy} onClick={onCancel}>
+          Cancel
+        </button>
+        <button
+          type="submit"
+          class={action.isDestructive ? 'danger' : 'primary'}
+          disabled={!isReady}
+        >
+          {attempt.isBusy ? 'Working…' : (action.submitLabel ?? action.label)}
+        </button>
+      </footer>
+    </form>
+  )
+}
+
+function initialValues(fields: readonly Field[]): Record<string, string> {
+  return Object.fromEntries(fields.map(one => [one.name, one.initial ?? one.options?.[0] ?? '']))
+}
+
+const commandsShown = 5
+
+function Command({ text }: { text: string }) {
+  const lines = text.split('\n')
+  const more = lines.length > commandsShown ? [`# and ${lines.length - commandsShown} more`] : []
+  return (
+    <div class="command">
+      <span class="muted">On the command line</span>
+      <code>{[...lines.slice(0, commandsShown), ...more].join('\n')}</code>
+    </div>
+  )
+}
+
+/** Runs the action's dry run whenever the required fields are complete and have stopped changing. */
+function usePreview({ preview, fields = [] }: Action, values: Record<string, string>) {
+  const { client } = useSession()
+  const [last, setLast] = useState<{
+    values: object
+    content?: ComponentChildren
+    error?: unknown
+  }>()
+  const isFilled = (field: Field) =>
+    field.isOptional || field.options || field.type === 'checkbox' || values[field.name]!.trim()
+  const isComplete = fields.every(isFilled)
+  useEffect(() => {
+    if (!preview || !isComplete) return undefined
+    let isCurrent = true
+    const check = async () => {
+      const outcome = await preview(client, new Form(values)).then(
+        content => ({ content }),
+        error => ({ error }),
+      )
+      if (isCurrent) setLast({ values, ...outcome })
+    }
+    const timer = setTimeout(check, last ? previewDelayMs : 0)
+    return () => {
+      isCurrent = false
+      clearTimeout(timer)
+    }
+  }, [values])
+  if (!preview) return { isPassed: true, content: null, error: null }
+  if (last?.values === values)
+    return { isPassed: !last.error, content: last.content, error: last.error }
+  return { isPassed: false, content: isComplete && <p class="muted">Checking…</p>, error: null }
+}

@@ -1,0 +1,85 @@
+// The inputs of a dialog, each with its hint and its error.
+import { useEffect, useId, useState } from 'preact/hooks'
+import { ErrorNote } from '../components/ui.tsx'
+import { checked, type Field } from '../data/action.ts'
+import { useSession } from '../data/hooks.ts'
+
+/** The attributes of an input for a name or a token, which the browser must not correct. */
+export const verbatimInput = {
+  autocomplete: 'off',
+  autocapitalize: 'none',
+  spellcheck: false,
+} as const
+
+interface FieldProps {
+  field: Field
+  value: string
+  error: unknown
+  onChange: (value: string) => void
+}
+
+/** Renders one field. */
+export function FieldInput({ field, value, error, onChange }: FieldProps) {
+  const id = useId()
+  const shared = { id, 'aria-invalid': !!error, 'aria-describedby': `${id}-notes` }
+  const isCheckbox = field.type === 'checkbox'
+  return (
+    <div class={isCheckbox ? 'field check' : 'field'}>
+      <label for={id}>
+        {field.label} {field.isOptional && <span class="muted">(optional)</span>}
+      </label>
+      {isCheckbox ? (
+        <input
+          {...shared}
+          type="checkbox"
+          checked={value === checked}
+          onChange={event => onChange(event.currentTarget.checked ? checked : '')}
+        />
+      ) : field.type === 'lines' ? (
+        <textarea
+          {...shared}
+          {...verbatimInput}
+          rows={3}
+          required={!field.isOptional}
+          value={value}
+          onInput={event => onChange(event.currentTarget.value)}
+        />
+      ) : field.options ? (
+        <select {...shared} value={value} onChange={event => onChange(event.currentTarget.value)}>
+          {field.options.map(option => (
+            <option value={option}>{option || 'any'}</option>
+          ))}
+        </select>
+      ) : (
+        <input
+          {...shared}
+          {...verbatimInput}
+          type={(field.type ?? 'text') as 'text'}
+          list={field.suggest && `${id}-list`}
+          required={!field.isOptional}
+          placeholder={field.placeholder}
+          value={value}
+          onInput={event => onChange(event.currentTarget.value)}
+        />
+      )}
+      {field.suggest && <Suggestions id={`${id}-list`} suggest={field.suggest} />}
+      <div id={`${id}-notes`} class="notes">
+        {error ? <ErrorNote error={error} /> : field.hint && <p class="muted">{field.hint}</p>}
+      </div>
+    </div>
+  )
+}
+
+function Suggestions({ id, suggest }: { id: string; suggest: NonNullable<Field['suggest']> }) {
+  const { client } = useSession()
+  const [options, setOptions] = useState<[string, string][]>([])
+  // Without suggestions, the operator can still type the value.
+  useEffect(() => void suggest(client).then(setOptions, () => undefined), [suggest])
+  return (
+    <datalist id={id}>
+      {options.map(([value, description]) => (
+        <option value={value}>{description}</option>
+      ))}
+    </datalist>
+  )
+}

@@ -1,0 +1,105 @@
+// The actions on projects.
+import type { Reply } from '../../../api/contract.ts'
+import { formatInterval } from '../../../common/duration.ts'
+import { checkName } from '../../../common/names.ts'
+import { type ProjectLimitValues, projectLimits } from '../../../common/project-limits.ts'
+import { formatExactSize } from '../../../common/units.ts'
+import type { Action, Field, Form } from '../data/action.ts'
+
+type Project = Reply<'project.create'>
+
+const usedHint = 'Above it, nothing can be created or enlarged. No write fails.'
+
+/** An empty field stands for no limit. */
+function limitFields(project?: Project): Field[] {
+  const text = (value: number | null | undefined, format: (value: number) => string) =>
+    value === null || value === undefined ? '' : format(value)
+  const lock = (ms: number) => (ms === 0 ? '0s' : formatInterval(ms))
+  const fields: Field[] = [
+    { name: 'size_max', label: 'Sum of sizes', initial: text(project?.size_max, formatExactSize) },
+    {
+      name: 'used_max',
+      label: 'Used space',
+      initial: text(project?.used_max, formatExactSize),
+      hint: usedHint,
+    },
+    { name: 'volumes_max', label: 'Volumes', initial: text(project?.volumes_max, String) },
+    { name: 'snapshots_max', label: 'Snapshots', initial: text(project?.snapshots_max, String) },
+    { name: 'lock_max_ms', label: 'Longest lock', initial: text(project?.lock_max_ms, lock) },
+    { name: 'policies', label: 'Policies', initial: project?.policies?.join(', ') ?? '' },
+  ]
+  return fields.map(field => ({ ...field, placeholder: 'no limit', isOptional: true }))
+}
+
+function limitsOf(form: Form) {
+  const values: ProjectLimitValues = {}
+  for (const { field, parse } of projectLimits) values[field] = form.optional(field, parse)
+  return { ...values, policies: form.isSet('policies') ? form.list('policies') : null }
+}
+
+/** With `isComplete`, the flags also remove the limits whose fields are empty. */
+function limitFlags(form: Form, isComplete: boolean): string {
+  const numbers = projectLimits
+    .filter(({ field }) => isComplete || form.isSet(field))
+    .map(({ field, flag }) => ` --${flag} ${form.isSet(field) ? form.word(field) : 'none'}`)
+  const policies = form.list('policies').join() || (isComplete && 'any')
+  return numbers.join('') + (policies ? ` --policy ${policies}` : '')
+}
+
+/** `shoal project create` */
+export function createProject(): Action {
+  const hint = 'The volumes whose names begin with it belong to the project.'
+  return {
+    label: 'Create project',
+    title: 'Create a project',
+    submitLabel: 'Create',
+    role: 'admin',
+    fields: [
+      { name: 'name', label: 'Name', placeholder: 'lab' },
+      { name: 'prefix', label: 'Prefix', placeholder: 'NAME-', hint, isOptional: true },
+      ...limitFields(),
+    ],
+    command: form =>
+      `shoal project create ${form.word('name')}${form.flags({ prefix: 'prefix' })}${limitFlags(form, false)}`,
+    run: async (client, form) => {
+      const name = form.parse('name', text => checkName('project', text))
+      const prefix = form.optional('prefix', text => checkName('prefix', text))
+      await client.call('project.create', { body: { name, prefix, ...limitsOf(form) } })
+      return `Created project ${name}`
+    },
+  }
+}
+
+/** `shoal project set` */
+export function editProject(project: Project): Action {
+  const { name } = project
+  return {
+    label: 'Limits',
+    title: `Change the limits of ${name}`,
+    submitLabel: 'Save',
+    role: 'admin',
+    description: 'A limit below the current use deletes nothing. The recycle bin counts.',
+    fields: limitFields(project),
+    command: form => `shoal project set ${name}${limitFlags(form, true)}`,
+    run: async (client, form) => {
+      await client.call('project.set', { params: { name }, body: limitsOf(form) })
+      return `Changed the limits of ${name}`
+    },
+  }
+}
+
+/** `shoal project delete` */
+export function deleteProject({ name }: Project): Action {
+  return {
+    label: 'Delete',
+    title: `Delete project ${name}`,
+    role: 'admin',
+    isDestructive: true,
+    description: 'Its volumes remain, without its limits.',
+    command: () => `shoal project delete ${name}`,
+    run: async client => {
+      await client.call('project.delete', { params: { name } })
+      return `Deleted project ${name}`
+    },
+  }
+}

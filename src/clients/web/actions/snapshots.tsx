@@ -1,0 +1,165 @@
+// The actions on snapshots and their schedules.
+import type { Reply } from '../../../api/contract.ts'
+import { formatInterval, parsePositiveDuration } from '../../../common/duration.ts'
+import { checkName, checkNewVolumeName } from '../../../common/names.ts'
+import { parseRetention } from '../../../common/retention.ts'
+import { Callout } from '../components/ui.tsx'
+import type { Action, Field } from '../data/action.ts'
+import { show, showTime, someOf } from '../data/text.ts'
+import { exactly, volumesText } from './volumes.tsx'
+
+type Snapshot = Reply<'volume.snapshots'>['snapshots'][number]
+
+const lockField: Field = {
+  name: 'lock_ms',
+  label: 'Lock for',
+  placeholder: '14d',
+  isOptional: true,
+  hint: 'Until the lock ends, not even an administrator can delete the snapshot or purge its volume.',
+}
+
+/** `shoal snapshot create`. The snapshots of several volumes are taken at one instant. */
+export function takeSnapshots(volumes: string[]): Action {
+  return {
+    label: 'Take snapshot',
+    title: `Take a snapshot of ${volumesText(volumes)}`,
+    submitLabel: 'Create',
+    role: 'operator',
+    description:
+      'A snapshot copies no data. It holds what a power failure at this instant would leave.',
+    fields: [
+      { name: 'name', label: 'Name', placeholder: 'before-upgrade' },
+      { name: 'keep_ms', label: 'Delete after', placeholder: '7d', isOptional: true },
+      lockField,
+    ],
+    command: form => {
+      const names = volumes.map(volume => `${volume}@${form.word('name')}`).join(' ')
+      return `shoal snapshot create ${names}${form.flags({ keep: 'keep_ms', 'lock-for': 'lock_ms' })}`
+    },
+    run: async (client, form) => {
+      const name = form.parse('name', text => checkName('snapshot', text))
+      const body = {
+        snapshots: volumes.map(volume => `${volume}@${name}`),
+        keep_ms: form.optional('keep_ms', parsePositiveDuration),
+        lock_ms: form.optional('lock_ms', parsePositiveDuration),
+        freeze: false,
+      }
+      await client.call('snapshot.create', { body })
+      return `Created snapshot ${someOf(body.snapshots)}`
+    },
+  }
+}
+
+/** `shoal volume clone` */
+export function cloneSnapshot(snapshot: Snapshot): Action {
+  const { name } = snapshot
+  return {
+    label: 'Clone',
+    title: `Clone ${name}`,
+    submitLabel: 'Create',
+    role: 'operator',
+    description: 'A clone is writable at once, and uses space only for its changes.',
+    fields: [{ name: 'name', label: 'Name of the new volume' }],
+    command: form => `shoal volume clone ${name} ${form.word('name')}`,
+    run: async (client, form) => {
+      const body = { names: [form.parse('name', checkNewVolumeName)], policy: null }
+      await client.call('volume.clone', { ...exactly(snapshot), body })
+      return `Created volume ${body.names[0]} from ${name}`
+    },
+  }
+}
+
+/** `shoal snapshot rollback` */
+export function rollBack(snapshot: Snapshot): Action {
+  const { name, volume, created_at } = snapshot
+  const request = (dry_run: boolean) => ({ ...exactly(snapshot), body: { dry_run } })
+  return {
+    label: 'Roll back',
+    title: `Roll back to ${name}`,
+    role: 'operator',
+    isDestructive: true,
+    description: `This replaces the current data of ${volume} with that of ${showTime(created_at)}. To keep the current data, take a snapshot first.`,
+    preview: client => client.call('snapshot.rollback', request(true)),
+    confirm: () => volume,
+    command: () => `shoal snapshot rollback ${name}`,
+    run: async client => {
+      await client.call('snapshot.rollback', request(false))
+      return `Rolled ${volume} back to ${name}`
+    },
+  }
+}
+
+/** `shoal snapshot delete` */
+export function deleteSnapshot({ id, name, clone_count }: Snapshot): Action {
+  const request = (dry_run: boolean) => ({
+    body: { snapshots: [name], force: false, dry_run },
+    ifId: id,
+  })
+  return {
+    label: 'Delete',
+    title: `Delete ${name}`,
+    submitLabel: 'Delete snapshot',
+    role: 'operator',
+    isDestructive: true,
+    description: `This destroys snapshot ${name}. It cannot be undone.`,
+    preview: async client => {
+      await client.call('snapshot.delete', request(true))
+      if (clone_count === 0) {
+        const { frees } = await client.call('snapshot.space', { body: { snapshots: [name] } })
+        return frees !== null && <Callout tone="info">This frees {show.size(frees)}.</Callout>
+      }
+      return (
+        <Callout tone="info">
+          Its clones are not affected. Its space is freed when they are flattened or deleted.
+        </Callout>
+      )
+    },
+    confirm: () => name,
+    command: () => `shoal snapshot delete ${name}`,
+    run: async client => {
+      await client.call('snapshot.delete', request(false))
+      return `Deleted snapshot ${name}`
+    },
+  }
+}
+
+/** `shoal snapshot schedule add` */
+export function addSchedule(name: string): Action {
+  const hint =
+    '24h,7d,4w keeps all of the last 24 hours, one a day for 7 days, and one a week for 4 weeks.'
+  return {
+    label: 'Add schedule',
+    title: `Take snapshots of ${name} periodically`,
+    role: 'operator',
+    fields: [
+      { name: 'every_ms', label: 'Every', initial: '1h' },
+      { name: 'keep', label: 'Keep', initial: '24h,7d,4w', hint },
+      lockField,
+    ],
+    command: form =>
+      `shoal snapshot schedule add ${name} --every ${form.word('every_ms')} --keep ${form.word('keep')}${form.flags({ 'lock-for': 'lock_ms' })}`,
+    run: async (client, form) => {
+      const every_ms = form.parse('every_ms', parsePositiveDuration)
+      const keep = form.parse('keep', text => parseRetention(text, every_ms))
+      const body = { every_ms, keep, lock_ms: form.optional('lock_ms', parsePositiveDuration) }
+      await client.call('schedule.add', { params: { name }, body })
+      return `Added a schedule to ${name}`
+    },
+  }
+}
+
+/** `shoal snapshot schedule remove` */
+export function removeSchedule({ volume: name, every_ms }: Reply<'schedule.add'>): Action {
+  return {
+    label: 'Remove',
+    title: `Stop taking a snapshot of ${name} every ${formatInterval(every_ms)}`,
+    submitLabel: 'Remove schedule',
+    role: 'operator',
+    description: 'The snapshots that the schedule has taken remain.',
+    command: () => `shoal snapshot schedule remove ${name} --every ${formatInterval(every_ms)}`,
+    run: async client => {
+      await client.call('schedule.remove', { params: { name }, query: { every_ms } })
+      return `Removed the schedule of ${name}`
+    },
+  }
+}

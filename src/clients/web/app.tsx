@@ -1,0 +1,52 @@
+// The root component. It owns the session, and shows the sign-in form or the page that the URL's
+// fragment selects.
+import { useState } from 'preact/hooks'
+import { Empty } from './components/ui.tsx'
+import { SessionContext } from './data/hooks.ts'
+import { useRoute } from './data/route.ts'
+import { Session } from './data/session.ts'
+import { type Page, pages } from './pages/index.ts'
+import { OwnProjectPage } from './pages/projects.tsx'
+import { SignInPage } from './pages/sign-in.tsx'
+import { ScopedShell, Shell } from './shell.tsx'
+
+/** The whole console. */
+export function App() {
+  const [session, setSession] = useState<Session | null>(null)
+  const [endReason, setEndReason] = useState<unknown>(null)
+  const { path } = useRoute()
+  const signIn = async (token: string) => {
+    const onEnd = (reason: unknown) => {
+      setEndReason(reason)
+      setSession(null)
+    }
+    setSession(await Session.open(token, onEnd))
+  }
+  if (!session) return <SignInPage signIn={signIn} endReason={endReason} />
+  if (session.isScoped) {
+    return (
+      <SessionContext.Provider value={session}>
+        <ScopedShell>
+          <OwnProjectPage />
+        </ScopedShell>
+      </SessionContext.Provider>
+    )
+  }
+  // Names never need escaping.
+  const [first, name] = path.split('/')
+  const allowed = pages.filter(page => session.may(page.role ?? 'viewer'))
+  const current = allowed.find(page => page.path === first)
+  return (
+    <SessionContext.Provider value={session}>
+      <Shell pages={allowed} current={current} path={path}>
+        <Content key={path} page={current} name={name} />
+      </Shell>
+    </SessionContext.Provider>
+  )
+}
+
+function Content({ page, name }: { page: Page | undefined; name: string | undefined }) {
+  if (page && !name) return <page.List />
+  if (page?.Detail && name) return <page.Detail name={name} />
+  return <Empty icon="search" title="There is no such page" />
+}

@@ -1,0 +1,160 @@
+// Describes an operation that the operator can start: its form, its dry run, its confirmation and the
+// equivalent command. `ActionDialog` renders any such description.
+import type { ComponentChildren } from 'preact'
+import { ShoalError } from '../../../common/errors.ts'
+import type { Role } from '../../../common/roles.ts'
+import { shellQuote } from '../../../common/text/shell-quote.ts'
+import type { ConsoleClient } from './client.ts'
+import { someOf } from './text.ts'
+
+/** An input of a form. Give it the name of the API's field, so that it shows that field's errors. */
+export interface Field {
+  name: string
+  label: string
+  /** Default: `text`, or a choice if there are `options`. `lines` is a text of several lines. */
+  type?: 'text' | 'lines' | 'password' | 'checkbox'
+  /** The values to choose from. An empty one is shown as "any". */
+  options?: readonly string[]
+  /** Values to offer for a text, each with a description. */
+  suggest?: (client: ConsoleClient) => Promise<[string, string][]>
+  initial?: string
+  placeholder?: string
+  hint?: string
+  isOptional?: boolean
+}
+
+/** The result of an action that the operator must copy, because it is shown only once. */
+export interface Secret {
+  notice: string
+  secret: string
+}
+
+/** An operation, bound to the objects that it acts on. */
+export interface Action {
+  /** The text of the button that opens the dialog. */
+  label: string
+  title: string
+  /** The text of the button that runs it. Default: `label`. */
+  submitLabel?: string
+  /** The least role to which it is offered. */
+  role: Role
+  /** It destroys data or interrupts clients. */
+  isDestructive?: boolean
+  description?: ComponentChildren
+  fields?: Field[]
+  /** Checks the request without changing anything. The action cannot run until this has succeeded. */
+  preview?: (client: ConsoleClient, form: Form) => Promise<ComponentChildren>
+  /** Returns the name that the operator must type, if any. */
+  confirm?: (form: Form) => string | null
+  /** Returns the equivalent commands, one per line. It must not throw. */
+  command: (form: Form) => string
+  /** Performs it, and returns the text that confirms it. */
+  run: (client: ConsoleClient, form: Form) => Promise<string | Secret>
+}
+
+/** The current input of a dialog. */
+export class Form {
+  readonly #values: Readonly<Record<string, string>>
+
+  constructor(values: Readonly<Record<string, string>>) {
+    this.#values = values
+  }
+
+  text(name: string): string {
+    return this.#values[name]?.trim() ?? ''
+  }
+
+  isSet(name: string): boolean {
+    return this.text(name) !== ''
+  }
+
+  /** Returns the items of a field that are separated by commas or spaces. */
+  list(name: string): string[] {
+    return this.text(name)
+      .split(/[\s,]+/)
+      .filter(Boolean)
+  }
+
+  /** Returns the parsed field. An error of `parser` is attributed to it. */
+  parse<T>(name: string, parser: (text: string) => T): T {
+    try {
+      return parser(this.text(name))
+    } catch (thrown) {
+      if (!(thrown instanceof ShoalError)) throw thrown
+      const { code, message, why, next } = thrown
+      throw new ShoalError(code, message, { why, next, data: { invalid_field: name } })
+    }
+  }
+
+  /** Like `parse`, but an empty field is null. */
+  optional<T>(name: string, parser: (text: string) => T): T | null {
+    return this.isSet(name) ? this.parse(name, parser) : null
+  }
+
+  /** Returns the field as a word of a command, or its name in capitals while it is empty. */
+  word(name: string): string {
+    return this.isSet(name) ? shellQuote(this.text(name)) : name.toUpperCase()
+  }
+
+  /** Returns ` --FLAG VALUE` for each field that is set. `flags` maps the flags to the fields. */
+  flags(flags: Record<string, string>): string {
+    const given = Object.entries(flags).filter(([, name]) => this.isSet(name))
+    const argumentOf = (name: string) => (this.text(name) === checked ? '' : ` ${this.word(name)}`)
+    return given.map(([flag, name]) => ` --${flag}${argumentOf(name)}`).join('')
+  }
+}
+
+/** The value of a checkbox that is checked. */
+export const checked = '✓'
+
+/** Parses a whole number. @throws ShoalError `usage`. */
+export function parseCount(text: string): number {
+  if (/^\d+$/.test(text)) return Number(text)
+  throw new ShoalError('usage', `"${text}" is not a whole number`)
+}
+
+/** The errors that other input may avoid. */
+const inputCodes = ['bad_request', 'usage', 'not_found', 'exists', 'refused', 'unsupported']
+
+/** Returns the name of the field that `error` concerns, if it concerns one. */
+export function fieldOf(error: unknown, fields: readonly Field[]): string | undefined {
+  if (!(error instanceof ShoalError)) return undefined
+  const names = fields.filter(field => field.type !== 'checkbox').map(field => field.name)
+  const stated = String(error.data?.invalid_field)
+    .split('.')
+    .findLast(part => names.includes(part))
+  if (stated) return stated
+  if (error.code === 'exists' && names.includes('name')) return 'name'
+  if (!inputCodes.includes(error.code)) return undefined
+  if (names.length === 1) return names[0]
+  // A message such as "volume db0 does not exist" concerns the field `volume` or `volumes`.
+  const words = error.message.split(/\W+/)
+  const mentioned = words.flatMap(word => names.filter(name => [word, `${word}s`].includes(name)))
+  return mentioned[0]
+}
+
+/**
+ * Returns a `run` that calls `act` for each name, and stops at the first error. A second attempt
+ * skips the names that have succeeded. `verb` begins the confirmation.
+ */
+export function forEachName(
+  names: readonly string[],
+  verb: string,
+  act: (client: ConsoleClient, name: string, form: Form) => Promise<unknown>,
+): Action['run'] {
+  const done: string[] = []
+  return async (client, form) => {
+    for (const name of names.filter(one => !done.includes(one))) {
+      await act(client, name, form).catch(thrown => {
+        if (done.length === 0 || !(thrown instanceof ShoalError)) throw thrown
+        const { code, message, why, next } = thrown
+        throw new ShoalError(code, `${message} (${verb} before that: ${someOf(done)})`, {
+          why,
+          next,
+        })
+      })
+      done.push(name)
+    }
+    return `${verb} ${someOf(names)}`
+  }
+}

@@ -1,0 +1,102 @@
+// The console's client of the REST API. It shares the endpoint table and the types with the CLI's
+// client, and talks only to the peer that served the page.
+import type { CallInput } from '../../../api/client.ts'
+import type { Reply } from '../../../api/contract.ts'
+import {
+  type EndpointName,
+  endpoint,
+  eventHeartbeatMs,
+  eventStreamPath,
+  fillPath,
+  peerHeader,
+} from '../../../api/endpoints.ts'
+import { fromProblem, type Problem, ShoalError } from '../../../common/errors.ts'
+
+/** An entry of the cluster's event log. */
+export type ClusterEvent = Reply<'event.list'>[number]
+
+/** The input of a call. `peer` names the peer that runs it, like `--peer`. */
+export type Request<K extends EndpointName> = CallInput<K> & { peer?: string }
+
+/** After this time, the console reports that what it shows may be out of date. */
+const readTimeoutMs = 10_000
+/** Adding a disk formats it, which can take minutes. */
+const changeTimeoutMs = 600_000
+
+/** Sends requests with one token, or with none. */
+export class ConsoleClient {
+  readonly #headers: Record<string, string>
+  readonly #onRejected: (error: ShoalError) => void
+
+  /** `onRejected` is called whenever the peer does not accept the token. */
+  constructor(token: string | null, onRejected: (error: ShoalError) => void) {
+    this.#headers = token === null ? {} : { authorization: `Bearer ${token}` }
+    this.#onRejected = onRejected
+  }
+
+  /**
+   * Calls an endpoint and returns its reply.
+   * @throws ShoalError with the peer's error code; `unreachable` if there is no complete reply.
+   */
+  async call<K extends EndpointName>(name: K, input: Request<K> = {}): Promise<Reply<K>> {
+    const { method, path } = endpoint(name)
+    const isRead = method === 'GET'
+    try {
+      const response = await this.#fetch(fillPath(path, input), {
+        method,
+        headers: {
+          ...(input.body && { 'content-type': 'application/json' }),
+          ...(input.peer && { [peerHeader]: input.peer }),
+        },
+        body: input.body ? JSON.stringify(input.body) : null,
+        signal: AbortSignal.timeout(isRead ? readTimeoutMs : changeTimeoutMs),
+      })
+      return (await response.json()) as Reply<K>
+    } catch (thrown) {
+      if (thrown instanceof ShoalError) throw thrown
+      throw new ShoalError('unreachable', `${location.host} is not responding`, {
+        next: isRead
+          ? 'check the peer and the network, or open the console on another peer'
+          : 'the change may have taken effect: check before you repeat it',
+      })
+    }
+  }
+
+  /**
+   * Passes on each event after the ID `after`, until the stream ends. Rejects if it fails, misses
+   * two heartbeats, or `signal` aborts. `EventSource` is unsuitable, because it cannot send a token.
+   */
+  async followEvents(after: number, onEvent: (event: ClusterEvent) => void, signal: AbortSignal) {
+    const silence = new AbortController()
+    const watch = () => setTimeout(() => silence.abort(), 2.5 * eventHeartbeatMs)
+    let timer = watch()
+    try {
+      const response = await this.#fetch(eventStreamPath, {
+        headers: { 'last-event-id': String(after) },
+        signal: AbortSignal.any([signal, silence.signal]),
+      })
+      const reader = response.body!.pipeThrough(new TextDecoderStream()).getReader()
+      let partial = ''
+      for (let read = await reader.read(); !read.done; read = await reader.read()) {
+        clearTimeout(timer)
+        timer = watch()
+        const lines = (partial + read.value).split('\n')
+        partial = lines.pop()!
+        for (const line of lines) if (line.startsWith('data: ')) onEvent(JSON.parse(line.slice(6)))
+      }
+    } finally {
+      clearTimeout(timer)
+      silence.abort()
+    }
+  }
+
+  async #fetch(path: string, init: RequestInit): Promise<Response> {
+    const headers = { ...this.#headers, ...init.headers }
+    // The path is relative to the page, which a reverse proxy may serve under a sub-path.
+    const response = await fetch(`.${path}`, { ...init, headers })
+    if (response.ok) return response
+    const error = fromProblem((await response.json()) as Problem)
+    if (error.code === 'unauthorized' || error.code === 'rate_limited') this.#onRejected(error)
+    throw error
+  }
+}

@@ -1,0 +1,102 @@
+// The hooks through which components read the cluster and change it.
+import { createContext } from 'preact'
+import { useContext, useEffect, useRef, useState } from 'preact/hooks'
+import type { Reply } from '../../../api/contract.ts'
+import type { EndpointName } from '../../../api/endpoints.ts'
+import { ShoalError } from '../../../common/errors.ts'
+import type { Request } from './client.ts'
+import { refreshMs, type Session } from './session.ts'
+
+/** Provides the session to all pages. */
+export const SessionContext = createContext<Session | null>(null)
+
+/** The interval for queries that make the peer measure volumes on other peers. */
+export const slowRefreshMs = 10_000
+
+const cachedMax = 100
+/** A query whose input changes waits this long, so that typing a search sends one request. */
+const inputDelayMs = 120
+
+/** Returns the session, and renders the component again whenever its data changes. */
+export function useSession(): Session {
+  const session = useContext(SessionContext)!
+  const [, setVersion] = useState(0)
+  useEffect(() => {
+    const unmounted = new AbortController()
+    session.onChange(() => setVersion(version => version + 1), unmounted.signal)
+    return () => unmounted.abort()
+  }, [session])
+  return session
+}
+
+/** The latest reply to a query, and the error of its latest attempt. Both can be set. */
+export interface Query<T> {
+  data: T | undefined
+  error: unknown
+}
+
+/** Keeps the reply of a GET endpoint current. After `input` changes, the old reply stays until the next. */
+export function useQuery<K extends EndpointName>(
+  name: K,
+  input: Request<K> = {},
+  intervalMs = refreshMs,
+): Query<Reply<K>> {
+  const session = useContext(SessionContext)!
+  const hasStarted = useRef(false)
+  const key = JSON.stringify([name, input])
+  const [query, setQuery] = useState<Query<Reply<K>>>({
+    data: session.cache.get(key) as Reply<K> | undefined,
+    error: null,
+  })
+  useEffect(() => {
+    const unmounted = new AbortController()
+    const refresh = () =>
+      session.client.call(name, input).then(
+        data => {
+          session.cache.delete(key)
+          session.cache.set(key, data)
+          if (session.cache.size > cachedMax)
+            session.cache.delete(session.cache.keys().next().value!)
+          if (!unmounted.signal.aborted) setQuery({ data, error: null })
+        },
+        error => {
+          if (!unmounted.signal.aborted) setQuery(({ data }) => ({ data, error }))
+        },
+      )
+    const start = () => session.repeat(refresh, intervalMs, unmounted.signal)
+    const timer = setTimeout(start, hasStarted.current ? inputDelayMs : 0)
+    hasStarted.current = true
+    return () => {
+      clearTimeout(timer)
+      unmounted.abort()
+    }
+  }, [session, key])
+  return query
+}
+
+/** Returns the reply of a query for one object, unless that object no longer exists. */
+export function foundData<T>({ data, error }: Query<T>): T | undefined {
+  return error instanceof ShoalError && error.code === 'not_found' ? undefined : data
+}
+
+/** Provides the cluster's status, which the shell keeps current, to all pages. */
+export const StatusContext = createContext<Reply<'status.show'> | null>(null)
+
+/** Returns the cluster's status. The shell renders no page before it has one. */
+export function useStatus(): Reply<'status.show'> {
+  return useContext(StatusContext)!
+}
+
+/** Tracks an action that the operator starts. `run` ignores a second start while one is pending. */
+export function useAction(initialError: unknown = null) {
+  const [isBusy, setBusy] = useState(false)
+  const [error, setError] = useState(initialError)
+  const run = async (action: () => Promise<unknown>) => {
+    if (isBusy) return
+    setBusy(true)
+    setError(null)
+    await action().catch(setError)
+    setBusy(false)
+  }
+  return { isBusy, error, run }
+}

@@ -1,0 +1,66 @@
+// Adapts the figures and messages of the command line to a page.
+import { formatInterval } from '../../../common/duration.ts'
+import { formatCount, formatLatency, formatThroughput } from '../../../common/text/figures.ts'
+import { formatSize } from '../../../common/units.ts'
+
+/** Separates a number from its unit, which the command line does not. */
+function spaced(text: string): string {
+  return text.replace(/^([\d.]+)(?=[^\d.])/, '$1\u00a0')
+}
+
+/** The formats of figures. Each takes the unit of the API: bytes, or microseconds. */
+export const show = {
+  count: formatCount,
+  size: (bytes: number) => spaced(formatSize(Math.round(bytes))),
+  throughput: (bytesPerSecond: number) => spaced(formatThroughput(bytesPerSecond)),
+  latency: (us: number) => spaced(formatLatency(us)),
+  percent: (share: number) => `${Math.floor(100 * share)}\u00a0%`,
+}
+
+/** Returns a count with its noun: "1 disk", "2 disks". */
+export function counted(count: number, noun: string): string {
+  return `${count.toLocaleString('en')} ${noun}${count === 1 ? '' : 's'}`
+}
+
+/** Capitalizes a message, unless it starts with a command or with what may be a name. */
+export function sentence(text: string): string {
+  return text.replace(/^(?!shoal )[a-z](?=[a-z]*[ ,])/, letter => letter.toUpperCase())
+}
+
+/** A command starts a message or follows a colon. It ends at a semicolon or where prose resumes. */
+const command = /((?<=^|: )shoal(?: (?!(?:gives|shows|lists|and|or|on|then)\b)[^\s;]+)+)/
+
+/** Splits a message into parts, of which those at odd indexes are commands. */
+export function splitCommands(text: string): string[] {
+  return text.split(command)
+}
+
+/** Formats Unix ms or an ISO time as `2027-01-04 15:04:05`, in the browser's time zone. */
+export function showTime(time: number | string): string {
+  const date = new Date(time)
+  const local = new Date(date.getTime() - 60_000 * date.getTimezoneOffset())
+  return local.toISOString().slice(0, 19).replace('T', ' ')
+}
+
+/** Gives the ISO times in a message of the daemon the format of all other times. */
+export function withLocalTimes(text: string): string {
+  return text.replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, iso => showTime(iso))
+}
+
+/** Formats a value that may be unknown. */
+export function orDash<T>(value: T | null | undefined, format: (value: T) => string = String) {
+  return value === null || value === undefined || value === '' ? '–' : format(value)
+}
+
+const namesShown = 3
+
+/** Lists the first names and counts the others: "a, b, c and 997 more". */
+export function someOf(names: readonly string[]): string {
+  const more = names.length - namesShown
+  return names.slice(0, namesShown).join(', ') + (more > 0 ? ` and ${more} more` : '')
+}
+
+/** Describes a retention: "24 × 1h, 7 × 1d". */
+export function showTiers(tiers: readonly { period_ms: number; count: number }[]): string {
+  return tiers.map(tier => `${tier.count}\u00a0×\u00a0${formatInterval(tier.period_ms)}`).join(', ')
+}

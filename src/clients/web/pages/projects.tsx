@@ -1,0 +1,142 @@
+// The projects with their use, and the only page of a token that is limited to some volumes.
+import type { ComponentChildren } from 'preact'
+import type { Reply } from '../../../api/contract.ts'
+import { formatInterval } from '../../../common/duration.ts'
+import { ActionButtons } from '../actions/dialog.tsx'
+import { createProject, deleteProject, editProject } from '../actions/projects.ts'
+import { takeSnapshots } from '../actions/snapshots.tsx'
+import { createVolume, deleteVolumes, resizeVolume } from '../actions/volumes.tsx'
+import { type Column, PagedTable } from '../components/table.tsx'
+import { Card, Facts, FillMeter, PageHeader, StateBadge } from '../components/ui.tsx'
+import { slowRefreshMs, useQuery, useSession } from '../data/hooks.ts'
+import { orDash, show } from '../data/text.ts'
+
+type Project = Reply<'project.create'>
+
+/** A figure with its limit, if it has one. */
+function Use(props: { value: number | null; max: number | null; format?: typeof show.size }) {
+  const { value, max, format = (count: number) => count.toLocaleString('en') } = props
+  return (
+    <div class="use">
+      <span>
+        {orDash(value, format)}
+        {max !== null && <span class="muted"> of {format(max)}</span>}
+      </span>
+      {max !== null && <FillMeter share={max === 0 ? 1 : (value ?? 0) / max} />}
+    </div>
+  )
+}
+
+const uses: Record<string, (project: Project) => ComponentChildren> = {
+  Used: one => <Use value={one.used} max={one.used_max} format={show.size} />,
+  Size: one => <Use value={one.size} max={one.size_max} format={show.size} />,
+  Volumes: one => <Use value={one.volumes} max={one.volumes_max} />,
+  Snapshots: one => <Use value={one.snapshots} max={one.snapshots_max} />,
+}
+
+const projectColumns: Column<Project>[] = [
+  {
+    header: 'Name',
+    cell: row => (
+      <>
+        {row.name}
+        <div class="muted">{row.prefix}*</div>
+      </>
+    ),
+  },
+  ...Object.entries(uses).map(([header, cell], at) => ({ header, cell, class: at ? 'wide' : '' })),
+  {
+    header: 'In recycle bin',
+    class: 'number wide',
+    cell: row => orDash(row.used_by_recycle_bin, show.size),
+  },
+  {
+    header: 'Actions',
+    class: 'buttons',
+    cell: row => (
+      <ActionButtons subject={row.name} actions={[editProject(row), deleteProject(row)]} />
+    ),
+  },
+]
+
+/** Lists the projects. */
+export function ProjectsPage() {
+  const query = useQuery('project.list', {}, slowRefreshMs)
+  const hint = 'A project limits the volumes whose names begin with one prefix.'
+  return (
+    <>
+      <PageHeader title="Projects">
+        <ActionButtons actions={[createProject()]} isPrimary />
+      </PageHeader>
+      <div class="card">
+        <PagedTable
+          query={query}
+          columns={projectColumns}
+          rows={query.data}
+          keyOf={row => row.name}
+          empty={{ icon: 'projects', title: 'There are no projects', hint }}
+        />
+      </div>
+    </>
+  )
+}
+
+const volumeColumns: Column<Reply<'volume.show'>>[] = [
+  { header: 'Name', cell: row => row.name },
+  { header: 'State', class: 'wide', cell: row => <StateBadge state={row.state} /> },
+  { header: 'Policy', class: 'wide', cell: row => row.policy },
+  { header: 'Size', class: 'number', cell: row => show.size(row.size) },
+  { header: 'Used', class: 'number wide', cell: row => orDash(row.used, show.size) },
+  {
+    header: 'Actions',
+    class: 'buttons',
+    cell: row => (
+      <ActionButtons
+        subject={row.name}
+        actions={[takeSnapshots([row.name]), resizeVolume(row), deleteVolumes([row], true)]}
+      />
+    ),
+  },
+]
+
+/** Shows the volumes of the session's token, and the use of the project to which they belong. */
+export function OwnProjectPage() {
+  const prefix = useSession().user.prefix!
+  const projects = useQuery('project.list', {}, slowRefreshMs).data
+  const project = projects?.find(one => prefix.startsWith(one.prefix))
+  const policies = useQuery('policy.list', {}, slowRefreshMs).data?.map(one => one.name)
+  const query = useQuery('volume.list', {}, slowRefreshMs)
+  const allowed = projects && (project?.policies ?? policies)
+  return (
+    <>
+      <PageHeader title={project ? `Project ${project.name}` : `Volumes named ${prefix}*`}>
+        <ActionButtons actions={[allowed && createVolume(allowed, prefix)]} isPrimary />
+      </PageHeader>
+      {project && <ProjectUse project={project} />}
+      <div class="card">
+        <PagedTable
+          query={query}
+          columns={volumeColumns}
+          rows={query.data?.filter(one => one.state !== 'deleting' && one.state !== 'retained')}
+          keyOf={row => row.name}
+          empty={{ icon: 'volumes', title: 'There are no volumes yet' }}
+        />
+      </div>
+    </>
+  )
+}
+
+function ProjectUse({ project }: { project: Project }) {
+  const { lock_max_ms: lockMs, used_by_snapshots, used_by_recycle_bin } = project
+  const facts = {
+    ...Object.fromEntries(Object.entries(uses).map(([term, use]) => [term, use(project)])),
+    'Used by snapshots': orDash(used_by_snapshots, show.size),
+    'Used by recycle bin': orDash(used_by_recycle_bin, show.size),
+    'Longest lock': lockMs !== null && (lockMs === 0 ? 'none allowed' : formatInterval(lockMs)),
+  }
+  return (
+    <Card title="Use and limits" aside={<span class="muted">The recycle bin counts</span>}>
+      <Facts facts={facts} />
+    </Card>
+  )
+}

@@ -1,0 +1,286 @@
+// The CSI controller's methods for volumes. It keeps no state: the name identifies a volume, and every
+// call can be repeated. It never attaches a volume; the node service does that on the node's own peer.
+import type { ApiClient } from '../../api/client.ts'
+import type { Reply } from '../../api/contract.ts'
+import { checkCompressible } from '../../common/compressible.ts'
+import { defaults } from '../../common/defaults.ts'
+import { formatLimits, raisesLimits } from '../../common/io-limits.ts'
+import { isName } from '../../common/names.ts'
+import { CsiError, orAbsent, required, toCsiError } from './errors.ts'
+import type { CapacityRange, ContentSource, volumeMethods } from './messages.ts'
+import {
+  type Access,
+  chooseSize,
+  cutPage,
+  isSnapshotId,
+  labelsFor,
+  nameLabel,
+  parseAccess,
+  parsePage,
+  parseParameters,
+  parseVolumeId,
+  refuseUnknown,
+  shoalName,
+  sizeBytesMax,
+  sizeNeededFor,
+  type VolumeParameters,
+} from './requests.ts'
+import { applyOptions } from './volume-options.ts'
+import type { Handlers } from './wire.ts'
+
+type Methods = Handlers<typeof volumeMethods>
+type Request<K extends keyof Methods> = Parameters<Methods[K]>[0]
+type Volume = Reply<'volume.show'>
+
+/** Create and delete, publish, list, capacity, snapshots, list those, clone, expand, single writer. */
+const rpcTypes = [1, 2, 3, 4, 5, 6, 7, 9, 13]
+const sourceLabel = 'csi.source'
+const current = { usage: false, current: true }
+
+/** A valid request for a volume. */
+interface Wanted extends VolumeParameters {
+  name: string
+  range: CapacityRange | null
+  leastBytes: number
+  shared: boolean
+  /** A snapshot or a volume; empty for a blank volume. */
+  source: string
+  labels: Record<string, string>
+}
+
+/** The service. `prefix` starts the names of the volumes that it creates. */
+export class VolumeService implements Methods {
+  readonly #api: ApiClient
+  readonly #prefix: string
+
+  constructor(api: ApiClient, prefix: string) {
+    this.#api = api
+    this.#prefix = prefix
+  }
+
+  async ControllerGetCapabilities() {
+    return { capabilities: rpcTypes.map(type => ({ rpc: { type } })) }
+  }
+
+  async CreateVolume(request: Request<'CreateVolume'>) {
+    const name = shoalName(this.#prefix, required('name', request.name))
+    const accesses = required('volume_capabilities', request.volume_capabilities).map(parseAccess)
+    refuseUnknown(request.mutable_parameters, [])
+    const source = parseSource(request.volume_content_source)
+    const wanted: Wanted = {
+      ...parseParameters(request.parameters),
+      name,
+      range: request.capacity_range,
+      leastBytes: sizeNeededFor(accesses),
+      shared: accesses.some(one => one.isShared),
+      source,
+      labels: {
+        ...labelsFor(request.name, request.parameters),
+        ...(source && { [sourceLabel]: source }),
+      },
+    }
+    // A retry must succeed even if its source has been deleted in the meantime.
+    const existing = await orAbsent(this.#show(name))
+    if (existing) refuseDifferent(existing, wanted)
+    const volume = existing ?? (await this.#create(wanted))
+    await applyOptions(this.#api, volume, wanted.options)
+    const volume_context: Record<string, string> = wanted.via === 'auto' ? {} : { via: wanted.via }
+    return {
+      volume: {
+        ...describe(volume),
+        volume_context,
+        content_source: request.volume_content_source,
+      },
+    }
+  }
+
+  async #create(wanted: Wanted): Promise<Volume> {
+    const { name, policy, shared, labels, source, range, leastBytes, blockSize } = wanted
+    const { encrypt, thick, compress } = wanted.options
+    const common = { policy, shared, labels, encrypt, if_absent: true }
+    if (source === '') {
+      await this.#checkPolicy(policy ?? defaults.policyName, wanted)
+      const fields = {
+        size: chooseSize(range, leastBytes),
+        block_size: blockSize ?? defaults.blockSize,
+        thick,
+      }
+      return this.#api.call('volume.create', { body: { name, ...fields, ...common } })
+    }
+    const params = { name: source }
+    const isSnapshot = isSnapshotId(source)
+    const found = await this.#api.call(isSnapshot ? 'snapshot.show' : 'volume.show', {
+      params,
+      query: current,
+    })
+    const origin = 'volume_id' in found ? await this.#volumeOf(found) : found
+    checkCompressible({ compress, encrypt: origin?.encrypted })
+    await this.#checkPolicy(policy ?? origin?.policy ?? defaults.policyName, wanted)
+    const body = { names: [name], size: chooseSize(range, found.size), ...common }
+    const [clone] = await this.#api.call(isSnapshot ? 'volume.clone' : 'volume.clone_current', {
+      params,
+      body,
+    })
+    return clone!
+  }
+
+  /** Only a list has a volume that was purged, and only `NAME~ID` finds one in the recycle bin. */
+  async #volumeOf({ volume, volume_id: id }: Reply<'snapshot.show'>): Promise<Volume | undefined> {
+    const query = { ...current, after: id - 1, limit: 1 }
+    const [listed] = await this.#api.call('volume.list', { query })
+    const found = listed?.id === id ? listed : await orAbsent(this.#show(volume))
+    return found?.id === id ? found : undefined
+  }
+
+  /** It runs before the volume is created, so that a wrong storage class leaves nothing behind. */
+  async #checkPolicy(name: string, { options }: Wanted): Promise<void> {
+    const show = () => orAbsent(this.#api.call('policy.show', { params: { name } }))
+    const policy = isName(name) ? await show() : null
+    // The default policy is created with its first volume.
+    if (!policy && name !== defaults.policyName)
+      throw new CsiError(
+        'INVALID_ARGUMENT',
+        `policy ${name} does not exist; next: shoal policy list`,
+      )
+    if (!policy || !raisesLimits(policy.limits, options.limits)) return
+    const message = `the storage class exceeds the limits of policy ${name}, ${formatLimits(policy.limits)}`
+    throw new CsiError('INVALID_ARGUMENT', message)
+  }
+
+  async DeleteVolume({ volume_id: name }: Request<'DeleteVolume'>) {
+    if (!isName(required('volume_id', name))) return {}
+    const volume = await orAbsent(this.#show(name))
+    if (!volume) return {}
+    const query = { keep_snapshots: true }
+    await orAbsent(this.#api.call('volume.delete', { params: { name }, query, ifId: volume.id }))
+    return {}
+  }
+
+  async ControllerPublishVolume(request: Request<'ControllerPublishVolume'>) {
+    const node = required('node_id', request.node_id)
+    const access = parseAccess(request.volume_capability)
+    const volume = await this.#show(parseVolumeId(request.volume_id))
+    if (!isName(node)) throw new CsiError('NOT_FOUND', `peer ${node} does not exist`)
+    await this.#api.call('peer.show', { params: { name: node } })
+    refuseUnsuitable(volume, access)
+    refuseIfUsedElsewhere(volume, node)
+    return {}
+  }
+
+  /** The node may have died without unstaging, and the next one is about to write. So it is fenced. */
+  async ControllerUnpublishVolume({
+    volume_id: name,
+    node_id,
+  }: Request<'ControllerUnpublishVolume'>) {
+    if (!isName(required('volume_id', name))) return {}
+    const volume = await orAbsent(this.#show(name))
+    if (!volume) return {}
+    const same = { params: { name }, ifId: volume.id }
+    for (const peer of node_id === '' ? volume.attachments.map(one => one.peer) : [node_id])
+      await orAbsent(this.#api.call('volume.release', { ...same, body: { peer, force: true } }))
+    return {}
+  }
+
+  async ValidateVolumeCapabilities({
+    volume_id,
+    volume_capabilities,
+  }: Request<'ValidateVolumeCapabilities'>) {
+    required('volume_capabilities', volume_capabilities)
+    const volume = await this.#show(parseVolumeId(volume_id))
+    try {
+      for (const capability of volume_capabilities)
+        refuseUnsuitable(volume, parseAccess(capability))
+      return { confirmed: { volume_capabilities } }
+    } catch (thrown) {
+      return { message: toCsiError(thrown).message }
+    }
+  }
+
+  async ListVolumes(request: Request<'ListVolumes'>) {
+    const own = { prefix: this.#prefix, label: [nameLabel], active: true }
+    const found = await this.#api.call('volume.list', {
+      query: { ...own, ...current, ...parsePage(request) },
+    })
+    const { items, next_token } = cutPage(found, request.max_entries)
+    return { entries: items.map(one => ({ volume: describe(one) })), next_token }
+  }
+
+  /** Volumes are thin, so one may be larger than the free space, unless there is none. */
+  async GetCapacity({ parameters }: Request<'GetCapacity'>) {
+    const name = parseParameters(parameters).policy ?? defaults.policyName
+    const { policies } = await this.#api.call('capacity.show')
+    const available = policies.find(one => one.name === name)?.available ?? 0
+    return {
+      available_capacity: available,
+      maximum_volume_size: { value: available > 0 ? sizeBytesMax : 0 },
+    }
+  }
+
+  async ControllerExpandVolume({ volume_id, capacity_range }: Request<'ControllerExpandVolume'>) {
+    required('capacity_range', capacity_range)
+    const volume = await this.#show(parseVolumeId(volume_id))
+    const size = chooseSize(capacity_range, volume.size)
+    if (size > volume.size)
+      await this.#api.call('volume.resize', {
+        params: { name: volume.name },
+        body: { size },
+        ifId: volume.id,
+      })
+    // A raw device needs the call too, which waits until the node has seen the new size.
+    return { capacity_bytes: size, node_expansion_required: true }
+  }
+
+  #show(name: string): Promise<Volume> {
+    return this.#api.call('volume.show', { params: { name }, query: current })
+  }
+}
+
+/** @throws CsiError `FAILED_PRECONDITION` if another peer than `node` has the volume exclusively. */
+export function refuseIfUsedElsewhere({ name, shared, attachments }: Volume, node: string): void {
+  const holder = attachments.find(one => one.peer !== node)?.peer
+  if (shared || holder === undefined) return
+  throw new CsiError(
+    'FAILED_PRECONDITION',
+    `${name} is still attached on ${holder}; if Kubernetes no longer uses it there: shoal volume release ${name} --peer ${holder}`,
+  )
+}
+
+function describe({ name, size }: Volume) {
+  return { volume_id: name, capacity_bytes: size }
+}
+
+function parseSource(source: ContentSource | null): string {
+  if (source?.volume) return parseVolumeId(source.volume.volume_id)
+  if (!source?.snapshot) return ''
+  const id = required('snapshot_id', source.snapshot.snapshot_id)
+  if (isSnapshotId(id)) return id
+  throw new CsiError('NOT_FOUND', `snapshot ${id} does not exist`)
+}
+
+function refuseDifferent(volume: Volume, wanted: Wanted): void {
+  const { required_bytes = 0, limit_bytes = 0 } = wanted.range ?? {}
+  const isEqual = {
+    size: volume.size >= required_bytes && volume.size <= (limit_bytes || sizeBytesMax),
+    owner: volume.labels[nameLabel] === wanted.labels[nameLabel],
+    source: (volume.labels[sourceLabel] ?? '') === wanted.source,
+    policy: volume.policy === (wanted.policy ?? volume.policy),
+    // A clone has the block size of its source.
+    'block size':
+      wanted.source !== '' || volume.block_size === (wanted.blockSize ?? defaults.blockSize),
+    'access mode': volume.shared === wanted.shared,
+    encryption: volume.encrypted || !wanted.options.encrypt,
+  }
+  const [different] = Object.entries(isEqual).find(([, holds]) => !holds) ?? []
+  if (different)
+    throw new CsiError('ALREADY_EXISTS', `${volume.name} exists with another ${different}`)
+}
+
+function refuseUnsuitable({ name, shared }: Volume, { isShared, fileSystem }: Access): void {
+  if (isShared && !shared)
+    throw new CsiError('INVALID_ARGUMENT', `${name} was not created for several nodes`)
+  if (fileSystem && shared)
+    throw new CsiError(
+      'INVALID_ARGUMENT',
+      `${name} is shared, and can be used only as a block device`,
+    )
+}

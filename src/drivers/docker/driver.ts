@@ -1,0 +1,236 @@
+// The operations of the Docker volume plugin, independent of HTTP. The plugin's volumes are those
+// with the label `docker.name`; it neither lists nor removes any other. `server.ts` calls this.
+
+import type { ApiClient } from '../../api/client.ts'
+import type { Clock } from '../../common/clock.ts'
+import { checkCompressible } from '../../common/compressible.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { type LimitChanges, parseLimits } from '../../common/io-limits.ts'
+import type { Log } from '../../common/log.ts'
+import type { Loops } from '../../common/loop.ts'
+import { formatSize } from '../../common/units.ts'
+import type { ClusterState } from '../../data/state.ts'
+import { checkFormattable } from '../../filesystems/file-systems.ts'
+import { findSnapshot, findVolume } from '../../state/lookups.ts'
+import { Mounter } from '../mount/mounter.ts'
+import { ContainerMounts } from './container-mounts.ts'
+import {
+  checkEngineName,
+  chooseVolumeName,
+  type DockerVolume,
+  defaultFs,
+  fromLabel,
+  fsLabel,
+  nameLabel,
+  parseCompress,
+  parseOptions,
+  refuseAmbiguous,
+  type VolumeOptions,
+} from './options.ts'
+import { PluginFile } from './plugin-file.ts'
+
+/** Settings and dependencies of `VolumeDriver`. */
+export interface VolumeDriverInit {
+  /** The API of the local peer. */
+  api: ApiClient
+  readState: () => Promise<ClusterState>
+  /** Waits briefly for the changes that other peers have made. It never fails. */
+  catchUp: () => Promise<void>
+  filePath: string
+  mountDir: string
+  /** The size in bytes of a volume that is created without the option `size`. */
+  defaultSize: number
+  clock: Clock
+  log: Log
+  loops: Loops
+}
+
+/** How long a lookup waits for the cluster state. Podman gives up on a request after 5 s. */
+const stateTimeoutMs = 2_000
+
+/** The volume driver. Every `name` is the engine's name of a volume. */
+export class VolumeDriver {
+  readonly mounts: ContainerMounts
+  readonly #init: VolumeDriverInit
+  readonly #file: PluginFile
+
+  constructor(init: VolumeDriverInit) {
+    const { api, filePath, mountDir, clock, log, loops } = init
+    this.#init = init
+    this.#file = new PluginFile(filePath, log)
+    const mounter = new Mounter(api, message => log.warn(message))
+    this.mounts = new ContainerMounts({ mountDir, mounter, file: this.#file, clock, log, loops })
+  }
+
+  /**
+   * Updates the cached list of volumes. Call it after each change of the cluster state.
+   * @throws ShoalError `unavailable` if the state cannot be read.
+   */
+  async refresh(): Promise<ClusterState> {
+    const state = await this.#init.readState()
+    this.#file.update(state)
+    await this.#file.save()
+    return state
+  }
+
+  /**
+   * Lists the volumes, from the cache if the cluster state is unavailable. This must not fail:
+   * Docker takes any error for "no such volume" and creates an empty local one that hides ours.
+   */
+  async list(): Promise<readonly DockerVolume[]> {
+    await new Promise<void>(resolve => {
+      const cancel = this.#init.clock.after(stateTimeoutMs, resolve)
+      const done = () => {
+        cancel()
+        resolve()
+      }
+      this.#refreshFromLeader().then(done, done)
+    })
+    return this.#file.volumes
+  }
+
+  /** @throws ShoalError `not_found`. */
+  async get(name: string): Promise<DockerVolume> {
+    const found = (await this.list()).find(one => one.name === name)
+    if (found) return found
+    // Podman recognizes a missing volume by this wording.
+    throw new ShoalError('not_found', `no such volume: ${name}`)
+  }
+
+  /**
+   * Creates a clone, or a volume that is formatted at its first mount. It succeeds if the volume
+   * exists and matches the options.
+   * @throws ShoalError for bad options, a missing mkfs tool, or an unreachable cluster.
+   */
+  async create(name: string, given: Readonly<Record<string, string>>): Promise<void> {
+    checkEngineName(name)
+    const limits = parseLimits(given)
+    const compressed = parseCompress(given)
+    const options = parseOptions(given)
+    checkCompressible({ ...options, compress: compressed })
+    const isNew = await this.#createIfAbsent(name, options)
+    try {
+      await this.#configure(name, options, limits, compressed)
+    } catch (thrown) {
+      // The engine would find the volume later, and use it without the options that it was given.
+      if (isNew) await this.remove(name).catch(() => undefined)
+      throw thrown
+    }
+  }
+
+  async #configure(
+    name: string,
+    { encrypt, thick, weight }: VolumeOptions,
+    limits: LimitChanges | null,
+    compressed: boolean | null,
+  ): Promise<void> {
+    const { api } = this.#init
+    const { volume = name, id: ifId } = this.#cached(name) ?? {}
+    const params = { name: volume }
+    if (encrypt && !(await api.call('volume.show', { params })).encrypted) {
+      throw new ShoalError('exists', `volume ${name} already exists, and is not encrypted`, {
+        next: `encrypt it: shoal volume set ${params.name} --encrypt`,
+      })
+    }
+    if (thick) await api.call('volume.set_thick', { params, body: { thick }, ifId })
+    if (weight) await api.call('volume.set_weight', { params, body: { weight } })
+    if (limits) await api.call('volume.limit', { params, body: limits })
+    if (compressed !== null)
+      await api.call('volume.set_compression', { params, body: { compressed } })
+  }
+
+  /** Returns whether this call has created the volume. */
+  async #createIfAbsent(name: string, options: VolumeOptions): Promise<boolean> {
+    const state = await this.#refreshFromLeader()
+    if (!this.#cached(name)) {
+      try {
+        if (options.from === null) await this.#createEmpty(state, name, options)
+        else await this.#clone(state, name, options.from, options)
+        await this.list()
+        return true
+      } catch (thrown) {
+        // Another peer may have created it at the same time.
+        if (!(await this.list()).some(one => one.name === name)) throw thrown
+      }
+    }
+    const existing = this.#cached(name)!
+    refuseAmbiguous(existing)
+    refuseMismatch(existing, options)
+    if (options.from !== null) refuseOtherSource(await this.refresh(), existing, options.from)
+    return false
+  }
+
+  /**
+   * Moves a volume with its snapshots to the recycle bin. It succeeds if the volume does not exist.
+   * @throws ShoalError `busy` if a local container uses it or another peer has it attached; `conflict`
+   *   if the name is ambiguous.
+   */
+  async remove(name: string): Promise<void> {
+    await this.#refreshFromLeader()
+    const found = this.#cached(name)
+    if (!found) return
+    refuseAmbiguous(found)
+    await this.mounts.release(found)
+    await this.#init.api.call('volume.delete', { params: { name: found.volume }, ifId: found.id })
+    await this.list()
+  }
+
+  async #createEmpty(state: ClusterState, name: string, options: VolumeOptions): Promise<void> {
+    const size = options.size ?? this.#init.defaultSize
+    const fs = options.fs ?? defaultFs
+    checkFormattable(fs, size)
+    const labels = { [nameLabel]: name, [fsLabel]: fs }
+    const volume = { name: chooseVolumeName(state, name), size, policy: options.policy, labels }
+    const { encrypt, thick } = options
+    await this.#init.api.call('volume.create', {
+      body: { ...volume, encrypt, thick, block_size: 512 },
+    })
+  }
+
+  /** The volume in `from` may be given by the engine's name or by Shoal's. */
+  async #clone(
+    state: ClusterState,
+    name: string,
+    from: string,
+    { policy, encrypt }: VolumeOptions,
+  ) {
+    const at = from.lastIndexOf('@')
+    const known = at > 0 ? this.#cached(from.slice(0, at)) : undefined
+    if (known) refuseAmbiguous(known)
+    const source = known ? `${known.volume}${from.slice(at)}` : from
+    const fs = findSnapshot(state, source).volume.labels[fsLabel] ?? defaultFs
+    const labels = { [nameLabel]: name, [fsLabel]: fs, [fromLabel]: from }
+    const body = { names: [chooseVolumeName(state, name)], policy, labels, encrypt }
+    await this.#init.api.call('volume.clone', { params: { name: source }, body })
+  }
+
+  async #refreshFromLeader(): Promise<ClusterState> {
+    await this.#init.catchUp()
+    return this.refresh()
+  }
+
+  #cached(name: string): DockerVolume | undefined {
+    return this.#file.volumes.find(one => one.name === name)
+  }
+}
+
+/** A volume that has been grown since its creation still matches its original size. */
+function refuseMismatch(found: DockerVolume, { size, fs, policy }: VolumeOptions): void {
+  const isSame = (fs ?? found.fs) === found.fs && (policy ?? found.policy) === found.policy
+  if (isSame && (size ?? 0) <= found.size) return
+  throw new ShoalError('exists', `volume ${found.name} already exists with other options`, {
+    why: `it has size=${formatSize(found.size)}, fs=${found.fs} and policy=${found.policy}`,
+    next: 'omit the options, or choose another name',
+  })
+}
+
+function refuseOtherSource(state: ClusterState, found: DockerVolume, from: string): void {
+  if (findVolume(state, found.volume).labels[fromLabel] === from) return
+  throw new ShoalError(
+    'exists',
+    `volume ${found.name} already exists, and is no clone of ${from}`,
+    {
+      next: 'remove it first, or choose another name',
+    },
+  )
+}

@@ -1,0 +1,184 @@
+// Translates between Docker's view of a volume and Shoal's: names, `-o` options and labels. These
+// are pure functions, called by `VolumeDriver`.
+import { createHash } from 'node:crypto'
+import { ShoalError } from '../../common/errors.ts'
+import { engineNameLabel, isLabelValue } from '../../common/labels.ts'
+import { isName } from '../../common/names.ts'
+import { nearest } from '../../common/text/nearest.ts'
+import { parseSize } from '../../common/units.ts'
+import { type ClusterState, isActive, peerName, policyName } from '../../data/state.ts'
+import {
+  type FileSystemType,
+  fileSystemTypes,
+  isFileSystemType,
+} from '../../filesystems/file-systems.ts'
+
+/** Holds the name that the engine uses. It also marks a volume as belonging to the plugin. */
+export const nameLabel = engineNameLabel
+/** Holds the file system to create at the first mount. */
+export const fsLabel = 'docker.fs'
+/** Holds the option `from` of a clone. */
+export const fromLabel = 'docker.from'
+/** The file system of a volume that was created without the option `fs`. */
+export const defaultFs: FileSystemType = 'ext4'
+
+const optionNames = [
+  'size',
+  'fs',
+  'policy',
+  'from',
+  'iops-max',
+  'bandwidth-max',
+  'weight',
+  'encrypt',
+  'thick',
+  'compress',
+]
+const hashLength = 16
+const prefixLengthMax = 40
+
+/** The options of `docker volume create`; null if not given. `size` is in bytes. */
+export interface VolumeOptions {
+  size: number | null
+  fs: FileSystemType | null
+  policy: string | null
+  /** The snapshot to clone, as `VOLUME@SNAPSHOT`. */
+  from: string | null
+  encrypt?: boolean
+  thick?: boolean
+  weight?: number
+}
+
+/** A volume of the plugin. `name` is the engine's name for it, and `volume` is Shoal's. */
+export interface DockerVolume {
+  name: string
+  volume: string
+  /** The ID of `volume`. A list that version 1.0 has cached lacks it. */
+  id?: number
+  /** The other volumes that have the same engine's name, if there are any. */
+  rivals?: string[]
+  size: number
+  fs: FileSystemType
+  policy: string
+  /** The peer that has the volume attached. */
+  peer: string | null
+  created_ms: number
+}
+
+/** @throws ShoalError `usage` unless `name` can be stored in the label `docker.name`. */
+export function checkEngineName(name: string): void {
+  if (name !== '' && isLabelValue(name)) return
+  throw new ShoalError('usage', 'invalid volume name', {
+    why: 'a name has 1 to 255 bytes and no control characters',
+  })
+}
+
+/**
+ * Validates the options of a Create request.
+ * @throws ShoalError `usage` for an unknown option or a bad value.
+ */
+export function parseOptions(options: Readonly<Record<string, string>>): VolumeOptions {
+  const unknown = Object.keys(options).find(key => !optionNames.includes(key))
+  if (unknown !== undefined) {
+    const near = nearest(unknown, optionNames)
+    throw new ShoalError('usage', `unknown option "${unknown}"`, {
+      next: near ? `did you mean ${near}?` : `the options are ${optionNames.join(', ')}`,
+    })
+  }
+  const { size, fs, policy, from } = options
+  if (fs !== undefined && !isFileSystemType(fs)) {
+    throw new ShoalError('usage', `unknown file system "${fs}"`, {
+      next: `choose from ${fileSystemTypes.join(', ')}`,
+    })
+  }
+  if (from !== undefined && (size ?? fs) !== undefined) {
+    throw new ShoalError('usage', 'a clone has the size and the file system of its snapshot', {
+      next: 'omit the options size and fs',
+    })
+  }
+  return {
+    size: size === undefined ? null : parseSize(size),
+    fs: fs ?? null,
+    policy: policy ?? null,
+    from: from ?? null,
+    ...(options.encrypt !== undefined && { encrypt: parseSwitch('encrypt', options.encrypt) }),
+    ...(options.thick !== undefined && { thick: parseSwitch('thick', options.thick) }),
+    ...(options.weight !== undefined && { weight: parseWeight(options.weight) }),
+  }
+}
+
+/** The engine passes an empty value for `-o NAME`. */
+function parseSwitch(name: string, text: string): boolean {
+  if (['', 'true', 'false'].includes(text)) return text !== 'false'
+  throw new ShoalError('usage', `invalid ${name} "${text}"`, { next: 'use true or false' })
+}
+
+function parseWeight(text: string): number {
+  const weight = Number(text)
+  if (Number.isInteger(weight) && weight >= 1 && weight <= 1000) return weight
+  throw new ShoalError('usage', `invalid weight "${text}"`, { next: 'use a number from 1 to 1000' })
+}
+
+/**
+ * Returns the option `compress`, or null if it is not given.
+ * @throws ShoalError `usage` unless it is `true` or `false`.
+ */
+export function parseCompress({ compress }: Readonly<Record<string, string>>): boolean | null {
+  return compress === undefined ? null : parseSwitch('compress', compress)
+}
+
+/**
+ * Returns a valid volume name that stands for any engine name, such as `my-data-1a2b...` for
+ * `My Data`. Every peer derives the same one, so concurrent creates cannot make two volumes.
+ */
+export function hashedName(name: string): string {
+  const prefix = name
+    .toLowerCase()
+    .replace(/[^a-z0-9._-]+/g, '-')
+    .replace(/^[^a-z0-9]+/, '')
+  const hash = createHash('sha256').update(name).digest('hex').slice(0, hashLength)
+  return `${prefix.slice(0, prefixLengthMax) || 'docker'}-${hash}`
+}
+
+/** Returns the engine's name if it is valid and no other kind of volume has it, or else its hash. */
+export function chooseVolumeName(state: ClusterState, name: string): string {
+  const isTaken = state.volumes.some(one => isActive(one) && one.name === name)
+  return isName(name) && !isTaken ? name : hashedName(name)
+}
+
+/** @throws ShoalError `conflict` if several volumes have the engine's name of this one. */
+export function refuseAmbiguous({ name, volume, rivals }: DockerVolume): void {
+  if (!rivals) return
+  throw new ShoalError('conflict', `several volumes are named ${name}`, {
+    why: `${[volume, ...rivals].join(', ')} all have the label ${nameLabel}=${name}`,
+    next: `for all but one of them: shoal volume label VOLUME --remove ${nameLabel}`,
+  })
+}
+
+/**
+ * Returns the plugin's volumes. An ambiguous name is listed once, because Docker would otherwise create
+ * a local volume in its place.
+ */
+export function dockerVolumes(state: ClusterState): DockerVolume[] {
+  const found = new Map<string, DockerVolume>()
+  for (const record of state.volumes.filter(isActive)) {
+    const { [nameLabel]: name, [fsLabel]: fs = '' } = record.labels
+    if (!name) continue
+    const first = found.get(name)
+    if (first) {
+      first.rivals = [...(first.rivals ?? []), record.name]
+      continue
+    }
+    found.set(name, {
+      name,
+      volume: record.name,
+      id: record.id,
+      size: record.size_bytes,
+      fs: isFileSystemType(fs) ? fs : defaultFs,
+      policy: policyName(state, record.policy),
+      peer: record.attachments[0] ? peerName(state, record.attachments[0].peer) : null,
+      created_ms: record.created_ms,
+    })
+  }
+  return [...found.values()]
+}

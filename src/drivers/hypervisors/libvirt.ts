@@ -1,0 +1,199 @@
+// Attaches, hands over and releases the volumes of a libvirt domain, for `shoal libvirt-hook`
+// (https://libvirt.org/hooks.html). It uses only the API and the domain's XML, because a hook that called
+// libvirt would deadlock. A label records which domain last started with an exclusive volume.
+import { stat } from 'node:fs/promises'
+import { basename, dirname } from 'node:path'
+import type { ApiClient } from '../../api/client.ts'
+import type { Reply } from '../../api/contract.ts'
+import { outageCodes, ShoalError } from '../../common/errors.ts'
+import { isSnapshotName } from '../../common/names.ts'
+import { retry } from '../../common/retry.ts'
+import { findHolders } from '../../filesystems/holders.ts'
+import { withLock } from '../../filesystems/lock.ts'
+import { type Element, parseXml, select, textAt } from './xml.ts'
+
+const domainLabel = 'libvirt.domain'
+/** libvirt starts its autostart domains once, perhaps before the other peers have booted. */
+const clusterWaitMs = 60_000
+const clusterRetryMs = 1_000
+
+/** A disk on Shoal. `socket` is null for a block device. */
+export interface DomainDisk {
+  volume: string
+  socket: string | null
+  /** The ID in an export name or a socket name of the form `NAME~ID`. */
+  id?: number
+  /** Set unless the socket is one for NBD. */
+  kind?: 'vhost-user'
+}
+
+/** What the hook needs to know about a domain. */
+export interface Domain {
+  uuid: string
+  disks: DomainDisk[]
+}
+
+/** Finds the disks that are a link in `linkDir`, or an export on a socket of its own. */
+export function parseDomain(xml: string, linkDir: string): Domain {
+  const domain = parseXml(xml, 'domain')
+  const sources = select(domain, 'devices/disk').flatMap(sourcesOf)
+  const disks = sources.flatMap((source): DomainDisk[] => {
+    const device = source.getAttribute('dev') ?? ''
+    if (dirname(device) === linkDir) return [{ volume: basename(device), socket: null }]
+    const path = source.getAttribute('path') ?? ''
+    const vhost = /\/vhost\.d\/([^/]+)~(\d+)\.sock$/.exec(path)
+    if (vhost)
+      return [{ volume: vhost[1]!, socket: path, id: Number(vhost[2]), kind: 'vhost-user' }]
+    const socket = select(source, 'host')[0]?.getAttribute('socket') ?? ''
+    const isOwnSocket =
+      source.getAttribute('protocol') === 'nbd' && basename(dirname(socket)) === 'nbd.d'
+    const id = /~(\d+)$/.exec(source.getAttribute('name') ?? '')?.[1]
+    const disk = { volume: basename(socket, '.sock'), socket, ...(id && { id: Number(id) }) }
+    return isOwnSocket ? [disk] : []
+  })
+  return { uuid: textAt(domain, 'uuid'), disks }
+}
+
+/** Returns the source of a disk, followed by those of its backing chain. */
+function sourcesOf(layer: Element): Element[] {
+  return [...select(layer, 'source'), ...select(layer, 'backingStore').flatMap(sourcesOf)]
+}
+
+/** The volumes of one domain on this host. */
+export class DomainVolumes {
+  readonly #api: ApiClient
+  readonly #domain: Domain
+
+  constructor(api: ApiClient, domain: Domain) {
+    this.#api = api
+    this.#domain = domain
+  }
+
+  /**
+   * Attaches all volumes, or none. Only an incoming migration may attach beside another host. Idempotent.
+   * @throws ShoalError `busy` if another host, another domain or a mount on this host uses one of them.
+   */
+  async attach(isMigration: boolean): Promise<void> {
+    const peer = (
+      await retry(outageCodes, () => this.#api.call('cluster.show'), clusterWaitMs, clusterRetryMs)
+    ).peer
+    const added: DomainDisk[] = []
+    try {
+      // The lock keeps a domain that starts at the same time from also finding the volume unused.
+      for (const disk of this.#domain.disks)
+        await withLock(disk.volume, async () => {
+          const volume = await retry(
+            outageCodes,
+            () => this.#describe(disk.volume),
+            clusterWaitMs,
+            clusterRetryMs,
+          )
+          const known = withId(disk, volume)
+          if (volume && !volume.shared) await this.#refuseIfUsedHere(volume, peer)
+          if (volume?.attachments.every(one => one.peer !== peer)) added.push(known)
+          const isOurs = volume?.labels[domainLabel] === this.#domain.uuid
+          const source = volume?.attachments.find(one => one.peer !== peer)?.peer
+          await this.#attachOne(known, isMigration && isOurs ? source : undefined)
+          if (volume && !volume.shared && !isOurs) await this.#claim(volume)
+        })
+    } catch (thrown) {
+      // libvirt calls no further hook if it is the one for a migration that fails.
+      await Promise.allSettled(added.map(disk => this.#releaseOne(disk)))
+      throw thrown
+    }
+  }
+
+  /**
+   * Releases the volumes on this host, except those that another domain uses. libvirt calls it also
+   * after a failed start.
+   * @returns The errors of the volumes that stay attached.
+   */
+  async release(): Promise<ShoalError[]> {
+    const results = await Promise.allSettled(
+      this.#domain.disks.map(async disk => {
+        const volume = await this.#describe(disk.volume)
+        const owner = volume && !volume.shared ? volume.labels[domainLabel] : undefined
+        if (owner === undefined || owner === this.#domain.uuid)
+          await this.#releaseOne(withId(disk, volume))
+      }),
+    )
+    const errors: ShoalError[] = results.flatMap(one =>
+      one.status === 'rejected' ? [one.reason] : [],
+    )
+    return errors.filter(error => error.code !== 'not_found')
+  }
+
+  /** Returns null for a snapshot, which any number of domains may read. */
+  async #describe(name: string): Promise<Volume | null> {
+    if (isSnapshotName(name)) return null
+    return this.#api.call('volume.show', {
+      params: { name },
+      query: { usage: false, current: true },
+    })
+  }
+
+  /** The cluster keeps other hosts away, but an attach on the same host would succeed. */
+  async #refuseIfUsedHere(volume: Volume, peer: string): Promise<void> {
+    const { name, labels, attachments } = volume
+    if (attachments.every(one => one.peer !== peer)) return
+    if ((labels[domainLabel] ?? this.#domain.uuid) !== this.#domain.uuid)
+      throw usedByAnother(volume)
+    // QEMU does not open a device exclusively, so the kernel would not stop it.
+    const device = (await this.#api.call('device.list')).find(
+      one => one.volume === name && one.kind !== 'export',
+    )
+    const holders = device ? await findHolders(device.path) : []
+    if (holders.length === 0) return
+    throw new ShoalError('busy', `${name} is held by ${holders.join(', ')} on this host`, {
+      next: 'unmount or deactivate that, and start the domain again',
+    })
+  }
+
+  async #claim({ name, id }: Volume): Promise<void> {
+    const body = { labels: { [domainLabel]: this.#domain.uuid } }
+    await this.#api.call('volume.label', { params: { name }, body, ifId: id })
+  }
+
+  async #attachOne(
+    { volume, socket, id: ifId, kind }: DomainDisk,
+    handover_from: string | undefined,
+  ): Promise<void> {
+    const common = { volume, handover_from, transient: true }
+    if (socket === null) {
+      const device = { via: 'auto', read_only: false, queues: 0, no_probe: true } as const
+      await this.#api.call('device.attach', { body: { ...common, ...device }, ifId })
+      return
+    }
+    const { uri } = await this.#api.call('export.create', {
+      body: { ...common, kind: kind ?? 'nbd', own_socket: true },
+      ifId,
+    })
+    const served = kind ? uri : new URL(uri).searchParams.get('socket')!
+    const [actual, wanted] = await Promise.all(
+      [served, socket].map(path => stat(path).catch(() => null)),
+    )
+    if (actual && actual.ino === wanted?.ino) return
+    throw new ShoalError('conflict', `${volume} is served on ${served}, not on ${socket}`, {
+      next: "correct the socket in the domain's XML",
+    })
+  }
+
+  /** The daemon may not have noticed yet that QEMU has gone. */
+  async #releaseOne({ volume: name, id: ifId }: DomainDisk): Promise<void> {
+    const body = { peer: null, force: false }
+    await retry('busy', () => this.#api.call('volume.release', { params: { name }, body, ifId }))
+  }
+}
+
+type Volume = Reply<'volume.show'>
+
+/** The ID in the domain's XML takes precedence, so that the API refuses a later volume of that name. */
+function withId(disk: DomainDisk, volume: Volume | null): DomainDisk {
+  return volume ? { id: volume.id, ...disk } : disk
+}
+
+function usedByAnother({ name, labels }: Volume): ShoalError {
+  return new ShoalError('busy', `${name} is in use by domain ${labels[domainLabel]} on this host`, {
+    next: `stop that domain; if it is not running: shoal volume release ${name}`,
+  })
+}

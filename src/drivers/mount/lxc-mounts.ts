@@ -1,0 +1,66 @@
+// Mounts volumes for LXC containers, and records which containers use each mount point. Containers
+// may share one, so only the last to stop releases it. `shoal lxc-hook` calls this.
+import { createHash } from 'node:crypto'
+import { readdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { makeDir } from '../../common/os/make-dir.ts'
+import { readPidFile, writePidFile } from '../../common/os/process-identity.ts'
+import { withLock } from '../../filesystems/lock.ts'
+import type { MountRequest } from '../../filesystems/volume-mounter.ts'
+import { canonicalDir, type Mounter } from './mounter.ts'
+
+/** Has a directory for each mount point, with a pid file for each container that uses it. */
+const usersRoot = '/run/shoal/lxc'
+
+/** A container, and the LXC process that runs its hooks and lives as long as it does. */
+export interface LxcContainer {
+  name: string
+  monitorPid: number
+}
+
+/**
+ * Mounts a volume for a container that is about to start.
+ * @throws ShoalError as `Mounter.mount` does.
+ */
+export function acquireMount(
+  mounter: Mounter,
+  request: MountRequest,
+  container: LxcContainer,
+): Promise<void> {
+  return withUsers(request.dir, async usersDir => {
+    await mounter.mountWhenAvailable(request)
+    makeDir(usersDir)
+    writePidFile(pidFileOf(usersDir, container), container.monitorPid)
+  })
+}
+
+/**
+ * Unmounts and detaches the volume unless another container uses the mount point. A container that
+ * is still starting counts too, because it would otherwise get the empty directory.
+ * @throws ShoalError as `Mounter.unmount` does.
+ */
+export function releaseMount(
+  mounter: Mounter,
+  { volume, dir }: Pick<MountRequest, 'volume' | 'dir'>,
+  container: LxcContainer,
+): Promise<void> {
+  return withUsers(dir, async usersDir => {
+    makeDir(usersDir)
+    rmSync(pidFileOf(usersDir, container), { force: true })
+    if (readdirSync(usersDir).some(name => readPidFile(join(usersDir, name)))) return
+    rmSync(usersDir, { recursive: true })
+    // LXC also runs its hook after a failed start, when the volume may have another purpose.
+    const found = (await mounter.volumeAt(dir)) ?? (await mounter.leftAttachedAt(dir))
+    if (found === volume) await mounter.unmount(volume, dir)
+  })
+}
+
+async function withUsers(dir: string, work: (usersDir: string) => Promise<void>): Promise<void> {
+  const path = await canonicalDir(dir)
+  const key = createHash('sha256').update(path).digest('hex').slice(0, 16)
+  await withLock(`_lxc-${key}`, () => work(join(usersRoot, key)))
+}
+
+function pidFileOf(usersDir: string, { name }: LxcContainer): string {
+  return join(usersDir, `${encodeURIComponent(name)}.pid`)
+}

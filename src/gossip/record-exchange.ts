@@ -1,0 +1,106 @@
+// Signs this peer's records and verifies and deduplicates those of other peers. It owns the record
+// store and this peer's incarnation and sequence numbers. `ClusterGossip` connects it to the
+// network.
+import type { Clock } from '../common/clock.ts'
+import type { SyncSource } from './anti-entropy/sync-stream.ts'
+import type { Signer } from './membership/keys.ts'
+import type { MemberTable } from './membership/member-table.ts'
+import type { Verdict } from './network/node.ts'
+import { isBenign, RecordError } from './records/errors.ts'
+import { decodeRecord, encodeRecord } from './records/record-codec.ts'
+import { RecordStore, type SummaryEntry } from './records/record-store.ts'
+import type { Body, GossipRecord, Kind } from './records/types.ts'
+
+/** Dependencies of `RecordExchange`. `self` is this peer's ID. */
+export interface RecordExchangeInit {
+  clusterId: string
+  self: number
+  sign: Signer
+  members: MemberTable
+  clock: Clock
+  /** Called once for each new record of another peer. */
+  onRecord: (record: GossipRecord) => void
+  /** Called for each record that fails to decode or verify, with its sender. */
+  onError: (error: RecordError, sender: string) => void
+}
+
+/** The path of all records into and out of the store, both for topics and for syncs. */
+export class RecordExchange implements SyncSource {
+  readonly #init: RecordExchangeInit
+  readonly #store = new RecordStore()
+  #incarnation: number
+  #sequence = 0
+
+  constructor(init: RecordExchangeInit) {
+    this.#init = init
+    // The wall clock normally exceeds the previous incarnation. If it was set back, a sync returns
+    // this peer's old records, and `#raiseIncarnation` corrects it.
+    this.#incarnation = init.clock.nowMs()
+  }
+
+  /** Signs and stores a record of this peer, and returns the bytes to publish. */
+  create(body: Body): Uint8Array {
+    const { clusterId, self, sign } = this.#init
+    const origin = { peer: self, incarnation: this.#incarnation, sequence: ++this.#sequence }
+    const bytes = encodeRecord(clusterId, origin, body, sign)
+    this.#store.offer({ origin, body, bytes })
+    return bytes
+  }
+
+  /**
+   * Verifies and stores a record. `sender` may be a forwarder; the signature identifies the origin.
+   */
+  receive(bytes: Uint8Array, sender: string): Verdict {
+    try {
+      const { clusterId, members } = this.#init
+      const record = decodeRecord(clusterId, bytes, peer => members.verifierOf(peer))
+      return this.#accept(record, bytes) ? 'accept' : 'ignore'
+    } catch (thrown) {
+      if (!(thrown instanceof RecordError)) throw thrown
+      this.#init.onError(thrown, sender)
+      return isBenign(thrown.code) ? 'ignore' : 'reject'
+    }
+  }
+
+  /** Receives the records of a sync. */
+  receiveAll(records: readonly Uint8Array[]): void {
+    for (const bytes of records) this.receive(bytes, 'a neighbour')
+  }
+
+  summary(): SummaryEntry[] {
+    return this.#store.summary()
+  }
+
+  missing(summary: readonly SummaryEntry[]): Uint8Array[] {
+    return this.#store.missing(summary)
+  }
+
+  newest(kind: Exclude<Kind, 'event'>, peer: number): GossipRecord | undefined {
+    return this.#store.newest(kind, peer)
+  }
+
+  /** Drops the records of peers that are no longer in the member table. */
+  pruneNonMembers(): void {
+    this.#store.keepOnly(peer => this.#init.members.has(peer))
+  }
+
+  #accept(record: GossipRecord, bytes: Uint8Array): boolean {
+    if (record.origin.peer === this.#init.self) {
+      this.#raiseIncarnation(record.origin.incarnation)
+      return false
+    }
+    // Copy the bytes: they are a view of a network buffer that may be reused, or would be retained
+    // whole.
+    if (!this.#store.offer({ ...record, bytes: Uint8Array.from(bytes) })) return false
+    this.#init.onRecord(record)
+    return true
+  }
+
+  /**
+   * Moves past an incarnation from before the clock was set back, so that new records supersede it.
+   */
+  #raiseIncarnation(incarnation: number): void {
+    if (incarnation <= this.#incarnation || incarnation >= Number.MAX_SAFE_INTEGER) return
+    this.#incarnation = incarnation + 1
+  }
+}

@@ -1,0 +1,450 @@
+// The job that backs a volume up (docs/internals/formats/backup-target.md). It takes the snapshot,
+// chooses a chain, uploads the parts that the target lacks, writes the manifest, and applies the
+// retention. The target itself records how far an interrupted attempt has come.
+import { ShoalError, toShoalError } from '../../common/errors.ts'
+import { systemRandom } from '../../common/random.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { BackupStep, Command } from '../../data/command.ts'
+import {
+  type BackupJobRecord,
+  type BackupRun,
+  type BackupSchedule,
+  type ClusterState,
+  isActive,
+  isEncrypted,
+  type SnapshotRecord,
+} from '../../data/state.ts'
+import { type TransferExport, unwrap } from '../../native.ts'
+import { backupJobs, queuedBackupOf, queuedSnapshots } from '../../state/backup-queue.ts'
+import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
+import {
+  backupJobId,
+  hasUnacceptedGaps,
+  reservedVolumes,
+  snapshotWith,
+  volumeById,
+} from '../../state/sites.ts'
+import {
+  type Attempt,
+  awaitSealed,
+  inBackground,
+  type Job,
+  originOf,
+  type SiteContext,
+  type Span,
+  whileOpen,
+  withSnapshot,
+} from '../jobs/job.ts'
+import { explainLostData } from '../jobs/lost-data.ts'
+import { backupSchedulesIn } from '../schedule-rules/records.ts'
+import { newIdentity } from '../volume/snapshots/cut.ts'
+import { refuseIfConverting } from '../volume/snapshots/guards.ts'
+import { readIndexUsage, refuseFullIndex } from '../volume/snapshots/space.ts'
+import { chainOf } from '../volume/transfers/stream-ends.ts'
+import type { Archive, Link } from './archive.ts'
+import { DamageLog, damagedIn } from './damage.ts'
+import { expireBackups, protectBackups } from './expiry.ts'
+import {
+  type BackupId,
+  backupName,
+  type Changes,
+  clusterTag,
+  isDamageNote,
+  type Manifest,
+  nextChain,
+  partKey,
+  partPrefix,
+} from './layout.ts'
+import { missingBackup } from './missing.ts'
+import { mergeRanges, type Range } from './ranges.ts'
+import { jobScheduleOf, recordedRules } from './retention.ts'
+import { settingsOf } from './settings.ts'
+import type { Targets } from './targets.ts'
+
+const MiB = 2 ** 20
+const partBytes = { min: MiB, max: 32 * MiB }
+/** Under a limit, a part takes about this long, which bounds what a cut connection costs. */
+const partSeconds = 2
+/** Bounds the number of objects that a restore and each backup have to list. */
+const chainLengthMax = 1_000
+/** Bounds the list of a backup's changes to about 1 MiB. */
+const changedRangesMax = 50_000
+
+/** Returns the command that applies a step to a backup job. */
+export function backupStep(
+  { volume, target }: Pick<BackupJobRecord, 'volume' | 'target'>,
+  change: BackupStep,
+): Command {
+  return { type: 'change_backup', volume, target, change }
+}
+
+/** Returns the cluster time at which the job has work. A schedule starts at multiples of its interval. */
+export function backupDueMs(state: ClusterState, job: BackupJobRecord): number {
+  const { current, request, schedule, base } = job
+  if (current || request || queuedSnapshots(state, job).length > 0) return 0
+  if (!schedule) return Infinity
+  // A correction of the time at level 1 leaves the base in the future.
+  if (!base || base.started_ms > state.time_ms) return 0
+  return base.started_ms - (base.started_ms % schedule.every_ms) + schedule.every_ms
+}
+
+/** Whether a job waits for a mirror or a restore to release its volume, or has a schedule that must rest. */
+export function isSuspended(
+  state: ClusterState,
+  job: BackupJobRecord,
+  reserved: Set<number>,
+): boolean {
+  if (reserved.has(job.volume)) return true
+  return hasUnacceptedGaps(state, job.volume) && backupDueMs(state, { ...job, schedule: null }) > 0
+}
+
+/** Returns a function that lists the schedules of a job: its own, and the named ones that select it. */
+export function schedulesIn(state: ClusterState): (job: BackupJobRecord) => BackupSchedule[] {
+  const namedOf = backupSchedulesIn(state)
+  return job => [...(job.schedule ? [job.schedule] : []), ...namedOf(job).map(jobScheduleOf)]
+}
+
+function limitOf(schedules: readonly BackupSchedule[]): number | null {
+  const limits = schedules.flatMap(one => one.limit ?? [])
+  return limits.length > 0 ? Math.min(...limits) : null
+}
+
+/** Plans and runs the backup jobs. */
+export class BackupWriter {
+  readonly #context: SiteContext
+  readonly #targets: Targets
+
+  constructor(context: SiteContext, targets: Targets) {
+    this.#context = context
+    this.#targets = targets
+  }
+
+  /** The jobs of a volume rest while it is in the recycle bin; see also `isSuspended`. */
+  jobs(state: ClusterState): Job[] {
+    const reserved = reservedVolumes(state)
+    const isUsable = (job: BackupJobRecord) =>
+      isActive(volumeById(state, job.volume)) && !isSuspended(state, job, reserved)
+    const schedulesOf = schedulesIn(state)
+    return backupJobs(state)
+      .filter(job => backupDueMs(state, job) < Infinity && isUsable(job))
+      .map(job => ({
+        id: backupJobId(job),
+        kind: 'backup',
+        destination: job.target,
+        dueMs: backupDueMs(state, job),
+        version: [
+          job.current?.identity,
+          limitOf(schedulesOf(job)),
+          state.sites.targets.find(one => one.name === job.target)?.sealed,
+        ].join(),
+        status: job.status,
+        report: status => backupStep(job, { step: 'report', status }),
+        run: attempt =>
+          job.current ? this.#write(job, job.current, attempt) : this.#start(job, attempt.signal),
+      }))
+  }
+
+  /** A target that cannot be reached must not cause a snapshot that would be held and grow stale. */
+  async #start(job: BackupJobRecord, signal: AbortSignal): Promise<void> {
+    const { cluster } = this.#context
+    const [queued] = queuedSnapshots(await cluster.state(), job)
+    if (queued) return this.#startQueued(job, queued, signal)
+    await this.#targets.open(job.target)
+    const identity = newIdentity(systemRandom)
+    const name = backupName(await cluster.nowMs(), identity.slice(0, 4))
+    await cluster.propose(backupStep(job, { step: 'start', identity, name }))
+  }
+
+  /** A request of the operator asks for a newer snapshot, and so stays for the backup after this one. */
+  async #startQueued(
+    job: BackupJobRecord,
+    snapshot: SnapshotRecord,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { cluster } = this.#context
+    if (snapshot.state === 'pending') {
+      // The schedule or the command that has begun the snapshot reports its failure.
+      const sealing = awaitSealed(cluster, { type: 'snapshots', group: snapshot.group }, signal)
+      return sealing.catch(() => signal.throwIfAborted())
+    }
+    const { identity, name } = snapshot
+    const { is_full, limit } = queuedBackupOf(snapshot)!
+    await cluster.propose(backupStep(job, { step: 'request', request: { is_full, limit } }))
+    await cluster.propose(backupStep(job, { step: 'start', identity, name }))
+    if (job.request)
+      await cluster.propose(backupStep(job, { step: 'request', request: job.request }))
+  }
+
+  async #write(job: BackupJobRecord, run: BackupRun, attempt: Attempt): Promise<void> {
+    const { cluster } = this.#context
+    if (!(await this.#takeSnapshot(job, run, attempt.signal))) return
+    const archive = await this.#targets.open(job.target)
+    const state = await cluster.state()
+    const all = await archive.backups(volumeById(state, job.volume).name)
+    const schedules = schedulesIn(state)(job)
+    let id = all.find(one => one.snapshot === run.name)
+    if (!id) {
+      const planned = await planBackup(cluster, job, archive, all)
+      const { volume, to } = planned.span
+      const sizes = await withSnapshot(this.#context, planned.span, attempt.signal, source =>
+        upload(
+          { archive, source, limit: run.request.limit ?? limitOf(schedules), ...planned },
+          attempt,
+        ),
+      ).catch(async thrown => {
+        const restart = `run "shoal backup cancel ${volume.name}", and back it up again`
+        throw await explainLostData(cluster, volume, thrown, restart)
+      })
+      id = planned.id
+      await checkStored(archive, id, to)
+      attempt.signal.throwIfAborted()
+      await archive.putManifest(manifestOf(state, job, planned, sizes))
+      if (id.sequence === 0) await this.#reportMissing(state, job, archive)
+    }
+    await protectBackups(cluster, archive, id, schedules)
+    await this.#expire(schedules, archive, id)
+    await cluster.propose(backupStep(job, { step: 'finish', identity: run.identity }))
+  }
+
+  /** Returns false if the run has yielded to a queued snapshot, which is older than its own would be. */
+  async #takeSnapshot(
+    job: BackupJobRecord,
+    { name, identity, request }: BackupRun,
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    const { cluster } = this.#context
+    await cluster.catchUp()
+    const state = await cluster.state()
+    const volume = volumeById(state, job.volume)
+    if (snapshotWith(volume, identity)) return true
+    const pending = volume.tree.snapshots.find(one => one.state === 'pending')
+    if (pending) {
+      await awaitSealed(cluster, { type: 'snapshots', group: pending.group }, signal)
+      return this.#takeSnapshot(job, job.current!, signal)
+    }
+    if (queuedSnapshots(state, job).length > 0) {
+      await cluster.propose(backupStep(job, { step: 'cancel' }))
+      await cluster.propose(backupStep(job, { step: 'request', request }))
+      return false
+    }
+    refuseIfReceiving(state, volume)
+    refuseIfConverting(state, volume)
+    refuseFullIndex(state, volume.policy, await readIndexUsage(cluster))
+    signal.throwIfAborted()
+    const times = { keep_ms: null, lock_ms: null, schedule_ms: null }
+    const snapshots = [{ volume: volume.id, name, identity }]
+    await awaitSealed(
+      cluster,
+      await cluster.propose({ type: 'begin_snapshots', snapshots, ...times }),
+      signal,
+    )
+    return true
+  }
+
+  /** The new chain protects the volume again, but the operator must learn that its history may be gone. */
+  async #reportMissing(state: ClusterState, job: BackupJobRecord, archive: Archive): Promise<void> {
+    const { name } = volumeById(state, job.volume)
+    const isListed = (one: BackupId) => one.snapshot === job.base?.name
+    if (!job.base || (await archive.backups(name)).some(isListed)) return
+    const backup = await missingBackup(state, job, archive, await archive.backups(null))
+    if (backup === null) return
+    await this.#context.cluster.propose({
+      type: 'record_event',
+      severity: 'warn',
+      code: 'backup_missing',
+      subject: `backup target ${archive.name}`,
+      message: `the previous backup ${backup} has disappeared, so a full one was taken`,
+    })
+  }
+
+  /** A failure is only reported, because a target that refuses deletions must still get backups. */
+  async #expire(schedules: BackupSchedule[], archive: Archive, newest: BackupId): Promise<void> {
+    if (schedules.length === 0) return
+    const { cluster } = this.#context
+    try {
+      await expireBackups(cluster, archive, newest, schedules)
+    } catch (thrown) {
+      const message = `old backups of ${newest.volume} in ${archive.name} were not deleted: ${toShoalError(thrown).message}`
+      await cluster.propose({
+        type: 'record_event',
+        severity: 'warn',
+        code: 'backup_retention_failed',
+        subject: `backup target ${archive.name}`,
+        message: message.slice(0, 340),
+      })
+    }
+  }
+}
+
+function manifestOf(
+  state: ClusterState,
+  job: BackupJobRecord,
+  { id, span: { volume, from, to } }: { id: BackupId; span: Span },
+  { stored_bytes, data_bytes }: Sizes,
+): Manifest {
+  const groupSize = queuedBackupOf(to)?.groupSize ?? 1
+  const retention = recordedRules(schedulesIn(state)(job))
+  return {
+    format: 1,
+    ...id,
+    identity: to.identity,
+    from: from?.identity ?? null,
+    size: to.size_bytes,
+    block_size: volume.block_size as 512 | 4096,
+    taken_at: new Date(to.created_ms).toISOString(),
+    cluster: state.name,
+    stored_bytes,
+    ...(isEncrypted(volume) && { volume_encrypted: true }),
+    settings: settingsOf(state, volume, job.schedule),
+    ...(retention.length > 0 && { retention }),
+    ...(groupSize > 1 && { group_size: groupSize }),
+    volume_id: volume.id,
+    snapshot_id: to.id,
+    data_bytes,
+  }
+}
+
+/**
+ * Continues the chain that ends in the job's base if it is this cluster's newest, intact, young and small.
+ * Otherwise it starts one.
+ */
+async function planBackup(
+  cluster: ClusterPort,
+  job: BackupJobRecord,
+  archive: Archive,
+  all: BackupId[],
+): Promise<{ id: BackupId; span: Span }> {
+  const state = await cluster.state()
+  const run = job.current!
+  const volume = volumeById(state, job.volume)
+  const to = snapshotWith(volume, run.identity)!
+  const from = chainOf(volume, to.layer).find(one => one.identity === job.base?.identity)
+  const last = all.findLast(one => one.chain.includes(clusterTag(state.cluster_id)))
+  if (from && last && last.snapshot === job.base?.name && !run.request.is_full) {
+    const chain = await archive.chain(last, all)
+    await new DamageLog(cluster, archive).addGaps(last, chain)
+    const isDamaged =
+      !chain.isComplete ||
+      chain.isMarked ||
+      damagedIn(state, job.target).some(one => one.chain === last.chain) ||
+      [...(await archive.notes(last)).values()].flat().some(isDamageNote)
+    const isLast = chain.links.at(-1)!.identity === from.identity
+    if (!isDamaged && isLast && mayGrow(chain.links, job, schedulesIn(state)(job)))
+      return {
+        id: { ...last, sequence: last.sequence + 1, snapshot: run.name },
+        span: { volume, from, to },
+      }
+  }
+  const chain = nextChain(all, state.cluster_id, run)
+  return {
+    id: { volume: volume.name, chain, sequence: 0, snapshot: run.name },
+    span: { volume, from: null, to },
+  }
+}
+
+/** Returns whether a complete chain is small and young enough for the job's running backup. */
+function mayGrow(
+  links: readonly Link[],
+  { base, current }: BackupJobRecord,
+  schedules: readonly BackupSchedule[],
+): boolean {
+  const [full = 0, ...increments] = links.map(link => link.manifest!.stored_bytes)
+  const isLarge =
+    increments.reduce((sum, bytes) => sum + bytes, 0) > full || links.length >= chainLengthMax
+  // The intervals are added up, because the clock may have been set back between two backups.
+  const times = links.map(link => Date.parse(link.manifest!.taken_at))
+  const intervals = times.slice(1).map((ms, at) => ms - times[at]!)
+  const ageMs = [...intervals, current!.started_ms - base!.started_ms].reduce(
+    (sum, ms) => sum + Math.max(ms, 0),
+    0,
+  )
+  return !isLarge && schedules.every(one => ageMs < one.full_every_ms)
+}
+
+/**
+ * Checks that the target still has every part. A directory may have been unmounted during the upload,
+ * or another cluster may have deleted the backups of this name.
+ */
+async function checkStored(archive: Archive, id: BackupId, to: SnapshotRecord): Promise<void> {
+  await archive.checkMarker(false)
+  if ((await archive.parts(id, to.identity, to.size_bytes)).gaps.length === 0) return
+  throw new ShoalError('conflict', `objects have disappeared from backup target ${archive.name}`, {
+    next: 'check what else deletes objects there; the job uploads them again',
+  })
+}
+
+type Sizes = Required<Pick<Manifest, 'stored_bytes' | 'data_bytes'>>
+
+interface Upload {
+  archive: Archive
+  id: BackupId
+  span: Span
+  source: TransferExport
+  limit: number | null
+}
+
+/** Builds each part while the previous one is uploaded. Returns the sizes of all parts together. */
+async function upload(
+  { archive, id, span, source, limit }: Upload,
+  attempt: Attempt,
+): Promise<Sizes> {
+  const { signal } = attempt
+  const [prefix, size] = [partPrefix(id, span.to.identity), span.to.size_bytes]
+  const { parts, gaps } = await archive.parts(id, span.to.identity, size)
+  let start = gaps[0]?.[0] ?? size
+  let stored = parts.filter(part => part.start < start).reduce((sum, part) => sum + part.bytes, 0)
+  const measure = (offset: number) =>
+    inBackground(
+      signal,
+      null,
+      async transfer =>
+        unwrap(await transfer.measure(source, span.from?.name ?? null, offset)).data,
+    )
+  const total = await measure(0)
+  let done = start === 0 ? 0 : total - (await measure(start))
+  attempt.progress = () => [done, total]
+  const wanted = Math.ceil(((limit ?? Infinity) * partSeconds) / MiB) * MiB
+  const selection = {
+    ...(span.from && { from: span.from.name }),
+    origin: originOf(span),
+    dataBytesMax: Math.min(Math.max(wanted, partBytes.min), partBytes.max),
+  }
+  let uploading: Promise<unknown> = Promise.resolve()
+  while (start < size) {
+    const object = archive.newObject(limit)
+    const packing = whileOpen({ close: () => signal.aborted && object.close() }, signal, () =>
+      object.pack(source, { ...selection, start }),
+    )
+    const { end, data, content } = unwrap((await Promise.all([packing, uploading]))[0])
+    uploading = archive
+      .put(partKey(prefix, { start, end, bytes: content.bytes }), object, content)
+      .then(() => (done += data))
+      .finally(() => object.close())
+    stored += content.bytes
+    start = end
+  }
+  await uploading
+  await archive.putChanges(id, span.to.identity, await listChanges(source, span, signal))
+  return { stored_bytes: stored, data_bytes: total }
+}
+
+/** Lists what a backup writes. The loss of a part affects only these ranges, not all that it covers. */
+function listChanges(
+  source: TransferExport,
+  { from }: Span,
+  signal: AbortSignal,
+): Promise<Changes> {
+  return inBackground(signal, null, async transfer => {
+    const changes: Changes = { exact: true, ranges: [] }
+    for (let offset = 0; ; ) {
+      const page = unwrap(
+        await transfer.changes(source, from?.name ?? null, offset, changedRangesMax),
+      )
+      const all = [...changes.ranges, ...page.map((one): Range => [one.offset, one.length])]
+      changes.exact &&= all.length <= changedRangesMax
+      changes.ranges = mergeRanges(all, changedRangesMax)
+      if (page.length < changedRangesMax) return changes
+      offset = page.at(-1)!.offset + page.at(-1)!.length
+    }
+  })
+}

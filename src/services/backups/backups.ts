@@ -1,0 +1,751 @@
+// The operator's commands for backups (docs/operating/backup-targets.md). Those that move volume data
+// only change the cluster state; `BackupWriter` and `Restorer` do the work that follows.
+
+import { nextPeriodMs } from '../../common/calendar.ts'
+import { ShoalError, toShoalError } from '../../common/errors.ts'
+import { checkName, checkNewVolumeName, isSnapshotName } from '../../common/names.ts'
+import { systemRandom } from '../../common/random.ts'
+import type { BackupStep } from '../../data/command.ts'
+import { requireLevel2 } from '../../data/level.ts'
+import type {
+  BackupJobRecord,
+  BackupSchedule,
+  ClusterState,
+  InPlaceRestore,
+  RestoreJobRecord,
+  RestoreSource,
+  VerifyJobRecord,
+  VerifySchedule,
+  VolumeRecord,
+} from '../../data/state.ts'
+import { isEncrypted, policyName } from '../../data/state.ts'
+import { volumeNamed } from '../../data/state-delta.ts'
+import { backupJobs, queuedSnapshots, queueLabels } from '../../state/backup-queue.ts'
+import { newKey, plaintextError } from '../../state/keys.ts'
+import { findIntactVolume, findVolume, recycledNamed } from '../../state/lookups.ts'
+import {
+  backupJobId,
+  reservedVolumes,
+  restoreJobId,
+  verifyDueMs,
+  verifyJobId,
+  volumeById,
+} from '../../state/sites.ts'
+import type { SiteContext } from '../jobs/job.ts'
+import { type JobView, jobView } from '../mirrors/mirror-view.ts'
+import { backupSchedulesIn, type NamedSchedule } from '../schedule-rules/records.ts'
+import { choosePolicy, refuseTaken } from '../volume/volumes.ts'
+import type { Archive, Chain } from './archive.ts'
+import { backupDueMs, backupStep, isSuspended } from './backup-writer.ts'
+import { DamageLog, damagedIn } from './damage.ts'
+import { ownBackups, refuseUnrecordedEnd } from './expiry.ts'
+import { planInPlace } from './in-place.ts'
+import {
+  type BackupId,
+  backupName,
+  clusterTag,
+  fullName,
+  hasSeveralWriters,
+  isFrom,
+  type Position,
+  timeIn,
+  writerOf,
+} from './layout.ts'
+import type { Range } from './ranges.ts'
+import { refuseOversized } from './restore-space.ts'
+import { damagedError, describeDamage, restoreStep } from './restorer.ts'
+import {
+  defaultFullEveryMs,
+  defaultKeepMin,
+  type KeepReason,
+  keptBackups,
+  type RetentionRules,
+} from './retention.ts'
+import { settingCommands, type VolumeSettings } from './settings.ts'
+import { findTarget, refuseUnfit, type Targets } from './targets.ts'
+import type { TestRestores } from './test-restores.ts'
+import type { Verifier, VerifyView } from './verifier.ts'
+
+/** Selects the backups of a volume in a target, or one of them. */
+export interface BackupSelector {
+  target: string
+  volume: string
+  snapshot: string | null
+}
+
+/** A backup in a target. The sizes, in bytes, are null if its manifest is damaged. */
+export interface BackupView extends BackupId {
+  /** `TARGET/VOLUME@SNAPSHOT`. */
+  name: string
+  target: string
+  /** `damaged` if damage is known in it, or in a backup before it in its chain. */
+  state: 'ok' | 'damaged'
+  taken_at: string | null
+  size: number | null
+  stored: number | null
+  identity: string | null
+  /** The name of the cluster that has written it. */
+  cluster: string | null
+  /** The first 8 digits of that cluster's ID. */
+  cluster_id: string
+  /** Whether that is this cluster. */
+  own: boolean
+  /** The number of volumes that were captured with it under the same name; null if it was alone. */
+  group_size: number | null
+  /** The IDs that its volume and its snapshot had in that cluster; null for a backup of release 1.0. */
+  volume_id: number | null
+  snapshot_id: number | null
+  pinned: boolean
+  locked_until: string | null
+  /** Every object that it needs has passed a verification at this time or later. */
+  verified_at: string | null
+  /** When a test restore last gave the right content. */
+  tested_at: string | null
+}
+
+/** What a schedule keeps. By default it has no tiers, and keeps `defaultKeepMin` backups at any age. */
+export interface Retention {
+  every_ms: number
+  keep_ms: number
+  tiers?: { period_ms: number; count: number }[]
+  keep_min?: number
+}
+
+/** A schedule to set. */
+export interface NewSchedule extends Retention {
+  /** By default, the longest time of the retention, but at most 30 days. */
+  full_every_ms: number | null
+  limit: number | null
+}
+
+/** A schedule, with its defaults filled in. */
+export type ScheduleView = Required<NewSchedule> & { full_every_ms: number }
+
+/** The backups of one volume to one target. */
+export interface BackupJobView extends JobView {
+  volume: string
+  target: string
+  state: 'idle' | 'running' | 'failed' | 'suspended'
+  schedule: ScheduleView | null
+  /** The named schedules that select it. */
+  named_schedules: string[]
+  last: { snapshot: string; started_at: string } | null
+  next_at: string | null
+}
+
+/** Where a restore writes. */
+export interface RestoreDestination {
+  volume: string
+  into: 'new_volume' | 'rollback' | 'snapshot'
+  /** As `VOLUME@NAME`, the snapshot that it leaves: of the backup, or of the content before a rollback. */
+  snapshot: string | null
+}
+
+/** A restore. One that is `incomplete` has ended, and has skipped the `missing` ranges. */
+export interface RestoreView extends JobView, RestoreDestination {
+  backup: string
+  state: 'running' | 'failed' | 'incomplete'
+  missing: { offset: number; length: number }[]
+}
+
+/** The periodic verification of a target. */
+export interface VerifyJobView extends JobView, VerifySchedule {
+  target: string
+  state: 'idle' | 'running' | 'failed'
+  finished_at: string | null
+  next_at: string | null
+}
+
+/** The backups of one instant to take. `limit` is in bytes per second, for each volume. */
+export interface NewGroup {
+  volumes: string[]
+  target: string
+  full: boolean
+  limit: number | null
+  freeze: boolean
+}
+
+/** A restore to start. */
+export interface NewRestore extends BackupSelector {
+  /** A new volume; an existing one with `rollback`; or a new snapshot of one, as `VOLUME@NAME`. */
+  name: string
+  rollback?: boolean
+  policy: string | null
+  skip_damaged: boolean
+  /** By default, the new volume is encrypted if the original was. */
+  encrypt?: boolean | undefined
+  /** Whether the new volume gets the settings, labels and schedules of the original. */
+  with_settings?: boolean
+  dry_run?: boolean
+}
+
+/** The backup service. Its methods throw `not_found` for an unknown volume, target or backup. */
+export class Backups {
+  readonly #context: SiteContext
+  readonly #targets: Targets
+  readonly #verifier: Verifier
+  readonly #tests: TestRestores
+
+  constructor(context: SiteContext, targets: Targets, verifier: Verifier, tests: TestRestores) {
+    this.#context = context
+    this.#targets = targets
+    this.#verifier = verifier
+    this.#tests = tests
+  }
+
+  /** @throws ShoalError `refused` if the volume is encrypted, and the target is not. */
+  async refusePlainTarget(volume: string, target: string): Promise<void> {
+    const state = await this.#context.cluster.state()
+    const isPlain = state.sites.targets.some(one => one.name === target && !one.is_encrypted)
+    if (isPlain && isEncrypted(findVolume(state, volume)))
+      throw plaintextError(volume, `its backups in ${target}`, 'use a target with a key; or, ')
+  }
+
+  /** Asks for a backup now. It follows the one that is running, if any. */
+  create(
+    volume: string,
+    target: string,
+    full: boolean,
+    limit: number | null,
+  ): Promise<BackupJobView> {
+    return this.#change(volume, target, { step: 'request', request: { is_full: full, limit } })
+  }
+
+  /**
+   * Takes one snapshot of each volume at the same instant, which queues their backups, and returns the name
+   * that they share. It throws like `Snapshots.create`, and `unsupported` at level 1.
+   */
+  async createGroup(
+    { volumes, target, full, limit, freeze }: NewGroup,
+    signal: AbortSignal,
+  ): Promise<{ snapshot: string }> {
+    const { cluster, snapshots } = this.#context
+    const state = await cluster.state()
+    requireLevel2(state, 'backups of a group or with a freeze')
+    refuseUnfit(findTarget(state, target), null)
+    const snapshot = backupName(await cluster.nowMs(), systemRandom.hex(2))
+    const labels = queueLabels({ target, groupSize: volumes.length, is_full: full, limit })
+    const names = volumes.map(volume => `${volume}@${snapshot}`)
+    await snapshots.create(
+      { snapshots: names, keep_ms: null, lock_ms: null, freeze, labels },
+      signal,
+    )
+    return { snapshot }
+  }
+
+  /** Adds or replaces the schedule of a volume and a target. */
+  async schedule(volume: string, target: string, wanted: NewSchedule): Promise<BackupJobView> {
+    const full_every_ms = wanted.full_every_ms ?? defaultFullEveryMs(rulesOf(wanted))
+    const schedule = { ...rulesOf(wanted), full_every_ms, limit: wanted.limit }
+    return this.#change(volume, target, { step: 'schedule', schedule })
+  }
+
+  /** Returns why a retention would keep each of this cluster's backups of a volume, or null if not. */
+  async previewRetention(
+    volume: string,
+    target: string,
+    retention: Retention,
+  ): Promise<{ name: string; kept_as: KeepReason | null }[]> {
+    const archive = await this.#targets.open(target)
+    const state = await this.#context.cluster.state()
+    const own = await ownBackups(state, archive, checkName('volume', volume))
+    const kept = keptBackups(own, [rulesOf(retention)])
+    return own.map(one => ({ name: fullName(target, one), kept_as: kept.get(one) ?? null }))
+  }
+
+  /**
+   * Pins a backup and the others of its group, or removes their pins, and returns their names. Idempotent.
+   * @throws ShoalError `unsupported` at level 1, whose peers would ignore the pin.
+   */
+  async pin(
+    selector: BackupSelector,
+    isPinned: boolean,
+  ): Promise<{ name: string; group: string[] }> {
+    requireLevel2(await this.#context.cluster.state(), 'pins')
+    const { archive, all, id } = await this.#find(selector)
+    const others = await archive.othersInGroup(id)
+    for (const one of [id, ...others]) {
+      if (isPinned)
+        await archive.extendLocks(one, one === id ? all : await archive.backups(one.volume), true)
+      await (isPinned
+        ? archive.addNote(one, 'pinned')
+        : archive.removeNotes(one, text => text === 'pinned'))
+    }
+    const nameOf = (one: BackupId) => fullName(selector.target, one)
+    return { name: nameOf(id), group: others.map(nameOf) }
+  }
+
+  /** Removes a schedule, and keeps its backups. The volume may be in the recycle bin. */
+  async unschedule(name: string, target: string): Promise<void> {
+    const state = await this.#context.cluster.state()
+    const { id } = findJobOwner(state, name)
+    const job = state.sites.backups.find(one => one.volume === id && one.target === target)
+    if (!job?.schedule) {
+      throw new ShoalError('not_found', `${name} has no backup schedule for ${target}`, {
+        next: 'list the schedules: shoal backup schedule list',
+      })
+    }
+    await refuseUnrecordedEnd(state, job, () => this.#targets.open(target))
+    await this.#context.cluster.propose(backupStep(job, { step: 'schedule', schedule: null }))
+  }
+
+  async status(): Promise<{
+    backups: BackupJobView[]
+    restores: RestoreView[]
+    verifications: VerifyJobView[]
+  }> {
+    const nowMs = await this.#context.cluster.nowMs()
+    const state = await this.#context.cluster.state()
+    return {
+      backups: backupJobViews(state, backupJobs(state), nowMs),
+      restores: state.sites.restores.map(job => restoreView(state, job)),
+      verifications: state.sites.verifications.map(job => verifyJobView(state, job, nowMs)),
+    }
+  }
+
+  /** Abandons the restore of a volume, or else its running backups. Returns what it has ended. */
+  async cancel(
+    name: string,
+  ): Promise<{ cancelled: 'restore' | 'restore_in_place' | 'notice' | 'backup' }> {
+    const { cluster } = this.#context
+    const state = await cluster.state()
+    const { id } = findJobOwner(state, name)
+    const restore = state.sites.restores.find(one => one.volume === id)
+    if (restore) {
+      await cluster.propose(restoreStep(id, { step: 'cancel' }))
+      if (restore.is_done) return { cancelled: 'notice' }
+      return { cancelled: restore.in_place ? 'restore_in_place' : 'restore' }
+    }
+    const own = backupJobs(state).filter(one => one.volume === id)
+    const jobs = own.filter(one => one.current || one.request)
+    const queued = own
+      .flatMap(job => queuedSnapshots(state, job))
+      .filter(one => one.state === 'sealed')
+    if (jobs.length + queued.length === 0)
+      throw new ShoalError('not_found', `no backup or restore of ${name} is running`, {
+        next: 'shoal backup status',
+      })
+    const snapshots = queued.map((one): [number, number] => [id, one.id])
+    if (snapshots.length > 0) await cluster.propose({ type: 'delete_snapshots', snapshots })
+    for (const job of jobs) await cluster.propose(backupStep(job, { step: 'cancel' }))
+    return { cancelled: 'backup' }
+  }
+
+  /** Lists the backups in a target, by volume and oldest first. It reads none of their data. */
+  async list(target: string, volume: string | null): Promise<BackupView[]> {
+    const archive = await this.#targets.open(target)
+    const state = await this.#context.cluster.state()
+    const ownTag = clusterTag(state.cluster_id)
+    const all = await archive.catalog(
+      volume && checkName('volume', volume),
+      damagedIn(state, target),
+    )
+    const lockEnds = await archive.lockEnds(all)
+    return all.map(({ manifest, isIntact, isPinned, verifiedMs, restoredMs, ...id }, at) => {
+      return {
+        name: fullName(target, id),
+        target,
+        ...id,
+        state: isIntact ? 'ok' : 'damaged',
+        taken_at: manifest?.taken_at ?? null,
+        size: manifest?.size ?? null,
+        stored: manifest?.stored_bytes ?? null,
+        identity: manifest?.identity ?? null,
+        cluster: manifest?.cluster ?? null,
+        cluster_id: writerOf(id.chain),
+        own: id.chain.includes(ownTag),
+        group_size: manifest?.group_size ?? null,
+        volume_id: manifest?.volume_id ?? null,
+        snapshot_id: manifest?.snapshot_id ?? null,
+        pinned: isPinned,
+        locked_until: isoTime(lockEnds[at]!),
+        verified_at: isoTime(verifiedMs),
+        tested_at: isoTime(restoredMs),
+      }
+    })
+  }
+
+  /** Reads and checks every object of one backup. Damage makes the next backup start a new chain. */
+  async verify(selector: BackupSelector, signal: AbortSignal): Promise<VerifyView> {
+    const { archive, all, id } = await this.#find(selector)
+    return this.#verifier.verify(archive, id, all, signal)
+  }
+
+  /** Starts a test restore of the newest backup of one of this cluster's volumes; see `TestRestores`. */
+  async testRestore(volume: string, target: string, signal: AbortSignal) {
+    const { cluster } = this.#context
+    const { id } = findVolume(await cluster.state(), volume)
+    const started_at = new Date(await cluster.nowMs()).toISOString()
+    return { ...(await this.#tests.start(target, id, signal)), started_at }
+  }
+
+  /**
+   * Deletes a backup with those that build on it, or all of a volume. Returns their names.
+   * @throws ShoalError `busy` while one of the volume's backups is being written or restored;
+   *   `conflict` for all backups of a name that several clusters have used; `refused` if one is pinned
+   *   or locked.
+   */
+  async delete(selector: BackupSelector, isDryRun: boolean): Promise<string[]> {
+    const { target, volume, snapshot } = selector
+    const archive = await this.#targets.open(target)
+    const all = await archive.backups(checkName('volume', volume))
+    if (snapshot === null && hasSeveralWriters(all)) {
+      throw new ShoalError('conflict', `${target} has backups of ${volume} from several clusters`, {
+        next: `find the unwanted full backups with "shoal backup list ${target}/${volume}", and delete each with its chain: shoal backup delete ${target}/${volume}@SNAPSHOT`,
+      })
+    }
+    const log = new DamageLog(this.#context.cluster, archive)
+    await log.forgetDeleted()
+    const chains = await archive.chains(volume, all)
+    const starts =
+      snapshot === null && chains.length > 0
+        ? chains.map(chain => ({ volume, chain, sequence: 0 }))
+        : [select(selector, all)]
+    refuseInUse(await this.#context.cluster.state(), selector)
+    for (const start of starts) await refuseKept(archive, start, all)
+    if (!isDryRun) for (const start of starts) await archive.deleteFrom(start, all)
+    await log.forgetDeleted()
+    return all.filter(id => starts.some(one => isFrom(id, one))).map(id => fullName(target, id))
+  }
+
+  /**
+   * Starts a restore. Its volume, whether new or existing, cannot be used until that is complete.
+   * @throws ShoalError `exists`; `would_lose_data` if objects are missing or a test restore has found wrong
+   *   content, unless damage is to be skipped; `no_space`;
+   *   `conflict` if no backup is named, and the newest may be that of an unrelated volume;
+   *   `refused` if the volume is to be encrypted, and the cluster has no key; the errors of `planInPlace`.
+   */
+  async restore(wanted: NewRestore): Promise<RestoreView> {
+    const { target, volume, snapshot, name, skip_damaged } = wanted
+    const state = await this.#context.cluster.state()
+    const isInPlace = checkDestination(state, wanted)
+    const { archive, all, id } = await this.#find(wanted)
+    if (snapshot === null && isNewestInDoubt(all, state.cluster_id)) {
+      const where = `${target}/${volume}`
+      throw new ShoalError('conflict', `the newest backup of ${where} is from another cluster`, {
+        why: 'several clusters have backed up a volume of this name',
+        next: `choose one from "shoal backup list ${where}", and name it: shoal backup restore ${where}@SNAPSHOT ${name}`,
+      })
+    }
+    const chain = await archive.chain(id, all)
+    await new DamageLog(this.#context.cluster, archive).addGaps(id, chain)
+    if (!chain.isComplete && (!skip_damaged || chain.size === 0))
+      throw damagedError(fullName(target, id), describeDamage(chain))
+    const notes = [...(await archive.notes(id))].filter(([sequence]) => sequence <= id.sequence)
+    if (!skip_damaged && notes.some(([, texts]) => texts.includes('differs')))
+      throw damagedError(fullName(target, id), 'a test restore has given the wrong content')
+    const source = { target, ...id, skips_damage: skip_damaged }
+    const destination = await (isInPlace
+      ? this.#restoreInPlace(wanted, source, chain)
+      : this.#restoreAsNew(wanted, source, chain))
+    const idle = { missing: [], peer: null, progress: null, error: null }
+    return { ...destination, backup: fullName(target, id), state: 'running', ...idle }
+  }
+
+  async #restoreAsNew(
+    { name, policy, encrypt, with_settings, dry_run }: NewRestore,
+    source: RestoreSource,
+    chain: Chain,
+  ): Promise<RestoreDestination> {
+    const { cluster } = this.#context
+    const state = await cluster.state()
+    if (wasEncrypted(chain) && encrypt === undefined && state.keys.current === null) {
+      throw new ShoalError(
+        'refused',
+        `${source.volume} was encrypted, but this cluster has no key`,
+        {
+          next: 'create one: shoal key create --recovery-file FILE; or, for an unencrypted volume, add --decrypt',
+        },
+      )
+    }
+    const saved = savedSettings(chain, with_settings === true)
+    // Without compression, the volume may not fit where the original did.
+    const essential: VolumeSettings = saved.compressed ? { compressed: true } : {}
+    const settings = with_settings ? saved : essential
+    const chosen = choosePolicy(state, policy ?? settings.policy ?? null)
+    const isCompressed = saved.compressed === true
+    await refuseOversized(this.#context, chain, { name, policy: chosen.name, isCompressed })
+    const volume = {
+      name,
+      size_bytes: chain.size,
+      block_size: blockSizeOf(chain) ?? 512,
+      policy: chosen.id,
+      ...(await newKey(cluster, encrypt ?? wasEncrypted(chain))),
+    }
+    const applied = dry_run
+      ? null
+      : await cluster.propose({ type: 'start_restore', volume, source })
+    if (applied?.type === 'volumes')
+      await this.#applySettings(applied.volumes[0]!, source, settings)
+    return destinationOf(name, null)
+  }
+
+  async #restoreInPlace(
+    { name, encrypt, dry_run }: NewRestore,
+    source: RestoreSource,
+    chain: Chain,
+  ): Promise<RestoreDestination> {
+    const { cluster } = this.#context
+    const needsKey = wasEncrypted(chain) && encrypt !== false
+    const content = { size: chain.size, block_size: blockSizeOf(chain), needsKey }
+    const now = { nowMs: await cluster.nowMs(), random: systemRandom }
+    const state = await cluster.state()
+    const { volume, in_place } = planInPlace(state, name, content, now)
+    const policy = policyName(state, volume.policy)
+    // A thick volume writes into its reservation, which the cluster checks with the first snapshot.
+    if (!volume.is_thick)
+      await refuseOversized(this.#context, chain, {
+        name,
+        policy,
+        isCompressed: volume.is_compressed,
+      })
+    if (!dry_run)
+      await cluster.propose({ type: 'start_restore_in_place', volume: volume.id, source, in_place })
+    return destinationOf(volume.name, in_place)
+  }
+
+  /** A restore that cannot get its settings is cancelled, so that the command can be repeated. */
+  async #applySettings(id: number, source: RestoreSource, settings: VolumeSettings): Promise<void> {
+    const { cluster } = this.#context
+    try {
+      const state = await cluster.state()
+      const origin = { original: source.volume, target: findTarget(state, source.target) }
+      for (const command of settingCommands(settings, volumeById(state, id), origin))
+        await cluster.propose(command)
+    } catch (thrown) {
+      const { code, message } = toShoalError(thrown)
+      const isCancelled = await cluster
+        .propose(restoreStep(id, { step: 'cancel' }))
+        .then(Boolean, () => false)
+      throw new ShoalError(code, `the settings of ${source.volume} cannot be restored`, {
+        why: message,
+        next: isCancelled
+          ? 'correct the cause, or omit --with-settings'
+          : 'the volume may lack some of them; check it with: shoal volume list',
+      })
+    }
+  }
+
+  async #find(
+    selector: BackupSelector,
+  ): Promise<{ archive: Archive; all: BackupId[]; id: BackupId }> {
+    const archive = await this.#targets.open(selector.target)
+    const all = await archive.backups(checkName('volume', selector.volume))
+    return { archive, all, id: select(selector, all) }
+  }
+
+  async #change(name: string, target: string, step: BackupStep): Promise<BackupJobView> {
+    const { cluster } = this.#context
+    const before = await cluster.state()
+    const { id } = findVolume(before, name)
+    refuseUnfit(
+      findTarget(before, target),
+      step.step === 'schedule' ? step.schedule!.every_ms : null,
+    )
+    if (step.step === 'request' && reservedVolumes(before).has(id)) {
+      throw new ShoalError('busy', `${name} is being restored, or is the secondary of a mirror`, {
+        next: 'back up the primary, or a clone of one of its snapshots',
+      })
+    }
+    await cluster.propose(backupStep({ volume: id, target }, step))
+    const state = await cluster.state()
+    const job = state.sites.backups.find(one => one.volume === id && one.target === target)!
+    return backupJobViews(state, [job], await cluster.nowMs())[0]!
+  }
+}
+
+/**
+ * Looks up a volume whose jobs are to be ended. One in the recycle bin is found as `NAME~ID`, and also by
+ * its former name unless another volume has or had that name.
+ */
+function findJobOwner(state: ClusterState, name: string): VolumeRecord {
+  const deleted = recycledNamed(state, name)
+  const isUnambiguous = deleted.length === 1 && !volumeNamed(state, name)
+  return isUnambiguous ? deleted[0]! : findIntactVolume(state, name)
+}
+
+/**
+ * No sequence orders the backups of several clusters, because each continues its own chain. The newest is
+ * certain only if it is this cluster's both by chain and by time.
+ */
+function isNewestInDoubt(all: BackupId[], clusterId: string): boolean {
+  const byTime = all.toSorted((one, other) => timeIn(one.snapshot) - timeIn(other.snapshot))
+  const isOwn = (ids: BackupId[]) => ids.at(-1)!.chain.includes(clusterTag(clusterId))
+  return hasSeveralWriters(all) && !(isOwn(all) && isOwn(byTime))
+}
+
+/** Returns whether a restore is into an existing volume. */
+function checkDestination(state: ClusterState, wanted: NewRestore): boolean {
+  const { name, rollback, policy, encrypt, with_settings } = wanted
+  if (!rollback && !isSnapshotName(name)) {
+    refuseTaken(state, checkNewVolumeName(name))
+    return false
+  }
+  requireLevel2(state, 'restores into an existing volume')
+  if (policy === null && !encrypt && !with_settings && !(rollback && isSnapshotName(name)))
+    return true
+  throw new ShoalError('usage', 'an existing volume keeps its policy, its key and its settings', {
+    next: 'name either VOLUME with --rollback or VOLUME@SNAPSHOT, without --policy, --encrypt and --with-settings',
+  })
+}
+
+function destinationOf(
+  volume: string,
+  inPlace: InPlaceRestore | null | undefined,
+): RestoreDestination {
+  if (!inPlace) return { volume, into: 'new_volume', snapshot: null }
+  const { saved, result } = inPlace
+  return {
+    volume,
+    into: result ? 'snapshot' : 'rollback',
+    snapshot: `${volume}@${(result ?? saved).name}`,
+  }
+}
+
+function blockSizeOf({ links }: Chain): number | undefined {
+  return links.findLast(link => link.manifest)?.manifest?.block_size
+}
+
+function wasEncrypted({ links }: Chain): boolean {
+  return links.some(link => link.manifest?.volume_encrypted)
+}
+
+/** If the manifest of a backup is damaged, the settings are those of the newest readable one in its chain. */
+function savedSettings({ links }: Chain, areRequired: boolean): VolumeSettings {
+  const manifest = links.findLast(link => link.manifest)?.manifest
+  if (manifest || !areRequired) return manifest?.settings ?? {}
+  throw new ShoalError('not_found', 'the settings of this backup are lost', {
+    why: 'no manifest of its chain can be read',
+    next: 'omit --with-settings',
+  })
+}
+
+/** Returns the named backup, or else the newest. */
+function select({ target, volume, snapshot }: BackupSelector, all: BackupId[]): BackupId {
+  const found = all.findLast(one => snapshot === null || one.snapshot === snapshot)
+  if (found) return found
+  throw new ShoalError(
+    'not_found',
+    `${target} has no backup of ${volume}${snapshot ? `@${snapshot}` : ''}`,
+    {
+      next: `list the backups: shoal backup list ${target}`,
+    },
+  )
+}
+
+async function refuseKept(archive: Archive, start: Position, all: BackupId[]): Promise<void> {
+  const endMs = await archive.lockedUntil(start, all)
+  if (endMs !== null) {
+    const message = `these backups of ${start.volume} are locked until ${isoTime(endMs)}`
+    throw new ShoalError('refused', message, {
+      why: `backup target ${archive.name} is immutable`,
+      next: 'wait until then; each new backup extends the locks of its chain, and of those that a schedule keeps',
+    })
+  }
+  const notes = await archive.notes(start)
+  const pinned = all.find(one => isFrom(one, start) && notes.get(one.sequence)?.includes('pinned'))
+  if (!pinned) return
+  const name = fullName(archive.name, pinned)
+  throw new ShoalError('refused', `backup ${name} is pinned, and would be deleted`, {
+    next: `shoal backup pin ${name} --remove`,
+  })
+}
+
+/** The fields of level 2 stay unset unless they are used, so that level 1 accepts the schedule. */
+function rulesOf({ every_ms, keep_ms, tiers = [], keep_min }: Retention): RetentionRules {
+  return {
+    every_ms,
+    keep_ms,
+    tiers: tiers.length > 0 ? tiers.map(one => [one.period_ms, one.count]) : null,
+    keep_min: keep_min ?? null,
+  }
+}
+
+function scheduleView({ tiers, keep_min, ...rest }: BackupSchedule): ScheduleView {
+  return {
+    ...rest,
+    tiers: (tiers ?? []).map(([period_ms, count]) => ({ period_ms, count })),
+    keep_min: keep_min ?? defaultKeepMin,
+  }
+}
+
+function refuseInUse(state: ClusterState, { target, volume }: BackupSelector): void {
+  const { backups, restores } = state.sites
+  const writer = backups.find(
+    one => one.target === target && one.current && volumeById(state, one.volume).name === volume,
+  )
+  const user =
+    writer ??
+    restores.find(
+      ({ source, is_done }) => !is_done && source.target === target && source.volume === volume,
+    )
+  if (!user) return
+  throw new ShoalError(
+    'busy',
+    `a backup of ${volume} is being ${writer ? 'written' : 'restored'}`,
+    {
+      next: `wait for it, or abandon it: shoal backup cancel ${volumeById(state, user.volume).name}`,
+    },
+  )
+}
+
+function rangeView([offset, length]: Range) {
+  return { offset, length }
+}
+
+function backupJobViews(
+  state: ClusterState,
+  jobs: BackupJobRecord[],
+  nowMs: number,
+): BackupJobView[] {
+  const [reserved, namedOf] = [reservedVolumes(state), backupSchedulesIn(state)]
+  return jobs.map(job => backupJobView(state, job, { reserved, named: namedOf(job), nowMs }))
+}
+
+function backupJobView(
+  state: ClusterState,
+  job: BackupJobRecord,
+  { reserved, named, nowMs }: { reserved: Set<number>; named: NamedSchedule[]; nowMs: number },
+): BackupJobView {
+  const { name, recycled } = volumeById(state, job.volume)
+  const { target, schedule, base, status } = job
+  const dueMs = backupDueMs(state, job)
+  const nextMs = Math.min(dueMs, ...named.map(one => nextPeriodMs(one, nowMs)))
+  const activity = status.error ? 'failed' : dueMs === 0 ? 'running' : 'idle'
+  return {
+    volume: name,
+    target,
+    state: recycled || isSuspended(state, job, reserved) ? 'suspended' : activity,
+    schedule: schedule && scheduleView(schedule),
+    named_schedules: named.map(one => one.name),
+    last: base && { snapshot: base.name, started_at: new Date(base.started_ms).toISOString() },
+    next_at: nextMs > 0 && nextMs < Infinity ? isoTime(nextMs) : null,
+    ...jobView(state, dueMs < Infinity ? backupJobId(job) : null, status),
+  }
+}
+
+function restoreView(state: ClusterState, job: RestoreJobRecord): RestoreView {
+  return {
+    ...destinationOf(volumeById(state, job.volume).name, job.in_place),
+    backup: fullName(job.source.target, job.source),
+    state: job.is_done ? 'incomplete' : job.status.error ? 'failed' : 'running',
+    missing: job.missing.map(rangeView),
+    ...jobView(state, job.is_done ? null : restoreJobId(job), job.status),
+  }
+}
+
+function verifyJobView(state: ClusterState, job: VerifyJobRecord, nowMs: number): VerifyJobView {
+  const isDue = verifyDueMs(job) <= nowMs
+  return {
+    target: job.target,
+    ...job.schedule,
+    state: job.status.error ? 'failed' : isDue ? 'running' : 'idle',
+    finished_at: isoTime(job.finished_ms),
+    next_at: isDue ? null : isoTime(verifyDueMs(job)),
+    ...jobView(state, verifyJobId(job.target), job.status),
+  }
+}
+
+function isoTime(ms: number | null): string | null {
+  return ms === null ? null : new Date(ms).toISOString()
+}

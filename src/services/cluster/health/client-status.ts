@@ -1,0 +1,46 @@
+// Computes the output of `shoal status` on a restricted client. Its view has no disks and no PGs, so
+// it reports on itself, and on whether it reaches the cluster.
+import { type ClusterState, peerName } from '../../../data/state.ts'
+import { displayState } from '../views.ts'
+import { type LoopFailures, loopFindings } from './loop-findings.ts'
+import { type Finding, type StatusView, toReason, worst } from './status.ts'
+import { membershipFinding } from './voter-findings.ts'
+
+const notice: Finding = {
+  health: 'ok',
+  code: 'restricted_client',
+  message: 'this peer is a restricted client, and does not know the health of disks and volumes',
+  next: 'run shoal status on a member',
+}
+
+const unreachable: Finding = {
+  health: 'error',
+  code: 'no_leader',
+  message: 'this peer reaches no leader: nothing can be attached, and I/O may be blocked',
+  next: 'check the network between this peer and the members, and run shoal status on a member',
+}
+
+/** Returns the status of the restricted client `self`, whose view is `state`. */
+export function clientStatus(
+  state: ClusterState,
+  self: number | null,
+  own: { ownFindings: readonly Finding[]; loopFailures: LoopFailures },
+): StatusView {
+  const membership = membershipFinding(state, self, []) ?? (state.reachable ? [] : unreachable)
+  const failing = loopFindings(state, own.loopFailures, () => undefined)
+  const findings = [membership, ...own.ownFindings, ...failing, notice].flat()
+  const { name, cluster_id: id, map_epoch, leader } = state
+  return {
+    health: worst(findings.map(one => one.health)),
+    reasons: findings.map(toReason),
+    cluster: { name, id, map_epoch, leader: leader === null ? null : peerName(state, leader) },
+    peers: state.peers.map(peer => ({
+      name: peer.name,
+      state: displayState(state, peer, undefined),
+    })),
+    disks: { total: 0, in: 0, down: 0 },
+    capacity: { total: 0, used: 0, policies: [] },
+    volumes: { total: state.volumes.length, degraded: 0, blocked: 0 },
+    tasks: [],
+  }
+}

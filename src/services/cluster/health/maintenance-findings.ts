@@ -1,0 +1,76 @@
+// Reports the peers that are in maintenance, and marks the warnings that their absence explains.
+// Those still count for the cluster's health, but no alert is sent for them.
+import { countPositions } from '../../../common/shards.ts'
+import { downDisks } from '../../../data/presence.ts'
+import { type ClusterState, isInMaintenance, type PeerRecord, width } from '../../../data/state.ts'
+import { reportOf } from '../../../state/exports/services.ts'
+import type { PresenceOf } from '../views.ts'
+import type { Finding } from './status.ts'
+
+/** The warnings that follow from a stopped peer. An error is never explained by maintenance. */
+const consequences: ReadonlySet<string> = new Set([
+  'degraded',
+  'iscsi_path_down',
+  'no_redundancy',
+  'peer_down',
+  'peer_silent',
+  'service_degraded',
+  'voter_down',
+])
+
+/**
+ * Adds a notice for each peer that is in maintenance at the cluster time `nowMs`. If nothing else is
+ * absent, the warnings that follow from those peers become `planned`.
+ */
+export function withMaintenance(
+  state: ClusterState,
+  findings: Finding[],
+  { nowMs, presenceOf }: { nowMs: number; presenceOf: PresenceOf },
+): Finding[] {
+  const peers = state.peers.filter(peer => isInMaintenance(peer, nowMs))
+  if (peers.length === 0) return findings
+  const isOnlyCause = lacksOnly(state, new Set(peers.map(peer => peer.id)), presenceOf)
+  const isExplained = ({ health, code }: Finding) =>
+    isOnlyCause &&
+    health === 'warn' &&
+    (consequences.has(code) || (code === 'single_voter' && Boolean(state.tie_break))) &&
+    (code !== 'service_degraded' || !hasServerError(state))
+  const next = `none: it follows from the maintenance of ${peers.map(one => one.name).join(', ')}`
+  return [
+    ...findings.map(one => (isExplained(one) ? { ...one, next, planned: true } : one)),
+    ...peers.map(maintenanceNotice),
+  ]
+}
+
+function maintenanceNotice({ name, maintenance_until_ms }: PeerRecord): Finding {
+  return {
+    health: 'ok',
+    code: 'peer_maintenance',
+    message: `peer ${name} is in maintenance until ${new Date(maintenance_until_ms).toISOString()}`,
+    next: `when the work is done: shoal peer maintenance ${name} off --wait`,
+  }
+}
+
+/** Returns whether every peer and every PG would be complete with the `planned` peers. */
+function lacksOnly(state: ClusterState, planned: ReadonlySet<number>, presenceOf: PresenceOf) {
+  const isAbsent = (peer: PeerRecord) =>
+    peer.state === 'down' || (peer.state === 'in' && presenceOf(peer.id) === 'down')
+  if (state.peers.some(peer => isAbsent(peer) && !planned.has(peer.id))) return false
+  const away = downDisks(state)
+  const returning = new Set(
+    state.disks.filter(disk => planned.has(disk.peer) && disk.state !== 'out').map(one => one.id),
+  )
+  return state.policies.every(policy =>
+    policy.pgs.every(pg => {
+      const counts = (disk: number) =>
+        returning.has(disk) || (pg.in_sync.includes(disk) && !away.has(disk))
+      return countPositions(pg, pg.members.filter(counts)) >= width(policy)
+    }),
+  )
+}
+
+function hasServerError({ services }: ClusterState): boolean {
+  return services.some(service =>
+    service.settings.candidates.some(({ peer }) => reportOf(service, peer)?.error),
+  )
+}

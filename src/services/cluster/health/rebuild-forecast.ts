@@ -1,0 +1,43 @@
+// Predicts when the leader will rebuild the replicas of a peer or disk that is down. It follows the
+// rules of `planAbsences`, and the findings `peer_down` and `disk_down` quote it.
+import type { ClusterState, DiskRecord } from '../../../data/state.ts'
+import { worthGivingUp } from '../planning/worth-giving-up.ts'
+
+/**
+ * Returns a clause that continues a message about `disks`, which belong to one peer, or nothing if no
+ * rebuild is pending.
+ */
+export function rebuildForecast(state: ClusterState, disks: readonly DiskRecord[]): string {
+  const start = rebuildStart(state, disks)
+  if (start === null) return ''
+  if (start === 'impossible')
+    return '; its replicas cannot be rebuilt, because no other disk may take them'
+  return `; unless it returns, a rebuild starts by itself, at ${start.toISOString().replace(/\.\d+/, '')} at the earliest`
+}
+
+/**
+ * Returns when the replicas of `disks`, which belong to one peer, are rebuilt, or null if no rebuild is
+ * pending. The time is the earliest one, because a new leader starts its wait again.
+ */
+export function rebuildStart(
+  state: ClusterState,
+  disks: readonly DiskRecord[],
+): Date | 'impossible' | null {
+  const waiting = disks.filter(
+    disk => ['in', 'down'].includes(disk.state) && !state.missing.includes(disk.id),
+  )
+  const [first] = waiting
+  if (!first || !state.reachable) return null
+  const absence =
+    state.peers_down.find(one => one.peer === first.peer) ??
+    state.disks_down.find(one => one.disk === first.id)
+  if (!absence) return null
+  const ids = waiting.map(disk => disk.id)
+  if (worthGivingUp(state, ids).length === 0) return 'impossible'
+  const maintenanceMs = state.peers.find(peer => peer.id === first.peer)?.maintenance_until_ms ?? 0
+  const start = new Date(
+    Math.max(absence.since_ms + state.settings.rebuild_after_ms, maintenanceMs),
+  )
+  // A very long delay turns the automatic rebuild off.
+  return Number.isNaN(start.getTime()) ? null : start
+}

@@ -1,0 +1,21 @@
+// Reports the disks whose drive has disappeared while their store was running. `clusterStatus`
+// collects the findings.
+import { type ClusterState, peerName } from '../../../data/state.ts'
+import { writeOffAdvice } from './offline-advice.ts'
+import type { Finding } from './status.ts'
+
+/** Returns a finding for each disk among `removed`, by ID, that the cluster has not given up. */
+export function removedDriveFindings(state: ClusterState, removed: ReadonlySet<number>): Finding[] {
+  return state.disks
+    .filter(disk => removed.has(disk.id) && disk.state !== 'out')
+    .map(disk => {
+      const peer = peerName(state, disk.peer)
+      const writeOff = writeOffAdvice(state, [disk], `shoal disk remove ${disk.id}`)
+      return {
+        health: 'warn',
+        code: 'drive_removed',
+        message: `a drive of disk ${disk.id} (${disk.path}) on ${peer} was removed or has died`,
+        next: `reconnect it and restart the daemon on ${peer}; if it is permanently lost: ${writeOff}`,
+      }
+    })
+}

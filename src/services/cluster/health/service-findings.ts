@@ -1,0 +1,65 @@
+// Health findings about shares and NVMe exports. `clusterStatus` collects them.
+
+import { type ClusterState, type FloatingService, peerName } from '../../../data/state.ts'
+import {
+  candidateState,
+  isServed,
+  reportOf,
+  serviceCommand,
+  serviceName,
+  serviceTitle,
+} from '../../../state/exports/services.ts'
+import { shareRecordOf } from '../../../state/exports/share-records.ts'
+import { reservedVolumes } from '../../../state/sites.ts'
+import type { Finding } from './status.ts'
+
+/** Returns at most one finding per code, because one failed peer affects all of its services. */
+export function serviceFindings(state: ClusterState): Finding[] {
+  // The service of a mirror's secondary must stay disabled.
+  const reserved = reservedVolumes(state)
+  const all = state.services
+    .filter(service => service.settings.is_enabled || !reserved.has(service.volume))
+    .flatMap(service => [serviceFinding(state, service), damageFinding(state, service)])
+    .filter(finding => finding !== undefined)
+  return [...Map.groupBy(all, one => one.code).values()].map(([first, ...others]) =>
+    others.length > 0
+      ? { ...first!, message: `${first!.message}; and ${others.length} more` }
+      : first!,
+  )
+}
+
+function damageFinding(state: ClusterState, service: FloatingService): Finding | undefined {
+  if (!shareRecordOf(state, service).is_damaged) return undefined
+  const name = serviceName(state, service)
+  const message = `a check has found errors in the file system of share ${name}`
+  return {
+    health: 'warn',
+    code: 'share_damaged',
+    message,
+    next: `shoal share check ${name} --repair`,
+  }
+}
+
+function serviceFinding(state: ClusterState, service: FloatingService): Finding | undefined {
+  const title = serviceTitle(state, service)
+  if (!service.settings.is_enabled) {
+    const next = `${serviceCommand(state, service, 'set')} --enable`
+    return { health: 'warn', code: 'service_disabled', message: `${title} is disabled`, next }
+  }
+  const faults = service.settings.candidates.flatMap(({ peer }) => {
+    const isDown = candidateState(state, service, peer) === 'down'
+    const error = isDown ? 'it is down' : reportOf(service, peer)?.error
+    return error ? [`${peerName(state, peer)}: ${error}`] : []
+  })
+  const next = serviceCommand(state, service, 'show')
+  if (!isServed(state, service)) {
+    const message = `no peer serves ${title}${faults.length > 0 ? ` (${faults[0]})` : ''}`
+    return { health: 'error', code: 'service_down', message, next }
+  }
+  if (faults.length === 0) return undefined
+  const impairment = reportOf(service, service.owner)!.error
+  const message = impairment
+    ? `${title} is impaired (${peerName(state, service.owner)}: ${impairment})`
+    : `not all peers of ${title} can serve it (${faults[0]})`
+  return { health: 'warn', code: 'service_degraded', message, next }
+}

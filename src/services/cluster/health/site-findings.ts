@@ -1,0 +1,137 @@
+// Health findings about mirrors, backups and restores. `clusterStatus` collects them.
+import { formatDuration } from '../../../common/duration.ts'
+import type {
+  BackupJobRecord,
+  ClusterState,
+  MirrorRecord,
+  RestoreJobRecord,
+  VerifyJobRecord,
+} from '../../../data/state.ts'
+import {
+  isBackupLate,
+  isMirrorLate,
+  isVerifyLate,
+  mirrorLagMs,
+  volumeById,
+} from '../../../state/sites.ts'
+import { backupSchedulesIn, type NamedSchedule } from '../../schedule-rules/records.ts'
+import type { Finding } from './status.ts'
+
+/** One outage of a site affects all of its jobs, which must not crowd out the other findings. */
+const findingsPerCodeMax = 3
+
+/** Returns the findings at the cluster time `nowMs`. */
+export function siteFindings(state: ClusterState, nowMs: number): Finding[] {
+  const { mirrors, backups, restores } = state.sites
+  const namedOf = backupSchedulesIn(state)
+  const all = [
+    ...mirrors.flatMap(mirror => mirrorFinding(state, mirror, nowMs) ?? []),
+    ...backups.flatMap(job => backupFinding(state, job, namedOf(job), nowMs) ?? []),
+    ...damageFindings(state),
+    ...state.sites.verifications.flatMap(job => verifyFinding(job, nowMs) ?? []),
+    ...restores.flatMap(job => restoreFinding(state, job) ?? []),
+  ]
+  return [...Map.groupBy(all, one => one.code).values()].flatMap(same => {
+    const shown = same.slice(0, findingsPerCodeMax)
+    if (same.length > shown.length)
+      shown.at(-1)!.message += `; and ${same.length - shown.length} more`
+    return shown
+  })
+}
+
+function mirrorFinding(
+  cluster: ClusterState,
+  mirror: MirrorRecord,
+  nowMs: number,
+): Finding | undefined {
+  const { name, state, status, settings } = mirror
+  if (state.is_diverged) {
+    const message = `both sides of mirror ${name} are primaries, and nothing is copied`
+    const next = `on the side whose changes are to be set aside: shoal mirror resync ${name}`
+    return { health: 'error', code: 'mirror_diverged', message, next }
+  }
+  const show = `shoal mirror show ${name}`
+  if (isMirrorLate(cluster, mirror, nowMs)) {
+    const why = settings.is_paused ? 'it is paused' : status.error?.message
+    const message = `mirror ${name} is ${formatDuration(mirrorLagMs(cluster, mirror, nowMs)!)} behind${why ? `: ${why}` : ''}`
+    const advice =
+      state.role === 'secondary' ? `at cluster ${mirror.partner_name}: ${show}` : status.error?.next
+    const next = settings.is_paused ? `shoal mirror resume ${name}` : (advice ?? show)
+    return { health: 'warn', code: 'mirror_late', message, next }
+  }
+  if (!status.error || settings.is_paused) return undefined
+  const message = `mirror ${name} is retrying: ${status.error.message}`
+  return { health: 'warn', code: 'mirror_failed', message, next: status.error.next ?? show }
+}
+
+function backupFinding(
+  state: ClusterState,
+  job: BackupJobRecord,
+  named: NamedSchedule[],
+  nowMs: number,
+): Finding | undefined {
+  const { name, recycled } = volumeById(state, job.volume)
+  const { error } = job.status
+  if (recycled) return undefined
+  if (error) {
+    const message = `the backup of ${name} to ${job.target} is retrying: ${error.message}`
+    return {
+      health: 'warn',
+      code: 'backup_failed',
+      message,
+      next: error.next ?? 'shoal backup status',
+    }
+  }
+  if (!isBackupLate(job, named, nowMs)) return undefined
+  const message = `the newest backup of ${name} in ${job.target} is ${formatDuration(nowMs - job.base!.started_ms)} old`
+  return {
+    health: 'warn',
+    code: 'backup_late',
+    message,
+    next: 'check its progress and its limit: shoal backup status',
+  }
+}
+
+function damageFindings({ sites }: ClusterState): Finding[] {
+  const names = new Set(sites.damaged.map(one => `${one.target}/${one.volume}`))
+  return [...names].map(name => ({
+    health: 'warn',
+    code: 'backup_damaged',
+    message: `some backups of ${name} are damaged, and cannot be restored completely`,
+    next: `take a new backup; then delete those that "shoal backup list ${name}" shows as damaged, or repair them and run: shoal backup verify ${name}`,
+  }))
+}
+
+function verifyFinding(job: VerifyJobRecord, nowMs: number): Finding | undefined {
+  const { target, status } = job
+  if (status.error) {
+    const message = `the verification of ${target} is retrying: ${status.error.message}`
+    const next = status.error.next ?? 'shoal backup status'
+    return { health: 'warn', code: 'backup_unverified', message, next }
+  }
+  if (!isVerifyLate(job, nowMs)) return undefined
+  const age = formatDuration(nowMs - (job.finished_ms ?? job.created_ms))
+  return {
+    health: 'warn',
+    code: 'backup_unverified',
+    message: `no verification of the backups in ${target} has been completed for ${age}`,
+    next: 'check its progress and its limit: shoal backup status',
+  }
+}
+
+function restoreFinding(state: ClusterState, job: RestoreJobRecord): Finding | undefined {
+  const { name, recycled } = volumeById(state, job.volume)
+  if (job.is_done && !recycled) {
+    const message = `${name} was restored without ${job.missing.length} damaged ranges`
+    const next = `shoal backup status lists them; to dismiss this: shoal backup cancel ${name}`
+    return { health: 'warn', code: 'restore_incomplete', message, next }
+  }
+  if (!job.status.error) return undefined
+  const message = `the restore of ${name} is retrying: ${job.status.error.message}`
+  return {
+    health: 'warn',
+    code: 'restore_failed',
+    message,
+    next: job.status.error.next ?? 'shoal backup status',
+  }
+}

@@ -1,0 +1,61 @@
+// Health findings from the SMART data of drives: failing, worn, too hot or with media errors. A drive
+// without data causes none. `clusterStatus` collects them.
+import { type DiskHealth, wearOutDate } from '../../../common/disk-health.ts'
+import { type ClusterState, type DiskRecord, peerName } from '../../../data/state.ts'
+import { countReplicas } from '../../../state/holdings.ts'
+import type { Finding } from './status.ts'
+
+/** The wear from which the operator should plan a replacement. */
+const wornPercent = 80
+/** The number of media errors that is reported even if it has not risen lately. */
+const manyErrors = 100
+
+/** The last reported SMART data by disk ID, and the wall-clock time for projections. */
+export interface SmartData {
+  disks: ReadonlyMap<number, DiskHealth>
+  nowMs: number
+}
+
+/** Reports the drives that need attention, except those that are being removed. */
+export function smartFindings(state: ClusterState, smart: SmartData | undefined): Finding[] {
+  return state.disks.flatMap((disk): Finding[] => {
+    const health = smart?.disks.get(disk.id)
+    if (!smart || !health || disk.state === 'out') return []
+    const name = `disk ${disk.id} (${disk.path}) on ${peerName(state, disk.peer)}`
+    const warn = (code: string, problem: string, next: string): Finding[] => [
+      { health: 'warn', code, message: `${name} ${problem}`, next },
+    ]
+    if (health.verdict === 'failing')
+      return warn('disk_failing', 'reports that it is failing', replacementStep(state, disk))
+    const heat = health.temperature_celsius === null ? '' : `: ${health.temperature_celsius} °C`
+    const cooling = `check the cooling of ${peerName(state, disk.peer)}`
+    return [
+      ...(health.verdict === 'too_hot'
+        ? warn('disk_too_hot', `is outside its temperature limits${heat}`, cooling)
+        : []),
+      ...((health.wear_percent ?? 0) >= wornPercent
+        ? warn('disk_worn', describeWear(health, smart.nowMs), replacementStep(state, disk))
+        : []),
+      ...((health.new_media_errors ?? 0) > 0 || (health.media_errors ?? 0) >= manyErrors
+        ? warn('disk_media_errors', describeErrors(health), replacementStep(state, disk))
+        : []),
+    ]
+  })
+}
+
+function describeErrors({ media_errors: all, new_media_errors: recent }: DiskHealth): string {
+  const rise = recent ? `, ${recent} of them in the last day` : ''
+  return `has counted ${all} media error${all === 1 ? '' : 's'}${rise}`
+}
+
+function describeWear(health: DiskHealth, nowMs: number): string {
+  const date = wearOutDate(health, nowMs)
+  const projection = date === null ? '' : `, and will reach 100 % around ${date}`
+  return `has used ${health.wear_percent} % of its rated endurance${projection}`
+}
+
+function replacementStep(state: ClusterState, { id, state: diskState }: DiskRecord): string {
+  if (diskState !== 'draining') return `add a replacement, then: shoal disk drain ${id}`
+  if (countReplicas(state)(id).pgs === 0) return `it is drained; remove it: shoal disk remove ${id}`
+  return 'it is being drained; if its replicas have no destination, add a disk: shoal disk add DEV'
+}

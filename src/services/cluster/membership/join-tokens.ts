@@ -1,0 +1,64 @@
+// Lists and revokes join tokens, for `shoal cluster token --list` and `--revoke`. The cluster keeps
+// only the hash of a token, whose first digits serve as its ID.
+import { ShoalError } from '../../../common/errors.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import { peerName } from '../../../data/state.ts'
+
+/** A join token, without its secret. */
+export interface JoinTokenView {
+  id: string
+  state: 'open' | 'used' | 'expired'
+  expires_at: string
+  /** The peer that joined with it. */
+  used_by: string | null
+}
+
+/** Returns the ID of the join token with this hash. */
+export function joinTokenId(hash: string): string {
+  return hash.slice(0, 12)
+}
+
+/** The service for existing join tokens. `Membership` creates them. */
+export class JoinTokens {
+  readonly #cluster: ClusterPort
+
+  constructor(cluster: ClusterPort) {
+    this.#cluster = cluster
+  }
+
+  /** Lists the tokens by expiry. Expired ones remain until the next token is created. */
+  async list(): Promise<JoinTokenView[]> {
+    await this.#cluster.tryCatchUp()
+    const state = await this.#cluster.state()
+    const nowMs = await this.#cluster.nowMs()
+    const tokens = state.tokens.toSorted((a, b) => a.expires_ms - b.expires_ms)
+    return tokens.map(({ hash, expires_ms, used_by }) => {
+      const unusedState = expires_ms > nowMs ? 'open' : 'expired'
+      return {
+        id: joinTokenId(hash),
+        state: used_by === null ? unusedState : 'used',
+        expires_at: new Date(expires_ms).toISOString(),
+        used_by: used_by === null ? null : peerName(state, used_by),
+      }
+    })
+  }
+
+  /** @throws ShoalError `not_found`; `conflict` if a peer has joined with the token. */
+  async revoke(id: string): Promise<void> {
+    const state = await this.#cluster.state()
+    const token = state.tokens.find(one => joinTokenId(one.hash) === id)
+    if (!token) {
+      throw new ShoalError('not_found', `join token ${id} does not exist`, {
+        next: 'list the join tokens: shoal cluster token --list',
+      })
+    }
+    if (token.used_by !== null) {
+      const peer = peerName(state, token.used_by)
+      throw new ShoalError('conflict', `join token ${id} was already used by ${peer}`, {
+        why: 'it admits no other peer',
+        next: `if that peer should not be a member: shoal peer remove ${peer}`,
+      })
+    }
+    await this.#cluster.propose({ type: 'revoke_token', hash: token.hash })
+  }
+}

@@ -1,0 +1,259 @@
+// Implements the `shoal cluster` operations: creating, joining, leaving, inspecting, recovering and
+// upgrading a cluster. The data process does the work; this service adds the local peer's identity
+// and keeps the daemon's view of its membership current. The API routes call it.
+
+import { ShoalError } from '../../../common/errors.ts'
+import { checkName } from '../../../common/names.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { RecoveredCluster, RestoredCluster } from '../../../data/protocol.ts'
+import type { Address } from '../../../data/state.ts'
+import { type GrantRecord, peerName, type SettingsRecord } from '../../../data/state.ts'
+import { type NetworkChoice, networksOf } from '../../../state/documents/networks.ts'
+import type { PresenceOf } from '../views.ts'
+import { joinTokenId } from './join-tokens.ts'
+import { type LeavingView, leavingView } from './leave.ts'
+import { describeFaultTolerance, votersView } from './voters.ts'
+import { checkZone } from './zones.ts'
+
+/** The name, addresses and failure domains with which the local peer registers. */
+export interface Self {
+  peerName: string
+  addresses: Address[]
+  /** Set while `addresses` are a fallback that other hosts cannot use. */
+  addressWarning?: string | undefined
+  domains: { rack: string; zone: string }
+}
+
+/** The daemon's record of whether it belongs to a cluster. `Membership` updates it. */
+export interface LocalMembership {
+  /** ID of the local peer, or null if it belongs to no cluster. */
+  readonly peerId: number | null
+  joined: (peerId: number) => void
+  left: () => void
+}
+
+/** The output of `shoal cluster show`. Peers are given by name. */
+export interface ClusterView {
+  name: string
+  id: string
+  /** The name of this peer. */
+  peer: string
+  incarnation: number
+  level: number
+  map_epoch: number
+  leader: string | null
+  voters: string[]
+  voters_down: string[]
+  /** Number of further voters that can fail without loss of the quorum. */
+  may_fail: number
+  peers: number
+  disks: number
+  /** One sentence that describes which voter failures the cluster tolerates. */
+  safety: string
+  networks: NetworkChoice
+  preferred_zone: string | null
+  rebuild_after_ms: number
+  replace_voter_after_ms: number
+  volume_retention_ms: number
+  longest_lock_ms: number
+}
+
+/** The identity of the local peer after it has created or joined a cluster. */
+export interface JoinedView {
+  cluster_id: string
+  peer_id: number
+  peer: string
+  /** See `Self.addressWarning`. */
+  warning?: string | undefined
+}
+
+/** Parameters for restoring a cluster from its disks. */
+export interface RestoreRequest {
+  /** Paths of the local disks to read. */
+  disks: string[]
+  /** Name of the cluster. */
+  name: string | null
+  dry_run: boolean
+  /** The contents of recovery files. */
+  keys?: string[]
+  without_keys?: boolean
+  allow_data_loss?: boolean
+}
+
+/** The local peer's cluster operations. Errors of the data process propagate as `ShoalError`. */
+export class Membership {
+  readonly #cluster: ClusterPort
+  readonly #self: Self
+  readonly #presenceOf: PresenceOf
+  readonly #local: LocalMembership
+
+  constructor(cluster: ClusterPort, self: Self, presenceOf: PresenceOf, local: LocalMembership) {
+    this.#cluster = cluster
+    this.#self = self
+    this.#presenceOf = presenceOf
+    this.#local = local
+  }
+
+  /** Creates a cluster with the local peer as its only member. */
+  async init(name: string): Promise<JoinedView> {
+    const { peerName: peer_name, addresses, domains } = this.#self
+    const joined = await this.#cluster.data.request('cluster.init', {
+      name: checkName('cluster', name),
+      peer_name,
+      addresses,
+      domains,
+    })
+    return this.#joined(joined)
+  }
+
+  /** Issues a single-use join token that is valid for `ttlMs`. With `grants`, it admits a restricted client. */
+  async token(
+    ttlMs: number,
+    grants?: GrantRecord[],
+  ): Promise<{ id: string; token: string; expires_at: string; warning?: string | undefined }> {
+    const { addresses, addressWarning: warning } = this.#self
+    const issued = await this.#cluster.data.request('cluster.token', {
+      ttl_ms: ttlMs,
+      addresses,
+      ...(grants && { grants }),
+    })
+    return {
+      id: joinTokenId(issued.hash),
+      token: issued.token,
+      expires_at: new Date(issued.expires_at_ms).toISOString(),
+      warning,
+    }
+  }
+
+  /** Joins the cluster that issued `token`. Witnesses and clients store no data; witnesses vote. */
+  async join(token: string, role: { witness: boolean; client: boolean }): Promise<JoinedView> {
+    if (role.witness && role.client)
+      throw new ShoalError('bad_request', 'a peer cannot be both a witness and a client')
+    const { peerName: peer_name, addresses, domains } = this.#self
+    const request = { token: token.trim(), ...role, peer_name, addresses, domains }
+    const joined = await this.#cluster.data.request('cluster.join', request)
+    return this.#joined(joined)
+  }
+
+  /** Dry run of `leave`: it returns and throws the same, but changes nothing. */
+  async checkLeave(): Promise<LeavingView> {
+    const [state, served] = await Promise.all([
+      this.#cluster.state(),
+      this.#cluster.data.request('device.list', {}),
+    ])
+    return leavingView(state, this.#local.peerId, served)
+  }
+
+  /**
+   * Discards the cluster state of a removed peer, so that it can join any cluster again.
+   * @throws ShoalError `conflict` or `busy`; see `leavingView`.
+   */
+  async leave(): Promise<LeavingView> {
+    const leaving = await this.checkLeave()
+    await this.#cluster.data.request('cluster.leave', {})
+    this.#cluster.forget()
+    this.#local.left()
+    return leaving
+  }
+
+  async show(): Promise<ClusterView> {
+    const state = await this.#cluster.state()
+    const { voters, down, mayFail } = votersView(state, this.#presenceOf)
+    return {
+      name: state.name,
+      id: state.cluster_id,
+      peer: this.#self.peerName,
+      incarnation: state.incarnation,
+      level: state.level,
+      map_epoch: state.map_epoch,
+      leader: state.leader === null ? null : peerName(state, state.leader),
+      // A removed peer no longer votes, although its stale state may still list it.
+      voters: state.removed ? voters.filter(name => name !== this.#self.peerName) : voters,
+      voters_down: down,
+      may_fail: mayFail,
+      peers: state.peers.length,
+      disks: state.disks.length,
+      safety: describeFaultTolerance(state, this.#presenceOf),
+      networks: networksOf(state),
+      preferred_zone: state.preferred_zone ?? null,
+      ...state.settings,
+    }
+  }
+
+  /**
+   * Recovers from a permanent loss of the quorum. The data process exits and restarts as the only
+   * voter of the next incarnation. A dry run only reports what is present.
+   */
+  async recover(wanted: { name: string; dry_run: boolean }): Promise<RecoveredCluster> {
+    const recovered = await this.#cluster.data.request('cluster.recover', wanted)
+    this.#cluster.invalidate()
+    return recovered
+  }
+
+  /**
+   * Restores the cluster from the state saved on its disks, after all peers lost their directories or
+   * a recovery has missed that state.
+   */
+  async recoverFromDisks(wanted: RestoreRequest): Promise<RestoredCluster> {
+    const { peerName: peer_name, addresses, domains } = this.#self
+    const { peer_id, ...restored } = await this.#cluster.data.request(
+      'cluster.recover_from_disks',
+      { ...wanted, peer_name, addresses, domains },
+    )
+    if (peer_id !== undefined) {
+      this.#cluster.invalidate()
+      this.#local.joined(peer_id)
+    }
+    return restored
+  }
+
+  /** Changes the cluster settings and returns all of them. A null field is left unchanged. */
+  async set(wanted: { [K in keyof SettingsRecord]: number | null }): Promise<SettingsRecord> {
+    const { settings } = await this.#cluster.state()
+    const next = {
+      rebuild_after_ms: wanted.rebuild_after_ms ?? settings.rebuild_after_ms,
+      replace_voter_after_ms: wanted.replace_voter_after_ms ?? settings.replace_voter_after_ms,
+      volume_retention_ms: wanted.volume_retention_ms ?? settings.volume_retention_ms,
+      longest_lock_ms: wanted.longest_lock_ms ?? settings.longest_lock_ms,
+    }
+    await this.#cluster.propose({ type: 'set_settings', settings: next })
+    return next
+  }
+
+  /**
+   * Chooses the zone that continues after a split, and returns it. Undefined leaves it unchanged.
+   * @throws ShoalError `not_found` if no peer is in the zone.
+   */
+  async preferZone(zone: string | null | undefined): Promise<string | null> {
+    const state = await this.#cluster.state()
+    const current = state.preferred_zone ?? null
+    if (zone === undefined || zone === current) return current
+    if (zone !== null) checkZone(state, zone)
+    await this.#cluster.propose({ type: 'set_preferred_zone', zone })
+    return zone
+  }
+
+  /**
+   * Raises the cluster level to the newest that this peer supports. This enables the commands of
+   * that level and locks out older versions.
+   */
+  async upgrade(): Promise<{ was: number; level: number }> {
+    const { level: was, level_newest } = await this.#cluster.state()
+    const level = Math.max(was, level_newest)
+    if (level > was) await this.#cluster.propose({ type: 'set_cluster_level', level })
+    return { was, level }
+  }
+
+  #joined(joined: { cluster_id: string; peer_id: number }): JoinedView {
+    this.#cluster.invalidate()
+    this.#local.joined(joined.peer_id)
+    return { ...joined, peer: this.#self.peerName, warning: this.#self.addressWarning }
+  }
+}
+
+/** Creates the error for an operation that needs a cluster on a peer that has none. */
+export function noCluster(): ShoalError {
+  return new ShoalError('no_cluster', 'this peer does not belong to a cluster yet', {
+    next: 'create one: shoal cluster init; or join one: shoal cluster join',
+  })
+}

@@ -1,0 +1,289 @@
+// Implements the `shoal peer` operations: listing, maintenance windows, the stop check and removal.
+// It refuses removals that would lose data or the last voter. The API routes call it.
+
+import { ShoalError } from '../../../common/errors.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import { setDisk, updatePeer } from '../../../data/command.ts'
+import {
+  availableDisks,
+  availableDisksWithout,
+  lastReplicaAdvice,
+  type Observations,
+} from '../../../data/presence.ts'
+import {
+  attachedOn,
+  type ClusterState,
+  type GrantRecord,
+  isInMaintenance,
+  type PeerRecord,
+} from '../../../data/state.ts'
+import { releaseAdvice } from '../../../state/exports/held-elsewhere.ts'
+import { isStrandedReader, releaseReader } from '../../../state/exports/readers.ts'
+import { countReplicas, describeLoss } from '../../../state/holdings.ts'
+import { refuseLockedReplicas } from '../../../state/locks.ts'
+import { type PeerView, type PresenceOf, peerView } from '../views.ts'
+import { replacedSuffix } from './replaced-peers.ts'
+import { okToMaintain, okToStop, type StopCheck } from './stop-check.ts'
+import { canVote } from './voters.ts'
+
+/**
+ * Counts the PGs that removing `disks` would affect, given the `available` disks. The daemon
+ * injects `assessRemoval`, because `src/services/cluster` may not import `src/disk`.
+ */
+export type RemovalAssessor = (
+  state: ClusterState,
+  disks: ReadonlySet<number>,
+  available: ReadonlySet<number>,
+) => { lost: number; lost_coded: number; degraded: number; stuck: number }
+
+/** Leaves room for an ID and the suffix within the 63 characters of a name. */
+const lostStemMax = 36
+
+/** Dependencies of `Peers`. */
+export interface PeersInit {
+  assessRemoval: RemovalAssessor
+  presenceOf: PresenceOf
+  versionOf: (peer: number) => string | null
+  seen: () => Promise<Observations>
+}
+
+/** Safety checks that the operator overrides for a removal. */
+export interface RemovalOptions {
+  /** Remove the peer although it holds data, which is rebuilt. A restricted client is fenced. */
+  force: boolean
+  /** Remove the peer although some of its replicas cannot be rebuilt. */
+  allow_degraded: boolean
+}
+
+/** The peer service. Methods that take a name throw `not_found` for an unknown peer. */
+export class Peers {
+  readonly #cluster: ClusterPort
+  readonly #init: PeersInit
+
+  constructor(cluster: ClusterPort, init: PeersInit) {
+    this.#cluster = cluster
+    this.#init = init
+  }
+
+  async list(): Promise<PeerView[]> {
+    const state = await this.#cluster.state()
+    const held = countReplicas(state)
+    const nowMs = await this.#cluster.nowMs()
+    const { presenceOf, versionOf } = this.#init
+    return state.peers.map(one => ({
+      ...peerView(state, one, presenceOf(one.id), held, nowMs),
+      version: versionOf(one.id),
+    }))
+  }
+
+  /** Like `list`, with the newest change of each peer that replies within a second. */
+  async listWithChanges(): Promise<PeerView[]> {
+    const [peers, arrivals] = await Promise.all([
+      this.list(),
+      this.#cluster.data.request('log.arrivals', {}),
+    ])
+    const changes = new Map(arrivals.map(({ peer, ...change }) => [peer, change]))
+    return peers.map(peer => ({ ...peer, newest_change: changes.get(peer.id) ?? null }))
+  }
+
+  async show(name: string): Promise<PeerView> {
+    const state = await this.#cluster.state()
+    return this.#view(state, findPeer(state, name))
+  }
+
+  /**
+   * Renames a peer that is down to NAME.lost, so that its reinstalled machine can join as NAME. Returns
+   * the name that the record then has. Repeating it succeeds.
+   * @throws ShoalError `conflict` if the peer is running.
+   */
+  async freeName(name: string): Promise<string> {
+    const state = await this.#cluster.state()
+    const isTaken = (wanted: string) => state.peers.some(one => one.name === wanted)
+    const lost = `${name.slice(0, lostStemMax)}${replacedSuffix}`
+    if (!isTaken(name) && isTaken(lost)) return lost
+    const { id, state: recorded } = findPeer(state, name)
+    if (recorded !== 'down' && this.#init.presenceOf(id) !== 'down') {
+      throw new ShoalError('conflict', `${name} is running, and keeps its name`, {
+        next: 'stop it, and retry once shoal peer list shows it as down',
+      })
+    }
+    const renamed = isTaken(lost) ? `${name.slice(0, lostStemMax)}.${id}${replacedSuffix}` : lost
+    await this.#cluster.propose(updatePeer(id, { name: renamed }))
+    return renamed
+  }
+
+  /** Returns the grants of a restricted client, or undefined for a trusted peer. */
+  async grantsOf(name: string): Promise<GrantRecord[] | undefined> {
+    return findPeer(await this.#cluster.state(), name).grants ?? undefined
+  }
+
+  /**
+   * Marks the peer and its disks as `out`. The reconciler deletes them once nothing depends on
+   * them. A restricted client first loses its grants, which fences it.
+   * @throws ShoalError `would_lose_data` if data or redundancy would be lost; `busy` if the peer
+   *   holds data or has volumes attached; `conflict` if no other peer could vote.
+   */
+  async remove(name: string, options: RemovalOptions): Promise<PeerView> {
+    const { state, peer, disks } = await this.#removable(name, options)
+    if (peer.grants) {
+      // A hostile client could otherwise prevent its removal by attaching a volume again.
+      const remove = peer.grants.map(one => one.scope)
+      await this.#cluster.propose({ type: 'change_grants', peer: peer.id, add: [], remove })
+    } else {
+      // Only the snapshots of a peer that is down can still be attached. No other peer can take them over.
+      for (const reader of attachedOn(state, peer.id)) await releaseReader(this.#cluster, reader)
+    }
+    for (const disk of disks) {
+      await this.#cluster.propose(setDisk(disk.id, { state: 'out' }))
+    }
+    await this.#cluster.propose(updatePeer(peer.id, { state: 'out' }))
+    return this.#view(state, { ...peer, state: 'out' })
+  }
+
+  /** Dry run of `remove`: it throws the same errors but changes nothing. */
+  async checkRemoval(name: string, options: RemovalOptions): Promise<null> {
+    await this.#removable(name, options)
+    return null
+  }
+
+  async #removable(name: string, options: RemovalOptions) {
+    const [state, seen] = await Promise.all([this.#cluster.state(), this.#init.seen()])
+    const peer = findPeer(state, name)
+    refuseLastVoter(state, peer)
+    if (!(peer.grants && options.force)) refuseAttachedVolumes(state, peer)
+    const disks = state.disks.filter(disk => disk.peer === peer.id)
+    const ids = new Set(disks.map(disk => disk.id))
+    const available = availableDisks(state, seen)
+    const isServing = disks.every(disk => available.has(disk.id))
+    const left = availableDisksWithout(ids, state, seen)
+    const loss = this.#init.assessRemoval(state, ids, left)
+    if (loss.stuck > 0) {
+      const context = { nowMs: await this.#cluster.nowMs(), drain: `shoal peer drain ${name}` }
+      refuseLockedReplicas(state, new Set([...ids].filter(id => available.has(id))), context)
+    }
+    refuseLoss(peer, isServing, loss, options)
+    return { state, peer, disks }
+  }
+
+  /**
+   * Suppresses rebuilds of the peer's replicas for `forMs`. A value of 0 ends the maintenance.
+   * @throws ShoalError `refused` if it is not safe to stop the peer, unless `force` is set.
+   */
+  async maintenance(name: string, forMs: number, force = false): Promise<PeerView> {
+    const [state, nowMs] = await Promise.all([this.#cluster.state(), this.#cluster.nowMs()])
+    const peer = findPeer(state, name)
+    const setEnd = (maintenance_until_ms: number) =>
+      this.#cluster.propose(updatePeer(peer.id, { maintenance_until_ms }))
+    // A peer that is down already can do no further harm by stopping.
+    const isChecked = forMs > 0 && !force && !isInMaintenance(peer, nowMs) && peer.state !== 'down'
+    if (isChecked) await this.#refuseUnsafeStop(peer, nowMs)
+    await setEnd(forMs === 0 ? 0 : nowMs + forMs)
+    // The maintenance of another peer may have begun at the same moment.
+    if (isChecked) {
+      await this.#refuseUnsafeStop(peer, nowMs).catch(async thrown => {
+        await setEnd(0)
+        throw thrown
+      })
+    }
+    return this.show(name)
+  }
+
+  async #refuseUnsafeStop(peer: PeerRecord, nowMs: number): Promise<void> {
+    const [state, seen] = await Promise.all([this.#cluster.state(), this.#init.seen()])
+    const { ok, reasons } = okToMaintain(state, peer, seen, nowMs)
+    if (ok) return
+    throw new ShoalError('refused', `it is not safe to stop ${peer.name}`, {
+      why: reasons.join('; '),
+      next: `wait until shoal status is healthy and no other peer is in maintenance, or accept it: shoal peer maintenance ${peer.name} on --force`,
+      data: { reasons },
+    })
+  }
+
+  /** Checks whether the peer can be stopped without affecting I/O or the quorum. */
+  async okToStop(name: string, isRestart: boolean): Promise<StopCheck> {
+    const [state, seen] = await Promise.all([this.#cluster.state(), this.#init.seen()])
+    return okToStop(state, findPeer(state, name), seen, isRestart)
+  }
+
+  async #view(state: ClusterState, peer: PeerRecord): Promise<PeerView> {
+    const nowMs = await this.#cluster.nowMs()
+    const view = peerView(state, peer, this.#init.presenceOf(peer.id), countReplicas(state), nowMs)
+    return { ...view, version: this.#init.versionOf(peer.id) }
+  }
+}
+
+/**
+ * Always refuses to lose data, and refuses to reduce redundancy unless the operator accepted it.
+ */
+function refuseLoss(
+  peer: PeerRecord,
+  isServing: boolean,
+  loss: ReturnType<RemovalAssessor>,
+  options: RemovalOptions,
+): void {
+  if (loss.lost > 0) {
+    throw new ShoalError(
+      'would_lose_data',
+      `peer ${peer.name} holds the last replica of some data`,
+      {
+        why: describeLoss(loss),
+        // While the peer is serving, its data can still be copied elsewhere.
+        next: isServing ? `drain it first: shoal peer drain ${peer.name}` : lastReplicaAdvice,
+        data: { ...loss },
+      },
+    )
+  }
+  if (loss.stuck > 0 && !options.allow_degraded) {
+    throw new ShoalError('would_lose_data', `removing ${peer.name} would leave too few replicas`, {
+      why: `${loss.stuck} placement groups would stay degraded`,
+      next: `add disks elsewhere first, or accept it: shoal peer remove ${peer.name} --allow-degraded`,
+      data: { ...loss },
+    })
+  }
+  if (loss.degraded > 0 && !options.force && !options.allow_degraded) {
+    throw new ShoalError('busy', `peer ${peer.name} holds data`, {
+      why: `${loss.degraded} placement groups have a replica on it`,
+      next:
+        `drain it first: shoal peer drain ${peer.name}; ` +
+        `or rebuild its replicas elsewhere: shoal peer remove ${peer.name} --force`,
+      data: { ...loss },
+    })
+  }
+}
+
+/**
+ * Looks up a peer by name.
+ * @throws ShoalError `not_found`.
+ */
+export function findPeer(state: ClusterState, name: string): PeerRecord {
+  const peer = state.peers.find(one => one.name === name)
+  if (peer) return peer
+  throw new ShoalError('not_found', `peer ${name} does not exist`, {
+    next: 'list the peers: shoal peer list',
+  })
+}
+
+/** A removed voter is replaced automatically, so another peer must be able to vote. */
+function refuseLastVoter(state: ClusterState, peer: PeerRecord): void {
+  const others = state.peers.filter(one => one.id !== peer.id && canVote(state, one))
+  if (!state.voters.includes(peer.id) || others.some(one => one.state === 'in')) return
+  throw new ShoalError(
+    'conflict',
+    `${peer.name} cannot be removed: the cluster would have no voter`,
+    {
+      why: 'it is a voter, and no other peer that could vote is up',
+      next: 'add another peer first: shoal cluster token',
+    },
+  )
+}
+
+function refuseAttachedVolumes(state: ClusterState, peer: PeerRecord): void {
+  const held = attachedOn(state, peer.id).filter(one => !isStrandedReader(state, one))
+  if (held.length === 0) return
+  const fence = peer.grants ? `; or fence it: shoal peer remove ${peer.name} --force` : ''
+  throw new ShoalError('busy', `${peer.name} has volumes attached`, {
+    why: held.map(volume => volume.name).join(', '),
+    next: releaseAdvice(state, held[0]!, peer.id) + fence,
+    data: { volumes: held.map(volume => volume.name) },
+  })
+}

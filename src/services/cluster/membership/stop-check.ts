@@ -1,0 +1,131 @@
+// Determines whether a peer can be stopped temporarily without harm to the quorum, to I/O or to
+// attached volumes. It is a pure function of the cluster state, called by `Peers.okToStop`.
+
+import { countUsable, hasShards } from '../../../common/shards.ts'
+import { availableDisks, type Observations } from '../../../data/presence.ts'
+import {
+  attachedOn,
+  type ClusterState,
+  dataShards,
+  isInMaintenance,
+  memberNoun,
+  type PeerRecord,
+  peerName,
+  pgsOf,
+} from '../../../data/state.ts'
+import { describeLoss } from '../../../state/holdings.ts'
+
+/** The verdict on stopping a peer. */
+export interface StopCheck {
+  ok: boolean
+  /** One sentence for each consequence of stopping the peer; empty if `ok`. */
+  reasons: string[]
+}
+
+/**
+ * Checks what stopping `peer` would affect. `seen` adds failures that are not yet committed. With
+ * `isRestart`, the peer's own volumes are no obstacle, because they survive a restart of the daemon.
+ */
+export function okToStop(
+  state: ClusterState,
+  peer: PeerRecord,
+  seen: Observations,
+  isRestart = false,
+): StopCheck {
+  const quorumLoss = quorumReasons(state, peer, seen)
+  // Without a quorum the peer's replicas cannot be evicted, and every in-sync replica must confirm
+  // reads.
+  const blockedIo = quorumLoss.length > 0 ? 'reads and writes' : 'writes'
+  const reasons = [
+    ...quorumLoss,
+    ...replicaReasons(state, peer, availableDisks(state, seen), blockedIo),
+    ...(isRestart ? migrationReasons(state, peer) : headReasons(state, peer)),
+  ]
+  return { ok: reasons.length === 0, reasons }
+}
+
+/**
+ * Checks the start of a maintenance window at the cluster time `nowMs`. Other peers that are in
+ * maintenance count as stopped. The peer's own volumes are no obstacle, because shares and NVMe exports
+ * leave a peer only once its maintenance has begun.
+ */
+export function okToMaintain(
+  state: ClusterState,
+  peer: PeerRecord,
+  seen: Observations,
+  nowMs: number,
+): StopCheck {
+  const others = state.peers.filter(one => one.id !== peer.id && isInMaintenance(one, nowMs))
+  const peers = state.peers.map(one =>
+    others.includes(one) ? { ...one, state: 'down' as const } : one,
+  )
+  const check = okToStop({ ...state, peers }, peer, seen, true)
+  if (check.ok) return check
+  return {
+    ok: false,
+    reasons: [...others.map(one => `${one.name} is in maintenance`), ...check.reasons],
+  }
+}
+
+function quorumReasons(state: ClusterState, peer: PeerRecord, seen: Observations): string[] {
+  if (!state.reachable) return ['no leader is reachable, so the effect cannot be determined']
+  if (!state.voters.includes(peer.id)) return []
+  const left = state.voters.filter(id => id !== peer.id && isUp(state, id, seen))
+  if (left.length > state.voters.length / 2) return []
+  // One of two voters hands over to the other when it stops.
+  if (left.length === 1 && state.tie_break?.generation.is_open) return []
+  const names = left.map(id => peerName(state, id)).join(', ') || 'none'
+  return [
+    `the quorum would be lost (remaining voters: ${names}): no changes are possible until it returns`,
+  ]
+}
+
+function replicaReasons(
+  state: ClusterState,
+  peer: PeerRecord,
+  available: ReadonlySet<number>,
+  blockedIo: string,
+): string[] {
+  const disks = new Set(state.disks.filter(disk => disk.peer === peer.id).map(disk => disk.id))
+  const remains = (disk: number) => available.has(disk) && !disks.has(disk)
+  return state.policies.flatMap(policy => {
+    const here = pgsOf(state, policy.id).filter(pg => pg.in_sync.some(disk => disks.has(disk)))
+    const left = here.map(pg => countUsable(pg, remains))
+    const lost = left.filter(count => count < dataShards(policy)).length
+    const few = left.filter(count => count < policy.min_in_sync).length - lost
+    const lost_coded = here.some(hasShards) ? lost : 0
+    const found: string[] = []
+    if (lost > 0) found.push(`policy ${policy.name}: ${describeLoss({ lost, lost_coded })}`)
+    if (few > 0)
+      found.push(
+        `policy ${policy.name}: ${few} placement groups would have fewer than ` +
+          `${policy.min_in_sync} ${memberNoun(policy)}s in sync, which blocks ${blockedIo}`,
+      )
+    return found
+  })
+}
+
+/** A guest can lose a vhost-user disk that reconnects during its migration (rule V11). */
+function migrationReasons(state: ClusterState, peer: PeerRecord): string[] {
+  const own = state.exports.filter(
+    one => one.peer === peer.id && one.endpoint.type === 'vhost_user',
+  )
+  return state.volumes
+    .filter(volume => volume.is_handing_over && own.some(one => one.volume === volume.id))
+    .map(volume => `the virtual machine that uses ${volume.name} is migrating`)
+}
+
+/** The clients of a volume on the peer lose it, even if other peers share it. */
+function headReasons(state: ClusterState, peer: PeerRecord): string[] {
+  const held = attachedOn(state, peer.id)
+  if (held.length === 0) return []
+  const names = held.slice(0, 5).map(volume => volume.name)
+  const more = held.length > names.length ? ` and ${held.length - names.length} more` : ''
+  return [`volumes attached on it would become unavailable: ${names.join(', ')}${more}`]
+}
+
+function isUp(state: ClusterState, id: number, seen: Observations): boolean {
+  return (
+    !seen.isPeerUnreachable(id) && state.peers.some(peer => peer.id === id && peer.state !== 'down')
+  )
+}

@@ -1,0 +1,180 @@
+// Previews and commits topology changes, and shows the topology as a tree. Every change is planned
+// before it is proposed, so that an impossible one is refused. The API routes call this service.
+import { ShoalError, toShoalError } from '../../../common/errors.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import { type ClusterState, peerName, policyName, width } from '../../../data/state.ts'
+import {
+  CAPACITY_DEFAULTS,
+  type CapacityOutput,
+  capacityOffLoop,
+  type Id,
+  impliedDomain,
+  planningBase,
+  type TreeNode,
+  treeOf,
+} from '../../../placement/index.ts'
+import { explainLock } from '../../../state/locks.ts'
+import { findPolicy } from '../../../state/lookups.ts'
+import { followPolicyRename } from '../../schedule-rules/records.ts'
+import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
+import { noSpaceWarnings } from '../capacity/plan-fit.ts'
+import { refuseShortPolicy, rethrowPlacementError } from '../placement-errors.ts'
+import { planInput, topologyOf } from '../placement-input.ts'
+import { refuseOversizedSplit } from '../policies/split-room.ts'
+import { commandsFor } from './change-commands.ts'
+import { applyChange, type PolicyChange, type TopologyChange } from './topology-change.ts'
+
+/** Returns the last reported space of the disks. */
+export type ReadSpaces = () => Promise<DiskSpaces>
+
+/** Options for `PlacementService.change`. */
+export interface ChangeOptions {
+  /** Accept a policy whose PGs cannot get all their replicas. */
+  mayBeShort?: boolean | undefined
+  /** Transfer rate of one disk, used to estimate the duration. */
+  bytesPerSecond?: number | null | undefined
+}
+
+/** Plans and commits topology changes. `self` is the name of the local peer. */
+export class PlacementService {
+  readonly #cluster: ClusterPort
+  readonly #spaces: ReadSpaces
+  readonly #self: string
+
+  constructor(cluster: ClusterPort, spaces: ReadSpaces, self: string) {
+    this.#cluster = cluster
+    this.#self = self
+    this.#spaces = spaces
+  }
+
+  /** Returns the movement and capacity that `change` would result in, without committing it. */
+  async preview(change: TopologyChange, bytesPerSecond: number | null): Promise<CapacityOutput> {
+    const state = await this.#cluster.state()
+    const spaces = await this.#spaces()
+    return planCapacity(applyChange(state, change, this.#self), spaces, bytesPerSecond)
+  }
+
+  /**
+   * Commits `change` and returns its plan.
+   * @throws ShoalError `bad_request` if the result cannot be placed, in which case nothing is
+   *   changed; also the errors of `applyChange`, `commandsFor` and `refuseOversizedSplit`.
+   */
+  async change(
+    change: TopologyChange,
+    { mayBeShort = false, bytesPerSecond = null }: ChangeOptions = {},
+  ): Promise<CapacityOutput> {
+    const state = await this.#cluster.state()
+    const after = applyChange(state, change, this.#self)
+    const plan = await planCapacity(after, await this.#spaces(), bytesPerSecond)
+    if (change.type === 'policy_set' && affectsMembers(change.change) && !mayBeShort) {
+      const name = change.change.name ?? change.policy
+      refuseShortPolicy(plan.warnings, name, findPolicy(after, name))
+    }
+    const explain = explainLock(
+      state,
+      'a lock protects the redundancy of the policies that store it',
+    )
+    const commands = commandsFor(state, change, after)
+    await refuseOversizedSplit(this.#cluster, state, commands)
+    for (const [index, command] of commands.entries()) {
+      await this.#cluster
+        .propose(command)
+        .catch(explain)
+        .catch(thrown => {
+          throw index === 0 ? thrown : partlyApplied(thrown)
+        })
+      if (change.type === 'policy_set' && command.type === 'set_policy' && change.change.name)
+        await followPolicyRename(this.#cluster, change.policy, change.change.name)
+    }
+    return plan
+  }
+
+  /** Returns the tree of zones, racks, peers and disks, with names instead of peer IDs. */
+  async tree(): Promise<TreeNode[]> {
+    const state = await this.#cluster.state()
+    const topology = topologyOf(state, usedBytesOf(await this.#spaces()))
+    const tables = state.policies
+      .filter(policy => policy.pgs.length > 0)
+      .map(policy =>
+        planningBase({ name: policy.id, pgs: policy.pgs }, policy.pg_count, width(policy)),
+      )
+    return treeOf(topology, tables).map(node => namedNode(state, node))
+  }
+}
+
+/** Corrects the error of a later command, which would claim that nothing was changed. */
+function partlyApplied(thrown: unknown): ShoalError {
+  const { code, message, data } = toShoalError(thrown)
+  return new ShoalError(code, message, {
+    why: 'the change takes several steps, and only the first ones were applied',
+    next: 'inspect the current settings, then repeat the command for the remaining ones',
+    data,
+  })
+}
+
+/**
+ * Returns whether the change affects the replica count or the eligible disks. If it does not, any
+ * shortfall existed before and is no reason to refuse it.
+ */
+function affectsMembers(change: PolicyChange): boolean {
+  const { copies, failure_domain, max_per, labels } = change
+  return [copies, failure_domain, change.class, max_per, labels].some(one => one !== null)
+}
+
+async function planCapacity(
+  state: ClusterState,
+  spaces: DiskSpaces,
+  bytesPerSecond: number | null,
+): Promise<CapacityOutput> {
+  const usedBytes = state.disks.reduce((sum, disk) => sum + (spaces.get(disk.id)?.used ?? 0), 0)
+  const options = {
+    bytesPerSecond: bytesPerSecond ?? CAPACITY_DEFAULTS.bytesPerSecond,
+    usedBytes,
+  }
+  const input = planInput(state)
+  const plan = await capacityOffLoop(input, options).catch(rethrowPlacementError)
+  const warnings = [...plan.warnings, ...noSpaceWarnings(state, plan.policies, spaces)]
+  return withNames(state, { ...plan, warnings })
+}
+
+/** Replaces the policy and peer IDs in the output of placement by names. */
+function withNames(state: ClusterState, output: CapacityOutput): CapacityOutput {
+  const policies = output.policies.map(policy => ({
+    ...policy,
+    name: policyOf(state, policy.name),
+  }))
+  const moves = output.moves.map(move => ({
+    ...move,
+    from: move.from === null ? null : peerOf(state, move.from),
+    to: peerOf(state, move.to),
+  }))
+  const warnings = output.warnings.map(warning => {
+    const isDisk = warning.code === 'slow_disk'
+    const subject = isDisk ? warning.subject : policyOf(state, warning.subject)
+    return { ...warning, subject }
+  })
+  return { ...output, policies, moves, warnings }
+}
+
+function policyOf(state: ClusterState, id: Id): string {
+  return policyName(state, Number(id))
+}
+
+function peerOf(state: ClusterState, id: Id): string {
+  return peerName(state, Number(id))
+}
+
+function namedNode(state: ClusterState, node: TreeNode): TreeNode {
+  const children = node.children.map(child => namedNode(state, child))
+  if (node.level === 'disk') return { ...node, children }
+  if (node.level === 'peer') return { ...node, name: peerOf(state, node.name), children }
+  // A peer without a rack forms its own, and also its own zone. Placement names both after its ID.
+  let first = node
+  while (first.level !== 'peer') first = first.children[0]!
+  const isImplied = node.name === impliedDomain(first.name)
+  return {
+    ...node,
+    name: isImplied ? impliedDomain(peerOf(state, first.name)) : node.name,
+    children,
+  }
+}

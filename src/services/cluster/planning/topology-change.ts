@@ -1,0 +1,235 @@
+// Describes the operator's requests that can move data, such as draining a disk or changing a
+// policy. `applyChange` applies one to a copy of the cluster state, so that `PlacementService` can
+// plan the movement before anything is committed.
+
+import { formatErasureCode, parseErasureCode } from '../../../common/erasure-code.ts'
+import { ShoalError } from '../../../common/errors.ts'
+import { withLogLabel } from '../../../common/log-labels.ts'
+import { formatSize } from '../../../common/units.ts'
+import {
+  type ClusterState,
+  type DiskClass,
+  type DiskRecord,
+  erasureCodeOf,
+  type FailureDomain,
+  type PeerRecord,
+  type PolicyRecord,
+  redundancyText,
+  width,
+} from '../../../data/state.ts'
+import { findPolicy } from '../../../state/lookups.ts'
+import { findPeer } from '../membership/peers.ts'
+import { fillFactorOne, weightOfSize } from '../placement-input.ts'
+import { adjustedMinInSync, checkMinInSync } from '../policies/min-in-sync.ts'
+import { parseLocalize } from '../policies/policies.ts'
+
+/** New settings for a policy. A null field is left unchanged. */
+export interface PolicyChange {
+  name: string | null
+  copies: number | null
+  /** The erasure code as `K+M`. It cannot change, so only the current one is accepted. */
+  ec?: string | null | undefined
+  min_in_sync: number | null
+  failure_domain: FailureDomain | null
+  class: DiskClass | 'any' | null
+  reads: 'lease' | 'confirmed' | null
+  max_per: Partial<Record<FailureDomain, number>> | null
+  labels: string[] | null
+  /** `peer:NAME`, `zone:NAME` or `none`. */
+  localize: string | null
+  /** Number of PGs: a power of two, and not less than the current count. */
+  pg_count?: number | null | undefined
+  /** Whether the leader increases the PG count as disks are added. */
+  follows_disks?: boolean | null | undefined
+}
+
+/** A requested change. Disks are named by ID, peers and policies by name; sizes are bytes. */
+export type TopologyChange =
+  /** Changes nothing; its plan shows the movement that is already pending. */
+  | { type: 'none' }
+  /** For previews only: a disk is really added by the peer that holds it. */
+  | { type: 'disk_add'; peer: string | null; size: number; class: DiskClass }
+  | { type: 'disk_state'; disk: number; state: 'in' | 'draining' | 'out' }
+  | {
+      type: 'disk_set'
+      disk: number
+      weight: number | null
+      labels: string[] | null
+      /** Bytes of the disk to keep free. */
+      reserve?: number | null | undefined
+    }
+  | { type: 'peer_state'; peer: string; state: 'in' | 'draining' | 'out' }
+  /** Applies to all peers at once. Moving a rack's peers one by one would split it across zones. */
+  | { type: 'peer_domains'; peers: string[]; rack: string | null; zone: string | null }
+  | { type: 'policy_set'; policy: string; change: PolicyChange }
+
+/**
+ * Returns the cluster state as it would be after `change`, without modifying `state`. `self` is the
+ * name of the local peer, the default owner of an added disk.
+ * @throws ShoalError `not_found` for an unknown disk, peer, policy or zone; `bad_request` for an
+ *   invalid reserve, PG count, `min_in_sync` or location; `refused` for a change of scheme.
+ */
+export function applyChange(
+  state: ClusterState,
+  change: TopologyChange,
+  self: string,
+): ClusterState {
+  switch (change.type) {
+    case 'none':
+      return state
+    case 'disk_add':
+      return {
+        ...state,
+        disks: [...state.disks, newDisk(state, { ...change, peer: change.peer ?? self })],
+      }
+    case 'disk_state':
+      return withDisk(state, change.disk, () => ({ state: change.state }))
+    case 'disk_set':
+      return withDisk(state, change.disk, disk => ({
+        weight: change.weight ?? disk.weight,
+        labels: change.labels ? withLogLabel(change.labels, disk.labels) : disk.labels,
+        reserve_bytes: checkReserve(disk, change.reserve ?? disk.reserve_bytes),
+      }))
+    case 'peer_state':
+      return withPeer(state, change.peer, () => ({ state: change.state }))
+    case 'peer_domains':
+      return change.peers.reduce((next, name) => withDomains(next, name, change), state)
+    case 'policy_set':
+      return withPolicy(state, change.policy, change.change)
+  }
+}
+
+/**
+ * Looks up a disk by ID.
+ * @throws ShoalError `not_found`.
+ */
+export function findDisk(state: ClusterState, id: number): DiskRecord {
+  const disk = state.disks.find(one => one.id === id)
+  if (disk) return disk
+  throw new ShoalError('not_found', `disk ${id} does not exist`, {
+    next: 'list the disks: shoal disk list',
+  })
+}
+
+function newDisk(
+  state: ClusterState,
+  wanted: { peer: string; size: number; class: DiskClass },
+): DiskRecord {
+  return {
+    id: Math.max(0, ...state.disks.map(disk => disk.id)) + 1,
+    peer: findPeer(state, wanted.peer).id,
+    store: '',
+    path: '',
+    size_bytes: wanted.size,
+    class: wanted.class,
+    weight: weightOfSize(wanted.size),
+    state: 'in',
+    reserve_bytes: 0,
+    labels: [],
+    incarnation: state.incarnation,
+    store_session: 0,
+    fill_factor: fillFactorOne,
+    key: null,
+  }
+}
+
+function checkReserve(disk: DiskRecord, bytes: number): number {
+  if (bytes < disk.size_bytes) return bytes
+  throw new ShoalError('bad_request', `disk ${disk.id} holds only ${formatSize(disk.size_bytes)}`, {
+    why: `a reserve of ${formatSize(bytes)} would leave no usable space`,
+    next: `choose a smaller reserve, or empty the disk: shoal disk drain ${disk.id}`,
+  })
+}
+
+function withDisk(
+  state: ClusterState,
+  id: number,
+  change: (disk: DiskRecord) => Partial<DiskRecord>,
+): ClusterState {
+  const found = findDisk(state, id)
+  const changed = { ...found, ...change(found) }
+  return { ...state, disks: state.disks.map(disk => (disk === found ? changed : disk)) }
+}
+
+function withPeer(
+  state: ClusterState,
+  name: string,
+  change: (peer: PeerRecord) => Partial<PeerRecord>,
+): ClusterState {
+  const found = findPeer(state, name)
+  const changed = { ...found, ...change(found) }
+  return { ...state, peers: state.peers.map(peer => (peer === found ? changed : peer)) }
+}
+
+function withDomains(
+  state: ClusterState,
+  name: string,
+  wanted: { rack: string | null; zone: string | null },
+): ClusterState {
+  return withPeer(state, name, ({ domains }) => ({
+    domains: { rack: wanted.rack ?? domains.rack, zone: wanted.zone ?? domains.zone },
+  }))
+}
+
+function checkPgCount({ name, pg_count }: PolicyRecord, wanted: number): void {
+  const next = `use ${pg_count * 2} or a larger power of two`
+  if (wanted < pg_count) {
+    throw new ShoalError('bad_request', `policy ${name} already has ${pg_count} placement groups`, {
+      why: 'the number of placement groups cannot be reduced: pg_count_shrinks',
+      next,
+    })
+  }
+  if ((wanted & (wanted - 1)) === 0) return
+  throw new ShoalError('bad_request', `${wanted} is not a valid number of placement groups`, {
+    why: 'the number must be a power of two: bad_pg_count',
+    next,
+  })
+}
+
+/** Only the number of replicas can change in place. Any other change rewrites every block. */
+function refuseSchemeChange(policy: PolicyRecord, { copies, ec }: PolicyChange): void {
+  const current = erasureCodeOf(policy)
+  const wanted = ec == null ? current : formatErasureCode(parseErasureCode(ec))
+  if (wanted === current && (current === null || copies === null)) return
+  const flag = wanted === current ? `--replicas ${copies}` : `--ec ${wanted}`
+  const message = `the scheme of policy ${policy.name} (${redundancyText(policy)}) cannot be changed`
+  throw new ShoalError('refused', message, {
+    why: 'it determines how every block of its volumes is stored',
+    next: `create a policy: shoal policy create NEW ${flag}; then for each volume: shoal volume set VOLUME --policy NEW`,
+  })
+}
+
+/** Returns the PGs after they have split into `count`. Each part has the members of its parent. */
+function splitPgs({ pgs, pg_count }: PolicyRecord, count: number): PolicyRecord['pgs'] {
+  if (count === pg_count) return pgs
+  const offsets = Array.from({ length: count / pg_count }, (_, part) => part * pg_count)
+  return offsets.flatMap(offset => pgs.map(pg => ({ ...pg, index: pg.index + offset })))
+}
+
+function withPolicy(state: ClusterState, name: string, change: PolicyChange): ClusterState {
+  const found = findPolicy(state, name)
+  refuseSchemeChange(found, change)
+  const copies = change.copies ?? width(found)
+  const redundancy = change.copies === null ? found.redundancy : { replicas: { copies } }
+  const pg_count = change.pg_count ?? found.pg_count
+  checkPgCount(found, pg_count)
+  const { deferred_min_in_sync: _, ...kept } = found
+  const changed: PolicyRecord = {
+    ...kept,
+    name: change.name ?? found.name,
+    redundancy,
+    ...(change.min_in_sync === null
+      ? adjustedMinInSync(state, found, copies, change.max_per ?? found.max_per)
+      : { min_in_sync: checkMinInSync(change.min_in_sync, redundancy) }),
+    failure_domain: change.failure_domain ?? found.failure_domain,
+    class: change.class === null ? found.class : change.class === 'any' ? null : change.class,
+    reads: change.reads ?? found.reads,
+    max_per: change.max_per ?? found.max_per,
+    labels: change.labels ?? found.labels,
+    localize: change.localize === null ? found.localize : parseLocalize(state, change.localize),
+    pg_count,
+    pgs: splitPgs(found, pg_count),
+    follows_disks: change.follows_disks ?? found.follows_disks,
+  }
+  return { ...state, policies: state.policies.map(one => (one === found ? changed : one)) }
+}

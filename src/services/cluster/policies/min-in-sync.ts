@@ -1,0 +1,83 @@
+// Chooses and validates `min_in_sync`, the smallest in-sync set with which a policy's PGs accept
+// writes.
+import { defaultMinInSync } from '../../../common/defaults.ts'
+import { ShoalError } from '../../../common/errors.ts'
+import type { Command } from '../../../data/command.ts'
+import { downDisks } from '../../../data/presence.ts'
+import {
+  type ClusterState,
+  dataShards,
+  erasureCodeOf,
+  type PolicyRecord,
+  type Redundancy,
+  width,
+} from '../../../data/state.ts'
+import { availabilityOf, volumesOf } from '../views.ts'
+
+/**
+ * Returns `minInSync`.
+ * @throws ShoalError `bad_request` if it exceeds the width, or is too low for decoding.
+ */
+export function checkMinInSync(minInSync: number, redundancy: Redundancy): number {
+  const policy = { redundancy }
+  const lowest = dataShards(policy)
+  const highest = width(policy)
+  const ec = erasureCodeOf(policy)
+  if (minInSync >= lowest && minInSync <= highest) return minInSync
+  const scheme = ec === null ? `${highest} replicas` : `erasure code ${ec}`
+  const message = `a policy with ${scheme} cannot require ${minInSync} in sync`
+  throw new ShoalError('bad_request', message, {
+    why: minInSync < lowest ? `its data cannot be decoded from fewer than ${lowest} shards` : null,
+    next: `choose --min-in-sync between ${lowest} and ${highest}`,
+  })
+}
+
+/** A policy's `min_in_sync`, and the higher value that it gets later, if any. */
+export type MinInSync = Pick<PolicyRecord, 'min_in_sync' | 'deferred_min_in_sync'>
+
+/**
+ * Returns the minimum of `policy` when its number of replicas becomes `copies`, and its limits `maxPer`.
+ *
+ * More replicas raise it to the default of a new policy. If the policy has volumes, it rises only as
+ * far as replicas are in sync now, and the rest is deferred; otherwise writes would block until the
+ * new replicas are built. Fewer replicas lower a default minimum to the new default, because writes
+ * would otherwise block as soon as one peer fails.
+ */
+export function adjustedMinInSync(
+  state: ClusterState,
+  policy: PolicyRecord,
+  copies: number,
+  maxPer = policy.max_per,
+): MinInSync {
+  const usual = defaultMinInSync(copies, maxPer)
+  const isDefault =
+    erasureCodeOf(policy) === null &&
+    policy.min_in_sync === defaultMinInSync(width(policy), policy.max_per)
+  const current = Math.min(policy.min_in_sync, isDefault ? usual : copies)
+  const isRaising = copies > width(policy) || policy.deferred_min_in_sync !== undefined
+  const wanted = isRaising ? usual : current
+  const min_in_sync = Math.max(current, highestUnblocked(state, policy, wanted))
+  return min_in_sync < wanted ? { min_in_sync, deferred_min_in_sync: wanted } : { min_in_sync }
+}
+
+/** Returns the commands that raise each deferred minimum as far as that blocks no writes now. */
+export function planMinInSync(state: ClusterState): Command[] {
+  return state.policies.flatMap((policy): Command[] => {
+    const wanted = Math.min(policy.deferred_min_in_sync ?? 0, width(policy))
+    if (wanted <= policy.min_in_sync) return []
+    const min_in_sync = highestUnblocked(state, policy, wanted)
+    if (min_in_sync <= policy.min_in_sync) return []
+    return [{ type: 'set_policy', policy: policy.id, name: null, min_in_sync, reads: null }]
+  })
+}
+
+/** Returns the highest minimum up to `wanted` that blocks no more writes than the current one. */
+function highestUnblocked(state: ClusterState, policy: PolicyRecord, wanted: number): number {
+  const hasVolumes = volumesOf(state, policy.id).length > 0
+  const down = downDisks(state)
+  const wouldBlock = (min_in_sync: number) =>
+    hasVolumes && availabilityOf({ ...policy, min_in_sync }, down).state === 'blocked'
+  let count = wanted
+  while (count > policy.min_in_sync && wouldBlock(count)) count--
+  return count
+}

@@ -1,0 +1,325 @@
+// Implements the `shoal policy` operations. A policy defines how volumes are protected, and owns a
+// table of PGs; this service creates both. Changes to an existing policy go through
+// `PlacementService`.
+
+import { defaultMinInSync, defaultMinShards, defaults } from '../../../common/defaults.ts'
+import { parseErasureCode } from '../../../common/erasure-code.ts'
+import { ShoalError } from '../../../common/errors.ts'
+import { checkName } from '../../../common/names.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { NewPolicyRecord, PgMembers } from '../../../data/command.ts'
+import {
+  type ClusterState,
+  type DiskClass,
+  type FailureDomain,
+  type PolicyRecord,
+  type Redundancy,
+  usesPolicy,
+} from '../../../data/state.ts'
+import { nextBatch } from '../../../placement/index.ts'
+import { findPolicy } from '../../../state/lookups.ts'
+import { effectivePolicyState } from '../blocked-io.ts'
+import { policySpaceLimits } from '../capacity/space-limits.ts'
+import { findPeer } from '../membership/peers.ts'
+import { checkZone } from '../membership/zones.ts'
+import { refuseShortPolicy, rethrowPlacementError } from '../placement-errors.ts'
+import { algorithmVersion, planState, tablesWithTargets, topologyOf } from '../placement-input.ts'
+import { sweepAdvice } from '../sweeps.ts'
+import { type PolicyView, type PresenceOf, policyView, volumesOf } from '../views.ts'
+import { initialRedundancy } from './default-policy.ts'
+import { checkMinInSync } from './min-in-sync.ts'
+import { allowedPgCount } from './pg-count.ts'
+import { stretched } from './stretch.ts'
+
+/** 4 MiB of 4 KiB blocks: one extent, the unit of placement. */
+const blocksPerExtent = 1024
+/** Maximum number of attempts to commit a first PG table while the map keeps changing. */
+const planAttemptsMax = 5
+
+/** Parameters of `shoal policy create`. A null `pg_count` lets the count follow the disks. */
+export interface NewPolicy {
+  name: string
+  /** The number of replicas. If neither this nor `ec` is set, the default number. */
+  copies: number | null
+  /** The erasure code as `K+M`. */
+  ec?: string | null | undefined
+  /** If null, `defaultMinInSync` or `defaultMinShards`. */
+  min_in_sync: number | null
+  failure_domain: FailureDomain
+  class: DiskClass | null
+  pg_count: number | null
+  max_per?: Partial<Record<FailureDomain, number>> | undefined
+  /** Two zones, each of which gets half of the replicas. */
+  stretch?: string[] | undefined
+  labels?: string[] | undefined
+  /** `peer:NAME` or `zone:NAME`. */
+  localize?: string | null | undefined
+  /** Create the policy even if there are fewer failure domains than a PG has members. */
+  allow_short?: boolean | undefined
+  dry_run: boolean
+}
+
+/** The policy service. Methods that take a name throw `not_found` for an unknown policy. */
+export class Policies {
+  readonly #cluster: ClusterPort
+  readonly #presenceOf: PresenceOf
+
+  constructor(cluster: ClusterPort, presenceOf: PresenceOf) {
+    this.#cluster = cluster
+    this.#presenceOf = presenceOf
+  }
+
+  async list(): Promise<PolicyView[]> {
+    const state = await this.#cluster.state()
+    return state.policies.map(policy => this.#view(state, policy))
+  }
+
+  async show(name: string): Promise<PolicyView> {
+    const state = await this.#cluster.state()
+    return this.#view(state, findPolicy(state, name))
+  }
+
+  #view(state: ClusterState, policy: PolicyRecord): PolicyView {
+    return policyView(state, policy, effectivePolicyState(state, policy, this.#presenceOf))
+  }
+
+  /**
+   * Creates a policy and its first PG table. With `dry_run`, only returns what would be created. A
+   * policy of that name is replaced if the cluster created it for itself and no volume uses it.
+   * @throws ShoalError `exists` if the name is taken; `bad_request` if the parameters are invalid
+   *   or the policy cannot be placed.
+   */
+  async create(wanted: NewPolicy): Promise<PolicyView> {
+    const name = checkName('policy', wanted.name)
+    const state = await this.#cluster.state()
+    const taken = state.policies.find(policy => policy.name === name)
+    const isUsed = state.volumes.some(volume => taken && usesPolicy(volume, taken.id))
+    if (taken && (taken.id !== state.automatic_policy || isUsed)) {
+      throw new ShoalError('exists', `policy ${name} already exists`, {
+        next: `inspect it: shoal policy show ${name}`,
+      })
+    }
+    const others = state.policies.filter(policy => policy !== taken)
+    const shaped = wanted.stretch ? stretched(state, wanted, wanted.stretch) : wanted
+    return this.#create({ ...state, policies: others }, shaped, { replaces: taken?.id })
+  }
+
+  /**
+   * Creates the default policy (default-policy.ts). Returns null if the cluster has a policy
+   * already, or no disk in service.
+   */
+  async createDefault(): Promise<PolicyView | null> {
+    const state = await this.#cluster.state()
+    const redundancy = initialRedundancy(state)
+    if (state.policies.length > 0 || redundancy.copies === 0) return null
+    const unset = { min_in_sync: null, class: null, pg_count: null, dry_run: false }
+    const wanted = { name: defaults.policyName, ...redundancy }
+    return this.#create(state, { ...wanted, ...unset }, { isAutomatic: true }).catch(thrown => {
+      // Another request has just created it.
+      if (thrown instanceof ShoalError && thrown.code === 'exists') return null
+      throw thrown
+    })
+  }
+
+  async #create(
+    state: ClusterState,
+    wanted: NewPolicy,
+    { replaces, isAutomatic = false }: { replaces?: number | undefined; isAutomatic?: boolean },
+  ): Promise<PolicyView> {
+    const { name } = wanted
+    const record = newRecord(state, name, wanted)
+    // Plan before proposing, so that a policy that cannot be placed is never created.
+    const rules = rulesOf(state, wanted)
+    const follows_disks = wanted.pg_count === null
+    const draft = withDraft(state, record, { ...rules, follows_disks })
+    const plan = await planState(draft).catch(rethrowPlacementError)
+    if (!wanted.allow_short) refuseShortPolicy(plan.warnings, draftId, record)
+    if (wanted.dry_run) return policyView(draft, findPolicy(draft, name))
+    if (replaces !== undefined)
+      await this.#cluster.propose({ type: 'delete_policy', policy: replaces })
+    const created = await this.#cluster.propose({ type: 'create_policy', policy: record })
+    if (created.type !== 'policy') throw new ShoalError('internal', 'the new policy has no ID')
+    await this.#complete(created.policy, rules, follows_disks, isAutomatic)
+    await this.#place(name)
+    return this.show(name)
+  }
+
+  /**
+   * Deletes a policy.
+   * @throws ShoalError `busy` if a volume uses it, even one in the recycle bin.
+   */
+  async delete(name: string): Promise<void> {
+    const state = await this.#cluster.state()
+    const policy = findPolicy(state, name)
+    const used = volumesOf(state, policy.id).filter(volume => !volume.recycled)
+    if (used.length > 0) {
+      const first = used.find(volume => !volume.conversion) ?? used[0]!
+      throw new ShoalError('busy', `policy ${name} is in use by volumes`, {
+        why: used.map(volume => volume.name).join(', '),
+        next: first.conversion
+          ? `their policy is changing; ${sweepAdvice(state, first)}`
+          : `move them first: shoal volume set ${first.name} --policy POLICY; ` +
+            `or delete them: shoal volume delete ${first.name}`,
+      })
+    }
+    const [deleted] = volumesOf(state, policy.id)
+    if (deleted) {
+      throw new ShoalError('busy', `policy ${name} is in use by volumes in the recycle bin`, {
+        next: `wait until they expire, or purge each: shoal volume purge ${deleted.name}; to list them: shoal volume list --deleted`,
+      })
+    }
+    const retained = state.volumes.find(one => one.policy === policy.id && one.state === 'retained')
+    if (retained) {
+      const clone = state.volumes.find(one => one.parent?.volume === retained.id)!
+      throw new ShoalError('busy', `policy ${name} holds snapshots that clones depend on`, {
+        why: `${clone.name} was cloned from the deleted volume ${retained.name}`,
+        next: clone.recycled
+          ? `it is in the recycle bin; wait until it expires, or: shoal volume purge ${clone.name}`
+          : `shoal volume flatten ${clone.name}`,
+      })
+    }
+    await this.#cluster.propose({ type: 'delete_policy', policy: policy.id })
+    if (policySpaceLimits.get(state, `${policy.id}`))
+      await policySpaceLimits.update(this.#cluster, `${policy.id}`, () => undefined)
+  }
+
+  /**
+   * Sets the rules and the automatic adjustments, which `create_policy` does not carry. If that
+   * fails, the incomplete policy is deleted.
+   */
+  async #complete(
+    policy: number,
+    rules: Rules,
+    follows_disks: boolean,
+    isAutomatic: boolean,
+  ): Promise<void> {
+    const unchanged = { redundancy: null, min_in_sync: null, failure_domain: null, class: null }
+    try {
+      if (isAutomatic) await this.#cluster.propose({ type: 'set_automatic_policy', policy })
+      if (hasRules(rules))
+        await this.#cluster.propose({ type: 'set_policy_placement', policy, ...unchanged, rules })
+      if (follows_disks)
+        await this.#cluster.propose({ type: 'set_policy_growth', policy, follows_disks })
+    } catch (thrown) {
+      await this.#cluster.propose({ type: 'delete_policy', policy })
+      throw thrown
+    }
+  }
+
+  /** Commits the first PG table, unless the leader's reconciler has already done so. */
+  async #place(name: string): Promise<void> {
+    for (let attempt = 1; ; attempt++) {
+      const state = await this.#cluster.state()
+      const policy = findPolicy(state, name)
+      const changes = await firstRows(state, policy.id)
+      if (changes.length === 0) return
+      try {
+        await this.#cluster.propose({
+          type: 'set_pg_table',
+          policy: policy.id,
+          expected_map_epoch: state.map_epoch,
+          algorithm_version: algorithmVersion,
+          changes,
+        })
+        return
+      } catch (thrown) {
+        const isRace = thrown instanceof ShoalError && thrown.data?.code === 'stale'
+        if (!isRace || attempt >= planAttemptsMax) throw thrown
+      }
+    }
+  }
+}
+
+function redundancyOf({ copies, ec }: NewPolicy): Redundancy {
+  if (ec == null) return { replicas: { copies: copies ?? defaults.copies } }
+  if (copies === null) return { erasure: parseErasureCode(ec) }
+  throw new ShoalError('bad_request', 'a policy has either replicas or an erasure code', {
+    next: 'give only one of --replicas and --ec',
+  })
+}
+
+function newRecord(state: ClusterState, name: string, wanted: NewPolicy): NewPolicyRecord {
+  const redundancy = redundancyOf(wanted)
+  const usual =
+    'erasure' in redundancy
+      ? defaultMinShards(redundancy.erasure)
+      : defaultMinInSync(redundancy.replicas.copies, wanted.max_per)
+  const min_in_sync = checkMinInSync(wanted.min_in_sync ?? usual, redundancy)
+  const rules = { redundancy, class: wanted.class, labels: wanted.labels ?? [] }
+  return {
+    name,
+    redundancy,
+    failure_domain: wanted.failure_domain,
+    class: wanted.class,
+    min_in_sync,
+    reads: 'lease',
+    blocks_per_extent: blocksPerExtent,
+    pg_count: wanted.pg_count ?? allowedPgCount(state, rules, 0),
+    algorithm_version: algorithmVersion,
+  }
+}
+
+/** Returns the rows of the PGs that have no members yet. Placing them moves no data. */
+async function firstRows(state: ClusterState, policy: number): Promise<PgMembers[]> {
+  const plan = await planState(state).catch(rethrowPlacementError)
+  const now = tablesWithTargets(state, plan).filter(one => one.name === policy)
+  const nothingMoves = { perDisk: 0, perPeer: 0, total: 0 }
+  const { changes } = nextBatch(now, topologyOf(state), nothingMoves)
+  const placed = new Set(now.flatMap(one => one.pgs.map(pg => pg.index)))
+  return changes
+    .filter(change => !placed.has(change.index))
+    .map(({ index, members }) => ({ index, members: members.map(Number), leaving: [] }))
+    .sort((a, b) => a.index - b.index)
+}
+
+/** ID of a policy that is only being planned. Real IDs start at 1. */
+const draftId = 0
+
+type Rules = Pick<PolicyRecord, 'max_per' | 'labels' | 'localize'>
+
+function rulesOf(state: ClusterState, wanted: NewPolicy): Rules {
+  const { max_per = {}, labels = [], localize } = wanted
+  return {
+    max_per,
+    labels: [...new Set(labels)].sort(),
+    localize: localize == null ? null : parseLocalize(state, localize),
+  }
+}
+
+function hasRules({ max_per, labels, localize }: Rules): boolean {
+  return Object.keys(max_per).length > 0 || labels.length > 0 || localize !== null
+}
+
+function withDraft(
+  state: ClusterState,
+  record: NewPolicyRecord,
+  rules: Rules & Pick<PolicyRecord, 'follows_disks'>,
+): ClusterState {
+  const limits = { iops_max: null, bandwidth_max: null }
+  const draft = {
+    ...record,
+    ...rules,
+    id: draftId,
+    table_epoch: 0,
+    limits,
+    compresses: false,
+    caches: false,
+    pgs: [],
+  }
+  return { ...state, policies: [...state.policies, draft] }
+}
+
+/**
+ * Parses the location that should hold one replica of every PG: `peer:NAME`, `zone:NAME` or `none`.
+ * @throws ShoalError `not_found` for an unknown peer or zone; `bad_request` for any other text.
+ */
+export function parseLocalize(state: ClusterState, text: string): PolicyRecord['localize'] {
+  if (text === 'none') return null
+  // Only the first colon separates, because a zone name may contain colons.
+  const [, kind, name] = /^(peer|zone):(.+)$/.exec(text) ?? []
+  if (kind === 'peer' && name) return { peer: findPeer(state, name).id }
+  if (kind === 'zone' && name) return { zone: checkZone(state, name) }
+  throw new ShoalError('bad_request', `"${text}" is not a valid location`, {
+    next: 'use peer:NAME, zone:NAME or none',
+  })
+}

@@ -1,0 +1,44 @@
+// Translates between the grants of restricted clients and the names of projects and volumes, by which
+// the operator knows them.
+import type { ClusterState, GrantRecord, GrantScope } from '../../../data/state.ts'
+import { findVolume } from '../../../state/lookups.ts'
+import { findProject, projects } from './records.ts'
+
+/** A grant as the operator sees it. */
+export interface GrantView {
+  kind: 'project' | 'volume'
+  /** The client itself knows a project only by its prefix, and shows `PREFIX*`. */
+  name: string
+  read_only: boolean
+}
+
+/** Projects and volumes, by name. */
+export interface GrantNames {
+  projects: string[]
+  volumes: string[]
+}
+
+/** Returns one grant for each name. @throws ShoalError `not_found`. */
+export function toGrants(state: ClusterState, names: GrantNames, readOnly: boolean): GrantRecord[] {
+  const scopes: GrantScope[] = [
+    ...names.projects.map(name => ({
+      type: 'prefix' as const,
+      prefix: findProject(state, name).prefix,
+    })),
+    ...names.volumes.map(name => ({ type: 'volume' as const, volume: findVolume(state, name).id })),
+  ]
+  return scopes.map(scope => ({ scope, read_only: readOnly }))
+}
+
+/** Returns null for a grant of a volume that no longer exists. */
+export function grantView(
+  state: ClusterState,
+  { scope, read_only }: GrantRecord,
+): GrantView | null {
+  if (scope.type === 'volume') {
+    const volume = state.volumes.find(one => one.id === scope.volume)
+    return volume ? { kind: 'volume', name: volume.name, read_only } : null
+  }
+  const project = [...projects.all(state).values()].find(one => one.prefix === scope.prefix)
+  return { kind: 'project', name: project?.name ?? `${scope.prefix}*`, read_only }
+}

@@ -1,0 +1,197 @@
+// Decides what a command adds to each project, and whether the limits allow that. These are pure functions
+// of the cluster state, which project-admission.ts applies to every proposal.
+import { formatInterval } from '../../../common/duration.ts'
+import { ShoalError } from '../../../common/errors.ts'
+import { backupLabels } from '../../../common/labels.ts'
+import { formatSize } from '../../../common/units.ts'
+import type { Command, CommandOf } from '../../../data/command.ts'
+import {
+  type ClusterState,
+  isRecycled,
+  policyName,
+  type VolumeRecord,
+} from '../../../data/state.ts'
+import {
+  countVolumes,
+  isOutOfSpace,
+  type Project,
+  type ProjectCounts,
+  projectLookup,
+  projectSpaces,
+  projects,
+  volumesOfProject,
+} from './records.ts'
+
+/** What a command asks for under the name of one volume. */
+interface Demand extends Partial<ProjectCounts> {
+  name: string
+  policy?: number
+  lockMs?: number | null
+}
+
+type Rule<T extends Command['type']> = (command: CommandOf<T>, state: ClusterState) => Demand[]
+
+/**
+ * The commands that a project can refuse. The snapshots of backups and mirrors count, but are never
+ * refused: only a caller who is not limited to a project can set those up, and they protect its data.
+ */
+const rules: { [T in Command['type']]?: Rule<T> } = {
+  create_volume: command => [newVolume(command)],
+  start_restore: ({ volume }) => [newVolume(volume)],
+  create_mirror: ({ volumes }) =>
+    volumes.role === 'secondary' ? volumes.volumes.map(newVolume) : [],
+  change_mirror: ({ key, change }, state) => {
+    if (change.step !== 'begin') return []
+    const ids = state.sites.mirrors.find(one => one.key === key)?.volumes ?? []
+    return ids.flatMap((id, at) => growth(state, id, change.sizes[at] ?? 0))
+  },
+  resize_volume: ({ volume, size_bytes }, state) => growth(state, volume, size_bytes),
+  clone_snapshot: ({ volume, snapshot, names, policy, options }, state) =>
+    withId(state, volume).flatMap(source => {
+      const origin = source.tree.snapshots.find(one => one.id === snapshot)
+      const size_bytes = options?.size_bytes ?? origin?.size_bytes ?? 0
+      return names.map(name => newVolume({ name, size_bytes, policy: policy ?? source.policy }))
+    }),
+  rename_volume: ({ volume, name }, state) => arrival(state, volume, name),
+  restore_volume: ({ volume, name }, state) => arrival(state, volume, name),
+  convert_volume: ({ volume, policy }, state) =>
+    withId(state, volume).map(({ name }) => ({ name, policy })),
+  begin_snapshots: ({ snapshots, lock_ms: lockMs }, state) =>
+    snapshots
+      .filter(one => !isForBackup(state, one))
+      .flatMap(one => withId(state, one.volume))
+      .map(({ name }) => ({ name, snapshots: 1, lockMs })),
+  set_schedules: ({ volume, schedules }, state) =>
+    withId(state, volume).flatMap(({ name, schedules: before }) => {
+      // A limit that was lowered later must not prevent a change of the other schedules.
+      const added = schedules.filter(one => before.every(old => old.lock_ms !== one.lock_ms))
+      return added.map(one => ({ name, lockMs: one.lock_ms }))
+    }),
+}
+
+/** The state machine rejects a command that names an unknown volume. */
+function withId(state: ClusterState, id: number): VolumeRecord[] {
+  return state.volumes.filter(one => one.id === id)
+}
+
+function newVolume(volume: { name: string; size_bytes: number; policy: number }): Demand {
+  return { name: volume.name, size: volume.size_bytes, volumes: 1, policy: volume.policy }
+}
+
+function growth(state: ClusterState, id: number, size: number): Demand[] {
+  const smaller = withId(state, id).filter(one => one.size_bytes < size)
+  return smaller.map(({ name, size_bytes }) => ({ name, size: size - size_bytes }))
+}
+
+/** A volume that stays in its project has been counted already. */
+function arrival(state: ClusterState, id: number, name: string): Demand[] {
+  const projectOf = projectLookup(state)
+  const moved = withId(state, id).filter(one => projectOf(one.name) !== projectOf(name))
+  return moved.map(one => ({ name, policy: one.policy, ...countVolumes([one]) }))
+}
+
+function isForBackup(
+  state: ClusterState,
+  { identity, labels = {} }: CommandOf<'begin_snapshots'>['snapshots'][number],
+): boolean {
+  const isRunning = state.sites.backups.some(job => job.current?.identity === identity)
+  return isRunning || backupLabels.target in labels
+}
+
+/** Whether any project could refuse a command of this type. */
+export function isLimitedByProjects({ type }: Command): boolean {
+  return type in rules
+}
+
+/**
+ * Checks the limits that no concurrent command can affect, and returns what the command adds to the
+ * counts that are limited, by project.
+ * @throws ShoalError `refused` for a policy or a lock; `no_space` if the project uses too much space.
+ */
+export function additionsOf(state: ClusterState, command: Command): Map<Project, ProjectCounts> {
+  if (projects.all(state).size === 0) return new Map()
+  const projectOf = projectLookup(state)
+  const rule = rules[command.type] as Rule<Command['type']> | undefined
+  const additions = new Map<Project, ProjectCounts>()
+  for (const demand of rule?.(command, state) ?? []) {
+    const project = projectOf(demand.name)
+    if (!project) continue
+    refuseOptions(state, project, demand)
+    const added = countNames.filter(count => demand[count])
+    if (added.length > 0) refuseOutOfSpace(state, project)
+    if (added.some(count => project[`${count}_max`] !== null))
+      additions.set(project, sumCounts([additions.get(project) ?? {}, demand]))
+  }
+  return additions
+}
+
+const countNames = ['volumes', 'size', 'snapshots'] as const
+
+/** Returns the sum of each count. */
+export function sumCounts(parts: readonly Partial<ProjectCounts>[]): ProjectCounts {
+  const sum = (count: keyof ProjectCounts) => parts.reduce((all, one) => all + (one[count] ?? 0), 0)
+  return { size: sum('size'), volumes: sum('volumes'), snapshots: sum('snapshots') }
+}
+
+function refuseOptions(state: ClusterState, project: Project, { policy, lockMs }: Demand): void {
+  const { name, policies, lock_max_ms } = project
+  if (policy !== undefined && policies !== null && !policies.includes(policy)) {
+    const allowed = state.policies.filter(one => policies.includes(one.id)).map(one => one.name)
+    const message = `project ${name} may not use policy ${policyName(state, policy)}`
+    throw new ShoalError('refused', message, {
+      why: `it is limited to these policies: ${allowed.join(', ') || 'none that still exists'}`,
+      next: `choose one with --policy, or have an admin change the list: shoal project set ${name} --policy POLICY`,
+    })
+  }
+  if (lock_max_ms === null || (lockMs ?? 0) <= lock_max_ms) return
+  const limit = lock_max_ms === 0 ? '0s' : formatInterval(lock_max_ms)
+  throw new ShoalError('refused', `a lock may last at most ${limit} in project ${name}`, {
+    next: `choose a shorter lock, or have an admin raise the limit: shoal project set ${name} --lock-max DURATION`,
+  })
+}
+
+/** Describes a project for which `isOutOfSpace` holds, and the way out. */
+export function describeOutOfSpace(state: ClusterState, { name, used_max }: Project) {
+  const { used, snapshots, recycled } = projectSpaces.get(state, name)!
+  return {
+    message: `project ${name} uses ${formatSize(used)}, more than its limit of ${formatSize(used_max!)}`,
+    why: `its snapshots hold ${formatSize(snapshots)}, and the recycle bin ${formatSize(recycled)}`,
+    next: `delete snapshots, or purge deleted volumes; or raise the limit: shoal project set ${name} --used-max SIZE`,
+  }
+}
+
+function refuseOutOfSpace(state: ClusterState, project: Project): void {
+  if (!isOutOfSpace(state, project)) return
+  const { message, ...advice } = describeOutOfSpace(state, project)
+  throw new ShoalError('no_space', message, advice)
+}
+
+/**
+ * Returns the error for `added` if it would exceed a limit after `pending` has been added, or null. A
+ * count that is above its limit does not prevent the growth of another.
+ */
+export function excessOf(
+  state: ClusterState,
+  project: Project,
+  added: ProjectCounts,
+  pending: Partial<ProjectCounts> = {},
+): ShoalError | null {
+  const volumes = volumesOfProject(state, project)
+  const counts = countVolumes(volumes)
+  const total = sumCounts([counts, pending, added])
+  const count = countNames.find(
+    one => added[one] > 0 && total[one] > (project[`${one}_max`] ?? Infinity),
+  )
+  if (count === undefined) return null
+  const show = count === 'size' ? formatSize : String
+  const noun = count === 'size' ? 'of volumes' : count
+  const recycled = countVolumes(volumes.filter(isRecycled))[count]
+  const inBin = recycled > 0 ? `, including ${show(recycled)} in the recycle bin` : ''
+  const limit = `${show(project[`${count}_max`]!)} ${noun}`
+  const flag = `--${count}-max ${count === 'size' ? 'SIZE' : 'COUNT'}`
+  const remedy = count === 'snapshots' ? 'delete snapshots' : 'have an admin purge deleted volumes'
+  return new ShoalError('no_space', `project ${project.name} would exceed its limit of ${limit}`, {
+    why: `it has ${show(counts[count])}${inBin}, and this would add ${show(added[count])}`,
+    next: `${remedy}, or have the limit raised: shoal project set ${project.name} ${flag}`,
+  })
+}

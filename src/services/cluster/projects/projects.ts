@@ -1,0 +1,189 @@
+// Implements the `shoal project` operations. The API routes call this service, and the metrics its views.
+import { ShoalError } from '../../../common/errors.ts'
+import { checkName } from '../../../common/names.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import { Collection, transact } from '../../../data/documents.ts'
+import type { ClusterState, PeerRecord } from '../../../data/state.ts'
+import { findPolicy } from '../../../state/lookups.ts'
+import {
+  countVolumes,
+  findProject,
+  type Project,
+  type ProjectCounts,
+  type ProjectLimits,
+  projectSpaces,
+  projects,
+  volumesOfProject,
+} from './records.ts'
+
+/** The limits, with the policies by name. */
+type NamedLimits = Omit<ProjectLimits, 'policies'> & { policies: string[] | null }
+
+/** A project with its use. The measured sizes are null until the leader has reported them. */
+export interface ProjectView extends NamedLimits, ProjectCounts {
+  name: string
+  prefix: string
+  used: number | null
+  used_by_snapshots: number | null
+  used_by_recycle_bin: number | null
+}
+
+const projectsMax = 1_000
+const unlimited: ProjectLimits = {
+  size_max: null,
+  used_max: null,
+  volumes_max: null,
+  snapshots_max: null,
+  lock_max_ms: null,
+  policies: null,
+}
+
+/** Every creation increments it, so that two at the same moment cannot choose prefixes that nest. */
+const creations = new Collection<number>('project-creations')
+
+/** The project service. Changes throw `unsupported` at cluster level 1. */
+export class Projects {
+  readonly #cluster: ClusterPort
+
+  constructor(cluster: ClusterPort) {
+    this.#cluster = cluster
+  }
+
+  /** Lists the projects by name. With a `prefix`, only those that can have volumes named like that. */
+  async list(prefix: string | null = null): Promise<ProjectView[]> {
+    return projectViews(await this.#cluster.state(), prefix ?? '')
+  }
+
+  /**
+   * Creates a project, to which the existing volumes with its prefix belong at once.
+   * @throws ShoalError `exists` if the name is taken; `conflict` if the prefix overlaps another.
+   */
+  async create(
+    name: string,
+    prefix: string | null,
+    limits: Partial<NamedLimits>,
+  ): Promise<ProjectView> {
+    const identity = {
+      name: checkName('project', name),
+      prefix: checkName('prefix', prefix ?? `${name}-`),
+    }
+    await transact(this.#cluster, state => {
+      refuseCollision(state, identity)
+      return [
+        projects.write(state, name, { ...identity, ...unlimited, ...withIds(state, limits) }),
+        creations.write(state, 'all', (creations.get(state, 'all') ?? 0) + 1),
+      ]
+    })
+    return this.#show(name)
+  }
+
+  /** Changes the given limits. One may be lower than the current use. @throws ShoalError `not_found`. */
+  async set(name: string, limits: Partial<NamedLimits>): Promise<ProjectView> {
+    await projects.update(this.#cluster, name, (_old, state) => ({
+      ...findProject(state, name),
+      ...withIds(state, limits),
+    }))
+    return this.#show(name)
+  }
+
+  /**
+   * Deletes a project, and keeps its volumes.
+   * @throws ShoalError `not_found`; `busy` while a valid token or a grant would be left without its limits.
+   */
+  async delete(name: string): Promise<void> {
+    const nowMs = await this.#cluster.nowMs()
+    await transact(this.#cluster, state => {
+      const { prefix } = findProject(state, name)
+      const token = state.api_tokens.find(
+        one => one.expires_ms > nowMs && one.scope?.prefix.startsWith(prefix),
+      )
+      if (token) {
+        throw new ShoalError('busy', `token ${token.name} belongs to project ${name}`, {
+          why: 'it would keep its access to the volumes, without any limit',
+          next: `revoke it first: shoal token revoke ${token.name}`,
+        })
+      }
+      refuseGranted(state, { name, prefix }, nowMs)
+      return [projects.write(state, name, undefined), projectSpaces.write(state, name, undefined)]
+    })
+  }
+
+  async #show(name: string): Promise<ProjectView> {
+    const state = await this.#cluster.state()
+    return viewOf(state, findProject(state, name))
+  }
+}
+
+/** Returns the views of the projects that can have volumes whose names begin with `prefix`. */
+export function projectViews(state: ClusterState, prefix = ''): ProjectView[] {
+  const all = [...projects.all(state).values()]
+  return all.filter(one => overlap(one.prefix, prefix)).map(one => viewOf(state, one))
+}
+
+function viewOf(state: ClusterState, project: Project): ProjectView {
+  const space = projectSpaces.get(state, project.name)
+  const allowed = state.policies.filter(one => project.policies?.includes(one.id))
+  return {
+    ...project,
+    policies: project.policies && allowed.map(one => one.name).sort(),
+    ...countVolumes(volumesOfProject(state, project)),
+    used: space?.used ?? null,
+    used_by_snapshots: space?.snapshots ?? null,
+    used_by_recycle_bin: space?.recycled ?? null,
+  }
+}
+
+function overlap(one: string, other: string): boolean {
+  return one.startsWith(other) || other.startsWith(one)
+}
+
+function withIds(state: ClusterState, { policies, ...others }: Partial<NamedLimits>) {
+  if (policies === undefined) return others
+  const ids = policies?.map(name => findPolicy(state, name).id)
+  return { ...others, policies: ids ? [...new Set(ids)].sort((a, b) => a - b) : null }
+}
+
+/** A grant names the prefix, and would cover the volumes of a later project that has it. */
+function refuseGranted(
+  state: ClusterState,
+  { name, prefix }: Pick<Project, 'name' | 'prefix'>,
+  nowMs: number,
+) {
+  const isGranted = ({ grants }: Pick<PeerRecord, 'grants'>) =>
+    grants?.some(({ scope }) => scope.type === 'prefix' && scope.prefix === prefix)
+  const peer = state.peers.find(isGranted)
+  const isInvited = state.tokens.some(
+    one => one.used_by === null && one.expires_ms > nowMs && isGranted(one),
+  )
+  if (!peer && !isInvited) return
+  throw new ShoalError('busy', `project ${name} is granted to ${peer?.name ?? 'a join token'}`, {
+    next: peer
+      ? `withdraw the grant first: shoal peer set ${peer.name} --revoke --project ${name}`
+      : 'revoke that token first: shoal cluster token --list',
+  })
+}
+
+function refuseCollision(state: ClusterState, { name, prefix }: Pick<Project, 'name' | 'prefix'>) {
+  const all = projects.all(state)
+  if (all.has(name)) {
+    throw new ShoalError('exists', `project ${name} already exists`, {
+      next: `choose another name, or change its limits: shoal project set ${name}`,
+    })
+  }
+  const other = [...all.values()].find(one => overlap(one.prefix, prefix))
+  if (other) {
+    throw new ShoalError(
+      'conflict',
+      `the prefix ${prefix} overlaps that of project ${other.name}`,
+      {
+        why: `a volume can belong to only one project, and that one has the prefix ${other.prefix}`,
+        next: 'choose another one with --prefix',
+        data: { invalid_field: 'prefix' },
+      },
+    )
+  }
+  if (all.size < projectsMax) return
+  throw new ShoalError('conflict', `a cluster can have at most ${projectsMax} projects`, {
+    next: 'delete one that is no longer needed: shoal project list',
+  })
+}

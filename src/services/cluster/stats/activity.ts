@@ -1,0 +1,136 @@
+// Derives the I/O that one peer handled in an interval from two readings of its data process's
+// counters, which are also behind its metrics. The result is also the reply of the statistics
+// protocol (docs/internals/formats/gossip.md, section 6).
+import type {
+  DiskCounters,
+  IoCounters,
+  OpCounters,
+  StageCounters,
+  VolumeCounters,
+} from '../../../data/protocol.ts'
+
+/** The operations of one kind that completed in the interval. */
+export interface Completed {
+  ops: number
+  bytes: number
+  /** The sum of their latencies. */
+  seconds: number
+  /** Operations per latency bucket, by the bucket's upper bound in seconds. Not cumulative. */
+  buckets: Record<string, number>
+}
+
+/** The client I/O of one volume. `errors` and `in_flight` cover all kinds of operation. */
+export interface VolumeActivity {
+  name: string
+  read: Completed
+  write: Completed
+  errors: number
+  in_flight: number
+  /** Where the head's time went. A data process of release 1.0 does not report it. */
+  stages?: StageCounters
+}
+
+/** The work of one store. The latencies are medians in microseconds, or 0 if unknown. */
+export interface DiskActivity {
+  id: number
+  /** All bytes written to the disk: logs, cells and checkpoints. */
+  written_bytes: number
+  commits: number
+  queued: number
+  read_us: number
+  write_us: number
+}
+
+/** What one peer did in an interval of `seconds`. */
+export interface Activity {
+  seconds: number
+  volumes: VolumeActivity[]
+  disks: DiskActivity[]
+}
+
+/**
+ * Compares two readings that were taken `seconds` apart. Volumes and disks that are missing from
+ * either reading are left out, because their counters have no baseline.
+ */
+export function activityBetween(before: IoCounters, after: IoCounters, seconds: number): Activity {
+  const volumes = new Map(before.volumes.map(one => [one.name, one]))
+  const disks = new Map(before.disks.map(one => [one.id, one]))
+  return {
+    seconds,
+    volumes: after.volumes.flatMap(one => {
+      const first = volumes.get(one.name)
+      return first ? [volumeActivity(first, one)] : []
+    }),
+    disks: after.disks.flatMap(one => {
+      const first = disks.get(one.id)
+      return first ? [diskActivity(first, one)] : []
+    }),
+  }
+}
+
+/** Returns the sum of `values`, which is 0 if there are none. */
+export function sum(values: readonly number[]): number {
+  return values.reduce((total, value) => total + value, 0)
+}
+
+function volumeActivity(before: VolumeCounters, after: VolumeCounters): VolumeActivity {
+  return {
+    name: after.name,
+    read: completed(before.read, after.read),
+    write: completed(before.write, after.write),
+    errors: increase(before.errors, after.errors),
+    in_flight: after.in_flight,
+    ...(after.stages && { stages: stagesBetween(before.stages, after.stages) }),
+  }
+}
+
+function stagesBetween(before: StageCounters, after: StageCounters): StageCounters {
+  if (after.ops < before.ops) return after
+  const awaited = Object.entries(after.awaited_us).map(([disk, us]) => [
+    disk,
+    increase(before.awaited_us[Number(disk)] ?? 0, us ?? 0),
+  ])
+  return {
+    ops: after.ops - before.ops,
+    throttled_us: increase(before.throttled_us, after.throttled_us),
+    queued_us: increase(before.queued_us, after.queued_us),
+    members_us: increase(before.members_us, after.members_us),
+    awaited_us: Object.fromEntries(awaited),
+  }
+}
+
+function diskActivity(before: DiskCounters, after: DiskCounters): DiskActivity {
+  return {
+    ...after,
+    written_bytes: increase(before.written_bytes, after.written_bytes),
+    commits: increase(before.commits, after.commits),
+  }
+}
+
+function completed(before: OpCounters, after: OpCounters): Completed {
+  const baseline = wasReset(before, after) ? { bytes: 0, total_us: 0, buckets: [] } : before
+  const buckets: Record<string, number> = {}
+  for (const { bound_us, count } of after.buckets) {
+    const added = count - countIn(baseline, bound_us)
+    if (added > 0) buckets[bound_us === null ? '+Inf' : bound_us / 1e6] = added
+  }
+  return {
+    ops: sum(Object.values(buckets)),
+    bytes: increase(baseline.bytes, after.bytes),
+    seconds: increase(baseline.total_us, after.total_us) / 1e6,
+    buckets,
+  }
+}
+
+function wasReset(before: OpCounters, after: OpCounters): boolean {
+  return before.buckets.some(({ bound_us, count }) => countIn(after, bound_us) < count)
+}
+
+function countIn({ buckets }: OpCounters, boundUs: number | null): number {
+  return buckets.find(bucket => bucket.bound_us === boundUs)?.count ?? 0
+}
+
+/** A counter that has decreased was reset, by a takeover or a restart, and counts from 0. */
+function increase(from: number, to: number): number {
+  return to < from ? to : to - from
+}

@@ -1,0 +1,43 @@
+// Determines what the requests of a volume wait for, from the time that its head has spent in each
+// stage. It is a pure function, behind `shoal top`, `shoal volume show` and the console.
+import type { StageCounters } from '../../../data/protocol.ts'
+
+/** The largest part of a latency. `disk` is one disk or the path to it; `disks` is no single one. */
+export const delayCauses = ['limit', 'queue', 'disk', 'disks'] as const
+
+/** The mean latency of a volume's requests by stage, in microseconds. */
+export interface Delay {
+  cause: (typeof delayCauses)[number]
+  /** The wait at the volume's limits. */
+  limit_us: number
+  /** The wait in the head for overlapping writes, a change of members, or space. */
+  queue_us: number
+  /** The wait for the replies of the disks, including the network. */
+  disks_us: number
+  /** The disk that accounts for most of `disks_us`, if there is one. */
+  disk: { id: number; peer: string } | null
+}
+
+/** With two replicas of equal speed, each is the slower one half of the time. */
+const singleDiskShareMin = 0.75
+
+/** Returns null if no request has completed. `peerOf` names the peer of a disk. */
+export function delayOf(
+  stages: StageCounters | undefined,
+  peerOf: (disk: number) => string,
+): Delay | null {
+  if (!stages || stages.ops === 0) return null
+  const { ops, throttled_us, queued_us, members_us, awaited_us } = stages
+  const [id] =
+    Object.entries(awaited_us).find(([, us]) => us! > singleDiskShareMin * members_us) ?? []
+  const disk = id === undefined ? null : { id: Number(id), peer: peerOf(Number(id)) }
+  const mean = (us: number) => Math.round(us / ops)
+  const means = {
+    limit_us: mean(throttled_us),
+    queue_us: mean(queued_us),
+    disks_us: mean(members_us),
+  }
+  if (throttled_us > Math.max(queued_us, members_us)) return { cause: 'limit', ...means, disk }
+  if (queued_us > members_us) return { cause: 'queue', ...means, disk }
+  return { cause: disk ? 'disk' : 'disks', ...means, disk }
+}

@@ -1,0 +1,112 @@
+// Measures the I/O of the whole cluster on request. Every peer reads its counters at the start and at
+// the end of the same interval, and keeps nothing between two requests.
+
+import type { Clock } from '../../../common/clock.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { IoCounters } from '../../../data/protocol.ts'
+import { type ClusterState, type PeerRecord, peerName } from '../../../data/state.ts'
+import { isTrusted } from '../../../state/grants.ts'
+import { findVolume } from '../../../state/lookups.ts'
+import { type Activity, activityBetween } from './activity.ts'
+import {
+  type PeerReport,
+  type StatsView,
+  statsView,
+  type VolumeIo,
+  volumeIo,
+} from './stats-view.ts'
+
+/** The range of a measuring interval, in milliseconds. */
+export const windowMsLimits = { minimum: 100, maximum: 10_000 } as const
+
+/** The age up to which a measurement counts as current, and the length of a substitute. */
+const [recentMs, substituteMs] = [5_000, 200]
+
+/** Dependencies of `Stats`. */
+export interface StatsInit {
+  clock: Clock
+  selfId: () => number | null
+  /** Has another peer run `measureLocal`. Rejects if the peer does not reply in time. */
+  measureRemote: (peer: number, windowMs: number) => Promise<unknown>
+}
+
+/** The service behind `shoal top` and the console's charts. It keeps only its latest result. */
+export class Stats {
+  readonly #cluster: ClusterPort
+  readonly #init: StatsInit
+  #latest: { view: StatsView; atMs: number } | undefined
+
+  constructor(cluster: ClusterPort, init: StatsInit) {
+    this.#cluster = cluster
+    this.#init = init
+  }
+
+  /**
+   * Measures all peers for `windowMs`. A peer that fails to reply is listed as unreported.
+   * @throws ShoalError if the cluster state cannot be read.
+   */
+  async measure(windowMs: number): Promise<StatsView> {
+    const state = await this.#cluster.state()
+    const peers = state.peers.filter(peer => peer.state !== 'out' && isTrusted(peer))
+    const view = statsView(await this.#collect(peers, windowMs), diskOwners(state))
+    this.#latest = { view, atMs: this.#init.clock.monotonicMs() }
+    return view
+  }
+
+  /**
+   * Measures one volume for `windowMs`, on the running peers that use it.
+   * @throws ShoalError `not_found`.
+   */
+  async measureVolume(name: string, windowMs: number): Promise<VolumeIo> {
+    const state = await this.#cluster.state()
+    const { attachments, head } = findVolume(state, name)
+    const users = new Set([head.owner?.peer, ...attachments.map(one => one.peer)])
+    const peers = state.peers.filter(peer => users.has(peer.id) && isTrusted(peer))
+    const down = peers.filter(peer => peer.state === 'down')
+    const reports = await this.#collect(
+      peers.filter(peer => !down.includes(peer)),
+      windowMs,
+    )
+    const missing = down.map(peer => ({ peer: peer.name, activity: null }))
+    return volumeIo(name, [...reports, ...missing], diskOwners(state))
+  }
+
+  #collect(peers: readonly PeerRecord[], windowMs: number): Promise<PeerReport[]> {
+    const { selfId, measureRemote } = this.#init
+    const reports = peers.map(async ({ id, name }) => {
+      const reply = id === selfId() ? this.measureLocal(windowMs) : measureRemote(id, windowMs)
+      return { peer: name, activity: (await reply.catch(() => null)) as Activity | null }
+    })
+    return Promise.all(reports)
+  }
+
+  /** Returns a measurement of the last seconds, or else takes a short one. */
+  async recent(): Promise<StatsView> {
+    const latest = this.#latest
+    const isCurrent = latest && this.#init.clock.monotonicMs() - latest.atMs < recentMs
+    return isCurrent ? latest.view : this.measure(substituteMs)
+  }
+
+  /**
+   * Measures this peer for `windowMs`, limited to `windowMsLimits`.
+   * @throws ShoalError if the data process does not reply.
+   */
+  async measureLocal(windowMs: number): Promise<Activity> {
+    const waitMs = Math.min(Math.max(windowMs, windowMsLimits.minimum), windowMsLimits.maximum)
+    const first = await this.#read()
+    await new Promise<void>(resolve => this.#init.clock.after(waitMs, resolve))
+    const second = await this.#read()
+    return activityBetween(first.counters, second.counters, (second.atMs - first.atMs) / 1000)
+  }
+
+  /** Takes the time first, because the volumes are read before the stores, which can be slow. */
+  async #read(): Promise<{ counters: IoCounters; atMs: number }> {
+    const atMs = this.#init.clock.monotonicMs()
+    const counters = await this.#cluster.data.request('counters.get', {})
+    return { counters, atMs }
+  }
+}
+
+function diskOwners(state: ClusterState): (disk: number) => string {
+  return disk => peerName(state, state.disks.find(one => one.id === disk)?.peer ?? null)
+}

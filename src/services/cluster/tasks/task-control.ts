@@ -1,0 +1,190 @@
+// Implements `shoal task show`, `pause`, `resume` and `cancel`. It translates the ID of a task into the
+// cluster command that controls it. The API routes call this service.
+import { ShoalError } from '../../../common/errors.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { PausableTask } from '../../../data/command.ts'
+import {
+  type ClusterState,
+  conversionOf,
+  policyName,
+  type VolumeRecord,
+} from '../../../data/state.ts'
+import {
+  cancelConversion,
+  refuseIfFinished,
+  refuseIrreversible,
+} from '../../../state/conversion.ts'
+import { pendingConversions, waitingVolumes } from '../../../state/documents/pending-conversions.ts'
+import type { PlacementService } from '../planning/placement-service.ts'
+import { allSweeps } from '../sweeps.ts'
+import { type Movement, rebalanceId, rebuildId } from './movement.ts'
+import { idleScrubTask, type RunningScrub, scrubbedDisk } from './scrub-tasks.ts'
+import type { TaskView } from './task-view.ts'
+
+/** Dependencies of `TaskControl`. */
+export interface TaskControlInit {
+  movement: Movement
+  placement: PlacementService
+  list: () => Promise<TaskView[]>
+  runningScrubs: () => Promise<readonly RunningScrub[]>
+}
+
+/** The task service. Its methods throw `not_found` for a task that does not exist. */
+export class TaskControl {
+  readonly #cluster: ClusterPort
+  readonly #init: TaskControlInit
+
+  constructor(cluster: ClusterPort, init: TaskControlInit) {
+    this.#cluster = cluster
+    this.#init = init
+  }
+
+  /** Returns a task. The rebuild, the rebalance and the scrub of a disk exist even without work. */
+  async show(id: string): Promise<TaskView> {
+    const found = (await this.#init.list()).find(task => task.id === id)
+    if (found) return found
+    if (id === rebalanceId || id === rebuildId) return this.#init.movement.idleTask(id)
+    const disk = scrubbedDisk(id)
+    const state = disk === null ? null : await this.#cluster.state()
+    if (state?.disks.some(one => one.id === disk)) return idleScrubTask(state, disk!)
+    throw new ShoalError('not_found', `no such task: ${id}`, {
+      why: 'it has finished or was never started',
+      next: 'shoal task list shows the current tasks',
+    })
+  }
+
+  /**
+   * Pauses or resumes a task, and returns the task that this applied to. A drain is part of the
+   * rebalance, and a resync is part of the rebuild. Idempotent.
+   * @throws ShoalError `unsupported` for the preparation of a disk.
+   */
+  async setPaused(id: string, isPaused: boolean): Promise<TaskView> {
+    const task = await this.show(id)
+    if (task.kind === rebalanceId || task.kind === 'drain') {
+      await this.#init.movement.pause(isPaused)
+      return this.show(rebalanceId)
+    }
+    const target = pausableTask(await this.#cluster.state(), task)
+    await this.#cluster.propose({ type: 'pause_task', task: target, is_paused: isPaused })
+    // A sweep that was nearly complete may have finished meanwhile.
+    return this.show(target.kind === 'rebuild' ? rebuildId : id).catch(thrown => {
+      if (!(thrown instanceof ShoalError && thrown.code === 'not_found')) throw thrown
+      return { ...task, state: 'done' }
+    })
+  }
+
+  /**
+   * Abandons a flatten, a scrub, a drain, or a change of policy or key, which is reversed. A dry run
+   * only checks. The message of the result describes what remains.
+   * @throws ShoalError `refused` for any other task.
+   */
+  async cancel(id: string, isDryRun: boolean): Promise<TaskView> {
+    const task = await this.show(id)
+    if (task.kind === 'scrub' && task.state === 'done') return task
+    const { effect, run } = await this.#planCancellation(task)
+    if (isDryRun) return { ...task, message: effect }
+    await run()
+    return { ...task, state: 'cancelled', message: effect, rate: null, eta_seconds: null }
+  }
+
+  async #planCancellation(task: TaskView): Promise<Cancellation> {
+    if (task.kind === 'drain') return this.#planUndrain(task.id)
+    if (task.kind === 'scrub') return this.#planEndOfScrub(task.id)
+    const state = await this.#cluster.state()
+    const waiting = waitingVolumes(state).find(one => `convert-${one.name}` === task.id)
+    if (waiting) {
+      return {
+        effect: `${waiting.name} keeps its key and its policy, but not the snapshots that have been deleted`,
+        run: () => pendingConversions.update(this.#cluster, String(waiting.id), () => undefined),
+      }
+    }
+    const sweep = allSweeps(state).find(one => one.id === task.id)
+    if (!sweep) throw notCancellable(task)
+    const { id: volume, name } = sweep.volume
+    if (sweep.kind === 'flatten') {
+      return {
+        effect: `${name} remains a clone, and keeps the data that has been copied`,
+        run: () =>
+          this.#cluster.propose({ type: 'cancel_task', task: { kind: 'flatten', volume } }),
+      }
+    }
+    if (sweep.kind !== 'convert') throw notCancellable(task)
+    refuseIrreversible(state, sweep.volume)
+    return {
+      effect: describeReturn(state, sweep.volume),
+      run: async () => {
+        await this.#cluster.propose(cancelConversion(sweep.volume))
+        refuseIfFinished(await this.#cluster.state(), sweep.volume)
+      },
+    }
+  }
+
+  #planUndrain(id: string): Cancellation {
+    const [, what, name] = /^drain-(disk|peer)-(.+)$/.exec(id)!
+    const change =
+      what === 'disk'
+        ? ({ type: 'disk_state', disk: Number(name), state: 'in' } as const)
+        : ({ type: 'peer_state', peer: name!, state: 'in' } as const)
+    return {
+      effect: `${what} ${name} is in, and its share of the data moves back`,
+      run: () => this.#init.placement.change(change),
+    }
+  }
+
+  async #planEndOfScrub(id: string): Promise<Cancellation> {
+    const disk = scrubbedDisk(id)!
+    const running = (await this.#init.runningScrubs()).find(one => one.disk === disk)
+    if (!running) {
+      throw new ShoalError('not_found', `no scrub is running on disk ${disk}`, {
+        next: `to let later scrubs run: shoal task resume ${id}`,
+      })
+    }
+    const task = { kind: 'scrub', disk, scrub: running.order } as const
+    return {
+      effect: 'the scrub ends without a result, and that of a volume does so on all disks',
+      run: () => this.#cluster.propose({ type: 'cancel_task', task }),
+    }
+  }
+}
+
+interface Cancellation {
+  effect: string
+  run: () => Promise<unknown>
+}
+
+function describeReturn(state: ClusterState, volume: VolumeRecord): string {
+  const { name, conversion, rekey } = volume
+  const { from, to } = conversionOf(volume)!
+  const old = rekey
+    ? 'the key that it had, if any'
+    : `policy ${policyName(state, conversion?.phase === 'reversing' ? to : from)}`
+  if (conversion?.phase === 'draining') return `${name} keeps ${old}`
+  return `${name} returns to ${old}, with all of its writes: shoal task show convert-${name}`
+}
+
+function pausableTask(state: ClusterState, task: TaskView): PausableTask {
+  if (task.kind === rebuildId || task.kind === 'resync') return { kind: 'rebuild' }
+  if (task.kind === 'scrub') return { kind: 'scrub', disk: scrubbedDisk(task.id)! }
+  const sweep = allSweeps(state).find(one => one.id === task.id)
+  if (sweep) return { kind: sweep.kind === 'merge' ? 'merge' : 'copy', volume: sweep.volume.id }
+  throw new ShoalError('unsupported', `${task.id} cannot be paused`, {
+    why: 'it has just ended, or is a step of a command that is waiting for it',
+    next: `shoal task show ${task.id}`,
+  })
+}
+
+const rebuildReason = 'the data would be left without its redundancy'
+const cancelRefusals: Record<string, string> = {
+  merge: 'the snapshots are already deleted, and only the merge frees their space',
+  rebalance: 'it follows from the disks and policies; revert the change that caused it instead',
+  rebuild: rebuildReason,
+  resync: rebuildReason,
+}
+
+function notCancellable({ id, kind }: TaskView): ShoalError {
+  const why = cancelRefusals[kind]
+  return new ShoalError('refused', `${id} cannot be cancelled`, {
+    why: why ?? 'it is a step of a command that is waiting for it',
+    next: why ? `pause it instead: shoal task pause ${id}` : `shoal task show ${id}`,
+  })
+}

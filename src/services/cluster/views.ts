@@ -1,0 +1,272 @@
+// Builds the API's representation of peers and policies, and computes the availability of a
+// policy's replicas. These are pure functions of the cluster state, shared by the services in this
+// folder and by the volume views.
+
+import { type IoLimits, limitsInForce } from '../../common/io-limits.ts'
+import { countUsable } from '../../common/shards.ts'
+import { downDisks } from '../../data/presence.ts'
+import type { LogArrival } from '../../data/protocol.ts'
+import {
+  type ClusterState,
+  dataShards,
+  erasureCodeOf,
+  type FailureDomain,
+  isInMaintenance,
+  type PeerRecord,
+  type PolicyRecord,
+  peerName,
+  redundancyText,
+  usesPolicy,
+  type VolumeRecord,
+  width,
+} from '../../data/state.ts'
+import { countReplicas, type ReplicaCounts } from '../../state/holdings.ts'
+import { policySpaceLimits } from './capacity/space-limits.ts'
+import { recommendedPgCount } from './policies/pg-count.ts'
+import { type GrantView, grantView } from './projects/grant-names.ts'
+
+/** A peer's liveness according to gossip. It is only a hint; the cluster state is authoritative. */
+export type Presence = 'unknown' | 'up' | 'suspect' | 'down'
+/** Returns the presence of a peer by ID, or undefined if gossip has no information. */
+export type PresenceOf = (peer: number) => Presence | undefined
+/** A peer's state as shown to the operator; see `displayState`. */
+export type DisplayState = 'up' | 'suspect' | 'down' | 'draining' | 'out'
+
+/** The output of `shoal peer show`. Times are ISO 8601 strings. */
+export interface PeerView {
+  name: string
+  id: number
+  state: DisplayState
+  addresses: string[]
+  rack: string
+  zone: string
+  disks: number
+  /** Number of replicas on its disks. `only_copies` counts those that are the last one in sync. */
+  groups: number
+  only_copies: number
+  /** Number of its replicas that are not in sync. */
+  out_of_sync: number
+  is_client: boolean
+  /** Present if it is a restricted client. */
+  grants?: GrantView[]
+  is_voter: boolean
+  is_leader: boolean
+  /** The version of its data process, which a restart of the daemon updates; null if unknown. */
+  version?: string | null
+  /** How the newest change in its state has reached it, if requested; null if it has not replied. */
+  newest_change?: Omit<LogArrival, 'peer'> | null
+  public_key: string
+  joined_at: string
+  /** End of the announced maintenance window, if any. */
+  maintenance_until: string | null
+}
+
+/** The output of `shoal policy show`. */
+export interface PolicyView {
+  name: string
+  id: number
+  /** The number of replicas; null under erasure coding. */
+  copies: number | null
+  /** The erasure code as `K+M`; null under replication. */
+  ec: string | null
+  /** The scheme, for display: `3 replicas` or `4+2`. */
+  redundancy: string
+  /** The number of members of a complete PG. */
+  width: number
+  min_in_sync: number
+  failure_domain: string
+  class: string | null
+  reads: string
+  max_per: Partial<Record<FailureDomain, number>>
+  labels: string[]
+  localize: string | null
+  pg_count: number
+  /** The PG count that a new policy would get on the current disks. */
+  pg_count_wanted: number
+  /** Whether the leader increases `pg_count` as disks are added. */
+  follows_disks: boolean
+  /** Whether the leader raises the number of replicas as peers are added. */
+  follows_peers: boolean
+  /** The value to which `min_in_sync` rises once enough replicas are in sync, if any. */
+  deferred_min_in_sync: number | null
+  /** The limits of each volume that has none of its own. */
+  limits: IoLimits
+  /** The limit on the snapshot space of each volume that has none of its own. */
+  snapshot_space_max: string | null
+  /** The highest ratio of the sizes of its volumes to what its disks can hold. */
+  overcommit_max: number | null
+  /** Whether its new volumes are compressed. */
+  compresses: boolean
+  /** Whether its new volumes use read caches. */
+  caches: boolean
+  blocks_per_extent: number
+  volumes: number
+  state: PolicyState
+}
+
+/** Availability of a policy's volumes. `empty` means that no PG has members yet. */
+export type PolicyState = 'ok' | 'degraded' | 'blocked' | 'empty'
+
+/** Returns the worst of the states. A clone is only as available as each policy that it reads. */
+export function worstState(states: readonly PolicyState[]): PolicyState {
+  return (['empty', 'blocked', 'degraded'] as const).find(one => states.includes(one)) ?? 'ok'
+}
+
+/**
+ * Combines a peer's committed state with its gossip presence. While there is a leader, a peer that
+ * is `in` holds a lease, so it is `suspect` only once gossip has given it up, which the status reports
+ * as `peer_silent`. Without a leader, the presence is the only source.
+ */
+export function displayState(
+  state: ClusterState,
+  peer: PeerRecord,
+  presence: Presence | undefined,
+): DisplayState {
+  if (peer.state !== 'in') return peer.state
+  if (state.reachable) return presence === 'down' ? 'suspect' : 'up'
+  return presence === 'down' || presence === 'suspect' ? presence : 'up'
+}
+
+/**
+ * Builds the view of one peer. Pass `held` to reuse one `holdings(state)` for many peers. `nowMs` is the
+ * cluster time.
+ */
+export function peerView(
+  state: ClusterState,
+  peer: PeerRecord,
+  presence: Presence | undefined,
+  held: (disk: number) => ReplicaCounts = countReplicas(state),
+  nowMs: number = state.time_ms,
+): PeerView {
+  const own = state.disks.filter(disk => disk.peer === peer.id)
+  return {
+    name: peer.name,
+    id: peer.id,
+    state: displayState(state, peer, presence),
+    addresses: peer.addresses.map(one => one.address),
+    rack: peer.domains.rack,
+    zone: peer.domains.zone,
+    disks: own.length,
+    groups: own.reduce((sum, disk) => sum + held(disk.id).pgs, 0),
+    only_copies: own.reduce((sum, disk) => sum + held(disk.id).soleReplicas, 0),
+    out_of_sync: own.reduce((sum, disk) => sum + held(disk.id).outOfSync, 0),
+    is_client: peer.client,
+    ...(peer.grants && { grants: peer.grants.flatMap(one => grantView(state, one) ?? []) }),
+    is_voter: state.voters.includes(peer.id),
+    is_leader: state.leader === peer.id,
+    public_key: peer.public_key,
+    joined_at: new Date(peer.joined_ms).toISOString(),
+    maintenance_until: isInMaintenance(peer, nowMs)
+      ? new Date(peer.maintenance_until_ms).toISOString()
+      : null,
+  }
+}
+
+/**
+ * Builds the view of one policy. The last argument overrides the state derived from the PG table.
+ */
+export function policyView(
+  state: ClusterState,
+  policy: PolicyRecord,
+  currentState: PolicyState = policyState(state, policy),
+): PolicyView {
+  const ec = erasureCodeOf(policy)
+  const spaceLimits = policySpaceLimits.get(state, `${policy.id}`)
+  return {
+    name: policy.name,
+    id: policy.id,
+    copies: ec === null ? width(policy) : null,
+    ec,
+    redundancy: redundancyText(policy),
+    width: width(policy),
+    min_in_sync: policy.min_in_sync,
+    failure_domain: policy.failure_domain,
+    class: policy.class,
+    reads: policy.reads,
+    max_per: policy.max_per,
+    labels: policy.labels,
+    localize: localizeText(state, policy.localize),
+    pg_count: policy.pg_count,
+    pg_count_wanted: recommendedPgCount(state, policy),
+    follows_disks: policy.follows_disks,
+    follows_peers: policy.id === state.automatic_policy,
+    deferred_min_in_sync: policy.deferred_min_in_sync ?? null,
+    limits: limitsInForce(policy.limits),
+    snapshot_space_max: spaceLimits?.snapshot_space_max ?? null,
+    overcommit_max: spaceLimits?.overcommit_max ?? null,
+    compresses: policy.compresses,
+    caches: policy.caches,
+    blocks_per_extent: policy.blocks_per_extent,
+    volumes: volumesOf(state, policy.id).filter(one => !one.recycled).length,
+    state: currentState,
+  }
+}
+
+function localizeText(state: ClusterState, localize: PolicyRecord['localize']): string | null {
+  if (localize === null) return null
+  if ('zone' in localize) return `zone:${localize.zone}`
+  return `peer:${peerName(state, localize.peer)}`
+}
+
+/** Returns a phrase such as "3 volumes of policy NAME". Like the status, it counts recycled ones apart. */
+export function volumesText(
+  state: ClusterState,
+  { id, name }: PolicyRecord,
+  volumes = volumesOf(state, id),
+): string {
+  const count = volumes.filter(volume => !volume.recycled).length
+  const recycled = volumes.length - count
+  if (count === 0) return `policy ${name}${recycled > 0 ? ` (${recycled} in the recycle bin)` : ''}`
+  const more = recycled > 0 ? ` and ${recycled} in the recycle bin` : ''
+  return `${count} volume${count === 1 ? '' : 's'} of policy ${name}${more}`
+}
+
+/**
+ * Returns the volumes of the policy with this ID, and those changing from or to it. It includes
+ * those in the recycle bin, whose data needs the same care.
+ */
+export function volumesOf(state: ClusterState, policy: number): VolumeRecord[] {
+  return state.volumes.filter(volume => usesPolicy(volume, policy) && volume.state === 'active')
+}
+
+/** Summarizes how many members of a policy's PGs are both in sync and available. */
+export interface Availability {
+  state: PolicyState
+  /** Number of PGs with fewer such members than the policy requires. */
+  short: number
+  /** Number of PGs with too few for a read. */
+  unreadable: number
+  /** Number of PGs with just enough for a read, so that one more failure loses data. */
+  unprotected: number
+}
+
+/** Returns the policy's state according to the cluster state alone; see `effectivePolicyState`. */
+export function policyState(state: ClusterState, policy: PolicyRecord): PolicyState {
+  return availabilityOf(policy, downDisks(state)).state
+}
+
+/**
+ * Computes a policy's availability, given the IDs of the disks that are down.
+ *
+ * A failed replica stays in the in-sync set until its PG is next written, so the set alone
+ * overstates availability. PGs that have no members yet are ignored.
+ */
+export function availabilityOf(policy: PolicyRecord, away: ReadonlySet<number>): Availability {
+  const { pgs, min_in_sync } = policy
+  const wanted = width(policy)
+  const isAvailable = (disk: number) => !away.has(disk)
+  let fewest = wanted
+  let short = 0
+  let unreadable = 0
+  let unprotected = 0
+  for (const pg of pgs) {
+    const available = countUsable(pg, isAvailable)
+    fewest = Math.min(fewest, available)
+    if (available < wanted) short++
+    if (available < dataShards(policy)) unreadable++
+    if (available === dataShards(policy)) unprotected++
+  }
+  const degraded = short > 0 ? 'degraded' : 'ok'
+  const found = fewest < min_in_sync ? 'blocked' : degraded
+  return { state: pgs.length === 0 ? 'empty' : found, short, unreadable, unprotected }
+}

@@ -1,0 +1,213 @@
+// The checks of `shoal doctor` that need the cluster state: policies, memory budget, disks and
+// addresses. They are pure functions of the facts that doctor.ts collects.
+import { BlockList, isIPv4 } from 'node:net'
+import { defaultMinInSync } from '../../common/defaults.ts'
+import { type ErasureCode, formatErasureCode } from '../../common/erasure-code.ts'
+import { isLoopback, parseHostPort } from '../../common/host-port.ts'
+import type { Layer } from '../../common/os/device-stack.ts'
+import { formatExactSize, formatSize } from '../../common/units.ts'
+import type { NarrowPath } from '../../data/protocol.ts'
+import { type ClusterState, type PolicyRecord, peerName, width } from '../../data/state.ts'
+import { networksOf } from '../../state/documents/networks.ts'
+import { shareHost } from '../../state/exports/services.ts'
+import type { FailedLink } from './attempts.ts'
+import { type Check, finding, ok } from './check.ts'
+import { tieBreakerChecks } from './tie-breaker-checks.ts'
+import { zoneChecks } from './zone-checks.ts'
+
+/** The inputs of the cluster checks. */
+export interface ClusterFacts {
+  state: ClusterState
+  /** The ID of this peer. */
+  self: number
+  /** The hypervisor that this peer runs under; null on bare metal. */
+  hypervisor: string | null
+  /** The memory budget for all stores of this peer. */
+  memoryBytes: number
+  /** The memory that their indexes may need when the disks are full. */
+  memoryWantedBytes: number
+  /** Maps the ID of each local file-backed disk to the device number of its file system. */
+  files: ReadonlyMap<number, number>
+  /** The paths of those files that users other than the owner can access. */
+  exposedFiles: readonly string[]
+  /** The local disks, and the devices and files beneath them. */
+  layers: readonly Layer[]
+  failedLinks: readonly FailedLink[]
+  narrowPaths: readonly NarrowPath[]
+}
+
+/** Runs the checks of this peer, followed by those of each policy. */
+export function clusterChecks(facts: ClusterFacts): Check[] {
+  const checks = [
+    checkMemory(facts),
+    checkFileDisks(facts),
+    checkFilePermissions(facts),
+    checkAllocation(facts),
+    checkAddresses(facts),
+    checkClientAddresses(facts),
+    checkLinks(facts),
+    checkMtu(facts),
+    ...tieBreakerChecks(facts.state),
+    ...zoneChecks(facts.state),
+  ]
+  return [...checks, ...facts.state.policies.flatMap(policy => policyChecks(policy, facts))]
+}
+
+function policyChecks(policy: PolicyRecord, { hypervisor }: ClusterFacts): Check[] {
+  return [checkReadMode(policy, hypervisor), checkRedundancy(policy)]
+}
+
+/**
+ * Leases depend on the local clock: if it stops while other clocks run, the lease expires too late.
+ */
+function checkReadMode(policy: PolicyRecord, hypervisor: string | null): Check {
+  const name = `reads of ${policy.name}`
+  if (policy.reads === 'confirmed' || hypervisor === null) return ok(name, policy.reads)
+  return finding(
+    'warn',
+    name,
+    `this peer runs under ${hypervisor}: its clock may stop while the machine is suspended, ` +
+      'saved or migrated, so it could serve stale reads under an expired lease',
+    `unless the clock never stops: shoal policy set ${policy.name} --reads confirmed`,
+  )
+}
+
+function checkShards(policy: PolicyRecord, code: ErasureCode): Check {
+  const name = `shards of ${policy.name}`
+  const scheme = `erasure code ${formatErasureCode(code)}`
+  if (policy.min_in_sync > code.data)
+    return ok(name, `${scheme}, at least ${policy.min_in_sync} shards must be in sync for writes`)
+  const message = `${scheme} accepts writes without a spare shard; one more failure then loses data`
+  const raise = `shoal policy set ${policy.name} --min-in-sync ${code.data + 1}`
+  return code.parity === 1
+    ? finding('note', name, message, 'for important data, use a policy with two parity shards')
+    : finding('warn', name, message, `once all shards are in sync: ${raise}`)
+}
+
+function checkRedundancy(policy: PolicyRecord): Check {
+  if ('erasure' in policy.redundancy) return checkShards(policy, policy.redundancy.erasure)
+  const name = `copies of ${policy.name}`
+  const copies = width(policy)
+  const addReplicas = `with disks in three failure domains: shoal policy set ${policy.name} --replicas 3`
+  if (copies === 1) {
+    const message = 'only one replica: a disk failure loses data'
+    return finding('warn', name, message, addReplicas)
+  }
+  if (policy.min_in_sync === 1) {
+    const message =
+      'writes may be acknowledged by one replica (min_in_sync 1) and are lost if it fails'
+    if (copies === 2) return finding('note', name, message, addReplicas)
+    const raise = `shoal policy set ${policy.name} --min-in-sync ${defaultMinInSync(copies, policy.max_per)}`
+    return finding('warn', name, message, `once all replicas are in sync: ${raise}`)
+  }
+  return ok(name, `${copies} replicas, at least ${policy.min_in_sync} must acknowledge a write`)
+}
+
+/** Access to the file of a disk exposes the data of all volumes on it. */
+function checkFilePermissions({ exposedFiles }: ClusterFacts): Check {
+  const name = 'files of disks'
+  if (exposedFiles.length === 0) return ok(name, 'accessible only by their owner')
+  const message = `other users can open ${exposedFiles.join(', ')} and read volume data`
+  return finding('warn', name, message, `chmod 600 ${exposedFiles.join(' ')}`)
+}
+
+/** A file can become sparse after it was added, for example when it is restored from a backup. */
+function checkAllocation({ layers }: ClusterFacts): Check {
+  const name = 'allocation'
+  // The other layers hold a file system or a volume manager, which may not need all their space.
+  const sparse = layers.filter(layer => layer.holeBytes > 0 && !layer.isShared)
+  if (sparse.length === 0) return ok(name, 'no disk is backed by a sparse file')
+  const listed = sparse.map(({ path, holeBytes }) => `${formatSize(holeBytes)} of ${path}`)
+  const message = `${listed.join(', ')} is not allocated: writes wait if the file system fills up`
+  return finding('warn', name, message, 'allocate each file in full: fallocate -l SIZE FILE')
+}
+
+function checkMemory({ memoryBytes, memoryWantedBytes: wanted }: ClusterFacts): Check {
+  if (wanted <= memoryBytes) return ok('memory', `${formatSize(memoryBytes)} for disks`)
+  const setting = formatExactSize(Math.ceil(wanted / 2 ** 20) * 2 ** 20)
+  return finding(
+    'warn',
+    'memory',
+    `the budget is ${formatSize(memoryBytes)}, but full disks need ${formatSize(wanted)}: ` +
+      'as they fill, reads get slower and the budget may be exceeded',
+    `set data.memory to ${setting}, or add memory to the machine`,
+  )
+}
+
+function checkFileDisks({ files }: ClusterFacts): Check {
+  if (files.size === 0) return ok('disks', 'no disk is backed by a file')
+  const devices = new Set(files.values()).size
+  const sharing =
+    devices < files.size ? '; several share a file system and would fail together' : ''
+  const ids = [...files.keys()].sort((a, b) => a - b).join(', ')
+  const message = `disk ${ids}: backed by a file, which is slower than a device and meant for testing${sharing}`
+  return finding('note', 'disks', message, 'use whole disks or partitions for production data')
+}
+
+function checkLinks({ failedLinks }: ClusterFacts): Check {
+  if (failedLinks.length === 0) return ok('links', 'all running peers accept connections')
+  const failures = failedLinks.map(({ peer, role, why }) => `the ${role} port of ${peer} (${why})`)
+  const next = 'check firewalls and name resolution, and net.listen and net.advertise on that peer'
+  return finding('warn', 'links', `cannot connect to ${failures.join(', ')}`, next)
+}
+
+function checkMtu({ state, narrowPaths }: ClusterFacts): Check {
+  if (narrowPaths.length === 0) return ok('path MTU', 'no path to a peer drops large packets')
+  const names = narrowPaths.map(({ peer }) => peerName(state, peer)).join(', ')
+  const mtu = Math.min(...narrowPaths.map(path => path.mtu))
+  return finding(
+    'error',
+    'path MTU',
+    `large packets to or from ${names} are dropped, but packets of ${mtu} bytes pass`,
+    `set the same MTU on all interfaces and switch ports of the path, or lower that of the hosts to ${mtu}`,
+  )
+}
+
+/** Remote peers cannot connect to a peer that advertises only loopback addresses. */
+function checkAddresses({ state, self }: ClusterFacts): Check {
+  const addressesOf = (id: number) => state.peers.find(peer => peer.id === id)?.addresses ?? []
+  const isLocal = (one: { address: string }) => isLoopback(one.address)
+  const others = state.peers.filter(peer => peer.id !== self)
+  const hasRemotePeers = others.some(peer => peer.addresses.some(one => !isLocal(one)))
+  if (hasRemotePeers && addressesOf(self).length > 0 && addressesOf(self).every(isLocal)) {
+    const message = 'this peer advertises only loopback addresses, which other peers cannot reach'
+    return finding('error', 'addresses', message, 'set net.listen or net.advertise')
+  }
+  return ok(
+    'addresses',
+    addressesOf(self)
+      .map(one => `${one.role} ${one.address}`)
+      .join(', '),
+  )
+}
+
+/** Clients in a replication network compete with the replicas for its bandwidth. */
+function checkClientAddresses({ state, self }: ClusterFacts): Check {
+  const name = 'client addresses'
+  const familyOf = (host: string) => (isIPv4(host) ? 'ipv4' : 'ipv6')
+  const subnets = new BlockList()
+  for (const [host = '', bits] of networksOf(state).replication.map(one => one.split('/')))
+    subnets.addSubnet(host, Number(bits), familyOf(host))
+  const shared = clientHosts(state, self).filter(host => subnets.check(host, familyOf(host)))
+  if (shared.length === 0) return ok(name, 'none is in a network that was chosen for replication')
+  const message = `clients connect to ${shared.join(', ')}, in a network that was chosen for replication`
+  return finding('note', name, message, 'to separate the traffic, serve them on another network')
+}
+
+/** Returns the IP addresses of the peer's iSCSI portals, NBD exports, NVMe portals and shares. */
+function clientHosts(state: ClusterState, self: number): string[] {
+  const services = state.services.flatMap(({ settings: { candidates, protocol } }) =>
+    candidates.filter(one => one.peer === self).map(({ portal }) => ({ portal, protocol })),
+  )
+  const listening = [
+    ...state.iscsi.portals.filter(portal => portal.peer === self).map(portal => portal.address),
+    ...state.exports.flatMap(({ peer, endpoint }) =>
+      peer === self && endpoint.type === 'nbd_tls' ? endpoint.address : [],
+    ),
+    ...services.flatMap(({ portal }) => portal ?? []),
+  ]
+  const floating = services.flatMap(({ protocol }) =>
+    protocol.type === 'nvme' ? [] : shareHost(protocol),
+  )
+  return [...new Set([...listening.flatMap(one => parseHostPort(one)?.host ?? []), ...floating])]
+}

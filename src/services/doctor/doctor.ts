@@ -1,0 +1,134 @@
+// Runs the checks of `shoal doctor`. It collects facts about the machine, the peer and the cluster,
+// and passes them to the pure check functions. The daemon calls `runDoctor`; the CLI calls
+// `runMachineChecks` if no daemon responds.
+
+import { statSync } from 'node:fs'
+import { toShoalError } from '../../common/errors.ts'
+import { layersOf } from '../../common/os/device-stack.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import { isRestricted } from '../../state/grants.ts'
+import { tryLinks, tryMachine } from './attempts.ts'
+import { type Check, finding, ok, sortBySeverity } from './check.ts'
+import { clusterChecks } from './cluster-checks.ts'
+import { type Machine, readMachine } from './machine.ts'
+import { machineChecks } from './machine-checks.ts'
+import { isOnDmCrypt, secretChecks } from './secret-checks.ts'
+import { serviceChecks } from './service-checks.ts'
+
+/** What the checks need from the daemon. */
+export interface DoctorInit {
+  cluster: ClusterPort
+  /** The peer directory. */
+  dir: string
+  config: { 'data.confine': boolean }
+  /** Returns this peer's ID, or null if it belongs to no cluster. */
+  selfId: () => number | null
+  /** `addressWarning` says why other hosts cannot use this peer's fallback addresses. */
+  self: { addressWarning?: string | undefined }
+  versions: () => { control: string; data: string | null }
+  status: () => Promise<{ health: Check['result']; reasons: readonly unknown[] }>
+}
+
+/**
+ * Runs all checks and returns the results, most severe first.
+ * @throws ShoalError if the data process cannot supply the cluster state.
+ */
+export async function runDoctor(init: DoctorInit): Promise<Check[]> {
+  const machine = readMachine(init.dir)
+  const checks = machineChecks(machine, await tryMachine(init.dir), init.config['data.confine'])
+  const warning = init.self.addressWarning
+  if (warning) checks.push(finding('warn', 'network', warning, 'see net.listen in shoal.toml(5)'))
+  const dataFailure = await tryDataProcess(init.cluster)
+  if (dataFailure) return sortBySeverity([...checks, dataFailure])
+  checks.push(checkVersions(init))
+  const self = init.selfId()
+  if (self === null) {
+    const next = 'shoal cluster init, or shoal cluster join'
+    checks.push(finding('note', 'cluster', 'this peer is not a member of a cluster', next))
+    return sortBySeverity(checks)
+  }
+  return sortBySeverity([...checks, ...(await runClusterChecks(init, machine, self))])
+}
+
+/**
+ * Checks only the machine, and reports the missing daemon as an error. `dir` is the peer directory.
+ */
+export async function runMachineChecks(dir: string): Promise<Check[]> {
+  const next = 'start it with shoal daemon run or your service manager'
+  const daemon = finding('error', 'daemon', 'no daemon is responding', next)
+  return sortBySeverity([daemon, ...machineChecks(readMachine(dir), await tryMachine(dir))])
+}
+
+/** Returns a finding if the data process does not respond. Its last log line is often the cause. */
+async function tryDataProcess(cluster: ClusterPort): Promise<Check | undefined> {
+  try {
+    await cluster.data.request('device.list', {})
+    return undefined
+  } catch (thrown) {
+    const { message, why, next } = toShoalError(thrown)
+    const text = why === null ? message : `${message}: ${why}`
+    return finding(
+      'error',
+      'data process',
+      text,
+      next ?? 'check log/data.log in the peer directory',
+    )
+  }
+}
+
+async function runClusterChecks(
+  init: DoctorInit,
+  machine: Machine,
+  self: number,
+): Promise<Check[]> {
+  const [state, data, disks, status, failedLinks, narrowPaths] = await Promise.all([
+    init.cluster.state(),
+    init.cluster.data.request('status.get', {}),
+    init.cluster.data.request('disk.list', {}),
+    init.status(),
+    init.cluster.state().then(tryLinks),
+    init.cluster.data.request('net.check_mtu', {}),
+  ])
+  if (isRestricted(state, self)) return [checkHealth(status)]
+  const files = new Map<number, number>()
+  const exposedFiles: string[] = []
+  for (const disk of disks) {
+    const file = statSync(disk.path, { throwIfNoEntry: false })
+    if (!file?.isFile()) continue
+    files.set(disk.disk_id, file.dev)
+    if ((file.mode & 0o077) !== 0) exposedFiles.push(disk.path)
+  }
+  const facts = {
+    state,
+    self,
+    files,
+    exposedFiles,
+    failedLinks,
+    narrowPaths,
+    layers: (await Promise.all(disks.map(disk => layersOf(disk.path)))).flat(),
+    hypervisor: machine.hypervisor,
+    memoryBytes: data.budget.bytes ?? 0,
+    memoryWantedBytes: data.budget.wanted_bytes ?? 0,
+  }
+  const dir = { path: init.dir, isEncrypted: await isOnDmCrypt(init.dir) }
+  return [
+    checkHealth(status),
+    ...clusterChecks(facts),
+    ...secretChecks(state, self, dir),
+    ...serviceChecks(state.services, self),
+  ]
+}
+
+function checkVersions({ versions }: DoctorInit): Check {
+  const { control, data } = versions()
+  if (data === control) return ok('version', control)
+  const message = `the control process runs ${control}, but the data process ${data === null ? 'is not responding' : `runs ${data}`}`
+  return finding('warn', 'version', message, 'restart the daemon on each peer in turn')
+}
+
+function checkHealth(status: { health: Check['result']; reasons: readonly unknown[] }): Check {
+  if (status.health === 'ok') return ok('cluster', 'healthy')
+  const count = status.reasons.length
+  const message = `${count} health problem${count === 1 ? '' : 's'}`
+  return finding(status.health, 'cluster', message, 'shoal status')
+}

@@ -1,0 +1,30 @@
+// The checks of `shoal doctor` for the programs and modules that shares and NVMe exports need.
+import type { FloatingService } from '../../data/state.ts'
+import { type Feature, missingFor } from '../failover/requirements.ts'
+import { type Check, finding, ok } from './check.ts'
+
+const names: Record<Feature, string> = {
+  nfs: 'NFS shares',
+  smb: 'SMB shares',
+  tcp: 'NVMe/TCP',
+  rdma: 'NVMe/RDMA',
+}
+
+/** Something missing is an error only if the peer `self` is a candidate of a service that needs it. */
+export function serviceChecks(
+  services: readonly FloatingService[],
+  self: number,
+  missing: typeof missingFor = missingFor,
+): Check[] {
+  const used = services
+    .filter(({ settings }) => settings.candidates.some(one => one.peer === self))
+    .flatMap(({ settings: { protocol } }): Feature[] =>
+      protocol.type === 'nvme' ? protocol.transports : [protocol.type],
+    )
+  return (Object.entries(names) as [Feature, string][]).map(([feature, name]) => {
+    const lack = missing([feature])
+    if (!lack) return ok(name, 'available')
+    if (!used.includes(feature)) return ok(name, `not used here; would need ${lack.what}`)
+    return finding('error', name, `this peer lacks ${lack.what}`, lack.next)
+  })
+}

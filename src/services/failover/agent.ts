@@ -1,0 +1,246 @@
+// Runs the floating services of which this peer is a candidate (docs/internals/failover.md). Three loops
+// do that: one reads the cluster state, one steps the runners, and one reports. Only the second must
+// never wait for the data process or the leader, because it withdraws the services in time.
+import { isDeepStrictEqual } from 'node:util'
+import { poll } from '../../common/clock.ts'
+import type { Loop, Loops } from '../../common/loop.ts'
+import type { ServedDevice } from '../../data/protocol.ts'
+import { attachmentOn, type ClusterState, type ServiceReport } from '../../data/state.ts'
+import { reportOf } from '../../state/exports/services.ts'
+import { volumeWithId } from '../../state/lookups.ts'
+import { reservedVolumes } from '../../state/sites.ts'
+import {
+  type LocalService,
+  LocalServices,
+  type LocalServicesInit,
+  localService,
+} from './local-services.ts'
+import { HashStore, usersOf } from './passwords.ts'
+import { type RunnerFacts, ServiceRunner } from './runner.ts'
+import type { Server } from './servers/server.ts'
+
+/** Dependencies of `ServiceAgent`. */
+export interface AgentInit extends LocalServicesInit {
+  loops: Loops
+  selfId: () => number | null
+}
+
+interface Entry {
+  local: LocalService
+  server: Server
+  runner: ServiceRunner
+  /** What the last step has to report; null if this peer is no longer a candidate. */
+  report: ServiceReport | null
+}
+
+/** The result of one reading. `readAtMs` is the monotonic time at which it began. */
+interface Reading {
+  state: ClusterState
+  self: number | null
+  devices: ServedDevice[]
+  readAtMs: number
+}
+
+const stopPollMs = 50
+const passGapMs = 50
+
+/** Creates a loop that repeats every `intervalMs` while `work` returns true, and when it is woken. */
+export function serviceLoop(
+  loops: Loops,
+  task: string,
+  intervalMs: number,
+  work: () => Promise<boolean>,
+): Loop {
+  const pass = async () => ((await work()) ? intervalMs : Infinity)
+  return loops.create({ task, pass, retryMs: intervalMs, gapMs: passGapMs })
+}
+
+/** Owns a runner for each service of this peer, and the time of the leader's last confirmation. */
+export class ServiceAgent {
+  readonly #init: AgentInit
+  readonly #locals: LocalServices
+  readonly #hashes: HashStore
+  readonly #entries = new Map<number, Entry>()
+  readonly #reader: Loop
+  readonly #stepper: Loop
+  readonly #reporter: Loop
+  readonly #startedMs: number
+  #reading: Reading | undefined
+  /** The reading includes every change that was committed before this monotonic time. */
+  #confirmedMs: number | null = null
+  /** When the leader was last asked, and when the last question that it has answered was sent. */
+  #askedMs: number | null = null
+  #answeredMs: number | null = null
+  #isStopping = false
+
+  constructor(init: AgentInit) {
+    this.#init = init
+    this.#locals = new LocalServices(init)
+    this.#hashes = new HashStore(init.cluster)
+    this.#startedMs = init.clock.monotonicMs()
+    const { loops, holdMs } = init
+    this.#reader = serviceLoop(loops, 'read the services', holdMs / 10, () => this.#read())
+    this.#stepper = serviceLoop(loops, 'run the services', holdMs / 20, () => this.#step())
+    this.#reporter = serviceLoop(loops, 'report the services', holdMs / 10, () => this.#report())
+    for (const local of this.#locals.leftovers()) this.#open(local)
+    this.#stepper.wake()
+  }
+
+  /** Call it after each change of the cluster state. */
+  wake(): void {
+    this.#reader.wake()
+  }
+
+  /** Hands all services over, and waits up to `limitMs` until their volumes are detached. */
+  async stop(limitMs: number): Promise<void> {
+    this.#isStopping = true
+    this.#stepper.wake()
+    const isDone = ({ runner, local, report }: Entry) =>
+      runner.isClean && (!report || (report.phase === 'unfit' && this.#isReported(local, report)))
+    await poll(limitMs, stopPollMs, () => [...this.#entries.values()].every(isDone) || undefined)
+    for (const loop of [this.#reader, this.#stepper, this.#reporter]) loop.stop()
+  }
+
+  async #read(): Promise<boolean> {
+    const { cluster, clock, selfId } = this.#init
+    const self = selfId()
+    if (self === null) return false
+    const isCandidate = (state: ClusterState) =>
+      state.services.some(one => one.settings.candidates.some(({ peer }) => peer === self))
+    if (this.#entries.size === 0 && !isCandidate(await cluster.state())) return false
+    const readAtMs = clock.monotonicMs()
+    const answeredMs = this.#answeredMs
+    cluster.invalidate()
+    const state = await cluster.state()
+    if (state.services.some(one => one.owner === self)) this.#askLeader()
+    const devices = await cluster.data.request('device.list', {})
+    await this.#hashes.follow(state.services, self)
+    this.#reading = { state, self, devices, readAtMs }
+    this.#confirmedMs = answeredMs
+    this.#stepper.wake()
+    return true
+  }
+
+  /** Runs in the background, because the state is worth reading even while no leader answers. */
+  #askLeader(): void {
+    const { cluster, clock, holdMs, log } = this.#init
+    const nowMs = clock.monotonicMs()
+    const isRecent = (ms: number | null, limitMs: number) => ms !== null && nowMs - ms < limitMs
+    if (isRecent(this.#answeredMs, holdMs / 5) || isRecent(this.#askedMs, holdMs / 10)) return
+    this.#askedMs = nowMs
+    const onAnswer = () => {
+      this.#answeredMs = Math.max(nowMs, this.#answeredMs ?? nowMs)
+      this.#reader.wake()
+    }
+    cluster.catchUp().then(onAnswer, err => log.debug({ err }, 'the leader did not answer'))
+  }
+
+  async #step(): Promise<boolean> {
+    const reading = this.#reading
+    if (!reading) return this.#stepWithoutState()
+    for (const service of reading.state.services) {
+      const local = localService(reading.state, service, reading.self)
+      if (local && !this.#entries.has(local.volume)) this.#open(local)
+    }
+    await Promise.all([...this.#entries.values()].map(entry => this.#stepEntry(entry, reading)))
+    return this.#entries.size > 0
+  }
+
+  /** A data process that never starts must not leave clients waiting at this peer. */
+  async #stepWithoutState(): Promise<boolean> {
+    const { clock, holdMs } = this.#init
+    if (clock.monotonicMs() - this.#startedMs > holdMs)
+      await Promise.all([...this.#entries.values()].map(entry => entry.server.withdraw()))
+    return this.#entries.size > 0
+  }
+
+  #open(local: LocalService): void {
+    const { devices, clock, holdMs } = this.#init
+    const server = this.#locals.open(local)
+    const runner = new ServiceRunner({
+      server,
+      detach: force => devices.detach(local.name, force),
+      wake: () => this.#reader.wake(),
+      holdMs,
+      clock,
+      log: this.#init.log.child({ service: local.name }),
+    })
+    this.#entries.set(local.volume, { local, server, runner, report: null })
+  }
+
+  async #stepEntry(entry: Entry, reading: Reading): Promise<void> {
+    const facts = this.#factsOf(entry.local, reading)
+    const { phase, error, sizeBytes } = await entry.runner.step(facts)
+    if (!facts.context) {
+      entry.report = null
+      if (entry.runner.isClean) await this.#close(entry)
+      return
+    }
+    const { service, hashes } = facts.context
+    const locked = usersOf(service).find(user => !hashes.has(user.name))
+    const lack = locked && `it lacks the password of ${locked.name}; set it again`
+    const limitation = phase === 'starting' ? null : entry.server.whyLimited?.()
+    entry.report = {
+      peer: reading.self!,
+      epoch: service.epoch,
+      revision: service.revision,
+      phase,
+      error: error ?? lack ?? limitation ?? null,
+      size_bytes: sizeBytes,
+      sealing_key: this.#hashes.sealingKey,
+    }
+    if (!this.#isReported(entry.local, entry.report)) this.#reporter.wake()
+  }
+
+  async #close({ local, server }: Entry): Promise<void> {
+    await server.remove().catch(err => this.#init.log.warn({ err }, 'failed to remove a service'))
+    this.#locals.forget(local)
+    this.#entries.delete(local.volume)
+  }
+
+  #factsOf(local: LocalService, { state, self, devices, readAtMs }: Reading): RunnerFacts {
+    const { clock, holdMs } = this.#init
+    const found = state.services.find(one => one.identity === local.identity)
+    const service = found && isDeepStrictEqual(localService(state, found, self), local) && found
+    const volume = volumeWithId(state, local.volume)
+    // After the deletion of a service, a working device of its volume is the operator's.
+    const isOurs = (one: ServedDevice) => found !== undefined || one.state === 'fenced'
+    const device = devices.find(
+      one => one.volume_id === local.volume && one.kind !== 'export' && isOurs(one),
+    )
+    // The attachment of a mirror's secondary belongs to the transfer of a recovery point.
+    const attachment =
+      volume && !reservedVolumes(state).has(volume.id) && attachmentOn(volume, self)
+    const expiresAtMs = (this.#confirmedMs ?? this.#startedMs) + holdMs
+    const unexpired = this.#confirmedMs === null ? 'unknown' : 'valid'
+    const hashes = service ? this.#hashes.hashesOf(service) : new Map()
+    return {
+      context: service ? { state, service, expiresAtMs, hashes } : null,
+      volume,
+      isOwner: found?.owner === self,
+      confirmation: clock.monotonicMs() < expiresAtMs ? unexpired : 'expired',
+      device,
+      isAttached: Boolean(device ?? (found && attachment)),
+      readAtMs,
+      isStopping: this.#isStopping,
+    }
+  }
+
+  #isReported({ id }: LocalService, report: ServiceReport): boolean {
+    const service = this.#reading?.state.services.find(one => one.id === id)
+    return !service || isDeepStrictEqual(reportOf(service, report.peer), report)
+  }
+
+  async #report(): Promise<boolean> {
+    const { cluster } = this.#init
+    const send = async ({ local: { id }, report }: Entry) => {
+      const service = (await cluster.state()).services.find(one => one.id === id)
+      if (!report || !service) return
+      if (isDeepStrictEqual(reportOf(service, report.peer), report))
+        await this.#hashes.share(service)
+      else await cluster.propose({ type: 'report_service', id, report })
+    }
+    await Promise.all([...this.#entries.values()].map(send))
+    return this.#entries.size > 0
+  }
+}

@@ -1,0 +1,71 @@
+// Runs `planFailover` on the leader, and proposes its commands. A lease ends without any event, so
+// this polls the sessions for as long as the cluster has a floating service.
+import type { Clock } from '../../common/clock.ts'
+import type { Log } from '../../common/log.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { PeerSession } from '../../data/protocol.ts'
+import { SessionFilter } from '../../data/sessions.ts'
+import { planFailover } from './plan.ts'
+
+/** A peer briefly has no session after an election, so only a lapse that persists counts. */
+const lapseMsMin = 1_000
+
+/** Dependencies of `Coordinator`. */
+export interface CoordinatorInit {
+  cluster: ClusterPort
+  clock: Clock
+  log: Log
+  /** The result of `holdTimeMs`. */
+  holdMs: number
+  /** Whether gossip reports that the control process of a peer does not respond. */
+  isSilent: (peer: number) => boolean
+}
+
+/** Owns the times since which sessions have lapsed. */
+export class Coordinator {
+  readonly #init: CoordinatorInit
+  readonly #sessionFilter = new SessionFilter()
+  #lapsedSinceMs = new Map<number, number>()
+
+  constructor(init: CoordinatorInit) {
+    this.#init = init
+  }
+
+  /**
+   * Runs one pass, and returns whether passes are needed without a change of the cluster state.
+   * @throws ShoalError if the data process is down, or a command is rejected or cannot be committed.
+   */
+  async pass(): Promise<boolean> {
+    const { cluster, clock, log, holdMs, isSilent } = this.#init
+    const state = await cluster.state()
+    if (!state.is_leader || state.services.length === 0) {
+      this.#lapsedSinceMs.clear()
+      return state.services.length > 0
+    }
+    const status = await cluster.data.request('status.get', {})
+    const sessions = this.#sessionFilter.apply(status.sessions ?? [], clock.monotonicMs())
+    const commands = planFailover({
+      state,
+      nowMs: await cluster.nowMs(),
+      holdMs,
+      live: new Set(sessions.filter(one => one.state === 'live').map(one => one.peer)),
+      lapsed: this.#lapsed(sessions),
+      silent: new Set(state.peers.map(one => one.id).filter(isSilent)),
+    })
+    for (const command of commands) {
+      await cluster.propose(command)
+      log.info({ command }, 'proposed')
+    }
+    return true
+  }
+
+  #lapsed(sessions: readonly PeerSession[]): Set<number> {
+    const nowMs = this.#init.clock.monotonicMs()
+    const over = sessions.filter(one => one.state === 'lapsed' || one.state === 'gone')
+    const since = new Map(over.map(({ peer }) => [peer, this.#lapsedSinceMs.get(peer) ?? nowMs]))
+    this.#lapsedSinceMs = since
+    const isCertain = ({ peer, state }: PeerSession) =>
+      state === 'gone' || nowMs - since.get(peer)! >= lapseMsMin
+    return new Set(over.filter(isCertain).map(one => one.peer))
+  }
+}

@@ -1,0 +1,116 @@
+// The records by which a control process finds the services that its predecessor ran, even if they have
+// been deleted since, and the construction of their servers. The records are in memory-backed /run,
+// because nothing that they describe survives a boot.
+import { createHash } from 'node:crypto'
+import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import type { Clock } from '../../common/clock.ts'
+import type { Log } from '../../common/log.ts'
+import { makeDir } from '../../common/os/make-dir.ts'
+import type { PeerPaths } from '../../common/paths.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { ClusterState, FloatingService, NvmeTransport } from '../../data/state.ts'
+import type { VolumeMounter } from '../../filesystems/volume-mounter.ts'
+import { serviceName } from '../../state/exports/services.ts'
+import type { Devices } from '../../ublk/devices.ts'
+import { NvmeServer } from './servers/nvme-server.ts'
+import type { Server } from './servers/server.ts'
+import { ShareServer } from './servers/share-server.ts'
+
+/** The properties of a service that never change while this peer is one of its candidates. */
+export type LocalService = { id: number; volume: number; name: string; identity: string } & (
+  | { kind: 'nfs' | 'smb'; address: string }
+  | { kind: 'nvme'; nqn: string; transports: NvmeTransport[]; portal: string; slot: number }
+)
+
+/** Returns the properties of a service on the peer `self`, or undefined unless that is a candidate. */
+export function localService(
+  state: ClusterState,
+  service: FloatingService,
+  self: number | null,
+): LocalService | undefined {
+  const { id, volume, identity, settings } = service
+  const candidate = settings.candidates.find(one => one.peer === self)
+  if (!candidate) return undefined
+  const [common, { protocol }] = [
+    { id, volume, name: serviceName(state, service), identity },
+    settings,
+  ]
+  if (protocol.type !== 'nvme') return { ...common, kind: protocol.type, address: protocol.address }
+  const { nqn, transports } = protocol
+  return {
+    ...common,
+    kind: 'nvme',
+    nqn,
+    transports,
+    portal: candidate.portal!,
+    slot: candidate.slot,
+  }
+}
+
+/** Dependencies of `LocalServices`. */
+export interface LocalServicesInit {
+  paths: PeerPaths
+  cluster: ClusterPort
+  devices: Devices
+  mounter: VolumeMounter
+  holdMs: number
+  clock: Clock
+  log: Log
+}
+
+const runDir = '/run/shoal'
+const recordFile = 'service.json'
+
+/** Owns the directories of this peer's services. */
+export class LocalServices {
+  readonly #init: LocalServicesInit
+  /** Distinguishes the peers of one machine. */
+  readonly #tag: string
+
+  constructor(init: LocalServicesInit) {
+    this.#init = init
+    this.#tag = createHash('sha256').update(resolve(init.paths.dir)).digest('hex').slice(0, 8)
+  }
+
+  /** Returns the services that an earlier control process has left. */
+  leftovers(): LocalService[] {
+    const parent = join(runDir, 'services')
+    const names = existsSync(parent) ? readdirSync(parent) : []
+    return names
+      .filter(name => name.startsWith(`${this.#tag}-`))
+      .map(name => join(parent, name, recordFile))
+      .filter(path => existsSync(path))
+      .map(path => JSON.parse(readFileSync(path, 'utf8')))
+  }
+
+  /** Records a service, and returns its server. Without root, nothing can be left to record. */
+  open(service: LocalService): Server {
+    const { paths, cluster, devices, mounter, holdMs, clock, log } = this.#init
+    const dir = this.#dir('services', service)
+    if (process.getuid?.() === 0) {
+      makeDir(dir)
+      writeFileSync(join(dir, `${recordFile}.new`), JSON.stringify(service))
+      renameSync(join(dir, `${recordFile}.new`), join(dir, recordFile))
+    }
+    const options = { via: 'ublk', read_only: false, queues: 0, takeover: false } as const
+    // This peer must not activate the hosts' LVM volumes.
+    const request = { volume: service.name, ...options, no_probe: true }
+    const attach = async () => (await devices.attach(request)).path
+    if (service.kind !== 'nvme') {
+      const dirs = { runDir: dir, mountParent: this.#dir('shares', service), logDir: paths.logDir }
+      return new ShareServer({ ...service, ...dirs, attach, cluster, mounter, holdMs, clock, log })
+    }
+    const logPath = join(paths.logDir, `export-${service.name}.log`)
+    return new NvmeServer({ ...service, attach, runDir: dir, logPath, holdMs, clock })
+  }
+
+  /** Deletes the record of a service, and the files of its server. */
+  forget(service: LocalService): void {
+    rmSync(this.#dir('services', service), { recursive: true, force: true })
+  }
+
+  #dir(parent: 'services' | 'shares', { id }: LocalService): string {
+    return join(runDir, parent, `${this.#tag}-${id}`)
+  }
+}

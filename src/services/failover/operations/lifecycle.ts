@@ -1,0 +1,394 @@
+// The operations that shares and NVMe exports have in common. Each changes the cluster state, and then
+// waits for the reports of the candidates (docs/internals/failover.md).
+
+import { poll } from '../../../common/clock.ts'
+import { type ErrorCode, ShoalError } from '../../../common/errors.ts'
+import { parseHostPort } from '../../../common/host-port.ts'
+import { systemRandom } from '../../../common/random.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import {
+  type Candidate,
+  type ClusterState,
+  type FloatingService,
+  type PeerRecord,
+  peerName,
+  type ServiceSettings,
+} from '../../../data/state.ts'
+import { holdName } from '../../../state/exports/held-names.ts'
+import {
+  candidateState,
+  isAble,
+  isServed,
+  kindOf,
+  reportOf,
+  serviceCommand,
+  serviceOf,
+  serviceTitle,
+  shareHost,
+} from '../../../state/exports/services.ts'
+import { deleteShareRecord } from '../../../state/exports/share-records.ts'
+import { isTrusted } from '../../../state/grants.ts'
+import { findVolume, volumeWithId } from '../../../state/lookups.ts'
+import { findPeer } from '../../cluster/membership/peers.ts'
+import { fileServers } from '../servers/share-server.ts'
+import { socketsOn } from '../sockets.ts'
+import type { Sessions } from './view.ts'
+
+/** The limit of the cluster state. */
+const candidatesMax = 8
+const defaultCandidateCount = 3
+const pollMs = 50
+const refusalCodes: ErrorCode[] = ['unsupported', 'conflict', 'not_found', 'usage']
+
+/** A service, and the state that has it. */
+export interface Found {
+  state: ClusterState
+  service: FloatingService
+}
+
+/** Asks a peer for the clients of a service. It returns null if the peer does not answer. */
+export type AskSessions = (peer: string, volume: string) => Promise<Sessions>
+
+/** The changes that apply to every service. */
+export interface CommonChange {
+  add_peers: string[]
+  remove_peers: string[]
+  /** Move the service to this candidate. */
+  serve_on: string | null
+  enabled: boolean | null
+  /** Disable the service although clients are connected, or remove the only peer that can serve it. */
+  force: boolean
+}
+
+/** Returns the peers from which the default candidates are chosen, the least loaded first. */
+export function possibleCandidates(state: ClusterState): PeerRecord[] {
+  const load = ({ id }: PeerRecord) =>
+    state.services.filter(one => one.settings.candidates.some(({ peer }) => peer === id)).length
+  const peers = state.peers.filter(one => one.state === 'in' && !one.witness && isTrusted(one))
+  peers.sort((a, b) => Number(a.client) - Number(b.client) || load(a) - load(b))
+  return peers.slice(0, candidatesMax)
+}
+
+/** Creates, changes and deletes services. It has no state of its own. */
+export class Lifecycle {
+  readonly cluster: ClusterPort
+  readonly #selfId: () => number | null
+  readonly #holdMs: number
+
+  constructor(cluster: ClusterPort, selfId: () => number | null, holdMs: number) {
+    this.cluster = cluster
+    this.#selfId = selfId
+    this.#holdMs = holdMs
+  }
+
+  /** @throws ShoalError `not_found` unless the volume has a service of the wanted sort. */
+  async find(name: string, sort: 'share' | 'nvme'): Promise<Found> {
+    const state = await this.cluster.state()
+    const service = serviceOf(state, findVolume(state, name).id)
+    if (service && (kindOf(service) === 'nvme') === (sort === 'nvme')) return { state, service }
+    if (sort === 'share')
+      throw new ShoalError('not_found', `${name} is not a share`, { next: 'shoal share list' })
+    throw new ShoalError('not_found', `${name} is not exported over NVMe`, {
+      next: 'shoal export list',
+    })
+  }
+
+  /**
+   * Creates a service, and returns once it is served. With `isChoice`, only the first candidates that
+   * are able to serve are kept. A service that no peer can serve is deleted again. `beforeStart` runs
+   * while the service is still disabled.
+   * @throws ShoalError `unsupported` if candidates are unfit; `conflict` if the start fails; `timeout`
+   *   if the service exists but is not served yet.
+   */
+  async create(
+    volume: number,
+    wanted: Omit<ServiceSettings, 'is_enabled'>,
+    isChoice: boolean,
+    beforeStart?: (service: FloatingService) => Promise<void>,
+  ) {
+    const identity = systemRandom.hex(16)
+    const settings = { ...wanted, is_enabled: false }
+    await this.cluster.propose({ type: 'create_service', volume, identity, settings })
+    try {
+      const peers = wanted.candidates.map(one => one.peer)
+      const able = await this.#ableAmong(volume, peers, isChoice)
+      const kept = isChoice ? able.slice(0, defaultCandidateCount) : peers
+      const candidates = wanted.candidates.filter(one => kept.includes(one.peer))
+      await beforeStart?.((await this.#current(volume)).service)
+      await this.update(volume, () => ({ ...wanted, candidates, is_enabled: true }))
+      return await this.#untilServed(volume, true)
+    } catch (thrown) {
+      const isStarting = thrown instanceof ShoalError && thrown.code === 'timeout'
+      if (!isStarting) await this.#delete(volume)
+      throw thrown
+    }
+  }
+
+  /** Waits for the first reports of `peers`. Unless `isChoice`, all that are up must be able to serve. */
+  async #ableAmong(volume: number, peers: number[], isChoice: boolean): Promise<number[]> {
+    const { state, service } = await this.#waitFor(volume, this.#holdMs, ({ state, service }) =>
+      peers.every(peer => candidateState(state, service, peer) !== 'pending'),
+    )
+    const able = peers.filter(peer => isAble(candidateState(state, service, peer)))
+    const unfit = peers.filter(peer => reportOf(service, peer)?.phase === 'unfit')
+    if (isChoice ? able.length > 0 : unfit.length === 0) return able
+    const faults = (isChoice ? peers : unfit).map(
+      peer =>
+        `${peerName(state, peer)}: ${reportOf(service, peer)?.error ?? 'it does not respond'}`,
+    )
+    const subject = isChoice ? 'no peer can' : `${peerName(state, unfit[0]!)} cannot`
+    throw new ShoalError('unsupported', `${subject} serve ${serviceTitle(state, service)}`, {
+      why: faults.join('; '),
+      next: 'correct that, or choose other peers; on each of them, check: shoal doctor',
+    })
+  }
+
+  /** Replaces the settings, and repeats that if they have changed concurrently. */
+  async update(
+    volume: number,
+    change: (found: Found) => ServiceSettings | Promise<ServiceSettings>,
+  ): Promise<void> {
+    for (;;) {
+      const found = await this.#current(volume)
+      const { id, revision: expected } = found.service
+      const settings = await change(found)
+      try {
+        await this.cluster.propose({ type: 'update_service', id, expected, settings })
+        return
+      } catch (thrown) {
+        if (!(thrown instanceof ShoalError) || thrown.data?.code !== 'stale') throw thrown
+      }
+    }
+  }
+
+  /**
+   * Applies `change`, and `adjust` to the protocol's settings. Returns once the result is served.
+   * `candidate` turns a name from `add_peers` into a candidate, given the others.
+   * @throws ShoalError `busy` if clients would be cut off; `conflict`; `unsupported`; `timeout`.
+   */
+  async change(
+    found: Found,
+    change: CommonChange,
+    ask: AskSessions,
+    candidate: (text: string, others: Candidate[]) => Candidate,
+    adjust: (found: Found) => ServiceSettings['protocol'],
+  ): Promise<Found> {
+    const { state, service } = found
+    const { volume } = service
+    if (change.enabled === false && !change.force) await this.refuseIfInUse(found, ask)
+    const removed = change.remove_peers.map(name => findPeer(state, name).id)
+    const all = [...service.settings.candidates]
+    for (const text of change.add_peers) {
+      const added = candidate(text, all)
+      if (!all.some(one => one.peer === added.peer)) all.push(added)
+    }
+    const protocol = adjust(found)
+    const apply = () =>
+      this.update(volume, current => {
+        const is_enabled = change.enabled ?? current.service.settings.is_enabled
+        return {
+          candidates: remainingCandidates(current, removed, is_enabled && !change.force),
+          is_enabled,
+          protocol: current.service.revision === service.revision ? protocol : adjust(current),
+        }
+      })
+    const added = all.slice(service.settings.candidates.length)
+    await (added.length > 0 ? this.#tryOut(volume, added, apply) : apply())
+    if (change.serve_on !== null) await this.#move(volume, change.serve_on)
+    return this.settle(volume)
+  }
+
+  /** Adds candidates, and calls `apply`. It takes them back if one is unfit, or `apply` is refused. */
+  async #tryOut(volume: number, added: Candidate[], apply: () => Promise<void>): Promise<void> {
+    const peers = added.map(one => one.peer)
+    const setAdded = (wanted: Candidate[]) =>
+      this.update(volume, ({ service: { settings } }) => {
+        const others = settings.candidates.filter(one => !peers.includes(one.peer))
+        return { ...settings, candidates: [...others, ...wanted] }
+      })
+    await setAdded(added)
+    try {
+      await this.#ableAmong(volume, peers, false)
+      await apply()
+    } catch (thrown) {
+      // After any other error of `apply`, the former candidates may have been removed.
+      const isRefused = thrown instanceof ShoalError && refusalCodes.includes(thrown.code)
+      if (isRefused) await setAdded([])
+      throw thrown
+    }
+  }
+
+  async #move(volume: number, name: string): Promise<void> {
+    const { state, service } = await this.#current(volume)
+    const owner = findPeer(state, name).id
+    if (owner === service.owner) return
+    const isReady =
+      service.settings.is_enabled && candidateState(state, service, owner) === 'standby'
+    if (!isReady) {
+      throw new ShoalError(
+        'conflict',
+        `${name} is not a standby of ${serviceTitle(state, service)}`,
+        {
+          why: reportOf(service, owner)?.error ?? null,
+          next: serviceCommand(state, service, 'show'),
+        },
+      )
+    }
+    const { id, epoch: expected } = service
+    await this.cluster.propose({ type: 'assign_service', id, expected, owner })
+  }
+
+  /** Waits until the current settings are served or, if they disable it, the volume is detached. */
+  async settle(volume: number): Promise<Found> {
+    const { service } = await this.#current(volume)
+    return service.settings.is_enabled
+      ? this.#untilServed(volume, false)
+      : this.#untilDetached(volume)
+  }
+
+  async #untilServed(volume: number, isNew: boolean): Promise<Found> {
+    const { revision } = (await this.#current(volume)).service
+    const isDone = ({ state, service }: Found) =>
+      isServed(state, service) && reportOf(service, service.owner)!.revision >= revision
+    const isHopeless = ({ state, service }: Found) =>
+      service.settings.candidates.every(({ peer }) =>
+        ['failed', 'unfit', 'down'].includes(candidateState(state, service, peer)),
+      )
+    const found = await this.#waitFor(
+      volume,
+      9 * this.#holdMs,
+      one => isDone(one) || isHopeless(one),
+    )
+    if (isDone(found)) return found
+    const { state, service } = found
+    const title = serviceTitle(state, service)
+    const faults = service.reports.filter(one => one.error !== null)
+    const why = faults.map(one => `${peerName(state, one.peer)}: ${one.error}`).join('; ') || null
+    if (isNew && isHopeless(found))
+      throw new ShoalError('conflict', `${title} failed to start`, {
+        why,
+        next: 'correct that, and retry',
+      })
+    throw new ShoalError('timeout', `${title} has the new settings, but is not served yet`, {
+      why,
+      next: `check shoal status, and: ${serviceCommand(state, service, 'show')}`,
+    })
+  }
+
+  /** The leader fences an owner that does not detach within twice the hold time. */
+  async #untilDetached(volume: number): Promise<Found> {
+    const isDone = ({ state }: Found) => volumeWithId(state, volume)!.attachments.length === 0
+    const found = await this.#waitFor(volume, 4 * this.#holdMs, isDone)
+    if (isDone(found)) return found
+    const title = serviceTitle(found.state, found.service)
+    throw new ShoalError('timeout', `${title} is disabled, but its volume is still attached`, {
+      next: 'check shoal status, and repeat the command',
+    })
+  }
+
+  /**
+   * Stops a service, and deletes it. The volume is kept. The address of a share is held if clients may
+   * be waiting for it, which those of a share that is not served do unnoticed.
+   * @throws ShoalError `busy` if clients may be connected, unless `force` is set; `timeout`.
+   */
+  async delete(found: Found, force: boolean, ask: AskSessions): Promise<void> {
+    if (!force) await this.refuseIfInUse(found, ask)
+    const { volume, settings } = found.service
+    if (settings.protocol.type !== 'nvme' && (force || !isServed(found.state, found.service))) {
+      const name = shareHost(settings.protocol)
+      await holdName(this.cluster, { kind: 'share', name, owner: volume })
+    }
+    await this.#delete(volume)
+  }
+
+  async #delete(volume: number): Promise<void> {
+    await this.update(volume, ({ service }) => ({ ...service.settings, is_enabled: false }))
+    const { service } = await this.#untilDetached(volume)
+    await this.cluster.propose({ type: 'delete_service', id: service.id })
+    if (kindOf(service) !== 'nvme')
+      await deleteShareRecord(this.cluster, service).catch(() => undefined)
+  }
+
+  /** @throws ShoalError `busy` if clients may be connected. */
+  async refuseIfInUse(found: Found, ask: AskSessions): Promise<void> {
+    const sessions = await this.sessions(found, ask)
+    const title = serviceTitle(found.state, found.service)
+    const { protocol, is_enabled } = found.service.settings
+    if (is_enabled && protocol.type === 'nvme' && protocol.transports.includes('rdma')) {
+      throw new ShoalError('busy', `${title} may be in use: RDMA connections cannot be listed`, {
+        next: 'disconnect the hosts, and use --force',
+      })
+    }
+    if (sessions?.length === 0) return
+    const clients = [...new Set(sessions?.map(one => parseHostPort(one)?.host))]
+    const message = sessions
+      ? `${title} is in use by ${clients.slice(0, 5).join(', ')}`
+      : `${title} may be in use: ${peerName(found.state, found.service.owner)} did not reply`
+    throw new ShoalError('busy', message, { next: 'disconnect the clients, or use --force' })
+  }
+
+  /** Returns the clients that are connected to the owner. */
+  async sessions({ state, service }: Found, ask: AskSessions): Promise<Sessions> {
+    if (service.owner === null) return []
+    const { name } = volumeWithId(state, service.volume)!
+    if (service.owner === this.#selfId()) return connectionsOf(service, service.owner)
+    return ask(peerName(state, service.owner), name)
+  }
+
+  /** Returns the clients of a volume's service that are connected to this peer. */
+  async localSessions(name: string): Promise<string[]> {
+    const state = await this.cluster.state()
+    const service = serviceOf(state, findVolume(state, name).id)
+    return service ? connectionsOf(service, this.#selfId()) : []
+  }
+
+  async #current(volume: number): Promise<Found> {
+    const state = await this.cluster.state()
+    const service = serviceOf(state, volume)
+    if (service) return { state, service }
+    throw new ShoalError('not_found', 'the share or export has been deleted meanwhile')
+  }
+
+  /** Returns the last state that it has seen, also after a timeout. */
+  async #waitFor(volume: number, limitMs: number, isDone: (found: Found) => boolean) {
+    const probe = async () => {
+      const found = await this.#current(volume)
+      return isDone(found) ? found : undefined
+    }
+    return (await poll(limitMs, pollMs, probe)) ?? this.#current(volume)
+  }
+}
+
+/**
+ * Returns the candidates without the `removed` peers.
+ * @throws ShoalError `conflict` if none remains or, with `mustContinue`, none could replace the owner.
+ */
+function remainingCandidates({ state, service }: Found, removed: number[], mustContinue: boolean) {
+  const title = serviceTitle(state, service)
+  const remaining = service.settings.candidates.filter(one => !removed.includes(one.peer))
+  if (remaining.length === 0 && removed.length > 0) {
+    throw new ShoalError('conflict', `${title} would have no peer`, {
+      next: `add one with --add-peer, or: ${serviceCommand(state, service, 'delete')}`,
+    })
+  }
+  const stateOf = ({ peer }: Candidate) => candidateState(state, service, peer)
+  const losesOwner = isServed(state, service) && removed.includes(service.owner!)
+  if (!mustContinue || !losesOwner || remaining.map(stateOf).some(isAble)) return remaining
+  throw new ShoalError('conflict', `only ${peerName(state, service.owner)} can serve ${title}`, {
+    why: remaining.map(one => `${peerName(state, one.peer)} is ${stateOf(one)}`).join('; '),
+    next: 'repair or add another peer first, or use --force',
+  })
+}
+
+/** Returns the TCP connections to a service on this machine, which is the peer `self`. */
+export async function connectionsOf(service: FloatingService, self: number | null) {
+  const { protocol, candidates } = service.settings
+  const portal = candidates.find(one => one.peer === self)?.portal
+  const local =
+    protocol.type === 'nvme'
+      ? parseHostPort(portal ?? '')
+      : { host: shareHost(protocol), port: fileServers[protocol.type].port }
+  const sockets = local ? await socketsOn(local.port) : []
+  const connected = sockets.filter(one => one.state === 'established' && one.host === local?.host)
+  return connected.map(one => one.remote).sort()
+}

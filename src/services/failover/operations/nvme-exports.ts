@@ -1,0 +1,186 @@
+// Implements `shoal export` for NVMe over Fabrics: it validates a request, and turns it into the
+// settings of a floating service.
+
+import { isIP, SocketAddress } from 'node:net'
+import { ShoalError } from '../../../common/errors.ts'
+import { parseHostPort } from '../../../common/host-port.ts'
+import type {
+  Candidate,
+  ClusterState,
+  FloatingService,
+  NvmeSettings,
+  NvmeTransport,
+} from '../../../data/state.ts'
+import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
+import { portalOf } from '../../../state/exports/iscsi.ts'
+import { serviceName, serviceOf } from '../../../state/exports/services.ts'
+import { requireTrusted } from '../../../state/grants.ts'
+import { findVolume } from '../../../state/lookups.ts'
+import { findPeer } from '../../cluster/membership/peers.ts'
+import { findHost } from '../../volume/iscsi/hosts.ts'
+import {
+  type AskSessions,
+  type CommonChange,
+  type Found,
+  type Lifecycle,
+  possibleCandidates,
+} from './lifecycle.ts'
+import { nvmeView } from './view.ts'
+
+const namePrefix = 'nqn.2026-12.dev.shoal'
+/** The port that IANA has assigned to NVMe over Fabrics. */
+const firstPort = 4420
+/** The number of ranges of controller IDs. */
+const slotCount = 15
+
+/** The parameters of `shoal export create --nvme`. A peer is `NAME` or `NAME=ADDRESS`. */
+export interface NewNvmeExport {
+  volume: string
+  hosts: string[]
+  peers: string[]
+  transports: NvmeTransport[]
+  port: number | null
+}
+
+/** The parameters of `shoal export set` for an NVMe export. */
+export interface NvmeChange extends CommonChange {
+  hosts: string[]
+  remove_hosts: string[]
+}
+
+/** The service for NVMe exports. Methods that take a name throw `not_found` for an unknown one. */
+export class NvmeExports {
+  readonly #lifecycle: Lifecycle
+
+  constructor(lifecycle: Lifecycle) {
+    this.#lifecycle = lifecycle
+  }
+
+  async show(name: string, ask: AskSessions) {
+    return this.#view(await this.#lifecycle.find(name, 'nvme'), ask)
+  }
+
+  async #view(found: Found, ask: AskSessions) {
+    return nvmeView(found.state, found.service, await this.#lifecycle.sessions(found, ask))
+  }
+
+  /**
+   * Exports a volume, and returns once it is served.
+   * @throws ShoalError `busy` if it is attached; `exists` if it or the port has an export already;
+   *   `usage`; as `Lifecycle.create`.
+   */
+  async create(request: NewNvmeExport) {
+    const state = await this.#lifecycle.cluster.state()
+    const volume = findVolume(state, request.volume)
+    if (serviceOf(state, volume.id)) {
+      throw new ShoalError('exists', `${volume.name} is already shared or exported`, {
+        next: `shoal volume show ${volume.name}`,
+      })
+    }
+    refuseIfAttached(state, volume)
+    const port = choosePort(state, request.port)
+    const isChoice = request.peers.length === 0
+    const candidates: Candidate[] = []
+    for (const text of isChoice ? defaultPeers(state) : new Set(request.peers))
+      candidates.push(candidateFor(state, text, port, candidates))
+    const protocol = {
+      type: 'nvme' as const,
+      // Linux resumes its writes before it compares the UUID of the namespace (decision 0060).
+      nqn: `${namePrefix}:${state.name}:${volume.name}:${volume.id}`,
+      transports: [...new Set(request.transports)],
+      hosts: checkHosts(state, request.hosts),
+    }
+    const found = await this.#lifecycle.create(volume.id, { candidates, protocol }, isChoice)
+    return nvmeView(found.state, found.service, [])
+  }
+
+  /** Changes an export, and returns once the change is in effect. @throws As `Lifecycle.change`. */
+  async set(name: string, change: NvmeChange, ask: AskSessions) {
+    const found = await this.#lifecycle.find(name, 'nvme')
+    const { state } = found
+    const added = checkHosts(state, change.hosts)
+    const removed = change.remove_hosts.map(host => findHost(state, host).name)
+    const port = portOf(found.service) ?? choosePort(state, null)
+    const candidate = (text: string, others: Candidate[]) => candidateFor(state, text, port, others)
+    const adjust = ({ service }: Found) => {
+      const nvme = service.settings.protocol as NvmeSettings & { type: 'nvme' }
+      const hosts = [...new Set([...nvme.hosts, ...added])].filter(one => !removed.includes(one))
+      return { ...nvme, hosts }
+    }
+    return this.#view(await this.#lifecycle.change(found, change, ask, candidate, adjust), ask)
+  }
+
+  /** Deletes an export, and keeps its volume. @throws As `Lifecycle.delete`. */
+  async delete(name: string, force: boolean, ask: AskSessions): Promise<void> {
+    await this.#lifecycle.delete(await this.#lifecycle.find(name, 'nvme'), force, ask)
+  }
+}
+
+function checkHosts(state: ClusterState, names: readonly string[]): string[] {
+  for (const name of names) {
+    if (findHost(state, name).initiators.some(one => one.startsWith('nqn.'))) continue
+    throw new ShoalError('usage', `host ${name} has no NVMe qualified name`, {
+      next: `add the one from its /etc/nvme/hostnqn: shoal host set ${name} --initiator NQN`,
+    })
+  }
+  return [...new Set(names)]
+}
+
+function portOf({ settings }: FloatingService): number | undefined {
+  return parseHostPort(settings.candidates[0]?.portal ?? '')?.port
+}
+
+/** Each export has a port of its own (docs/internals/failover.md, rule N4). */
+function choosePort(state: ClusterState, wanted: number | null): number {
+  const taken = new Map(state.services.map(one => [portOf(one), one]))
+  let port = wanted ?? firstPort
+  while (wanted === null && taken.has(port)) port++
+  const rival = taken.get(port)
+  if (!rival) return port
+  throw new ShoalError('exists', `the export of ${serviceName(state, rival)} has port ${port}`, {
+    next: 'choose another port, or omit --port',
+  })
+}
+
+/** The address of a peer's iSCSI portal is probably in the storage network. */
+function defaultHost(state: ClusterState, peer: ClusterState['peers'][number]): string {
+  const data = peer.addresses.find(one => one.role === 'data')
+  return parseHostPort(portalOf(state, peer.id)?.address ?? data?.address ?? '')?.host ?? ''
+}
+
+/** Peers with one address share a kernel, which has room for only one of their subsystems. */
+function defaultPeers(state: ClusterState): string[] {
+  const byHost = Map.groupBy(possibleCandidates(state), peer => defaultHost(state, peer))
+  return [...byHost.values()].map(([first]) => first!.name)
+}
+
+function candidateFor(
+  state: ClusterState,
+  text: string,
+  port: number,
+  others: Candidate[],
+): Candidate {
+  const [name = '', given] = text.split('=')
+  const peer = requireTrusted(findPeer(state, name), 'serve NVMe')
+  const host = given ?? defaultHost(state, peer)
+  if (!isIP(host) || /^[0.:]+$/.test(host)) {
+    throw new ShoalError('usage', `"${host}" is not an IP address at which ${name} can listen`, {
+      next: `name the peer as ${name}=ADDRESS`,
+    })
+  }
+  const { address } = new SocketAddress({
+    address: host,
+    family: isIP(host) === 6 ? 'ipv6' : 'ipv4',
+  })
+  const portal = isIP(host) === 6 ? `[${address}]:${port}` : `${address}:${port}`
+  const rival = others.find(one => (one.peer === peer.id) !== (one.portal === portal))
+  if (rival && (given !== undefined || rival.peer !== peer.id)) {
+    throw new ShoalError('usage', `the export already has the path ${rival.portal}`, {
+      next: 'give it one address of each peer; to change an address, first remove the peer',
+    })
+  }
+  // A host may still have a controller from the range of a peer that has just been removed.
+  let slot = (others.at(-1)?.slot ?? -1) + 1
+  while (others.some(one => one.slot === slot % slotCount)) slot++
+  return { peer: peer.id, portal, slot: slot % slotCount }
+}

@@ -1,0 +1,414 @@
+// Implements the `shoal share` operations: it validates a request, and turns it into the settings of a
+// floating service.
+
+import { randomBytes } from 'node:crypto'
+import { isIPv4 } from 'node:net'
+import { ShoalError } from '../../../common/errors.ts'
+import { checkName } from '../../../common/names.ts'
+import { formatSize } from '../../../common/units.ts'
+import { requireLevel2 } from '../../../data/level.ts'
+import type { ClusterState, FloatingService, ShareSettings } from '../../../data/state.ts'
+import { volumeNamed } from '../../../data/state-delta.ts'
+import { type FileSystemType, sizeBytesMinOf } from '../../../filesystems/file-systems.ts'
+import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
+import { hasIdentities, refuseIfHeld, reuseName } from '../../../state/exports/held-names.ts'
+import {
+  isServed,
+  kindOf,
+  serviceName,
+  serviceOf,
+  shareHost,
+} from '../../../state/exports/services.ts'
+import {
+  type ShareTask,
+  shareRecordOf,
+  updateShareRecord,
+} from '../../../state/exports/share-records.ts'
+import { requireTrusted } from '../../../state/grants.ts'
+import { findVolume } from '../../../state/lookups.ts'
+import { findPeer } from '../../cluster/membership/peers.ts'
+import { ntHash, usersOf, withAllCopies } from '../passwords.ts'
+import {
+  type AskSessions,
+  type CommonChange,
+  type Found,
+  type Lifecycle,
+  possibleCandidates,
+} from './lifecycle.ts'
+import { shareView } from './view.ts'
+
+/** Samba gives these names another meaning. */
+const reservedShareNames = ['global', 'homes', 'printers']
+const reservedUserNames = ['root', 'nobody', 'nogroup']
+/** Windows does not send longer names. */
+const userNameLengthMax = 20
+/** Ganesha's export IDs have 16 bits. It reserves 0 and 65535, and the shares of level 1 have 1. */
+const exportIds = { first: 2, count: 65_533 }
+
+/** The parameters of `shoal share create`. Without `peers`, the candidates are chosen. */
+export interface NewShare {
+  name: string
+  protocol: 'nfs' | 'smb'
+  /** The size of a new volume in bytes; null uses the existing volume `name`. */
+  size: number | null
+  address: string
+  file_system: FileSystemType
+  networks: string[]
+  read_only_networks: string[]
+  root_squash: boolean
+  /** For NFS. By default it is set if the cluster's level allows that. */
+  privileged_ports?: boolean | undefined
+  peers: string[]
+  /** Use the address although it is held for another volume. */
+  reuse_name?: boolean | undefined
+}
+
+/** The parameters of `shoal share set`. */
+export interface ShareChange extends CommonChange {
+  networks: string[]
+  read_only_networks: string[]
+  remove_networks: string[]
+  root_squash: boolean | null
+  privileged_ports?: boolean | undefined
+}
+
+/** The parameters of `shoal share check`. */
+export interface CheckRequest {
+  repair: boolean
+  discard_journal: boolean
+  /** Check the share although clients are connected. */
+  force: boolean
+}
+
+type ShareProtocol = ShareSettings & { type: 'nfs' | 'smb' }
+
+/** The share service. Methods that take a name throw `not_found` for an unknown share. */
+export class Shares {
+  readonly #lifecycle: Lifecycle
+
+  constructor(lifecycle: Lifecycle) {
+    this.#lifecycle = lifecycle
+  }
+
+  /** Lists the shares, without their sessions. */
+  async list() {
+    const state = await this.#lifecycle.cluster.state()
+    const shares = state.services.filter(one => kindOf(one) !== 'nvme')
+    return shares.map(one => shareView(state, one, null))
+  }
+
+  async show(name: string, ask: AskSessions) {
+    return this.#view(await this.#lifecycle.find(name, 'share'), ask)
+  }
+
+  async #view(found: Found, ask: AskSessions) {
+    return shareView(found.state, found.service, await this.#lifecycle.sessions(found, ask))
+  }
+
+  /**
+   * Creates a share, and returns once it is served. `createVolume` runs if the request has a size, and
+   * its volume is deleted again if the share fails to start.
+   * @throws ShoalError `usage`; `exists` if the name or the address is taken; `conflict` if the
+   *   address is held; as `Lifecycle.create`.
+   */
+  async create(request: NewShare, createVolume: (size: number) => Promise<unknown>) {
+    const { cluster } = this.#lifecycle
+    const before = await cluster.state()
+    const protocol = newSettings(before, request)
+    const named = [...new Set(request.peers)].map(name =>
+      requireTrusted(findPeer(before, name), 'serve a share'),
+    )
+    const peers = named.length > 0 ? named : possibleCandidates(before)
+    const candidates = peers.map(({ id }) => ({ peer: id, portal: null, slot: 0 }))
+    // No volume has the ID 0, which stands for the one that is about to be created.
+    const owner = request.size === null ? findVolume(before, request.name).id : 0
+    const claim = { kind: 'share', name: shareHost(protocol), owner } as const
+    if (request.reuse_name) await reuseName(cluster, claim)
+    else refuseIfHeld(before, claim)
+    if (request.size !== null) await createVolume(request.size)
+    const volume = findVolume(await cluster.state(), request.name).id
+    // A clone has the inodes of its origin, and would otherwise accept the file handles of that.
+    if (protocol.type === 'nfs' && hasIdentities(before))
+      protocol.export_id = exportIds.first + (volume % exportIds.count)
+    const isPrivileged = request.privileged_ports ?? (protocol.type === 'nfs' && before.level >= 2)
+    try {
+      const found = await this.#lifecycle.create(
+        volume,
+        { candidates, protocol },
+        named.length === 0,
+        service => this.#setPrivilegedPorts(service, isPrivileged),
+      )
+      return shareView(found.state, found.service, [])
+    } catch (thrown) {
+      // This is rejected if the share still exists.
+      if (request.size !== null)
+        await cluster.propose({ type: 'delete_volume', volume }).catch(() => null)
+      throw thrown
+    }
+  }
+
+  /** Changes a share, and returns once the change is in effect. @throws As `Lifecycle.change`. */
+  async set(name: string, change: ShareChange, ask: AskSessions) {
+    const found = await this.#lifecycle.find(name, 'share')
+    const candidate = (peer: string) => ({
+      peer: requireTrusted(findPeer(found.state, peer), 'serve a share').id,
+      portal: null,
+      slot: 0,
+    })
+    const adjust = ({ service }: Found) =>
+      changed(service.settings.protocol as ShareProtocol, change)
+    // An invalid change must be refused before a part of it is applied.
+    adjust(found)
+    // The new revision of the service then shows when the owner has this setting too.
+    if (change.privileged_ports !== undefined)
+      await this.#setPrivilegedPorts(found.service, change.privileged_ports)
+    const result = await this.#lifecycle.change(found, change, ask, candidate, adjust)
+    if (change.enabled !== false || !shareRecordOf(result.state, result.service).task)
+      return this.#view(result, ask)
+    await updateShareRecord(this.#lifecycle.cluster, result.service, ({ task, ...rest }) => rest)
+    return this.show(name, ask)
+  }
+
+  /** At level 1 there is no record, and none is needed to accept all ports. */
+  async #setPrivilegedPorts(service: FloatingService, privileged_ports: boolean): Promise<void> {
+    const { cluster } = this.#lifecycle
+    if (!privileged_ports && (await cluster.state()).level < 2) return
+    await updateShareRecord(cluster, service, record => ({ ...record, privileged_ports }))
+  }
+
+  /**
+   * Requests a check of the file system, and returns without waiting for it. `takeSnapshot` gets the name
+   * of the snapshot that precedes a repair.
+   * @throws ShoalError `busy` if clients are connected; as `#request`.
+   */
+  async check(
+    name: string,
+    { repair, discard_journal, force }: CheckRequest,
+    ask: AskSessions,
+    takeSnapshot: (name: string) => Promise<unknown>,
+  ) {
+    const found = await this.#lifecycle.find(name, 'share')
+    if (discard_journal && !repair)
+      throw new ShoalError('usage', 'only a repair can discard the journal', {
+        next: 'add --repair',
+      })
+    const id = newTaskId()
+    const snapshot = repair ? `${name}@before-repair-${id}` : null
+    const kind = repair ? 'repair' : 'check'
+    return this.#request(
+      found,
+      { id, kind, discards_journal: discard_journal, snapshot },
+      async () => {
+        if (!force && isServed(found.state, found.service))
+          await this.#lifecycle.refuseIfInUse(found, ask)
+        if (snapshot !== null) await takeSnapshot(snapshot)
+      },
+    )
+  }
+
+  /** Requests a trim, and returns without waiting for it. @throws As `#request`. */
+  async trim(name: string) {
+    const found = await this.#lifecycle.find(name, 'share')
+    const task = { id: newTaskId(), kind: 'trim', discards_journal: false, snapshot: null } as const
+    return this.#request(found, task, async () => {
+      if (isServed(found.state, found.service)) return
+      throw new ShoalError('conflict', `no peer serves share ${name}`, {
+        next: `shoal share show ${name}`,
+      })
+    })
+  }
+
+  /**
+   * Runs `prepare` and records `task`. If an equal task is pending, it returns that one instead. A check
+   * replaces a pending trim, which never ends if the file system cannot be mounted.
+   * @throws ShoalError `conflict` if the share is disabled; `busy` during another task; `unsupported`
+   *   at level 1.
+   */
+  async #request({ state, service }: Found, task: ShareTask, prepare: () => Promise<void>) {
+    const volume = serviceName(state, service)
+    requireLevel2(state, 'checks and trims of shares')
+    let chosen = chooseTask(volume, service, shareRecordOf(state, service).task, task)
+    if (chosen === task) {
+      await prepare()
+      await updateShareRecord(this.#lifecycle.cluster, service, (record, current) => {
+        chosen = chooseTask(volume, current, record.task, task)
+        return { ...record, task: chosen }
+      })
+    }
+    return { volume, id: chosen.id, kind: chosen.kind }
+  }
+
+  /** Deletes a share, and keeps its volume. @throws As `Lifecycle.delete`. */
+  async delete(name: string, force: boolean, ask: AskSessions): Promise<void> {
+    await this.#lifecycle.delete(await this.#lifecycle.find(name, 'share'), force, ask)
+  }
+
+  /**
+   * Adds an SMB user, or replaces it. Returns the password if it was generated.
+   * @throws ShoalError `usage` for an invalid name; `conflict` for an NFS share; `timeout`.
+   */
+  async setUser(name: string, user: string, given: string | null, read_only: boolean) {
+    const { volume } = (await this.#findSmb(name)).service
+    if (reservedUserNames.includes(checkName('user', user)) || user.length > userNameLengthMax) {
+      throw new ShoalError('usage', `${user} cannot be the name of a user`, {
+        next: `use at most ${userNameLengthMax} characters, and none of ${reservedUserNames.join(', ')}`,
+      })
+    }
+    const password = given ?? randomBytes(15).toString('base64url')
+    const { cluster } = this.#lifecycle
+    await this.#lifecycle.update(volume, async ({ service }) => {
+      const bare = { name: user, read_only, copies: [] }
+      const added = await withAllCopies(cluster, service, bare, ntHash(password))
+      const users = [...usersOf(service).filter(one => one.name !== user), added]
+      return { ...service.settings, protocol: { ...service.settings.protocol, users } }
+    })
+    await this.#lifecycle.settle(volume)
+    return { name: user, read_only, password: given === null ? password : null }
+  }
+
+  /** Removes an SMB user, and ends its sessions. @throws ShoalError `not_found`; `timeout`. */
+  async removeUser(name: string, user: string): Promise<void> {
+    const { service } = await this.#findSmb(name)
+    if (!usersOf(service).some(one => one.name === user)) {
+      throw new ShoalError('not_found', `share ${name} has no user ${user}`, {
+        next: `shoal share show ${name}`,
+      })
+    }
+    await this.#lifecycle.update(service.volume, ({ service: current }) => {
+      const users = usersOf(current).filter(one => one.name !== user)
+      return { ...current.settings, protocol: { ...current.settings.protocol, users } }
+    })
+    await this.#lifecycle.settle(service.volume)
+  }
+
+  async #findSmb(name: string): Promise<Found> {
+    const found = await this.#lifecycle.find(name, 'share')
+    if (kindOf(found.service) === 'smb') return found
+    throw new ShoalError('conflict', `${name} is an NFS share, which has no users`, {
+      next: `admit clients by their addresses: shoal share set ${name} --allow NETWORK`,
+    })
+  }
+}
+
+function newTaskId(): string {
+  return randomBytes(4).toString('hex')
+}
+
+function chooseTask(
+  name: string,
+  service: FloatingService,
+  pending: ShareTask | undefined,
+  wanted: ShareTask,
+): ShareTask {
+  if (!service.settings.is_enabled)
+    throw new ShoalError('conflict', `share ${name} is disabled`, {
+      next: `shoal share set ${name} --enable`,
+    })
+  if (!pending) return wanted
+  if (pending.kind === wanted.kind && pending.discards_journal === wanted.discards_journal)
+    return pending
+  if (pending.kind === 'trim') return wanted
+  throw new ShoalError('busy', `a ${pending.kind} of share ${name} is running`, {
+    next: `wait for it, or cancel it: shoal share set ${name} --disable`,
+  })
+}
+
+function newSettings(state: ClusterState, request: NewShare): ShareProtocol {
+  const { name, protocol: type, size, file_system, networks, read_only_networks } = request
+  const address = parseShareAddress(request.address)
+  const existing = volumeNamed(state, name)
+  if (existing && serviceOf(state, existing.id))
+    throw new ShoalError('exists', `${name} is already shared or exported`, {
+      next: 'shoal share list',
+    })
+  if (!existing && size === null)
+    throw new ShoalError('usage', `there is no volume ${name}`, {
+      next: 'create it with --size SIZE',
+    })
+  if (existing && size === null) refuseIfAttached(state, existing)
+  if (size !== null && size < sizeBytesMinOf(file_system))
+    throw new ShoalError(
+      'usage',
+      `${file_system} needs at least ${formatSize(sizeBytesMinOf(file_system))}`,
+    )
+  if (type === 'smb' && reservedShareNames.includes(name))
+    throw new ShoalError('usage', `Samba reserves the name ${name}`, { next: 'choose another one' })
+  const rival = state.services.find(
+    ({ settings: { protocol } }) =>
+      protocol.type !== 'nvme' && shareHost(protocol) === shareHost({ address }),
+  )
+  if (rival) {
+    const message = `${shareHost({ address })} is the address of share ${serviceName(state, rival)}`
+    throw new ShoalError('exists', message, { next: 'give each share an address of its own' })
+  }
+  const empty = { networks: [], read_only_networks: [], squashes_root: true, users: [] }
+  const root_squash = request.root_squash ? null : false
+  const access = { networks, read_only_networks, remove_networks: [], root_squash }
+  const { privileged_ports } = request
+  return changed({ type, address, file_system, ...empty }, { ...access, privileged_ports })
+}
+
+function changed(
+  share: ShareProtocol,
+  change: Omit<ShareChange, keyof CommonChange>,
+): ShareProtocol {
+  const [writers, readers, removed] = [
+    change.networks.map(parseNetwork),
+    change.read_only_networks.map(parseNetwork),
+    change.remove_networks.map(parseNetwork),
+  ]
+  if (share.type === 'smb' && change.privileged_ports !== undefined)
+    throw new ShoalError('usage', 'only an NFS share can require privileged ports')
+  if (share.type === 'smb' && (readers.length > 0 || change.root_squash !== null)) {
+    throw new ShoalError('usage', 'only an NFS share has read-only networks, or squashes root', {
+      next: 'for SMB, make users read-only instead',
+    })
+  }
+  const unknown = removed.find(
+    one => ![...share.networks, ...share.read_only_networks].includes(one),
+  )
+  if (unknown) {
+    throw new ShoalError('not_found', `${unknown} is not one of the share's networks`, {
+      next: 'name the network exactly as shoal share show lists it',
+    })
+  }
+  const named = [...writers, ...readers, ...removed]
+  const merge = (old: string[], added: string[]) => [
+    ...new Set([...old.filter(one => !named.includes(one)), ...added]),
+  ]
+  return {
+    ...share,
+    networks: merge(share.networks, writers),
+    read_only_networks: merge(share.read_only_networks, readers),
+    squashes_root: change.root_squash ?? share.squashes_root,
+  }
+}
+
+/** Splits `ADDRESS/BITS` into a 32-bit number and the size of its network; undefined if invalid. */
+function splitCidr(text: string): { value: number; size: number } | undefined {
+  const [, address = '', bits] = /^(.*)\/(\d|[12]\d|3[0-2])$/.exec(text) ?? []
+  if (!isIPv4(address)) return undefined
+  const value = address.split('.').reduce((sum, part) => sum * 256 + Number(part), 0)
+  return { value, size: 2 ** (32 - Number(bits)) }
+}
+
+/** @throws ShoalError `usage` unless `text` is the IPv4 address of a host, with a prefix length. */
+export function parseShareAddress(text: string): string {
+  const { value = 0, size = 1 } = splitCidr(text) ?? {}
+  const [first, isHost] = [value >>> 24, value % size > 0 && value % size < size - 1]
+  if (isHost && first > 0 && first !== 127 && first < 224) return text
+  throw new ShoalError('usage', `invalid share address "${text}"`, {
+    why: "it must be an unused IPv4 address in one of the peers' networks, with that network's prefix length",
+    next: 'use for example 10.0.0.50/24',
+  })
+}
+
+/** Returns `ADDRESS/BITS` for an IPv4 network or address. @throws ShoalError `usage`. */
+export function parseNetwork(text: string): string {
+  const network = isIPv4(text) ? `${text}/32` : text
+  const parts = splitCidr(network)
+  if (parts && parts.value % parts.size === 0) return network
+  throw new ShoalError('usage', `invalid network "${text}"`, {
+    next: 'use an IPv4 network such as 10.0.0.0/24, or one address such as 10.0.0.7',
+  })
+}

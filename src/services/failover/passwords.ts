@@ -1,0 +1,109 @@
+// The passwords of SMB users. The cluster state has their NT hashes, sealed once for each candidate
+// (docs/internals/failover.md, rule S4).
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { FloatingService, ShareUser } from '../../data/state.ts'
+
+/** The word order, the shifts and the constant of each round of MD4 (RFC 1320, section 3.4). */
+const rounds = [
+  { order: '0123456789abcdef', shifts: [3, 7, 11, 19], constant: 0 },
+  { order: '048c159d26ae37bf', shifts: [3, 5, 9, 13], constant: 0x5a827999 },
+  { order: '084c2a6e195d3b7f', shifts: [3, 9, 11, 15], constant: 0x6ed9eba1 },
+]
+
+/** Returns the MD4 digest in hexadecimal. Node.js offers it only with OpenSSL's legacy provider. */
+export function md4(message: Buffer): string {
+  const padded = Buffer.alloc(Math.ceil((message.length + 9) / 64) * 64)
+  padded[message.copy(padded)] = 0x80
+  padded.writeBigUInt64LE(BigInt(message.length * 8), padded.length - 8)
+  let state = [0x67452301, 0xefcdab89, 0x98badcfe, 0x10325476]
+  for (let block = 0; block < padded.length; block += 64) {
+    let [a, b, c, d] = state as [number, number, number, number]
+    for (const [round, { order, shifts, constant }] of rounds.entries()) {
+      for (const [step, word] of [...order].entries()) {
+        const mixed = [(b & c) | (~b & d), (b & c) | (b & d) | (c & d), b ^ c ^ d][round]!
+        const input = padded.readUInt32LE(block + 4 * Number.parseInt(word, 16))
+        const [sum, shift] = [(a + mixed + input + constant) | 0, shifts[step % 4]!]
+        ;[a, b, c, d] = [d, (sum << shift) | (sum >>> (32 - shift)), b, c]
+      }
+    }
+    state = [a, b, c, d].map((word, at) => (word + state[at]!) >>> 0)
+  }
+  const digest = Buffer.alloc(16)
+  for (const [at, word] of state.entries()) digest.writeUInt32LE(word, 4 * at)
+  return digest.toString('hex')
+}
+
+/** Returns the NT hash of a password (MS-NLMP, 3.3.1), in the form of smbpasswd(5). */
+export function ntHash(password: string): string {
+  return md4(Buffer.from(password, 'utf16le')).toUpperCase()
+}
+
+/** Returns the users of a service; none unless it is an SMB share. */
+export function usersOf({ settings }: FloatingService): ShareUser[] {
+  return settings.protocol.type === 'smb' ? settings.protocol.users : []
+}
+
+/** Returns `user` with a copy of `hash` for each candidate that has reported its key. */
+export async function withAllCopies(
+  cluster: ClusterPort,
+  service: FloatingService,
+  user: ShareUser,
+  hash: string,
+): Promise<ShareUser> {
+  const seal = async ({ peer, sealing_key }: FloatingService['reports'][number]) =>
+    user.copies.find(one => one.peer === peer) ?? {
+      peer,
+      sealed: await cluster.data.request('secret.seal', { sealing_key, secret: hash }),
+    }
+  return { ...user, copies: await Promise.all(service.reports.map(seal)) }
+}
+
+/** Opens this peer's copies of the hashes, and keeps those that are in use. */
+export class HashStore {
+  readonly #cluster: ClusterPort
+  #opened = new Map<string, string | null>()
+  #sealingKey = ''
+
+  constructor(cluster: ClusterPort) {
+    this.#cluster = cluster
+  }
+
+  /** The key to which hashes are sealed for this peer. It is known after `follow`. */
+  get sealingKey(): string {
+    return this.#sealingKey
+  }
+
+  /** Opens the copies for the peer `self`. @throws ShoalError if the data process is down. */
+  async follow(services: readonly FloatingService[], self: number | null): Promise<void> {
+    const copies = services.flatMap(usersOf).flatMap(user => user.copies)
+    const sealed = copies.filter(one => one.peer === self).map(one => one.sealed)
+    if (this.#sealingKey !== '' && sealed.every(one => this.#opened.has(one))) return
+    const { sealing_key, secrets } = await this.#cluster.data.request('secret.open', { sealed })
+    this.#opened = new Map(sealed.map((one, at) => [one, secrets[at] ?? null]))
+    this.#sealingKey = sealing_key
+  }
+
+  /** Returns the hashes that this peer has, by user name. */
+  hashesOf(service: FloatingService): Map<string, string> {
+    const hashes = new Map<string, string>()
+    for (const { name, copies } of usersOf(service)) {
+      const hash = copies.map(one => this.#opened.get(one.sealed)).find(Boolean)
+      if (hash) hashes.set(name, hash)
+    }
+    return hashes
+  }
+
+  /** Gives new candidates their copies. @throws ShoalError if the command is not committed. */
+  async share(service: FloatingService): Promise<void> {
+    const { id, revision: expected, settings, reports } = service
+    const hashes = this.hashesOf(service)
+    const lacksCopy = ({ name, copies }: ShareUser) =>
+      hashes.has(name) && reports.some(({ peer }) => !copies.some(one => one.peer === peer))
+    if (settings.protocol.type !== 'smb' || !settings.protocol.users.some(lacksCopy)) return
+    const complete = (user: ShareUser) =>
+      lacksCopy(user) ? withAllCopies(this.#cluster, service, user, hashes.get(user.name)!) : user
+    const users = await Promise.all(settings.protocol.users.map(complete))
+    const changed = { ...settings, protocol: { ...settings.protocol, users } }
+    await this.#cluster.propose({ type: 'update_service', id, expected, settings: changed })
+  }
+}

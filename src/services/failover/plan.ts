@@ -1,0 +1,144 @@
+// Decides which peer owns each floating service (docs/internals/failover.md, rules F1 and F2). It is
+// a pure function of the cluster state and of what the leader observes; `Coordinator` calls it.
+import type { Command } from '../../data/command.ts'
+import { isExcluded } from '../../data/presence.ts'
+import { type ClusterState, type FloatingService, peerName } from '../../data/state.ts'
+import {
+  candidateState,
+  isAble,
+  kindOf,
+  reportOf,
+  serviceTitle,
+} from '../../state/exports/services.ts'
+import { volumeWithId } from '../../state/lookups.ts'
+import { reservedVolumes } from '../../state/sites.ts'
+
+/** What the leader observes. */
+export interface FailoverInput {
+  state: ClusterState
+  /** The cluster time. */
+  nowMs: number
+  /** The result of `holdTimeMs`. */
+  holdMs: number
+  /** The peers that have a lease. */
+  live: ReadonlySet<number>
+  /** The peers whose lease is over. A new leader counts a peer as neither for a while. */
+  lapsed: ReadonlySet<number>
+  /** The peers whose control process does not respond. */
+  silent: ReadonlySet<number>
+}
+
+/** This fault may be one of the leader's own gossip, to which all other peers then seem silent. */
+const silence = 'its daemon does not respond'
+/** Only a peer with blocked I/O has this fault, so a standby behind the same link lacks it. */
+const cutOff = 'it cannot reach all disks'
+
+/** Returns for how long an owner serves without a confirmation from the leader (rule F3). */
+export function holdTimeMs(leaseMs: number): number {
+  return Math.max(10_000, 5 * leaseMs)
+}
+
+/** Returns the commands to propose. An event describes the command before it. */
+export function planFailover(input: FailoverInput): Command[] {
+  const loads = new Map<number | null, number>()
+  const count = (peer: number | null) => loads.set(peer, (loads.get(peer) ?? 0) + 1)
+  for (const service of input.state.services) count(service.owner)
+  return input.state.services.flatMap(service => {
+    const fault = service.owner === null ? null : ownerFault(input, service, service.owner)
+    const needsOwner = service.settings.is_enabled && (service.owner === null || fault !== null)
+    const successor = needsOwner ? chooseSuccessor(input, service, fault, loads) : undefined
+    if (successor === undefined) return fenceOverdue(input, service)
+    count(successor)
+    return assign(input.state, service, successor, fault)
+  })
+}
+
+/** Returns why `peer` cannot serve, whatever it has reported, or null. */
+function peerFault(input: FailoverInput, peer: number): string | null {
+  const { state, lapsed } = input
+  if (lapsed.has(peer)) return 'its lease is over'
+  if (state.peers.some(one => one.id === peer && one.state === 'out')) return 'it is being removed'
+  if (state.faults.cut_offs.some(([from]) => from === peer)) return cutOff
+  return null
+}
+
+function ownerFault(input: FailoverInput, service: FloatingService, owner: number): string | null {
+  const report = reportOf(service, owner)
+  if (report?.phase === 'failed' || report?.phase === 'unfit') return report.error ?? 'it failed'
+  const isOverdue = input.nowMs - service.assigned_ms > 3 * input.holdMs
+  if (report?.epoch !== service.epoch && isOverdue) return 'it did not start the service'
+  // The kernel serves NVMe without a control process, but a floating address expires.
+  const isSilent = input.silent.has(owner) && kindOf(service) !== 'nvme'
+  return peerFault(input, owner) ?? (isSilent ? silence : null)
+}
+
+function chooseSuccessor(
+  input: FailoverInput,
+  service: FloatingService,
+  fault: string | null,
+  loads: ReadonlyMap<number | null, number>,
+): number | undefined {
+  const { state, live, silent, nowMs } = input
+  const isEligible = (peer: number) =>
+    peer !== service.owner &&
+    live.has(peer) &&
+    !(fault === silence && silent.has(peer)) &&
+    !(fault === cutOff && isExcluded(state, peer)) &&
+    isAble(candidateState(state, service, peer)) &&
+    peerFault(input, peer) === null
+  const isSecondChoice = (peer: number) => {
+    const { phase, error } = reportOf(service, peer)!
+    const record = state.peers.find(one => one.id === peer)!
+    const isLeaving = record.state === 'draining' || record.maintenance_until_ms > nowMs
+    return Number(phase !== 'standby' || error !== null || isLeaving || silent.has(peer))
+  }
+  const load = (peer: number) => loads.get(peer) ?? 0
+  const eligible = service.settings.candidates.map(one => one.peer).filter(isEligible)
+  const rank = (peer: number) => (isExcluded(state, peer) ? 2 : isSecondChoice(peer))
+  return eligible.sort((a, b) => rank(a) - rank(b) || load(a) - load(b))[0]
+}
+
+function assign(
+  state: ClusterState,
+  service: FloatingService,
+  owner: number,
+  fault: string | null,
+): Command[] {
+  const command: Command = {
+    type: 'assign_service',
+    id: service.id,
+    expected: service.epoch,
+    owner,
+  }
+  if (fault === null) return [command]
+  const [from, to] = [peerName(state, service.owner), peerName(state, owner)]
+  const message = `${serviceTitle(state, service)} moves from ${from} to ${to}: ${fault}`.slice(
+    0,
+    255,
+  )
+  const subject = `volume ${service.volume}`
+  return [
+    command,
+    { type: 'record_event', severity: 'warn', code: 'service_moved', message, subject },
+  ]
+}
+
+/**
+ * A former owner that keeps its lease but not its promise to detach must not block the new one. One
+ * whose daemon is silent gets no time: its address expires, and its NFS server would then delete the
+ * clients that no longer reach it from the volume, so that they could not reclaim their locks.
+ */
+function fenceOverdue(
+  { state, nowMs, holdMs, silent }: FailoverInput,
+  service: FloatingService,
+): Command[] {
+  const held = volumeWithId(state, service.volume)?.attachments[0]
+  if (!held || held.peer === service.owner) return []
+  // The attachment of a mirror's secondary belongs to the transfer of a recovery point.
+  if (reservedVolumes(state).has(service.volume)) return []
+  const hasSilentServer = silent.has(held.peer) && kindOf(service) !== 'nvme'
+  if (!hasSilentServer && nowMs - service.assigned_ms < 2 * holdMs) return []
+  const { volume } = service
+  const { generation } = held
+  return [{ type: 'fence_attachment', volume, generation, reason: 'ordered', head_epoch: null }]
+}

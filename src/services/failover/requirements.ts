@@ -1,0 +1,83 @@
+// The programs, libraries and kernel modules that each kind of service needs. A candidate reports
+// what it lacks, and `shoal doctor` lists it.
+import { existsSync, readFileSync } from 'node:fs'
+import { machine, release } from 'node:os'
+import { join } from 'node:path'
+import { isInPath } from '../../common/os/program-path.ts'
+
+/** What can be required: a protocol of a share, or a transport of NVMe. */
+export type Feature = 'nfs' | 'smb' | 'tcp' | 'rdma'
+
+interface Need {
+  name: string
+  isPresent: () => boolean
+  /** The Debian package that has it; absent for a part of the kernel. */
+  debianPackage?: string
+}
+
+const libraryDirs = [`/usr/lib/${machine()}-linux-gnu`, '/usr/lib64', '/usr/lib']
+
+/** Returns the path of a shared library, or undefined if it is not installed. */
+export function findLibrary(name: string): string | undefined {
+  return libraryDirs.map(dir => join(dir, name)).find(path => existsSync(path))
+}
+
+function program(name: string, debianPackage: string): Need {
+  return { name, debianPackage, isPresent: () => isInPath(name) }
+}
+
+function library(name: string, debianPackage: string): Need {
+  return { name, debianPackage, isPresent: () => findLibrary(name) !== undefined }
+}
+
+function kernelModule(name: string): Need {
+  const isListed = (file: string) => {
+    const path = join('/lib/modules', release(), file)
+    return existsSync(path) && readFileSync(path, 'utf8').includes(`/${name}.ko`)
+  }
+  const isPresent = () =>
+    existsSync(`/sys/module/${name.replaceAll('-', '_')}`) ||
+    ['modules.builtin', 'modules.dep'].some(isListed)
+  return { name: `the kernel module ${name}`, isPresent }
+}
+
+/** Only a ublk device can stall after a takeover (rule F4). */
+const ublk = kernelModule('ublk_drv')
+const floatingAddress = [program('ip', 'iproute2'), program('arping', 'iputils-arping')]
+
+const needs: Record<Feature, Need[]> = {
+  nfs: [
+    program('ganesha.nfsd', 'nfs-ganesha'),
+    library('ganesha/libfsalvfs.so', 'nfs-ganesha-vfs'),
+    ...floatingAddress,
+    ublk,
+  ],
+  smb: [
+    program('smbd', 'samba'),
+    library('libnss_wrapper.so', 'libnss-wrapper'),
+    ...floatingAddress,
+    ublk,
+  ],
+  tcp: [kernelModule('nvmet-tcp'), ublk],
+  rdma: [kernelModule('nvmet-rdma'), ublk],
+}
+
+/** Returns what this machine lacks for the features and the remedy, or null if it has everything. */
+export function missingFor(features: readonly Feature[]): { what: string; next: string } | null {
+  const all = new Set(features.flatMap(feature => needs[feature]))
+  const missing = [...all].filter(need => !need.isPresent())
+  if (missing.length === 0) return null
+  const packages = missing.flatMap(need => need.debianPackage ?? [])
+  const steps = [
+    ...(packages.length > 0 ? [`install ${packages.join(' ')}`] : []),
+    ...(packages.length < missing.length ? ['boot a kernel that has the modules'] : []),
+  ]
+  return { what: missing.map(need => need.name).join(', '), next: steps.join(', and ') }
+}
+
+/** Like `missingFor`, as one sentence. It also requires root. */
+export function whyUnsupported(features: readonly Feature[]): string | null {
+  const missing = missingFor(features)
+  if (missing) return `it lacks ${missing.what}; ${missing.next}`
+  return process.getuid?.() === 0 ? null : 'its daemon does not run as root'
+}

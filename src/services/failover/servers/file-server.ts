@@ -1,0 +1,53 @@
+// What NFS-Ganesha and Samba have in common for `ShareServer`: how they are configured and started.
+import type { ShareSettings } from '../../../data/state.ts'
+
+/** The group that may reach the mount of a share. No account of the machine belongs to it. */
+export const accessGroupId = 2_000_000_000
+
+/** A share on this peer. */
+export interface LocalShare {
+  name: string
+  /** The ID of the volume. */
+  volume: number
+  /** The service's random number, in hexadecimal. */
+  identity: string
+  settings: ShareSettings
+  /** The NT hashes of the users, by name. */
+  hashes: ReadonlyMap<string, string>
+  /** NFS clients must use a source port below 1024. */
+  needsPrivilegedPort: boolean
+  /** The directory for the server's configuration and its volatile state. */
+  runDir: string
+  /** The directory on the volume that clients see. */
+  dataDir: string
+  /** The directory on the volume for the server's own state. */
+  stateDir: string
+}
+
+/** How to run a server. It reloads its files after SIGHUP. */
+export interface Launch {
+  command: [program: string, ...args: string[]]
+  env: Record<string, string>
+  /** The directories in `runDir` that the server needs. */
+  dirs: string[]
+  /** The files in `runDir`, by name. */
+  files: Record<string, { text: string; mode: number }>
+  /** The access that connected clients would keep after a reload. Losing any restarts the server. */
+  grants: string[]
+}
+
+/** A program that serves a share. */
+export interface FileServer {
+  port: number
+  /** The service of the distribution, which listens on all addresses. */
+  systemService: string
+  /** The options for mount(8) that it needs in addition to those of all shares. */
+  mountOptions: string[]
+  /** Returns why the program would not work on this machine, with the remedy, or null. */
+  whyUnfit(): string | null
+  /** Returns what some clients lack on this machine, with the remedy, or null. */
+  whyLimited(): string | null
+  /** Matches what the program logs before it listens without the share. Null if it has no such state. */
+  exportFailure: RegExp | null
+  launch(share: LocalShare): Launch
+}

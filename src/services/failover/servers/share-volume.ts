@@ -1,0 +1,62 @@
+// The mounted file system of a share: its layout, and whether it still works (docs/internals/failover.md,
+// rules S1 and S5). `ShareServer` calls it.
+import { join } from 'node:path'
+import { ShoalError } from '../../../common/errors.ts'
+import { run } from '../../../filesystems/file-systems.ts'
+import { mountAt } from '../../../filesystems/mount-table.ts'
+import { hasStopped, stoppedText } from '../../../filesystems/stopped.ts'
+
+/** Matches the state directory of any share, as a pattern for find(1). */
+const anyStateDir = `server-${'[0-9a-f]'.repeat(32)}`
+
+/** Owns the directories on the volume of one share. */
+export class ShareVolume {
+  readonly mountPoint: string
+  /** The directory that clients see. */
+  readonly dataDir: string
+  /** The server's own directory. A clone of the volume must not wait for the clients of its origin. */
+  readonly stateDir: string
+
+  /** `identity` is the share's random number, as 32 hexadecimal digits. */
+  constructor(mountPoint: string, identity: string) {
+    this.mountPoint = mountPoint
+    this.dataDir = join(mountPoint, 'data')
+    this.stateDir = join(mountPoint, `server-${identity}`)
+  }
+
+  /**
+   * Creates the directories. Child processes do so, because they wait for the volume's I/O.
+   * @throws ShoalError `refused` if `data` is a symbolic link; `io` or `no_space` if a tool fails.
+   */
+  async createDirs(): Promise<void> {
+    // The state of a former share is useless, and a full file system needs its blocks for the new one.
+    const former = [
+      '-maxdepth',
+      '1',
+      '-type',
+      'd',
+      '-name',
+      anyStateDir,
+      '!',
+      '-path',
+      this.stateDir,
+    ]
+    await run('find', [this.mountPoint, ...former, '-exec', 'rm', '-r', '{}', '+'])
+    // Any user may create files at first, as in /tmp. An existing directory keeps its mode.
+    await run('mkdir', ['-p', '-m', '1777', this.dataDir])
+    // A former user of the volume may have left a link, through which Samba would serve this peer's files.
+    if ((await run('stat', ['-c', '%F', this.dataDir])).trim() !== 'directory')
+      throw new ShoalError(
+        'refused',
+        '"data" on the volume is a symbolic link; make it a directory',
+      )
+    await run('mkdir', ['-p', '-m', '700', this.stateDir])
+  }
+
+  /** Returns the remedy if the file system has stopped after an error, or null. It causes no I/O. */
+  async whyImpaired(): Promise<string | null> {
+    const mounted = await mountAt(this.mountPoint)
+    if (!mounted?.refusesWrites && !(await hasStopped(mounted?.device ?? null))) return null
+    return `its file system ${stoppedText}; it is mounted again once no disk is full`
+  }
+}

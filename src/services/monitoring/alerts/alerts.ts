@@ -1,0 +1,168 @@
+// Implements the `shoal alert` operations: targets, tests and silences. The API routes call this
+// service; `AlertDispatcher` sends the alerts themselves.
+import { isDeepStrictEqual } from 'node:util'
+import { ShoalError } from '../../../common/errors.ts'
+import { checkHealthCode } from '../../../common/health-codes.ts'
+import { checkName } from '../../../common/names.ts'
+import type { Random } from '../../../common/random.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { AlertChannel, AlertsRecord, AlertTargetRecord } from '../../../data/state.ts'
+import { checkChannel, describeChannel } from './channels.ts'
+import { messageOf, summarize } from './message.ts'
+import type { SealedUrls } from './sealed-urls.ts'
+
+/** Parameters of `shoal alert target add`. Exactly one of `webhook` and `smtp` is a URL. */
+export interface NewAlertTarget {
+  name: string
+  webhook: string | null
+  smtp: string | null
+  from: string | null
+  to: string[]
+  severity: 'warn' | 'error'
+}
+
+/** A target without its secrets. `pending` counts the notifications that it has yet to receive. */
+export interface AlertTargetView {
+  name: string
+  kind: AlertChannel['kind']
+  destination: string
+  severity: string
+  pending: number
+  failure: string | null
+}
+
+/** The output of `shoal alert list`. Times are ISO 8601 strings, and a null code means all codes. */
+export interface AlertsView {
+  silences: { code: string | null; until: string; reason: string }[]
+  notifications: { id: string; time: string; summary: string; pending: string[] }[]
+}
+
+/** The alert service. Methods that take a name throw `not_found` for an unknown target. */
+export class Alerts {
+  readonly #cluster: ClusterPort
+  readonly #init: { urls: SealedUrls; random: Random; peerName: string }
+
+  constructor(cluster: ClusterPort, init: { urls: SealedUrls; random: Random; peerName: string }) {
+    this.#cluster = cluster
+    this.#init = init
+  }
+
+  async targets(): Promise<AlertTargetView[]> {
+    const { alerts } = await this.#cluster.state()
+    return alerts.targets.map(target => targetView(alerts, target))
+  }
+
+  /** @throws ShoalError `bad_request` for an invalid address; `exists` if the name is taken. */
+  async addTarget(wanted: NewAlertTarget): Promise<AlertTargetView> {
+    const name = checkName('alert target', wanted.name)
+    const channel = channelOf(wanted)
+    checkChannel(channel)
+    const { alerts } = await this.#cluster.state()
+    if (alerts.targets.some(one => one.name === name)) {
+      throw new ShoalError('exists', `alert target ${name} already exists`, {
+        next: `choose another name, or remove it first: shoal alert target remove ${name}`,
+      })
+    }
+    const sealed = await this.#init.urls.seal(channel)
+    const target = { name, channel: sealed, severity: wanted.severity, failure: null }
+    await this.#cluster.propose({ type: 'add_alert_target', target })
+    return targetView(alerts, target)
+  }
+
+  /** Compares the URL too, which no reply shows. @throws ShoalError `bad_request` as `addTarget`. */
+  async hasEqualTarget(wanted: NewAlertTarget): Promise<boolean> {
+    const channel = channelOf(wanted)
+    checkChannel(channel)
+    const { alerts } = await this.#cluster.state()
+    const found = alerts.targets.find(one => one.name === checkName('alert target', wanted.name))
+    const sorted = (one: AlertChannel) => ('to' in one ? { ...one, to: one.to.toSorted() } : one)
+    if (found?.severity !== wanted.severity) return false
+    return isDeepStrictEqual(sorted(await this.#init.urls.open(found.channel)), sorted(channel))
+  }
+
+  async removeTarget(name: string): Promise<void> {
+    const { channel } = findTarget((await this.#cluster.state()).alerts, name)
+    await this.#cluster.propose({ type: 'remove_alert_target', name })
+    await this.#init.urls.forget(channel)
+  }
+
+  /**
+   * Sends a test message from this peer. A success ends the warning of a target that has nothing
+   * pending, which no retry would end.
+   * @throws ShoalError `refused` if the delivery fails.
+   */
+  async test(name: string): Promise<void> {
+    const { urls, random, peerName: peer } = this.#init
+    const [state, time_ms] = await Promise.all([this.#cluster.state(), this.#cluster.nowMs()])
+    const target = findTarget(state.alerts, name)
+    const channel = await urls.open(target.channel)
+    const test = { id: random.hex(16), time_ms, changes: [] }
+    const failure = await urls.deliver(channel, messageOf(test, { cluster: state.name, peer }))
+    const isRetried = targetView(state.alerts, target).pending > 0
+    if (failure === null && target.failure !== null && !isRetried && state.reachable)
+      await this.#cluster.propose({
+        type: 'record_alert_delivery',
+        target: name,
+        notification: test.id,
+        failure,
+      })
+    if (failure === null) return
+    throw new ShoalError('refused', `peer ${peer} cannot deliver to alert target ${name}`, {
+      why: failure,
+      next: `check that this peer can reach ${describeChannel(channel)}; to correct the address, remove the target and add it again`,
+    })
+  }
+
+  /** Returns the silences that have not ended, and the latest notifications, oldest first. */
+  async list(): Promise<AlertsView> {
+    const [{ alerts }, nowMs] = await Promise.all([this.#cluster.state(), this.#cluster.nowMs()])
+    const iso = (ms: number) => new Date(ms).toISOString()
+    return {
+      silences: alerts.silences
+        .filter(one => one.until_ms > nowMs)
+        .map(({ code, until_ms, reason }) => ({ code, until: iso(until_ms), reason })),
+      notifications: alerts.notifications.map(({ id, time_ms, changes, pending }) => ({
+        id,
+        time: iso(time_ms),
+        summary: summarize(changes),
+        pending,
+      })),
+    }
+  }
+
+  /**
+   * Silences `code`, or all codes if it is null. A `for_ms` of 0 ends that silence.
+   * @throws ShoalError `usage` for an unknown code, unless another version has silenced it.
+   */
+  async silence(request: { code: string | null; for_ms: number; reason: string }) {
+    const { silences } = (await this.#cluster.state()).alerts
+    const isSilenced = silences.some(one => one.code === request.code)
+    if (request.code !== null && !isSilenced) checkHealthCode(request.code)
+    await this.#cluster.propose({ type: 'silence_alerts', ...request })
+    return (await this.list()).silences
+  }
+}
+
+function channelOf({ webhook, smtp, from, to }: NewAlertTarget): AlertChannel {
+  const hasAddresses = from !== null || to.length > 0
+  if (webhook !== null && smtp === null && !hasAddresses) return { kind: 'webhook', url: webhook }
+  if (smtp !== null && webhook === null) return { kind: 'smtp', url: smtp, from: from ?? '', to }
+  throw new ShoalError('bad_request', 'an alert target is either a webhook or a mail server', {
+    next: 'give only --webhook, or --smtp with --from and --to',
+  })
+}
+
+function findTarget({ targets }: AlertsRecord, name: string): AlertTargetRecord {
+  const found = targets.find(one => one.name === name)
+  if (found) return found
+  throw new ShoalError('not_found', `alert target ${name} does not exist`, {
+    next: 'list the targets: shoal alert target list',
+  })
+}
+
+function targetView(alerts: AlertsRecord, target: AlertTargetRecord): AlertTargetView {
+  const { name, channel, severity, failure } = target
+  const pending = alerts.notifications.filter(one => one.pending.includes(name)).length
+  const destination = describeChannel(channel)
+  return { name, kind: channel.kind, destination, severity, pending, failure }
+}

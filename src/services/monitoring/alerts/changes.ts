@@ -1,0 +1,132 @@
+// Decides what to announce: it compares the cluster's health with the alerts that have been sent.
+// Everything here is pure, and `AlertDispatcher` acts on the results.
+
+import type {
+  AlertChange,
+  AlertRecord,
+  AlertSilence,
+  AlertsRecord,
+  AlertTargetRecord,
+} from '../../../data/state.ts'
+import type { StatusView } from '../../cluster/health/status.ts'
+
+/** The findings of one code that an alert quotes. */
+const quotedMax = 5
+/** At three bytes per character, this stays within the limit of the cluster state. */
+const textLengthMax = 680
+/** A health that never settles is announced after this many settling times. */
+const settleTimesMax = 4
+
+/** The alerts to record, and the changes among them that the targets should receive. */
+export interface Difference {
+  active: AlertRecord[]
+  changes: AlertChange[]
+}
+
+/** Returns one alert for each code among the warnings and errors. */
+export function alertsOf(reasons: StatusView['reasons']): AlertRecord[] {
+  const problems = reasons.filter(one => one.severity !== 'ok')
+  return [...Map.groupBy(problems, one => one.code)].map(([code, all]) => {
+    const quoted = all.slice(0, quotedMax)
+    const omitted = all.length > quotedMax ? [`and ${all.length - quotedMax} more`] : []
+    return {
+      code,
+      severity: all.some(one => one.severity === 'error') ? 'error' : 'warn',
+      count: all.length,
+      message: joined([...quoted.map(one => one.message), ...omitted]),
+      next: joined(quoted.map(one => one.next)),
+    }
+  })
+}
+
+/** Returns the codes whose findings are all explained by maintenance. */
+export function plannedCodes(reasons: StatusView['reasons']): Set<string> {
+  const byCode = [...Map.groupBy(reasons, one => one.code)]
+  return new Set(byCode.filter(([, all]) => all.every(one => one.planned)).map(([code]) => code))
+}
+
+function joined(lines: string[]): string {
+  return [...new Set(lines)].join('\n').slice(0, textLengthMax).toWellFormed()
+}
+
+/** Returns whether a silence covers `code` at the cluster time `nowMs`. */
+export function isSilenced(
+  silences: readonly AlertSilence[],
+  code: string,
+  nowMs: number,
+): boolean {
+  return silences.some(one => one.until_ms > nowMs && (one.code ?? code) === code)
+}
+
+/**
+ * Compares the `current` alerts with the recorded ones, and returns null if they agree. A silenced
+ * code keeps its record, so whatever has changed is announced when the silence ends. An improvement
+ * is recorded without a change, so that a relapse is announced. The `planned` codes are treated like
+ * silenced ones.
+ */
+export function compareAlerts(
+  { active: recorded, silences }: Pick<AlertsRecord, 'active' | 'silences'>,
+  current: readonly AlertRecord[],
+  nowMs: number,
+  planned: ReadonlySet<string> = new Set(),
+): Difference | null {
+  const isFrozen = ({ code }: AlertRecord) => planned.has(code) || isSilenced(silences, code, nowMs)
+  const active = [...recorded.filter(isFrozen), ...current.filter(one => !isFrozen(one))]
+  if (signatureOf(active) === signatureOf(recorded)) return null
+  const changes: AlertChange[] = []
+  for (const alert of active) {
+    const before = recorded.find(one => one.code === alert.code)
+    if (!before) changes.push({ kind: 'appeared', alert })
+    else if (alert.count > before.count || rankOf(alert) > rankOf(before))
+      changes.push({ kind: 'worsened', alert })
+  }
+  changes.sort((a, b) => rankOf(b.alert) - rankOf(a.alert))
+  const cleared = recorded.filter(before => active.every(one => one.code !== before.code))
+  for (const alert of cleared) changes.push({ kind: 'cleared', alert })
+  return { active, changes }
+}
+
+/** Identifies a set of alerts regardless of their texts, in which figures and times keep changing. */
+export function signatureOf(alerts: readonly AlertRecord[]): string {
+  const parts = alerts.map(({ code, severity, count }) => `${code} ${severity} ${count}`)
+  return parts.sort().join()
+}
+
+/** Returns the names of the targets that ask for any of the changes. */
+export function recipientsOf(
+  targets: readonly AlertTargetRecord[],
+  changes: readonly AlertChange[],
+): string[] {
+  const isWanted = (target: AlertTargetRecord) =>
+    changes.some(({ alert }) => rankOf(alert) >= rankOf(target))
+  return targets.filter(isWanted).map(target => target.name)
+}
+
+function rankOf({ severity }: Pick<AlertRecord, 'severity'>): number {
+  return ['info', 'warn', 'error'].indexOf(severity)
+}
+
+/** Delays an announcement until the health stops changing, so that one failure is one message. */
+export class Settling {
+  readonly #settleMs: number
+  #waiting: { signature: string; firstMs: number; latestMs: number } | null = null
+
+  constructor(settleMs: number) {
+    this.#settleMs = settleMs
+  }
+
+  /** Notes the alerts that are awaiting their announcement, and returns whether it is due. */
+  isDue(alerts: readonly AlertRecord[], monotonicMs: number): boolean {
+    const signature = signatureOf(alerts)
+    const { firstMs = monotonicMs } = this.#waiting ?? {}
+    if (this.#waiting?.signature !== signature)
+      this.#waiting = { signature, firstMs, latestMs: monotonicMs }
+    const hasSettled = monotonicMs - this.#waiting.latestMs >= this.#settleMs
+    return hasSettled || monotonicMs - firstMs >= settleTimesMax * this.#settleMs
+  }
+
+  /** Call it when nothing is awaiting an announcement. */
+  reset(): void {
+    this.#waiting = null
+  }
+}

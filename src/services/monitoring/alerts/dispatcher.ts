@@ -1,0 +1,192 @@
+// Watches the cluster's health and delivers the notifications (docs/decisions/0034). The leader commits
+// each notification before it sends it, so that its successor neither repeats nor loses it. Without a
+// quorum, one peer announces just that, and records it once it can.
+
+import { Backoff } from '../../../common/backoff.ts'
+import type { Clock } from '../../../common/clock.ts'
+import type { Log } from '../../../common/log.ts'
+import type { Loop, Loops } from '../../../common/loop.ts'
+import type { Random } from '../../../common/random.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import {
+  type AlertChange,
+  type AlertNotification,
+  type AlertTargetRecord,
+  type ClusterState,
+  peerName,
+} from '../../../data/state.ts'
+import { alertSenders } from '../../../state/documents/alert-urls.ts'
+import type { StatusView } from '../../cluster/health/status.ts'
+import type { PresenceOf } from '../../cluster/views.ts'
+import { alertsOf, compareAlerts, plannedCodes, recipientsOf, Settling } from './changes.ts'
+import type { Deliver } from './channels.ts'
+import { messageOf } from './message.ts'
+
+/** Configuration and dependencies of `AlertDispatcher`. */
+export interface DispatcherInit {
+  cluster: ClusterPort
+  clock: Clock
+  random: Random
+  log: Log
+  loops: Loops
+  /** How long the health must stay the same before a change is announced. */
+  settleMs: number
+  selfId: () => number | null
+  presenceOf: PresenceOf
+  reasons: () => Promise<StatusView['reasons']>
+  deliver: Deliver
+}
+
+/** This peer's attempts to reach one target. */
+interface Attempts {
+  isBusy: boolean
+  failures: number
+  retryAtMs: number
+  /** The ID of the notification that it accepted last, which the cluster may not know yet. */
+  delivered: string | null
+}
+
+const passMs = 2_000
+const deliveryBackoff = new Backoff(5_000, 300_000)
+/** Events invalidate the cached state earlier on any change. */
+const stateAgeMsMax = 60_000
+/** The codes by which a peer reports that it reaches no leader. */
+const outageCodes = ['no_leader', 'only_log_lost', 'addresses_changed']
+
+/** Owns the timers of alerting, and the notification of an outage until the cluster has recorded it. */
+export class AlertDispatcher {
+  readonly #init: DispatcherInit
+  readonly #settling: Settling
+  readonly #attempts = new Map<string, Attempts>()
+  #outage: AlertNotification | null = null
+
+  constructor(init: DispatcherInit) {
+    this.#init = init
+    this.#settling = new Settling(init.settleMs)
+  }
+
+  start(): Loop {
+    return this.#init.loops.repeat('evaluate the alerts', passMs, () => this.pass())
+  }
+
+  /** Evaluates the health once, and starts the deliveries that are due. It does not await them. */
+  async pass(): Promise<void> {
+    const { cluster, selfId } = this.#init
+    if (selfId() === null) return
+    const state = await cluster.state(stateAgeMsMax)
+    const isMember = !state.removed && !state.duplicate
+    if (state.alerts.targets.length === 0 || !isMember) {
+      this.#outage = null
+      this.#settling.reset()
+    } else if (!state.reachable) {
+      await this.#watchOutage(state)
+      if (this.#outage) this.#startDeliveries(state, [this.#outage])
+    } else if (this.#outage) {
+      await this.#recordOutage(state, this.#outage)
+    } else if (state.is_leader) {
+      this.#startDeliveries(state, state.alerts.notifications)
+      await this.#watchHealth(state)
+    } else {
+      this.#settling.reset()
+    }
+  }
+
+  async #watchHealth(state: ClusterState): Promise<void> {
+    const { cluster, clock, reasons } = this.#init
+    const [current, nowMs] = await Promise.all([reasons(), cluster.nowMs()])
+    // The quorum was lost since `state` was read, which the next pass handles.
+    if (current.some(one => outageCodes.includes(one.code))) return
+    const difference = compareAlerts(state.alerts, alertsOf(current), nowMs, plannedCodes(current))
+    if (!difference) return this.#settling.reset()
+    const { active, changes } = difference
+    if (!this.#settling.isDue(active, clock.monotonicMs())) return
+    const notification = changes.length > 0 ? this.#notification(state, changes, nowMs) : null
+    const expected = state.alerts.revision
+    await cluster.propose({ type: 'record_alerts', expected, active, notification })
+    this.#settling.reset()
+  }
+
+  async #watchOutage(state: ClusterState): Promise<void> {
+    if (this.#outage) return
+    const { cluster, clock, reasons } = this.#init
+    const [current, nowMs] = await Promise.all([reasons(), cluster.nowMs()])
+    const alerts = alertsOf(current.filter(one => outageCodes.includes(one.code)))
+    const difference = compareAlerts({ ...state.alerts, active: [] }, alerts, nowMs)
+    if (!difference || !this.#isSenderInOutage(state)) return this.#settling.reset()
+    if (!this.#settling.isDue(alerts, clock.monotonicMs())) return
+    this.#outage = this.#notification(state, difference.changes, nowMs)
+    this.#settling.reset()
+  }
+
+  /** The sender is the oldest of the possible ones that exchange gossip. */
+  #isSenderInOutage(state: ClusterState): boolean {
+    const { selfId, presenceOf } = this.#init
+    return alertSenders(state).find(peer => presenceOf(peer.id) === 'up')?.id === selfId()
+  }
+
+  /** Hands the outage over to the leader, which then announces its end. */
+  async #recordOutage({ alerts }: ClusterState, notification: AlertNotification): Promise<void> {
+    const isSending = [...this.#attempts.values()].some(one => one.isBusy)
+    if (isSending) return
+    // An earlier proposal may have been committed although it timed out.
+    if (alerts.notifications.every(one => one.id !== notification.id)) {
+      const added = notification.changes.map(change => change.alert)
+      const others = alerts.active.filter(one => added.every(alert => alert.code !== one.code))
+      const record = { expected: alerts.revision, active: [...others, ...added], notification }
+      await this.#init.cluster.propose({ type: 'record_alerts', ...record })
+    }
+    this.#outage = null
+  }
+
+  #notification(state: ClusterState, changes: AlertChange[], time_ms: number): AlertNotification {
+    const pending = recipientsOf(state.alerts.targets, changes)
+    return { id: this.#init.random.hex(16), time_ms, changes, pending }
+  }
+
+  /** Each target receives its notifications in order, and one that hangs delays no other. */
+  #startDeliveries(state: ClusterState, notifications: readonly AlertNotification[]): void {
+    const { clock, loops } = this.#init
+    const { targets } = state.alerts
+    for (const name of this.#attempts.keys())
+      if (targets.every(one => one.name !== name)) this.#attempts.delete(name)
+    for (const target of targets) {
+      const fresh = { isBusy: false, failures: 0, retryAtMs: 0, delivered: null }
+      const attempts = this.#attempts.get(target.name) ?? fresh
+      this.#attempts.set(target.name, attempts)
+      const oldest = notifications.find(one => one.pending.includes(target.name))
+      if (!oldest || attempts.isBusy || clock.monotonicMs() < attempts.retryAtMs) continue
+      attempts.isBusy = true
+      void loops
+        .attempt('deliver the alerts', () => this.#deliver(state, target, oldest, attempts))
+        .finally(() => {
+          attempts.isBusy = false
+        })
+    }
+  }
+
+  async #deliver(
+    state: ClusterState,
+    { name: target, channel, failure: knownFailure }: AlertTargetRecord,
+    notification: AlertNotification,
+    attempts: Attempts,
+  ): Promise<void> {
+    const { cluster, clock, log, deliver, selfId } = this.#init
+    const sender = { cluster: state.name, peer: peerName(state, selfId()) }
+    const { id } = notification
+    const isDelivered = attempts.delivered === id
+    const failure = isDelivered ? null : await deliver(channel, messageOf(notification, sender))
+    if (failure === null) {
+      Object.assign(attempts, { failures: 0, delivered: id })
+    } else {
+      log.warn({ target, failure }, 'failed to deliver an alert')
+      attempts.failures++
+      attempts.retryAtMs = clock.monotonicMs() + deliveryBackoff.delayMs(attempts.failures)
+    }
+    if (notification === this.#outage) {
+      if (failure === null)
+        notification.pending = notification.pending.filter(one => one !== target)
+    } else if (failure === null || failure !== knownFailure) {
+      await cluster.propose({ type: 'record_alert_delivery', target, notification: id, failure })
+    }
+  }
+}

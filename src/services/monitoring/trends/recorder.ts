@@ -1,0 +1,182 @@
+// Records the I/O, the capacity and the finished tasks of the whole cluster, for the console's charts
+// (docs/decisions/0035). It owns the file `trends.json`. Only the three oldest peers record; the API
+// of the others asks one of them.
+import { readFile } from 'node:fs/promises'
+import type { Clock } from '../../../common/clock.ts'
+import type { Loops } from '../../../common/loop.ts'
+import { replaceFile } from '../../../common/os/replace-file.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { ClusterState, PeerRecord } from '../../../data/state.ts'
+import { findIntactVolume } from '../../../state/lookups.ts'
+import type { CapacityReport } from '../../cluster/capacity/capacity.ts'
+import type { StatsView } from '../../cluster/stats/stats-view.ts'
+import type { TaskView } from '../../cluster/tasks/task-view.ts'
+import {
+  addSample,
+  forecast,
+  ioColumns,
+  type Range,
+  ranges,
+  type Series,
+  type Space,
+  spaceColumns,
+} from './series.ts'
+import { type FinishedTask, observeTasks, type TaskLog } from './task-log.ts'
+
+/** Dependencies of `TrendRecorder`. */
+export interface RecorderInit {
+  cluster: ClusterPort
+  clock: Clock
+  path: string
+  selfId: () => number | null
+  measure: (windowMs: number) => Promise<StatsView>
+  capacity: () => Promise<Omit<CapacityReport, 'recycle_bin'>>
+  tasks: () => Promise<TaskView[]>
+}
+
+/** The contents of the file. */
+interface Recorded {
+  version: 1
+  cluster_id: string
+  series: Series
+  tasks: TaskLog
+}
+
+const recordersMax = 3
+const spaceMs = 60_000
+const tasksMs = 5_000
+/** A crash loses at most this much of the recording. */
+const saveMs = 300_000
+/** Events invalidate the cached state earlier on any change. */
+const stateAgeMsMax = 60_000
+
+/** Returns the peers that record, oldest first. */
+export function recordersOf({ peers }: ClusterState): PeerRecord[] {
+  return peers.filter(peer => !peer.client && peer.state !== 'out').slice(0, recordersMax)
+}
+
+/** The trend service. */
+export class TrendRecorder {
+  readonly #init: RecorderInit
+  #recorded: Recorded | null = null
+  #loading: Promise<void> | undefined
+  #saving: Promise<void> = Promise.resolve()
+  #spaceDueMs = 0
+
+  constructor(init: RecorderInit) {
+    this.#init = init
+  }
+
+  /** Returns the function that stops the recording and saves it. */
+  start(loops: Loops): () => Promise<void> {
+    const started = [
+      loops.repeat('record the I/O', ranges.hour.stepMs, () => this.#sample()),
+      loops.repeat('record the tasks', tasksMs, () => this.#observeTasks()),
+      loops.repeat('save the trends', saveMs, () => this.#save()),
+    ]
+    return () => {
+      for (const loop of started) loop.stop()
+      return loops.attempt('save the trends', () => this.#save())
+    }
+  }
+
+  /** Returns the names of the peers to ask instead, or none if this peer records. */
+  async otherRecorders(): Promise<string[]> {
+    const recorders = recordersOf(await this.#init.cluster.state())
+    if (recorders.some(peer => peer.id === this.#init.selfId())) return []
+    return recorders.filter(peer => peer.state !== 'down').map(peer => peer.name)
+  }
+
+  /** @throws ShoalError `not_found` for an unknown volume. */
+  async io(range: Range, volume: string | null) {
+    const state = await this.#init.cluster.state()
+    const id = volume === null ? null : findIntactVolume(state, volume).id
+    return ioColumns((await this.#open(state)).series, range, id)
+  }
+
+  /** Returns the history and the forecast of each policy. */
+  async space(range: Range) {
+    const state = await this.#init.cluster.state()
+    const { series } = await this.#open(state)
+    return state.policies.map(({ id, name }) => ({
+      policy: name,
+      ...spaceColumns(series, range, id),
+      ...forecast(series, id),
+    }))
+  }
+
+  /** Returns the tasks that have ended, oldest first. */
+  async finishedTasks(): Promise<FinishedTask[]> {
+    return (await this.#open(await this.#init.cluster.state())).tasks.finished
+  }
+
+  async #sample(): Promise<void> {
+    const { cluster, measure } = this.#init
+    const state = await this.#stateIfRecording()
+    if (!state) return
+    const [stats, space] = await Promise.all([measure(ranges.hour.stepMs), this.#readSpace(state)])
+    const attached = state.volumes.filter(volume => volume.attachments.length > 0)
+    const volumeIds = new Map(attached.map(({ name, id }) => [name, id]))
+    const { series } = await this.#open(state)
+    addSample(series, { timeMs: await cluster.nowMs(), stats, volumeIds, space })
+  }
+
+  async #readSpace(state: ClusterState): Promise<Space | null> {
+    const { clock, capacity } = this.#init
+    if (clock.monotonicMs() < this.#spaceDueMs) return null
+    this.#spaceDueMs = clock.monotonicMs() + spaceMs
+    const report = await capacity().catch(() => null)
+    if (!report) return null
+    const policies: Space['policies'] = {}
+    for (const { name, used, available } of report.policies) {
+      const id = state.policies.find(policy => policy.name === name)?.id
+      if (id !== undefined && used !== null && available !== null)
+        policies[id] = { used, available }
+    }
+    return { raw: report.raw.total, policies }
+  }
+
+  async #observeTasks(): Promise<void> {
+    const { cluster, tasks } = this.#init
+    const state = await this.#stateIfRecording()
+    // Without a leader the list is incomplete, and its tasks would seem to have ended.
+    if (!state?.reachable) return
+    const [listed, nowMs, recorded] = await Promise.all([
+      tasks(),
+      cluster.nowMs(),
+      this.#open(state),
+    ])
+    recorded.tasks = observeTasks(recorded.tasks, listed, nowMs)
+  }
+
+  async #stateIfRecording(): Promise<ClusterState | null> {
+    const { cluster, selfId } = this.#init
+    if (selfId() === null) return null
+    const state = await cluster.state(stateAgeMsMax)
+    return recordersOf(state).some(peer => peer.id === selfId()) ? state : null
+  }
+
+  /** A file that is unreadable or belongs to another cluster is replaced by an empty recording. */
+  async #open({ cluster_id }: ClusterState): Promise<Recorded> {
+    this.#loading ??= readFile(this.#init.path, 'utf8')
+      .then(text => {
+        this.#recorded = JSON.parse(text)
+      })
+      .catch(() => undefined)
+    await this.#loading
+    if (this.#recorded?.version !== 1 || this.#recorded.cluster_id !== cluster_id) {
+      const series = { hour: [], day: [], month: [] }
+      this.#recorded = { version: 1, cluster_id, series, tasks: { listed: [], finished: [] } }
+    }
+    return this.#recorded
+  }
+
+  #save(): Promise<void> {
+    const write = async () => {
+      const isEmpty = !this.#recorded || this.#recorded.series.month.length === 0
+      if (!isEmpty) await replaceFile(this.#init.path, JSON.stringify(this.#recorded), 0o600)
+    }
+    this.#saving = this.#saving.then(write, write)
+    return this.#saving
+  }
+}

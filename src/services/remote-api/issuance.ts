@@ -1,0 +1,86 @@
+// The leader's side of the remote API's certificates: it publishes the certificate authority, and
+// issues and renews the certificate of each peer. `RemoteApi` and `AuthorityRotation` call it.
+import { X509Certificate } from 'node:crypto'
+import type { Command } from '../../data/command.ts'
+import { type ApiEndpointRecord, type ClusterState, peerName } from '../../data/state.ts'
+import { type AuthorityPaths, loadAuthoritySeed } from './authority-key.ts'
+import { deriveTlsKey } from './tls-keys.ts'
+
+const dayMs = 86_400_000
+/** There is no revocation list, so this limits the use of a removed peer's certificate. */
+const lifetimeMs = 30 * dayMs
+const renewBeforeMs = 20 * dayMs
+/** A certificate with less time left should have been renewed long ago. */
+export const overdueBeforeMs = 10 * dayMs
+/** Allows for clients whose clock is behind. */
+const backdateMs = 7 * dayMs
+
+/** An authority's seed, and its certificate in PEM format. */
+export interface SigningAuthority {
+  seed: Uint8Array
+  ca: string
+}
+
+/**
+ * Returns the commands that publish all certificates that are due at the cluster time `nowMs`. It returns
+ * none until the key of the cluster's current authority has arrived.
+ * @throws ShoalError if its file is unreadable or damaged.
+ */
+export async function issueCertificates(
+  state: ClusterState,
+  paths: AuthorityPaths,
+  nowMs: number,
+): Promise<Command[]> {
+  const issuer = state.api_ca === null ? null : new X509Certificate(state.api_ca)
+  const due = state.api_endpoints.filter(endpoint => isDue(endpoint, issuer, nowMs))
+  if (due.length === 0) return []
+  const seed = await loadAuthoritySeed(paths, state.authority_key)
+  if (!seed) return []
+  const ca = state.api_ca ?? (await createCa(state, seed))
+  const issued = await signEndpoints(state, { seed, ca }, due, nowMs)
+  const commands = issued.map((one): Command => ({ type: 'set_api_certificate', ...one }))
+  return state.api_ca === null ? [{ type: 'set_api_ca', certificate: ca }, ...commands] : commands
+}
+
+/** Returns the certificate of an authority. `suffix` distinguishes its name from that of the first one. */
+export async function createCa(
+  state: ClusterState,
+  seed: Uint8Array,
+  suffix = '',
+): Promise<string> {
+  const { createCaCertificate } = await import('./x509.ts')
+  const name = `Shoal CA ${state.cluster_id} ${state.incarnation}${suffix}`
+  return createCaCertificate({ name, key: deriveTlsKey(seed, 'ca') })
+}
+
+/** Returns `endpoints` with new certificates, which are valid from the cluster time `nowMs` on. */
+export async function signEndpoints(
+  state: ClusterState,
+  { seed, ca }: SigningAuthority,
+  endpoints: readonly ApiEndpointRecord[],
+  nowMs: number,
+): Promise<(ApiEndpointRecord & { certificate: string })[]> {
+  const { createServerCertificate } = await import('./x509.ts')
+  const name = new X509Certificate(ca).subject.slice('CN='.length)
+  const issuer = { name, key: deriveTlsKey(seed, 'ca') }
+  const period = { notBefore: new Date(nowMs - backdateMs), notAfter: new Date(nowMs + lifetimeMs) }
+  return endpoints.map(({ peer, request }) => {
+    const certificate = createServerCertificate(issuer, peerName(state, peer), request, period)
+    return { peer, request, certificate }
+  })
+}
+
+function isDue(
+  { certificate }: ApiEndpointRecord,
+  issuer: X509Certificate | null,
+  nowMs: number,
+): boolean {
+  if (certificate === null || issuer === null) return true
+  const parsed = new X509Certificate(certificate)
+  // A renewal that was signed just before a rotation can be committed after it.
+  if (!parsed.checkIssued(issuer)) return true
+  const leftMs = parsed.validToDate.getTime() - nowMs
+  // Release 1.0 has issued it, or the cluster time has been set back since.
+  const lastsTooLong = leftMs > lifetimeMs + backdateMs
+  return lastsTooLong || leftMs < renewBeforeMs
+}

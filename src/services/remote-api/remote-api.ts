@@ -1,0 +1,221 @@
+// Keeps this peer's remote API available. It registers the peer's addresses and key in the cluster
+// state, issues certificates while the peer is the leader, and opens the TLS listener once the
+// peer's own certificate has arrived. A failure is reported and retried, and never stops the daemon.
+import { X509Certificate } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
+import type { RequestListener } from 'node:http'
+import { createSecureContext } from 'node:tls'
+import { isDeepStrictEqual } from 'node:util'
+import { ShoalError, toShoalError } from '../../common/errors.ts'
+import { parseHostPort } from '../../common/host-port.ts'
+import type { Log } from '../../common/log.ts'
+import type { Loop, Loops } from '../../common/loop.ts'
+import { replaceFile } from '../../common/os/replace-file.ts'
+import type { PeerPaths } from '../../common/paths.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { CertificateRequest, ClusterState } from '../../data/state.ts'
+import { loadIdentity } from '../../gossip/membership/identity.ts'
+import { trustedCas } from '../../state/authority.ts'
+import { exportHosts } from '../../state/exports/tls-exports.ts'
+import { isRestricted } from '../../state/grants.ts'
+import { issueCertificates, overdueBeforeMs } from './issuance.ts'
+import { type ChannelHandler, type Credentials, TlsListener } from './listener.ts'
+import { deriveTlsKey, encodePublicKey } from './tls-keys.ts'
+
+/** Configuration and dependencies of `RemoteApi`. */
+export interface RemoteApiInit {
+  cluster: ClusterPort
+  paths: PeerPaths
+  loops: Loops
+  selfId: () => number | null
+  /** HOST:PORT, or null if this peer does not serve the remote API. */
+  listen: string | null
+  /** Returns the current addresses of the API, and the hosts that its certificate must cover. */
+  names: () => Omit<CertificateRequest, 'public_key'>
+  /** The paths of the operator's own certificate chain and key, if there are any. */
+  certFile: string | null
+  keyFile: string | null
+}
+
+/** The state of this peer's remote API. */
+export interface RemoteApiView {
+  /** Empty unless the API is being served. */
+  urls: string[]
+  /** The certificate of the authority, and of an announced one, in PEM format; null until there is one. */
+  ca: string | null
+  /** Why the API is not served as configured. */
+  problem: string | null
+}
+
+/** Minimum time between two passes, while the listener is open and while it is not. */
+const passGapMs = { serving: 1_000, starting: 100 }
+const retryMs = 5_000
+/** Addresses, certificate files and expiry dates change without an event. */
+const refreshMs = 60_000
+
+/** Owns the TLS listener and the loop that keeps it up to date. */
+export class RemoteApi {
+  readonly #init: RemoteApiInit
+  #running: { listener: TlsListener; log: Log } | undefined
+  readonly #loop: Loop
+  #key: { pem: string; publicKey: string } | undefined
+  #installed: Credentials[] = []
+  #savedCa: string | null = null
+  #fault: ShoalError | null = null
+
+  constructor(init: RemoteApiInit) {
+    this.#init = init
+    this.#loop = init.loops.create({
+      task: 'update the remote API',
+      pass: async () => ((await this.#update()) ? refreshMs : retryMs),
+      retryMs,
+      gapMs: () => (this.#isServing() || this.#fault ? passGapMs.serving : passGapMs.starting),
+    })
+  }
+
+  /** Why the API is not served as configured, if the operator has to act. */
+  get fault(): ShoalError | null {
+    return this.#fault
+  }
+
+  async view(): Promise<RemoteApiView> {
+    const { cluster, names } = this.#init
+    const urls = this.#isServing() ? names().addresses.map(address => `https://${address}`) : []
+    const problem = this.#fault && `${this.#fault.message}: ${this.#fault.why}`
+    return { urls, ca: trustedCas(await cluster.state()), problem }
+  }
+
+  /** Begins to pass remote requests to `handler`, which must authenticate them. */
+  start(handler: RequestListener, log: Log, onChannel?: ChannelHandler): void {
+    this.#running = { listener: new TlsListener(handler, undefined, onChannel), log }
+    this.wake()
+  }
+
+  /** Schedules a pass. Call it after every change of the cluster state. */
+  wake(): void {
+    if (this.#running) this.#loop.wake()
+  }
+
+  stop(): void {
+    this.#loop.stop()
+    this.#running?.listener.close()
+    this.#running = undefined
+  }
+
+  #isServing(): boolean {
+    return (this.#running?.listener.port ?? null) !== null
+  }
+
+  /** Returns whether nothing is left to do. */
+  async #update(): Promise<boolean> {
+    const { cluster, paths, listen } = this.#init
+    const self = this.#init.selfId()
+    const state = self === null ? null : await cluster.state()
+    if (self === null || state === null || state.removed || isRestricted(state, self)) {
+      if (this.#isServing()) this.#running?.listener.close()
+      this.#fault = null
+      return true
+    }
+    // Serving comes first, because it must work without a quorum.
+    await this.#saveCa(trustedCas(state))
+    const nowMs = await cluster.nowMs()
+    await this.#serve(state, self).then(
+      () => this.#report(renewalFault(state, self, nowMs)),
+      thrown => this.#report(toShoalError(thrown)),
+    )
+    await this.#register(state, self)
+    if (state.is_leader) {
+      const commands = await issueCertificates(state, paths, nowMs)
+      for (const command of commands) await cluster.propose(command)
+    }
+    return (this.#isServing() || listen === null) && this.#fault === null
+  }
+
+  async #register(state: ClusterState, peer: number): Promise<void> {
+    const { cluster, listen, names } = this.#init
+    const { addresses, hosts } = names()
+    // The data process presents the same certificate to the clients of NBD exports.
+    const covered = { addresses, hosts: [...new Set([...hosts, ...exportHosts(state, peer)])] }
+    const request =
+      listen === null ? null : { ...covered, public_key: (await this.#loadKey()).publicKey }
+    // Without an address the network is not up yet, and the registered request may still be right.
+    if (request?.addresses.length === 0 && this.#isServing()) return
+    const registered = state.api_endpoints.find(one => one.peer === peer)?.request ?? null
+    if (!isDeepStrictEqual(request, registered))
+      await cluster.propose({ type: 'set_api_endpoint', peer, request })
+  }
+
+  async #serve(state: ClusterState, self: number): Promise<void> {
+    const { listen, certFile, keyFile } = this.#init
+    const cert = state.api_endpoints.find(one => one.peer === self)?.certificate
+    if (listen === null || !cert) return
+    const issued = { cert, key: (await this.#loadKey()).pem }
+    const own = certFile === null && keyFile === null ? issued : await readOwn(certFile, keyFile)
+    const { listener, log } = this.#running ?? {}
+    if (!listener) return
+    if (!isDeepStrictEqual([own, issued], this.#installed)) listener.setCredentials(own, issued)
+    this.#installed = [own, issued]
+    if (this.#isServing()) return
+    await listener.listen(parseHostPort(listen)!).catch((thrown: Error) => {
+      throw new ShoalError('io', `this peer cannot serve the remote API on ${listen}`, {
+        why: thrown.message,
+        next: 'free the address, or set another api.listen in shoal.toml and restart the daemon',
+      })
+    })
+    log?.info({ listen }, 'the remote API is listening')
+  }
+
+  async #loadKey(): Promise<{ pem: string; publicKey: string }> {
+    if (this.#key) return this.#key
+    const identity = await loadIdentity(this.#init.paths.identity)
+    if (!identity) throw new ShoalError('io', `${this.#init.paths.identity} does not exist`)
+    const key = deriveTlsKey(identity.seed, 'server')
+    const pem = key.export({ format: 'pem', type: 'pkcs8' }).toString()
+    this.#key = { pem, publicKey: encodePublicKey(key) }
+    return this.#key
+  }
+
+  /** The file is a convenience for local clients, so a failure to write it is only logged. */
+  async #saveCa(ca: string | null): Promise<void> {
+    const path = this.#init.paths.caCertificate
+    if (ca === null || ca === this.#savedCa) return
+    this.#savedCa = ca
+    if (ca === (await readFile(path, 'utf8').catch(() => null))) return
+    await replaceFile(path, ca).catch(err =>
+      this.#running?.log.warn({ err, path }, 'failed to write the CA certificate'),
+    )
+  }
+
+  #report(fault: ShoalError | null): void {
+    if (fault && fault.message !== this.#fault?.message)
+      this.#running?.log.error({ why: fault.why, next: fault.next }, fault.message)
+    this.#fault = fault
+  }
+}
+
+function renewalFault(state: ClusterState, self: number, nowMs: number): ShoalError | null {
+  const certificate = state.api_endpoints.find(one => one.peer === self)?.certificate
+  if (!certificate) return null
+  const end = new X509Certificate(certificate).validToDate
+  if (end.getTime() - nowMs > overdueBeforeMs) return null
+  return new ShoalError('unavailable', "the leader has not renewed this peer's certificate", {
+    why: `it is valid until ${end.toISOString()}`,
+    next: 'check that the cluster has a leader, and that the voters which it had before are running',
+  })
+}
+
+async function readOwn(certFile: string | null, keyFile: string | null): Promise<Credentials> {
+  try {
+    if (certFile === null || keyFile === null) throw new Error('only one of its two files is set')
+    const own = { cert: await readFile(certFile, 'utf8'), key: await readFile(keyFile, 'utf8') }
+    if (own.cert === '' || own.key === '') throw new Error('one of its files is empty')
+    // This fails unless the key belongs to the certificate.
+    createSecureContext(own)
+    return own
+  } catch (thrown) {
+    throw new ShoalError('config_invalid', 'this peer cannot load its certificate for the API', {
+      why: (thrown as Error).message,
+      next: 'check api.cert_file and api.key_file in shoal.toml; both files must be in PEM format',
+    })
+  }
+}

@@ -1,0 +1,135 @@
+// Implements `shoal cluster rotate-authority` (docs/decisions/0101-the-authority-rotates-in-two-steps.md).
+// Each step is one command, so an interrupted step has happened completely or not at all. The data
+// processes distribute the new key and delete the old one.
+import { poll } from '../../common/clock.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { systemRandom } from '../../common/random.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { Resealed } from '../../data/command.ts'
+import { requireLevel2 } from '../../data/level.ts'
+import { type ClusterState, type NextAuthorityRecord, peerName } from '../../data/state.ts'
+import { authorityOf, canSwitchTo, votersWithout } from '../../state/authority.ts'
+import { type AuthorityPaths, loadAuthoritySeed } from './authority-key.ts'
+import { createCa, signEndpoints } from './issuance.ts'
+
+/** The authority and its rotation. The lists have the names of peers. */
+export interface AuthorityView {
+  key: string
+  rotated_at: string | null
+  /** The removed peers that may know the key. */
+  exposed_to: string[]
+  rotation: { begun_at: string; missing_on: string[]; can_finish: boolean } | null
+}
+
+/** Returns every credential of `state`, encrypted for the authority whose seed is `nextSeed`. */
+export type Reseal = (state: ClusterState, nextSeed: Uint8Array) => Promise<Resealed[]>
+
+/** How long a step waits for the keys to arrive, which takes about a second. */
+const distributionMs = 15_000
+const pollMs = 100
+
+/** The service for the rotation. `begin` and `finish` must run on a voter. */
+export class AuthorityRotation {
+  readonly #cluster: ClusterPort
+  readonly #paths: AuthorityPaths
+  readonly #reseal: Reseal
+
+  constructor(cluster: ClusterPort, paths: AuthorityPaths, reseal: Reseal) {
+    this.#cluster = cluster
+    this.#paths = paths
+    this.#reseal = reseal
+  }
+
+  async show(): Promise<AuthorityView> {
+    const state = await this.#cluster.state()
+    const { rotated_ms, exposed_to, next } = authorityOf(state)
+    return {
+      key: state.authority_key,
+      rotated_at: rotated_ms === null ? null : new Date(rotated_ms).toISOString(),
+      exposed_to,
+      rotation: next && {
+        begun_at: new Date(next.begun_ms).toISOString(),
+        missing_on: votersWithout(state, next).map(id => peerName(state, id)),
+        can_finish: canSwitchTo(state, next),
+      },
+    }
+  }
+
+  /**
+   * Announces a new authority, unless one is announced already, and waits until the running voters have
+   * its key.
+   * @throws ShoalError `unsupported` below cluster level 2.
+   */
+  async begin(): Promise<AuthorityView> {
+    const state = await this.#cluster.state()
+    requireLevel2(state, 'rotations of the authority')
+    if (authorityOf(state).next === null) {
+      const seed = systemRandom.hex(32)
+      const ca = await createCa(state, Buffer.from(seed, 'hex'), ` ${systemRandom.hex(4)}`)
+      await this.#cluster.data.request('cluster.announce_authority', { seed, ca })
+      this.#cluster.invalidate()
+    }
+    await poll(distributionMs, pollMs, async () => {
+      return isDistributed(await this.#cluster.state()) || undefined
+    })
+    return this.show()
+  }
+
+  /**
+   * Replaces the authority, and with it all certificates and encrypted credentials.
+   * @throws ShoalError `conflict` without a rotation, or after a concurrent change; `unavailable` if
+   *   this peer or half of the voters lack a key.
+   */
+  async finish(): Promise<AuthorityView> {
+    const state = await this.#cluster.state()
+    const next = requireNext(state)
+    const seed = await loadAuthoritySeed(this.#paths, next.key)
+    if (!seed || !canSwitchTo(state, next)) {
+      const names = votersWithout(state, next).map(id => peerName(state, id))
+      throw new ShoalError('unavailable', 'the key of the new authority is not distributed yet', {
+        why: `this peer and a majority of the voters need it; it is missing on ${names.join(', ') || 'this peer'}`,
+        next: 'start the voters and retry; if the key is lost: shoal cluster rotate-authority --cancel',
+      })
+    }
+    const [resealed, nowMs] = [await this.#reseal(state, seed), await this.#cluster.nowMs()]
+    const endpoints = await signEndpoints(state, { seed, ca: next.ca }, state.api_endpoints, nowMs)
+    await this.#cluster
+      .propose({ type: 'switch_authority', key: next.key, resealed, endpoints })
+      .catch(explainRejection)
+    return this.show()
+  }
+
+  /** Keeps the current authority. @throws ShoalError `conflict` without a rotation. */
+  async cancel(): Promise<AuthorityView> {
+    const { key } = requireNext(await this.#cluster.state())
+    await this.#cluster.propose({ type: 'withdraw_authority', key }).catch(explainRejection)
+    return this.show()
+  }
+}
+
+/** Whether nothing is left to wait for. A voter that is down receives the key when it returns. */
+function isDistributed(state: ClusterState): boolean {
+  const { next } = authorityOf(state)
+  if (next === null) return true
+  const isUp = (id: number) => state.peers.some(peer => peer.id === id && peer.state === 'in')
+  return canSwitchTo(state, next) && !votersWithout(state, next).some(isUp)
+}
+
+function requireNext(state: ClusterState): NextAuthorityRecord {
+  const { next, rotated_ms } = authorityOf(state)
+  if (next) return next
+  throw new ShoalError('conflict', 'no rotation of the authority is in progress', {
+    why:
+      rotated_ms === null
+        ? 'the authority has never been rotated'
+        : `the last one was finished at ${new Date(rotated_ms).toISOString()}`,
+    next: 'to begin one: shoal cluster rotate-authority',
+  })
+}
+
+function explainRejection(thrown: unknown): never {
+  if (!(thrown instanceof ShoalError) || thrown.data?.code !== 'invalid') throw thrown
+  throw new ShoalError('conflict', 'the rotation, the voters or a credential changed meanwhile', {
+    next: 'repeat the command',
+  })
+}

@@ -1,0 +1,227 @@
+// Talks to the OpenID Connect provider, and returns the identity that it has verified. The client holds the
+// secrets of its own attempt, so a peer keeps no state, and another peer can complete what one has begun.
+// `SignIn` calls it. The library is loaded on first use, because most clusters have no provider.
+import { readFile } from 'node:fs/promises'
+import type * as Library from 'openid-client'
+import type { Clock } from '../../../common/clock.ts'
+import { ShoalError } from '../../../common/errors.ts'
+
+/** The settings of the section `oidc`. */
+export interface ProviderSettings {
+  issuer: string
+  clientId: string
+  clientSecretFile: string | null
+  scopes: string
+  groupsClaim: string
+}
+
+/** A user, as the provider describes them. Only `subject` is certain to be unique. */
+export interface Identity {
+  subject: string
+  user: string
+  groups: string[]
+}
+
+/** What ties the provider's response to the browser that has asked for it. */
+export interface BrowserSecrets {
+  state: string
+  nonce: string
+  /** The code verifier of PKCE (RFC 7636). */
+  verifier: string
+}
+
+/** A started device grant (RFC 8628, section 3.2). */
+export interface DeviceAttempt {
+  device_code: string
+  user_code: string
+  url: string
+  interval_ms: number
+  expires_in_ms: number
+}
+
+/** Why a device grant has no result yet (RFC 8628, section 3.5). */
+export type DeviceDelay = 'authorization_pending' | 'slow_down'
+
+type Tokens = Library.TokenEndpointResponse & Library.TokenEndpointResponseHelpers
+type Step<T> = (library: typeof Library, client: Library.Configuration) => Promise<T>
+
+const deviceGrant = 'urn:ietf:params:oauth:grant-type:device_code'
+/** Four requests in a row must end before the client of the API gives up. */
+const timeoutS = 7
+const metadataLifetimeMs = 60_000
+
+/**
+ * One provider. Its methods throw `denied` if the provider refuses or its response fails a check,
+ * `unavailable` if it cannot be reached, and `config_invalid` if the client's secret cannot be read.
+ */
+export class Provider {
+  readonly #settings: ProviderSettings
+  readonly #clock: Clock
+  #discovered: { metadata: Library.ServerMetadata; atMs: number } | undefined
+
+  constructor(settings: ProviderSettings, clock: Clock) {
+    this.#settings = settings
+    this.#clock = clock
+  }
+
+  /** Returns the URL to which the browser must go. The provider checks `redirectUri`. */
+  beginInBrowser(redirectUri: string): Promise<BrowserSecrets & { url: string }> {
+    return this.#run(async (library, client) => {
+      const [state, nonce] = [library.randomState(), library.randomNonce()]
+      const verifier = library.randomPKCECodeVerifier()
+      const url = library.buildAuthorizationUrl(client, {
+        redirect_uri: redirectUri,
+        scope: this.#settings.scopes,
+        code_challenge: await library.calculatePKCECodeChallenge(verifier),
+        code_challenge_method: 'S256',
+        state,
+        nonce,
+      })
+      return { url: url.href, state, nonce, verifier }
+    })
+  }
+
+  /** Redeems the code in `url`, to which the provider has sent the browser back. */
+  finishInBrowser(url: URL, { state, nonce, verifier }: BrowserSecrets): Promise<Identity> {
+    return this.#run(async (library, client) => {
+      const checks = { expectedState: state, expectedNonce: nonce, pkceCodeVerifier: verifier }
+      const tokens = await library.authorizationCodeGrant(client, url, checks)
+      return this.#identify(library, client, tokens)
+    })
+  }
+
+  beginOnDevice(): Promise<DeviceAttempt> {
+    return this.#run(async (library, client) => {
+      const scope = this.#settings.scopes
+      const begun = await library.initiateDeviceAuthorization(client, { scope })
+      return {
+        device_code: begun.device_code,
+        user_code: begun.user_code,
+        url: begun.verification_uri_complete ?? begun.verification_uri,
+        interval_ms: 1_000 * (begun.interval ?? 5),
+        expires_in_ms: 1_000 * begun.expires_in,
+      }
+    })
+  }
+
+  /** Asks once whether the user has approved the grant. */
+  pollDevice(device_code: string): Promise<Identity | DeviceDelay> {
+    return this.#run(async (library, client) => {
+      try {
+        const tokens = await library.genericGrantRequest(client, deviceGrant, { device_code })
+        return await this.#identify(library, client, tokens)
+      } catch (thrown) {
+        const code = thrown instanceof library.ResponseBodyError ? thrown.error : null
+        if (code === 'authorization_pending' || code === 'slow_down') return code
+        throw thrown
+      }
+    })
+  }
+
+  /** Many providers put the user's name and groups only into UserInfo. */
+  async #identify(library: typeof Library, client: Library.Configuration, tokens: Tokens) {
+    const { groupsClaim } = this.#settings
+    const verified = tokens.claims()
+    if (!verified) throw new Error('there is no ID token; oidc.scopes must include openid')
+    const isComplete = groupsClaim in verified && nameIn(verified) !== undefined
+    const more =
+      isComplete || !client.serverMetadata().userinfo_endpoint
+        ? {}
+        : await library.fetchUserInfo(client, tokens.access_token, verified.sub)
+    const claims: Record<string, unknown> = { ...more, ...verified }
+    const groups = [claims[groupsClaim]].flat().filter(one => typeof one === 'string')
+    return { subject: verified.sub, user: nameIn(claims) ?? verified.sub, groups }
+  }
+
+  async #run<T>(step: Step<T>): Promise<T> {
+    const library = await import('openid-client')
+    const { issuer, clientId } = this.#settings
+    const secret = await this.#readSecret()
+    const metadata = await this.#discover(library).catch(thrown => {
+      throw unreachable(issuer, thrown)
+    })
+    const client = new library.Configuration(
+      metadata,
+      clientId,
+      undefined,
+      authenticationOf(library, metadata, secret),
+    )
+    client.timeout = timeoutS
+    // A new configuration fetches the keys again, so their rotation takes effect at once.
+    library.enableNonRepudiationChecks(client)
+    return step(library, client).catch(thrown => {
+      throw isNetworkError(thrown) ? unreachable(issuer, thrown) : refused(thrown)
+    })
+  }
+
+  async #discover(library: typeof Library): Promise<Library.ServerMetadata> {
+    const { issuer, clientId } = this.#settings
+    const atMs = this.#clock.monotonicMs()
+    const last = this.#discovered
+    if (last && atMs - last.atMs < metadataLifetimeMs) return last.metadata
+    const options = { timeout: timeoutS }
+    const found = await library.discovery(new URL(issuer), clientId, undefined, undefined, options)
+    // The spread leaves out the helper functions, which a configuration could not copy.
+    this.#discovered = { metadata: { ...found.serverMetadata() }, atMs }
+    return this.#discovered.metadata
+  }
+
+  async #readSecret(): Promise<string | null> {
+    const path = this.#settings.clientSecretFile
+    if (path === null) return null
+    try {
+      return (await readFile(path, 'utf8')).trim()
+    } catch (thrown) {
+      throw new ShoalError('config_invalid', 'this peer cannot read the secret of its client', {
+        why: (thrown as NodeJS.ErrnoException).code ?? null,
+        next: 'have an administrator check oidc.client_secret_file in shoal.toml',
+      })
+    }
+  }
+}
+
+/** Basic authentication is the default of OpenID Connect Core, section 9. */
+function authenticationOf(
+  library: typeof Library,
+  { token_endpoint_auth_methods_supported: methods }: Library.ServerMetadata,
+  secret: string | null,
+): Library.ClientAuth {
+  if (secret === null) return library.None()
+  const hasBasic = methods?.includes('client_secret_basic') ?? true
+  return hasBasic ? library.ClientSecretBasic(secret) : library.ClientSecretPost(secret)
+}
+
+function nameIn(claims: Record<string, unknown>): string | undefined {
+  return [claims.preferred_username, claims.email].find(
+    (one): one is string => typeof one === 'string' && one !== '',
+  )
+}
+
+/** The fields that the library's errors and those of `fetch` may have. */
+type Failure = Error & { code?: string; error?: string; error_description?: string }
+
+function isNetworkError({ message, code }: Failure): boolean {
+  const codes = ['OAUTH_TIMEOUT', 'OAUTH_RESPONSE_IS_NOT_CONFORM', 'OAUTH_RESPONSE_IS_NOT_JSON']
+  return message === 'fetch failed' || codes.includes(code ?? '')
+}
+
+/** Anyone can read this text, and the caller can choose parts of it. */
+function describe({ error, error_description, message, cause }: Failure): string {
+  const answer = error && [error, error_description].filter(Boolean).join(': ')
+  const text = answer ?? (cause instanceof Error ? cause.message : message)
+  return text.replace(/[^ -~]+/g, ' ').slice(0, 200)
+}
+
+function unreachable(issuer: string, thrown: Failure): ShoalError {
+  return new ShoalError('unavailable', `this peer cannot use the identity provider ${issuer}`, {
+    why: describe(thrown),
+    next: 'retry later, or use a token; existing tokens keep working',
+  })
+}
+
+function refused(thrown: Failure): ShoalError {
+  return new ShoalError('denied', 'the identity provider has not confirmed the sign-in', {
+    why: describe(thrown),
+    next: 'sign in again; if that fails too, have an administrator check [oidc] in shoal.toml',
+  })
+}

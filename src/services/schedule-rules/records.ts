@@ -1,0 +1,131 @@
+// The records of named schedules, and the volumes and snapshots that belong to them (decision 0071). A
+// schedule stores a selector and no list of volumes, so everything here is a function of the cluster state.
+import type { Timing } from '../../common/calendar.ts'
+import { matchesLabels, scheduleLabel } from '../../common/labels.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import { Collection, transact } from '../../data/documents.ts'
+import {
+  type BackupJobRecord,
+  type ClusterState,
+  isActive,
+  isEncrypted,
+  policyName,
+  type SnapshotRecord,
+  type VolumeRecord,
+} from '../../data/state.ts'
+import { hasUnacceptedGaps, reservedVolumes, volumeById } from '../../state/sites.ts'
+
+/** A group has at most this many volumes, like a mirror. All of them pause their writes together. */
+export const groupVolumesMax = 256
+
+/** A schedule of snapshots, or of backups if it has a `target`. Times are in ms. */
+export interface NamedSchedule extends Timing {
+  name: string
+  /** Selectors of the form `KEY` or `KEY=VALUE`, which must all match. */
+  labels: string[]
+  /** The name of the policy that a volume must have. */
+  policy: string | null
+  /** The first tier keeps everything, and each further one the first of each of its periods. */
+  keep: { period_ms: number; count: number }[]
+  /** Whether the volumes are captured at one instant, all or none. */
+  group: boolean
+  freeze: boolean
+  /** For how long each snapshot is locked. */
+  lock_ms: number | null
+  target: string | null
+  /** The remaining fields apply to backups, as in the schedule of a single volume. */
+  keep_min: number | null
+  full_every_ms: number | null
+  limit: number | null
+  decrypt: boolean
+}
+
+/** What the runs of a schedule have left behind. */
+export interface ScheduleProgress {
+  /** The cluster time and the volume IDs of the last group. */
+  group?: { taken_ms: number; volumes: number[] }
+  /** The volumes whose latest attempt has failed. The ID is null for a group. */
+  failures: { volume: number | null; message: string }[]
+}
+
+/** The schedules, by name. */
+export const namedSchedules = new Collection<NamedSchedule>('schedule')
+
+/** The progress of the schedules that have any, by name. */
+export const scheduleProgress = new Collection<ScheduleProgress>('schedule-progress')
+
+/** Returns the volumes that can be protected: not those that a mirror or a restore is writing. */
+export function protectableVolumes(state: ClusterState): VolumeRecord[] {
+  const reserved = reservedVolumes(state)
+  return state.volumes.filter(one => isActive(one) && !reserved.has(one.id))
+}
+
+/** Returns whether a volume has the labels and the policy that a schedule asks for. */
+export function selects(
+  state: ClusterState,
+  schedule: NamedSchedule,
+  volume: VolumeRecord,
+): boolean {
+  const hasPolicy = schedule.policy === null || schedule.policy === policyName(state, volume.policy)
+  return hasPolicy && matchesLabels(volume.labels, schedule.labels)
+}
+
+/** Returns the volumes of a schedule. */
+export function selectedVolumes(state: ClusterState, schedule: NamedSchedule): VolumeRecord[] {
+  return protectableVolumes(state).filter(volume => selects(state, schedule, volume))
+}
+
+/** Returns a function that lists the named schedules which feed a backup job. */
+export function backupSchedulesIn(state: ClusterState) {
+  const all = [...namedSchedules.all(state).values()]
+  const reserved = reservedVolumes(state)
+  return ({ volume, target }: BackupJobRecord): NamedSchedule[] =>
+    reserved.has(volume)
+      ? []
+      : all.filter(one => one.target === target && selects(state, one, volumeById(state, volume)))
+}
+
+/** Returns the snapshots of a volume that a schedule has taken or is taking, oldest first. */
+export function snapshotsBy({ name }: NamedSchedule, volume: VolumeRecord): SnapshotRecord[] {
+  return volume.tree.snapshots.filter(
+    one => one.labels[scheduleLabel] === name && one.state !== 'deleted',
+  )
+}
+
+/** Returns why a schedule must not capture these volumes until the operator acts, or null. */
+export function obstacleOf(
+  state: ClusterState,
+  { target, decrypt }: NamedSchedule,
+  volumes: readonly VolumeRecord[],
+): string | null {
+  if (volumes.length > groupVolumesMax)
+    return `the group has ${volumes.length} volumes, and the limit is ${groupVolumesMax}`
+  if (target === null) return null
+  const record = state.sites.targets.find(one => one.name === target)
+  if (!record) return `backup target ${target} does not exist`
+  if (typeof record.as_of_ms === 'number') return `backup target ${target} is read-only`
+  const damaged = volumes.find(one => hasUnacceptedGaps(state, one.id))
+  if (damaged) return `${damaged.name} was restored with gaps, which have not been accepted`
+  const exposed = record.is_encrypted || decrypt ? undefined : volumes.find(isEncrypted)
+  return exposed ? `${exposed.name} is encrypted, but backup target ${target} has no key` : null
+}
+
+/** Returns the sets of volumes that a schedule captures at one instant: one group, or each alone. */
+export function unitsOf(state: ClusterState, schedule: NamedSchedule): VolumeRecord[][] {
+  const volumes = selectedVolumes(state, schedule)
+  if (!schedule.group) return volumes.map(volume => [volume])
+  return volumes.length > 0 ? [volumes] : []
+}
+
+/** Makes the schedules that select the policy `from` select it by its new name. */
+export async function followPolicyRename(
+  cluster: ClusterPort,
+  from: string,
+  to: string,
+): Promise<void> {
+  await transact(cluster, state =>
+    [...namedSchedules.all(state).values()]
+      .filter(one => one.policy === from)
+      .map(one => namedSchedules.write(state, one.name, { ...one, policy: to })),
+  )
+}

@@ -1,0 +1,177 @@
+// Implements the `shoal schedule` operations (docs/operating/schedules.md). They only change the records;
+// `ScheduleRunner` takes the snapshots.
+import { checkTiming, nextPeriodMs } from '../../common/calendar.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { checkName } from '../../common/names.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import { transact } from '../../data/documents.ts'
+import { requireLevel2 } from '../../data/level.ts'
+import type { ClusterState } from '../../data/state.ts'
+import { findTarget, refuseUnfit } from '../backups/targets.ts'
+import { type CoverageState, coverageOf, coverageStates } from '../schedule-rules/coverage.ts'
+import {
+  type NamedSchedule,
+  namedSchedules,
+  obstacleOf,
+  scheduleProgress,
+  selectedVolumes,
+  unitsOf,
+} from '../schedule-rules/records.ts'
+import { refuseLongLock } from '../volume/snapshots/guards.ts'
+import { checkSchedules } from '../volume/snapshots/schedules.ts'
+import { choosePolicy } from '../volume/volumes.ts'
+import { shortenedVolumes } from './losses.ts'
+
+/** Leaves room for the time in the names of its snapshots. */
+const nameLengthMax = 40
+const schedulesMax = 256
+
+/** A schedule with the volumes that it selects now. */
+export interface NamedScheduleView extends NamedSchedule {
+  volumes: string[]
+  next_at: string
+}
+
+/** The effect of a change of a schedule. */
+export interface ScheduleChange {
+  changed: boolean
+  /** The volumes whose existing snapshots or backups are deleted earlier than before. */
+  shortens: string[]
+}
+
+/** The protection of one volume. Times are in ISO 8601. */
+export interface CoverageView {
+  volume: string
+  state: CoverageState
+  schedules: string[]
+  last_snapshot_at: string | null
+  last_backup_at: string | null
+  why: string | null
+}
+
+/** The service for named schedules. */
+export class NamedSchedules {
+  readonly #cluster: ClusterPort
+
+  constructor(cluster: ClusterPort) {
+    this.#cluster = cluster
+  }
+
+  async list(): Promise<NamedScheduleView[]> {
+    const [state, nowMs] = await Promise.all([this.#cluster.state(), this.#cluster.nowMs()])
+    return [...namedSchedules.all(state).values()].map(one => viewOf(state, one, nowMs))
+  }
+
+  /**
+   * Adds or replaces a schedule, and says whether that changes anything. Idempotent.
+   * @throws ShoalError `usage`; `not_found` for its target or policy; `unsupported` at level 1; `refused` if it
+   *   could not capture the volumes that it selects now.
+   */
+  async set(wanted: NamedSchedule, isDryRun: boolean): Promise<NamedScheduleView & ScheduleChange> {
+    const schedule = normalized(wanted)
+    const state = await this.#cluster.state()
+    const old = namedSchedules.get(state, schedule.name)
+    const changed = JSON.stringify(old) !== JSON.stringify(schedule)
+    if (changed) checkSchedule(state, schedule)
+    const shortens = changed ? shortenedVolumes(state, schedule) : []
+    if (changed && !isDryRun) {
+      await transact(this.#cluster, now => [
+        namedSchedules.write(now, schedule.name, schedule),
+        // The earlier failures and the last group were those of other settings.
+        scheduleProgress.write(now, schedule.name, undefined),
+      ])
+    }
+    return { ...viewOf(state, schedule, await this.#cluster.nowMs()), changed, shortens }
+  }
+
+  /** Removes a schedule if it exists, and keeps its snapshots and backups. */
+  async remove(name: string): Promise<{ changed: boolean }> {
+    const changed = await transact(this.#cluster, state => [
+      namedSchedules.write(state, name, undefined),
+      scheduleProgress.write(state, name, undefined),
+    ])
+    return { changed }
+  }
+
+  /** Lists the protection of all volumes, worst first, or only of the one called `name`. */
+  async coverage(name?: string): Promise<CoverageView[]> {
+    const [state, nowMs] = await Promise.all([this.#cluster.state(), this.#cluster.nowMs()])
+    const isoTime = (ms: number | null) => (ms === null ? null : new Date(ms).toISOString())
+    const wanted = coverageOf(state, nowMs).filter(
+      one => name === undefined || one.volume.name === name,
+    )
+    const views = wanted.map(({ volume, protections, ...coverage }) => {
+      const worst = protections.find(one => one.state === coverage.state)
+      return {
+        volume: volume.name,
+        state: coverage.state,
+        schedules: protections.map(one => one.name),
+        last_snapshot_at: isoTime(coverage.snapshotMs),
+        last_backup_at: isoTime(coverage.backupMs),
+        why: worst?.why ? `${worst.name}: ${worst.why}` : null,
+      }
+    })
+    const rankOf = (one: CoverageView) => coverageStates.indexOf(one.state)
+    return views.sort((a, b) => rankOf(a) - rankOf(b) || a.volume.localeCompare(b.volume))
+  }
+}
+
+function viewOf(state: ClusterState, schedule: NamedSchedule, nowMs: number): NamedScheduleView {
+  return {
+    ...schedule,
+    volumes: selectedVolumes(state, schedule).map(one => one.name),
+    next_at: new Date(nextPeriodMs(schedule, nowMs)).toISOString(),
+  }
+}
+
+/** Orders the fields and the selectors, so that equal schedules have equal JSON. */
+function normalized(wanted: NamedSchedule): NamedSchedule {
+  const keep = wanted.keep.map(({ period_ms, count }) => ({ period_ms, count }))
+  const fields = Object.entries({ ...wanted, labels: [...new Set(wanted.labels)].sort(), keep })
+  return Object.fromEntries(fields.sort(([a], [b]) => (a < b ? -1 : 1))) as unknown as NamedSchedule
+}
+
+function checkSchedule(state: ClusterState, schedule: NamedSchedule): void {
+  const { name, every_ms, keep, lock_ms, target, policy } = schedule
+  requireLevel2(state, 'named schedules')
+  checkFields(schedule)
+  checkTiming(schedule)
+  if (!namedSchedules.get(state, name) && namedSchedules.all(state).size >= schedulesMax) {
+    throw new ShoalError('conflict', `a cluster has at most ${schedulesMax} named schedules`, {
+      next: 'let one schedule select more volumes: shoal schedule list',
+    })
+  }
+  if (policy !== null) choosePolicy(state, policy)
+  if (target === null) {
+    refuseLongLock(state, lock_ms)
+    checkSchedules([{ every_ms, keep: keep.map(one => [one.period_ms, one.count]), lock_ms }])
+  } else {
+    refuseUnfit(findTarget(state, target), every_ms)
+  }
+  const [why] = unitsOf(state, schedule).flatMap(unit => obstacleOf(state, schedule, unit) ?? [])
+  if (why === undefined) return
+  throw new ShoalError('refused', `schedule ${name} could not protect its volumes`, {
+    why,
+    next: 'select other volumes; for encrypted ones, use a target with a key, or add --decrypt',
+  })
+}
+
+function checkFields(schedule: NamedSchedule): void {
+  const { name, labels, keep, every_ms, target, lock_ms } = schedule
+  const invalid = (message: string, next: string) => new ShoalError('usage', message, { next })
+  if (checkName('schedule', name).length > nameLengthMax || name.startsWith('auto-')) {
+    const next = `use at most ${nameLengthMax} characters, which do not begin with auto-`
+    throw invalid(`invalid schedule name "${name}"`, next)
+  }
+  for (const selector of labels) checkName('label', selector.split('=')[0]!)
+  if (keep[0]!.period_ms !== every_ms || keep.some(one => one.period_ms < every_ms))
+    throw invalid(
+      'invalid retention',
+      'give the first tier the interval, and no tier a shorter one',
+    )
+  if (target !== null && lock_ms !== null)
+    throw invalid('only snapshots can be locked', 'for backups, use a target with --immutable-for')
+  const { keep_min, full_every_ms, limit, decrypt } = schedule
+  if (target === null && (decrypt || (keep_min ?? full_every_ms ?? limit) !== null))
+    throw invalid('--keep-min, --full-every, --limit and --decrypt apply to backups', 'add --to')
+}

@@ -1,0 +1,136 @@
+// Assembles the services and the jobs that copy volumes to a second site: mirrors to another cluster,
+// and backups to object storage. The named schedules are here too, because they start backups,
+// and so is the tie-breaker, which uses the same kinds of storage.
+import type { Log } from '../common/log.ts'
+import type { Loops } from '../common/loop.ts'
+import type { CallerWatch } from '../common/roles.ts'
+import { peerName } from '../data/state.ts'
+import {
+  type ChannelOffer,
+  type StreamSelection,
+  type Transfer,
+  type TransferExport,
+  unwrap,
+} from '../native.ts'
+import { runnerOf } from '../state/sites.ts'
+import { BackupWriter } from './backups/backup-writer.ts'
+import { Backups } from './backups/backups.ts'
+import { Restorer } from './backups/restorer.ts'
+import { Targets } from './backups/targets.ts'
+import { TestRestores } from './backups/test-restores.ts'
+import { Verifier } from './backups/verifier.ts'
+import { Channels } from './jobs/channels.ts'
+import { type SiteContext, whileOpen } from './jobs/job.ts'
+import { JobRunner } from './jobs/job-runner.ts'
+import { Mirrors } from './mirrors/mirrors.ts'
+import type { Partner, PartnerAddress } from './mirrors/partner.ts'
+import { Receiver } from './mirrors/receiver.ts'
+import { Remotes } from './mirrors/remotes.ts'
+import { Sender } from './mirrors/sender.ts'
+import { NamedSchedules } from './schedules/named-schedules.ts'
+import { ScheduleRunner } from './schedules/runner.ts'
+import { TieBreaker } from './tie-breaker/tie-breaker.ts'
+import { endedError } from './volume/transfers/sessions.ts'
+import type { TransferView } from './volume/transfers/transfers.ts'
+
+/** The services of a second site. The constructor performs no I/O. */
+export class SiteServices {
+  readonly channels: Channels
+  readonly remotes: Remotes
+  readonly mirrors: Mirrors
+  readonly receiver: Receiver
+  readonly targets: Targets
+  readonly backups: Backups
+  readonly verifier: Verifier
+  readonly schedules: NamedSchedules
+  readonly tieBreaker: TieBreaker
+  readonly #context: SiteContext
+  readonly #runner: JobRunner
+  readonly #scheduleRunner: ScheduleRunner
+
+  constructor(context: SiteContext, dial: (address: PartnerAddress) => Partner) {
+    this.#context = context
+    this.channels = new Channels(context.cluster, context)
+    this.remotes = new Remotes(context, dial)
+    this.mirrors = new Mirrors(context, this.remotes)
+    this.receiver = new Receiver(context, this.channels)
+    this.targets = new Targets(context)
+    const tests = new TestRestores(context, this.targets)
+    this.verifier = new Verifier(context, this.targets, tests)
+    this.backups = new Backups(context, this.targets, this.verifier, tests)
+    this.schedules = new NamedSchedules(context.cluster)
+    this.tieBreaker = new TieBreaker(context)
+    this.#scheduleRunner = new ScheduleRunner(context)
+    const planners = [
+      new Sender(context, this.remotes),
+      new BackupWriter(context, this.targets),
+      new Restorer(context, this.targets),
+      this.verifier,
+    ]
+    this.#runner = new JobRunner(context, state => planners.flatMap(one => one.jobs(state)))
+  }
+
+  /** Returns the name of a voter that can decrypt credentials, unless this peer is one. */
+  async voterToAsk(): Promise<string | undefined> {
+    const self = this.#context.selfId()
+    if (self === null) return undefined
+    const state = await this.#context.cluster.state()
+    const voter = state.voters.includes(self) ? null : runnerOf(state, `peer-${self}`)
+    return voter === null ? undefined : peerName(state, voter)
+  }
+
+  /** Offers the channel from which a remote client reads the stream of a transfer. */
+  offerSend(
+    session: TransferView,
+    selection: StreamSelection,
+    watch: CallerWatch,
+  ): Promise<ChannelOffer> {
+    return this.#offerFor(session, watch, async (transfer, source) =>
+      unwrap(await transfer.send(source, selection, null)),
+    )
+  }
+
+  /** Offers the channel to which a remote client writes the stream of a transfer. */
+  offerReceive(session: TransferView, watch: CallerWatch): Promise<ChannelOffer> {
+    return this.#offerFor(session, watch, async (transfer, target) => {
+      unwrap(await transfer.readHeader(null))
+      return unwrap(await transfer.receive(target))
+    })
+  }
+
+  /** The channel ends with its transfer, because another export may then take the name. */
+  #offerFor(
+    { id, socket, export: name }: TransferView,
+    watch: CallerWatch,
+    work: (transfer: Transfer, exported: TransferExport) => Promise<unknown>,
+  ): Promise<ChannelOffer> {
+    const stop = new AbortController()
+    void this.#context.sessions.ended(id).then(() => stop.abort(endedError()))
+    return this.channels.offer(watch, transfer =>
+      whileOpen(transfer, stop.signal, () => work(transfer, { socket, name })),
+    )
+  }
+
+  /** Lets this peer run jobs. */
+  start(log: Log, loops: Loops): void {
+    this.#runner.start(log, loops)
+    this.#scheduleRunner.start(loops)
+    this.tieBreaker.start(loops)
+  }
+
+  /** Call it after every change of the cluster state. */
+  wake(): void {
+    this.#runner.wake()
+    this.#scheduleRunner.wake()
+    this.tieBreaker.wake()
+    // Without a data process, the streams have lost their exports anyway.
+    this.receiver.interruptObsolete().catch(() => undefined)
+  }
+
+  stop(): void {
+    this.#runner.stop()
+    this.#scheduleRunner.stop()
+    this.tieBreaker.stop()
+    this.channels.stop()
+  }
+}

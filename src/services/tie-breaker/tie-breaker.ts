@@ -1,0 +1,233 @@
+// Sets the tie-breaker of two voters, checks it periodically, and performs the claims that the data process
+// requests (docs/internals/tie-breaker.md). Only the data process decides whether this peer continues alone.
+import { ShoalError, toShoalError } from '../../common/errors.ts'
+import type { Loop, Loops } from '../../common/loop.ts'
+import { systemRandom } from '../../common/random.ts'
+import { transact } from '../../data/documents.ts'
+import { requireLevel2 } from '../../data/level.ts'
+import type { ClusterState, TieBreakerRecord } from '../../data/state.ts'
+import {
+  type ClaimOutcome,
+  type Storage,
+  storageOf,
+  tieBreakerChecks,
+} from '../../state/documents/tie-break.ts'
+import { DirectoryBucket } from '../backups/bucket.ts'
+import type { S3Access } from '../backups/s3.ts'
+import { credentialsOf, type NewPlace, parsePlace } from '../backups/targets.ts'
+import type { SiteContext } from '../jobs/job.ts'
+import { ClaimAttempts } from './claim-attempts.ts'
+import { recordDivergence } from './divergence.ts'
+import { TieBreakRecords } from './records.ts'
+
+const checkIntervalMs = 60_000
+const recheckMs = 2_000
+/** A shorter failure is not reported. A new voter, for example, receives the key for the credentials late. */
+const reportAfterMs = 10_000
+/** After this time, an operation counts as failed, although it may still succeed. */
+const answerTimeoutMs = 10_000
+
+/** The tie-breaker service. The constructor performs no I/O. */
+export class TieBreaker {
+  readonly #context: Pick<SiteContext, 'cluster' | 'secrets' | 'clock' | 'selfId'>
+  readonly #claims = new ClaimAttempts()
+  #opened: { id: string; records: TieBreakRecords } | undefined
+  #loop: Loop | undefined
+  /** A storage that hangs holds at most one check. */
+  #checking: Promise<number | null> | undefined
+  #lastCheck = { subject: '', error: null as string | null, dueMs: 0 }
+  #failingSinceMs: number | undefined
+
+  constructor(context: Pick<SiteContext, 'cluster' | 'secrets' | 'clock' | 'selfId'>) {
+    this.#context = context
+  }
+
+  get lastClaim(): ClaimOutcome | undefined {
+    return this.#claims.outcome
+  }
+
+  /**
+   * Tests a storage, and makes it the tie-breaker. The `url` may also be `operator` or `none`.
+   * @throws ShoalError `usage`; `refused` if the storage is unsuitable; the errors of the bucket.
+   */
+  async set(wanted: NewPlace): Promise<void> {
+    const { cluster, secrets } = this.#context
+    requireLevel2(await cluster.state(), 'tie-breakers')
+    if (wanted.url === 'none') return this.#commit(null)
+    if (wanted.url === 'operator') return this.#commit({ type: 'operator' })
+    const { storage, access } = await this.#prepare(wanted)
+    if (access === null) return this.#commit(storage)
+    await secrets.store(access, sealed => this.#commit({ ...storage, sealed }))
+  }
+
+  async #commit(breaker: TieBreakerRecord | null): Promise<void> {
+    const { cluster } = this.#context
+    const expected = (await cluster.state(0)).tie_break?.generation.number ?? 0
+    await cluster.propose({ type: 'set_tie_breaker', breaker, expected })
+  }
+
+  /**
+   * Makes this peer the only voter, and waits until it leads.
+   * @throws ShoalError `refused` unless the operator is the tie-breaker and this peer has every change.
+   */
+  async continueAlone(): Promise<void> {
+    const { cluster } = this.#context
+    await cluster.data.request('cluster.continue_alone', {}).catch(thrown => {
+      if (!(thrown instanceof ShoalError && thrown.code === 'conflict')) throw thrown
+      throw new ShoalError('refused', 'this peer cannot continue alone', {
+        why: thrown.message,
+        next: 'if shoal status shows no leader, start the other voter; only if it is permanently lost: shoal cluster recover --help',
+      })
+    })
+    await cluster.catchUp()
+  }
+
+  /** Handles the event `claim.wanted`, which the data process repeats until it has an answer. */
+  async claim(generation: number, breaker: TieBreakerRecord): Promise<void> {
+    const { cluster, clock, selfId } = this.#context
+    const self = selfId()
+    if (breaker.type !== 'storage' || self === null) return
+    const attempt = this.#claims.begin(breaker.place.type, clock.monotonicMs())
+    if (!attempt) return
+    const run = async () => {
+      const winner = await (await this.#open(breaker)).claim(generation, self)
+      await cluster.data.request('cluster.claimed', { generation, breaker, winner })
+      attempt.report({ generation, winner })
+    }
+    await this.#within(run().finally(attempt.end)).catch(thrown =>
+      attempt.report({ generation, error: describe(thrown) }),
+    )
+  }
+
+  /** Starts the periodic checks. */
+  start(loops: Loops): void {
+    const pass = () => this.#pass()
+    this.#loop = loops.create({
+      task: 'check the tie-breaker',
+      pass,
+      retryMs: recheckMs,
+      gapMs: 250,
+    })
+  }
+
+  /** Call it after every change of the cluster state. */
+  wake(): void {
+    this.#loop?.wake()
+  }
+
+  stop(): void {
+    this.#loop?.stop()
+  }
+
+  async #prepare(wanted: NewPlace): Promise<{ storage: Storage; access: S3Access | null }> {
+    if (!/^(s3|file):/.test(wanted.url)) {
+      throw new ShoalError('usage', 'invalid tie-breaker', {
+        next: 'use s3://BUCKET/PREFIX, file:///DIRECTORY, operator or none',
+      })
+    }
+    const place = parsePlace(wanted)
+    const access = credentialsOf(place, wanted)
+    const storage: Storage = { type: 'storage', id: systemRandom.hex(8), place, sealed: '' }
+    await (await this.#connect(storage, access)).prepare()
+    return { storage, access }
+  }
+
+  async #open(storage: Storage): Promise<TieBreakRecords> {
+    if (this.#opened?.id === storage.id) return this.#opened.records
+    const records = await this.#connect(storage)
+    this.#opened = { id: storage.id, records }
+    return records
+  }
+
+  /** `given` has the credentials of a storage that is not recorded yet. */
+  async #connect(
+    { id, place, sealed }: Storage,
+    given?: S3Access | null,
+  ): Promise<TieBreakRecords> {
+    if (place.type === 'directory') return new TieBreakRecords(new DirectoryBucket(place.path), id)
+    const access =
+      given ?? (await this.#context.secrets.open<S3Access>(sealed, 'shoal cluster tie-breaker'))
+    const { S3Bucket } = await import('../backups/s3.ts')
+    return new TieBreakRecords(new S3Bucket(place, access), id)
+  }
+
+  async #pass(): Promise<number> {
+    const { cluster, clock, selfId } = this.#context
+    const self = selfId()
+    if (self === null) return Infinity
+    const state = await cluster.state()
+    if (!state.voters.includes(self)) return Infinity
+    const watchMs = await recordDivergence(cluster)
+    const storage = storageOf(state)
+    if (!storage || state.voters.length > 2) return watchMs
+    const subject = `${storage.id} ${state.tie_break!.generation.number}`
+    if (subject !== this.#lastCheck.subject || clock.monotonicMs() >= this.#lastCheck.dueMs)
+      await this.#check(state, storage, subject)
+    const { error, dueMs } = this.#lastCheck
+    const check = { id: storage.id, error }
+    const recorded = tieBreakerChecks.get(state, `${self}`)
+    const isRecorded = recorded?.id === check.id && recorded.error === check.error
+    const isBrief = clock.monotonicMs() - (this.#failingSinceMs ?? -Infinity) < reportAfterMs
+    if (!isRecorded && !isBrief && state.reachable) {
+      await transact(cluster, current => [
+        tieBreakerChecks.write(current, `${self}`, check),
+        ...[...tieBreakerChecks.all(current).keys()]
+          .filter(id => !current.peers.some(peer => `${peer.id}` === id))
+          .map(id => tieBreakerChecks.write(current, id, undefined)),
+      ])
+    }
+    return Math.min(watchMs, dueMs - clock.monotonicMs())
+  }
+
+  async #check(state: ClusterState, storage: Storage, subject: string): Promise<void> {
+    const { cluster, clock } = this.#context
+    const { number, is_open } = state.tie_break!.generation
+    const read = async () => {
+      const records = await this.#open(storage)
+      await records.verify()
+      return records.winner(number)
+    }
+    // A check of an earlier storage or generation shows nothing about this one.
+    if (subject !== this.#lastCheck.subject) {
+      this.#checking = undefined
+      this.#failingSinceMs = undefined
+    }
+    const running = this.#checking ?? read()
+    this.#checking = running
+    const release = () => {
+      if (this.#checking === running) this.#checking = undefined
+    }
+    running.then(release, release)
+    const { winner, error } = await this.#within(running).then(
+      winner => ({ winner, error: null }),
+      thrown => ({ winner: null, error: describe(thrown) }),
+    )
+    // A voter that has crashed during its claim leaves a record with which the other could not win.
+    const isSpent = winner !== null && is_open
+    this.#failingSinceMs =
+      error === null ? undefined : (this.#failingSinceMs ?? clock.monotonicMs())
+    const dueMs = clock.monotonicMs() + (error !== null || isSpent ? recheckMs : checkIntervalMs)
+    this.#lastCheck = { subject, error, dueMs }
+    if (isSpent && state.reachable && (await this.#isStillOpen(number)))
+      await cluster.propose({ type: 'set_tie_breaker', breaker: storage, expected: number })
+  }
+
+  async #isStillOpen(number: number): Promise<boolean> {
+    const { cluster } = this.#context
+    await cluster.catchUp()
+    const generation = (await cluster.state()).tie_break?.generation
+    return generation?.number === number && generation.is_open
+  }
+
+  #within<T>(work: Promise<T>): Promise<T> {
+    const late = Promise.withResolvers<never>()
+    const error = new ShoalError('unavailable', 'it does not respond')
+    const cancel = this.#context.clock.after(answerTimeoutMs, () => late.reject(error))
+    return Promise.race([work, late.promise]).finally(cancel)
+  }
+}
+
+function describe(thrown: unknown): string {
+  const { message, why } = toShoalError(thrown)
+  return why ? `${message}: ${why}` : message
+}

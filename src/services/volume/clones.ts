@@ -1,0 +1,159 @@
+// Implements `shoal volume clone`. The clones appear in one cluster command with their final size and
+// settings, so that a failure leaves nothing half-made. The API routes call this service.
+
+import { ShoalError } from '../../common/errors.ts'
+import { checkLabels, cloneSourceLabel, type Labels } from '../../common/labels.ts'
+import { checkNewVolumeName, isSnapshotName } from '../../common/names.ts'
+import type { Random } from '../../common/random.ts'
+import { formatSize } from '../../common/units.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { ClusterState, VolumeRecord } from '../../data/state.ts'
+import { volumeNamed } from '../../data/state-delta.ts'
+import { newKey } from '../../state/keys.ts'
+import { findSnapshot, findVolume, type OwnedSnapshot, parentOf } from '../../state/lookups.ts'
+import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
+import type { PresenceOf } from '../cluster/views.ts'
+import { differentError, isTaken, refuseDifferent } from './if-absent.ts'
+import { refuseRepeated } from './snapshots/guards.ts'
+import type { Snapshots } from './snapshots/snapshots.ts'
+import { readIndexUsage, refuseFullIndex } from './snapshots/space.ts'
+import { type VolumeView, volumeViews } from './volume-view.ts'
+import { checkSize, choosePolicy, refuseTaken } from './volumes.ts'
+
+/** A clone with more ancestors is flattened at once. The cluster allows two more, meanwhile. */
+const generationsMax = 6
+/** The snapshot for the clone of a volume expires after this time, if its request has died. */
+const temporaryMs = 600_000
+
+/** Parameters of `shoal volume clone`. A null `policy` means that of the source. */
+export interface NewClones {
+  names: string[]
+  policy: string | null
+  labels?: Labels
+  /** Bytes; by default the size of the source. */
+  size?: number
+  shared?: boolean
+  /** Give the clones a key of their own. Otherwise they are encrypted like the source. */
+  encrypt?: boolean | undefined
+  /** Accept equal clones of these names. */
+  if_absent?: boolean
+}
+
+/** Dependencies of `Clones`. */
+export interface ClonesInit {
+  snapshots: Snapshots
+  random: Random
+  presenceOf: PresenceOf
+}
+
+/** The service that creates clones. */
+export class Clones {
+  readonly #cluster: ClusterPort
+  readonly #init: ClonesInit
+
+  constructor(cluster: ClusterPort, init: ClonesInit) {
+    this.#cluster = cluster
+    this.#init = init
+  }
+
+  /**
+   * Creates writable volumes, all or none, from a snapshot or from the current content of a volume.
+   * @throws ShoalError `exists` if a name is taken; `no_space` if an index is too full or a quota is
+   *   exceeded; `refused` if the size is less than that of the source.
+   */
+  async create(source: string, wanted: NewClones, signal?: AbortSignal): Promise<VolumeView[]> {
+    const { names } = wanted
+    refuseRepeated(names)
+    const state = await this.#cluster.state()
+    const origin = describeSource(state, source)
+    // A flatten removes the parent, so only a label can show a later retry where the data came from.
+    const marker = wanted.if_absent && { [cloneSourceLabel]: origin.key }
+    const labels = checkLabels({ ...wanted.labels, ...marker })
+    try {
+      for (const name of names) refuseTaken(state, checkNewVolumeName(name))
+      if (wanted.size !== undefined) refuseSmaller(source, checkSize(wanted.size), origin.sizeBytes)
+      const policy =
+        wanted.policy === null ? origin.volume.policy : choosePolicy(state, wanted.policy).id
+      refuseOvercommit(state, policy, names.length * (wanted.size ?? origin.sizeBytes))
+      refuseFullIndex(state, policy, await readIndexUsage(this.#cluster))
+      const request = { ...wanted, labels, policyId: policy }
+      if (origin.owned) return await this.#clone(origin.owned, request, false)
+      return await this.#cloneVolume(source, request, signal)
+    } catch (thrown) {
+      if (!wanted.if_absent || !isTaken(thrown)) throw thrown
+      return this.#findEqual({ ...wanted, labels })
+    }
+  }
+
+  async #cloneVolume(volume: string, request: Request, signal?: AbortSignal) {
+    const { snapshots, random } = this.#init
+    const name = `${volume}@clone-${random.hex(8)}`
+    const temporary = { snapshots: [name], keep_ms: temporaryMs, lock_ms: null, freeze: false }
+    await snapshots.create({ ...temporary, force: true }, signal)
+    try {
+      return await this.#clone(findSnapshot(await this.#cluster.state(), name), request, true)
+    } catch (thrown) {
+      // If this fails too, the snapshot expires.
+      await snapshots.delete([name], { force: false, dry_run: false }).catch(() => undefined)
+      throw thrown
+    }
+  }
+
+  async #clone({ volume, snapshot }: OwnedSnapshot, request: Request, isTemporary: boolean) {
+    const { names, labels, policyId: policy } = request
+    const options = {
+      size_bytes: request.size ?? null,
+      shared: request.shared ?? false,
+      flatten: countAncestors(await this.#cluster.state(), volume) >= generationsMax,
+      delete_snapshot: isTemporary,
+      ...(await newKey(this.#cluster, request.encrypt)),
+    }
+    const fields = { volume: volume.id, snapshot: snapshot.id, policy, names, labels, options }
+    const applied = await this.#cluster.propose({ type: 'clone_snapshot', ...fields })
+    const created = new Set(applied.type === 'volumes' ? applied.volumes : [])
+    const state = await this.#cluster.state()
+    const clones = state.volumes.filter(one => created.has(one.id))
+    return volumeViews(state, this.#init.presenceOf, undefined, clones)
+  }
+
+  async #findEqual(request: Omit<Request, 'policyId'>) {
+    const { names, size, policy, shared = false, labels } = request
+    const encrypted = request.encrypt || undefined
+    const state = await this.#cluster.state()
+    const records = names.flatMap(name => volumeNamed(state, name) ?? [])
+    const views = volumeViews(state, this.#init.presenceOf, undefined, records)
+    if (views.length < names.length)
+      throw differentError(views[0]?.name ?? names[0]!, 'the clones that were created with it')
+    for (const view of views) {
+      if (view.labels[cloneSourceLabel] !== labels[cloneSourceLabel])
+        throw differentError(view.name, 'source')
+      refuseDifferent(view, { size, policy: policy ?? undefined, shared, encrypted }, labels)
+    }
+    return views
+  }
+}
+
+type Request = NewClones & { labels: Labels; policyId: number }
+
+function describeSource(state: ClusterState, name: string) {
+  if (!isSnapshotName(name)) {
+    const volume = findVolume(state, name)
+    return { volume, owned: null, key: `volume ${volume.id}`, sizeBytes: volume.size_bytes }
+  }
+  const owned = findSnapshot(state, name)
+  const { id, size_bytes: sizeBytes } = owned.snapshot
+  return { volume: owned.volume, owned, key: `snapshot ${id}`, sizeBytes }
+}
+
+function countAncestors(state: ClusterState, volume: VolumeRecord): number {
+  const parent = parentOf(state, volume)
+  return parent ? 1 + countAncestors(state, parent.volume) : 0
+}
+
+function refuseSmaller(source: string, size: number, sourceSize: number): void {
+  if (size >= sourceSize) return
+  throw new ShoalError('refused', `a clone of ${source} cannot be smaller than it`, {
+    next: `choose a size of at least ${formatSize(sourceSize)}`,
+    data: { size_min: sourceSize },
+  })
+}

@@ -1,0 +1,109 @@
+// Switches the compression of volumes on and off, and has the stores compress a volume at once. The
+// API routes call this service.
+
+import { sleep } from '../../common/clock.ts'
+import { checkCompressible } from '../../common/compressible.ts'
+import { ShoalError } from '../../common/errors.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import { isCompressed, isEncrypted, pgsOf, placementsOf } from '../../data/state.ts'
+import { findPolicy, findVolume } from '../../state/lookups.ts'
+import { volumeById } from '../../state/sites.ts'
+import { measuredUsage } from './volume-view.ts'
+
+const pollMs = 100
+
+/** The output of `shoal volume compress`. Sizes are bytes, and null if no disk has replied. */
+export interface CompressionView {
+  volume: string
+  compressed: boolean
+  used: number | null
+  /** `used` before compression. */
+  logical: number | null
+  /** The in-sync disks that have not finished the last `shoal volume compress`. */
+  pending_disks: number[]
+  /** The in-sync disks that did not reply. */
+  silent_disks: number[]
+}
+
+/** The compression service. Its methods throw `not_found` for an unknown name. */
+export class Compression {
+  readonly #cluster: ClusterPort
+
+  constructor(cluster: ClusterPort) {
+    this.#cluster = cluster
+  }
+
+  /**
+   * Sets whether the volume's cold data is compressed. What is compressed already stays so.
+   * @throws ShoalError `usage` for a thick or encrypted volume.
+   */
+  async set(name: string, is_compressed: boolean): Promise<void> {
+    const found = findVolume(await this.#cluster.state(), name)
+    checkCompressible({
+      compress: is_compressed,
+      encrypt: isEncrypted(found),
+      thick: found.is_thick,
+    })
+    const volume = found.id
+    await this.#cluster.propose({ type: 'set_volume_compression', volume, is_compressed })
+  }
+
+  /** Sets whether the volumes that are created with the policy from now on are compressed. */
+  async setDefault(policyName: string, compresses: boolean): Promise<{ compresses: boolean }> {
+    const policy = findPolicy(await this.#cluster.state(), policyName).id
+    await this.#cluster.propose({ type: 'set_policy_compression', policy, compresses })
+    return { compresses }
+  }
+
+  /**
+   * Has the stores compress the volume's data without waiting for it to be cold.
+   * @throws ShoalError `usage` for a thick or encrypted volume; `conflict` if compression is off.
+   */
+  async start(name: string): Promise<CompressionView> {
+    const volume = findVolume(await this.#cluster.state(), name)
+    checkCompressible({ compress: true, encrypt: isEncrypted(volume), thick: volume.is_thick })
+    if (!isCompressed(volume)) throw notCompressed(name)
+    await this.#cluster.propose({ type: 'pack_volume', volume: volume.id })
+    return this.show(name)
+  }
+
+  /**
+   * Returns once the stores have compressed what the volume holds now, or at once if it is not
+   * compressed. A job that fills a volume calls this, so that it needs little more than the final space.
+   */
+  async catchUp(id: number, signal: AbortSignal): Promise<void> {
+    const volume = volumeById(await this.#cluster.state(), id)
+    if (!isCompressed(volume)) return
+    const { name } = volume
+    for (let view = await this.start(name); view.pending_disks.length > 0; ) {
+      await sleep(pollMs)
+      signal.throwIfAborted()
+      view = await this.show(name)
+    }
+  }
+
+  async show(name: string): Promise<CompressionView> {
+    const state = await this.#cluster.state()
+    const volume = findVolume(state, name)
+    const usage = await this.#cluster.data.request('volume.usage', { volume: volume.id })
+    const used = measuredUsage(state, volume, usage)
+    const pgs = placementsOf(volume).flatMap(one => pgsOf(state, one.policy))
+    const disks = [...new Set(pgs.flatMap(pg => pg.in_sync))].sort((a, b) => a - b)
+    const finished = (disk: number) => usage.compression?.[disk]?.finished_requests
+    const isPending = (disk: number) => (finished(disk) ?? Infinity) < volume.pack_requests
+    return {
+      volume: name,
+      compressed: isCompressed(volume),
+      used: used?.bytes ?? null,
+      logical: used && (used.logical ?? used.bytes),
+      pending_disks: isCompressed(volume) ? disks.filter(isPending) : [],
+      silent_disks: disks.filter(disk => finished(disk) === undefined),
+    }
+  }
+}
+
+function notCompressed(name: string): ShoalError {
+  return new ShoalError('conflict', `compression is off for ${name}`, {
+    next: `switch it on: shoal volume set ${name} --compress`,
+  })
+}

@@ -1,0 +1,325 @@
+// Implements the `shoal export` operations. An export serves a volume over NBD or vhost-user on a Unix
+// socket of this peer. The data process serves it; this service validates requests and explains
+// refusals. It also lists and deletes iSCSI exports, which `iscsi/` creates.
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { poll } from '../../common/clock.ts'
+import { coalesce } from '../../common/coalesce.ts'
+import { ShoalError } from '../../common/errors.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import { requireLevel2 } from '../../data/level.ts'
+import type { CreateExportParams, TlsExportParams } from '../../data/protocol.ts'
+import {
+  type ClusterState,
+  type ExportRecord,
+  peerName,
+  type VolumeRecord,
+} from '../../data/state.ts'
+import { type AttachSettings, attachOptions } from '../../state/exports/attach-options.ts'
+import {
+  attachedElsewhereError,
+  isAttachedElsewhere,
+  refuseIfPeerRemoved,
+} from '../../state/exports/held-elsewhere.ts'
+import {
+  canonicalName,
+  heldUntil,
+  holdName,
+  nbdClaim,
+  reuseName,
+  servedBy,
+} from '../../state/exports/held-names.ts'
+import { targetOf } from '../../state/exports/iscsi.ts'
+import { findAttachable, withAttachable } from '../../state/exports/readers.ts'
+import { exportedRecord, socketOf } from '../../state/exports/tls-exports.ts'
+import {
+  isTransferExport,
+  refuseIfReceiving,
+  transferAdvice,
+} from '../../state/exports/transfer-exports.ts'
+import { deleteTarget } from './iscsi/targets.ts'
+import { nbdUri } from './nbd-uri.ts'
+import { type ExportView, exportView, nvmeExportViews, targetAsExport } from './volume-view.ts'
+
+const serveTimeoutMs = 30_000
+const servePollMs = 10
+/** The size of `sun_path`, without its terminating zero (unix(7)). */
+const socketPathBytesMax = 107
+
+/** The optional parameters of `shoal export create`. */
+export interface ExportSettings extends AttachSettings {
+  /** The protocol; the default is NBD. */
+  kind?: 'nbd' | 'vhost-user' | undefined
+  /** Serve the export on a socket of its own, which offers no other. */
+  own_socket?: boolean | undefined
+  /** Serve the export over TCP with TLS (`nbd-exports.ts`). */
+  tls?: TlsExportParams | undefined
+  /** Accept the plain name although it is held for another volume. */
+  reuse_name?: boolean | undefined
+}
+
+/** An export. Until `name_held_until`, its clients must use the name with the ID. */
+export type HeldExport = ExportView & { name_held_until?: string }
+
+/** Dependencies of `Exports`. */
+export interface ExportsInit {
+  /** Path of the socket that NBD clients connect to. */
+  socketPath: string
+  /** The directory of the sockets that serve one export each. */
+  socketDir: string
+  /** The directory of the sockets of vhost-user exports. */
+  vhostDir: string
+  /** Opens such a socket to `export.group`. */
+  shareSocket: (path: string) => Promise<void>
+  /** Returns the ID of the local peer, or null while it belongs to no cluster. */
+  selfId: () => number | null
+}
+
+/** The export service. */
+export class Exports {
+  readonly #cluster: ClusterPort
+  readonly #init: ExportsInit
+  /** The list grows with every export, and a failover creates many at once. */
+  readonly #listServed = coalesce(() => this.#cluster.data.request('device.list', {}))
+
+  constructor(cluster: ClusterPort, init: ExportsInit) {
+    this.#cluster = cluster
+    this.#init = init
+  }
+
+  async list(): Promise<HeldExport[]> {
+    const state = await this.#cluster.state()
+    const targets = state.iscsi.targets.map(one => targetAsExport(state, one))
+    return [
+      ...state.exports.map(one => ({
+        ...exportView(state, one),
+        ...(one.endpoint.type !== 'vhost_user' && holdOf(state, one.volume)),
+      })),
+      ...targets,
+      ...nvmeExportViews(state),
+    ]
+  }
+
+  /**
+   * Exports a volume or a snapshot on this peer, and returns once it is being served. Idempotent.
+   * @throws ShoalError `not_found`; `busy` if another peer holds the volume under a valid lease,
+   *   unless `takeover` fences that peer; `conflict` if this peer is being removed, or the export
+   *   ends meanwhile; `timeout` if it exists but is not served yet.
+   */
+  async create(
+    volumeName: string,
+    takeover = false,
+    settings: ExportSettings = {},
+  ): Promise<HeldExport> {
+    const self = this.#init.selfId()
+    refuseIfPeerRemoved(await this.#cluster.state(), self)
+    return withAttachable(this.#cluster, volumeName, self, volume =>
+      this.#create(volume, takeover, settings),
+    )
+  }
+
+  async #create(
+    volume: VolumeRecord,
+    takeover: boolean,
+    settings: ExportSettings,
+  ): Promise<HeldExport> {
+    const state = await this.#cluster.state()
+    const self = this.#init.selfId()
+    const volumeName = volume.name
+    refuseIfReceiving(state, volume)
+    const isVhost = settings.kind === 'vhost-user'
+    const socket = this.#socketFor(state, volume, settings)
+    const here = lastingExports(state, volume.id).find(
+      one => one.peer === self && socketOf(one) === (settings.tls ? null : socket),
+    )
+    let created: { export_id: number; socket: string }
+    try {
+      created = await this.#request({
+        volume: volumeName,
+        kind: isVhost ? 'vhost_user' : 'nbd',
+        socket,
+        ...(settings.tls && { tls: settings.tls }),
+        takeover,
+        options: attachOptions(state, settings),
+      })
+    } catch (thrown) {
+      // An existing export is still served while there is no quorum.
+      if (here && isUnavailable(thrown)) return exportView(state, here)
+      throw thrown
+    }
+    this.#cluster.invalidate()
+    if (settings.reuse_name) await reuseName(this.#cluster, nbdClaim(volume))
+    await this.#untilServed(created.export_id, volume.id, volumeName)
+    if (socket !== this.#init.socketPath) await this.#share(socket)
+
+    const identity = { id: created.export_id, volume: volumeName, peer: peerName(state, self) }
+    if (isVhost) return { ...identity, kind: 'vhost-user', uri: socket }
+    return {
+      ...identity,
+      kind: 'nbd',
+      uri: nbdUri(canonicalName(state, servedBy(volume)), created.socket),
+      ...holdOf(await this.#cluster.state(), volume.id),
+    }
+  }
+
+  /** The export waits for the volume's previous head to stop, for example that of a flatten. */
+  async #untilServed(id: number, volume: number, name: string): Promise<void> {
+    const isServed = await poll(serveTimeoutMs, servePollMs, async () => {
+      const served = await this.#listServed()
+      if (served.some(one => one.volume_id === volume && one.exported)) return true
+      if ((await this.#cluster.state()).exports.some(one => one.id === id)) return undefined
+      throw new ShoalError('conflict', `the export of ${name} ended before it was served`, {
+        why: 'it was deleted, or another peer took the volume over',
+        next: `shoal volume show ${name}`,
+      })
+    })
+    if (isServed) return
+    throw new ShoalError('timeout', `the export of ${name} exists, but is not served yet`, {
+      why: 'the previous head of the volume on this peer has not stopped',
+      next: `check shoal status, then wait for it again: shoal export create ${name}`,
+    })
+  }
+
+  #socketFor(state: ClusterState, volume: VolumeRecord, settings: ExportSettings): string {
+    if (settings.kind === 'vhost-user') return this.#vhostSocket(state, volume)
+    return settings.own_socket ? this.#ownSocket(state, volume) : this.#init.socketPath
+  }
+
+  /** The protocol has no export name, so the path has the ID (decision 0060). A rename keeps it. */
+  #vhostSocket(state: ClusterState, volume: VolumeRecord): string {
+    requireLevel2(state, 'vhost-user exports')
+    const existing = lastingExports(state, volume.id).find(
+      one => one.peer === this.#init.selfId() && one.endpoint.type === 'vhost_user',
+    )
+    if (existing) return socketOf(existing)!
+    return socketIn(this.#init.vhostDir, canonicalName(state, servedBy(volume)))
+  }
+
+  /** The path depends only on the name, so that a migrating machine finds it on every host. */
+  #ownSocket(state: ClusterState, { id, name }: VolumeRecord): string {
+    const path = socketIn(this.#init.socketDir, name)
+    const own = state.exports.filter(
+      one => this.#hasOwnSocket(one) && one.endpoint.type === 'nbd_unix',
+    )
+    const renamed = own.find(one => (socketOf(one) === path) !== (one.volume === id))
+    if (!renamed) return path
+    const { volume } = exportView(state, renamed)
+    throw new ShoalError(
+      'conflict',
+      `${volume} was renamed, and still has the socket ${socketOf(renamed)}`,
+      {
+        next: `stop its clients, then: shoal export delete ${volume}`,
+      },
+    )
+  }
+
+  #hasOwnSocket(record: ExportRecord): boolean {
+    const { selfId, socketPath } = this.#init
+    return record.peer === selfId() && ![null, socketPath].includes(socketOf(record))
+  }
+
+  async #share(socket: string): Promise<void> {
+    if (existsSync(socket)) return this.#init.shareSocket(socket)
+    throw new ShoalError('io', `the export exists, but ${socket} could not be opened`, {
+      next: "check the data process's log",
+    })
+  }
+
+  /** Restores the permissions of the exports' own sockets, which a new data process has opened again. */
+  async shareSockets(): Promise<void> {
+    const own = (await this.#cluster.state()).exports.filter(one => this.#hasOwnSocket(one))
+    for (const path of own.map(one => socketOf(one)!).filter(existsSync))
+      await this.#init.shareSocket(path)
+  }
+
+  async #request(request: CreateExportParams) {
+    const { volume } = request
+    try {
+      return await this.#cluster.data.request('export.create', request)
+    } catch (thrown) {
+      if (!isAttachedElsewhere(thrown)) throw thrown
+      this.#cluster.invalidate()
+      const state = await this.#cluster.state()
+      const record = findAttachable(state, volume, this.#init.selfId())
+      throw attachedElsewhereError(state, record, `shoal export create ${volume}`) ?? thrown
+    }
+  }
+
+  /**
+   * Deletes an NBD export of this peer, or an iSCSI export. With `force`, its name is held.
+   * @throws ShoalError `not_found`; `conflict` if another peer serves it; `busy` if it belongs to a
+   *   transfer, which could then not be undone.
+   */
+  async delete(id: number, force: boolean): Promise<void> {
+    const state = await this.#cluster.state()
+    const target = state.iscsi.targets.find(one => one.id === id)
+    if (target) return deleteTarget(this.#cluster, target, force)
+    const found = state.exports.find(one => one.id === id)
+    if (!found) {
+      throw new ShoalError('not_found', `export ${id} does not exist`, {
+        next: 'list the exports: shoal export list',
+      })
+    }
+    if (isTransferExport(found))
+      throw new ShoalError('busy', `export ${id} belongs to a transfer`, { next: transferAdvice })
+    if (found.peer !== this.#init.selfId()) {
+      const holder = peerName(state, found.peer)
+      throw new ShoalError('conflict', `export ${id} is served by ${holder}`, {
+        next: `on ${holder}: shoal export delete ${exportView(state, found).volume}`,
+        data: { holder },
+      })
+    }
+    const exported = exportedRecord(state, found)
+    if (force && exported) await holdName(this.#cluster, nbdClaim(exported))
+    await this.#cluster.data.request('export.delete', { export_id: id, force })
+    this.#cluster.invalidate()
+  }
+
+  /**
+   * Deletes this peer's export of a volume, and returns it. Of several, one for vhost-user is the last,
+   * because its virtual machine would lose the disk permanently.
+   * @throws ShoalError `not_found` if the volume is unknown or not exported; otherwise as `delete`.
+   */
+  async deleteOfVolume(name: string, force: boolean): Promise<ExportView> {
+    const state = await this.#cluster.state()
+    const { id } = findAttachable(state, name, this.#init.selfId())
+    const target = targetOf(state, id)
+    if (target) {
+      await deleteTarget(this.#cluster, target, force)
+      return targetAsExport(state, target)
+    }
+    const all = lastingExports(state, id)
+    const own = all.filter(one => one.peer === this.#init.selfId())
+    const found = own.find(one => one.endpoint.type !== 'vhost_user') ?? own[0] ?? all[0]
+    if (!found) {
+      throw new ShoalError('not_found', `volume ${name} is not exported`, {
+        next: 'list the exports: shoal export list',
+      })
+    }
+    await this.delete(found.id, force)
+    return exportView(state, found)
+  }
+}
+
+function socketIn(dir: string, name: string): string {
+  const path = join(dir, `${name}.sock`)
+  if (Buffer.byteLength(path) <= socketPathBytesMax) return path
+  throw new ShoalError('usage', `${path} is too long for a unix socket`, {
+    next: 'give the volume a shorter name, or use the common socket',
+  })
+}
+
+/** Returns the exports of a volume, without the temporary ones of transfers. */
+function lastingExports(state: ClusterState, volume: number): ExportRecord[] {
+  return state.exports.filter(one => one.volume === volume && !isTransferExport(one))
+}
+
+function isUnavailable(thrown: unknown): boolean {
+  return thrown instanceof ShoalError && ['unavailable', 'timeout'].includes(thrown.code)
+}
+
+function holdOf(state: ClusterState, id: number): { name_held_until?: string } {
+  const volume = state.held_names.length > 0 && state.volumes.find(one => one.id === id)
+  const name_held_until = volume && heldUntil(state, nbdClaim(volume))
+  return name_held_until ? { name_held_until } : {}
+}

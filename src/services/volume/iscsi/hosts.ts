@@ -1,0 +1,177 @@
+// Implements the `shoal host` operations. A host is a machine that may be given access to iSCSI
+// targets (docs/internals/iscsi.md, rules G15 and G16), and to NBD exports with TLS.
+
+import { randomBytes } from 'node:crypto'
+import { sleep } from '../../../common/clock.ts'
+import { ShoalError } from '../../../common/errors.ts'
+import { canonicalInitiator, withPrefixLength } from '../../../common/initiators.ts'
+import { checkName } from '../../../common/names.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { ClusterState, HostChap, HostRecord } from '../../../data/state.ts'
+import { exportedName, isFingerprint, tlsExports } from '../../../state/exports/tls-exports.ts'
+import { volumeWithId } from '../../../state/lookups.ts'
+
+/** After this time, no write that a gateway had accepted before a revocation is still on its way. */
+export const revocationMs = 4_000
+/** The name under which targets authenticate themselves (native/crates/iscsi/src/chap.rs). */
+const targetUser = 'shoal'
+
+/** The CHAP mode: none, one-way (the host authenticates) or mutual. */
+export type ChapMode = 'none' | 'one_way' | 'mutual'
+
+/** The settings of a host. Null leaves one unchanged. */
+export interface HostSettings {
+  initiators: string[] | null
+  /** The fingerprints of its certificates, as `sha256:HEX`. */
+  certificates?: string[] | undefined
+  networks: string[] | null
+  /** A mode other than `none` replaces the secrets. */
+  chap: ChapMode | null
+  /** The host's secret; by default it is generated. */
+  secret: string | null
+}
+
+/** A host as the API shows it. `volumes` are those that it may use. */
+export interface HostView {
+  name: string
+  initiators: string[]
+  certificates: string[]
+  networks: string[]
+  chap: ChapMode
+  volumes: string[]
+}
+
+/** New CHAP credentials, which cannot be read again. */
+export interface Credentials {
+  user: string
+  secret: string
+  mutual_user: string | null
+  mutual_secret: string | null
+}
+
+/** Builds the API's representation of a host. */
+export function hostView(state: ClusterState, host: HostRecord): HostView {
+  const { name, networks, chap } = host
+  const initiators = host.initiators.filter(one => !isFingerprint(one))
+  const certificates = host.initiators.filter(isFingerprint)
+  const targets = state.iscsi.targets.filter(one => one.access.some(({ host }) => host === name))
+  const nvme = state.services.filter(
+    ({ settings: { protocol } }) => protocol.type === 'nvme' && protocol.hosts.includes(name),
+  )
+  const volumes = [...targets, ...nvme].map(one => volumeWithId(state, one.volume)!.name)
+  const exports = tlsExports(state).filter(one => one.endpoint.access.some(a => a.host === name))
+  volumes.push(...new Set(exports.map(one => exportedName(state, one))))
+  const mode = chap?.is_mutual ? 'mutual' : 'one_way'
+  return { name, initiators, certificates, networks, chap: chap ? mode : 'none', volumes }
+}
+
+/** @throws ShoalError `not_found` if there is no host of this name. */
+export function findHost(state: ClusterState, name: string): HostRecord {
+  const found = state.iscsi.hosts.find(one => one.name === name)
+  if (found) return found
+  throw new ShoalError('not_found', `host ${name} does not exist`, {
+    next: `list the hosts with shoal host list, or add it: shoal host create ${name} --initiator IQN`,
+  })
+}
+
+/**
+ * Adds a host, and returns it with its credentials if it has any.
+ * @throws ShoalError `exists` if its name or one of its initiators is taken.
+ */
+export async function createHost(cluster: ClusterPort, name: string, settings: HostSettings) {
+  const state = await cluster.state()
+  if (state.iscsi.hosts.some(one => one.name === checkName('host', name))) {
+    throw new ShoalError('exists', `host ${name} already exists`, {
+      next: `change it with: shoal host set ${name}`,
+    })
+  }
+  const initiators = checkInitiators(state, name, identitiesOf(settings, []))
+  const networks = (settings.networks ?? []).map(withPrefixLength)
+  const { chap, credentials } = await newSecrets(cluster, name, settings)
+  const host = { name, initiators, networks, chap }
+  await cluster.propose({ type: 'create_host', host })
+  return { ...hostView(state, host), credentials }
+}
+
+/**
+ * Changes a host. Gateways close the sessions that the new settings do not admit.
+ * @throws ShoalError `not_found`; `exists` if another host has one of the initiators.
+ */
+export async function setHost(cluster: ClusterPort, name: string, settings: HostSettings) {
+  const before = await cluster.state()
+  const isInUse = hostView(before, findHost(before, name)).volumes.length > 0
+  const identities = identitiesOf(settings, findHost(before, name).initiators)
+  const isChanged = settings.initiators !== null || settings.certificates !== undefined
+  const initiators = isChanged ? checkInitiators(before, name, identities) : null
+  const networks = settings.networks?.map(withPrefixLength) ?? null
+  const { chap, credentials } = await newSecrets(cluster, name, settings)
+  const remove_chap = settings.chap === 'none'
+  await cluster.propose({ type: 'update_host', name, initiators, networks, chap, remove_chap })
+  if (isInUse) await sleep(revocationMs)
+  const state = await cluster.state()
+  return { ...hostView(state, findHost(state, name)), credentials }
+}
+
+/** @throws ShoalError `not_found`; `busy` while a target lists the host. */
+export async function deleteHost(cluster: ClusterPort, name: string): Promise<void> {
+  const state = await cluster.state()
+  const { volumes } = hostView(state, findHost(state, name))
+  if (volumes.length > 0) {
+    throw new ShoalError('busy', `host ${name} has access to ${volumes.slice(0, 5).join(', ')}`, {
+      next: `for each of its volumes: shoal export set ${volumes[0]} --remove-host ${name}`,
+    })
+  }
+  await cluster.propose({ type: 'delete_host', name })
+}
+
+/** The cluster state keeps a host's names and certificates in one list. Each part is replaced alone. */
+function identitiesOf({ initiators, certificates }: HostSettings, old: string[]): string[] {
+  const all = [
+    ...(initiators ?? old.filter(one => !isFingerprint(one))),
+    ...(certificates ?? old.filter(isFingerprint)),
+  ]
+  if (all.length > 0) return all
+  throw new ShoalError('usage', 'a host needs an initiator name or a certificate', {
+    next: 'add --initiator IQN (on Linux, see /etc/iscsi/initiatorname.iscsi), or --tls-dir DIR for NBD',
+  })
+}
+
+/** iSCSI names are compared in lower case (RFC 3722), but NVMe qualified names are not. */
+function checkInitiators(state: ClusterState, host: string, given: string[]): string[] {
+  const initiators = [...new Set(given.map(canonicalInitiator))]
+  for (const other of state.iscsi.hosts.filter(one => one.name !== host)) {
+    const taken = other.initiators.find(one => initiators.includes(one))
+    if (taken === undefined) continue
+    throw new ShoalError('exists', `${taken} is an initiator of host ${other.name}`, {
+      next: 'give each machine its own name; cloned machines often share /etc/iscsi/initiatorname.iscsi',
+    })
+  }
+  return initiators
+}
+
+/** Windows accepts secrets of 12 to 16 characters. These have 96 random bits. */
+function generateSecret(): string {
+  return randomBytes(12).toString('base64url')
+}
+
+async function newSecrets(
+  cluster: ClusterPort,
+  user: string,
+  settings: HostSettings,
+): Promise<{ chap: HostChap | null; credentials: Credentials | null }> {
+  if (settings.chap === null || settings.chap === 'none') {
+    if (settings.secret === null) return { chap: null, credentials: null }
+    throw new ShoalError('usage', 'a secret needs CHAP', { next: 'add --chap' })
+  }
+  const secret = settings.secret ?? generateSecret()
+  const mutual_secret = settings.chap === 'mutual' ? generateSecret() : null
+  const chap = await cluster.data.request('iscsi.seal', { secret, mutual_secret })
+  if (chap.copies.length === 0) {
+    throw new ShoalError('conflict', 'no peer has an iSCSI portal yet', {
+      why: 'CHAP secrets are stored encrypted for the peers that have one',
+      next: 'shoal peer set PEER --iscsi-portal ADDRESS',
+    })
+  }
+  const mutual_user = mutual_secret === null ? null : targetUser
+  return { chap, credentials: { user, secret, mutual_user, mutual_secret } }
+}

@@ -1,0 +1,102 @@
+// Computes where a volume's data is placed, by mapping its extents to PGs and those to disks. This
+// needs only the cluster state, because the mapping is a hash. `Volumes.layout` calls it.
+import { setImmediate } from 'node:timers/promises'
+import { type ClusterState, dataShards, peerName, type VolumeRecord } from '../../data/state.ts'
+import { pgOfExtent, volumeSeed } from '../../placement/index.ts'
+
+const blockBytes = 4096
+/** Extents to map before yielding to the event loop; about 10 ms of work. */
+const extentsAtOnce = 2 ** 19
+
+/** The share of a volume that is placed on one disk. */
+export interface DiskLayout {
+  disk: number
+  peer: string
+  rack: string
+  zone: string
+  /** Number of extents with an in-sync replica or shard on this disk. */
+  extents: number
+  /** Number of those extents for which this disk is the preferred read source. Shards count equally. */
+  first: number
+}
+
+/** The share of a volume that is placed in one PG. Members are disk IDs. */
+export interface GroupLayout {
+  index: number
+  extents: number
+  disks: number[]
+  in_sync: number[]
+  joining: number | null
+}
+
+/** The placement of a volume's whole address space, written or not. */
+export interface VolumeLayout {
+  volume: string
+  policy: string
+  extent_bytes: number
+  extents: number
+  disks: DiskLayout[]
+  groups: GroupLayout[]
+}
+
+/** Computes the layout of `volume`. PGs and disks without any of its extents are omitted. */
+export async function layoutOf(state: ClusterState, volume: VolumeRecord): Promise<VolumeLayout> {
+  const policy = state.policies.find(one => one.id === volume.policy)!
+  const extentBytes = policy.blocks_per_extent * blockBytes
+  const extents = Math.ceil(volume.size_bytes / extentBytes)
+  const counts = await countExtents(volume.id, extents, volume.pg_count)
+  const groups = policy.pgs
+    .filter(pg => counts[pg.index]! > 0)
+    .map(({ index, members, in_sync, joining }) => ({
+      index,
+      extents: counts[index]!,
+      disks: members,
+      in_sync,
+      joining: joining?.disk ?? null,
+    }))
+  return {
+    volume: volume.name,
+    policy: policy.name,
+    extent_bytes: extentBytes,
+    extents,
+    disks: disksOf(state, groups, dataShards(policy) > 1),
+    groups,
+  }
+}
+
+/** Counts the extents per PG. It yields regularly, because a volume can have millions. */
+async function countExtents(volume: number, extents: number, pgs: number): Promise<Uint32Array> {
+  const counts = new Uint32Array(pgs)
+  const seed = volumeSeed(BigInt(volume))
+  for (let first = 0; first < extents; first += extentsAtOnce) {
+    const end = Math.min(extents, first + extentsAtOnce)
+    for (let extent = first; extent < end; extent++) counts[pgOfExtent(seed, extent, pgs)]!++
+    if (end < extents) await setImmediate()
+  }
+  return counts
+}
+
+function disksOf(
+  state: ClusterState,
+  groups: readonly GroupLayout[],
+  isStriped: boolean,
+): DiskLayout[] {
+  const found = new Map<number, { extents: number; first: number }>()
+  for (const { extents, in_sync } of groups) {
+    in_sync.forEach((disk, position) => {
+      const one = found.get(disk) ?? { extents: 0, first: 0 }
+      one.extents += extents
+      if (isStriped) one.first += extents / in_sync.length
+      else if (position === 0) one.first += extents
+      found.set(disk, one)
+    })
+  }
+  return state.disks
+    .filter(disk => found.has(disk.id))
+    .map(disk => {
+      const { rack = '', zone = '' } = state.peers.find(one => one.id === disk.peer)?.domains ?? {}
+      const { extents, first } = found.get(disk.id)!
+      const peer = peerName(state, disk.peer)
+      return { disk: disk.id, peer, rack, zone, extents, first: Math.round(first) }
+    })
+}

@@ -1,0 +1,216 @@
+// Implements `shoal export` for NBD over TCP (docs/operating/nbd.md). Such an export belongs to one
+// peer like any NBD export, and has hosts like an iSCSI target. The data process serves it.
+import { poll } from '../../common/clock.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { parseHostPort } from '../../common/host-port.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { GatewayStatus } from '../../data/protocol.ts'
+import {
+  type ClusterState,
+  type ExportRecord,
+  type HostAccess,
+  peerName,
+} from '../../data/state.ts'
+import { exportedName, isFingerprint, tlsExports } from '../../state/exports/tls-exports.ts'
+import { isTransferExport } from '../../state/exports/transfer-exports.ts'
+import type { Exports } from './exports.ts'
+import { findHost } from './iscsi/hosts.ts'
+import { parseListenAddress } from './iscsi/portals.ts'
+import { accessOf } from './iscsi/targets.ts'
+import { exportUri } from './nbd-uri.ts'
+
+const defaultPort = 10_809
+const timeoutMs = 30_000
+const pollMs = 50
+
+/** The states of a path. Only the state of the peer is known for a unix socket. */
+export const nbdPathStates = ['active', 'starting', 'failed', 'unreachable'] as const
+
+/** The hosts that gain access. */
+interface Grants {
+  hosts: string[]
+  read_only_hosts: string[]
+}
+
+/** The parameters of `shoal export create --listen`. */
+interface NewTlsExport extends Grants {
+  volume: string
+  listen: string
+  takeover: boolean
+  reuse_name?: boolean | undefined
+}
+
+/** The service for NBD exports with TLS. It has no state of its own. */
+export class NbdExports {
+  readonly #cluster: ClusterPort
+  readonly #exports: Exports
+  readonly #selfId: () => number | null
+
+  constructor(cluster: ClusterPort, exports: Exports, selfId: () => number | null) {
+    this.#cluster = cluster
+    this.#exports = exports
+    this.#selfId = selfId
+  }
+
+  /**
+   * Exports a volume or a snapshot at an address of this peer, and returns once hosts can connect.
+   * Repeating the same request returns the existing export.
+   * @throws ShoalError `busy` if the peer cannot listen there; `exists` if it has a different export of
+   *   the volume; `conflict` if it or a host has no certificate; otherwise as `Exports.create`.
+   */
+  async create(request: NewTlsExport) {
+    const [state, self] = [await this.#cluster.state(), this.#selfId()]
+    const address = parseListenAddress(request.listen, defaultPort)
+    const access = certifiedAccess(state, request)
+    requireSame(state, self, request.volume, { address, access })
+    if (!state.api_endpoints.some(one => one.peer === self)) {
+      throw new ShoalError('conflict', `${peerName(state, self)} has no certificate`, {
+        why: 'it presents that of its remote API, which is disabled or still starting',
+        next: 'set api.remote = true in its shoal.toml, and restart the daemon',
+      })
+    }
+    const settings = { tls: { address, access }, reuse_name: request.reuse_name }
+    const { id, name_held_until } = await this.#exports
+      .create(request.volume, request.takeover, settings)
+      .catch(explainListenError)
+    const served = await poll(timeoutMs, pollMs, () => this.#whenServed(request.volume, id))
+    if (served) return { ...served, ...(name_held_until && { name_held_until }) }
+    throw new ShoalError(
+      'timeout',
+      `the export of ${request.volume} exists, but is not served yet`,
+      {
+        next: `check shoal status, and: shoal export show ${request.volume}`,
+      },
+    )
+  }
+
+  /** The leader may first have to issue a certificate that covers the address. */
+  async #whenServed(name: string, id: number) {
+    const state = await this.#cluster.state()
+    const record = tlsExports(state).find(one => one.id === id)
+    const api = state.api_endpoints.find(one => one.peer === record?.peer)
+    const host = record && parseHostPort(record.endpoint.address)!.host
+    if (!api?.certificate || !api.request.hosts.includes(host!)) return undefined
+    const { paths } = await this.show(name)
+    const path = paths.find(one => one.id === id && one.state === 'active')
+    const peer_count = paths.filter(one => one.sessions !== null).length
+    return path && { id, volume: name, peer: path.peer, kind: 'nbd', uri: path.uri, peer_count }
+  }
+
+  /**
+   * Returns the NBD and vhost-user exports of a volume on all peers, with the sessions that use TLS.
+   * @throws ShoalError `not_found` if it has none.
+   */
+  async show(name: string) {
+    const state = await this.#cluster.state()
+    const records = state.exports.filter(
+      one => !isTransferExport(one) && exportedName(state, one) === name,
+    )
+    if (records.length === 0) throw notExported(name, 'NBD')
+    const paths = records.map(async record => pathView(state, record, await this.#status(record)))
+    return { volume: name, kind: 'nbd' as const, paths: await Promise.all(paths) }
+  }
+
+  async #status({ volume, peer, endpoint }: ExportRecord): Promise<GatewayStatus | undefined> {
+    if (endpoint.type !== 'nbd_tls') return undefined
+    const { gateways } = await this.#cluster.data.request('iscsi.status', { volume })
+    return gateways.find(one => one.peer === peer)
+  }
+
+  /**
+   * Changes the hosts of a volume's exports with TLS, and waits until the sessions of the removed
+   * ones are closed. Idempotent.
+   * @throws ShoalError `not_found`; `timeout` if a peer has not confirmed that.
+   */
+  async set(name: string, change: Grants & { remove_hosts: string[] }) {
+    const state = await this.#cluster.state()
+    const records = tlsExports(state).filter(one => exportedName(state, one) === name)
+    if (records.length === 0) throw notExported(name, 'NBD with TLS')
+    const grant = certifiedAccess(state, change)
+    const revoke = change.remove_hosts.map(host => findHost(state, host).name)
+    const unchanged = { add_peers: [], remove_peers: [], is_enabled: null }
+    for (const volume of new Set(records.map(one => one.volume)))
+      await this.#cluster.propose({ type: 'update_target', volume, grant, revoke, ...unchanged })
+    const isOpen = ({ state, sessions }: ReturnType<typeof pathView>) =>
+      sessions !== null &&
+      revoke.length > 0 &&
+      (state === 'unreachable' || sessions.some(one => revoke.includes(one.host ?? '')))
+    const settled = await poll(timeoutMs, pollMs, async () => {
+      const view = await this.show(name)
+      return view.paths.some(isOpen) ? undefined : view
+    })
+    if (settled) return settled
+    throw new ShoalError('timeout', `the hosts of ${name} were changed, but sessions may remain`, {
+      why: 'a peer closes them when it learns of the change',
+      next: `shoal export show ${name}`,
+    })
+  }
+}
+
+function notExported(name: string, protocol: string): ShoalError {
+  return new ShoalError('not_found', `volume ${name} is not exported over ${protocol}`, {
+    next: 'list the exports: shoal export list',
+  })
+}
+
+function certifiedAccess(state: ClusterState, grants: Grants): HostAccess[] {
+  const access = accessOf(state, grants)
+  const plain = access.find(({ host }) => !findHost(state, host).initiators.some(isFingerprint))
+  if (!plain) return access
+  throw new ShoalError('conflict', `host ${plain.host} has no certificate`, {
+    next: `shoal host set ${plain.host} --tls-dir DIR`,
+  })
+}
+
+function requireSame(
+  state: ClusterState,
+  peer: number | null,
+  name: string,
+  wanted: { address: string; access: HostAccess[] },
+): void {
+  const own = tlsExports(state).find(one => one.peer === peer && exportedName(state, one) === name)
+  if (!own) return
+  const isGranted = ({ host, read_only }: HostAccess) =>
+    own.endpoint.access.some(one => one.host === host && one.read_only === read_only)
+  if (own.endpoint.address === wanted.address && wanted.access.every(isGranted)) return
+  const message = `${name} is already exported at ${own.endpoint.address} with other settings`
+  throw new ShoalError('exists', message, {
+    next: `change its hosts with shoal export set ${name}, or end it: shoal export delete ${own.id}`,
+  })
+}
+
+function explainListenError(thrown: unknown): never {
+  if (!(thrown instanceof ShoalError) || !thrown.message.includes('cannot listen')) throw thrown
+  throw new ShoalError('busy', thrown.message, {
+    next: 'choose an address of this peer with a free port, or stop the program that uses the port',
+  })
+}
+
+function pathView(state: ClusterState, record: ExportRecord, status: GatewayStatus | undefined) {
+  const tls = record.endpoint.type === 'nbd_tls' ? record.endpoint : null
+  const sessions = (status?.sessions ?? []).map(({ initiator, source, since_ms }) => ({
+    host: state.iscsi.hosts.find(one => one.initiators.includes(initiator))?.name ?? null,
+    source,
+    since: new Date(since_ms).toISOString(),
+  }))
+  return {
+    id: record.id,
+    peer: peerName(state, record.peer),
+    uri: exportUri(state, record),
+    state: pathState(state, record, status),
+    hosts: tls?.access.map(({ host, read_only }) => ({ name: host, read_only })) ?? null,
+    sessions: tls && sessions,
+  }
+}
+
+function pathState(
+  state: ClusterState,
+  { peer, endpoint }: ExportRecord,
+  status: GatewayStatus | undefined,
+): (typeof nbdPathStates)[number] {
+  const isDown = state.peers.some(one => one.id === peer && one.state === 'down')
+  if (endpoint.type !== 'nbd_tls') return isDown ? 'unreachable' : 'active'
+  if (!status) return 'unreachable'
+  if (status.is_serving) return 'active'
+  return endpoint.error === null ? 'starting' : 'failed'
+}

@@ -1,0 +1,184 @@
+// Implements the deletion of volumes and the recycle bin: `shoal volume delete`, `restore`, `purge`
+// and `list --deleted`. The cluster enforces the rules; this service names the operator's next step.
+import { ShoalError } from '../../common/errors.ts'
+import { engineNameLabel, type Labels } from '../../common/labels.ts'
+import { checkNewVolumeName } from '../../common/names.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import {
+  type ClusterState,
+  isActive,
+  isRecycled,
+  policyName,
+  type RecycledVolume,
+  snapshotsOf,
+  type VolumeRecord,
+} from '../../data/state.ts'
+import { volumeNamed } from '../../data/state-delta.ts'
+import { refuseIfAttached } from '../../state/exports/held-elsewhere.ts'
+import { findVolume, recycledNamed } from '../../state/lookups.ts'
+import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
+import { refuseUndeletable } from './snapshots/guards.ts'
+import type { MeasureVolumes } from './usage.ts'
+
+/** A volume in the recycle bin. Sizes are bytes. */
+export interface DeletedVolumeView {
+  /** `NAME~ID`, which is unique. */
+  name: string
+  former_name: string
+  id: number
+  size: number
+  /** The data that the volume and its snapshots store, without redundancy; null if not measured. */
+  used: number | null
+  policy: string
+  snapshots: string[]
+  labels: Labels
+  deleted_at: string
+  expires_at: string
+}
+
+/**
+ * The recycle bin service. A volume in the bin is given as `NAME~ID`, or by its former name if no
+ * other one in the bin had that.
+ */
+export class RecycleBin {
+  readonly #cluster: ClusterPort
+  readonly #measure: MeasureVolumes
+
+  constructor(cluster: ClusterPort, measure: MeasureVolumes) {
+    this.#cluster = cluster
+    this.#measure = measure
+  }
+
+  /** Lists the volumes in the bin, in the order of their deletion. */
+  async list(): Promise<DeletedVolumeView[]> {
+    const state = await this.#cluster.state()
+    const bin = state.volumes.filter(isRecycled)
+    bin.sort((a, b) => a.recycled.deleted_ms - b.recycled.deleted_ms)
+    const usage = await this.#measure(state, bin)
+    return bin.map(volume => viewOf(state, volume, usage.get(volume.id)?.bytes ?? null))
+  }
+
+  /** @throws ShoalError `not_found`; `conflict` if the name is ambiguous. */
+  async show(name: string): Promise<DeletedVolumeView> {
+    const state = await this.#cluster.state()
+    const volume = findRecycled(state, name)
+    const usage = await this.#measure(state, [volume])
+    return viewOf(state, volume, usage.get(volume.id)?.bytes ?? null)
+  }
+
+  /**
+   * Moves a volume with its snapshots to the bin, and returns its entry there. Returns null if the
+   * deletion was final, because of `purge` or because the retention is 0. With `keepSnapshots`,
+   * the snapshots stay usable as `NAME~ID@SNAPSHOT` until they are deleted themselves.
+   * @throws ShoalError `busy` if it or a snapshot is attached or exported; `refused` if it is
+   *   protected or a snapshot is locked.
+   */
+  async delete(
+    name: string,
+    purge: boolean,
+    keepSnapshots = false,
+  ): Promise<DeletedVolumeView | null> {
+    const state = await this.#cluster.state()
+    const volume = findVolume(state, name)
+    refuseIfProtected(volume)
+    refuseIfAttached(state, volume)
+    const nowMs = await this.#cluster.nowMs()
+    for (const snapshot of snapshotsOf(volume))
+      refuseUndeletable(state, { volume, snapshot }, { nowMs, force: false })
+    const keeps = keepSnapshots && snapshotsOf(volume).length > 0
+    const plain = purge ? 'delete_volume' : 'recycle_volume'
+    await this.#cluster.propose({
+      type: keeps ? 'recycle_keeping_snapshots' : plain,
+      volume: volume.id,
+    })
+    const after = await this.#cluster.state()
+    const kept = after.volumes.find(one => one.id === volume.id)
+    if (!kept || !isRecycled(kept)) return null
+    if (!purge) return viewOf(after, kept, null)
+    await this.purge(kept.name)
+    return null
+  }
+
+  /**
+   * Takes a volume out of the bin, and returns its name: `wanted`, or by default its former one.
+   * @throws ShoalError `exists` if that name is taken.
+   */
+  async restore(name: string, wanted: string | null): Promise<string> {
+    const state = await this.#cluster.state()
+    const volume = findRecycled(state, name)
+    const to = wanted === null ? volume.recycled.name : checkNewVolumeName(wanted)
+    if (volumeNamed(state, to)) throw nameTaken(`volume ${to} already exists`, volume)
+    refuseOvercommit(state, volume.policy, volume.size_bytes)
+    const labels = restoredLabels(state, volume, to)
+    await this.#cluster.propose({ type: 'restore_volume', volume: volume.id, name: to, labels })
+    return to
+  }
+
+  /** Permanently deletes a volume that is in the bin, and returns its former entry. */
+  async purge(name: string): Promise<DeletedVolumeView> {
+    const state = await this.#cluster.state()
+    const volume = findRecycled(state, name)
+    const expected = volume.recycled.deleted_ms
+    await this.#cluster.propose({ type: 'purge_volume', volume: volume.id, expected })
+    return viewOf(state, volume, null)
+  }
+}
+
+function findRecycled(state: ClusterState, name: string): RecycledVolume {
+  const found = recycledNamed(state, name)
+  if (found.length === 1) return found[0]!
+  if (found.length > 1) {
+    throw new ShoalError('conflict', `${found.length} deleted volumes were named ${name}`, {
+      next: `give the name with its ID, such as ${found.at(-1)!.name}; to compare them: shoal volume list --deleted`,
+    })
+  }
+  throw new ShoalError('not_found', `volume ${name} is not in the recycle bin`, {
+    why: volumeNamed(state, name) ? 'it is an active volume' : null,
+    next: 'list the deleted volumes: shoal volume list --deleted',
+  })
+}
+
+function refuseIfProtected({ name, protected: isProtected }: VolumeRecord): void {
+  if (!isProtected) return
+  throw new ShoalError('refused', `${name} is protected from deletion`, {
+    next: `an administrator can end the protection: shoal volume set ${name} --no-protect`,
+  })
+}
+
+/**
+ * Container engines find a volume by a label. If the restored volume shared it with its successor,
+ * containers would switch to the old data unnoticed, so a new name applies to the label too.
+ */
+function restoredLabels(state: ClusterState, volume: RecycledVolume, to: string): Labels {
+  const former = volume.labels[engineNameLabel]
+  if (former === undefined) return volume.labels
+  const label = to === volume.recycled.name ? former : to
+  const rival = state.volumes.find(one => isActive(one) && one.labels[engineNameLabel] === label)
+  if (rival) throw nameTaken(`containers already know volume ${rival.name} as ${label}`, volume)
+  return { ...volume.labels, [engineNameLabel]: label }
+}
+
+function nameTaken(message: string, { name }: RecycledVolume): ShoalError {
+  return new ShoalError('exists', message, {
+    next: `restore it under another name: shoal volume restore ${name} --as NEW`,
+  })
+}
+
+function viewOf(
+  state: ClusterState,
+  volume: RecycledVolume,
+  used: number | null,
+): DeletedVolumeView {
+  return {
+    name: volume.name,
+    former_name: volume.recycled.name,
+    id: volume.id,
+    size: volume.size_bytes,
+    used,
+    policy: policyName(state, volume.policy),
+    snapshots: snapshotsOf(volume).map(one => one.name),
+    labels: volume.labels,
+    deleted_at: new Date(volume.recycled.deleted_ms).toISOString(),
+    expires_at: new Date(volume.recycled.expires_ms).toISOString(),
+  }
+}

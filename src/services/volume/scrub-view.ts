@@ -1,0 +1,69 @@
+// Builds the API's representation of a volume scrub. It combines the results in the cluster
+// state with the progress that the peers report. `Scrubs` calls it.
+
+import { downDisks } from '../../data/presence.ts'
+import {
+  type ClusterState,
+  peerName,
+  pgsOf,
+  type ScrubResult,
+  type VolumeRecord,
+} from '../../data/state.ts'
+import type { RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
+
+/** The state of a scrub on one disk. */
+export interface DiskScrubView {
+  disk: number
+  peer: string
+  /** Null until the disk has finished. */
+  result: ScrubResult | null
+  /** Progress in bytes of this volume, and remaining seconds; null if queued or not reported. */
+  running: { done: number; total: number; eta_s: number | null } | null
+  /** The disk or its peer is down. It reports its result after it returns. */
+  is_away: boolean
+}
+
+/** The state of a scrub of one volume. `asked_at` is an ISO 8601 time. */
+export interface ScrubView {
+  id: number
+  asked_at: string
+  is_done: boolean
+  disks: DiskScrubView[]
+}
+
+interface ScrubSelector {
+  /** Null selects the most recent scrub. */
+  id: number | null
+  running: readonly RunningScrub[]
+}
+
+/** Returns the selected scrub of `volume`, or null if the cluster state has no record of it. */
+export function scrubOf(
+  state: ClusterState,
+  volume: VolumeRecord,
+  { id, running }: ScrubSelector,
+): ScrubView | null {
+  const request = state.scrubs.findLast(
+    one => one.volume === volume.id && (id === null || one.id === id),
+  )
+  if (!request) return null
+  // A disk that joins after the scrub is complete owes no result.
+  const members = request.is_complete ? [] : pgsOf(state, volume.policy).flatMap(pg => pg.in_sync)
+  const results = new Map(request.results.map(({ disk, result }) => [disk, result]))
+  const all = [...new Set([...members, ...results.keys()])].sort((a, b) => a - b)
+  const away = downDisks(state)
+  const disks = all.map(disk => ({
+    disk,
+    peer: peerName(state, state.disks.find(one => one.id === disk)?.peer ?? null),
+    result: results.get(disk) ?? null,
+    running: away.has(disk) ? null : progressOf(running, disk, request.id),
+    is_away: away.has(disk),
+  }))
+  const asked_at = new Date(request.requested_ms).toISOString()
+  return { id: request.id, asked_at, is_done: request.is_complete, disks }
+}
+
+function progressOf(running: readonly RunningScrub[], disk: number, order: number) {
+  const found = running.find(one => one.disk === disk && one.order === order)
+  return found ? { done: found.done, total: found.total, eta_s: found.eta_s } : null
+}

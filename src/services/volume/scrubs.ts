@@ -1,0 +1,145 @@
+// Implements `shoal volume scrub` and `shoal disk scrub`. The data process performs them; this
+// service starts them and reads the results from the cluster state.
+
+import { ShoalError } from '../../common/errors.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { LocalDisk } from '../../data/protocol.ts'
+import {
+  type ClusterState,
+  type DiskRecord,
+  peerName,
+  pgsOf,
+  type ScrubResult,
+} from '../../data/state.ts'
+import { findIntactVolume } from '../../state/lookups.ts'
+import { type Damage, damageOf } from '../cluster/health/lost-blocks.ts'
+import { type LostRanges, lostRangesOf } from '../cluster/health/lost-ranges.ts'
+import { isScrubPaused, type RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
+import { type ScrubView, scrubOf } from './scrub-view.ts'
+
+/** The state of a disk check. `done` and `total` are bytes. */
+export interface CheckView {
+  /** ID of the check. If none was specified, the ID of whichever scrub is running. */
+  id: number | null
+  running: {
+    done: number
+    total: number
+    bad_blocks: number
+    /** Estimated remaining time in seconds. */
+    eta_s: number | null
+  } | null
+  result: ScrubResult | null
+}
+
+/** The scrub service. Its methods throw `not_found` for an unknown volume or disk. */
+export class Scrubs {
+  readonly #cluster: ClusterPort
+  readonly #running: () => Promise<readonly RunningScrub[]>
+
+  /** `running` returns the scrubs that are reported as running anywhere in the cluster. */
+  constructor(cluster: ClusterPort, running: () => Promise<readonly RunningScrub[]>) {
+    this.#cluster = cluster
+    this.#running = running
+  }
+
+  /** Requests a scrub of the named volume, and returns without waiting for it. */
+  async start(name: string): Promise<ScrubView> {
+    const state = await this.#cluster.state()
+    const members = pgsOf(state, findIntactVolume(state, name).policy).flatMap(pg => pg.in_sync)
+    refusePaused(state, new Set(members))
+    const { scrub } = await this.#cluster.data.request('volume.scrub', { volume: name })
+    this.#cluster.invalidate()
+    const view = await this.show(name, scrub)
+    if (view) return view
+    throw new ShoalError('internal', `scrub ${scrub} of ${name} is missing from the event log`)
+  }
+
+  async show(name: string, id: number | null): Promise<ScrubView | null> {
+    const [state, running] = await Promise.all([this.#cluster.state(), this.#running()])
+    return scrubOf(state, findIntactVolume(state, name), { id, running })
+  }
+
+  /** Returns the lost blocks of the named volume. */
+  async damage(name: string): Promise<Damage & { abandoned: LostRanges }> {
+    const state = await this.#cluster.state()
+    const volume = findIntactVolume(state, name)
+    return { ...damageOf(state, volume), abandoned: lostRangesOf(state, volume) }
+  }
+
+  /** Lets the abandoned ranges of the named volume read as if they had never been written. */
+  async clearLost(name: string): Promise<null> {
+    const { id } = findIntactVolume(await this.#cluster.state(), name)
+    await this.#cluster.propose({ type: 'clear_loss', volume: id })
+    return null
+  }
+
+  /**
+   * Starts a check of a whole disk.
+   * @throws ShoalError `refused` if the disk is on another peer.
+   */
+  async checkDisk(disk: number): Promise<CheckView> {
+    await this.#localDisk(disk)
+    refusePaused(await this.#cluster.state(), [disk])
+    const { scrub } = await this.#cluster.data.request('disk.check', { disk_id: disk })
+    return { id: scrub, running: null, result: null }
+  }
+
+  /**
+   * Returns the state of check `id`, or of whichever scrub is running if `id` is null.
+   * @throws ShoalError `not_found` if the check is not pending and has no result.
+   */
+  async checked(disk: number, id: number | null): Promise<CheckView> {
+    const { scrub, checks } = await this.#localDisk(disk)
+    // Read the state after the disk list. The data process drops a check from its list only once
+    // the result is in the cluster state.
+    this.#cluster.invalidate()
+    const state = await this.#cluster.state()
+    const results = [...state.disk_checks, ...state.scrubs.flatMap(one => one.results)]
+    const result = results.find(one => one.scrub === id && one.disk === disk)?.result ?? null
+    if (id !== null && !result && !checks.includes(id)) throw withoutResult(disk, id)
+    if (!scrub) return { id, running: null, result }
+    const { order, done, total, bad_blocks, eta_s } = scrub
+    return { id: id ?? order, running: { done, total, bad_blocks, eta_s }, result }
+  }
+
+  /** Only the peer that holds a disk can check it. */
+  async #localDisk(id: number): Promise<LocalDisk> {
+    const [state, local] = await Promise.all([
+      this.#cluster.state(),
+      this.#cluster.data.request('disk.list', {}),
+    ])
+    const disk: DiskRecord | undefined = state.disks.find(one => one.id === id)
+    if (!disk) {
+      throw new ShoalError('not_found', `disk ${id} does not exist`, {
+        next: 'list the disks: shoal disk list',
+      })
+    }
+    const here = local.find(one => one.disk_id === id)
+    if (here) return here
+    const holder = peerName(state, disk.peer)
+    throw new ShoalError('refused', `disk ${id} is on ${holder}`, {
+      next: `on ${holder}: shoal disk scrub ${id}`,
+    })
+  }
+}
+
+/** A scrub would wait for as long as the pause lasts. */
+function refusePaused(state: ClusterState, disks: Iterable<number>): void {
+  const paused = [...disks].find(disk => isScrubPaused(state, disk))
+  if (paused === undefined) return
+  throw new ShoalError('busy', `the scrubs of disk ${paused} are paused`, {
+    next: `resume them first: shoal task resume scrub-disk-${paused}`,
+  })
+}
+
+/** The cluster keeps only recent results, and a disk that is reopened drops its pending checks. */
+function withoutResult(disk: number, id: number): ShoalError {
+  return new ShoalError(
+    'not_found',
+    `check ${id} of disk ${disk} is not running and has no result`,
+    {
+      why: 'it was cancelled, the disk failed or was reopened in the meantime, or the result has expired',
+      next: `start a new check: shoal disk scrub ${disk} --wait`,
+    },
+  )
+}

@@ -1,0 +1,115 @@
+// Implements `shoal volume set --shared` and `shoal volume fence`
+// (docs/internals/shared-volumes.md). The volume service calls these functions.
+
+import { poll } from '../../common/clock.ts'
+import { formatDuration } from '../../common/duration.ts'
+import { ShoalError } from '../../common/errors.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import { attachmentOn, type ClusterState, peerName, type VolumeRecord } from '../../data/state.ts'
+import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
+import { findVolume } from '../../state/lookups.ts'
+import { findPeer } from '../cluster/membership/peers.ts'
+
+/** Parameters of `shoal volume fence`. */
+export interface FenceRequest {
+  peer: string
+  /** Succeed if the peer has no attachment, for example because it was fenced automatically. */
+  if_attached: boolean
+  timeout_ms: number
+}
+
+const pollMs = 20
+
+/**
+ * Allows or forbids several attachments at once. Idempotent.
+ * @throws ShoalError `busy` if it is to be forbidden while there are several.
+ */
+export async function setShared(cluster: ClusterPort, name: string, shared: boolean) {
+  const state = await cluster.state()
+  const volume = findVolume(state, name)
+  refuseIfReceiving(state, volume)
+  if (!shared && volume.attachments.length > 1) {
+    throw new ShoalError('busy', `${name} is in use on ${attachedPeers(state, volume)}`, {
+      why: 'a volume that is not shared can be used on one peer only',
+      next: `on all but one of them: shoal detach ${name}, or shoal export delete ${name}`,
+    })
+  }
+  await cluster.propose({ type: 'set_shared', volume: volume.id, shared })
+}
+
+/**
+ * Ends the attachment of one peer by force, and resolves once none of its writes can land any more.
+ * A fence that has already begun is awaited.
+ * @throws ShoalError `conflict` if the peer has no attachment; `timeout` if writes may still land.
+ */
+export async function fence(cluster: ClusterPort, name: string, request: FenceRequest) {
+  const first = await cluster.state()
+  const { id } = findVolume(first, name)
+  const peer = findPeer(first, request.peer)
+  const wasAttached = await endAttachment(cluster, id, peer.id)
+  const volume = (await cluster.state()).volumes.find(one => one.id === id)
+  const begun = volume ? [...volume.fencing, ...(volume.shared ? volume.fenced : [])] : []
+  if (!wasAttached && !request.if_attached && !begun.some(one => one.peer === peer.id)) {
+    const others = volume && attachedPeers(first, volume)
+    throw new ShoalError('conflict', `${name} is neither attached nor exported on ${peer.name}`, {
+      why: others ? `it is in use on ${others}` : 'it is not in use on any peer',
+      next: `check the name of the peer: shoal volume show ${name}`,
+    })
+  }
+  await awaitFences(cluster, peer, request.timeout_ms, id)
+}
+
+/**
+ * Resolves once a head has confirmed each fence of `peer`, on the volume `only` or on all volumes.
+ * @throws ShoalError `timeout` if its writes may still land.
+ */
+export async function awaitFences(
+  cluster: ClusterPort,
+  peer: { id: number; name: string },
+  timeoutMs: number,
+  only?: number,
+): Promise<void> {
+  let names = ''
+  const isComplete = async () => {
+    const fencing = (await cluster.state()).volumes.filter(
+      one => (only ?? one.id) === one.id && one.fencing.some(begun => begun.peer === peer.id),
+    )
+    names = fencing.map(one => one.name).join(', ')
+    return fencing.length === 0 || undefined
+  }
+  if (await poll(timeoutMs, pollMs, isComplete)) return
+  const limit = formatDuration(timeoutMs)
+  throw new ShoalError('timeout', `writes of ${peer.name} to ${names} may still take effect`, {
+    why: `its attachment has ended, but no head confirmed within ${limit} that its writes have too`,
+    next: 'check that the volume can serve I/O, then repeat the command: shoal status',
+  })
+}
+
+/**
+ * Returns whether the peer had an attachment. The command is proposed even if none is known, because
+ * the local state is current only after a proposal has been applied.
+ */
+async function endAttachment(cluster: ClusterPort, volume: number, peer: number): Promise<boolean> {
+  for (let isCurrent = false; ; isCurrent = true) {
+    const record = (await cluster.state()).volumes.find(one => one.id === volume)
+    const generation = (record && attachmentOn(record, peer)?.generation) ?? 0
+    if (generation === 0 && isCurrent) return false
+    const reason = 'ordered'
+    try {
+      await cluster.propose({
+        type: 'fence_attachment',
+        volume,
+        generation,
+        reason,
+        head_epoch: null,
+      })
+      return true
+    } catch (thrown) {
+      if (!(thrown instanceof ShoalError) || thrown.data?.code !== 'not_attached') throw thrown
+    }
+  }
+}
+
+function attachedPeers(state: ClusterState, volume: VolumeRecord): string {
+  return volume.attachments.map(one => peerName(state, one.peer)).join(', ')
+}

@@ -1,0 +1,62 @@
+// Implements `shoal volume resize --shrink` (docs/decisions/0067). It checks through the volume's head that
+// the end holds no data. The cluster accepts the new size only if the volume has not been attached since.
+import { ShoalError } from '../../common/errors.ts'
+import { formatExactSize, formatSize } from '../../common/units.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { ClusterState, VolumeRecord } from '../../data/state.ts'
+import { refuseIfAttached } from '../../state/exports/held-elsewhere.ts'
+import { findVolume, fullName, parentOf } from '../../state/lookups.ts'
+import { mergedStacks } from './snapshots/exclusive-space.ts'
+import { refuseIfConverting } from './snapshots/guards.ts'
+import type { Transfers } from './transfers/transfers.ts'
+import { checkSize } from './volumes.ts'
+
+/**
+ * Reduces a volume to `size` bytes.
+ * @throws ShoalError `would_lose_data` if there is data beyond that; `busy` if the volume is in use;
+ *   `refused` if a snapshot is larger; `unsupported` at cluster level 1.
+ */
+export async function shrinkVolume(
+  { cluster, transfers }: { cluster: ClusterPort; transfers: Pick<Transfers, 'findData'> },
+  { name, size, signal }: { name: string; size: number; signal: AbortSignal },
+): Promise<void> {
+  const state = await cluster.state()
+  const volume = findVolume(state, name)
+  if (checkSize(size) === volume.size_bytes) return
+  if (size > volume.size_bytes)
+    throw new ShoalError('bad_request', `${name} is smaller than ${formatSize(size)}`, {
+      next: 'omit --shrink',
+    })
+  refuseIfAttached(state, volume)
+  refuseIfConverting(state, volume)
+  refuseLargerLayers(state, volume, size)
+  const { offset, generation } = await transfers.findData(volume.id, size, signal)
+  if (offset !== null) {
+    throw new ShoalError('would_lose_data', `${name} holds data beyond ${formatSize(size)}`, {
+      why: `the first such block is at byte ${offset}`,
+      next: `shrink what uses that range and discard it, as with blkdiscard --offset ${size}; or copy the data to a smaller volume`,
+    })
+  }
+  await cluster.propose({ type: 'shrink_volume', volume: volume.id, size_bytes: size, generation })
+}
+
+/** A merge covers only the size of the volume, so no other layer may reach beyond it. */
+function refuseLargerLayers(state: ClusterState, volume: VolumeRecord, size: number): void {
+  const own = volume.tree.snapshots.map(snapshot => ({ volume, snapshot }))
+  const larger = [parentOf(state, volume), ...own].find(
+    one => one && one.snapshot.size_bytes > size,
+  )
+  if (larger) {
+    const name = fullName(larger)
+    const remove =
+      larger.snapshot.state === 'deleted' ? 'flatten its clones' : `shoal snapshot delete ${name}`
+    throw new ShoalError('refused', `snapshot ${name} is larger than ${formatSize(size)}`, {
+      next: `choose at least ${formatExactSize(larger.snapshot.size_bytes)}, or first: ${larger.volume === volume ? remove : `shoal volume flatten ${volume.name}`}`,
+    })
+  }
+  if (mergedStacks(volume.tree, () => true).some(stack => stack.length > 1)) {
+    throw new ShoalError('busy', `the deleted snapshots of ${volume.name} are still being merged`, {
+      next: `wait for: shoal task show merge-${volume.name}`,
+    })
+  }
+}

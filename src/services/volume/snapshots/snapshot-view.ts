@@ -1,0 +1,118 @@
+// Builds the API's representation of snapshots and schedules, and attributes the space of a volume's
+// layers to its snapshots. These are pure functions of the cluster state.
+import type { Labels } from '../../../common/labels.ts'
+import { type ClusterState, isActive, peerName, type VolumeRecord } from '../../../data/state.ts'
+import { readersOf } from '../../../state/exports/readers.ts'
+import { fullName } from '../../../state/lookups.ts'
+
+/** The output of `shoal snapshot show`. Sizes are bytes, and times are in ISO 8601. */
+export interface SnapshotView {
+  /** `VOLUME@SNAPSHOT`. */
+  name: string
+  volume: string
+  volume_id: number
+  id: number
+  /** Equal only for a snapshot and the copies that were received from it. */
+  identity: string
+  /** Snapshots that were taken at one instant have the same group. */
+  group: number
+  size: number
+  /** The data written since the previous snapshot, in one replica; null if it was not measured. */
+  used: number | null
+  /** What deleting only this snapshot would free; null if it was not measured. */
+  exclusive: number | null
+  /** The snapshot was deleted, and is kept only for its clones. */
+  deleted: boolean
+  created_at: string
+  expires_at: string | null
+  locked_until: string | null
+  /** The interval of the schedule that took it. */
+  schedule_ms: number | null
+  clones: string[]
+  attached: { peer: string; via: string }[]
+  labels: Labels
+}
+
+/** Keeps the first snapshot of each of the latest `count` periods that have one. */
+export interface RetentionTier {
+  period_ms: number
+  count: number
+}
+
+/** A snapshot schedule of one volume. */
+export interface ScheduleView {
+  volume: string
+  every_ms: number
+  keep: RetentionTier[]
+  /** The time for which each snapshot is locked. */
+  lock_ms: number | null
+}
+
+/**
+ * Builds the views of the snapshots of `volumes`, except for those that are still being taken. Their
+ * space is not measured.
+ */
+export function snapshotViews(
+  state: ClusterState,
+  volumes: readonly VolumeRecord[],
+): SnapshotView[] {
+  const clones = Map.groupBy(state.volumes, one => one.parent?.snapshot)
+  const cloneName = (one: VolumeRecord) => (isActive(one) ? one.name : `${one.name} (deleted)`)
+  return volumes.flatMap(volume =>
+    volume.tree.snapshots
+      .filter(snapshot => snapshot.state !== 'pending')
+      .map(snapshot => ({
+        name: fullName({ volume, snapshot }),
+        volume: volume.name,
+        volume_id: volume.id,
+        id: snapshot.id,
+        identity: snapshot.identity,
+        group: snapshot.group,
+        size: snapshot.size_bytes,
+        used: null,
+        exclusive: null,
+        deleted: snapshot.state === 'deleted',
+        created_at: new Date(snapshot.created_ms).toISOString(),
+        expires_at: isoTime(snapshot.expires_ms),
+        locked_until: isoTime(snapshot.locked_until_ms),
+        schedule_ms: snapshot.schedule_ms,
+        labels: snapshot.labels,
+        clones: (clones.get(snapshot.id) ?? []).map(cloneName),
+        attached: readersOf(state, snapshot).map(({ attachments: [attachment] }) => ({
+          peer: peerName(state, attachment!.peer),
+          via: attachment!.via,
+        })),
+      })),
+  )
+}
+
+/** Builds the views of a volume's schedules. */
+export function scheduleViews({ name, schedules }: VolumeRecord): ScheduleView[] {
+  return schedules.map(({ every_ms, keep, lock_ms }) => ({
+    volume: name,
+    every_ms,
+    keep: keep.map(([period_ms, count]) => ({ period_ms, count })),
+    lock_ms,
+  }))
+}
+
+/**
+ * Returns the IDs of the layers that count as each snapshot's own space, by snapshot ID. A layer
+ * belongs to the oldest snapshot that reads from it, so no space is counted twice.
+ */
+export function ownLayers({ tree }: VolumeRecord): Map<number, number[]> {
+  const unclaimed = new Map(tree.layers.map(layer => [layer.id, layer]))
+  const claimFrom = (top: number) => {
+    const own: number[] = []
+    for (let layer = unclaimed.get(top); layer; layer = unclaimed.get(layer.base ?? 0)) {
+      unclaimed.delete(layer.id)
+      own.push(layer.id)
+    }
+    return own
+  }
+  return new Map(tree.snapshots.map(snapshot => [snapshot.id, claimFrom(snapshot.layer)]))
+}
+
+function isoTime(ms: number | null): string | null {
+  return ms === null ? null : new Date(ms).toISOString()
+}

@@ -1,0 +1,311 @@
+// Implements the `shoal snapshot` operations. Each validates the request and proposes one cluster
+// command, however many snapshots it names. The API routes call this service.
+import type { Clock } from '../../../common/clock.ts'
+import { ShoalError } from '../../../common/errors.ts'
+import {
+  checkLabelChanges,
+  checkLabels,
+  type LabelChanges,
+  type Labels,
+} from '../../../common/labels.ts'
+import { parseSnapshotName } from '../../../common/names.ts'
+import type { Random } from '../../../common/random.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import {
+  type ClusterState,
+  hasData,
+  peerName,
+  snapshotsOf,
+  type VolumeRecord,
+} from '../../../data/state.ts'
+import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
+import { readersOf, releaseReader } from '../../../state/exports/readers.ts'
+import { refuseIfReceiving } from '../../../state/exports/transfer-exports.ts'
+import {
+  findSnapshot,
+  findSnapshotOwner,
+  findVolume,
+  hasKeptSnapshots,
+  recycledNamed,
+} from '../../../state/lookups.ts'
+import { differentError, isTaken, refuseDifferent } from '../if-absent.ts'
+import { type ListQuery, selectPage } from '../listing.ts'
+import { measureEach } from '../usage.ts'
+import { cutGroup, newIdentity } from './cut.ts'
+import { measureSpace } from './exclusive-space.ts'
+import { refuseIfConverting, refuseLongLock, refuseRepeated, refuseUndeletable } from './guards.ts'
+import { type SnapshotView, snapshotViews } from './snapshot-view.ts'
+import { measureSnapshots, readIndexUsage, refuseFullIndex } from './space.ts'
+
+/** Long enough for a takeover, which a detached volume needs first. */
+const cutTimeoutMs = 30_000
+/** Applications wait while their file system is frozen. */
+const frozenTimeoutMs = 10_000
+/** The most snapshots of one volume whose exclusive space a request measures. Each costs a pass over all. */
+const exclusiveMax = 500
+
+/** Parameters of `shoal snapshot create`. */
+export interface NewSnapshots {
+  /** Each as `VOLUME@SNAPSHOT`. */
+  snapshots: string[]
+  /** The time after which they are deleted automatically. */
+  keep_ms: number | null
+  /** The time for which they cannot be deleted. */
+  lock_ms: number | null
+  freeze: boolean
+  /** Disregard the limits on the space of snapshots. */
+  force?: boolean | undefined
+  labels?: Labels
+  /** Accept snapshots of these names that were taken together, and have these labels. */
+  if_absent?: boolean
+}
+
+/** Dependencies of `Snapshots`. */
+export interface SnapshotsInit {
+  clock: Clock
+  random: Random
+  /** Returns the ID of the local peer, or null while it belongs to no cluster. */
+  selfId: () => number | null
+  /** @throws ShoalError `no_space` if the snapshots of one of the volumes hold too much. */
+  refuseExcess: (state: ClusterState, volumes: readonly VolumeRecord[]) => Promise<void>
+  /** Runs `work` while the file systems on these local block devices are frozen. */
+  whileFrozen: <T>(devices: string[], signal: AbortSignal, work: () => Promise<T>) => Promise<T>
+}
+
+/** The snapshot service. Methods throw `not_found` for an unknown volume or snapshot. */
+export class Snapshots {
+  readonly #cluster: ClusterPort
+  readonly #init: SnapshotsInit
+
+  constructor(cluster: ClusterPort, init: SnapshotsInit) {
+    this.#cluster = cluster
+    this.#init = init
+  }
+
+  /** Lists the snapshots of one volume or of all. `withDeleted` adds those of deleted volumes, and those that clones retain. */
+  async list(
+    volume: string | null,
+    withDeleted: boolean,
+    query: ListQuery = {},
+  ): Promise<SnapshotView[]> {
+    const state = await this.#cluster.state()
+    const all = state.volumes.filter(one => withDeleted || !one.recycled || hasKeptSnapshots(one))
+    const inBin = volume?.includes('~') ? recycledNamed(state, volume)[0] : undefined
+    const volumes = volume === null ? all : [inBin ?? findSnapshotOwner(state, volume)]
+    const views = snapshotViews(state, volumes).filter(one => withDeleted || !one.deleted)
+    const page = selectPage(views, query)
+    return query.usage === false ? page : this.measure(page)
+  }
+
+  async show(name: string, isMeasured = true): Promise<SnapshotView> {
+    const state = await this.#cluster.state()
+    const { volume, snapshot } = findSnapshot(state, name)
+    const view = snapshotViews(state, [volume]).find(one => one.id === snapshot.id)!
+    return isMeasured ? (await this.measure([view]))[0]! : view
+  }
+
+  /** Adds the space to the views of snapshots. It stays null where it cannot be measured in time. */
+  async measure(views: readonly SnapshotView[]): Promise<SnapshotView[]> {
+    const state = await this.#cluster.state()
+    const byVolume = Map.groupBy(views, one => one.volume_id)
+    const volumes = state.volumes.filter(one => byVolume.has(one.id) && hasData(one))
+    const measured = await measureEach(this.#init.clock, volumes, async volume => {
+      const ids = byVolume
+        .get(volume.id)!
+        .slice(0, exclusiveMax)
+        .map(one => one.id)
+      const [written, space] = await Promise.all([
+        measureSnapshots(this.#cluster, state, volume),
+        measureSpace(
+          this.#cluster,
+          state,
+          volume,
+          ids.map(id => [id]),
+        ),
+      ])
+      return {
+        used: new Map(written),
+        exclusive: new Map(ids.map((id, at) => [id, space?.frees[at]])),
+      }
+    })
+    return views.map(one => ({
+      ...one,
+      used: measured.get(one.volume_id)?.used.get(one.id) ?? null,
+      exclusive: measured.get(one.volume_id)?.exclusive.get(one.id) ?? null,
+    }))
+  }
+
+  /** Returns the bytes that deleting these snapshots together would free; null if that is unknown. */
+  async spaceOf(names: readonly string[]): Promise<{ frees: number | null; is_estimate: boolean }> {
+    const state = await this.#cluster.state()
+    const byVolume = Map.groupBy(
+      names.map(name => findSnapshot(state, name)),
+      one => one.volume,
+    )
+    const measured = await measureEach(this.#init.clock, [...byVolume.keys()], volume =>
+      measureSpace(this.#cluster, state, volume, [
+        byVolume.get(volume)!.map(one => one.snapshot.id),
+      ]),
+    )
+    const all = [...measured.values()]
+    const frees = all.reduce((sum, one) => sum + one.frees[0]!, 0)
+    return {
+      frees: all.length < byVolume.size ? null : frees,
+      is_estimate: all.some(one => one.is_estimate),
+    }
+  }
+
+  /** Changes some labels of a snapshot. A null value removes the label. */
+  async setLabels(name: string, changes: LabelChanges): Promise<SnapshotView> {
+    const { volume, snapshot } = findSnapshot(await this.#cluster.state(), name)
+    checkLabelChanges(snapshot.labels, changes)
+    const ids = { volume: volume.id, snapshot: snapshot.id }
+    await this.#cluster.propose({ type: 'set_labels', ...ids, changes })
+    return this.show(name, false)
+  }
+
+  /**
+   * Takes snapshots at one instant, all or none, and returns them once they are sealed. Aborting
+   * `signal` abandons them unless they are sealed already.
+   * @throws ShoalError `exists` if a name is taken; `no_space` if an index is too full or a limit is reached; `unavailable`
+   *   if a volume cannot serve I/O; `conflict` if a file system cannot be frozen from this peer.
+   */
+  async create(
+    wanted: NewSnapshots,
+    signal: AbortSignal = new AbortController().signal,
+  ): Promise<SnapshotView[]> {
+    try {
+      return await this.#take(wanted, signal)
+    } catch (thrown) {
+      if (!wanted.if_absent || !isTaken(thrown)) throw thrown
+      const found = await Promise.allSettled(wanted.snapshots.map(name => this.show(name, false)))
+      const views = found.flatMap(one => (one.status === 'fulfilled' ? [one.value] : []))
+      if (views.length < found.length || views.some(one => one.group !== views[0]!.group))
+        throw differentError(views[0]?.name ?? wanted.snapshots[0]!, 'group')
+      for (const view of views) refuseDifferent(view, {}, wanted.labels ?? {})
+      return views
+    }
+  }
+
+  async #take(wanted: NewSnapshots, signal: AbortSignal): Promise<SnapshotView[]> {
+    refuseRepeated(wanted.snapshots)
+    const labels = checkLabels(wanted.labels ?? {})
+    const state = await this.#cluster.state()
+    refuseLongLock(state, wanted.lock_ms)
+    const targets = wanted.snapshots.map(name => checkNewSnapshot(state, name))
+    const volumes = [...new Set(targets.map(one => one.volume))]
+    const devices = wanted.freeze ? await this.#devicesToFreeze(state, volumes) : []
+    const usages = await readIndexUsage(this.#cluster)
+    for (const policy of new Set(volumes.map(one => one.policy)))
+      refuseFullIndex(state, policy, usages)
+    if (!wanted.force) await this.#init.refuseExcess(state, volumes)
+    const { keep_ms, lock_ms } = wanted
+    const snapshots = targets.map(({ volume, name }) => ({
+      volume: volume.id,
+      name,
+      labels,
+      identity: newIdentity(this.#init.random),
+    }))
+    const timeoutMs = devices.length > 0 ? frozenTimeoutMs : cutTimeoutMs
+    const group = await this.#init.whileFrozen(devices, signal, () =>
+      cutGroup(
+        this.#cluster,
+        { type: 'begin_snapshots', snapshots, keep_ms, lock_ms, schedule_ms: null },
+        { clock: this.#init.clock, timeoutMs, signal },
+      ),
+    )
+    const after = await this.#cluster.state()
+    const owners = after.volumes.filter(one => one.tree.snapshots.some(s => s.group === group))
+    const views = snapshotViews(after, owners).filter(one => one.group === group)
+    return views.sort((a, b) => a.id - b.id)
+  }
+
+  /**
+   * Deletes snapshots, all or none, and returns them. Their layers are merged in the background.
+   * `force` first ends their attachments on peers that are down.
+   * @throws ShoalError `refused` if one is locked; `busy` if one is attached or exported.
+   */
+  async delete(
+    names: readonly string[],
+    { force, dry_run }: { force: boolean; dry_run: boolean },
+  ): Promise<SnapshotView[]> {
+    refuseRepeated(names)
+    const state = await this.#cluster.state()
+    const all = names.map(name => findSnapshot(state, name))
+    const nowMs = await this.#cluster.nowMs()
+    for (const one of all) refuseUndeletable(state, one, { nowMs, force })
+    const ids = new Set(all.map(one => one.snapshot.id))
+    const owners = [...new Set(all.map(one => one.volume))]
+    const views = snapshotViews(state, owners).filter(one => ids.has(one.id))
+    if (dry_run) return views
+    for (const reader of all.flatMap(one => readersOf(state, one.snapshot)))
+      await releaseReader(this.#cluster, reader)
+    await this.#cluster.propose({
+      type: 'delete_snapshots',
+      snapshots: all.map(({ volume, snapshot }) => [volume.id, snapshot.id]),
+    })
+    return views.map(one => ({ ...one, deleted: true, attached: [] }))
+  }
+
+  /**
+   * Returns a volume to the content of one of its snapshots. Later snapshots are kept.
+   * @throws ShoalError `busy` if the volume is attached or exported.
+   */
+  async rollback(name: string, isDryRun: boolean): Promise<void> {
+    const state = await this.#cluster.state()
+    const { volume, snapshot } = findSnapshot(state, name)
+    refuseIfAttached(state, volume)
+    if (isDryRun) return
+    const ids = { volume: volume.id, snapshot: snapshot.id }
+    await this.#cluster.propose({ type: 'rollback_volume', ...ids })
+  }
+
+  /** Returns the local devices of the volumes. A detached volume has nothing to freeze. */
+  async #devicesToFreeze(state: ClusterState, volumes: VolumeRecord[]): Promise<string[]> {
+    const served = await this.#cluster.data.request('device.list', {})
+    const attached = volumes.filter(one => one.attachments.length > 0)
+    return attached.map(volume => {
+      const device = served.find(one => one.volume_id === volume.id && one.state !== 'fenced')
+      const { peer, via } = volume.attachments[0]!
+      const isLocal = volume.attachments.length === 1 && peer === this.#init.selfId()
+      if (isLocal && via !== 'export' && device?.path) return device.path
+      throw cannotFreeze(state, volume, attached, this.#init.selfId())
+    })
+  }
+}
+
+function checkNewSnapshot(state: ClusterState, fullName: string) {
+  const { volume: volumeName, snapshot: name } = parseSnapshotName(fullName)
+  const volume = findVolume(state, volumeName)
+  refuseIfReceiving(state, volume)
+  refuseIfConverting(state, volume)
+  if (!snapshotsOf(volume).some(one => one.name === name)) return { volume, name }
+  throw new ShoalError('exists', `snapshot ${fullName} already exists`, {
+    next: `choose another name, or inspect it: shoal snapshot show ${fullName}`,
+  })
+}
+
+function cannotFreeze(
+  state: ClusterState,
+  { name, attachments: [attachment] }: VolumeRecord,
+  group: readonly VolumeRecord[],
+  self: number | null,
+): ShoalError {
+  const holder = peerName(state, attachment!.peer)
+  const refusal = (why: string, next: string) =>
+    new ShoalError('conflict', `cannot freeze ${name}`, { why, next, data: { holder } })
+  if (attachment!.via === 'export') {
+    return refusal(
+      `it is exported on ${holder}, so only its NBD client has access to the file system`,
+      'freeze it in the client, for example with the QEMU guest agent, and omit --freeze',
+    )
+  }
+  if (group.some(one => one.attachments.some(other => other.peer !== attachment!.peer))) {
+    return refusal(
+      'the volumes are attached on several peers, and only those of one peer can be frozen together',
+      'omit --freeze: the snapshots are still of one instant, as after a power failure',
+    )
+  }
+  if (attachment!.peer === self) return refusal('its device is not ready', 'shoal device list')
+  return refusal(`it is attached on ${holder}`, `run the command there, or add --peer ${holder}`)
+}

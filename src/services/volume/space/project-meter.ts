@@ -1,0 +1,89 @@
+// Adds up the leader's measurements of volumes by project, and records the sums in the cluster state, where
+// every peer checks them against the limits. It also deletes the claims that failed peers have left.
+import type { Loop, Loops } from '../../../common/loop.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import { transact } from '../../../data/documents.ts'
+import { type ClusterState, isRecycled } from '../../../data/state.ts'
+import { claimLifetimeMs, projectClaims } from '../../cluster/projects/admission.ts'
+import {
+  type Project,
+  type ProjectSpace,
+  projectSpaces,
+  projects,
+  volumesOfProject,
+} from '../../cluster/projects/records.ts'
+import type { SpaceWatch } from './watch.ts'
+
+const passMs = 5_000
+/** A smaller change is not recorded, so that not every write to a volume changes the cluster state. */
+const resolution = 0.01
+
+/** The leader's accounting of used space. */
+export class ProjectMeter {
+  readonly #cluster: ClusterPort
+  readonly #watch: Pick<SpaceWatch, 'spaceOf'>
+
+  constructor(cluster: ClusterPort, watch: Pick<SpaceWatch, 'spaceOf'>) {
+    this.#cluster = cluster
+    this.#watch = watch
+  }
+
+  start(loops: Loops, isMember: () => boolean): Loop {
+    return loops.repeat('add up the space of the projects', passMs, () => isMember() && this.pass())
+  }
+
+  /** Records what has changed. It does nothing unless this peer is the leader. */
+  async pass(): Promise<void> {
+    const state = await this.#cluster.state(passMs)
+    if (!state.is_leader) return
+    const nowMs = await this.#cluster.nowMs()
+    const decide = (current: ClusterState) => [
+      ...this.#spaceWrites(current),
+      ...expiredClaims(current, nowMs).map(name => projectClaims.write(current, name, undefined)),
+    ]
+    if (decide(state).length > 0) await transact(this.#cluster, decide)
+  }
+
+  #spaceWrites(state: ClusterState) {
+    return [...projects.all(state).values()].flatMap(project => {
+      const old = projectSpaces.get(state, project.name)
+      const { space, isComplete } = this.#addUp(state, project)
+      // A new leader has not measured all volumes yet, which must not lift a limit.
+      if (!isComplete && space.used <= (old?.used ?? 0)) return []
+      const isNews = !old || differs(project, old, space)
+      return isNews ? [projectSpaces.write(state, project.name, space)] : []
+    })
+  }
+
+  /** The space of deleted snapshots does not count, although their merges may still be running. */
+  #addUp(state: ClusterState, project: Project) {
+    const space: ProjectSpace = { used: 0, snapshots: 0, recycled: 0 }
+    let isComplete = true
+    for (const volume of volumesOfProject(state, project)) {
+      const measured = this.#watch.spaceOf(volume.id)
+      if (!measured) {
+        isComplete = false
+        continue
+      }
+      const used = measured.live + measured.snapshots
+      space.used += used
+      if (isRecycled(volume)) space.recycled += used
+      else space.snapshots += measured.snapshots
+    }
+    return { space, isComplete }
+  }
+}
+
+function differs({ used_max }: Project, old: ProjectSpace, now: ProjectSpace): boolean {
+  const isOver = ({ used }: ProjectSpace) => used > (used_max ?? Infinity)
+  const parts = ['used', 'snapshots', 'recycled'] as const
+  const hasMoved = parts.some(part => Math.abs(now[part] - old[part]) > resolution * old[part])
+  return hasMoved || isOver(old) !== isOver(now)
+}
+
+/** A claim that ends too far ahead was made before the cluster time was set back. */
+function expiredClaims(state: ClusterState, nowMs: number): string[] {
+  return [...projectClaims.all(state)]
+    .filter(([, { expires_ms }]) => expires_ms <= nowMs || expires_ms > nowMs + 2 * claimLifetimeMs)
+    .map(([name]) => name)
+}

@@ -1,0 +1,229 @@
+// Measures the space of all volumes on the leader, for the metrics and the limits. At a limit it drops the
+// oldest scheduled snapshot. What it cannot resolve, and the largest users of a pool that is nearly full,
+// it records in the cluster state, from which every peer's status reports them.
+import type { Clock } from '../../../common/clock.ts'
+import { ShoalError } from '../../../common/errors.ts'
+import { scheduleLabel } from '../../../common/labels.ts'
+import type { Loop, Loops } from '../../../common/loop.ts'
+import { formatSize } from '../../../common/units.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import {
+  type ClusterState,
+  expiryTimeMs,
+  hasData,
+  isActive,
+  type SnapshotRecord,
+  snapshotsOf,
+  type VolumeRecord,
+} from '../../../data/state.ts'
+import { readersOf } from '../../../state/exports/readers.ts'
+import { isLocked } from '../../../state/locks.ts'
+import { heldSnapshots, reservedVolumes } from '../../../state/sites.ts'
+import {
+  type Excess,
+  type SpaceReport,
+  snapshotLimitsInBytes,
+  spaceReportOf,
+  spaceReports,
+} from '../../cluster/capacity/space-limits.ts'
+import { projectLookup } from '../../cluster/projects/records.ts'
+import { isOfOwnSchedule } from '../../schedule-rules/own-schedules.ts'
+import { namedSchedules, selects } from '../../schedule-rules/records.ts'
+import { measureSpace, type VolumeSpace } from '../snapshots/exclusive-space.ts'
+import { allowedSnapshotBytes, type FreeSpace, isNearlyFull, type ReadFreeSpace } from './limits.ts'
+
+const passMs = 5_000
+/** A pass starts no measurement after this time, and is followed by a pause `pauseFactor` times as long. */
+const [budgetMs, pauseFactor] = [3_000, 10]
+/** The age at which a volume is measured again: one that has a limit or a nearly full pool, and any other. */
+const [urgentAgeMs, usualAgeMs] = [60_000, 300_000]
+const largestCount = 3
+/** It keeps the report within the size of a document. */
+const exceededMax = 500
+
+interface Measurement {
+  space: VolumeSpace | null
+  atMs: number
+  /** What the result depends on, other than writes. */
+  basis: string
+  excess: Excess | null
+}
+
+/** A volume with what bounds its snapshots. */
+interface Subject {
+  volume: VolumeRecord
+  limit: number | null
+  pool: FreeSpace | undefined
+  /** Whether its project has a limit on used space. */
+  isMetered: boolean
+}
+
+/** Owns the latest measurement of each volume. It has none unless this peer is the leader. */
+export class SpaceWatch {
+  readonly #cluster: ClusterPort
+  readonly #clock: Clock
+  readonly #readFreeSpace: ReadFreeSpace
+  readonly #measurements = new Map<number, Measurement>()
+
+  constructor(cluster: ClusterPort, clock: Clock, readFreeSpace: ReadFreeSpace) {
+    this.#cluster = cluster
+    this.#clock = clock
+    this.#readFreeSpace = readFreeSpace
+  }
+
+  start(loops: Loops, isMember: () => boolean): Loop {
+    const pass = async () => {
+      const startedMs = this.#clock.monotonicMs()
+      if (isMember()) await this.pass()
+      return Math.max(
+        passMs,
+        pauseFactor * Math.min(budgetMs, this.#clock.monotonicMs() - startedMs),
+      )
+    }
+    const loop = loops.create({ task: 'watch the space of the volumes', pass, retryMs: passMs })
+    loop.wake(passMs)
+    return loop
+  }
+
+  /** Returns the latest measurement of a volume, which can be some minutes old. */
+  spaceOf(volume: number): VolumeSpace | null {
+    return this.#measurements.get(volume)?.space ?? null
+  }
+
+  /** Measures the volumes that are due, oldest measurement first, and updates the report. */
+  async pass(): Promise<void> {
+    const state = await this.#cluster.state(passMs)
+    const volumes = state.is_leader ? state.volumes.filter(hasData) : []
+    const ids = new Set(volumes.map(one => one.id))
+    for (const id of this.#measurements.keys()) if (!ids.has(id)) this.#measurements.delete(id)
+    if (!state.is_leader) return
+    const [pools, limitOf] = [await this.#readFreeSpace(state), snapshotLimitsInBytes(state)]
+    const projectOf = projectLookup(state)
+    const subjects = volumes.map(volume => ({
+      volume,
+      limit: limitOf(volume),
+      pool: pools.get(volume.policy),
+      isMetered: (projectOf(volume.name)?.used_max ?? null) !== null,
+    }))
+    const nowMs = this.#clock.monotonicMs()
+    const lastMs = ({ volume }: Subject) => this.#measurements.get(volume.id)?.atMs ?? 0
+    const due = subjects
+      .filter(one => this.#isDue(one, nowMs))
+      .sort((a, b) => lastMs(a) - lastMs(b))
+    for (const subject of due) {
+      if (this.#clock.monotonicMs() > nowMs + budgetMs) break
+      await this.#measure(state, subject)
+    }
+    if (state.level >= 2) await this.#report(state, subjects)
+  }
+
+  #isDue(subject: Subject, nowMs: number): boolean {
+    const last = this.#measurements.get(subject.volume.id)
+    if (!last) return true
+    const isLimited = subject.limit !== null || subject.isMetered
+    const isUrgent = isLimited || isNearlyFull(subject.pool) || last.excess !== null
+    if (isUrgent && (last.basis !== basisOf(subject) || !last.space)) return true
+    return nowMs - last.atMs >= (isUrgent ? urgentAgeMs : usualAgeMs)
+  }
+
+  async #measure(state: ClusterState, subject: Subject): Promise<void> {
+    const { volume, limit, pool } = subject
+    const droppable =
+      limit === null ? [] : droppableSnapshots(state, volume, await this.#cluster.nowMs())
+    const space = await measureSpace(this.#cluster, state, volume, [droppable.map(one => one.id)])
+    let excess = space ? null : (this.#measurements.get(volume.id)?.excess ?? null)
+    const allowed = allowedSnapshotBytes(volume, limit, pool)
+    if (space && space.snapshots > allowed && isActive(volume)) {
+      // If other snapshots hold the space, dropping the scheduled ones would only lose their history.
+      const canHelp = space.snapshots - space.frees[0]! <= allowed
+      const oldest = droppable.find(one => one !== snapshotsOf(volume).at(-1))
+      if (canHelp && oldest) await this.#drop(volume, oldest, allowed)
+      else
+        excess = { volume: volume.id, snapshots: space.snapshots, limit, stops_schedules: !canHelp }
+    }
+    const atMs = this.#clock.monotonicMs()
+    this.#measurements.set(volume.id, { space, atMs, basis: basisOf(subject), excess })
+  }
+
+  async #drop({ id, name }: VolumeRecord, snapshot: SnapshotRecord, limit: number): Promise<void> {
+    try {
+      await this.#cluster.propose({ type: 'delete_snapshots', snapshots: [[id, snapshot.id]] })
+    } catch (thrown) {
+      // A rejection means that the snapshot has been deleted, attached or cloned since.
+      if (thrown instanceof ShoalError && thrown.data?.code !== undefined) return
+      throw thrown
+    }
+    await this.#cluster.propose({
+      type: 'record_event',
+      severity: 'warn',
+      code: 'snapshot_dropped',
+      subject: `volume ${id}`,
+      message: `${name}@${snapshot.name} was deleted early, because the snapshots of ${name} held more than their limit of ${formatSize(limit)}`,
+    })
+  }
+
+  async #report(state: ClusterState, subjects: readonly Subject[]): Promise<void> {
+    const old = spaceReportOf(state)
+    const largest = subjects
+      .filter(one => isNearlyFull(one.pool))
+      .flatMap(({ volume: { id } }) => {
+        const space = this.spaceOf(id)
+        return space?.used ? [{ volume: id, used: space.used, snapshots: space.snapshots }] : []
+      })
+      .sort((a, b) => b.used - a.used)
+      .slice(0, largestCount)
+    // A new leader keeps the findings about the volumes that it has not measured yet.
+    const exceeded = subjects.flatMap(({ volume: { id } }) => {
+      const measured = this.#measurements.get(id)
+      return (measured ? measured.excess : old.exceeded.find(one => one.volume === id)) ?? []
+    })
+    const report = { largest, exceeded: exceeded.slice(0, exceededMax) }
+    if (roughly(report) === roughly(old)) return
+    const isEmpty = largest.length + exceeded.length === 0
+    await spaceReports.update(this.#cluster, 'cluster', () => (isEmpty ? undefined : report))
+  }
+}
+
+/** The fill counts in steps of 5 %. */
+function basisOf({ volume: { tree }, limit, pool }: Subject): string {
+  const fill = isNearlyFull(pool) ? Math.round(20 * pool!.fill) : 0
+  return [tree.epoch, tree.top, tree.snapshots.length, limit, fill].join()
+}
+
+/** Identifies a report by two digits of its figures, so that not every write changes the cluster state. */
+function roughly(report: SpaceReport): string {
+  return JSON.stringify(report, (key, value) =>
+    key === 'used' || key === 'snapshots' ? value.toPrecision(2) : value,
+  )
+}
+
+/**
+ * Returns whether a schedule would delete a snapshot in time anyway. Those that wait for a backup, and
+ * the members of a group, do not count.
+ */
+function isScheduled(state: ClusterState, volume: VolumeRecord, snapshot: SnapshotRecord): boolean {
+  const name = snapshot.labels[scheduleLabel]
+  if (name === undefined)
+    return volume.schedules.some(one => isOfOwnSchedule(snapshot, one.every_ms))
+  const schedule = namedSchedules.get(state, name)
+  return schedule?.target === null && !schedule.group && selects(state, schedule, volume)
+}
+
+/** Returns the scheduled snapshots that nothing depends on, oldest first. `nowMs` is the cluster time. */
+function droppableSnapshots(
+  state: ClusterState,
+  volume: VolumeRecord,
+  nowMs: number,
+): SnapshotRecord[] {
+  if (reservedVolumes(state).has(volume.id)) return []
+  const held = heldSnapshots(state)
+  const cloned = new Set(state.volumes.map(one => one.parent?.snapshot))
+  return snapshotsOf(volume).filter(
+    one =>
+      isScheduled(state, volume, one) &&
+      !isLocked(one, expiryTimeMs(state, nowMs)) &&
+      !cloned.has(one.id) &&
+      !held.has(`${volume.id}/${one.identity}`) &&
+      readersOf(state, one).length === 0,
+  )
+}

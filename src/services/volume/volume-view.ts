@@ -1,0 +1,373 @@
+// Builds the API's representation of volumes and exports, and estimates the space that a volume
+// uses. These are pure functions of the cluster state, called by the volume and export services and
+// by the metrics.
+
+import { defaults } from '../../common/defaults.ts'
+import { type IoLimits, limitsInForce } from '../../common/io-limits.ts'
+import type { Labels } from '../../common/labels.ts'
+import type { DataMethods } from '../../data/protocol.ts'
+import type { IscsiTarget } from '../../data/state.ts'
+import {
+  type ClusterState,
+  conversionOf,
+  dataShards,
+  type ExportRecord,
+  isActive,
+  isCompressed,
+  isEncrypted,
+  overheadOf,
+  type PolicyRecord,
+  peerName,
+  placementsOf,
+  policyById,
+  policyName,
+  redundancyText,
+  snapshotsOf,
+  type VolumeRecord,
+  width,
+} from '../../data/state.ts'
+import { iscsiUri, targetOf } from '../../state/exports/iscsi.ts'
+import { kindOf, serviceName, serviceOf, serviceUri } from '../../state/exports/services.ts'
+import { exportedName } from '../../state/exports/tls-exports.ts'
+import { isTransferExport } from '../../state/exports/transfer-exports.ts'
+import { isClientView } from '../../state/grants.ts'
+import { fullName, parentOf, policiesReadBy, volumeWithId } from '../../state/lookups.ts'
+import { effectivePolicyState } from '../cluster/blocked-io.ts'
+import { snapshotLimits, volumeSpaceLimits } from '../cluster/capacity/space-limits.ts'
+import { afterCompression, type Used, usageEstimator } from '../cluster/capacity/used-space.ts'
+import { cutOffVolumes } from '../cluster/health/cut-off-peers.ts'
+import { type PolicyState, type PresenceOf, worstState } from '../cluster/views.ts'
+import { exportUri } from './nbd-uri.ts'
+import { type ScheduleView, scheduleViews } from './snapshots/snapshot-view.ts'
+
+/** The output of `shoal volume show`. Sizes are bytes. */
+export interface VolumeView {
+  name: string
+  id: number
+  size: number
+  /** `Used.bytes` of the volume and its snapshots; null if not measured. */
+  used: number | null
+  /** `Used.stored` of the same. */
+  stored: number | null
+  /** `used` before compression. */
+  logical: number | null
+  /** `used` is approximate, because replicas are unavailable, being rebuilt or being moved. */
+  used_is_estimate: boolean
+  block_size: number
+  policy: string
+  /** The scheme of `policy`, for display: `3 replicas` or `4+2`. */
+  redundancy: string
+  /** The change of policy that is in progress. */
+  conversion: { from: string; to: string; percent: number } | null
+  /**
+   * A `deleted` volume is in the recycle bin. A `retained` one was purged, and keeps only the
+   * snapshots that clones depend on.
+   */
+  /** It is `unknown` on a restricted client. */
+  state: PolicyState | 'unknown' | 'deleted' | 'deleting' | 'retained'
+  /** The limits in force, including those that come from the policy. */
+  limits: IoLimits
+  own_limits: IoLimits
+  /** The limit in force on what only its snapshots hold: a size, or a percentage of `size`. */
+  snapshot_space_max: string | null
+  /** That limit, unless it comes from the policy. */
+  own_snapshot_space_max: string | null
+  /** The share of a busy disk, relative to other volumes. */
+  weight: number
+  /** Whether all of its own data is encrypted. */
+  encrypted: boolean
+  /** The ID of the key with which it is written. It is no secret. */
+  key_id: string | null
+  /** Whether space is reserved for all of its blocks. */
+  thick: boolean
+  /** Whether the stores compress the volume's cold data. */
+  compressed: boolean
+  /** Whether its reads use the cache of the peer that runs its head. */
+  cached: boolean
+  /** Whether deleting the volume is refused. */
+  protected: boolean
+  /** Whether several peers may attach the volume at once. */
+  shared: boolean
+  /** Whether two peers have attached the volume for the duration of a live migration. */
+  handover: boolean
+  /** The oldest attachment, which is the only one unless the volume is shared. */
+  attached: AttachmentView | null
+  attachments: AttachmentView[]
+  /** The peer that runs the head, through which all I/O passes. */
+  head: string | null
+  /** Peers that are being fenced, and whose writes may still take effect. */
+  fencing: string[]
+  /** Peers whose device fails with EIO because it was fenced or taken over. */
+  fenced: string[]
+  exports: ExportView[]
+  /** The snapshot that a clone depends on, as `VOLUME@SNAPSHOT`. */
+  parent: {
+    snapshot: string
+    deleted: boolean
+    flattening: boolean
+    /** A policy that holds inherited data and survives fewer failures than the clone's own. */
+    weaker_policy: string | null
+    /** Whether the clone is encrypted, but inherits data that is not. */
+    unencrypted: boolean
+  } | null
+  /** The names of the volume's snapshots without the volume's, oldest first. */
+  snapshots: string[]
+  schedules: ScheduleView[]
+  labels: Labels
+  created_at: string
+}
+
+/** The use of a volume by one peer. */
+export interface AttachmentView {
+  peer: string
+  via: string
+  read_only: boolean
+  generation: number
+  /** Whether the attachment ends when its host boots. */
+  transient: boolean
+}
+
+/** An export as the API shows it. `uri` is the address for its clients. */
+export interface ExportView {
+  id: number
+  volume: string
+  peer: string
+  kind: string
+  uri: string
+}
+
+/**
+ * Builds the views of `listed`, by default all outside the recycle bin. `usage` is keyed by volume ID. Each
+ * policy's PGs are scanned only once.
+ */
+export function volumeViews(
+  state: ClusterState,
+  presenceOf: PresenceOf,
+  usage: ReadonlyMap<number, Used> = new Map(),
+  listed: readonly VolumeRecord[] = state.volumes.filter(volume => !volume.recycled),
+): VolumeView[] {
+  const stateOf = volumeStates(state, presenceOf)
+  const lookups = lookupsOf(state)
+  return listed.map(one => viewOf(state, one, usage.get(one.id) ?? null, stateOf, lookups))
+}
+
+/** Builds the view of one volume. */
+export function volumeView(
+  state: ClusterState,
+  volume: VolumeRecord,
+  used: Used | null,
+  presenceOf: PresenceOf,
+): VolumeView {
+  const policies = state.policies.filter(one => policiesReadBy(state, volume).includes(one.id))
+  return viewOf(state, volume, used, volumeStates(state, presenceOf, policies), lookupsOf(state))
+}
+
+/** Gathers once what the views of many volumes need. */
+function lookupsOf(state: ClusterState) {
+  return { exported: exportedVolumes(state), snapshotLimitOf: snapshotLimits(state) }
+}
+
+/** Returns the IDs of the volumes that may have an export. A disabled one has no attachment. */
+function exportedVolumes({ exports, iscsi, services }: ClusterState): Set<number> {
+  return new Set([...exports, ...iscsi.targets, ...services].map(one => one.volume))
+}
+
+/** Returns the state that a volume's view shows. */
+export type StateOf = (volume: VolumeRecord) => VolumeView['state']
+
+/** Scans the PGs of `policies` once. The result is valid for the volumes that read only from those. */
+export function volumeStates(
+  state: ClusterState,
+  presenceOf: PresenceOf,
+  policies: PolicyRecord[] = state.policies,
+): StateOf {
+  if (isClientView(state)) return () => 'unknown'
+  const states = new Map(
+    policies.map(one => [one.id, effectivePolicyState(state, one, presenceOf)]),
+  )
+  const cutOff = cutOffVolumes(state)
+  return volume => {
+    if (!isActive(volume)) return deletionState(volume)
+    if (cutOff.has(volume.id)) return 'blocked'
+    return worstState(policiesReadBy(state, volume).map(id => states.get(id) ?? 'empty'))
+  }
+}
+
+function viewOf(
+  state: ClusterState,
+  volume: VolumeRecord,
+  used: Used | null,
+  stateOf: StateOf,
+  { exported, snapshotLimitOf }: ReturnType<typeof lookupsOf>,
+): VolumeView {
+  const attachments = volume.attachments.map(({ peer, via, read_only, generation, boot }) => ({
+    peer: peerName(state, peer),
+    via,
+    // The read-only flag belongs to a device, and does not apply once only an export remains.
+    read_only: via !== 'export' && read_only,
+    generation,
+    transient: Boolean(boot),
+  }))
+  const parent = parentOf(state, volume)
+  const policy = state.policies.find(one => one.id === volume.policy)
+  return {
+    name: volume.name,
+    id: volume.id,
+    size: volume.size_bytes,
+    used: used?.bytes ?? null,
+    stored: used?.stored ?? null,
+    logical: used && (used.logical ?? used.bytes),
+    used_is_estimate: used?.isEstimate ?? false,
+    block_size: volume.block_size,
+    policy: policyName(state, volume.policy),
+    redundancy: policy ? redundancyText(policy) : 'unknown',
+    conversion: conversionView(state, volume),
+    state: stateOf(volume),
+    limits: limitsInForce(volume.limits, policy?.limits),
+    own_limits: limitsInForce(volume.limits),
+    snapshot_space_max: snapshotLimitOf(volume),
+    own_snapshot_space_max:
+      volumeSpaceLimits.get(state, `${volume.id}`)?.snapshot_space_max ?? null,
+    weight: volume.weight ?? defaults.weight,
+    encrypted: isEncrypted(volume) && volume.rekey?.kind !== 'plain',
+    key_id: volume.encryption.kind === 'encrypted' ? volume.encryption.key.id : null,
+    thick: volume.is_thick,
+    compressed: isCompressed(volume),
+    cached: volume.is_cached,
+    protected: volume.protected,
+    shared: volume.shared && !volume.is_handing_over,
+    handover: volume.is_handing_over,
+    attached: attachments[0] ?? null,
+    attachments,
+    head: volume.head.owner && peerName(state, volume.head.owner.peer),
+    fencing: volume.fencing.map(one => peerName(state, one.peer)),
+    fenced: volume.fenced.map(one => peerName(state, one.peer)),
+    exports: exported.has(volume.id) ? exportsOf(state, volume.id) : [],
+    parent: parent && {
+      snapshot: fullName(parent),
+      deleted: parent.snapshot.state === 'deleted',
+      flattening: volume.parent!.is_flattening,
+      weaker_policy: weakerPolicy(state, volume),
+      unencrypted: isEncrypted(volume) && inheritsPlaintext(state, volume),
+    },
+    snapshots: snapshotsOf(volume).map(one => one.name),
+    schedules: scheduleViews(volume),
+    labels: volume.labels,
+    created_at: new Date(volume.created_ms).toISOString(),
+  }
+}
+
+function deletionState(volume: VolumeRecord): VolumeView['state'] {
+  if (volume.recycled) return 'deleted'
+  return volume.state === 'retained' ? 'retained' : 'deleting'
+}
+
+function weakerPolicy(state: ClusterState, volume: VolumeRecord): string | null {
+  const tolerated = (policy: PolicyRecord) => width(policy) - dataShards(policy)
+  const inherited = policiesReadBy(state, volume).slice(placementsOf(volume).length)
+  const [weakest] = inherited
+    .map(id => policyById(state, id))
+    .sort((a, b) => tolerated(a) - tolerated(b))
+  return weakest && tolerated(weakest) < tolerated(policyById(state, volume.policy))
+    ? weakest.name
+    : null
+}
+
+function inheritsPlaintext(state: ClusterState, volume: VolumeRecord): boolean {
+  const parent = parentOf(state, volume)?.volume
+  return parent !== undefined && (!isEncrypted(parent) || inheritsPlaintext(state, parent))
+}
+
+function conversionView(state: ClusterState, volume: VolumeRecord): VolumeView['conversion'] {
+  const ids = conversionOf(volume)
+  const percent = volume.sweeps.copy.progress.percent
+  return ids && { from: policyName(state, ids.from), to: policyName(state, ids.to), percent }
+}
+
+/** Builds the view of one export. */
+export function exportView(state: ClusterState, record: ExportRecord): ExportView {
+  const protocol = record.endpoint.type === 'vhost_user' ? 'vhost-user' : 'nbd'
+  return {
+    id: record.id,
+    volume: exportedName(state, record),
+    peer: peerName(state, record.peer),
+    kind: isTransferExport(record) ? 'transfer' : protocol,
+    uri: exportUri(state, record),
+  }
+}
+
+/** Describes an iSCSI target as an export. `peer` lists its gateways, and `uri` is the first one's. */
+export function targetAsExport(state: ClusterState, target: IscsiTarget): ExportView {
+  const [first] = target.gateways
+  return {
+    id: target.id,
+    volume: volumeWithId(state, target.volume)!.name,
+    peer: target.gateways.map(one => peerName(state, one.peer)).join(','),
+    kind: 'iscsi',
+    uri: first ? iscsiUri(state, target, first.peer) : '',
+  }
+}
+
+/** Returns those of `services` that are NVMe exports, with all their candidates as `peer`. */
+export function nvmeExportViews(state: ClusterState, services = state.services): ExportView[] {
+  return services
+    .filter(one => kindOf(one) === 'nvme')
+    .map(one => ({
+      id: one.id,
+      volume: serviceName(state, one),
+      peer: one.settings.candidates.map(({ peer }) => peerName(state, peer)).join(','),
+      kind: 'nvme',
+      uri: serviceUri(state, one),
+    }))
+}
+
+function exportsOf(state: ClusterState, volume: number): ExportView[] {
+  const service = serviceOf(state, volume)
+  if (service) return nvmeExportViews(state, [service])
+  const target = targetOf(state, volume)
+  if (target) return [targetAsExport(state, target)]
+  return state.exports.filter(one => one.volume === volume).map(one => exportView(state, one))
+}
+
+/** Like `usedBytes`, for a reply of the data process, and with the savings of compression. */
+export function measuredUsage(
+  state: ClusterState,
+  volume: VolumeRecord,
+  { written_bytes, compression }: DataMethods['volume.usage']['result'],
+): Used | null {
+  const savedOn = (disk: number) => compression?.[disk]?.saved_bytes ?? 0
+  return afterCompression(bytes => usedBytes(state, volume, bytes), written_bytes, savedOn)
+}
+
+/**
+ * Estimates the space of `volume` from the bytes on the disks that responded, keyed by disk ID. The
+ * sum is scaled from the number of PG members on those disks to one replica, or the data shards, of
+ * each PG. Returns null if no disk responded.
+ */
+export function usedBytes(
+  state: ClusterState,
+  volume: VolumeRecord,
+  writtenByDisk: Readonly<Record<string, number>>,
+): Used | null {
+  if (placementsOf(volume).length > 1) return usedWhileCopying(state, volume, writtenByDisk)
+  const estimate = usageEstimator(state, volume.policy, disk => writtenByDisk[disk] !== undefined)
+  return estimate?.(disk => writtenByDisk[disk]!) ?? null
+}
+
+/** The disks hold all data under the old policy, and the part that is done under the new one. */
+function usedWhileCopying(
+  state: ClusterState,
+  volume: VolumeRecord,
+  writtenByDisk: Readonly<Record<string, number>>,
+): Used | null {
+  const reports = Object.values(writtenByDisk)
+  if (reports.length === 0) return null
+  const stored = reports.reduce((sum, bytes) => sum + bytes, 0)
+  const { from, to } = conversionOf(volume)!
+  const [source, target] = [from, to].map(policy => overheadOf(policyById(state, policy)))
+  // A reversal soon frees the copies, and returns to the layer that has all the data.
+  const isReversing = volume.conversion?.phase === 'reversing'
+  const done = volume.sweeps.copy.progress.percent / 100
+  const overhead = isReversing ? target! : source! + done * target!
+  return { bytes: Math.round(stored / overhead), stored, isEstimate: true }
+}

@@ -1,0 +1,419 @@
+// Implements the `shoal volume` operations. Each validates the request, proposes a cluster command,
+// and turns a refusal into advice for the operator. The API routes call this service.
+
+import { defaults } from '../../common/defaults.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { type IoLimits, type LimitChanges, limitsInForce } from '../../common/io-limits.ts'
+import {
+  checkLabelChanges,
+  checkLabels,
+  cloneSourceLabel,
+  type LabelChanges,
+  type Labels,
+} from '../../common/labels.ts'
+import { checkNewVolumeName } from '../../common/names.ts'
+import { countUsable } from '../../common/shards.ts'
+import { formatExactSize, formatSize } from '../../common/units.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import { pgResults } from '../../data/command.ts'
+import { absentDisks, type Observations } from '../../data/presence.ts'
+import {
+  type ClusterState,
+  dataShards,
+  hasData,
+  isActive,
+  isAttached,
+  type PgRecord,
+  peerName,
+  pgsOf,
+  placementsOf,
+  policyById,
+  type VolumeRecord,
+} from '../../data/state.ts'
+import { volumeNamed } from '../../data/state-delta.ts'
+import { releaseAdvice } from '../../state/exports/held-elsewhere.ts'
+import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
+import { newKey } from '../../state/keys.ts'
+import { explainLock } from '../../state/locks.ts'
+import { findIntactVolume, findPolicy, findVolume } from '../../state/lookups.ts'
+import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
+import { feasibleCopies } from '../cluster/policies/default-policy.ts'
+import type { PresenceOf } from '../cluster/views.ts'
+import { differentError, isTaken, refuseDifferent } from './if-absent.ts'
+import { layoutOf, type VolumeLayout } from './layout.ts'
+import { type ListQuery, selectPage } from './listing.ts'
+import { type PolicyRecoveryView, recoverPolicy } from './policy-recovery.ts'
+import { planRecovery, type RecoveryPlan } from './recovery.ts'
+import { type RedundancyView, redundancyOf } from './redundancy.ts'
+import { type FenceRequest, fence, setShared } from './sharing.ts'
+import { measureSpace, type VolumeSpace } from './snapshots/exclusive-space.ts'
+import type { MeasureVolumes } from './usage.ts'
+import { measuredUsage, type VolumeView, volumeView, volumeViews } from './volume-view.ts'
+
+/** A volume's size is a whole number of store blocks. */
+const alignBytes = 4096
+const sizeBytesMax = 2 ** 46
+
+/** Parameters of `shoal volume create`. `size` is in bytes; a null `policy` means `default`. */
+export interface NewVolume {
+  name: string
+  size: number
+  policy: string | null
+  block_size: 512 | 4096
+  shared?: boolean
+  encrypt?: boolean | undefined
+  thick?: boolean | undefined
+  labels?: Labels
+  /** Accept an equal volume of this name. */
+  if_absent?: boolean
+}
+
+/** A recovery plan and its outcome. `refused` counts the promotions that were rejected. */
+export interface RecoveryView extends Omit<RecoveryPlan, 'promotions'> {
+  /** Number of PGs that resume, or would resume, from stale replicas or too few shards. */
+  groups: number
+  refused: number
+}
+
+/** The volume service. Methods that take a name throw `not_found` for an unknown volume. */
+export class Volumes {
+  readonly #cluster: ClusterPort
+  readonly #seen: () => Promise<Observations>
+  readonly #presenceOf: PresenceOf
+  readonly #measure: MeasureVolumes
+
+  constructor(
+    cluster: ClusterPort,
+    seen: () => Promise<Observations>,
+    presenceOf: PresenceOf,
+    measure: MeasureVolumes,
+  ) {
+    this.#cluster = cluster
+    this.#seen = seen
+    this.#presenceOf = presenceOf
+    this.#measure = measure
+  }
+
+  /** Lists volumes by ID, without the recycle bin. `active` also omits those that were purged. */
+  async list(query: ListQuery & { active?: boolean } = {}): Promise<VolumeView[]> {
+    const state = await this.#cluster.state()
+    const all = state.volumes.filter(one => (query.active ? isActive(one) : !one.recycled))
+    const page = selectPage(all, query)
+    const usage = await this.#measure(state, query.usage === false ? [] : page.filter(hasData))
+    return volumeViews(state, this.#presenceOf, usage, page)
+  }
+
+  async show(name: string, isMeasured = true): Promise<VolumeView> {
+    const state = await this.#cluster.state()
+    const volume = findIntactVolume(state, name)
+    if (!isMeasured) return volumeView(state, volume, null, this.#presenceOf)
+    const usage = await this.#cluster.data.request('volume.usage', { volume: name })
+    const used = measuredUsage(state, volume, usage)
+    return volumeView(state, volume, used, this.#presenceOf)
+  }
+
+  /**
+   * Returns whether no block of the volume holds data. The answer stays true only for a caller
+   * that has the volume attached. A clone is never blank, because it inherits its parent's data.
+   * @throws ShoalError `unavailable` unless enough in-sync members of every PG respond, and
+   *   while the policy of a volume that seems blank is changing.
+   */
+  async isBlank(name: string): Promise<boolean> {
+    const before = findVolume(await this.#cluster.state(), name)
+    if (before.parent) return false
+    const usage = await this.#cluster.data.request('volume.usage', { volume: name })
+    const written = usage.written_bytes
+    const state = await this.#cluster.state()
+    const volume = findVolume(state, name)
+    const pgs = placementsOf(volume).flatMap(one => pgsOf(state, one.policy))
+    // A member that is out of sync may still hold blocks that have since been discarded.
+    const counts = pgs.map(pg => pg.in_sync.flatMap(disk => written[disk] ?? []))
+    if (counts.flat().some(bytes => bytes > 0)) return false
+    // Any block is on 1 + m of the k + m positions, so one of any k would have reported it.
+    const needed = dataShards(policyById(state, volume.policy))
+    const isCovered = (pg: PgRecord) => countUsable(pg, disk => disk in written) >= needed
+    const isMoving = before.conversion || volume.conversion || before.lineage !== volume.lineage
+    if (!isMoving && pgs.length > 0 && pgs.every(isCovered)) return true
+    throw new ShoalError('unavailable', `cannot determine whether ${name} holds data`, {
+      why: isMoving ? 'its policy is being changed' : 'some of its disks did not respond',
+      next: `retry when shoal status shows ${isMoving ? 'no such task' : 'them up'}`,
+    })
+  }
+
+  /** Measures the parts of a volume's used space. Returns null if its disks did not respond. */
+  async space(name: string): Promise<VolumeSpace | null> {
+    const state = await this.#cluster.state()
+    return measureSpace(this.#cluster, state, findIntactVolume(state, name))
+  }
+
+  async redundancy(name: string): Promise<RedundancyView> {
+    const state = await this.#cluster.state()
+    return redundancyOf(state, findIntactVolume(state, name))
+  }
+
+  async layout(name: string): Promise<VolumeLayout> {
+    const state = await this.#cluster.state()
+    return layoutOf(state, findIntactVolume(state, name))
+  }
+
+  /**
+   * Returns the recovery plan, and executes it if `accepted` is that plan's hash. The hash ensures
+   * that a disk that failed after the plan was shown is not abandoned unnoticed.
+   * @throws ShoalError `conflict` if `accepted` does not match the current plan.
+   */
+  async recover(name: string, accepted: string | null): Promise<RecoveryView> {
+    const [state, seen] = await Promise.all([this.#cluster.state(), this.#seen()])
+    const gone = absentDisks(state, seen)
+    const { promotions, ...plan } = planRecovery(state, findIntactVolume(state, name), gone, seen)
+    if (accepted !== null && accepted !== plan.plan) throw planChanged(name)
+    let refused = 0
+    for (const { pg, disk, expected } of accepted !== null ? promotions : []) {
+      const done = await this.#cluster.propose({ type: 'pg_promote', pg, disk, expected })
+      refused += pgResults(done).filter(one => one.result === 'refused').length
+    }
+    return { ...plan, groups: promotions.length, refused }
+  }
+
+  /** See `recoverPolicy`. */
+  async recoverPolicy(name: string, accepted: string | null): Promise<PolicyRecoveryView> {
+    return recoverPolicy(this.#cluster, await this.#seen(), name, accepted)
+  }
+
+  /**
+   * Creates a volume.
+   * @throws ShoalError `bad_request` for an invalid name or size; `exists` if the name is taken;
+   *   `not_found` for an unknown policy; `no_space` for a thick volume that does not fit.
+   */
+  async create(wanted: NewVolume): Promise<VolumeView> {
+    const name = checkNewVolumeName(wanted.name)
+    const size_bytes = checkSize(wanted.size)
+    const { block_size, shared = false } = wanted
+    const labels = checkLabels(wanted.labels ?? {})
+    const state = await this.#cluster.state()
+    try {
+      refuseTaken(state, name)
+      const policy = choosePolicy(state, wanted.policy).id
+      refuseOvercommit(state, policy, size_bytes)
+      const fields = { name, size_bytes, block_size, policy, labels, shared }
+      const key = await newKey(this.#cluster, wanted.encrypt)
+      const applied = await this.#cluster.propose({ type: 'create_volume', ...fields, ...key })
+      if (wanted.thick && applied.type === 'volume') await this.#reserveOrDelete(applied.volume)
+    } catch (thrown) {
+      if (!wanted.if_absent || !isTaken(thrown)) throw thrown
+      const existing = await this.#find(name)
+      const isClone = existing.parent !== null || cloneSourceLabel in existing.labels
+      const policy = wanted.policy ?? defaults.policyName
+      if (isClone) throw differentError(name, 'source')
+      const encrypted = wanted.encrypt || undefined
+      // A volume may have grown since its creation.
+      const size = Math.max(size_bytes, existing.size)
+      refuseDifferent(existing, { size, block_size, policy, shared, encrypted }, labels)
+      // The first attempt may have ended before it had reserved the space.
+      if (wanted.thick) return this.setThick(name, true)
+    }
+    return this.#find(name)
+  }
+
+  async #reserveOrDelete(volume: number): Promise<void> {
+    try {
+      await this.#cluster.propose({ type: 'set_thick', volume, is_thick: true })
+    } catch (thrown) {
+      // A volume that another client has begun to use stays.
+      const record = (await this.#cluster.state()).volumes.find(one => one.id === volume)
+      if (record?.generation === 0) await this.#cluster.propose({ type: 'delete_volume', volume })
+      throw thrown
+    }
+  }
+
+  /** Reserves space for all blocks of a volume, or releases it. @throws ShoalError `no_space`. */
+  async setThick(name: string, is_thick: boolean): Promise<VolumeView> {
+    const { id } = findVolume(await this.#cluster.state(), name)
+    await this.#cluster.propose({ type: 'set_thick', volume: id, is_thick })
+    return this.#find(name)
+  }
+
+  /** Sets the share of a busy disk that a volume gets. */
+  async setWeight(name: string, wanted: number): Promise<VolumeView> {
+    const { id } = findVolume(await this.#cluster.state(), name)
+    const weight = wanted === defaults.weight ? null : wanted
+    await this.#cluster.propose({ type: 'set_volume_weight', volume: id, weight })
+    return this.#find(name)
+  }
+
+  /** See `setShared` in ./sharing.ts. */
+  async setShared(name: string, shared: boolean): Promise<VolumeView> {
+    await setShared(this.#cluster, name, shared)
+    return this.#find(name)
+  }
+
+  /** See `fence` in ./sharing.ts. */
+  async fence(name: string, request: FenceRequest): Promise<VolumeView> {
+    await fence(this.#cluster, name, request)
+    return this.#find(name)
+  }
+
+  /**
+   * Changes some labels of a volume. A null value removes the label.
+   * @throws ShoalError `usage` for an invalid label, or too many.
+   */
+  async setLabels(name: string, changes: LabelChanges): Promise<VolumeView> {
+    const { id, labels } = findVolume(await this.#cluster.state(), name)
+    checkLabelChanges(labels, changes)
+    await this.#cluster.propose({ type: 'set_labels', volume: id, snapshot: null, changes })
+    return this.#find(name)
+  }
+
+  /**
+   * Grows a volume to `size` bytes.
+   * @throws ShoalError `bad_request` for an invalid size; `refused` if the volume would shrink.
+   */
+  async resize(name: string, size: number): Promise<VolumeView> {
+    const state = await this.#cluster.state()
+    const volume = findVolume(state, name)
+    const size_bytes = checkSize(size)
+    refuseOvercommit(state, volume.policy, size_bytes - volume.size_bytes)
+    if (size_bytes < volume.size_bytes) {
+      throw new ShoalError('refused', `${name} cannot shrink to ${formatSize(size)}`, {
+        why: `its size is ${formatSize(volume.size_bytes)}, and any data beyond the new end would be lost`,
+        next: `if nothing was written there: shoal volume resize ${name} ${formatExactSize(size)} --shrink`,
+      })
+    }
+    await this.#cluster.propose({
+      type: 'resize_volume',
+      volume: volume.id,
+      size_bytes,
+      expected: volume.size_bytes,
+    })
+    return this.#find(name)
+  }
+
+  /**
+   * Renames a volume.
+   * @throws ShoalError `exists` if the name is taken; `busy` if the volume or one of its snapshots
+   *   is attached or exported, unless `force` is set; `refused` if a snapshot is locked.
+   */
+  async rename(name: string, wanted: string, force: boolean): Promise<VolumeView> {
+    const state = await this.#cluster.state()
+    const volume = findVolume(state, name)
+    const to = checkNewVolumeName(wanted)
+    refuseTaken(state, to)
+    if (!force) refuseInUse(state, volume, to)
+    await this.#cluster
+      .propose({ type: 'rename_volume', volume: volume.id, name: to })
+      .catch(explainLock(state, 'a lock protects the name of its volume'))
+    return this.#find(to)
+  }
+
+  /** Protects a volume from deletion, or ends the protection. */
+  async setProtected(name: string, isProtected: boolean): Promise<VolumeView> {
+    const { id } = findVolume(await this.#cluster.state(), name)
+    await this.#cluster.propose({ type: 'set_protected', volume: id, protected: isProtected })
+    return this.#find(name)
+  }
+
+  /** Changes the limits of a volume. Where it has none, those of its policy apply. */
+  async setLimits(name: string, changes: LimitChanges): Promise<VolumeView> {
+    const volume = findVolume(await this.#cluster.state(), name)
+    const limits = { ...limitsInForce(volume.limits), ...changes }
+    await this.#cluster.propose({ type: 'set_volume_limits', volume: volume.id, limits })
+    return this.#find(name)
+  }
+
+  /** Changes the limits that a policy gives to its volumes, and returns them. */
+  async setDefaultLimits(policyName: string, changes: LimitChanges): Promise<IoLimits> {
+    const policy = findPolicy(await this.#cluster.state(), policyName)
+    const limits = { ...limitsInForce(policy.limits), ...changes }
+    await this.#cluster.propose({ type: 'set_policy_limits', policy: policy.id, limits })
+    return limits
+  }
+
+  async #find(name: string): Promise<VolumeView> {
+    const state = await this.#cluster.state()
+    return volumeView(state, findVolume(state, name), null, this.#presenceOf)
+  }
+}
+
+/** @throws ShoalError `exists` if an active volume has this name. */
+export function refuseTaken(state: ClusterState, name: string): void {
+  if (!volumeNamed(state, name)) return
+  throw new ShoalError('exists', `volume ${name} already exists`, {
+    next: `choose another name, or inspect it: shoal volume show ${name}`,
+  })
+}
+
+/**
+ * Refuses to rename a volume that is in use. NBD clients identify a volume only by name and
+ * reconnect automatically, so one could write its cached data into whichever volume has the old
+ * name by then. A mount of /dev/shoal/NAME would find that volume at the next boot.
+ */
+function refuseInUse(state: ClusterState, volume: VolumeRecord, to: string): void {
+  const { id, name, attachments } = volume
+  const attachment = attachments.find(one => one.via !== 'export') ?? attachments[0]
+  const forceCommand = `shoal volume rename ${name} ${to} --force`
+  refuseIfReceiving(state, volume)
+  const reader = state.readers.find(one => isAttached(one) && one.parent?.volume === id)
+  if (reader && !attachment) {
+    throw new ShoalError('busy', `${reader.name} is in use on ${peerName(state, reader.reader)}`, {
+      why: 'its clients refer to it by name, and would fail or get the snapshot of a new volume',
+      next: `${releaseAdvice(state, reader)}; or, if nothing refers to it by that name: ${forceCommand}`,
+    })
+  }
+  if (attachment && attachment.via !== 'export') {
+    const holder = peerName(state, attachment.peer)
+    throw new ShoalError('busy', `${name} is attached on ${holder}`, {
+      why: `a mount of /dev/shoal/${name} there, for example from /etc/fstab, would fail or find a new volume of that name`,
+      next: `unmount it, then on ${holder}: shoal detach ${name}; or, if nothing refers to it by that name: ${forceCommand}`,
+    })
+  }
+  const found = state.exports.find(one => one.volume === id)
+  if (!found) return
+  const holder = peerName(state, found.peer)
+  throw new ShoalError('busy', `${name} is exported on ${holder}`, {
+    why:
+      `its NBD clients would request ${name} when they reconnect, for example after a restart of ` +
+      `${holder}, and would fail or get a new volume of that name`,
+    next:
+      `stop the clients, then on ${holder}: shoal export delete ${name}; or, if you switch them ` +
+      `to the new name immediately: ${forceCommand}`,
+  })
+}
+
+/** @throws ShoalError `bad_request` unless a volume can have `size` bytes. */
+export function checkSize(size: number): number {
+  if (size > 0 && size <= sizeBytesMax && size % alignBytes === 0) return size
+  const rounded = Math.max(1, Math.ceil(size / 2 ** 20)) * 2 ** 20
+  throw new ShoalError('bad_request', `${size} bytes is not a valid volume size`, {
+    why: `the size must be a multiple of ${formatSize(alignBytes)}, at most ${formatSize(sizeBytesMax)}`,
+    next: `for example ${formatExactSize(Math.min(rounded, sizeBytesMax))}`,
+  })
+}
+
+/** Returns the policy `wanted`, or the default one. @throws ShoalError `not_found`. */
+export function choosePolicy(state: ClusterState, wanted: string | null) {
+  const name = wanted ?? defaults.policyName
+  const policy = state.policies.find(one => one.name === name)
+  if (policy) return policy
+  if (feasibleCopies(state) === 0) {
+    throw new ShoalError('not_found', `policy ${name} does not exist`, {
+      why: 'the cluster has no disks in service yet',
+      next: 'add a disk: shoal disk add DEV',
+    })
+  }
+  throw new ShoalError('not_found', `policy ${name} does not exist`, {
+    next:
+      state.policies.length === 0
+        ? `create one: shoal policy create ${name} --replicas ${feasibleCopies(state)}`
+        : `add --policy with one of: ${state.policies.map(one => one.name).join(', ')}`,
+  })
+}
+
+function planChanged(name: string): ShoalError {
+  return new ShoalError(
+    'conflict',
+    `the recovery plan for ${name} has changed since it was shown`,
+    {
+      why: 'replicas failed or returned in the meantime; nothing was changed',
+      next: `review the new plan: shoal volume recover ${name}`,
+    },
+  )
+}

@@ -1,0 +1,68 @@
+// A snapshot can carry the request for its own backup in its labels (decision 0071). The commit that seals
+// a group snapshot thereby queues the backups of all of its volumes, or of none.
+import { backupLabels, type Labels } from '../common/labels.ts'
+import type { BackupJobRecord, ClusterState, SnapshotRecord } from '../data/state.ts'
+import { volumeById } from './sites.ts'
+
+/** The backup that a snapshot asks for. */
+export interface QueuedBackup {
+  target: string
+  /** The number of volumes that were captured with it, including its own. */
+  groupSize: number
+  is_full: boolean
+  /** In bytes per second. */
+  limit: number | null
+}
+
+/** Returns the labels that queue a backup. */
+export function queueLabels({ target, groupSize, is_full, limit }: QueuedBackup): Labels {
+  return {
+    [backupLabels.target]: target,
+    ...(groupSize > 1 && { [backupLabels.groupSize]: String(groupSize) }),
+    ...(is_full && { [backupLabels.full]: 'true' }),
+    ...(limit !== null && { [backupLabels.limit]: String(limit) }),
+  }
+}
+
+/** Reverses `queueLabels`. Returns null for a snapshot without them. */
+export function queuedBackupOf({ labels }: SnapshotRecord): QueuedBackup | null {
+  const target = labels[backupLabels.target]
+  if (target === undefined) return null
+  return {
+    target,
+    groupSize: Number(labels[backupLabels.groupSize]) || 1,
+    is_full: backupLabels.full in labels,
+    limit: Number(labels[backupLabels.limit]) || null,
+  }
+}
+
+/**
+ * Returns the snapshots that wait for a job, oldest first. The last may still be pending. One that the job
+ * has finished with or cancelled has an expiry, so no label needs to be removed.
+ */
+export function queuedSnapshots(state: ClusterState, job: BackupJobRecord): SnapshotRecord[] {
+  const started = [job.base?.identity, job.current?.identity]
+  return volumeById(state, job.volume).tree.snapshots.filter(
+    one =>
+      one.labels[backupLabels.target] === job.target &&
+      one.state !== 'deleted' &&
+      one.expires_ms === null &&
+      !started.includes(one.identity),
+  )
+}
+
+/** Returns the records of all backup jobs, and an idle one for each job that only has a queue so far. */
+export function backupJobs(state: ClusterState): BackupJobRecord[] {
+  const jobs = new Map(state.sites.backups.map(job => [`${job.volume}/${job.target}`, job]))
+  const targets = new Set(state.sites.targets.map(one => one.name))
+  const idle = { schedule: null, request: null, base: null, current: null }
+  for (const { id: volume, tree } of state.volumes) {
+    for (const snapshot of tree.snapshots) {
+      const target = snapshot.labels[backupLabels.target]
+      if (target === undefined || !targets.has(target) || jobs.has(`${volume}/${target}`)) continue
+      const job = { volume, target, ...idle, status: { progress: null, error: null } }
+      if (queuedSnapshots(state, job).length > 0) jobs.set(`${volume}/${target}`, job)
+    }
+  }
+  return [...jobs.values()]
+}

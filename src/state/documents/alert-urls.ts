@@ -1,0 +1,40 @@
+// The sealed URLs of alert targets, as documents in the cluster state (docs/decisions/0092). The record of
+// such a target has only the server, and a reference to its document.
+import { Collection } from '../../data/documents.ts'
+import type { AlertChannel, ClusterState, PeerRecord } from '../../data/state.ts'
+
+/** One URL, in a sealed box for each holder. */
+export interface SealedUrl {
+  /** The boxes, by the sealing key of their holder. */
+  copies: Record<string, string>
+  /** In cluster time. The document is written shortly before its target. */
+  created_ms: number
+}
+
+/** By a random ID. */
+export const sealedUrls = new Collection<SealedUrl>('alert-url')
+/** The X25519 key to which a holder's copies are sealed, by the ID of the peer. */
+export const sealingKeys = new Collection<string>('sealing-key')
+
+/** With the voters, they keep a document of the longest URLs within its size. */
+const oldestHoldersMax = 8
+
+/**
+ * Returns the peers that may have to send an alert, oldest first: the voters, and some others that can
+ * announce an outage of all voters. Clients are often cut off.
+ */
+export function alertSenders({ peers, voters }: ClusterState): PeerRecord[] {
+  const eligible = peers.filter(peer => !peer.client && peer.state !== 'out')
+  return eligible.filter((peer, at) => at < oldestHoldersMax || voters.includes(peer.id))
+}
+
+/** Returns the channel that stands for `channel` in the record of a target. */
+export function withReference(channel: AlertChannel, id: string): AlertChannel {
+  const { protocol, host } = new URL(channel.url)
+  return { ...channel, url: `${protocol}//${host}#sealed-${id}` }
+}
+
+/** Returns the ID of a channel's document, or null if it was stored in the clear, as at level 1. */
+export function referenceOf({ url }: AlertChannel): string | null {
+  return /#sealed-([0-9a-f]{32})$/.exec(url)?.[1] ?? null
+}

@@ -1,0 +1,94 @@
+// The changes of key or policy that wait until the snapshots of their volume are gone (decision 0072). While
+// one waits, no snapshot of the volume is taken. `ConversionStarter` does the work on the leader.
+
+import { Collection } from '../../data/documents.ts'
+import {
+  type ClusterState,
+  expiryTimeMs,
+  isActive,
+  type SnapshotRecord,
+  type VolumeRecord,
+} from '../../data/state.ts'
+import { queuedBackupOf } from '../backup-queue.ts'
+import { readersOf } from '../exports/readers.ts'
+import { isTransferExport } from '../exports/transfer-exports.ts'
+import { isLocked } from '../locks.ts'
+import { fullName } from '../lookups.ts'
+import { reservedVolumes } from '../sites.ts'
+
+/** A change to the policy with this ID, or else to a new key. */
+export interface PendingConversion {
+  policy: number | null
+}
+
+/** The changes, by the decimal ID of their volume. */
+export const pendingConversions = new Collection<PendingConversion>('pending-conversion')
+
+/** Returns the change that a volume waits for. Once it has started, the record no longer counts. */
+export function pendingConversionOf(
+  state: ClusterState,
+  volume: VolumeRecord,
+): PendingConversion | undefined {
+  return volume.conversion ? undefined : pendingConversions.get(state, String(volume.id))
+}
+
+/** Returns the volumes that wait for a change. None does in the recycle bin. */
+export function waitingVolumes(state: ClusterState): VolumeRecord[] {
+  const all = pendingConversions.all(state)
+  if (all.size === 0) return []
+  return state.volumes.filter(one => all.has(String(one.id)) && isActive(one) && !one.conversion)
+}
+
+/** Returns why the snapshots of a volume cannot all be deleted at the cluster time `nowMs`, or null. */
+export function snapshotObstacle(
+  state: ClusterState,
+  volume: VolumeRecord,
+  nowMs: number,
+): { why: string; next: string } | null {
+  const mirror = state.sites.mirrors.find(one => one.volumes.includes(volume.id))
+  if (mirror && (mirror.state.role !== 'primary' || mirror.state.is_diverged)) {
+    const why = `it is not the only primary of mirror ${mirror.name}`
+    return { why, next: `switch over first: shoal mirror show ${mirror.name}` }
+  }
+  if (reservedVolumes(state).has(volume.id))
+    return { why: 'it is being restored', next: 'wait for that: shoal backup status' }
+  if (state.damage.some(one => one.volume === volume.id))
+    return {
+      why: 'it has lost blocks, of which a snapshot may have the last good version',
+      next: `repair them first: shoal volume show ${volume.name} --damage`,
+    }
+  const bases = state.sites.backups.map(job => job.base?.identity)
+  // A backup that has been completed or cancelled has left a base, or a snapshot with an expiry.
+  const isAwaited = (one: SnapshotRecord) =>
+    one.state !== 'deleted' &&
+    one.expires_ms === null &&
+    !bases.includes(one.identity) &&
+    (queuedBackupOf(one)?.groupSize ?? 1) > 1
+  const isRead = (id: number) =>
+    state.exports.some(one => one.volume === id && isTransferExport(one))
+  for (const snapshot of volume.tree.snapshots) {
+    const name = fullName({ volume, snapshot })
+    if (isAwaited(snapshot))
+      return {
+        why: `${name} is being backed up, and the backups of its group need it`,
+        next: `wait for that, or abandon it: shoal backup cancel ${volume.name}`,
+      }
+    if (isLocked(snapshot, expiryTimeMs(state, nowMs)))
+      return {
+        why: `${name} is locked`,
+        next: `wait until the lock ends: shoal snapshot show ${name}`,
+      }
+    if (state.volumes.some(one => one.parent?.snapshot === snapshot.id))
+      return {
+        why: `${name} has clones`,
+        next: `flatten or delete them: shoal snapshot list ${volume.name} --all`,
+      }
+    // The reader of a mirror or a backup ends with its job.
+    if (readersOf(state, snapshot).some(reader => !isRead(reader.id)))
+      return {
+        why: `${name} is attached or exported`,
+        next: `release it: shoal snapshot show ${name}`,
+      }
+  }
+  return null
+}

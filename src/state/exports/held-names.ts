@@ -1,0 +1,67 @@
+// Keeps a client that reconnects away from the next volume of the same name (decision 0060). An address
+// contains an ID where the protocol allows it. A name without one is held for its former owner after a
+// forced release. The export, target and share services call these functions.
+import { ShoalError } from '../../common/errors.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import {
+  type ClusterState,
+  expiryTimeMs,
+  type NameClaim,
+  type VolumeRecord,
+} from '../../data/state.ts'
+
+/** What a name identifies: a volume, or `VOLUME@SNAPSHOT` with the ID of the snapshot. */
+export type Named = Pick<VolumeRecord, 'name' | 'id'>
+
+/** Returns whether every peer accepts names with IDs, and the state can hold names. */
+export function hasIdentities({ level }: ClusterState): boolean {
+  return level >= 2
+}
+
+/** Returns `NAME~ID`, which selects an NBD export or an SMB share; at level 1, the plain name. */
+export function canonicalName(state: ClusterState, { name, id }: Named): string {
+  return hasIdentities(state) ? `${name}~${id}` : name
+}
+
+/** Returns what a volume or a reader serves. A reader stands for its snapshot. */
+export function servedBy({ name, id, reader, parent }: VolumeRecord): Named {
+  return { name, id: reader !== null && parent ? parent.snapshot : id }
+}
+
+/** Returns the claim to the plain NBD name of a volume or a reader. */
+export function nbdClaim(record: VolumeRecord): NameClaim {
+  const { name, id } = servedBy(record)
+  return { kind: 'nbd', name, owner: id }
+}
+
+/** Reserves a name for a day. Call it before the clients lose their export, so that no gap remains. */
+export async function holdName(cluster: ClusterPort, claim: NameClaim): Promise<void> {
+  if (hasIdentities(await cluster.state())) await cluster.propose({ type: 'hold_name', claim })
+}
+
+/** Ends the holds of other owners on a name. Idempotent. */
+export async function reuseName(cluster: ClusterPort, claim: NameClaim): Promise<void> {
+  if (heldUntil(await cluster.state(), claim)) await cluster.propose({ type: 'reuse_name', claim })
+}
+
+/** Returns the end of the last hold of another owner on a name, in ISO 8601, or undefined. */
+export function heldUntil(state: ClusterState, wanted: NameClaim): string | undefined {
+  if (!hasIdentities(state)) return undefined
+  const rivals = state.held_names.filter(
+    ({ claim }) =>
+      claim.kind === wanted.kind && claim.name === wanted.name && claim.owner !== wanted.owner,
+  )
+  const untilMs = Math.max(...rivals.map(one => one.until_ms))
+  return untilMs > expiryTimeMs(state, state.time_ms) ? new Date(untilMs).toISOString() : undefined
+}
+
+/** @throws ShoalError `conflict` if the name is held for another owner. */
+export function refuseIfHeld(state: ClusterState, claim: NameClaim): void {
+  const until = heldUntil(state, claim)
+  if (!until) return
+  throw new ShoalError('conflict', `${claim.name} is reserved for another volume until ${until}`, {
+    why: 'its clients were disconnected by force, and would write to this volume when they reconnect',
+    next: 'choose another one; or stop those clients, and add --reuse-name',
+    data: { held_until: until },
+  })
+}

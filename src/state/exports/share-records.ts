@@ -1,0 +1,76 @@
+// What the cluster keeps about a share beside its floating service: the settings that need level 2, the
+// requested maintenance, and its results (docs/internals/failover.md, rule S6).
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import { Collection } from '../../data/documents.ts'
+import type { ClusterState, FloatingService } from '../../data/state.ts'
+
+/** Maintenance that the owner of a share has yet to finish. A repair includes a check. */
+export interface ShareTask {
+  id: string
+  kind: 'check' | 'repair' | 'trim'
+  /** A repair may discard a journal that cannot be replayed. */
+  discards_journal: boolean
+  /** The `VOLUME@SNAPSHOT` that was taken before a repair. */
+  snapshot: string | null
+}
+
+/** How a task can end. `failed` says nothing about the state of the file system. */
+export const taskResults = ['clean', 'repaired', 'damaged', 'trimmed', 'failed'] as const
+
+/** The end of a task. */
+export interface TaskOutcome {
+  /** The ID of the task. */
+  id: string
+  result: (typeof taskResults)[number]
+  message: string
+  peer: string
+  /** The cluster time. */
+  time_ms: number
+}
+
+/** The record of one share. A share that was created at level 1 starts without one. */
+export interface ShareRecord {
+  /** NFS clients must use a source port below 1024. */
+  privileged_ports?: boolean
+  task?: ShareTask | undefined
+  last_check?: TaskOutcome
+  last_trim?: TaskOutcome
+  /** The last check that came to a conclusion has left errors. */
+  is_damaged?: boolean
+}
+
+/** By the identity of the service, so that a later share of the volume inherits nothing. */
+const records = new Collection<ShareRecord>('share')
+
+/** Returns the record of a share, which may be empty. */
+export function shareRecordOf(state: ClusterState, { identity }: FloatingService): ShareRecord {
+  return records.get(state, identity) ?? {}
+}
+
+/**
+ * Changes the record of a share, unless the share has been deleted. `change` gets the current service.
+ * @throws As `transact`.
+ */
+export async function updateShareRecord(
+  cluster: ClusterPort,
+  { identity, volume }: FloatingService,
+  change: (record: ShareRecord, service: FloatingService) => ShareRecord,
+): Promise<void> {
+  const next = (old: ShareRecord | undefined, state: ClusterState) => {
+    const service = state.services.find(one => one.identity === identity)
+    return service && change(old ?? {}, service)
+  }
+  await records.update(cluster, identity, next, volume)
+}
+
+/** Deletes the record of a share that has been deleted. If this fails, it ends with its volume. */
+export async function deleteShareRecord(cluster: ClusterPort, service: FloatingService) {
+  await records.update(cluster, service.identity, () => undefined)
+}
+
+/** Returns the record after its task has ended with `outcome`. */
+export function withOutcome({ task, ...record }: ShareRecord, outcome: TaskOutcome): ShareRecord {
+  if (task?.kind === 'trim') return { ...record, last_trim: outcome }
+  const is_damaged = outcome.result === 'failed' ? record.is_damaged : outcome.result === 'damaged'
+  return { ...record, last_check: outcome, is_damaged: is_damaged === true }
+}

@@ -1,0 +1,42 @@
+// Lookups of the NBD exports that are served with TLS, and of their hosts' certificates
+// (docs/operating/nbd.md).
+import { parseHostPort } from '../../common/host-port.ts'
+import type { ClusterState, ExportEndpoint, ExportRecord, VolumeRecord } from '../../data/state.ts'
+
+/** An export that is served over TCP with TLS. */
+export type TlsExport = ExportRecord & { endpoint: Extract<ExportEndpoint, { type: 'nbd_tls' }> }
+
+/** Returns all exports with TLS. */
+export function tlsExports(state: ClusterState): TlsExport[] {
+  return state.exports.filter((one): one is TlsExport => one.endpoint.type === 'nbd_tls')
+}
+
+/** Returns the path of an export's unix socket, or null if it is served over TCP. */
+export function socketOf({ endpoint }: ExportRecord): string | null {
+  return endpoint.type === 'nbd_tls' ? null : endpoint.path
+}
+
+/** Returns the volume or the reader that an export serves. */
+export function exportedRecord(
+  state: ClusterState,
+  { volume }: ExportRecord,
+): VolumeRecord | undefined {
+  const isExported = (one: { id: number }) => one.id === volume
+  return state.volumes.find(isExported) ?? state.readers.find(isExported)
+}
+
+/** Returns the name of the volume or the snapshot that an export serves. */
+export function exportedName(state: ClusterState, record: ExportRecord): string {
+  return exportedRecord(state, record)?.name ?? `volume ${record.volume}`
+}
+
+/** Returns the IP addresses at which a peer has exports, which its certificate must cover. */
+export function exportHosts(state: ClusterState, peer: number): string[] {
+  const own = tlsExports(state).filter(one => one.peer === peer)
+  return own.map(one => parseHostPort(one.endpoint.address)!.host)
+}
+
+/** Returns whether an entry of a host's `initiators` is the fingerprint of a certificate. */
+export function isFingerprint(entry: string): boolean {
+  return /^sha256:[0-9a-f]{64}$/.test(entry)
+}

@@ -1,0 +1,57 @@
+// The temporary exports of `shoal snapshot diff`, `send` and `receive`
+// (docs/internals/formats/backup.md). Their records name the transfer as their owner, which keeps
+// them distinct from the operator's exports and lets a restarted peer undo a receive.
+import { ShoalError } from '../../common/errors.ts'
+import { rejectionError } from '../../data/cluster-port.ts'
+import {
+  type ClusterState,
+  type ExportRecord,
+  peerName,
+  type VolumeRecord,
+} from '../../data/state.ts'
+
+/** How the operator releases a temporary export. */
+export const transferAdvice = 'wait for the running send, receive or diff to end, or interrupt it'
+
+/** Returns the ID of the transfer that owns an export, or null if the operator owns it. */
+export function transferOf({ owner }: ExportRecord): string | null {
+  return owner.type === 'transfer' ? owner.id : null
+}
+
+/** Returns whether an export is a temporary one. */
+export function isTransferExport({ owner }: ExportRecord): boolean {
+  return owner.type === 'transfer'
+}
+
+/**
+ * Guards an operation that would use the partly written content of a volume.
+ * @throws ShoalError `busy` while a stream is received into the volume, unless by a peer that is
+ *   down. Taking the volume over is the only way to release it from such a peer.
+ */
+export function refuseIfReceiving(state: ClusterState, volume: Pick<VolumeRecord, 'id'>): void {
+  const found = state.exports.find(one => one.volume === volume.id && isTransferExport(one))
+  const name = found && state.volumes.find(one => one.id === volume.id)?.name
+  if (!found || !name) return
+  if (state.peers.some(peer => peer.id === found.peer && peer.state === 'down')) return
+  refuseIfReserved(state, volume.id, name)
+  const holder = peerName(state, found.peer)
+  throw new ShoalError('busy', `${name} is receiving a snapshot on ${holder}`, {
+    next: 'wait until that command has ended, or interrupt it',
+    data: { holder },
+  })
+}
+
+/**
+ * A mirror or a restore is no command that the operator could wait for or interrupt. The error is the one
+ * that the cluster returns between the job's transfers.
+ */
+function refuseIfReserved({ sites }: ClusterState, id: number, name: string): void {
+  const reserved = (by: 'mirror' | 'restore', by_name: string) => {
+    const message = `volume ${name} is reserved by ${by} ${by_name}`
+    return rejectionError({ code: 'reserved', what: 'volume', name, by, by_name, message })
+  }
+  const mirror = sites.mirrors.find(one => one.volumes.includes(id))
+  if (mirror && mirror.state.role !== 'primary') throw reserved('mirror', mirror.name)
+  const restore = sites.restores.find(one => one.volume === id && !one.is_done)
+  if (restore) throw reserved('restore', restore.source.snapshot)
+}

@@ -1,0 +1,164 @@
+// Lookups in the records of mirrors and backups (docs/internals/mirrors.md), as pure functions of the
+// cluster state. The jobs, the health findings and the expiry of snapshots share them.
+import { createHash } from 'node:crypto'
+import { isExcluded } from '../data/presence.ts'
+import {
+  type BackupJobRecord,
+  type BackupPlace,
+  type ClusterState,
+  type MirrorRecord,
+  type RestoreJobRecord,
+  type SnapshotRecord,
+  snapshotsOf,
+  type VerifyJobRecord,
+  type VolumeRecord,
+} from '../data/state.ts'
+
+/** A job is late after two intervals and this time. */
+const graceMs = 60_000
+
+/** Returns the identity of the snapshot that the volume at `index` has in a recovery point. */
+export function memberIdentity(point: string, index: number): string {
+  return (BigInt(`0x${point}`) ^ BigInt(index)).toString(16).padStart(32, '0')
+}
+
+/** Returns the volume with this ID, which must exist, as that of any job does. */
+export function volumeById(state: ClusterState, id: number): VolumeRecord {
+  let index = volumeIndexes.get(state.volumes)
+  if (!index) {
+    index = new Map(state.volumes.map(one => [one.id, one]))
+    volumeIndexes.set(state.volumes, index)
+  }
+  return index.get(id) ?? state.volumes.find(one => one.id === id)!
+}
+
+const volumeIndexes = new WeakMap<VolumeRecord[], Map<number, VolumeRecord>>()
+
+/** Returns the volume's usable snapshot with this identity, if it has one. */
+export function snapshotWith(
+  volume: VolumeRecord,
+  identity: string | undefined,
+): SnapshotRecord | undefined {
+  return snapshotsOf(volume).find(one => one.identity === identity)
+}
+
+/** Returns `VOLUME_ID/IDENTITY` for each snapshot that a mirror, a backup job or a restore keeps from deletion. */
+export function heldSnapshots({ sites }: ClusterState): Set<string> {
+  const held = new Set<string>()
+  for (const { volumes, state } of sites.mirrors)
+    for (const point of [state.base, state.current].filter(one => one !== null))
+      for (const [index, id] of volumes.entries())
+        held.add(`${id}/${memberIdentity(point.id, index)}`)
+  for (const { volume, base, current } of sites.backups.filter(job => job.schedule || job.current))
+    for (const run of [base, current].filter(one => one !== null))
+      held.add(`${volume}/${run.identity}`)
+  for (const { volume, in_place } of sites.restores.filter(job => !job.is_done))
+    for (const planned of [in_place?.saved, in_place?.result])
+      if (planned) held.add(`${volume}/${planned.identity}`)
+  return held
+}
+
+/** Returns the IDs of the volumes that only a mirror or a restore may change. */
+export function reservedVolumes({ sites }: ClusterState): Set<number> {
+  return new Set([
+    ...sites.mirrors.filter(one => one.state.role !== 'primary').flatMap(one => one.volumes),
+    ...sites.restores.filter(one => !one.is_done).map(one => one.volume),
+  ])
+}
+
+/**
+ * Whether a restore has skipped damaged ranges of a volume, and the operator has not dismissed the warning.
+ * No schedule backs it up meanwhile, because that backup would pass for the newest intact one.
+ */
+export function hasUnacceptedGaps({ sites }: ClusterState, volume: number): boolean {
+  return sites.restores.some(one => one.volume === volume && one.is_done && !one.in_place?.result)
+}
+
+/**
+ * Returns the peer that runs a job: one of the voters that are up, because only they can decrypt
+ * credentials. Rendezvous hashing moves only the jobs of a peer that fails or returns. An excluded peer
+ * may reach no current replica, and is avoided.
+ */
+export function runnerOf(state: ClusterState, job: string): number | null {
+  const up = state.peers.filter(peer => state.voters.includes(peer.id) && peer.state !== 'down')
+  const preferred = up.filter(peer => !peer.witness && peer.state === 'in')
+  const included = preferred.filter(peer => !isExcluded(state, peer.id))
+  const score = (id: number) => createHash('sha256').update(`${job}/${id}`).digest().readUInt32BE()
+  const ids = ([included, preferred].find(peers => peers.length > 0) ?? up).map(peer => peer.id)
+  return ids.map(id => [score(id), id] as const).sort((a, b) => b[0] - a[0])[0]?.[1] ?? null
+}
+
+/** Returns the ID of a mirror's job. */
+export function mirrorJobId({ name }: MirrorRecord): string {
+  return `mirror-${name}`
+}
+
+/** Returns the ID of a backup job. */
+export function backupJobId({
+  volume,
+  target,
+}: Pick<BackupJobRecord, 'volume' | 'target'>): string {
+  return `backup-${volume}-${target}`
+}
+
+/** Returns the ID of the job that restores a volume. */
+export function restoreJobId({ volume }: RestoreJobRecord): string {
+  return `restore-${volume}`
+}
+
+/** Returns the ID of the job that verifies a target. */
+export function verifyJobId(target: string): string {
+  return `verify-${target}`
+}
+
+/** Returns the cluster time from which the next or the running pass of a verification is due. */
+export function verifyDueMs({ created_ms, finished_ms, schedule }: VerifyJobRecord): number {
+  return finished_ms === null ? created_ms : finished_ms + schedule.every_ms
+}
+
+/** Whether a pass has not ended within an interval after it was due. */
+export function isVerifyLate(job: VerifyJobRecord, nowMs: number): boolean {
+  return nowMs - verifyDueMs(job) > job.schedule.every_ms + graceMs
+}
+
+/** Returns the age in ms of the newest point that the secondary has, or null before the first. */
+export function mirrorLagMs(
+  state: ClusterState,
+  mirror: MirrorRecord,
+  nowMs: number,
+): number | null {
+  const { base } = mirror.state
+  if (!base) return null
+  // A point was taken before it arrived here, whatever the clock of its sender showed.
+  const arrivedMs = snapshotWith(volumeById(state, mirror.volumes[0]!), base.id)?.created_ms
+  return Math.max(0, nowMs - Math.min(base.taken_ms, arrivedMs ?? Infinity))
+}
+
+/** Whether a mirror has missed two intervals. One whose primary was demoted is never late. */
+export function isMirrorLate(state: ClusterState, mirror: MirrorRecord, nowMs: number): boolean {
+  const { role, base } = mirror.state
+  if (role === 'secondary' && base?.is_final) return false
+  return hasMissedTwo(mirrorLagMs(state, mirror, nowMs) ?? 0, mirror.settings.every_ms)
+}
+
+/** Whether the last success of a schedule is so old that it has missed two intervals. */
+export function hasMissedTwo(ageMs: number, everyMs: number): boolean {
+  return ageMs > 2 * everyMs + graceMs
+}
+
+/** Whether a backup job has missed two intervals of its own schedule, or of one of the `named` ones. */
+export function isBackupLate(
+  { schedule, base }: BackupJobRecord,
+  named: readonly { every_ms: number }[],
+  nowMs: number,
+): boolean {
+  const all = schedule ? [schedule, ...named] : named
+  return base !== null && all.some(one => hasMissedTwo(nowMs - base.started_ms, one.every_ms))
+}
+
+/** Returns the address of a bucket or a directory, as the operator gives it. */
+export function urlOf(place: BackupPlace): string {
+  return place.type === 'directory'
+    ? `file://${place.path}`
+    : `s3://${place.bucket}/${place.prefix}`.slice(0, -1)
+}
