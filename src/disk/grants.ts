@@ -1,6 +1,6 @@
 // Permits the confined data process to create or overwrite the files of a disk that is being added. A grant
 // is a symbolic link to the file, which the data process cannot forge, and which its broker looks for
-// (native/crates/runtime/src/disk/access.rs). A file that holds a store needs none.
+// (native/crates/system/src/disk/access.rs). A file that holds a store needs none.
 import { randomUUID } from 'node:crypto'
 import { rmSync } from 'node:fs'
 import { mkdir, rm, symlink } from 'node:fs/promises'

@@ -14,7 +14,7 @@ pub use eraser::Eraser;
 use napi::bindgen_prelude::{Error, Result};
 use napi_derive::napi;
 pub use rescue::Rescue;
-use shoal_runtime::process;
+use shoal_system::{devices, process};
 pub use transfer::Transfer;
 
 /// Returns the addon's version. The control process refuses an addon of another version.
@@ -91,7 +91,7 @@ pub fn peer_credentials(fd: i32) -> Result<PeerCredentials> {
 #[napi]
 pub fn force_detach(device_dir: String, volume: String) -> Result<String> {
     let dir = std::path::Path::new(&device_dir);
-    shoal_runtime::force_detach(dir, &volume).map_err(|error| failure(&error))
+    devices::force_detach(dir, &volume).map_err(|error| failure(&error))
 }
 
 /// Removes all devices of a stopped peer by force but keeps their attachments, and returns the
@@ -102,7 +102,7 @@ pub fn force_detach(device_dir: String, volume: String) -> Result<String> {
 #[napi]
 pub fn remove_devices(device_dir: String) -> Result<Vec<String>> {
     let dir = std::path::Path::new(&device_dir);
-    shoal_runtime::remove_devices(dir).map_err(|error| failure(&error))
+    devices::remove_devices(dir).map_err(|error| failure(&error))
 }
 
 /// Applies a cluster command to a copy of the state; see [`shoal_control::dry_run`].

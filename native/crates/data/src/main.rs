@@ -7,7 +7,7 @@ mod arena;
 use std::io::{self, Write};
 use std::path::Path;
 
-use shoal_runtime::process::exit_immediately;
+use shoal_system::process::exit_immediately;
 
 #[global_allocator]
 static ALLOCATOR: allocator::Allocator = allocator::Allocator::new();

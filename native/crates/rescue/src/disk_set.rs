@@ -9,9 +9,11 @@ use shoal_control::rescue::{Cluster, Disk, DiskStatus, Input};
 use shoal_control::{ControlError, ErrorCode};
 use shoal_meta::hex::Hex;
 use shoal_meta::state::ClusterState;
-use shoal_runtime::disk::{DiskCipher, DiskFile};
-use shoal_runtime::offline::{self, BackupError, DiskBackup, Keyring, MissingKey, version_of};
+use shoal_offline::backup_selection::{self, SelectionError};
+use shoal_offline::disk_backup::{BackupError, DiskBackup, version_of};
+use shoal_offline::keyring::{Keyring, MissingKey, parse_key};
 use shoal_store::Identity;
+use shoal_system::disk::{DiskCipher, DiskFile};
 use shoal_types::{DiskId, erasure};
 
 use crate::medium::{self, Medium, Opened};
@@ -63,7 +65,7 @@ impl DiskSet {
             |error: &dyn ToString| ControlError::new(ErrorCode::Internal, error.to_string());
         erasure::self_test().map_err(|error| failed(&error))?;
         shoal_keys::self_test().map_err(|error| failed(&error))?;
-        let keys = input.keys.iter().map(offline::parse_key).collect::<Result<_, _>>()?;
+        let keys = input.keys.iter().map(parse_key).collect::<Result<_, _>>()?;
         let keys = Keyring::in_memory(keys);
         let mut others = Others::default();
         let (found, mut logs) = open_paths(input, &keys, &mut others);
@@ -248,7 +250,7 @@ fn choose_cluster(
         return Ok(*only);
     }
     if names.is_empty() {
-        let error = ControlError::not_found(offline::SelectionError::NoStore.to_string());
+        let error = ControlError::not_found(SelectionError::NoStore.to_string());
         return Err(error.with_next("name the disks of the cluster, which no daemon may be using"));
     }
     let describe = |(id, name): (&[u8; 16], &Option<&str>)| {
@@ -265,7 +267,7 @@ fn choose_state(mut backups: Vec<DiskBackup>) -> Result<(ClusterState, Vec<Strin
     let version = |backup: &DiskBackup| backup.state.as_deref().ok().map(version_of);
     backups.sort_by_key(|backup| (backup.identity.disk, std::cmp::Reverse(version(backup))));
     backups.dedup_by_key(|backup| backup.identity.disk);
-    let state = offline::choose(&backups).map_err(|error| {
+    let state = backup_selection::choose(&backups).map_err(|error| {
         let next =
             "name more of the cluster's disks, and the newest recovery file of encrypted ones";
         ControlError::new(ErrorCode::Refused, error.to_string()).with_next(next)

@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use shoal_runtime::disk::{DiskFile, probe_disk};
 use shoal_store::{Identity, PROBE_BYTES, Probe};
+use shoal_system::disk::{DiskFile, probe_disk};
 use shoal_types::buffer::AlignedBuf;
 
 use crate::Progress;

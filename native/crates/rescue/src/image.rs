@@ -9,7 +9,7 @@ use shoal_control::{ControlError, ErrorCode};
 use shoal_engine::head::{Ancestor, LayerKey, Placement};
 use shoal_meta::local;
 use shoal_meta::state::{Counters, Snapshot, Volume};
-use shoal_runtime::offline::MissingKey;
+use shoal_offline::keyring::MissingKey;
 use shoal_store::LayerState;
 use shoal_types::cipher::{Cipher, is_hole};
 use shoal_types::placement_hash::pg_index;

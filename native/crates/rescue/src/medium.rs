@@ -5,10 +5,10 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use shoal_runtime::disk::{DiskFile, probe_disk};
-use shoal_runtime::offline::describe;
+use shoal_offline::describe;
 use shoal_store::layout::CELL_BYTES;
 use shoal_store::{Device, Identity, IoError, Probe, Superblock, probe};
+use shoal_system::disk::{DiskFile, probe_disk};
 use shoal_types::AlignedBuf;
 
 /// A disk that holds a store.

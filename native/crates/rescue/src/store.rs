@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use shoal_runtime::offline::member_state;
+use shoal_offline::member_state;
 use shoal_store::{
     Budget, Damage, DiskIo, IoError, IoKind, LayerState, Params, ReadOnlyStore, RecoveredStore,
     Recovery, RecoveryError,

@@ -26,7 +26,7 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
         }
         ["join", socket] => join(socket),
         ["detach", dir, volume] => {
-            let path = shoal_runtime::force_detach(Path::new(dir), volume)?;
+            let path = shoal_system::devices::force_detach(Path::new(dir), volume)?;
             println!("{path}");
             Ok(ExitCode::SUCCESS)
         }

@@ -4,11 +4,11 @@ use std::error::Error;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use shoal_runtime::disk::{DiskFile, port, prepare_file};
 use shoal_runtime::ring::Tag;
 use shoal_runtime::ring::{Completion, Mailbox, Reactor, mailbox};
 use shoal_runtime::threads::store::{RING_ENTRIES, begin, format, recover};
 use shoal_store::{Budget, FormatParams, Identity, Output, Params, RecoveryStats, Store};
+use shoal_system::disk::{DiskFile, port, prepare_file};
 use shoal_types::buffer::{AlignedBuf, BufferPool};
 use shoal_types::checksum::block_crc;
 use shoal_types::message::{Body, Encoding};

@@ -12,10 +12,10 @@ use io_uring::{IoUring, opcode};
 use libc::c_long;
 use serde::Serialize;
 use shoal_control::DataConfig;
+use shoal_system::restricted_ring;
 
 use crate::broker::{self, Request};
 use crate::os::capabilities;
-use crate::ring::restricted;
 
 /// An operation that the confinement forbids.
 #[derive(Serialize)]
@@ -101,7 +101,7 @@ fn try_system_calls() -> Results {
 
 fn try_rings() -> io::Result<Results> {
     let (mut reactor, mut control) =
-        (restricted::reactor_ring(8)?, restricted::ublk_control_ring()?);
+        (restricted_ring::reactor_ring(8)?, restricted_ring::ublk_control_ring()?);
     let commands = [
         submit(&mut reactor, &opcode::UringCmd16::new(Fd(-1), 0).build())?,
         submit(&mut control, &opcode::UringCmd80::new(Fd(-1), 0).build())?,

@@ -10,10 +10,10 @@ use seccompiler::{
     BackendError, BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition,
     SeccompFilter, SeccompRule, TargetArch,
 };
+use shoal_system::restricted_ring::REGISTRATIONS;
 use tracing::warn;
 
 use crate::broker::{self, Request};
-use crate::ring::restricted::REGISTRATIONS;
 
 /// The calls that are allowed with any arguments. Landlock checks the paths of those that write.
 #[rustfmt::skip]

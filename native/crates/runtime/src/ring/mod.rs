@@ -12,7 +12,6 @@ mod busy_poll;
 mod idle_poll;
 mod mailbox;
 mod reactor;
-pub(crate) mod restricted;
 mod sends;
 mod tag;
 

@@ -7,11 +7,12 @@ use std::os::fd::RawFd;
 use std::time::Duration;
 
 use io_uring::{EnterFlags, IoUring, cqueue, opcode, squeue, types};
+use shoal_system::restricted_ring;
 use slab::Slab;
 
+use super::Mailbox;
 use super::activity::Activity;
 use super::idle_poll::{IdlePoll, SocketWait, Wake};
-use super::{Mailbox, restricted};
 use crate::os::clock;
 use crate::os::error::cannot;
 
@@ -61,12 +62,12 @@ pub struct Reactor<T> {
 impl<T> Reactor<T> {
     /// Creates a ring with a submission queue of `entries`; more operations may be in flight.
     /// `wake_fd` is the eventfd of the thread's mailbox. Only the calling thread may use the ring
-    /// (`IORING_SETUP_SINGLE_ISSUER`), and only for the operations that `restricted.rs` lists.
+    /// (`IORING_SETUP_SINGLE_ISSUER`), and only for the operations that [`restricted_ring`] lists.
     ///
     /// # Errors
     /// If io_uring is disabled or lacks a required feature.
     pub fn new(entries: u32, wake_fd: RawFd) -> io::Result<Self> {
-        let ring = restricted::reactor_ring(entries)
+        let ring = restricted_ring::reactor_ring(entries)
             .map_err(cannot("create", "an io_uring (io_uring_setup)"))?;
         let has_no_iowait = ring.params().is_feature_no_iowait();
         let reactor = Self {

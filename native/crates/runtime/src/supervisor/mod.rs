@@ -34,7 +34,6 @@ mod io_placement;
 mod keys;
 mod loss_consents;
 mod membership;
-pub mod offline;
 mod peer_files;
 mod recovery;
 mod rpc;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use shoal_control::event::{TaskProgress, TaskState, TaskUnit};
 use shoal_control::{ControlError, ErrorCode, ErrorData, Event as ControlEvent, params, reply};
 use shoal_meta::hex::Hex;
+use shoal_offline::describe;
 use shoal_store::layout::{CELL_BYTES, Layout, MAP_SLOTS, ROOT_COPIES};
 use shoal_store::{FormatParams, Identity, LogDevice, PROBE_BYTES, Probe};
 use shoal_types::DiskId;
@@ -114,24 +115,6 @@ fn differs(candidate: &DiskFile, running: &DiskFile, layout: &Layout) -> io::Res
         }
     }
     Ok(false)
-}
-
-/// Describes a disk's contents for the operator, as the object of "it holds".
-pub fn describe(found: &Probe) -> String {
-    match found {
-        Probe::Empty => "nothing".to_owned(),
-        Probe::Unfinished => "a Shoal store that was never finished".to_owned(),
-        Probe::Shoal(_) => "a Shoal store".to_owned(),
-        Probe::Log(store) => format!("the log of the Shoal store of {}", store.disk),
-        Probe::Foreign { what } => what.to_string(),
-        Probe::Damaged => "a damaged Shoal store".to_owned(),
-        Probe::Obsolete { major, minor } => {
-            format!("a Shoal store in the unsupported format {major}.{minor}")
-        }
-        Probe::Newer { major, incompat } => {
-            format!("a Shoal store of a newer version (format {major}, features {incompat:#x})")
-        }
-    }
 }
 
 /// Returns why the disk cannot be added without `--wipe`.

@@ -18,7 +18,7 @@ mod read_cache;
 mod resizing;
 mod resyncs;
 pub mod rollback_detection;
-pub mod state_backup;
+mod state_backup;
 mod store_entry;
 mod store_startup;
 mod stores;
@@ -39,7 +39,6 @@ use tracing::{error, info};
 
 use discovery::HotplugWatch;
 use health::HealthMonitor;
-pub use media::describe;
 use medium_watch::{MediumCheck, MediumFault, MediumWatch};
 pub use memory::DEFAULT_MEMORY_BYTES;
 use provisioning::{ProvisionEvent, Provisioner};
@@ -51,7 +50,6 @@ use state_backup::StateBackup;
 pub use store_entry::StoreEntry;
 use store_entry::{Retry, StoreState};
 use store_startup::OpenedStore;
-pub use store_startup::member_state;
 pub use stores::{StoreDirectory, Stores};
 
 use super::Context;

@@ -20,13 +20,13 @@ use shoal_meta::local;
 use shoal_meta::state::{
     Applied, ClusterState, Command, DiskClass, Kind, NewDisk, Rejection, Severity, WrappedKey,
 };
+use shoal_offline::disk_backup::{self, BackupError, DiskBackup};
 use shoal_store::Identity;
 use shoal_types::cipher::Cipher;
 use shoal_types::{DiskId, PeerId};
 use tracing::{error, info, warn};
 
 use super::discovery::identity_of;
-use super::state_backup::{self, BackupError, DiskBackup};
 use super::store_entry::StoreState;
 use super::{DiskEvent, StoreEntry, Stores, media};
 use crate::supervisor::context::ProposalResult;
@@ -215,7 +215,7 @@ impl Provisioner {
             return self.context.spawn(THREAD_NAME, move || ProvisionEvent::ExistingRead {
                 responder,
                 allow_data_loss: request.allow_data_loss,
-                result: state_backup::read(&request.path, &keys),
+                result: disk_backup::read(&request.path, &keys),
             });
         }
         if is_used || !self.adding.insert(request.path.clone()) {

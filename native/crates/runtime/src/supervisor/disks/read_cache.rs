@@ -16,12 +16,13 @@ use shoal_control::{ControlError, Empty, ErrorCode, Responder, params};
 use shoal_engine::cache::{CacheStats, INDEX_BYTES_PER_BLOCK};
 use shoal_meta::hex::Hex;
 use shoal_meta::state::{DiskClass, Severity};
+use shoal_offline::describe;
 use shoal_store::Probe;
 use shoal_types::BLOCK_BYTES;
 use shoal_types::buffer::AlignedBuf;
 use tracing::{error, warn};
 
-use super::media::{self, cannot, describe};
+use super::media::{self, cannot};
 use super::store_entry::Medium;
 use super::{DiskEvent, Stores};
 use crate::disk::{DiskFile, cache_label, probe_disk};

@@ -10,27 +10,27 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::sync_channel;
 
-use shoal_engine::member::{Member, MemberConfig, Recovered};
+use shoal_engine::member::{Member, MemberConfig};
 use shoal_meta::hex::Hex;
 use shoal_meta::local::{
     DeletedVolumes, FoundStore, Refusal, Registration, RegistrationInput as Input,
     RegistrationStep as Step, Restrictions, StateOnDisk,
 };
 use shoal_meta::state::{Command, Outcome};
+use shoal_offline::{disk_backup, member_state};
 use shoal_store::{
-    Budget, Identity, LayerState, MapOrder, Params, Probe, RecoveredStore, RecoveryError,
-    RecoveryStats, Store,
+    Budget, Identity, MapOrder, Params, Probe, RecoveredStore, RecoveryError, RecoveryStats, Store,
 };
 use shoal_types::buffer::BufferPool;
 use shoal_types::cipher::Cipher;
-use shoal_types::{DiskId, LayerId, PeerId, PgId};
+use shoal_types::{DiskId, LayerId, PeerId};
 
 use super::DiskEvent;
 use super::discovery::{DiskSearch, identity_of};
 use super::failed_stores::Prober;
 use super::rollback_detection::LogMarks;
 use super::store_entry::{Medium, MediumSizes, Retry, Serving};
-use super::{log_device, media, state_backup};
+use super::{log_device, media};
 use crate::disk::{DiskCipher, DiskFile, probe_disk};
 use crate::net::{AddressBook, Dialer, LinkMessage, Links, ReplyPort};
 use crate::os::clock;
@@ -150,7 +150,7 @@ impl StoreStartup {
     /// Reads the cluster state on the disk, and offers it for recoveries (rule 38).
     fn describe(&self, recovered: &UnregisteredStore) -> FoundStore {
         let (disk, store) = (self.disk, &recovered.found);
-        let state = state_backup::read_open_disk(&recovered.file, &self.keys.all()).ok();
+        let state = disk_backup::read_open_disk(&recovered.file, &self.keys.all()).ok();
         let saved = match (&state, store.saved_map()) {
             (Some(state), _) => StateOnDisk::Readable(Arc::from(state.clone())),
             (None, Some(version)) => StateOnDisk::Unreadable(version.index),
@@ -192,9 +192,9 @@ impl StoreStartup {
     /// with the disk's state, or with its own if the disk has only the header of a newer one.
     fn abandon_stale_log(&self, recovered: &UnregisteredStore) -> bool {
         let state = if self.is_newer_than_log(recovered.found.saved_map()) {
-            state_backup::read_open_disk(&recovered.file, &self.keys.all())
+            disk_backup::read_open_disk(&recovered.file, &self.keys.all())
         } else if self.is_header_newer_than_log(recovered) {
-            self.meta.read(|state| Box::new(state.clone())).ok_or(state_backup::BackupError::Empty)
+            self.meta.read(|state| Box::new(state.clone())).ok_or(disk_backup::BackupError::Empty)
         } else {
             return false;
         };
@@ -441,19 +441,4 @@ pub(super) fn recover(
 
 fn is_blank(file: &DiskFile) -> bool {
     probe_disk(file).is_ok_and(|found| matches!(found, Probe::Empty | Probe::Unfinished))
-}
-
-/// Extracts the durable state that the engine's member starts from.
-pub fn member_state(store: &Store, unfit_pgs: Vec<PgId>) -> Recovered {
-    let (live, deleted): (Vec<_>, Vec<_>) =
-        store.layers().into_iter().partition(|(.., state)| *state == LayerState::Live);
-    let by_volume = |(layer, volume, _)| (volume, layer);
-    Recovered {
-        heads: store.volumes(),
-        pgs: store.pgs(),
-        watermarks: store.watermarks(),
-        layers: live.into_iter().map(by_volume).collect(),
-        deleted_layers: deleted.into_iter().map(by_volume).collect(),
-        unfit_pgs,
-    }
 }

@@ -2,7 +2,6 @@
 //! decides, and [`KeyAgent`] talks to the other peers and does the cryptography. [`requests`] serves
 //! the control process.
 
-mod keyring;
 pub mod requests;
 
 use std::collections::BTreeMap;
@@ -13,10 +12,11 @@ use shoal_keys::Key;
 use shoal_meta::hex::{Hex, KeyId};
 use shoal_meta::local::{self, KeyStep};
 use shoal_meta::state::{ClusterState, Command, WrappedKey};
+use shoal_offline::keyring;
 use shoal_types::PeerId;
 use tracing::{error, info};
 
-pub use keyring::{Keyring, MissingKey};
+pub use shoal_offline::keyring::{Keyring, MissingKey};
 
 use super::Context;
 use crate::os::clock;

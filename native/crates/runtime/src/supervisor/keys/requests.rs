@@ -1,28 +1,20 @@
 //! Serves the `key.*` methods of the control protocol. No reply contains a key in the clear.
 
-use shoal_control::params::{AddKeyParams, KeyText};
+use shoal_control::params::AddKeyParams;
 use shoal_control::{ControlError, ErrorCode, Responder, reply};
 use shoal_keys::Key;
 use shoal_meta::hex::Hex;
 use shoal_meta::state::{ClusterState, Command, WrappedKey};
+use shoal_offline::keyring::{Keyring, parse_key, wrap};
 
-use super::keyring::{Keyring, wrap};
 use crate::os::random;
 use crate::supervisor::errors::{applied, no_cluster};
 use crate::supervisor::{Context, Event, Followup};
 
-/// Parses the content of a recovery file.
-pub fn parse(text: &KeyText) -> Result<Key, ControlError> {
-    Key::parse(&text.0).map_err(|error| {
-        let error = ControlError::bad_request(format!("cannot use the recovery file: {error}"));
-        error.with_next("name the file that 'shoal key create' or 'shoal key rotate' wrote")
-    })
-}
-
 /// Handles `key.set`. The key is stored before it is proposed, so some peer always has it.
 pub fn set(context: &Context, request: &AddKeyParams, responder: Responder<reply::AddedKey>) {
     let prepare = || {
-        let key = parse(&request.key)?;
+        let key = parse_key(&request.key)?;
         let command = context.meta.read(|state| rotation(&context.keys, state, &key));
         let (command, id) = (command.ok_or_else(no_cluster)??, Hex(key.id()));
         store(context, key)?;
@@ -56,7 +48,7 @@ fn rotation(ring: &Keyring, state: &ClusterState, key: &Key) -> Result<Command, 
 
 /// Handles `key.import`.
 pub fn import(context: &Context, request: &AddKeyParams) -> Result<reply::AddedKey, ControlError> {
-    let key = parse(&request.key)?;
+    let key = parse_key(&request.key)?;
     let id = Hex(key.id());
     let keys = context.meta.read(|state| state.keys().clone()).ok_or_else(no_cluster)?;
     if !keys.in_use().any(|one| one == id) {

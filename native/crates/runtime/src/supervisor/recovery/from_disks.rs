@@ -13,13 +13,14 @@ use shoal_meta::log_store::{DirLog, FsDir};
 use shoal_meta::raft::bootstrap_recovered;
 use shoal_meta::service::RecoveryBase;
 use shoal_meta::state::{ClusterState, NewPeer};
+use shoal_offline::backup_selection;
+use shoal_offline::disk_backup::{self, BackupError, DiskBackup, version_of};
+use shoal_offline::keyring::parse_key;
 use shoal_types::PeerId;
 
-use super::{RecoveryEvent, backup_selection, quorum_loss};
+use super::{RecoveryEvent, quorum_loss};
 use crate::os::clock;
-use crate::supervisor::disks::state_backup::{self, BackupError, DiskBackup, version_of};
 use crate::supervisor::errors::{internal_error, io_error, meta_error, no_cluster, rejected};
-use crate::supervisor::keys::requests as keys;
 use crate::supervisor::membership::credentials;
 use crate::supervisor::peer_files::{AuthorityFile, generate_key};
 use crate::supervisor::{Context, Followup};
@@ -39,7 +40,7 @@ impl DiskScan {
     fn read(paths: &[PathBuf], keys: Vec<Key>) -> Self {
         let mut scan = Self { keys, ..Self::default() };
         for path in paths {
-            match state_backup::read(path, &scan.keys) {
+            match disk_backup::read(path, &scan.keys) {
                 Ok(backup) => scan.found.push(backup),
                 Err(error) => scan.unreadable.push(error.to_string()),
             }
@@ -109,7 +110,7 @@ pub fn start(
     if me.is_some() && context.meta.read(has_unreported) != Some(true) {
         return responder.answer(Err(has_own_state()));
     }
-    let keys = match request.keys.iter().map(keys::parse).collect::<Result<Vec<_>, _>>() {
+    let keys = match request.keys.iter().map(parse_key).collect::<Result<Vec<_>, _>>() {
         Ok(given) => [given, context.keys.all()].concat(),
         Err(error) => return responder.answer(Err(error)),
     };

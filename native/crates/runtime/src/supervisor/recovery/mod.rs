@@ -3,7 +3,6 @@
 //! majority of the voters is permanently lost. [`from_disks`] continues from the newest state of the
 //! given disks. Neither keeps state between events.
 
-pub mod backup_selection;
 pub mod from_disks;
 pub mod quorum_loss;
 

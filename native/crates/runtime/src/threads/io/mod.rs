@@ -25,7 +25,7 @@ use crate::os::clock;
 use crate::ring::{BusyPoll, Completion, Mailbox, Reactor, Tag};
 
 /// The size of an I/O thread's submission queue.
-pub const RING_ENTRIES: u32 = 1024;
+pub const RING_ENTRIES: u32 = shoal_system::restricted_ring::IO_RING_ENTRIES;
 
 /// A request that may have to wait for the turn of its volume.
 enum Queued {

@@ -48,7 +48,7 @@ fn open_directly(path: &Path, flags: i32) -> io::Result<File> {
 ///
 /// # Errors
 /// `EACCES` for anything else, or the error of a system call.
-pub(crate) fn open_for_confined(dir: &Path, path: &Path, flags: i32) -> io::Result<File> {
+pub fn open_for_confined(dir: &Path, path: &Path, flags: i32) -> io::Result<File> {
     let flags = flags & (libc::O_DIRECT | libc::O_EXCL | libc::O_CREAT);
     let mut grants = fs::read_dir(dir.join(GRANT_DIR)).into_iter().flatten().flatten();
     if grants.any(|grant| fs::read_link(grant.path()).is_ok_and(|target| target == path)) {

@@ -20,11 +20,10 @@ use super::{
     retry_while_in_use, ublk_path,
 };
 use crate::broker::{self, Request};
-use crate::ring::restricted::ublk_control_ring;
+use crate::restricted_ring::{IO_RING_ENTRIES, ublk_control_ring};
 
 /// The queue limit. All tags of a device must fit into its I/O thread's ring in one submission.
-const QUEUES_MAX: u16 =
-    (crate::threads::io::RING_ENTRIES / shoal_ublk::device_spec::DEPTH_DEFAULT as u32) as u16;
+const QUEUES_MAX: u16 = (IO_RING_ENTRIES / shoal_ublk::device_spec::DEPTH_DEFAULT as u32) as u16;
 /// How long starting a new device waits for `partx`.
 const PARTX_TIMEOUT: Duration = Duration::from_secs(5);
 /// The default number of queues. One thread serves all of them.

@@ -100,7 +100,7 @@ pub fn drop_admin() -> io::Result<()> {
 ///
 /// # Panics
 /// If the capability cannot be dropped.
-pub(crate) fn with_admin<T>(step: impl FnOnce() -> T) -> T {
+pub fn with_admin<T>(step: impl FnOnce() -> T) -> T {
     if let Err(error) = capabilities::set_effective(Capability::SysAdmin, true) {
         tracing::warn!(%error, "failed to raise CAP_SYS_ADMIN");
     }

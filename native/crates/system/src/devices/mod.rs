@@ -119,8 +119,9 @@ const POLLS_MAX: usize = 500;
 /// The number of attempts before a device is reported as in use.
 const IN_USE_ATTEMPTS: usize = 10;
 
-#[cfg(test)]
-pub(crate) mod fixture {
+/// Devices for the tests of this crate and of the supervisor.
+#[cfg(any(test, feature = "testing"))]
+pub mod fixture {
     use shoal_types::VolumeId;
     use shoal_ublk::{DeviceRecord, OwnerTag};
 

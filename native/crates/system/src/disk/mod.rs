@@ -7,7 +7,7 @@ mod file;
 pub mod port;
 mod prepare;
 
-pub(crate) use access::open_for_confined;
+pub use access::open_for_confined;
 pub use file::{DiskFile, DiskKind, Shrinkage};
 pub use prepare::{allocate_file, missing_space, prepare_file, probe_disk};
 pub use shoal_store::DiskCipher;

@@ -7,7 +7,10 @@ use io_uring::register::Restriction;
 use io_uring::squeue::{Entry128, EntryMarker, Flags};
 use io_uring::{IoUring, opcode};
 
-/// The operations of a [`Reactor`](super::Reactor). Any other completes with `EACCES`.
+/// The size of an I/O thread's submission queue.
+pub const IO_RING_ENTRIES: u32 = 1024;
+
+/// The operations of a thread's reactor. Any other completes with `EACCES`.
 const REACTOR_OPERATIONS: &[u8] = &[
     opcode::Accept::CODE,
     opcode::AsyncCancel::CODE,

@@ -8,16 +8,16 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use shoal_control::params::KeyText;
 use shoal_control::{ControlError, ErrorCode};
 use shoal_keys::Key;
 use shoal_meta::hex::{Hex, KeyId};
 use shoal_meta::local;
 use shoal_meta::state::{ClusterState, WrappedKey};
+use shoal_system::os::random;
 use shoal_types::DiskId;
 use shoal_types::cipher::Cipher;
 use tracing::warn;
-
-use crate::os::random;
 
 /// This peer lacks a cluster key.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -132,8 +132,16 @@ impl Keyring {
     }
 }
 
+/// Parses the content of a recovery file.
+pub fn parse_key(text: &KeyText) -> Result<Key, ControlError> {
+    Key::parse(&text.0).map_err(|error| {
+        let error = ControlError::bad_request(format!("cannot use the recovery file: {error}"));
+        error.with_next("name the file that 'shoal key create' or 'shoal key rotate' wrote")
+    })
+}
+
 /// Wraps `key` with a cluster key.
-pub(super) fn wrap(wrapper: &Key, key: &Key) -> WrappedKey {
+pub fn wrap(wrapper: &Key, key: &Key) -> WrappedKey {
     let sealed = Hex(wrapper.wrap(key, random::bytes()));
     WrappedKey { id: Hex(key.id()), wrapper: Hex(wrapper.id()), sealed }
 }

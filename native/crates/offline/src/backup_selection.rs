@@ -1,5 +1,5 @@
 //! Selects the backup that a restore continues from, and summarizes the disks for the operator.
-//! These are pure functions on what `from_disks` has read.
+//! These are pure functions on what was read from the disks.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use shoal_meta::hex::Hex;
 use shoal_meta::state::ClusterState;
 use shoal_types::DiskId;
 
-use crate::supervisor::disks::state_backup::{DiskBackup, version_of};
+use crate::disk_backup::{DiskBackup, version_of};
 
 /// Why no backup can be selected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -165,7 +165,7 @@ mod tests {
     use shoal_types::PeerId;
 
     use super::*;
-    use crate::supervisor::disks::state_backup::BackupError;
+    use crate::disk_backup::BackupError;
 
     fn peer(name: &str, key: u8) -> NewPeer {
         let address = Address { role: AddressRole::Data, address: "10.0.0.1:1".into() };
