@@ -7,6 +7,9 @@
 
 #![warn(missing_docs)]
 
+#[cfg(not(feature = "typescript"))]
+extern crate shoal_no_typescript as ts_rs;
+
 mod config;
 mod dry_run;
 mod error;
@@ -21,7 +24,9 @@ pub use config::{ConfigError, DataConfig};
 pub use dry_run::{DryRun, DryRunResult, dry_run};
 pub use error::{ControlError, ErrorCode, ErrorData};
 pub use event::Event;
-pub use method::{MethodVisitor, Request, visit_methods};
+pub use method::Request;
+#[cfg(feature = "typescript")]
+pub use method::{MethodVisitor, visit_methods};
 pub use responder::{PreparedReply, ReplySink, Responder};
 
 /// The only version of the control protocol that this build speaks. A release raises it, together with

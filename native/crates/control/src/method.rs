@@ -8,16 +8,16 @@ use serde_json::Value;
 use shoal_meta::log_delta::DeltaVerdict;
 use shoal_meta::service::TimeReport;
 use shoal_meta::state::{HistoryEntry, HostChap, WrappedKey};
-use ts_rs::TS;
 
 use crate::params::*;
 use crate::reply::*;
 use crate::{ControlError, Empty, ReplySink, Responder};
 
 /// Receives the rows of the method table from [`visit_methods`].
+#[cfg(feature = "typescript")]
 pub trait MethodVisitor {
     /// Visits the method `name`, which takes `P` and returns `R`. `docs` has one item per line.
-    fn visit<P: TS + 'static, R: TS + 'static>(&mut self, name: &str, docs: &[&str]);
+    fn visit<P: ts_rs::TS + 'static, R: ts_rs::TS + 'static>(&mut self, name: &str, docs: &[&str]);
 }
 
 macro_rules! methods {
@@ -46,6 +46,7 @@ macro_rules! methods {
         }
 
         /// Calls `visitor` for each method, in the order of the table.
+        #[cfg(feature = "typescript")]
         pub fn visit_methods(visitor: &mut impl MethodVisitor) {
             $( visitor.visit::<$params, $result>($name, &[$($doc),+]); )*
         }

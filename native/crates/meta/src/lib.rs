@@ -17,6 +17,9 @@
 
 #![warn(missing_docs)]
 
+#[cfg(not(feature = "typescript"))]
+extern crate shoal_no_typescript as ts_rs;
+
 pub mod follow;
 pub mod log_delta;
 pub mod log_store;

@@ -83,6 +83,7 @@ impl<'de, const N: usize> Deserialize<'de> for Hex<N> {
     }
 }
 
+#[cfg(feature = "typescript")]
 impl<const N: usize> ts_rs::TS for Hex<N> {
     type WithoutGenerics = Self;
     type OptionInnerType = Self;

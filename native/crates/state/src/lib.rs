@@ -13,6 +13,9 @@
 
 #![warn(missing_docs)]
 
+#[cfg(not(feature = "typescript"))]
+extern crate shoal_no_typescript as ts_rs;
+
 mod apply;
 mod change_log;
 mod changes;

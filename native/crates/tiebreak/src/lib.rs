@@ -7,6 +7,9 @@
 
 #![warn(missing_docs)]
 
+#[cfg(not(feature = "typescript"))]
+extern crate shoal_no_typescript as ts_rs;
+
 mod claimant;
 mod claims;
 #[cfg(test)]

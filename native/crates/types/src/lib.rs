@@ -5,6 +5,9 @@
 
 #![warn(missing_docs)]
 
+#[cfg(not(feature = "typescript"))]
+extern crate shoal_no_typescript as ts_rs;
+
 pub mod backoff;
 pub mod buffer;
 pub mod chain;
