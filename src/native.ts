@@ -235,8 +235,11 @@ interface Addon {
   forceDetach(deviceDir: string, volume: string): string
   /** Removes all devices of a stopped peer but keeps their attachments, and returns their paths. */
   removeDevices(deviceDir: string): string[]
-  /** Applies a cluster command to a copy of the state: `DryRun` in, `DryRunResult` out, as JSON. */
-  dryRun(json: string): string
+  /**
+   * Applies a cluster command to a copy of the state: `DryRun` in, `DryRunResult` out, as JSON. Only
+   * tests use it, and the addons of the demo and the packages lack it.
+   */
+  dryRun?(json: string): string
 }
 
 const addonPath = join(packageRoot, 'native/shoal.node')

@@ -109,6 +109,7 @@ pub fn remove_devices(device_dir: String) -> Result<Vec<String>> {
 ///
 /// # Errors
 /// If `json` is malformed or describes an inconsistent state.
+#[cfg(feature = "testing")]
 #[napi(catch_unwind)]
 pub fn dry_run(json: String) -> Result<String> {
     shoal_control::dry_run(&json).map_err(|error| failure(&error))

@@ -11,6 +11,7 @@
 extern crate shoal_no_typescript as ts_rs;
 
 mod config;
+#[cfg(feature = "testing")]
 mod dry_run;
 mod error;
 pub mod event;
@@ -21,6 +22,7 @@ pub mod rescue;
 mod responder;
 
 pub use config::{ConfigError, DataConfig};
+#[cfg(feature = "testing")]
 pub use dry_run::{DryRun, DryRunResult, dry_run};
 pub use error::{ControlError, ErrorCode, ErrorData};
 pub use event::Event;
