@@ -139,7 +139,7 @@ async function main(): Promise<void> {
   const ranAny = results.some(result => result.passed + result.failed + result.skipped.length > 0)
   const whyNone = options.resume
     ? 'no selected long test is pending'
-    : 'no test matches the filter; *.long.test.ts files need --long'
+    : 'no test matches the filter; *.long.test.ts and *.timed.test.ts need --long'
   if (!ranAny) console.log(whyNone)
   console.log(`elapsed: ${Math.round(process.uptime())} s`)
   console.log(summary(results))

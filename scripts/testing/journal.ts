@@ -124,7 +124,7 @@ function firstFailure(output: string): string {
 }
 
 function row(name: string, entry: Entry | undefined): string {
-  const test = `\`${name.replace('.long.test.ts', '')}\``
+  const test = `\`${name.replace(/\.(long|timed)\.test\.ts$/, '')}\``
   if (!entry) return `| ${test} | not run | | | | | | |`
   const { outcome, passed, failed, seconds, commit, build, date } = entry
   const result = outcome === 'failed' ? '**failed**' : outcome

@@ -13,7 +13,7 @@ export function includesTier(running: Tier, other: Tier): boolean {
 
 /** Whether a run of `tier` includes this file, given that it includes the file's stage. */
 export function includesFile(tier: Tier, path: string): boolean {
-  return path.endsWith('.test.ts') && (tier === 'long' || !path.endsWith('.long.test.ts'))
+  return path.endsWith('.test.ts') && (tier === 'long' || !/\.(long|timed)\.test\.ts$/.test(path))
 }
 
 /** Crates that the fast tier builds and lints, but does not test. */

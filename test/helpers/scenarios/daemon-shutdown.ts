@@ -1,5 +1,5 @@
 // Stops a daemon with a signal and checks that it shuts down cleanly. The demo life cycle test uses
-// it for the outcome, and daemon-shutdown.long.test.ts for the time that the exit takes.
+// it for the outcome, and daemon-shutdown.timed.test.ts for the time that the exit takes.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'

@@ -145,6 +145,7 @@ runner('each tier contains the shorter ones', () => {
   assert.not(includesTier('fast', 'standard'))
   assert.ok(includesFile('long', 'a.long.test.ts') && includesFile('fast', 'a.test.ts'))
   assert.not(includesFile('standard', 'a.long.test.ts') || includesFile('long', 'helper.ts'))
+  assert.not(includesFile('standard', 'a.timed.test.ts'))
   assert.is(rustTestArgs('fast', 'sim'), null)
   assert.equal(rustTestArgs('standard', 'state'), [])
   assert.ok(rustTestArgs('fast', 'meta')!.length > rustTestArgs('standard', 'meta')!.length)
