@@ -1,7 +1,5 @@
-// Makes the test build run clippy in place of rustc. A separate `cargo clippy` would process the
-// workspace and all of its dependencies a second time.
+// Provides the environment of scripts/with-clippy, in which every build of cargo's dev profile runs.
 import { execFileSync } from 'node:child_process'
-import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 
 /**
@@ -9,14 +7,7 @@ import { join } from 'node:path'
  * @throws If the clippy component is not installed.
  */
 export function clippyEnv(): NodeJS.ProcessEnv {
-  const root = execFileSync('rustc', ['--print', 'sysroot'], { encoding: 'utf8' }).trim()
-  const driver = join(root, 'bin/clippy-driver')
-  if (!existsSync(driver)) {
-    throw new Error(`there is no ${driver}\nnext:  rustup component add clippy`)
-  }
-  // This is how `cargo clippy -- -D warnings` passes arguments to the driver.
-  const args = ['-D', 'warnings'].map(arg => `${arg}__CLIPPY_HACKERY__`).join('')
-  // CI builds incremental, so incremental state would only cost time.
-  const incremental = process.env.CI ? { CARGO_INCREMENTAL: '0' } : {}
-  return { ...process.env, ...incremental, RUSTC_WORKSPACE_WRAPPER: driver, CLIPPY_ARGS: args }
+  const script = join(import.meta.dirname, '../with-clippy')
+  const entries = execFileSync(script, ['env', '-0'], { encoding: 'utf8' }).split('\0')
+  return Object.fromEntries(entries.slice(0, -1).map(entry => entry.split(/=(.*)/s)))
 }

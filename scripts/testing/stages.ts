@@ -6,7 +6,6 @@ import { join, relative } from 'node:path'
 import type { Background } from './background.ts'
 import { crateResultName, crates, runCargo } from './cargo.ts'
 import { buildChecker } from './checker.ts'
-import { clippyEnv } from './clippy.ts'
 import { outputPath } from './journal.ts'
 import { type Finished, runLimited } from './process.ts'
 import { failedOne, type Result } from './result.ts'
@@ -153,8 +152,7 @@ function ifPermitted(prefix: string[]): string[] {
 /** The long tier tests the release build. The others reuse what the `rust` stage has compiled. */
 function buildAddon(root: string, tier: Tier): Promise<Finished> {
   const args = tier === 'long' ? [] : ['--checked']
-  const env = tier === 'long' ? process.env : clippyEnv()
-  return runLimited(join(root, 'scripts/build'), args, { limitMs: buildLimitMs, env })
+  return runLimited(join(root, 'scripts/build'), args, { limitMs: buildLimitMs })
 }
 
 /** Lists the tier's test files at or below `path`, relative to the repository. */
