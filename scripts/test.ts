@@ -4,6 +4,8 @@ import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { Background } from './testing/background.ts'
+import { openCache } from './testing/inputs/cache.ts'
+import { testEnvironment } from './testing/inputs/machine.ts'
 import { Journal, journalPath, outputPath, tablePath } from './testing/journal.ts'
 import { detailTail, line, type Result, summary, withoutSkips } from './testing/result.ts'
 import { allStages, longTests, type Stage } from './testing/stages.ts'
@@ -19,6 +21,7 @@ interface Selection {
 interface Options {
   only?: string
   addon?: string
+  all: boolean
   fast: boolean
   long: boolean
   record: boolean
@@ -29,11 +32,12 @@ interface Options {
 function usage(stages: Stage[]): string {
   return `Runs the tests. The exit status is 1 if any test fails.
 
-  scripts/test [--fast | --long] [--only STAGE[:FILTER],...] [--record | --resume] [--addon BUILD]
+  scripts/test [--fast | --long] [--only STAGE[:FILTER],...] [--all] [--record | --resume] [--addon BUILD]
 
   --fast    skip simulations, real clusters and guests (npm run test:fast)
   --long    add the tests that depend on timing or take hours (npm run test:long)
   --only    run these stages; a filter selects files or crates by name: e2e:scrub, rust:store
+  --all     also run the tests that have passed before with the same inputs, as CI does
   --record  with --long: write each result to ${journalPath} and ${tablePath},
             and keep the output of failed tests in ${outputPath}
   --resume  like --record, but run only the long tests that have not passed yet
@@ -52,6 +56,7 @@ function parseOptions(): Options {
     return parseArgs({
       options: {
         only: { type: 'string' },
+        all: { type: 'boolean', default: false },
         fast: { type: 'boolean', default: false },
         long: { type: 'boolean', default: false },
         record: { type: 'boolean', default: false },
@@ -112,9 +117,15 @@ function print(result: Result): void {
   if (result.failed > 0) console.log(detailTail(result))
 }
 
+function setEnvironment(env: NodeJS.ProcessEnv): void {
+  for (const name of Object.keys(process.env)) if (!(name in env)) delete process.env[name]
+  Object.assign(process.env, env)
+}
+
 async function main(): Promise<void> {
   const options = parseOptions()
   checkOptions(options)
+  setEnvironment(testEnvironment(root, process.env))
   const tier = options.fast ? 'fast' : options.long ? 'long' : 'standard'
   const journal = new Journal(root, longTests(root))
   const record = options.record || options.resume ? recorder(journal, options.addon) : undefined
@@ -129,10 +140,10 @@ async function main(): Promise<void> {
   const stages = allStages(root, tier, background, {
     isWanted: name => !options.resume || journal.isPending(name),
     keepsAddon: options.addon !== undefined,
+    cache: openCache(root, process.env, options.all || record !== undefined),
   })
   if (options.help) return console.log(usage(stages))
 
-  process.env.PATH += `:${process.env.CARGO_HOME ?? `${process.env.HOME}/.cargo`}/bin`
   for (const { stage, filter } of select(options.only, stages, tier))
     for await (const outcome of stage.run(filter)) report(outcome)
   await background.finish()
@@ -141,6 +152,8 @@ async function main(): Promise<void> {
     ? 'no selected long test is pending'
     : 'no test matches the filter; *.long.test.ts and *.timed.test.ts need --long'
   if (!ranAny) console.log(whyNone)
+  const cached = results.filter(result => result.isCached).length
+  if (cached > 0) console.log(`cached: ${cached} of ${results.length} results; --all repeats them`)
   console.log(`elapsed: ${Math.round(process.uptime())} s`)
   console.log(summary(results))
   process.exitCode =

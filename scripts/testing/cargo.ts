@@ -3,7 +3,8 @@ import { readdirSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import type { Background } from './background.ts'
 import { clippyEnv } from './clippy.ts'
-import { runLimited } from './process.ts'
+import type { Cache } from './inputs/cache.ts'
+import { prefixed, runLimited } from './process.ts'
 import { failedOne, type Result, type Skip } from './result.ts'
 import { runsInBackground, rustTestArgs, type Tier } from './tiers.ts'
 
@@ -26,6 +27,7 @@ export async function* runCargo(
   tier: Tier,
   isSelected: (crate: string) => boolean,
   background: Background,
+  cache: Cache,
 ): AsyncGenerator<Result> {
   const selected = crates(root).filter(isSelected)
   if (selected.length === 0) return
@@ -47,9 +49,13 @@ export async function* runCargo(
     const testArgs = rustTestArgs(tier, crate)
     if (!testArgs) continue
     const paths = programs.filter(one => one.crate === crate).map(one => one.path)
+    const name = crateResultName(crate)
+    const test = { name, subject: { crate }, variant: testArgs.join(' '), programs: paths }
     const job = (run: typeof runLimited) =>
-      runCrate(run, join(cwd, 'crates', crate), crate, paths, testArgs)
-    if (runsInBackground(tier, crate)) background.add(job)
+      cache.run(test, prefix =>
+        runCrate(prefixed(prefix, run), join(cwd, 'crates', crate), crate, paths, testArgs),
+      )
+    if (runsInBackground(tier, crate) && !cache.find(test)) background.add(job)
     else yield await job(runLimited)
   }
 }

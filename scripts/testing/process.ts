@@ -79,6 +79,14 @@ export function runLimited(command: string, args: string[], limits: Limits): Pro
   })
 }
 
+/** Returns a function like `run` that starts its program through the command `prefix`, if there is one. */
+export function prefixed(prefix: readonly string[], run = runLimited): typeof runLimited {
+  return (program, args, limits) => {
+    const [command, ...rest] = [...prefix, program, ...args]
+    return run(command!, rest, limits)
+  }
+}
+
 function killGroup(pid: number | undefined): void {
   if (pid === undefined) return
   try {

@@ -22,6 +22,8 @@ export interface Result {
   coverage?: string
   /** Set by the tests that build their own programs. The others test the addon. */
   build?: Build
+  /** The test did not run, because it has passed before with the same inputs. */
+  isCached?: boolean
 }
 
 const detailLinesMax = 120
@@ -41,7 +43,8 @@ export function line(result: Result): string {
   const mark = result.failed > 0 ? 'FAIL' : result.skipped.length > 0 ? 'skip' : 'ok  '
   const counts = `${result.passed} passed${result.failed > 0 ? `, ${result.failed} failed` : ''}`
   const name = result.coverage ? `${result.name} (${result.coverage})` : result.name
-  return `${mark}  ${name}  ${counts}  ${(result.ms / 1000).toFixed(1)} s`
+  const time = result.isCached ? 'cached' : `${(result.ms / 1000).toFixed(1)} s`
+  return `${mark}  ${name}  ${counts}  ${time}`
 }
 
 /** Formats the last lines of a failed result's output. */

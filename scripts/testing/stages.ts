@@ -6,6 +6,7 @@ import { join, relative } from 'node:path'
 import type { Background } from './background.ts'
 import { crateResultName, crates, runCargo } from './cargo.ts'
 import { buildChecker } from './checker.ts'
+import { type Cache, noCache, type Test } from './inputs/cache.ts'
 import { outputPath } from './journal.ts'
 import { type Finished, runLimited } from './process.ts'
 import { failedOne, type Result } from './result.ts'
@@ -39,15 +40,18 @@ interface UvuStage {
   usesMounts?: boolean
 }
 
+type FileTest = Test & { subject: { module: string } }
+
 /** Lets a run omit work that has been done before. */
 export interface Reuse {
   /** Receives the name of a test's result. The test runs only if this returns true. */
   isWanted: (name: string) => boolean
   /** Test native/shoal.node and native/shoal-data as they are, without building them. */
   keepsAddon: boolean
+  cache: Cache
 }
 
-const noReuse: Reuse = { isWanted: () => true, keepsAddon: false }
+const noReuse: Reuse = { isWanted: () => true, keepsAddon: false, cache: noCache }
 const networkNamespace = ['unshare', '--net', 'sh', '-c', 'ip link set lo up && exec "$@"', 'sh']
 const minuteMs = 60_000
 const buildLimitMs = 30 * minuteMs
@@ -59,29 +63,34 @@ export function allStages(
   root: string,
   tier: Tier,
   background: Background,
-  { isWanted, keepsAddon } = noReuse,
+  { isWanted, keepsAddon, cache } = noReuse,
 ): Stage[] {
   let addon: Promise<Finished> | undefined
   const uvu = (stage: UvuStage): Stage => ({
     name: stage.name,
     tier: stage.tier,
     async *run(filter) {
-      const paths = testFiles(root, stage.path, tier).filter(
-        path => path.includes(filter ?? '') && isWanted(fileResultName(path)),
-      )
-      if (paths.length === 0) return
+      const tests: FileTest[] = []
+      for (const path of testFiles(root, stage.path, tier)) {
+        if (!path.includes(filter ?? '') || !isWanted(fileResultName(path))) continue
+        const test = fileTest(root, path, tier, keepsAddon && stage.needsAddon)
+        const earlier = cache.find(test)
+        if (earlier) yield earlier
+        else tests.push(test)
+      }
+      if (tests.length === 0) return
       if (stage.needsAddon && !keepsAddon) {
         addon ??= buildAddon(root, tier)
         const build = await addon
         if (build.code !== 0) return yield failedOne(`${stage.name} build`, build.ms, build.output)
       }
-      yield* runUvuStage(root, stage, tier, paths)
+      yield* runUvuStage(root, stage, tier, tests, cache)
     },
   })
   const rust: Stage['run'] = filter => {
     const isSelected = (crate: string) =>
       crate.includes(filter ?? '') && isWanted(crateResultName(crate))
-    return runCargo(root, tier, isSelected, background)
+    return runCargo(root, tier, isSelected, background, cache)
   }
   const stateSpaces =
     (subjects: Subject[]): Stage['run'] =>
@@ -93,7 +102,7 @@ export function allStages(
       )
   return [
     uvu({ ...inProcess, name: 'tidy', path: 'test/tidy.test.ts', needsAddon: false }),
-    { name: 'style', tier: 'fast', run: filter => runStyle(root, filter) },
+    { name: 'style', tier: 'fast', run: filter => runStyle(root, filter, cache) },
     { name: 'lint', tier: null, run: () => runLints(root) },
     { name: 'rust', tier: 'fast', run: rust },
     uvu({ ...inProcess, name: 'unit', path: 'test/unit', usesMounts: true }),
@@ -120,11 +129,23 @@ function fileResultName(path: string): string {
   return relative('test', path)
 }
 
+/** An addon that the runner builds is determined by its sources. One that it keeps is an input. */
+function fileTest(root: string, path: string, tier: Tier, keepsAddon: boolean): FileTest {
+  const built = ['native/shoal.node', 'native/shoal-data', 'dist/web/index.html']
+  return {
+    name: fileResultName(path),
+    subject: { module: path },
+    variant: tier === 'long' ? 'release' : 'checked',
+    programs: keepsAddon ? built.map(name => join(root, name)) : [],
+  }
+}
+
 async function* runUvuStage(
   root: string,
   stage: UvuStage,
   tier: Tier,
-  paths: string[],
+  tests: FileTest[],
+  cache: Cache,
 ): AsyncGenerator<Result> {
   // Long tests measure latencies, so they have the machine to themselves.
   const prefix = stage.usesPorts && tier !== 'long' ? ifPermitted(networkNamespace) : []
@@ -132,15 +153,17 @@ async function* runUvuStage(
   if (prefix.length > 0) await buildChecker().catch(() => undefined)
   const concurrency = stage.usesPorts && prefix.length === 0 ? 1 : stage.concurrency
   const mountPrefix = stage.usesMounts ? ifPermitted(['unshare', '--mount']) : []
-  yield* runConcurrently(paths, concurrency, path =>
-    runUvuFile({
-      prefix: [...prefix, ...mountPrefix],
-      name: fileResultName(path),
-      path: join(root, path),
-      limitMs: stage.limitMs * (tier === 'long' ? 15 : 1),
-      logPath: tier === 'long' ? join(root, outputPath, `${fileResultName(path)}.log`) : undefined,
-      root,
-    }),
+  yield* runConcurrently(tests, concurrency, test =>
+    cache.run(test, sandbox =>
+      runUvuFile({
+        prefix: [...prefix, ...mountPrefix, ...sandbox],
+        name: test.name,
+        path: join(root, test.subject.module),
+        limitMs: stage.limitMs * (tier === 'long' ? 15 : 1),
+        logPath: tier === 'long' ? join(root, outputPath, `${test.name}.log`) : undefined,
+        root,
+      }),
+    ),
   )
 }
 
@@ -164,16 +187,16 @@ function testFiles(root: string, path: string, tier: Tier): string[] {
     .map(name => join(path, name))
 }
 
-/** Runs up to `concurrency` files at a time and yields their results in the order of `paths`. */
+/** Runs up to `concurrency` files at a time and yields their results in the order of `tests`. */
 async function* runConcurrently(
-  paths: string[],
+  tests: FileTest[],
   concurrency: number,
-  run: (path: string) => Promise<Result>,
+  run: (test: FileTest) => Promise<Result>,
 ): AsyncGenerator<Result> {
-  const queue = paths.map(path => ({ path, ...Promise.withResolvers<Result>() }))
+  const queue = tests.map(test => ({ test, ...Promise.withResolvers<Result>() }))
   const results = queue.map(job => job.promise)
   const work = async () => {
-    for (let job = queue.shift(); job; job = queue.shift()) job.resolve(await run(job.path))
+    for (let job = queue.shift(); job; job = queue.shift()) job.resolve(await run(job.test))
   }
   for (let i = 0; i < concurrency; i++) void work()
   yield* results

@@ -2,6 +2,7 @@
 // test.
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
+import { type Cache, noCache } from './inputs/cache.ts'
 import { runLimited } from './process.ts'
 import { failedOne, passedOne, type Result } from './result.ts'
 
@@ -18,7 +19,7 @@ const checkLimitMs = 10 * 60_000
 export function runLints(root: string): AsyncGenerator<Result> {
   const args = ['clippy', '--workspace', '--all-targets', '--locked', '--', '-D', 'warnings']
   const clippy = { name: 'clippy', command: 'cargo', args, cwd: join(root, 'native') }
-  return runChecks([clippy])
+  return runChecks([clippy], noCache)
 }
 
 function checks(root: string): Check[] {
@@ -35,14 +36,23 @@ function checks(root: string): Check[] {
 }
 
 /** Runs tsc, Biome, rustfmt and mandoc, or only the tool named by `filter`. */
-export function runStyle(root: string, filter: string | undefined): AsyncGenerator<Result> {
-  return runChecks(checks(root).filter(check => !filter || check.name === filter))
+export function runStyle(
+  root: string,
+  filter: string | undefined,
+  cache: Cache,
+): AsyncGenerator<Result> {
+  return runChecks(
+    checks(root).filter(check => !filter || check.name === filter),
+    cache,
+  )
 }
 
-async function* runChecks(list: Check[]): AsyncGenerator<Result> {
+async function* runChecks(list: Check[], cache: Cache): AsyncGenerator<Result> {
   for (const { name: tool, command, args, cwd } of list) {
-    const { code, ms, output } = await runLimited(command, args, { limitMs: checkLimitMs, cwd })
     const name = `style ${tool}`
-    yield code === 0 ? passedOne(name, ms) : failedOne(name, ms, `${output}\nnext: npm run fix`)
+    yield await cache.run({ name, subject: { tool }, variant: '', programs: [] }, async () => {
+      const { code, ms, output } = await runLimited(command, args, { limitMs: checkLimitMs, cwd })
+      return code === 0 ? passedOne(name, ms) : failedOne(name, ms, `${output}\nnext: npm run fix`)
+    })
   }
 }

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { Background } from '../../../scripts/testing/background.ts'
+import { noCache } from '../../../scripts/testing/inputs/cache.ts'
 import {
   Journal,
   journalPath,
@@ -81,6 +82,7 @@ test('the stages ask for every long test by the name of its row', async () => {
   const stages = allStages(root, 'long', new Background(() => undefined), {
     isWanted,
     keepsAddon: true,
+    cache: noCache,
   })
   for (const stage of stages.filter(({ name }) => name !== 'style' && name !== 'lint'))
     assert.ok((await stage.run(undefined).next()).done, stage.name)

@@ -1,0 +1,181 @@
+// Tests which results the runner reuses. A test must run again after any change that could affect it.
+import { chmodSync, renameSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { noCache, openCache } from '../../../scripts/testing/inputs/cache.ts'
+import { testEnvironment } from '../../../scripts/testing/inputs/machine.ts'
+import { InputRules } from '../../../scripts/testing/inputs/rules.ts'
+import { Tree } from '../../../scripts/testing/inputs/tree.ts'
+import { line, passedOne, summary } from '../../../scripts/testing/result.ts'
+import { requireRoot } from '../../helpers/require-root.ts'
+import { SampleCheckout, sampleNames, sampleTest } from './sample-checkout.ts'
+
+requireRoot('hiding files from a test')
+const test = suite('cached results')
+const all = sampleNames.join(' ')
+const units = sampleTest('units')
+let sample: SampleCheckout
+const open = (env = {}) => openCache(sample.root, { ...sample.env, ...env }, false)
+const at = (path: string) => join(sample.root, path)
+
+test.before.each(() => {
+  sample = new SampleCheckout()
+})
+test.after.each(() => sample.remove())
+
+/** Makes a whole run in which every test passes, and names the tests that it has started. */
+async function started(env = {}): Promise<string> {
+  const cache = open(env)
+  const names: string[] = []
+  for (const name of sampleNames) {
+    await cache.run(sampleTest(name), async () => {
+      names.push(name)
+      return passedOne(name, 0)
+    })
+  }
+  return names.join(' ')
+}
+
+test('a second run starts nothing, and counts the same cases', async () => {
+  assert.is(await started(), all)
+  assert.is(await started(), '')
+  const result = await sample.run(open(), units, 'false')
+  assert.is(line(result), 'ok    units  1 passed  cached')
+  assert.is(summary([result]), '1 passed, 0 failed')
+})
+
+test('a changed file repeats the tests that depend on it, and no others', async () => {
+  const repeated = {
+    'native/crates/engine/src/lib.rs': 'data engine backup cli units tsc',
+    'native/crates/engine/tests/heads.rs': 'engine tsc',
+    'native/crates/wire/src/lib.rs': 'wire tsc',
+    'test/golden/frames.txt': 'wire backup cli units tsc',
+    'test/helpers/cli.ts': 'cli tsc',
+    'test/helpers/sleep.ts': 'cli tsc',
+    'test/unit/units.test.ts': 'units tsc',
+    'scripts/build': 'backup cli units tsc',
+    'scripts/testing/tiers.ts': all,
+    'native/Cargo.lock': all,
+    'package-lock.json': 'backup cli units tsc',
+    'src/common/units.ts': 'backup cli units tsc',
+    'src/commands/rename.ts': 'backup cli tsc',
+    'docs/operating/backup.md': 'backup',
+    'docs/operating/disks.md': '',
+    'docs/internals/commands.md': 'data',
+    'node_modules/uvu/index.js': all,
+    'tools/fio': all,
+  }
+  await started()
+  for (const [path, names] of Object.entries(repeated)) {
+    sample.change(path)
+    assert.is(await started(), names, path)
+  }
+})
+
+test('a file that is added, renamed, made executable or deleted is a change', async () => {
+  await started()
+  const [added, renamed] = [at('src/commands/add.ts'), at('src/commands/new.ts')]
+  const steps = [
+    () => sample.change('src/commands/add.ts'),
+    () => renameSync(added, renamed),
+    () => chmodSync(renamed, 0o755),
+    () => rmSync(renamed),
+  ]
+  for (const step of steps) {
+    step()
+    assert.is(await started(), 'backup cli tsc', String(step))
+  }
+})
+
+test('another environment, tier or compiled program repeats a test', async () => {
+  await started()
+  assert.is(await started({ TZ: 'Asia/Tokyo' }), all)
+  const built = { ...units, programs: [at('dist/program')] }
+  sample.write('dist/program', 'one')
+  await sample.run(open(), built)
+  assert.ok(open().find(built))
+  assert.not(open().find({ ...built, variant: 'release' }))
+  sample.write('dist/program', 'another')
+  assert.not(open().find(built))
+})
+
+test('npm and the terminal do not change the environment of the tests', () => {
+  const env = { PATH: '/bin', HOME: '/h', npm_config_registry: 'r' }
+  const added = { npm_lifecycle_event: 'test', SSH_TTY: '1', PATH: '/r/node_modules/.bin:/bin' }
+  assert.equal(testEnvironment('/r', { ...env, ...added }), testEnvironment('/r', env))
+  assert.is(testEnvironment('/r', env).npm_config_registry, 'r')
+})
+
+test('CI, --all and a setting of the tests ignore the record', async () => {
+  await started()
+  assert.is(open({ CI: '1' }), noCache)
+  assert.is(open({ SHOAL_VM_KERNEL: '/boot' }), noCache)
+  assert.not(openCache(sample.root, sample.env, true).find(units))
+})
+
+test('a failure or a skip is not cached, and removes an earlier pass', async () => {
+  await started()
+  await sample.run(openCache(sample.root, sample.env, true), units, 'false')
+  assert.is(await started(), 'units')
+  const skipped = { ...passedOne('units', 0), skipped: [{ name: 'units', reason: 'no kernel' }] }
+  await openCache(sample.root, sample.env, true).run(units, async () => skipped)
+  assert.is(await started(), 'units')
+})
+
+test('a pass is not recorded if an input changed meanwhile, even if that was undone', async () => {
+  const golden = 'test/golden/frames.txt'
+  for (const script of [`echo >${golden}; : >${golden}`, ': >test/golden/a; rm test/golden/a']) {
+    assert.is((await sample.run(open(), units, script)).failed, 0)
+    assert.not(open().find(units), script)
+  }
+  // The build lies between the start of a run and its first test.
+  const cache = open()
+  sample.change('native/crates/engine/src/lib.rs')
+  await sample.run(cache, units)
+  assert.not(open().find(units))
+})
+
+test('a test whose inputs cannot be determined always runs', async () => {
+  sample.write('test/unit/local.ts', '')
+  sample.change('test/unit/units.test.ts', `import '${'./local.ts'}'`)
+  await started()
+  assert.is(await started(), 'units')
+  rmSync(at('.git'), { recursive: true })
+  assert.is(await started(), all)
+})
+
+test('a test cannot pass with a file that is not its input', async () => {
+  sample.write('dist/bundle', '')
+  const scripts = [
+    'cat docs/operating/disks.md',
+    'cat dist/bundle',
+    'cat README.md; true',
+    'ls src/commands; true',
+    "unshare --mount sh -c 'cat test/unit/cli.test.ts'; true",
+  ]
+  for (const script of scripts) {
+    const { failed, detail } = await sample.run(open(), units, script)
+    assert.is(failed, 1, script)
+    assert.match(detail, 'write its path as a literal')
+  }
+  const allowed = await sample.run(open(), units, 'grep hint src/common/units.ts && ls test/golden')
+  assert.is(allowed.failed, 0)
+})
+
+test('in this repository, the slow tests depend neither on the guide nor on each other', () => {
+  const tree = Tree.read(join(import.meta.dirname, '../../..'))!
+  const rules = new InputRules(tree)
+  const slow = tree.files.filter(path => /^test\/(e2e|vm)\/[^.]+\.test\.ts$/.test(path))
+  for (const module of slow) {
+    const inputs = rules.inputsOf({ module })!
+    assert.ok(inputs.includes('native/crates/engine/src/lib.rs'), module)
+    const others = inputs.filter(path => path === 'README.md' || slow.includes(path))
+    assert.equal(others, [module])
+  }
+  const ofSimulator = rules.inputsOf({ crate: 'sim' })!
+  assert.ok(ofSimulator.includes('native/crates/engine/src/lib.rs'))
+  assert.not(ofSimulator.some(path => /^(src|docs)\//.test(path)))
+})
+
+test.run()
