@@ -1,14 +1,24 @@
 // Entry point of the test runner. It runs the stages of one tier, prints one line per test file or
 // crate, and ends with the line `N passed, N failed` (followed by `, N skipped` if any were).
 import { execFileSync } from 'node:child_process'
+import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { Background } from './testing/background.ts'
 import { openCache } from './testing/inputs/cache.ts'
 import { testEnvironment } from './testing/inputs/machine.ts'
 import { Journal, journalPath, outputPath, tablePath } from './testing/journal.ts'
+import { LongPlan } from './testing/long-plan.ts'
+import { pendingTests } from './testing/pending.ts'
+import { Pool, widthFor } from './testing/pool.ts'
 import { detailTail, line, type Result, summary, withoutSkips } from './testing/result.ts'
-import { allStages, longTests, type Stage } from './testing/stages.ts'
+import {
+  allStages,
+  describeLongTests,
+  longTests,
+  type Reuse,
+  type Stage,
+} from './testing/stages.ts'
 import { includesTier, type Tier } from './testing/tiers.ts'
 
 const root = join(import.meta.dirname, '..')
@@ -40,7 +50,7 @@ function usage(stages: Stage[]): string {
   --all     also run the tests that have passed before with the same inputs, as CI does
   --record  with --long: write each result to ${journalPath} and ${tablePath},
             and keep the output of failed tests in ${outputPath}
-  --resume  like --record, but run only the long tests that have not passed yet
+  --resume  like --record, but run only the long tests that are stale, failed or missing
   --addon   test native/shoal.node and shoal-data as they are; BUILD is their kind, release or checked
 
 Stages: ${stages.map(stage => stage.name).join(', ')}`
@@ -117,6 +127,25 @@ function print(result: Result): void {
   if (result.failed > 0) console.log(detailTail(result))
 }
 
+function reuseFor(options: Options, journal: Journal): Reuse {
+  const keepsAddon = options.addon !== undefined
+  const mode = options.record || options.resume ? 'journal' : options.all ? 'repeat' : 'reuse'
+  const reuse: Reuse = {
+    isWanted: () => true,
+    keepsAddon,
+    cache: openCache(root, process.env, mode),
+  }
+  if (options.long) {
+    const pool = new Pool(widthFor(availableParallelism()))
+    reuse.long = { pool, plan: new LongPlan(root, journal) }
+  }
+  if (options.resume) {
+    const pending = pendingTests(root, journal, describeLongTests(root, keepsAddon), process.env)
+    reuse.isWanted = name => pending.some(({ test }) => test.name === name)
+  }
+  return reuse
+}
+
 function setEnvironment(env: NodeJS.ProcessEnv): void {
   for (const name of Object.keys(process.env)) if (!(name in env)) delete process.env[name]
   Object.assign(process.env, env)
@@ -137,15 +166,13 @@ async function main(): Promise<void> {
     record?.(result)
   }
   const background = new Background(report)
-  const stages = allStages(root, tier, background, {
-    isWanted: name => !options.resume || journal.isPending(name),
-    keepsAddon: options.addon !== undefined,
-    cache: openCache(root, process.env, options.all || record !== undefined),
-  })
+  const reuse = reuseFor(options, journal)
+  const stages = allStages(root, tier, background, reuse)
   if (options.help) return console.log(usage(stages))
 
   for (const { stage, filter } of select(options.only, stages, tier))
     for await (const outcome of stage.run(filter)) report(outcome)
+  for await (const outcome of reuse.long?.pool.run() ?? []) report(outcome)
   await background.finish()
   const ranAny = results.some(result => result.passed + result.failed + result.skipped.length > 0)
   const whyNone = options.resume

@@ -1,12 +1,11 @@
 // The `rust` stage: builds and lints the workspace, then runs each crate's test programs.
 import { readdirSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
-import type { Background } from './background.ts'
 import { clippyEnv } from './clippy.ts'
-import type { Cache } from './inputs/cache.ts'
-import { prefixed, runLimited } from './process.ts'
+import type { Test } from './inputs/cache.ts'
+import { runLimited } from './process.ts'
 import { failedOne, type Result, type Skip } from './result.ts'
-import { runsInBackground, rustTestArgs, type Tier } from './tiers.ts'
+import { rustTestArgs, type Tier } from './tiers.ts'
 
 const buildLimitMs = 30 * 60_000
 const programLimitMs = 15 * 60_000
@@ -17,47 +16,53 @@ interface TestProgram {
   path: string
 }
 
+/** A test that is ready to run. It starts each of its programs with `run`. */
+export interface Compiled {
+  test: CrateTest
+  launch: (run: typeof runLimited) => Promise<Result>
+}
+
 /**
- * Yields one result per crate that `isSelected` accepts, or one failure if the build or a lint
+ * Returns the tests of the crates that `isSelected` accepts, or a failure if the build or a lint
  * fails. The workspace is built as a whole, because building crate by crate would recompile
- * dependencies with different features. `background` runs and reports the crates that only compute.
+ * dependencies with different features.
  */
-export async function* runCargo(
+export async function compileCrates(
   root: string,
   tier: Tier,
   isSelected: (crate: string) => boolean,
-  background: Background,
-  cache: Cache,
-): AsyncGenerator<Result> {
+): Promise<Compiled[] | Result> {
   const selected = crates(root).filter(isSelected)
-  if (selected.length === 0) return
-  const cwd = join(root, 'native')
-  // Without --quiet, a progress message could land in the middle of a JSON line.
-  const format = ['--quiet', '--message-format=json-render-diagnostics']
+  if (selected.length === 0) return []
   // This includes the addon and the examples that the guest tests run.
-  const targets = ['--lib', '--bins', '--tests', '--examples']
-  const args = ['build', '--workspace', ...targets, '--locked', ...format]
-  const env = clippyEnv()
-  const build = await runLimited('cargo', args, { limitMs: buildLimitMs, cwd, env })
-  const diagnostics = build.output.split('\n').filter(line => !line.startsWith('{"reason":'))
-  if (build.code !== 0) return yield failedOne('rust build', build.ms, diagnostics.join('\n'))
-  const programs = testPrograms(build.output)
-  if (programs.length === 0) {
-    return yield failedOne('rust build', build.ms, 'there is no test program')
-  }
-  for (const crate of selected) {
+  const args = ['build', '--workspace', '--lib', '--bins', '--tests', '--examples']
+  const programs = await buildTests(root, 'rust build', args, clippyEnv())
+  if (!Array.isArray(programs)) return programs
+  return selected.flatMap(crate => {
     const testArgs = rustTestArgs(tier, crate)
-    if (!testArgs) continue
+    if (!testArgs) return []
     const paths = programs.filter(one => one.crate === crate).map(one => one.path)
-    const name = crateResultName(crate)
-    const test = { name, subject: { crate }, variant: testArgs.join(' '), programs: paths }
-    const job = (run: typeof runLimited) =>
-      cache.run(test, prefix =>
-        runCrate(prefixed(prefix, run), join(cwd, 'crates', crate), crate, paths, testArgs),
-      )
-    if (runsInBackground(tier, crate) && !cache.find(test)) background.add(job)
-    else yield await job(runLimited)
-  }
+    const test = { ...crateTest(crate), variant: testArgs.join(' '), programs: paths }
+    const options = { args: testArgs, env: {}, limitMs: programLimitMs * (tier === 'long' ? 4 : 1) }
+    return { test, launch: run => runPrograms(run, root, test, options) } satisfies Compiled
+  })
+}
+
+/** Runs cargo with `args`. Returns the test programs, or a failure that is called `name`. */
+export async function buildTests(
+  root: string,
+  name: string,
+  args: string[],
+  env: NodeJS.ProcessEnv,
+): Promise<TestProgram[] | Result> {
+  // Without --quiet, a progress message could land in the middle of a JSON line.
+  const options = ['--locked', '--quiet', '--message-format=json-render-diagnostics']
+  const limits = { limitMs: buildLimitMs, cwd: join(root, 'native'), env }
+  const build = await runLimited('cargo', [...args, ...options], limits)
+  const diagnostics = build.output.split('\n').filter(line => !line.startsWith('{"reason":'))
+  if (build.code !== 0) return failedOne(name, build.ms, diagnostics.join('\n'))
+  const programs = testPrograms(build.output)
+  return programs.length > 0 ? programs : failedOne(name, build.ms, 'there is no test program')
 }
 
 /** Lists the folder names of the workspace's crates. */
@@ -65,9 +70,12 @@ export function crates(root: string): string[] {
   return readdirSync(join(root, 'native/crates')).sort()
 }
 
-/** The name of a crate's result. */
-export function crateResultName(crate: string): string {
-  return `rust ${crate}`
+/** A test that consists of programs of one crate. */
+export type CrateTest = Test & { subject: { crate: string } }
+
+/** Describes the tests of a crate before they are built. */
+export function crateTest(crate: string, name = `rust ${crate}`): CrateTest {
+  return { name, subject: { crate }, variant: '', programs: [] }
 }
 
 /** Extracts the test executables from the JSON messages of `cargo build`. */
@@ -84,15 +92,15 @@ export function testPrograms(output: string): TestProgram[] {
   })
 }
 
-async function runCrate(
+/** Runs the programs of `test` in turn, each for at most `limitMs`. `env` holds additional variables. */
+export async function runPrograms(
   runProgram: typeof runLimited,
-  cwd: string,
-  crate: string,
-  programs: string[],
-  args: string[],
+  root: string,
+  { name, subject, programs }: CrateTest,
+  { args, env: added, limitMs }: { args: string[]; env: NodeJS.ProcessEnv; limitMs: number },
 ): Promise<Result> {
-  const name = crateResultName(crate)
-  const env = { ...process.env, CARGO_MANIFEST_DIR: cwd }
+  const cwd = join(root, 'native/crates', subject.crate)
+  const env = { ...process.env, ...added, CARGO_MANIFEST_DIR: cwd }
   const result: Result = {
     name,
     passed: 0,
@@ -103,7 +111,7 @@ async function runCrate(
     build: 'checked',
   }
   for (const program of programs) {
-    const run = await runProgram(program, args, { limitMs: programLimitMs, cwd, env })
+    const run = await runProgram(program, args, { limitMs, cwd, env })
     const { passed, failed, ignored } = countTests(run.output)
     // A program that crashes or times out prints no summary. Count that as one failure.
     const crashed = run.code !== 0 && failed === 0 ? 1 : 0

@@ -30,14 +30,22 @@ interface Entry extends Run {
   seconds: number
   /** Starts as the first failed case or the reason for a skip. A maintainer replaces it with the cause. */
   note: string
+  /** See `Result.inputs`. A pass without it is stale. */
+  inputs?: string | undefined
 }
+
+/** Why a long test has to run. `stale` means that it has passed, but with other inputs. */
+export type Reason = 'missing' | 'failed' | 'skipped' | 'stale'
 
 const introduction = `# Results of the long tests
 
 This table has the latest result of each test of the long tier. It is generated from
 \`${journalPath}\`. [Contributing](../../CONTRIBUTING.md#recording-the-long-tier) describes
 how to continue a run or to repeat one test. A commit that ends in \`+\` had uncommitted changes.
-A checked build has debug assertions and little optimization.`
+A checked build has debug assertions and little optimization.
+
+A result may be older than the sources. \`bin/with-node scripts/long-tests.ts --pending\` lists the
+tests whose inputs have changed since.`
 
 /** Reads and writes the journal of one repository. */
 export class Journal {
@@ -50,9 +58,17 @@ export class Journal {
     this.#names = names
   }
 
-  /** Whether `name` is a long test that has not run, or has not passed in its latest run. */
-  isPending(name: string): boolean {
-    return this.#names.includes(name) && this.#read().get(name)?.outcome !== 'passed'
+  /** Returns undefined if the latest run of the test has passed with inputs that have one of `digests`. */
+  whyPending(name: string, digests: readonly string[]): Reason | undefined {
+    const entry = this.#read().get(name)
+    if (!entry) return 'missing'
+    if (entry.outcome !== 'passed') return entry.outcome
+    return entry.inputs !== undefined && digests.includes(entry.inputs) ? undefined : 'stale'
+  }
+
+  /** Returns the duration of the test's latest run, if it has run. */
+  secondsOf(name: string): number | undefined {
+    return this.#read().get(name)?.seconds
   }
 
   /** Replaces the entry of a long test, and rewrites the table. Other results are ignored. */
@@ -114,7 +130,7 @@ function entryOf(result: Result, run: Run): Entry {
   if (failed > 0) return { name, outcome: 'failed', ...counts, note: firstFailure(result.detail) }
   const [skip] = result.skipped
   if (skip) return { name, outcome: 'skipped', ...counts, note: skip.reason }
-  return { name, outcome: 'passed', ...counts, note: result.coverage ?? '' }
+  return { name, outcome: 'passed', ...counts, note: result.coverage ?? '', inputs: result.inputs }
 }
 
 /** Returns the first case that uvu or Rust reports as failed, or else the last line of the output. */

@@ -18,12 +18,16 @@ export interface Result {
   ms: number
   /** Printed when something failed. */
   detail: string
+  /** Printed after `detail`. */
+  advice?: string
   /** What a search covered, such as `120000 crash states`. */
   coverage?: string
   /** Set by the tests that build their own programs. The others test the addon. */
   build?: Build
   /** The test did not run, because it has passed before with the same inputs. */
   isCached?: boolean
+  /** The portable digest of the inputs with which it has passed, if they stayed unchanged meanwhile. */
+  inputs?: string
 }
 
 const detailLinesMax = 120
@@ -53,6 +57,7 @@ export function detailTail(result: Result): string {
   const tail = lines.slice(-detailLinesMax).map(text => `      ${text}`)
   if (lines.length > detailLinesMax)
     tail.unshift(`      ... ${lines.length - detailLinesMax} lines before`)
+  if (result.advice) tail.push(`      ${result.advice}`)
   return tail.join('\n')
 }
 

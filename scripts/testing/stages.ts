@@ -4,15 +4,17 @@ import { spawnSync } from 'node:child_process'
 import { readdirSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import type { Background } from './background.ts'
-import { crateResultName, crates, runCargo } from './cargo.ts'
+import { type Compiled, compileCrates, crates, crateTest } from './cargo.ts'
 import { buildChecker } from './checker.ts'
 import { type Cache, noCache, type Test } from './inputs/cache.ts'
 import { outputPath } from './journal.ts'
-import { type Finished, runLimited } from './process.ts'
+import type { LongPlan } from './long-plan.ts'
+import type { Pool } from './pool.ts'
+import { type Finished, prefixed, runLimited } from './process.ts'
 import { failedOne, type Result } from './result.ts'
-import { crashEnumerations, runStateSpaces, type Subject, searches } from './state-space.ts'
+import { compileStateSpace, crashEnumerations, type Subject, searches } from './state-space.ts'
 import { runLints, runStyle } from './style.ts'
-import { includesFile, type Tier } from './tiers.ts'
+import { includesFile, runsInBackground, type Tier } from './tiers.ts'
 import { runUvuFile } from './uvu-file.ts'
 
 /** A named part of a test run, which `--only` can select. */
@@ -20,7 +22,10 @@ export interface Stage {
   name: string
   /** The shortest tier that includes the stage; null if it runs only on request. */
   tier: Tier | null
-  /** Yields each result as soon as it is available. `filter` is a substring of file or crate names. */
+  /**
+   * Yields each result as soon as it is available, except those of the tests that it leaves to the
+   * background or the pool. `filter` is a substring of file or crate names.
+   */
   run: (filter: string | undefined) => AsyncGenerator<Result>
 }
 
@@ -49,6 +54,8 @@ export interface Reuse {
   /** Test native/shoal.node and native/shoal-data as they are, without building them. */
   keepsAddon: boolean
   cache: Cache
+  /** Receives the long tests. Without it, they run in their stages. */
+  long?: { pool: Pool; plan: LongPlan }
 }
 
 const noReuse: Reuse = { isWanted: () => true, keepsAddon: false, cache: noCache }
@@ -63,8 +70,9 @@ export function allStages(
   root: string,
   tier: Tier,
   background: Background,
-  { isWanted, keepsAddon, cache } = noReuse,
+  reuse = noReuse,
 ): Stage[] {
+  const { isWanted, keepsAddon, cache } = reuse
   let addon: Promise<Finished> | undefined
   const uvu = (stage: UvuStage): Stage => ({
     name: stage.name,
@@ -84,22 +92,24 @@ export function allStages(
         const build = await addon
         if (build.code !== 0) return yield failedOne(`${stage.name} build`, build.ms, build.output)
       }
-      yield* runUvuStage(root, stage, tier, tests, cache)
+      yield* runUvuStage(root, stage, tier, tests, reuse)
     },
   })
-  const rust: Stage['run'] = filter => {
+  async function* rust(filter: string | undefined): AsyncGenerator<Result> {
     const isSelected = (crate: string) =>
-      crate.includes(filter ?? '') && isWanted(crateResultName(crate))
-    return runCargo(root, tier, isSelected, background, cache)
+      crate.includes(filter ?? '') && isWanted(crateTest(crate).name)
+    const built = await compileCrates(root, tier, isSelected)
+    if (!Array.isArray(built)) return yield built
+    for (const one of built) yield* runCompiled(one, tier, background, reuse)
   }
-  const stateSpaces =
-    (subjects: Subject[]): Stage['run'] =>
-    filter =>
-      runStateSpaces(
-        root,
-        subjects.filter(subject => isWanted(subject.name)),
-        filter,
-      )
+  const stateSpaces = (subjects: Subject[]): Stage['run'] =>
+    async function* (filter) {
+      for (const subject of subjects.filter(one => isWanted(one.name))) {
+        const built = await compileStateSpace(root, subject, filter)
+        if ('test' in built) yield* runCompiled(built, 'long', background, reuse)
+        else yield built
+      }
+    }
   return [
     uvu({ ...inProcess, name: 'tidy', path: 'test/tidy.test.ts', needsAddon: false }),
     { name: 'style', tier: 'fast', run: filter => runStyle(root, filter, cache) },
@@ -115,14 +125,33 @@ export function allStages(
   ]
 }
 
-/** Names the results of the tests that only the long tier runs, or runs in full. */
-export function longTests(root: string): string[] {
+/** Describes the tests that only the long tier runs, or runs in full. `keepsAddon` is that of `Reuse`. */
+export function describeLongTests(root: string, keepsAddon = false): Test[] {
   const files = testFiles(root, 'test', 'long').filter(path => !includesFile('standard', path))
   return [
-    ...crates(root).map(crateResultName),
-    ...[...crashEnumerations, ...searches].map(subject => subject.name),
-    ...files.map(fileResultName),
+    ...crates(root).map(crate => crateTest(crate)),
+    ...[...crashEnumerations, ...searches].map(({ crate, name }) => crateTest(crate, name)),
+    ...files.map(path => fileTest(root, path, 'long', keepsAddon)),
   ]
+}
+
+/** Names the results of those tests. */
+export function longTests(root: string): string[] {
+  return describeLongTests(root).map(test => test.name)
+}
+
+async function* runCompiled(
+  { test, launch }: Compiled,
+  tier: Tier,
+  background: Background,
+  { cache, long }: Reuse,
+): AsyncGenerator<Result> {
+  const job = (run = runLimited) => cache.run(test, prefix => launch(prefixed(prefix, run)))
+  const earlier = cache.find(test)
+  if (earlier) yield earlier
+  else if (long) long.pool.add(long.plan.of(test, false), job)
+  else if (runsInBackground(tier, test.subject.crate)) background.add(job)
+  else yield await job()
 }
 
 function fileResultName(path: string): string {
@@ -145,26 +174,32 @@ async function* runUvuStage(
   stage: UvuStage,
   tier: Tier,
   tests: FileTest[],
-  cache: Cache,
+  { cache, long }: Reuse,
 ): AsyncGenerator<Result> {
-  // Long tests measure latencies, so they have the machine to themselves.
-  const prefix = stage.usesPorts && tier !== 'long' ? ifPermitted(networkNamespace) : []
+  const ownNetwork = stage.usesPorts || long ? ifPermitted(networkNamespace) : []
   // Go cannot download modules inside a namespace. A test that needs the checker reports a failure.
-  if (prefix.length > 0) await buildChecker().catch(() => undefined)
-  const concurrency = stage.usesPorts && prefix.length === 0 ? 1 : stage.concurrency
+  if (stage.usesPorts) await buildChecker().catch(() => undefined)
   const mountPrefix = stage.usesMounts ? ifPermitted(['unshare', '--mount']) : []
-  yield* runConcurrently(tests, concurrency, test =>
+  const runFile = (test: FileTest, network: string[]) =>
     cache.run(test, sandbox =>
       runUvuFile({
-        prefix: [...prefix, ...mountPrefix, ...sandbox],
+        prefix: [...network, ...mountPrefix, ...sandbox],
         name: test.name,
         path: join(root, test.subject.module),
         limitMs: stage.limitMs * (tier === 'long' ? 15 : 1),
         logPath: tier === 'long' ? join(root, outputPath, `${test.name}.log`) : undefined,
         root,
       }),
-    ),
-  )
+    )
+  const inStage = tests.filter(test => !long || includesFile('standard', test.name))
+  for (const test of tests.filter(one => !inStage.includes(one))) {
+    const planned = long!.plan.of(test, ownNetwork.length > 0)
+    const isIsolated = planned.lane === 'isolated' || planned.lane === 'soak'
+    long!.pool.add(planned, () => runFile(test, isIsolated ? ownNetwork : []))
+  }
+  const network = stage.usesPorts ? ownNetwork : []
+  const concurrency = stage.usesPorts && network.length === 0 ? 1 : stage.concurrency
+  yield* runConcurrently(inStage, concurrency, test => runFile(test, network))
 }
 
 /** Returns this command prefix, or none if it fails on this machine. */

@@ -22,7 +22,7 @@ const slowCrates = ['sim']
 /** Crates whose tests take long and read no real clock, so that their speed cannot affect them. */
 const simulatedCrates = ['meta', 'sim', 'state', 'store']
 
-/** Whether a crate's tests run beside the later stages. Long tests measure latencies, and run alone. */
+/** Whether a crate's tests run beside the later stages. The long tier has its pool instead. */
 export function runsInBackground(tier: Tier, crate: string): boolean {
   return tier !== 'long' && simulatedCrates.includes(crate)
 }

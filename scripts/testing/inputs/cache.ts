@@ -1,5 +1,6 @@
 // Decides whether a test has to run, runs it with only its inputs in view, and records that it has passed.
 // docs/decisions/0120-a-test-sees-only-its-inputs.md gives the reasons for this design.
+import { journalPath, tablePath } from '../journal.ts'
 import type { Result } from '../result.ts'
 import { filesDigest, machineDigest } from './machine.ts'
 import { PassedTests } from './passed.ts'
@@ -33,38 +34,69 @@ export interface Cache {
 export const noCache: Cache = { find: () => undefined, run: (_test, launch) => launch([]) }
 
 /**
- * Returns the cache for a run in the checkout `root` with the environment `env`. With `repeatsAll`, it
- * records results but finds none. Call it before anything is built, so that it notices later changes.
+ * How a run uses the cache. `repeat` finds no results but records them. `journal` also gives each result
+ * the digest of its inputs.
  */
-export function openCache(root: string, env: NodeJS.ProcessEnv, repeatsAll: boolean): Cache {
+export type Mode = 'reuse' | 'repeat' | 'journal'
+
+/** These settings only say where something is kept. All others change what a test does. */
+const locations = ['SHOAL_PYNFS', 'SHOAL_TEST_IMAGES', 'SHOAL_UPGRADE_BUILD_DIR']
+
+/**
+ * Returns the cache for a run in the checkout `root` with the environment `env`. Call it before anything is
+ * built, so that it notices later changes.
+ */
+export function openCache(root: string, env: NodeJS.ProcessEnv, mode: Mode): Cache {
   // A setting such as SHOAL_VM_KERNEL or SHOAL_UPGRADE_FROM may name an input anywhere.
-  if (env.CI || Object.keys(env).some(name => name.startsWith('SHOAL_'))) return noCache
-  const tree = Tree.read(root)
-  return tree ? new InputCache(tree, machineDigest(root, env), repeatsAll) : noCache
+  const isUsable = !env.CI && !Object.keys(env).some(name => name.startsWith('SHOAL_'))
+  const tree = isUsable || mode === 'journal' ? Tree.read(root) : undefined
+  return tree ? new InputCache(tree, env, mode) : noCache
+}
+
+/**
+ * Digests the `inputs` of a long test and the settings in `env`, with equal results on every machine.
+ * An addon that was not built for the run is also included, so its results are valid only beside it.
+ */
+export function portableDigest(
+  tree: Tree,
+  test: Test,
+  inputs: readonly string[],
+  env: NodeJS.ProcessEnv,
+): string {
+  const names = Object.keys(env).filter(one => one.startsWith('SHOAL_') && !locations.includes(one))
+  const settings = names.sort().map(name => `${name}=${env[name]}`)
+  const addon = filesDigest('module' in test.subject ? test.programs : [])
+  return digestOf([tree.digest(withoutJournal(inputs)), addon, ...settings])
+}
+
+/** A package contains the table, but recording a result must not make that result stale. */
+function withoutJournal(inputs: readonly string[]): string[] {
+  return inputs.filter(path => path !== journalPath && path !== tablePath)
 }
 
 class InputCache implements Cache {
   readonly #tree: Tree
+  readonly #env: NodeJS.ProcessEnv
+  readonly #mode: Mode
   readonly #rules: InputRules
   readonly #passed: PassedTests
   readonly #machine: string
-  readonly #repeatsAll: boolean
   readonly #canHide: boolean
   readonly #inputs = new Map<string, readonly string[] | undefined>()
 
-  constructor(tree: Tree, machine: string, repeatsAll: boolean) {
+  constructor(tree: Tree, env: NodeJS.ProcessEnv, mode: Mode) {
     this.#tree = tree
+    this.#env = env
+    this.#mode = mode
     this.#rules = new InputRules(tree)
     this.#passed = new PassedTests(tree.root)
-    this.#machine = machine
-    this.#repeatsAll = repeatsAll
+    this.#machine = machineDigest(tree.root, env)
     this.#canHide = Sandbox.isAvailable(tree)
   }
 
   find(test: Test): Result | undefined {
-    const inputs = this.#inputsOf(test)
-    if (this.#repeatsAll || !inputs) return undefined
-    const passed = this.#passed.find(idOf(test), this.#keyOf(test, inputs))
+    const inputs = this.#mode === 'reuse' ? this.#inputsOf(test) : undefined
+    const passed = inputs && this.#passed.find(idOf(test), this.#keyOf(test, inputs))
     if (passed === undefined) return undefined
     return { name: test.name, passed, failed: 0, skipped: [], ms: 0, detail: '', isCached: true }
   }
@@ -74,14 +106,16 @@ class InputCache implements Cache {
     if (earlier) return earlier
     // An earlier pass must not outlive a failure with the same inputs, or an interrupted run.
     this.#passed.remove(idOf(test))
-    const inputs = this.#inputsOf(test)
-    if (!inputs) return launch([])
+    const visible = this.#inputsOf(test)
+    if (!visible) return launch([])
+    const inputs = this.#mode === 'journal' ? withoutJournal(visible) : visible
     const key = this.#keyOf(test, inputs)
-    const result = await this.#confine(test, inputs, launch)
+    const result = await this.#confine(test, visible, launch)
     const isUnchanged = this.#tree.isUntouched(inputs) && key === this.#keyOf(test, inputs)
-    if (isUnchanged && result.failed === 0 && result.skipped.length === 0)
-      this.#passed.add(idOf(test), key, result.passed)
-    return result
+    if (!isUnchanged || result.failed > 0 || result.skipped.length > 0) return result
+    this.#passed.add(idOf(test), key, result.passed)
+    if (this.#mode !== 'journal') return result
+    return { ...result, inputs: portableDigest(this.#tree, test, inputs, this.#env) }
   }
 
   /** If nothing can be hidden from a test, it may read any file. */
@@ -97,12 +131,12 @@ class InputCache implements Cache {
 
   async #confine(test: Test, inputs: readonly string[], launch: Launch): Promise<Result> {
     if (!this.#canHide || 'tool' in test.subject) return launch([])
-    const sandbox = new Sandbox(this.#tree.root, pathsToHide(this.#tree, inputs))
-    const result = await launch(sandbox.prefix)
-    const { wasRead } = sandbox.close()
-    if (result.failed === 0 && !wasRead) return result
-    const finding = wasRead ? '\nIt has read or listed a hidden file or folder.' : ''
-    const detail = `${result.detail}${finding}\n${hiddenFilesHint}`
+    const hidden = pathsToHide(this.#tree, inputs)
+    if (hidden.length === 0) return launch([])
+    const sandbox = new Sandbox(this.#tree.root, hidden)
+    const result = { ...(await launch(sandbox.prefix)), advice: hiddenFilesHint }
+    if (!sandbox.close().wasRead) return result
+    const detail = `${result.detail}\nthe test has read or listed a file that is not its input`
     return { ...result, failed: Math.max(result.failed, 1), detail }
   }
 }

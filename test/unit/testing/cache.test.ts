@@ -7,7 +7,7 @@ import { noCache, openCache } from '../../../scripts/testing/inputs/cache.ts'
 import { testEnvironment } from '../../../scripts/testing/inputs/machine.ts'
 import { InputRules } from '../../../scripts/testing/inputs/rules.ts'
 import { Tree } from '../../../scripts/testing/inputs/tree.ts'
-import { line, passedOne, summary } from '../../../scripts/testing/result.ts'
+import { detailTail, line, passedOne, summary } from '../../../scripts/testing/result.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
 import { SampleCheckout, sampleNames, sampleTest } from './sample-checkout.ts'
 
@@ -16,7 +16,7 @@ const test = suite('cached results')
 const all = sampleNames.join(' ')
 const units = sampleTest('units')
 let sample: SampleCheckout
-const open = (env = {}) => openCache(sample.root, { ...sample.env, ...env }, false)
+const open = (env = {}) => openCache(sample.root, { ...sample.env, ...env }, 'reuse')
 const at = (path: string) => join(sample.root, path)
 
 test.before.each(() => {
@@ -111,15 +111,15 @@ test('CI, --all and a setting of the tests ignore the record', async () => {
   await started()
   assert.is(open({ CI: '1' }), noCache)
   assert.is(open({ SHOAL_VM_KERNEL: '/boot' }), noCache)
-  assert.not(openCache(sample.root, sample.env, true).find(units))
+  assert.not(openCache(sample.root, sample.env, 'repeat').find(units))
 })
 
 test('a failure or a skip is not cached, and removes an earlier pass', async () => {
   await started()
-  await sample.run(openCache(sample.root, sample.env, true), units, 'false')
+  await sample.run(openCache(sample.root, sample.env, 'repeat'), units, 'false')
   assert.is(await started(), 'units')
   const skipped = { ...passedOne('units', 0), skipped: [{ name: 'units', reason: 'no kernel' }] }
-  await openCache(sample.root, sample.env, true).run(units, async () => skipped)
+  await openCache(sample.root, sample.env, 'repeat').run(units, async () => skipped)
   assert.is(await started(), 'units')
 })
 
@@ -155,9 +155,9 @@ test('a test cannot pass with a file that is not its input', async () => {
     "unshare --mount sh -c 'cat test/unit/cli.test.ts'; true",
   ]
   for (const script of scripts) {
-    const { failed, detail } = await sample.run(open(), units, script)
-    assert.is(failed, 1, script)
-    assert.match(detail, 'write its path as a literal')
+    const result = await sample.run(open(), units, script)
+    assert.is(result.failed, 1, script)
+    assert.match(detailTail(result), 'write its path as a literal')
   }
   const allowed = await sample.run(open(), units, 'grep hint src/common/units.ts && ls test/golden')
   assert.is(allowed.failed, 0)

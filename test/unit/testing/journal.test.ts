@@ -35,21 +35,20 @@ test.before.each(() => {
 test.after.each(() => rmSync(dir, { recursive: true }))
 
 test('a later run repeats the tests that failed, were skipped or did not run', () => {
-  open().record(passedOne(crate, 0), run)
+  open().record({ ...passedOne(crate, 0), inputs: 'digest' }, run)
   open().record(failedOne(a, 0, ''), run)
   open().record({ ...passedOne(b, 0), skipped: [{ name: b, reason: 'needs root' }] }, run)
   assert.equal(
-    names.filter(name => open().isPending(name)),
-    names.slice(1),
+    names.map(name => open().whyPending(name, ['digest'])),
+    [undefined, 'failed', 'skipped', 'missing'],
   )
   assert.match(read(tablePath), 'Of 4 tests: 1 passed, 1 failed, 1 skipped, 1 not run.')
   assert.match(read(tablePath), '| needs root |\n| `vm/c` | not run |')
 })
 
-test('other tests are neither recorded nor pending', () => {
+test('other tests are not recorded', () => {
   open().record(failedOne('e2e/a.test.ts', 0, ''), run)
   assert.not(existsSync(join(dir, journalPath)))
-  assert.not(open().isPending('e2e/a.test.ts'))
 })
 
 test('a failure keeps its output and names its case until the test passes', () => {

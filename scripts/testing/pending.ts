@@ -1,0 +1,25 @@
+// Compares the journal of the long tier with the checkout. `--resume` runs what this module finds, and a
+// release needs it to find nothing.
+import { portableDigest, type Test } from './inputs/cache.ts'
+import { InputRules } from './inputs/rules.ts'
+import { Tree } from './inputs/tree.ts'
+import type { Journal, Reason } from './journal.ts'
+
+/** Lists those of `tests` that have no pass in `journal` for the files of `root` and the settings in `env`. */
+export function pendingTests(
+  root: string,
+  journal: Journal,
+  tests: readonly Test[],
+  env: NodeJS.ProcessEnv,
+): { test: Test; reason: Reason }[] {
+  const tree = Tree.read(root)
+  const rules = tree && new InputRules(tree)
+  return tests.flatMap(test => {
+    const inputs = rules?.inputsOf(test.subject)
+    // A machine that could hide no file from the test has recorded the digest of all files.
+    const views = tree && inputs ? [inputs, tree.files] : []
+    const digests = views.map(files => portableDigest(tree!, test, files, env))
+    const reason = journal.whyPending(test.name, digests)
+    return reason ? [{ test, reason }] : []
+  })
+}

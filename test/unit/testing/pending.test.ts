@@ -1,0 +1,84 @@
+// Tests which results in the journal of the long tier count for a checkout.
+import { chmodSync, copyFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { openCache } from '../../../scripts/testing/inputs/cache.ts'
+import { Journal, journalPath } from '../../../scripts/testing/journal.ts'
+import { pendingTests } from '../../../scripts/testing/pending.ts'
+import { requireRoot } from '../../helpers/require-root.ts'
+import { SampleCheckout, sampleTest } from './sample-checkout.ts'
+
+requireRoot('hiding files from a test')
+const test = suite('pending long tests')
+const [wire, backup, units] = [sampleTest('wire'), sampleTest('backup'), sampleTest('units')]
+let here: SampleCheckout
+
+test.before.each(() => {
+  here = new SampleCheckout()
+})
+test.after.each(() => here.remove())
+
+const journalOf = ({ root }: SampleCheckout) => new Journal(root, ['wire', 'backup', 'units'])
+
+async function record(one = backup, script = 'true', env = {}): Promise<void> {
+  const cache = openCache(here.root, { ...here.env, ...env }, 'journal')
+  const run = { commit: '0123abcd', build: 'release', date: '2026-01-02' } as const
+  journalOf(here).record(await here.run(cache, one, script), run)
+}
+
+function pending(tests = [wire, backup, units], checkout = here): string {
+  const found = pendingTests(checkout.root, journalOf(checkout), tests, {})
+  return found.map(one => `${one.test.name} ${one.reason}`).join(', ')
+}
+
+test('exactly the stale, failed and missing tests are pending, and the table stays', async () => {
+  await record(wire, 'false')
+  await record(backup)
+  assert.is(pending(), 'wire failed, units missing')
+  await record(wire)
+  await record(units)
+  here.change('README.md')
+  assert.is(pending(), '')
+  const table = journalOf(here).table()
+  here.change('src/commands/rename.ts')
+  assert.is(pending(), 'backup stale')
+  here.change('test/golden/frames.txt')
+  assert.is(pending(), 'wire stale, backup stale, units stale')
+  assert.is(journalOf(here).table(), table)
+})
+
+test('a pass counts in another checkout, and with other tools and variables', async () => {
+  await record(backup, 'true', { CI: '1', TZ: 'Asia/Tokyo', SHOAL_UPGRADE_BUILD_DIR: '/build' })
+  const there = new SampleCheckout()
+  try {
+    there.change('node_modules/uvu/index.js')
+    copyFileSync(join(here.root, journalPath), join(there.root, journalPath))
+    assert.is(pending([backup], there), '')
+  } finally {
+    there.remove()
+  }
+})
+
+test('a pass of a shortened test, of a foreign addon or of changing inputs is stale', async () => {
+  await record(backup, 'true', { SHOAL_SOAK_MINUTES: '1' })
+  assert.is(pending([backup]), 'backup stale')
+  const withAddon = { ...backup, programs: [join(here.root, 'tools/fio')] }
+  await record(withAddon)
+  assert.is(pending([withAddon, backup]), 'backup stale')
+  await record(backup, 'touch src/common/units.ts')
+  assert.is(pending([backup]), 'backup stale')
+})
+
+test('a machine that cannot hide files records all of them as inputs', async () => {
+  const { PATH } = process.env
+  here.write('tools/unshare', '#!/bin/sh\nexit 1')
+  chmodSync(join(here.root, 'tools/unshare'), 0o755)
+  process.env.PATH = `${here.env.PATH}:${PATH}`
+  await record(backup, 'cat README.md').finally(() => Object.assign(process.env, { PATH }))
+  assert.is(pending([backup]), '')
+  here.change('README.md')
+  assert.is(pending([backup]), 'backup stale')
+})
+
+test.run()
