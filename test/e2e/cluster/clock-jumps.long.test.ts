@@ -19,6 +19,7 @@ test('clock jumps cause no failover and no eviction', () =>
       { p2: 1 },
       { p3: -1 },
       { p1: 1, p2: -1, p3: 1 },
+      { p1: -1, p2: 1, p3: 1 },
       { p1: 0, p2: 0, p3: 0 },
     ],
     restMs,

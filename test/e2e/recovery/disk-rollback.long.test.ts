@@ -59,4 +59,12 @@ test('a replaced disk is detected when it is put back after the rebuild', async 
   await disk.restoreAndExpect(0x52, known + 2)
 })
 
+test('a wiped disk is detected and rebuilt', async () => {
+  const known = await disk.countUnfitEvents()
+  await disk.write(0x61)
+  await demo.act('kill', 'p3')
+  disk.wipe()
+  await disk.startAndExpect(0x61, known + 1)
+})
+
 test.run()

@@ -1,11 +1,11 @@
-// The long form of model-smoke.long.test.ts, with more seeds and more commands for each.
+// Runs random volume and snapshot commands on a nearly full pool, and compares every byte with a model.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { SmallPool } from '../../helpers/cluster/small-pool.ts'
 import { VolumeModel } from '../../helpers/scenarios/volume-model.ts'
 
-const test = suite('volume model, long')
+const test = suite('volume model')
 const pool = new SmallPool()
 before(test, async () => {
   await pool.up(128)
@@ -17,7 +17,8 @@ for (const seed of [2, 3, 4]) {
   test(`seed ${seed} keeps every byte`, async () => {
     const model = new VolumeModel(pool, seed)
     await model.run(12)
-    assert.ok(model.counts.has('refused'), 'a write has found the pool full')
+    const missed = [...Object.keys(model.commands), 'refused'].filter(one => !model.counts.has(one))
+    assert.equal(missed, [], 'every command has run, and a write has found the pool full')
   })
 }
 
