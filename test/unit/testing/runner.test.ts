@@ -15,6 +15,7 @@ import {
 } from '../../../scripts/testing/result.ts'
 import { includesFile, includesTier, rustTestArgs } from '../../../scripts/testing/tiers.ts'
 import { runUvuFile, staticFault } from '../../../scripts/testing/uvu-file.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 const runner = suite('test runner')
 const root = join(import.meta.dirname, '../../..')
@@ -22,7 +23,7 @@ const root = join(import.meta.dirname, '../../..')
 const run = '.run' + '()'
 const only = '.on' + 'ly('
 
-async function runSource(source: string, limitMs = 20_000) {
+async function runSource(source: string, limitMs = hangGuardMs) {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-runner-'))
   const path = join(dir, 'sample.test.ts')
   const uvu = join(root, 'node_modules/uvu/dist/index.mjs')
@@ -123,7 +124,7 @@ runner('reports every background job, and stops yielding when asked to finish', 
   const addPolicyProbe = (name: string) =>
     background.add(async runProgram => {
       const probe = ['-c', 'chrt --pid $$; exit 3']
-      const { code, ms, output } = await runProgram('sh', probe, { limitMs: 60_000 })
+      const { code, ms, output } = await runProgram('sh', probe, { limitMs: hangGuardMs })
       return failedOne(name, ms, `${/SCHED_\w+/.exec(output)} ${code}`)
     })
   addPolicyProbe('early')

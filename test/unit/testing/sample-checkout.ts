@@ -7,6 +7,7 @@ import type { Cache, Test } from '../../../scripts/testing/inputs/cache.ts'
 import type { Subject } from '../../../scripts/testing/inputs/rules.ts'
 import { prefixed } from '../../../scripts/testing/process.ts'
 import { failedOne, passedOne, type Result } from '../../../scripts/testing/result.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 const importOf = (path: string) => `import '${path}'\n`
 
@@ -87,7 +88,7 @@ export class SampleCheckout {
   /** Runs a shell script as the test, which passes if the script succeeds. */
   run(cache: Cache, test: Test, script = 'true'): Promise<Result> {
     return cache.run(test, async prefix => {
-      const limits = { limitMs: 60_000, cwd: this.root }
+      const limits = { limitMs: hangGuardMs, cwd: this.root }
       const { code, ms, output } = await prefixed(prefix)('sh', ['-c', script], limits)
       return code === 0 ? passedOne(test.name, ms) : failedOne(test.name, ms, output)
     })
