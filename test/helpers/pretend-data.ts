@@ -142,7 +142,7 @@ export class PretendData {
 
   readonly #handlers: Handlers = {
     hello: () => ({
-      protocol: 2,
+      protocol: 3,
       version: '0.1.0',
       pid: process.pid,
       started_at_ms: 1,
