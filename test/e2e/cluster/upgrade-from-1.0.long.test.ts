@@ -254,7 +254,7 @@ test('a peer returns to release 1.0 after all have been upgraded, and forward ag
 
 test('the level is raised, and the new features work on the old volumes', async () => {
   await on('p2', 'cluster upgrade')
-  assert.is((await demo.api.call('cluster.show')).level, 2)
+  assert.is((await demo.api.call('cluster.show')).level, 3)
   for (const line of newCommands) await on('p2', line)
   await access.verify()
   await useLevel2(demo, line => on('p1', line))
@@ -327,9 +327,9 @@ test('all data is intact, and no client has seen an error', async () => {
   assert.not.match(codes.join(' '), /replica_rolled_back|blocks_repaired|command_failed/)
 })
 
-test('release 1.0 refuses a peer of level 2, says why, and changes nothing', async () => {
+test('release 1.0 refuses a peer of level 3, says why, and changes nothing', async () => {
   await demo.act('kill', 'p3')
-  await expectRefusedStart(demo, 'p3', release, 'needs cluster level 2')
+  await expectRefusedStart(demo, 'p3', release, 'needs cluster level 3')
 })
 
 test.run()

@@ -70,7 +70,7 @@ restart "$SHOAL_VM_OLD_PROGRAM"
 step "the second upgrade, and the new level"
 restart "$SHOAL_VM_PROGRAM"
 check "$SHOAL_VM_PROGRAM/bin/shoal" cluster upgrade --server unix:$socket
-check has_level 2
+check has_level 3
 expect_progress
 restart "$SHOAL_VM_PROGRAM"
 

@@ -7,7 +7,7 @@
 /// The level of the first release. Every later release reads it.
 pub const FIRST: u32 = 1;
 /// The highest real level. Raise it once in a release that changes what is stored or sent.
-pub const NEWEST: u32 = 2;
+pub const NEWEST: u32 = 3;
 /// The level of the pretended next release.
 #[cfg(any(feature = "testing", feature = "next-level"))]
 pub const TRIAL: u32 = NEWEST + 1;

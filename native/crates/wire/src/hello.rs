@@ -41,7 +41,7 @@ use crate::frame::Gate;
 /// The protocol version of the first cluster level. Each further level has the next version.
 pub const PROTOCOL_LOWEST: u16 = 3;
 /// The protocol version of the newest cluster level.
-pub const PROTOCOL_HIGHEST: u16 = 4;
+pub const PROTOCOL_HIGHEST: u16 = 5;
 /// The first protocol version in which a peer relays connections, keeps those of probes open, and
 /// shortens TCP's timers.
 pub const PROTOCOL_PATHS: u16 = 4;
