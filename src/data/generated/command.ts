@@ -173,6 +173,9 @@ export type BackupStep =
   | { step: 'cancel' }
   | { step: 'release' }
 
+/** The commands of a batch. None of them is a batch, which bounds the recursion of the decoder. */
+export type BatchedCommands = Array<Command>
+
 /** Consecutive 4 KiB blocks of a volume. */
 export type BlockRange = {
   /** The first block, counted from the start of the volume. */
@@ -1760,6 +1763,18 @@ export type Command =
       add: Array<GrantRecord>
       /** The scopes of the grants to withdraw. */
       remove: Array<GrantScope>
+    }
+  | {
+      /**
+       * Applies several commands in order, or none if one is rejected. Its result is that of the last
+       * one that has created volumes or a policy.
+       */
+      type: 'batch'
+      /**
+       * After a creation, the ID 0 stands for each object that it has created, also as the name of
+       * a document.
+       */
+      commands: BatchedCommands
     }
 
 /** A compare-and-set of one document. */

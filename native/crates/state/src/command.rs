@@ -16,7 +16,7 @@ use shoal_types::{
     DiskId, HeadEpoch, LayerId, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, SnapshotId, VolumeId,
 };
 
-use crate::apply::Restrictions;
+use crate::apply::{BatchHandler, BatchRole, Restrictions};
 use crate::command_table::commands;
 use crate::hex::{ClusterId, Hex, KeyId, ProcessNonce, StoreUuid, TokenHash};
 use crate::{
@@ -1527,6 +1527,14 @@ commands! {
         /// The scopes of the grants to withdraw.
         remove: Vec<super::GrantScope>,
     } => Restrictions(cluster).change_grants(*peer, add, remove);
+
+    /// Applies several commands in order, or none if one is rejected. Its result is that of the last
+    /// one that has created volumes or a policy.
+    600 since 3 => Batch {
+        /// After a creation, the ID 0 stands for each object that it has created, also as the name of
+        /// a document.
+        commands: super::BatchedCommands,
+    } => BatchHandler(cluster).apply(commands);
 }
 
 impl Command {
@@ -1536,6 +1544,32 @@ impl Command {
             // Raising the level must be possible at any level.
             Self::SetClusterLevel { .. } => 0,
             _ => crate::codec::level_of(self),
+        }
+    }
+
+    /// Returns how the command takes part in a batch. The leader does not look into a batch, so no
+    /// command that it examines or proposes alone may be listed here.
+    #[rustfmt::skip] // The commands fill their lines.
+    pub(crate) fn batch_role(&mut self) -> BatchRole<'_> {
+        use Command::*;
+        match self {
+            SetLabels { volume, .. } | SetProtected { volume, .. } | SetShared { volume, .. } | SetThick { volume, .. }
+            | SetVolumeLimits { volume, .. } | SetVolumeWeight { volume, .. } | SetVolumeCompression { volume, .. }
+            | SetVolumeCache { volume, .. } | SetSchedules { volume, .. } | PlanReservation { volume, .. }
+            | ResizeVolume { volume, .. } | RenameVolume { volume, .. } | DeleteVolume { volume } | ChangeBackup { volume, .. }
+            | ChangeRestore { volume, .. } | CreateService { volume, .. } | CreateTarget { volume, .. } => BatchRole::OfVolume(volume),
+            SetPolicy { policy, .. } | SetPolicyPlacement { policy, .. } | SetPolicyGrowth { policy, .. } | GrowPolicy { policy, .. }
+            | DeferMinInSync { policy, .. } | SetPolicyLimits { policy, .. } | SetPolicyCompression { policy, .. }
+            | SetPolicyCache { policy, .. } | SetAutomaticPolicy { policy: Some(policy) } => BatchRole::OfPolicy(policy),
+            WriteDocuments { writes } => BatchRole::OfDocuments(writes),
+            CreateVolume { .. } | CloneSnapshot { .. } | StartRestore { .. } | StartRestoreInPlace { .. } | RestoreVolume { .. }
+            | RecycleVolume { .. } | RecycleKeepingSnapshots { .. } | DeleteSnapshots { .. } | CreatePolicy { .. } | DeletePolicy { .. }
+            | SetAutomaticPolicy { policy: None } | UpdatePeer { .. } | SetDisk { .. } | SetDiskLabels { .. } | ChangeGrants { .. }
+            | SetSettings { .. } | SetPreferredZone { .. } | SetMovement { .. } | SetMoveRates { .. } | SetPortal { .. }
+            | UpdateHost { .. } | UpdateTarget { .. } | DeleteTarget { .. } | UpdateService { .. } | DeleteService { .. }
+            | HoldName { .. } | ReuseName { .. } | CreateMirror { .. } | ChangeMirror { .. } | SetBackupTarget { .. }
+            | RemoveBackupTarget { .. } | ChangeVerification { .. } | RecordEvent { .. } => BatchRole::Plain,
+            _ => BatchRole::Forbidden,
         }
     }
 

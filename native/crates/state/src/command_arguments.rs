@@ -5,8 +5,57 @@ use shoal_types::pg::HeldReplica;
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId};
 use ts_rs::TS;
 
-use crate::codec::{codec_enum, codec_struct};
+use crate::Command;
+use crate::codec::{Codec, DecodeError, Reader, Writer, codec_enum, codec_struct, read_count};
 use crate::hex::Hex;
+
+/// The tag of [`Command::Batch`].
+const BATCH_TAG: u16 = 600;
+const NESTED_BATCH: DecodeError = DecodeError::Malformed { what: "batch within a batch" };
+
+/// The commands of a batch. None of them is a batch, which bounds the recursion of the decoder.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
+pub struct BatchedCommands(Vec<Command>);
+
+impl TryFrom<Vec<Command>> for BatchedCommands {
+    type Error = DecodeError;
+
+    fn try_from(commands: Vec<Command>) -> Result<Self, DecodeError> {
+        let is_nested = commands.iter().any(|command| matches!(command, Command::Batch { .. }));
+        if is_nested { Err(NESTED_BATCH) } else { Ok(Self(commands)) }
+    }
+}
+
+impl std::ops::Deref for BatchedCommands {
+    type Target = [Command];
+
+    fn deref(&self) -> &[Command] {
+        &self.0
+    }
+}
+
+impl<'de> Deserialize<'de> for BatchedCommands {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::try_from(Vec::<Command>::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+    }
+}
+
+impl Codec for BatchedCommands {
+    fn put(&self, out: &mut Writer) {
+        self.0.put(out);
+    }
+
+    fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let mut commands = Vec::new();
+        for _ in 0..read_count(reader)? {
+            if reader.starts_with(&BATCH_TAG.to_le_bytes()) {
+                return Err(NESTED_BATCH);
+            }
+            commands.push(Command::get(reader)?);
+        }
+        Ok(Self(commands))
+    }
+}
 
 /// The optional settings of an attachment (`docs/operating/drivers.md`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]

@@ -46,7 +46,8 @@ pub use changes::{StateChanges, StateCursor};
 pub use cluster::{ClusterState, Genesis};
 pub use command::{COMMANDS, Command};
 pub use command_arguments::{
-    AttachOptions, CloneOptions, InSyncItem, JoinItem, RemovalReason, TakeBasis, Target,
+    AttachOptions, BatchedCommands, CloneOptions, InSyncItem, JoinItem, RemovalReason, TakeBasis,
+    Target,
 };
 pub use command_table::CommandInfo;
 pub use outcome::{

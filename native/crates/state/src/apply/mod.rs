@@ -6,6 +6,7 @@
 
 mod attachments;
 mod authority;
+mod batch;
 mod claims;
 mod clock;
 mod gateways;
@@ -20,6 +21,7 @@ mod sites;
 mod tasks;
 mod volumes;
 
+pub(crate) use batch::{BatchHandler, BatchRole};
 pub use recovery::NewerDisk;
 pub(crate) use restrictions::Restrictions;
 

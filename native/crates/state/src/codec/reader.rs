@@ -140,6 +140,13 @@ impl<'a> Reader<'a> {
         if self.level >= since { T::get(self) } else { Ok(T::default()) }
     }
 
+    /// Returns whether the remaining input begins with `prefix`. It consumes nothing.
+    pub fn starts_with(&mut self, prefix: &[u8]) -> bool {
+        let rest = self.cursor.rest();
+        self.cursor = Cursor::new(rest);
+        rest.starts_with(prefix)
+    }
+
     /// Reads one value that fills the rest of the input.
     ///
     /// # Errors

@@ -45,6 +45,7 @@ pub fn every_command() -> Vec<Command> {
         authority_commands(),
         cache_commands(),
         grant_commands(),
+        vec![crate::batches::batch(cache_commands())],
     ]
     .concat()
 }

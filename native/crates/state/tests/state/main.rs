@@ -4,6 +4,7 @@ mod adoption;
 mod alerts;
 mod api_access;
 mod authority;
+mod batches;
 mod changes;
 mod clock;
 mod codec;

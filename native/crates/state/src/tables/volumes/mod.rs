@@ -34,6 +34,8 @@ pub struct Volumes {
     changes: VecDeque<(u64, VolumeId)>,
     /// The log index of the newest change that was dropped from `changes`.
     dropped_until: u64,
+    /// During a batch, each record that it may have changed, as it was before.
+    before_batch: Option<BTreeMap<VolumeId, Option<Volume>>>,
 }
 
 impl Deref for Volumes {
@@ -144,6 +146,25 @@ impl Volumes {
         removed
     }
 
+    /// Starts to record what [`Self::undo_batch`] needs.
+    pub(crate) fn begin_batch(&mut self) {
+        assert!(self.before_batch.is_none(), "batches are not nested");
+        self.before_batch = Some(BTreeMap::new());
+    }
+
+    /// Ends a batch, whose changes stay.
+    pub(crate) fn keep_batch(&mut self) {
+        self.before_batch = None;
+    }
+
+    /// Ends a batch, and restores the records as they were at its beginning. They count as changed.
+    pub(crate) fn undo_batch(&mut self) {
+        for (id, record) in self.before_batch.take().expect("a batch has begun") {
+            self.remove(&id);
+            self.records.extend(record.map(|volume| (id, volume)));
+        }
+    }
+
     /// Returns whether everything exists that the records name. `apply` relies on this.
     pub(crate) fn has_valid_references(
         &self,
@@ -186,6 +207,9 @@ impl Volumes {
     }
 
     fn mark(&mut self, id: VolumeId) {
+        if let Some(before) = &mut self.before_batch {
+            before.entry(id).or_insert_with(|| self.records.get(&id).cloned());
+        }
         if self.uncommitted.insert(id) {
             self.busy.insert(id);
             if let Some(volume) = self.records.get(&id) {

@@ -58,6 +58,18 @@ impl Generator {
 
     /// Returns a command that is likely, but not certain, to be accepted in `state`.
     pub fn command(&mut self, state: &ClusterState) -> Command {
+        if self.random.percent(4) {
+            return crate::batches::batch(self.commands(state));
+        }
+        self.single(state)
+    }
+
+    /// Returns two or three commands, none of which is a batch.
+    pub fn commands(&mut self, state: &ClusterState) -> Vec<Command> {
+        (0..2 + self.random.below(2)).map(|_| self.single(state)).collect()
+    }
+
+    fn single(&mut self, state: &ClusterState) -> Command {
         let subject = *self.random.pick(&self.subjects).expect("there are subjects");
         let command = subject(&mut Draw { random: &mut self.random, state });
         if self.random.percent(4) { distort::distort(&mut self.random, command) } else { command }

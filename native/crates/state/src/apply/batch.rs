@@ -1,0 +1,106 @@
+//! Applies several commands as one (`docs/decisions/0127-a-request-is-one-batch.md`). An accepted batch
+//! has the effect of its commands in a row, and a rejected one has none.
+
+use shoal_types::{PolicyId, VolumeId};
+
+use crate::{
+    Applied, BatchedCommands, ClusterState, Command, DocumentWrite, Fault, Kind, Outcome, Rejection,
+};
+
+/// The ID that stands for an object which the batch has created. No real object has it.
+const CREATED: u64 = 0;
+
+/// Whether a batch may hold a command, and where that can name a created object.
+pub(crate) enum BatchRole<'a> {
+    Forbidden,
+    Plain,
+    OfVolume(&'a mut VolumeId),
+    OfPolicy(&'a mut PolicyId),
+    OfDocuments(&'a mut [DocumentWrite]),
+}
+
+/// The handler of a batch, whose commands may change any table.
+pub(crate) struct BatchHandler<'a>(pub &'a mut ClusterState);
+
+impl BatchHandler<'_> {
+    pub(crate) fn apply(mut self, commands: &BatchedCommands) -> Outcome {
+        // The volumes record their own changes, so that the cost does not grow with their number.
+        let volumes = std::mem::take(&mut self.0.volumes);
+        let mut before = self.0.clone();
+        self.0.volumes = volumes;
+        self.0.volumes.begin_batch();
+        let outcome = self.run_in_order(commands);
+        if outcome.is_ok() {
+            self.0.volumes.keep_batch();
+        } else {
+            self.0.volumes.undo_batch();
+            before.volumes = std::mem::take(&mut self.0.volumes);
+            *self.0 = before;
+        }
+        outcome
+    }
+
+    fn run_in_order(&mut self, commands: &[Command]) -> Outcome {
+        let mut created = Applied::Done;
+        for template in commands {
+            for command in resolve(template, &created)? {
+                let applied = self.0.run(&command)?;
+                self.0.finish_command(&command);
+                if matches!(
+                    applied,
+                    Applied::Volume { .. } | Applied::Volumes { .. } | Applied::Policy { .. }
+                ) {
+                    created = applied;
+                }
+            }
+        }
+        Ok(created)
+    }
+}
+
+/// Returns a copy of `template` for each created object if it names them, and otherwise itself.
+fn resolve(template: &Command, created: &Applied) -> Result<Vec<Command>, Rejection> {
+    let mut unchanged = template.clone();
+    if matches!(unchanged.batch_role(), BatchRole::Forbidden) {
+        return Err(Rejection::Invalid { what: Kind::Cluster, fault: Fault::Unsupported });
+    }
+    let for_volume = |id: &VolumeId| {
+        let mut command = template.clone();
+        match command.batch_role() {
+            BatchRole::OfVolume(volume) if volume.0 == CREATED => *volume = *id,
+            BatchRole::OfDocuments(writes) => {
+                for write in writes.iter_mut().filter(|one| one.volume == Some(VolumeId(CREATED))) {
+                    write.volume = Some(*id);
+                    rename_document(write, id.0);
+                }
+            }
+            _ => {}
+        }
+        command
+    };
+    let for_policy = |id: &PolicyId| {
+        let mut command = template.clone();
+        match command.batch_role() {
+            BatchRole::OfPolicy(policy) if u64::from(policy.0) == CREATED => *policy = *id,
+            BatchRole::OfDocuments(writes) => {
+                writes.iter_mut().for_each(|write| rename_document(write, id.0.into()));
+            }
+            _ => {}
+        }
+        command
+    };
+    let mut commands = match created {
+        Applied::Volume { volume, .. } => vec![for_volume(volume)],
+        Applied::Volumes { volumes } => volumes.iter().map(for_volume).collect(),
+        Applied::Policy { policy } => vec![for_policy(policy)],
+        _ => Vec::new(),
+    };
+    commands.retain(|command| command != template);
+    Ok(if commands.is_empty() { vec![unchanged] } else { commands })
+}
+
+fn rename_document(write: &mut DocumentWrite, id: u64) {
+    if let Some(collection) = write.key.strip_suffix(&format!("/{CREATED}")) {
+        write.key = format!("{collection}/{id}");
+    }
+}
