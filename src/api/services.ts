@@ -6,7 +6,7 @@ import type { Clock } from '../common/clock.ts'
 import type { ConfigReport } from '../common/config-report.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { DataMethods } from '../data/protocol.ts'
-import type { EventRecord } from '../data/state.ts'
+import type { ClusterState, EventRecord } from '../data/state.ts'
 import type { Disks } from '../disk/disks.ts'
 import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
 import type { ReadCache } from '../disk/read-cache.ts'
@@ -26,6 +26,7 @@ import type { PlacementService } from '../services/cluster/planning/placement-se
 import type { Policies } from '../services/cluster/policies/policies.ts'
 import type { GrantNames } from '../services/cluster/projects/grant-names.ts'
 import type { Projects } from '../services/cluster/projects/projects.ts'
+import type { ClusterChanges } from '../services/cluster/settings.ts'
 import type { Stats } from '../services/cluster/stats/stats.ts'
 import type { Movement } from '../services/cluster/tasks/movement.ts'
 import type { TaskControl } from '../services/cluster/tasks/task-control.ts'
@@ -82,6 +83,8 @@ export interface Services extends FloatingOperations {
   keys: Keys
   peers: Peers
   networks: Networks
+  /** See `setClusterSettings`. */
+  setSettings: (wanted: ClusterChanges) => Promise<ClusterState>
   disks: Disks
   diskHealth: DiskHealthMonitor
   policies: Policies

@@ -2,7 +2,7 @@
 // a `Collection`, and keeps the rules of its records beside their users. Each write is a compare-and-set.
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from './cluster-port.ts'
-import type { DocumentWrite } from './command.ts'
+import type { Command, DocumentWrite } from './command.ts'
 import type { ClusterState, DocumentRecord } from './state.ts'
 
 /** How often `transact` decides again after another peer has changed one of its documents. */
@@ -66,7 +66,8 @@ export class Collection<T> {
   }
 
   #find(state: ClusterState, name: string): DocumentRecord | undefined {
-    return documentsOf(state).find(({ key }) => key === this.#prefix + name)
+    const wanted = this.#prefix + name
+    return documentsOf(state).find(({ key }) => key === wanted)
   }
 }
 
@@ -95,6 +96,11 @@ export async function transact(
       if (!isStale || attempt === attemptsMax) throw thrown
     }
   }
+}
+
+/** Returns the command that performs `writes` as a part of a batch, or none if there are no writes. */
+export function writeCommands(writes: DocumentWrite[]): Command[] {
+  return writes.length > 0 ? [{ type: 'write_documents', writes }] : []
 }
 
 /** A data process of release 1.0, which runs until an upgrade replaces it, sends no such list. */

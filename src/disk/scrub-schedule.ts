@@ -1,23 +1,13 @@
 // Connects the background scrubs of this peer's disks with the cluster state. It passes the operator's
 // interval and window to the data process, which runs the scrubs, and records when each has finished.
 import type { Clock } from '../common/clock.ts'
-import {
-  closedMinutes,
-  formatDailyWindow,
-  minutesUntilOpen,
-  parseDailyWindow,
-} from '../common/daily-window.ts'
+import { closedMinutes, minutesUntilOpen, parseDailyWindow } from '../common/daily-window.ts'
 import type { Loop, Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { transact } from '../data/documents.ts'
 import type { LocalDisk } from '../data/protocol.ts'
 import type { ClusterState } from '../data/state.ts'
-import {
-  type DiskScrub,
-  diskScrubs,
-  scrubSettings,
-  scrubSettingsOf,
-} from '../state/documents/scrub-records.ts'
+import { type DiskScrub, diskScrubs, scrubSettingsOf } from '../state/documents/scrub-records.ts'
 
 /** It bounds how long a scrub continues after its window has closed. */
 const passMs = 30_000
@@ -57,28 +47,6 @@ export class ScrubSchedule {
   async show(): Promise<ScrubSettingsView> {
     const { interval_ms, window } = scrubSettingsOf(await this.#cluster.state())
     return { scrub_interval_ms: interval_ms ?? null, scrub_window: window ?? null }
-  }
-
-  /**
-   * Changes the settings that are given. Null restores the default.
-   * @throws ShoalError `usage` for an invalid window; `unsupported` at cluster level 1.
-   */
-  async set({
-    scrub_interval_ms: interval,
-    scrub_window: text,
-  }: Partial<ScrubSettingsView>): Promise<void> {
-    if (interval === undefined && text === undefined) return
-    const window = typeof text === 'string' ? formatDailyWindow(parseDailyWindow(text)) : text
-    const nowMs = await this.#cluster.nowMs()
-    await scrubSettings.update(this.#cluster, 'cluster', old => {
-      const isNewInterval = interval !== undefined && interval !== (old?.interval_ms ?? null)
-      const all = {
-        ...old,
-        ...(isNewInterval && { interval_ms: interval, changed_ms: nowMs }),
-        ...(window !== undefined && { window }),
-      }
-      return Object.fromEntries(Object.entries(all).filter(([, value]) => value !== null))
-    })
   }
 
   /** Sends the settings to the data process, and records the scrubs that it has finished. */

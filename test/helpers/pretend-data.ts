@@ -34,6 +34,11 @@ type Handlers = {
   [M in MethodName]: (params: DataMethods[M]['params']) => DataMethods[M]['result']
 }
 
+/** Omits the compare-and-set with which `revise` begins a batch. */
+function isChange(command: Command): boolean {
+  return command.type !== 'write_documents' || !command.writes[0]!.key.startsWith('revision/')
+}
+
 /** Thrown by a handler to make the double send an error reply. */
 export class PretendError extends Error {
   readonly code: string
@@ -59,7 +64,7 @@ export class PretendData {
   readonly calls: { method: string; params: Params }[] = []
   /** The reports for the history, which the state's JSON form does not hold. */
   readonly reports: RequestReport[] = []
-  /** The command of every other `propose` request received so far. */
+  /** The commands of every other `propose` request received so far, with those of a batch listed singly. */
   readonly proposals: Command[] = []
   /** Handlers that replace the default ones, by method. */
   readonly overrides = new Map<string, Handler>()
@@ -183,7 +188,9 @@ export class PretendData {
         this.reports.push(...command.requests)
         return { outcome: applyCommand(structuredClone(state), command), index: state.index }
       }
-      this.proposals.push(command)
+      this.proposals.push(
+        ...(command.type === 'batch' ? command.commands.filter(isChange) : [command]),
+      )
       return { outcome: this.apply(command), index: this.state!.index }
     },
     'history.list': () => [],

@@ -8,11 +8,21 @@ import type { Caller } from '../../common/roles.ts'
 import { checkLayers, refuseNewerData } from '../../disk/newer-data.ts'
 import { toGrants } from '../../services/cluster/projects/grant-names.ts'
 import type { PeerView } from '../../services/cluster/views.ts'
+import { networksOf } from '../../state/documents/networks.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { KeyText } from './keys.ts'
-import { NetworksSchema } from './networks.ts'
-import { Default, Flag, Name, Nullable, OrNull, RemovalQuery, toRemovalOptions } from './schemas.ts'
+import { NetworksSchema, networkChangeFields } from './networks.ts'
+import {
+  Default,
+  Flag,
+  Name,
+  Nullable,
+  OrNull,
+  RemovalQuery,
+  Strict,
+  toRemovalOptions,
+} from './schemas.ts'
 
 const AddressWarning = Type.Optional(
   Type.String({ description: 'present if other hosts cannot reach the addresses of this peer' }),
@@ -169,6 +179,7 @@ const PeerSchema = Type.Object({
 const TreeNode = Type.Object({}, { additionalProperties: true })
 
 const SettingsSchema = Type.Object({
+  networks: NetworksSchema,
   preferred_zone: PreferredZone,
   scrub_interval_ms: ScrubInterval,
   scrub_window: ScrubWindow,
@@ -396,14 +407,18 @@ export const clusterRoutes = {
         scrub_interval_ms: Type.Optional(ScrubInterval),
         scrub_window: Type.Optional(ScrubWindow),
         preferred_zone: Type.Optional(PreferredZone),
+        networks: Type.Optional(Strict(networkChangeFields)),
       }),
       reply: SettingsSchema,
     },
     async ({ services, body }) => {
-      const preferred_zone = await services.membership.preferZone(body.preferred_zone)
-      await services.scrubSchedule.set(body)
-      const settings = await services.membership.set(body)
-      return { ...settings, ...(await services.scrubSchedule.show()), preferred_zone }
+      const state = await services.setSettings(body)
+      return {
+        ...state.settings,
+        ...(await services.scrubSchedule.show()),
+        preferred_zone: state.preferred_zone ?? null,
+        networks: networksOf(state),
+      }
     },
   ),
   'cluster.upgrade': define(

@@ -1,6 +1,8 @@
 // The API routes for the cluster's choice of networks, and for the paths between its peers.
+
 import { Type } from 'typebox'
 import { pathFaultKinds } from '../../common/path-faults.ts'
+import { networksOf } from '../../state/documents/networks.ts'
 import { define } from '../route.ts'
 import { Nullable, OrNull } from './schemas.ts'
 
@@ -9,6 +11,9 @@ const Subnets = (description: string) =>
 
 const replication = Subnets('the subnets for the traffic between peers; if empty, all')
 const fallback = Subnets('the subnets that are used only while no other one works')
+
+/** A change of the choice of networks. Null leaves a list unchanged. */
+export const networkChangeFields = { replication: OrNull(replication), fallback: OrNull(fallback) }
 
 /** The cluster's choice of networks. */
 export const NetworksSchema = Type.Object({ replication, fallback })
@@ -35,10 +40,10 @@ export const networkRoutes = {
     {
       endpoint: 'POST /v1/cluster/networks',
       summary: 'Choose the networks that peers use; null leaves a list unchanged',
-      body: Type.Object({ replication: OrNull(replication), fallback: OrNull(fallback) }),
+      body: Type.Object(networkChangeFields),
       reply: NetworksSchema,
     },
-    ({ services, body }) => services.networks.set(body),
+    async ({ services, body }) => networksOf(await services.setSettings({ networks: body })),
   ),
   'network.links': define(
     {

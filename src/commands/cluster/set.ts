@@ -87,15 +87,15 @@ export default class ClusterSet extends ShoalCommand {
       return settings
     })
     const api = this.client(flags)
-    const networks = isGiven(wanted) ? await api.call('network.set', { body: wanted }) : undefined
-    const set = await api.call('cluster.set', { body: { ...settings, ...optional } })
-    this.print(flags.json, { ...set, ...(networks && { networks }) }, () =>
+    const networks = isGiven(wanted) ? wanted : undefined
+    const set = await api.call('cluster.set', { body: { ...settings, ...optional, networks } })
+    this.print(flags.json, set, () =>
       renderFields([
         ['rebuild after', formatDuration(set.rebuild_after_ms)],
         ['replace voter after', formatDuration(set.replace_voter_after_ms)],
         ['volume retention', formatDuration(set.volume_retention_ms)],
         ['longest lock', formatDuration(set.longest_lock_ms)],
-        ...(networks ? networkFields(networks) : []),
+        ...(networks ? networkFields(set.networks) : []),
         ['preferred zone', set.preferred_zone ?? 'none'],
         ...scrubSettingFields(set),
       ]),

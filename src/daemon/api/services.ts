@@ -52,6 +52,7 @@ import { maxReplicasWithout } from '../../services/cluster/placement-input.ts'
 import { PlacementService } from '../../services/cluster/planning/placement-service.ts'
 import { Policies } from '../../services/cluster/policies/policies.ts'
 import { Projects } from '../../services/cluster/projects/projects.ts'
+import { type ClusterChanges, setClusterSettings } from '../../services/cluster/settings.ts'
 import { Stats } from '../../services/cluster/stats/stats.ts'
 import { joinTasks } from '../../services/cluster/tasks/join-tasks.ts'
 import { layerTasks } from '../../services/cluster/tasks/layer-tasks.ts'
@@ -620,6 +621,7 @@ function memberServices(init: ServicesInit) {
       exposureOf(await cluster.state(), name, await cluster.nowMs()),
     membership: new Membership(cluster, self, id => peer.presenceOf(id), peer),
     stop: new ClusterStop(cluster, { selfId: () => peer.peerId, stopDaemon }),
+    setSettings: (wanted: ClusterChanges) => setClusterSettings(cluster, wanted),
     time: new ClusterTime(cluster),
     peers,
     setAccess: changeGrants,

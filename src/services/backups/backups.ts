@@ -5,6 +5,7 @@ import { nextPeriodMs } from '../../common/calendar.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { checkName, checkNewVolumeName, isSnapshotName } from '../../common/names.ts'
 import { systemRandom } from '../../common/random.ts'
+import { proposeAll } from '../../data/batches.ts'
 import type { BackupStep } from '../../data/command.ts'
 import { requireLevel2 } from '../../data/level.ts'
 import type {
@@ -326,8 +327,10 @@ export class Backups {
         next: 'shoal backup status',
       })
     const snapshots = queued.map((one): [number, number] => [id, one.id])
-    if (snapshots.length > 0) await cluster.propose({ type: 'delete_snapshots', snapshots })
-    for (const job of jobs) await cluster.propose(backupStep(job, { step: 'cancel' }))
+    await proposeAll(cluster, [
+      ...(snapshots.length > 0 ? [{ type: 'delete_snapshots', snapshots } as const] : []),
+      ...jobs.map(job => backupStep(job, { step: 'cancel' })),
+    ])
     return { cancelled: 'backup' }
   }
 

@@ -1,8 +1,10 @@
 // The operator's commands for mirrors (docs/operating/mirrors.md). They check each request in order to
 // explain a refusal, and change the cluster state. `Sender` does the work that follows.
+
 import { createHash } from 'node:crypto'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
+import { revise } from '../../data/batches.ts'
 import type { MirrorStep } from '../../data/command.ts'
 import type { ClusterState, MirrorRecord, VolumeRecord } from '../../data/state.ts'
 import { isEncrypted } from '../../data/state.ts'
@@ -107,16 +109,20 @@ export class Mirrors {
   }
 
   async set(name: string, changes: MirrorChanges): Promise<MirrorView> {
-    const { mirror } = await this.#find(name)
-    const old = mirror.settings
-    const settings = {
-      every_ms: changes.every_ms ?? old.every_ms,
-      limit: (changes.limit ?? old.limit) || null,
-      keep: changes.keep?.map((tier): [number, number] => [tier.period_ms, tier.count]) ?? old.keep,
-      is_paused: changes.paused ?? old.is_paused,
-      auto_yield: changes.auto_yield ?? old.auto_yield ?? false,
-    }
-    return this.#apply(mirror, { step: 'configure', settings })
+    const keep = changes.keep?.map((tier): [number, number] => [tier.period_ms, tier.count])
+    await revise(this.#context.cluster, `mirror ${name}`, async () => {
+      const { mirror } = await this.#find(name)
+      const old = mirror.settings
+      const settings = {
+        every_ms: changes.every_ms ?? old.every_ms,
+        limit: (changes.limit ?? old.limit) || null,
+        keep: keep ?? old.keep,
+        is_paused: changes.paused ?? old.is_paused,
+        auto_yield: changes.auto_yield ?? old.auto_yield ?? false,
+      }
+      return [stepOf(mirror, { step: 'configure', settings })]
+    })
+    return this.show(name)
   }
 
   /** Asks for a point now. @throws ShoalError `conflict` on a secondary, or while it is paused. */

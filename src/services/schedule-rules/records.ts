@@ -1,9 +1,10 @@
 // The records of named schedules, and the volumes and snapshots that belong to them (decision 0071). A
 // schedule stores a selector and no list of volumes, so everything here is a function of the cluster state.
+
 import type { Timing } from '../../common/calendar.ts'
 import { matchesLabels, scheduleLabel } from '../../common/labels.ts'
-import type { ClusterPort } from '../../data/cluster-port.ts'
-import { Collection, transact } from '../../data/documents.ts'
+import type { Command } from '../../data/command.ts'
+import { Collection, writeCommands } from '../../data/documents.ts'
 import {
   type BackupJobRecord,
   type ClusterState,
@@ -117,13 +118,9 @@ export function unitsOf(state: ClusterState, schedule: NamedSchedule): VolumeRec
   return volumes.length > 0 ? [volumes] : []
 }
 
-/** Makes the schedules that select the policy `from` select it by its new name. */
-export async function followPolicyRename(
-  cluster: ClusterPort,
-  from: string,
-  to: string,
-): Promise<void> {
-  await transact(cluster, state =>
+/** Returns the commands after which the schedules that select the policy `from` select it by its new name. */
+export function followPolicyRename(state: ClusterState, from: string, to: string): Command[] {
+  return writeCommands(
     [...namedSchedules.all(state).values()]
       .filter(one => one.policy === from)
       .map(one => namedSchedules.write(state, one.name, { ...one, policy: to })),

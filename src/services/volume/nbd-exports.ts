@@ -1,8 +1,10 @@
 // Implements `shoal export` for NBD over TCP (docs/operating/nbd.md). Such an export belongs to one
 // peer like any NBD export, and has hosts like an iSCSI target. The data process serves it.
+
 import { poll } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { parseHostPort } from '../../common/host-port.ts'
+import { proposeAll } from '../../data/batches.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { GatewayStatus } from '../../data/protocol.ts'
 import {
@@ -129,8 +131,11 @@ export class NbdExports {
     const grant = certifiedAccess(state, change)
     const revoke = change.remove_hosts.map(host => findHost(state, host).name)
     const unchanged = { add_peers: [], remove_peers: [], is_enabled: null }
-    for (const volume of new Set(records.map(one => one.volume)))
-      await this.#cluster.propose({ type: 'update_target', volume, grant, revoke, ...unchanged })
+    const volumes = [...new Set(records.map(one => one.volume))]
+    await proposeAll(
+      this.#cluster,
+      volumes.map(volume => ({ type: 'update_target', volume, grant, revoke, ...unchanged })),
+    )
     const isOpen = ({ state, sessions }: ReturnType<typeof pathView>) =>
       sessions !== null &&
       revoke.length > 0 &&

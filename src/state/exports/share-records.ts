@@ -1,7 +1,9 @@
 // What the cluster keeps about a share beside its floating service: the settings that need level 2, the
 // requested maintenance, and its results (docs/internals/failover.md, rule S6).
+
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { Collection } from '../../data/documents.ts'
+import type { Command } from '../../data/command.ts'
+import { Collection, writeCommands } from '../../data/documents.ts'
 import type { ClusterState, FloatingService } from '../../data/state.ts'
 
 /** Maintenance that the owner of a share has yet to finish. A repair includes a check. */
@@ -61,6 +63,18 @@ export async function updateShareRecord(
     return service && change(old ?? {}, service)
   }
   await records.update(cluster, identity, next, volume)
+}
+
+/** Returns the commands that set whether a share requires privileged ports. At level 1, none does. */
+export function privilegedPortCommands(
+  state: ClusterState,
+  service: FloatingService,
+  privileged_ports: boolean,
+): Command[] {
+  const record = shareRecordOf(state, service)
+  if (privileged_ports === (record.privileged_ports ?? false)) return []
+  const next = { ...record, privileged_ports }
+  return writeCommands([records.write(state, service.identity, next, service.volume)])
 }
 
 /** Deletes the record of a share that has been deleted. If this fails, it ends with its volume. */

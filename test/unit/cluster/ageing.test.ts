@@ -1,4 +1,5 @@
 // Tests the window of background scrubs, and the warnings about overdue scrubs and expiring tokens.
+
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { minutesUntilOpen, parseDailyWindow } from '../../../src/common/daily-window.ts'
@@ -45,7 +46,7 @@ test('a finished scrub is recorded once, and is overdue after two intervals and 
   data.localDisk = { scrubbed_ago_ms: data.time.time_ms! - startMs }
   await services.scrubSchedule.pass()
   assert.is(data.proposals.length, 1)
-  await services.scrubSchedule.set({ scrub_interval_ms: dayMs })
+  await services.setSettings({ scrub_interval_ms: dayMs })
   assert.not(await reasonAfter(18, 'scrub_overdue'), 'a new interval counts from its change')
   assert.is((await reasonAfter(18.2, 'scrub_overdue'))!.severity, 'warn')
 })

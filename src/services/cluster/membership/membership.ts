@@ -7,13 +7,12 @@ import { checkName } from '../../../common/names.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { RecoveredCluster, RestoredCluster } from '../../../data/protocol.ts'
 import type { Address } from '../../../data/state.ts'
-import { type GrantRecord, peerName, type SettingsRecord } from '../../../data/state.ts'
+import { type GrantRecord, peerName } from '../../../data/state.ts'
 import { type NetworkChoice, networksOf } from '../../../state/documents/networks.ts'
 import type { PresenceOf } from '../views.ts'
 import { joinTokenId } from './join-tokens.ts'
 import { type LeavingView, leavingView } from './leave.ts'
 import { describeFaultTolerance, votersView } from './voters.ts'
-import { checkZone } from './zones.ts'
 
 /** The name, addresses and failure domains with which the local peer registers. */
 export interface Self {
@@ -205,32 +204,6 @@ export class Membership {
       this.#local.joined(peer_id)
     }
     return restored
-  }
-
-  /** Changes the cluster settings and returns all of them. A null field is left unchanged. */
-  async set(wanted: { [K in keyof SettingsRecord]: number | null }): Promise<SettingsRecord> {
-    const { settings } = await this.#cluster.state()
-    const next = {
-      rebuild_after_ms: wanted.rebuild_after_ms ?? settings.rebuild_after_ms,
-      replace_voter_after_ms: wanted.replace_voter_after_ms ?? settings.replace_voter_after_ms,
-      volume_retention_ms: wanted.volume_retention_ms ?? settings.volume_retention_ms,
-      longest_lock_ms: wanted.longest_lock_ms ?? settings.longest_lock_ms,
-    }
-    await this.#cluster.propose({ type: 'set_settings', settings: next })
-    return next
-  }
-
-  /**
-   * Chooses the zone that continues after a split, and returns it. Undefined leaves it unchanged.
-   * @throws ShoalError `not_found` if no peer is in the zone.
-   */
-  async preferZone(zone: string | null | undefined): Promise<string | null> {
-    const state = await this.#cluster.state()
-    const current = state.preferred_zone ?? null
-    if (zone === undefined || zone === current) return current
-    if (zone !== null) checkZone(state, zone)
-    await this.#cluster.propose({ type: 'set_preferred_zone', zone })
-    return zone
   }
 
   /**

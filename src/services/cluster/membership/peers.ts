@@ -2,6 +2,7 @@
 // It refuses removals that would lose data or the last voter. The API routes call it.
 
 import { ShoalError } from '../../../common/errors.ts'
+import { proposeAll } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { setDisk, updatePeer } from '../../../data/command.ts'
 import {
@@ -133,10 +134,10 @@ export class Peers {
       // Only the snapshots of a peer that is down can still be attached. No other peer can take them over.
       for (const reader of attachedOn(state, peer.id)) await releaseReader(this.#cluster, reader)
     }
-    for (const disk of disks) {
-      await this.#cluster.propose(setDisk(disk.id, { state: 'out' }))
-    }
-    await this.#cluster.propose(updatePeer(peer.id, { state: 'out' }))
+    await proposeAll(this.#cluster, [
+      ...disks.map(disk => setDisk(disk.id, { state: 'out' })),
+      updatePeer(peer.id, { state: 'out' }),
+    ])
     return this.#view(state, { ...peer, state: 'out' })
   }
 

@@ -1,9 +1,11 @@
 // The cluster's choice of networks, and the paths between its peers (docs/internals/paths.md). The API
 // routes call this service. The data processes measure the paths, and apply the choice when they dial.
+
 import { BlockList, isIP } from 'node:net'
 import { ShoalError } from '../../../common/errors.ts'
 import { parseHostPort } from '../../../common/host-port.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { DocumentWrite } from '../../../data/command.ts'
 import type { PathReport } from '../../../data/protocol.ts'
 import { type Address, type ClusterState, type PeerRecord, peerName } from '../../../data/state.ts'
 import {
@@ -20,30 +22,12 @@ export interface LinkView extends Omit<PathReport, 'from' | 'to' | 'relay' | 'an
   relay: string | null
 }
 
-/** The operations on networks and paths. */
+/** The operations on paths. */
 export class Networks {
   readonly #cluster: ClusterPort
 
   constructor(cluster: ClusterPort) {
     this.#cluster = cluster
-  }
-
-  /**
-   * Replaces the lists that are not null, and returns the choice.
-   * @throws ShoalError `bad_request` for an invalid subnet, and `conflict` if a peer would have no
-   *   address in the networks.
-   */
-  async set(wanted: { [K in keyof NetworkChoice]: string[] | null }): Promise<NetworkChoice> {
-    await networkChoices.update(this.#cluster, networkChoiceName, (old, state) => {
-      const { replication, fallback } = networksOf(state)
-      const next = {
-        replication: wanted.replication ?? replication,
-        fallback: wanted.fallback ?? fallback,
-      }
-      checkChoice(state, next)
-      return { ...old, ...next }
-    })
-    return networksOf(await this.#cluster.state())
   }
 
   /** Lists the paths that start at the peers that reply within a second, ordered by their ends. */
@@ -61,6 +45,25 @@ export class Networks {
         relay: path.relay === null ? null : peerName(state, path.relay),
       }))
   }
+}
+
+/** A change of the choice of networks. Null leaves a list unchanged. */
+export type NetworkChanges = { [K in keyof NetworkChoice]: string[] | null }
+
+/**
+ * Returns the write that changes the choice.
+ * @throws ShoalError `bad_request` for an invalid subnet, and `conflict` if a peer would have no
+ *   address in the networks.
+ */
+export function networksWrite(state: ClusterState, wanted: NetworkChanges): DocumentWrite {
+  const { replication, fallback } = networksOf(state)
+  const next = {
+    replication: wanted.replication ?? replication,
+    fallback: wanted.fallback ?? fallback,
+  }
+  checkChoice(state, next)
+  const old = networkChoices.get(state, networkChoiceName)
+  return networkChoices.write(state, networkChoiceName, { ...old, ...next })
 }
 
 /**

@@ -1,5 +1,6 @@
 // Translates a topology change into the cluster commands that commit it. It handles the same cases
 // as `applyChange`, and `PlacementService` proposes the result.
+
 import { ShoalError } from '../../../common/errors.ts'
 import { type Command, setDisk, updatePeer } from '../../../data/command.ts'
 import type {
@@ -10,6 +11,7 @@ import type {
   PolicyRecord,
 } from '../../../data/state.ts'
 import { findPolicy } from '../../../state/lookups.ts'
+import { followPolicyRename } from '../../schedule-rules/records.ts'
 import { findPeer } from '../membership/peers.ts'
 import { findDisk, type PolicyChange, type TopologyChange } from './topology-change.ts'
 
@@ -104,6 +106,8 @@ function policyCommands(state: ClusterState, after: ClusterState): Command[] {
     const { id: policy, name, reads } = updated
     commands.push({ type: 'set_policy', policy, name, min_in_sync: null, reads })
   }
+  if (updated.name !== before.name)
+    commands.push(...followPolicyRename(state, before.name, updated.name))
   if (updated.follows_disks !== before.follows_disks) {
     const { id: policy, follows_disks } = updated
     commands.push({ type: 'set_policy_growth', policy, follows_disks })

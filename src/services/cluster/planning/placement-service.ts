@@ -1,6 +1,6 @@
 // Previews and commits topology changes, and shows the topology as a tree. Every change is planned
 // before it is proposed, so that an impossible one is refused. The API routes call this service.
-import { ShoalError, toShoalError } from '../../../common/errors.ts'
+import { revise } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type ClusterState, peerName, policyName, width } from '../../../data/state.ts'
 import {
@@ -15,7 +15,6 @@ import {
 } from '../../../placement/index.ts'
 import { explainLock } from '../../../state/locks.ts'
 import { findPolicy } from '../../../state/lookups.ts'
-import { followPolicyRename } from '../../schedule-rules/records.ts'
 import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
 import { noSpaceWarnings } from '../capacity/plan-fit.ts'
 import { refuseShortPolicy, rethrowPlacementError } from '../placement-errors.ts'
@@ -63,30 +62,23 @@ export class PlacementService {
     change: TopologyChange,
     { mayBeShort = false, bytesPerSecond = null }: ChangeOptions = {},
   ): Promise<CapacityOutput> {
-    const state = await this.#cluster.state()
-    const after = applyChange(state, change, this.#self)
-    const plan = await planCapacity(after, await this.#spaces(), bytesPerSecond)
-    if (change.type === 'policy_set' && affectsMembers(change.change) && !mayBeShort) {
-      const name = change.change.name ?? change.policy
-      refuseShortPolicy(plan.warnings, name, findPolicy(after, name))
-    }
+    let plan: CapacityOutput | undefined
     const explain = explainLock(
-      state,
+      await this.#cluster.state(),
       'a lock protects the redundancy of the policies that store it',
     )
-    const commands = commandsFor(state, change, after)
-    await refuseOversizedSplit(this.#cluster, state, commands)
-    for (const [index, command] of commands.entries()) {
-      await this.#cluster
-        .propose(command)
-        .catch(explain)
-        .catch(thrown => {
-          throw index === 0 ? thrown : partlyApplied(thrown)
-        })
-      if (change.type === 'policy_set' && command.type === 'set_policy' && change.change.name)
-        await followPolicyRename(this.#cluster, change.policy, change.change.name)
-    }
-    return plan
+    await revise(this.#cluster, 'placement', async state => {
+      const after = applyChange(state, change, this.#self)
+      plan = await planCapacity(after, await this.#spaces(), bytesPerSecond)
+      if (change.type === 'policy_set' && affectsMembers(change.change) && !mayBeShort) {
+        const name = change.change.name ?? change.policy
+        refuseShortPolicy(plan.warnings, name, findPolicy(after, name))
+      }
+      const commands = commandsFor(state, change, after)
+      await refuseOversizedSplit(this.#cluster, state, commands)
+      return commands
+    }).catch(explain)
+    return plan!
   }
 
   /** Returns the tree of zones, racks, peers and disks, with names instead of peer IDs. */
@@ -100,16 +92,6 @@ export class PlacementService {
       )
     return treeOf(topology, tables).map(node => namedNode(state, node))
   }
-}
-
-/** Corrects the error of a later command, which would claim that nothing was changed. */
-function partlyApplied(thrown: unknown): ShoalError {
-  const { code, message, data } = toShoalError(thrown)
-  return new ShoalError(code, message, {
-    why: 'the change takes several steps, and only the first ones were applied',
-    next: 'inspect the current settings, then repeat the command for the remaining ones',
-    data,
-  })
 }
 
 /**

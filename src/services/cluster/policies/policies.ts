@@ -6,8 +6,10 @@ import { defaultMinInSync, defaultMinShards, defaults } from '../../../common/de
 import { parseErasureCode } from '../../../common/erasure-code.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
+import { proposeCreation, revise } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import type { NewPolicyRecord, PgMembers } from '../../../data/command.ts'
+import type { Command, NewPolicyRecord, PgMembers } from '../../../data/command.ts'
+import { writeCommands } from '../../../data/documents.ts'
 import {
   type ClusterState,
   type DiskClass,
@@ -135,11 +137,12 @@ export class Policies {
     const plan = await planState(draft).catch(rethrowPlacementError)
     if (!wanted.allow_short) refuseShortPolicy(plan.warnings, draftId, record)
     if (wanted.dry_run) return policyView(draft, findPolicy(draft, name))
-    if (replaces !== undefined)
-      await this.#cluster.propose({ type: 'delete_policy', policy: replaces })
-    const created = await this.#cluster.propose({ type: 'create_policy', policy: record })
-    if (created.type !== 'policy') throw new ShoalError('internal', 'the new policy has no ID')
-    await this.#complete(created.policy, rules, follows_disks, isAutomatic)
+    await proposeCreation(this.#cluster, {
+      preparation: replaces === undefined ? [] : deletionOf(state, replaces),
+      command: { type: 'create_policy', policy: record },
+      completion: id => completionOf(id, rules, follows_disks, isAutomatic),
+      discard: policy => this.#cluster.propose({ type: 'delete_policy', policy }),
+    })
     await this.#place(name)
     return this.show(name)
   }
@@ -178,32 +181,7 @@ export class Policies {
           : `shoal volume flatten ${clone.name}`,
       })
     }
-    await this.#cluster.propose({ type: 'delete_policy', policy: policy.id })
-    if (policySpaceLimits.get(state, `${policy.id}`))
-      await policySpaceLimits.update(this.#cluster, `${policy.id}`, () => undefined)
-  }
-
-  /**
-   * Sets the rules and the automatic adjustments, which `create_policy` does not carry. If that
-   * fails, the incomplete policy is deleted.
-   */
-  async #complete(
-    policy: number,
-    rules: Rules,
-    follows_disks: boolean,
-    isAutomatic: boolean,
-  ): Promise<void> {
-    const unchanged = { redundancy: null, min_in_sync: null, failure_domain: null, class: null }
-    try {
-      if (isAutomatic) await this.#cluster.propose({ type: 'set_automatic_policy', policy })
-      if (hasRules(rules))
-        await this.#cluster.propose({ type: 'set_policy_placement', policy, ...unchanged, rules })
-      if (follows_disks)
-        await this.#cluster.propose({ type: 'set_policy_growth', policy, follows_disks })
-    } catch (thrown) {
-      await this.#cluster.propose({ type: 'delete_policy', policy })
-      throw thrown
-    }
+    await revise(this.#cluster, `policy ${policy.id}`, now => deletionOf(now, policy.id))
   }
 
   /** Commits the first PG table, unless the leader's reconciler has already done so. */
@@ -228,6 +206,27 @@ export class Policies {
       }
     }
   }
+}
+
+/** Returns the commands for the rules and the automatic adjustments, which `create_policy` does not carry. */
+function completionOf(
+  policy: number,
+  rules: Rules,
+  follows_disks: boolean,
+  isAutomatic: boolean,
+): Command[] {
+  const unchanged = { redundancy: null, min_in_sync: null, failure_domain: null, class: null }
+  const commands: Command[] = []
+  if (isAutomatic) commands.push({ type: 'set_automatic_policy', policy })
+  if (hasRules(rules)) commands.push({ type: 'set_policy_placement', policy, ...unchanged, rules })
+  if (follows_disks) commands.push({ type: 'set_policy_growth', policy, follows_disks })
+  return commands
+}
+
+function deletionOf(state: ClusterState, policy: number): Command[] {
+  const hasLimits = policySpaceLimits.get(state, `${policy}`) !== undefined
+  const writes = hasLimits ? [policySpaceLimits.write(state, `${policy}`, undefined)] : []
+  return [{ type: 'delete_policy', policy }, ...writeCommands(writes)]
 }
 
 function redundancyOf({ copies, ec }: NewPolicy): Redundancy {

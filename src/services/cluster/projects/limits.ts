@@ -1,9 +1,11 @@
 // Decides what a command adds to each project, and whether the limits allow that. These are pure functions
 // of the cluster state, which project-admission.ts applies to every proposal.
+
 import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { backupLabels } from '../../../common/labels.ts'
 import { formatSize } from '../../../common/units.ts'
+import { createdId } from '../../../data/batches.ts'
 import type { Command, CommandOf } from '../../../data/command.ts'
 import {
   type ClusterState,
@@ -67,6 +69,20 @@ const rules: { [T in Command['type']]?: Rule<T> } = {
       const added = schedules.filter(one => before.every(old => old.lock_ms !== one.lock_ms))
       return added.map(one => ({ name, lockMs: one.lock_ms }))
     }),
+  batch: ({ commands }, state) => {
+    const demands = commands.flatMap(one => demandsOf(one, state))
+    const schedules = commands.flatMap(one =>
+      one.type === 'set_schedules' && one.volume === createdId ? one.schedules : [],
+    )
+    const locks = demands
+      .filter(one => one.volumes)
+      .flatMap(({ name }) => schedules.map(one => ({ name, lockMs: one.lock_ms })))
+    return [...demands, ...locks]
+  },
+}
+
+function demandsOf(command: Command, state: ClusterState): Demand[] {
+  return (rules[command.type] as Rule<Command['type']> | undefined)?.(command, state) ?? []
 }
 
 /** The state machine rejects a command that names an unknown volume. */
@@ -98,9 +114,11 @@ function isForBackup(
   return isRunning || backupLabels.target in labels
 }
 
-/** Whether any project could refuse a command of this type. */
-export function isLimitedByProjects({ type }: Command): boolean {
-  return type in rules
+/** Whether any project could refuse a command of this kind. */
+export function isLimitedByProjects(command: Command): boolean {
+  return command.type === 'batch'
+    ? command.commands.some(isLimitedByProjects)
+    : command.type in rules
 }
 
 /**
@@ -111,9 +129,8 @@ export function isLimitedByProjects({ type }: Command): boolean {
 export function additionsOf(state: ClusterState, command: Command): Map<Project, ProjectCounts> {
   if (projects.all(state).size === 0) return new Map()
   const projectOf = projectLookup(state)
-  const rule = rules[command.type] as Rule<Command['type']> | undefined
   const additions = new Map<Project, ProjectCounts>()
-  for (const demand of rule?.(command, state) ?? []) {
+  for (const demand of demandsOf(command, state)) {
     const project = projectOf(demand.name)
     if (!project) continue
     refuseOptions(state, project, demand)

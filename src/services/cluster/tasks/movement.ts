@@ -5,7 +5,9 @@
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { formatSize } from '../../../common/units.ts'
+import { proposeAll } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { Command } from '../../../data/command.ts'
 import { availableDisks, noObservations } from '../../../data/presence.ts'
 import type { ClusterState, MovementRecord } from '../../../data/state.ts'
 import { nextBatchAsync, type PendingCopy } from '../../../placement/index.ts'
@@ -102,16 +104,19 @@ export class Movement {
 
   /** Pauses or resumes the movement of healthy data. Rebuilds have a pause of their own. */
   async pause(isPaused: boolean): Promise<void> {
-    await this.#set({ per_disk: null, per_peer: null, total: null }, isPaused)
+    const unchanged = { per_disk: null, per_peer: null, total: null }
+    await this.#cluster.propose({ type: 'set_movement', paused: isPaused, ...unchanged })
   }
 
   /** Changes the given limits and returns the resulting settings. */
   async throttle(wanted: Throttle): Promise<MovementRecord> {
     const { per_disk, per_peer, total, disk_rate = null, peer_rate = null } = wanted
+    const commands: Command[] = []
     if (per_disk !== null || per_peer !== null || total !== null)
-      await this.#set({ per_disk, per_peer, total }, null)
+      commands.push({ type: 'set_movement', paused: null, per_disk, per_peer, total })
     if (disk_rate !== null || peer_rate !== null)
-      await this.#cluster.propose({ type: 'set_move_rates', disk_rate, peer_rate })
+      commands.push({ type: 'set_move_rates', disk_rate, peer_rate })
+    await proposeAll(this.#cluster, commands)
     return this.limits()
   }
 
@@ -122,10 +127,6 @@ export class Movement {
 
   async limits(): Promise<MovementRecord> {
     return movementLimits(await this.#cluster.state())
-  }
-
-  async #set(wanted: ConcurrencyLimits, paused: boolean | null): Promise<void> {
-    await this.#cluster.propose({ type: 'set_movement', paused, ...wanted })
   }
 
   /** Returns the task that covers `copies`, or none if it is empty. `size` is bytes per copy. */

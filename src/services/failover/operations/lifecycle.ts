@@ -5,7 +5,9 @@ import { poll } from '../../../common/clock.ts'
 import { type ErrorCode, ShoalError } from '../../../common/errors.ts'
 import { parseHostPort } from '../../../common/host-port.ts'
 import { systemRandom } from '../../../common/random.ts'
+import { proposeAll } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { Command } from '../../../data/command.ts'
 import {
   type Candidate,
   type ClusterState,
@@ -60,6 +62,18 @@ export interface CommonChange {
   force: boolean
 }
 
+/** Returns the commands that are proposed together with new settings of a service. */
+type Companions = (found: Found) => Command[]
+
+/** The parts of a change that depend on the protocol. */
+export interface ProtocolChange {
+  /** Turns a name from `add_peers` into a candidate, given the others. */
+  candidate: (text: string, others: Candidate[]) => Candidate
+  /** Returns the new settings of the protocol. */
+  adjust: (found: Found) => ServiceSettings['protocol']
+  alongWith?: Companions
+}
+
 /** Returns the peers from which the default candidates are chosen, the least loaded first. */
 export function possibleCandidates(state: ClusterState): PeerRecord[] {
   const load = ({ id }: PeerRecord) =>
@@ -95,8 +109,8 @@ export class Lifecycle {
 
   /**
    * Creates a service, and returns once it is served. With `isChoice`, only the first candidates that
-   * are able to serve are kept. A service that no peer can serve is deleted again. `beforeStart` runs
-   * while the service is still disabled.
+   * are able to serve are kept. A service that no peer can serve is deleted again. The commands of
+   * `alongWith` are applied when it is enabled.
    * @throws ShoalError `unsupported` if candidates are unfit; `conflict` if the start fails; `timeout`
    *   if the service exists but is not served yet.
    */
@@ -104,7 +118,7 @@ export class Lifecycle {
     volume: number,
     wanted: Omit<ServiceSettings, 'is_enabled'>,
     isChoice: boolean,
-    beforeStart?: (service: FloatingService) => Promise<void>,
+    alongWith?: Companions,
   ) {
     const identity = systemRandom.hex(16)
     const settings = { ...wanted, is_enabled: false }
@@ -114,8 +128,7 @@ export class Lifecycle {
       const able = await this.#ableAmong(volume, peers, isChoice)
       const kept = isChoice ? able.slice(0, defaultCandidateCount) : peers
       const candidates = wanted.candidates.filter(one => kept.includes(one.peer))
-      await beforeStart?.((await this.#current(volume)).service)
-      await this.update(volume, () => ({ ...wanted, candidates, is_enabled: true }))
+      await this.update(volume, () => ({ ...wanted, candidates, is_enabled: true }), alongWith)
       return await this.#untilServed(volume, true)
     } catch (thrown) {
       const isStarting = thrown instanceof ShoalError && thrown.code === 'timeout'
@@ -147,13 +160,15 @@ export class Lifecycle {
   async update(
     volume: number,
     change: (found: Found) => ServiceSettings | Promise<ServiceSettings>,
+    alongWith: Companions = () => [],
   ): Promise<void> {
     for (;;) {
       const found = await this.#current(volume)
       const { id, revision: expected } = found.service
       const settings = await change(found)
       try {
-        await this.cluster.propose({ type: 'update_service', id, expected, settings })
+        const update = { type: 'update_service', id, expected, settings } as const
+        await proposeAll(this.cluster, [...alongWith(found), update])
         return
       } catch (thrown) {
         if (!(thrown instanceof ShoalError) || thrown.data?.code !== 'stale') throw thrown
@@ -162,16 +177,14 @@ export class Lifecycle {
   }
 
   /**
-   * Applies `change`, and `adjust` to the protocol's settings. Returns once the result is served.
-   * `candidate` turns a name from `add_peers` into a candidate, given the others.
+   * Applies a change, and returns once the result is served.
    * @throws ShoalError `busy` if clients would be cut off; `conflict`; `unsupported`; `timeout`.
    */
   async change(
     found: Found,
     change: CommonChange,
     ask: AskSessions,
-    candidate: (text: string, others: Candidate[]) => Candidate,
-    adjust: (found: Found) => ServiceSettings['protocol'],
+    { candidate, adjust, alongWith }: ProtocolChange,
   ): Promise<Found> {
     const { state, service } = found
     const { volume } = service
@@ -183,15 +196,21 @@ export class Lifecycle {
       if (!all.some(one => one.peer === added.peer)) all.push(added)
     }
     const protocol = adjust(found)
+    const kept = all.filter(one => !removed.includes(one.peer))
+    if (change.serve_on !== null) refuseAsOwner(found, change, kept)
     const apply = () =>
-      this.update(volume, current => {
-        const is_enabled = change.enabled ?? current.service.settings.is_enabled
-        return {
-          candidates: remainingCandidates(current, removed, is_enabled && !change.force),
-          is_enabled,
-          protocol: current.service.revision === service.revision ? protocol : adjust(current),
-        }
-      })
+      this.update(
+        volume,
+        current => {
+          const is_enabled = change.enabled ?? current.service.settings.is_enabled
+          return {
+            candidates: remainingCandidates(current, removed, is_enabled && !change.force),
+            is_enabled,
+            protocol: current.service.revision === service.revision ? protocol : adjust(current),
+          }
+        },
+        alongWith,
+      )
     const added = all.slice(service.settings.candidates.length)
     await (added.length > 0 ? this.#tryOut(volume, added, apply) : apply())
     if (change.serve_on !== null) await this.#move(volume, change.serve_on)
@@ -391,4 +410,15 @@ export async function connectionsOf(service: FloatingService, self: number | nul
   const sockets = local ? await socketsOn(local.port) : []
   const connected = sockets.filter(one => one.state === 'established' && one.host === local?.host)
   return connected.map(one => one.remote).sort()
+}
+
+/** Refuses, before anything has changed, a move to a peer that the change cannot leave as a standby. */
+function refuseAsOwner({ state, service }: Found, change: CommonChange, kept: Candidate[]): void {
+  const { id, name } = findPeer(state, change.serve_on!)
+  const isEnabled = change.enabled ?? service.settings.is_enabled
+  const isCandidate = kept.some(one => one.peer === id)
+  if (isEnabled && isCandidate && candidateState(state, service, id) !== 'down') return
+  throw new ShoalError('conflict', `${name} is not a standby of ${serviceTitle(state, service)}`, {
+    next: serviceCommand(state, service, 'show'),
+  })
 }

@@ -107,7 +107,7 @@ export class NvmeExports {
       const hosts = [...new Set([...nvme.hosts, ...added])].filter(one => !removed.includes(one))
       return { ...nvme, hosts }
     }
-    return this.#view(await this.#lifecycle.change(found, change, ask, candidate, adjust), ask)
+    return this.#view(await this.#lifecycle.change(found, change, ask, { candidate, adjust }), ask)
   }
 
   /** Deletes an export, and keeps its volume. @throws As `Lifecycle.delete`. */

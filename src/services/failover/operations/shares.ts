@@ -20,6 +20,7 @@ import {
   shareHost,
 } from '../../../state/exports/services.ts'
 import {
+  privilegedPortCommands,
   type ShareTask,
   shareRecordOf,
   updateShareRecord,
@@ -136,7 +137,7 @@ export class Shares {
         volume,
         { candidates, protocol },
         named.length === 0,
-        service => this.#setPrivilegedPorts(service, isPrivileged),
+        ({ state, service }) => privilegedPortCommands(state, service, isPrivileged),
       )
       return shareView(found.state, found.service, [])
     } catch (thrown) {
@@ -157,23 +158,18 @@ export class Shares {
     })
     const adjust = ({ service }: Found) =>
       changed(service.settings.protocol as ShareProtocol, change)
-    // An invalid change must be refused before a part of it is applied.
-    adjust(found)
-    // The new revision of the service then shows when the owner has this setting too.
-    if (change.privileged_ports !== undefined)
-      await this.#setPrivilegedPorts(found.service, change.privileged_ports)
-    const result = await this.#lifecycle.change(found, change, ask, candidate, adjust)
+    const { privileged_ports } = change
+    const alongWith = ({ state, service }: Found) =>
+      privileged_ports === undefined ? [] : privilegedPortCommands(state, service, privileged_ports)
+    const result = await this.#lifecycle.change(found, change, ask, {
+      candidate,
+      adjust,
+      alongWith,
+    })
     if (change.enabled !== false || !shareRecordOf(result.state, result.service).task)
       return this.#view(result, ask)
     await updateShareRecord(this.#lifecycle.cluster, result.service, ({ task, ...rest }) => rest)
     return this.show(name, ask)
-  }
-
-  /** At level 1 there is no record, and none is needed to accept all ports. */
-  async #setPrivilegedPorts(service: FloatingService, privileged_ports: boolean): Promise<void> {
-    const { cluster } = this.#lifecycle
-    if (!privileged_ports && (await cluster.state()).level < 2) return
-    await updateShareRecord(cluster, service, record => ({ ...record, privileged_ports }))
   }
 
   /**

@@ -1,10 +1,12 @@
 // Implements the `shoal snapshot schedule` operations. A volume's schedules are part of the cluster
 // state and are identified by their interval; the leader runs them (see `housekeeping.ts`).
+
 import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
+import { revise } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ScheduleRecord, VolumeRecord } from '../../../data/state.ts'
-import { isActive } from '../../../data/state.ts'
+import { type ClusterState, isActive } from '../../../data/state.ts'
 import { findVolume } from '../../../state/lookups.ts'
 import { refuseLongLock } from './guards.ts'
 import { type ScheduleView, scheduleViews } from './snapshot-view.ts'
@@ -38,23 +40,21 @@ export class Schedules {
     wanted: Omit<ScheduleView, 'volume'>,
     mayReplace = false,
   ): Promise<ScheduleView> {
-    const state = await this.#cluster.state()
-    const volume = findVolume(state, name)
     const { every_ms, keep: tiers, lock_ms } = wanted
     const keep = tiers.map((one): [number, number] => [one.period_ms, one.count])
-    const added: ScheduleRecord = { every_ms, keep, lock_ms }
-    const existing = volume.schedules.find(one => one.every_ms === every_ms)
-    const isEqual = existing?.keep.join() === keep.join() && existing.lock_ms === lock_ms
-    if (isEqual) return { volume: name, ...wanted }
-    if (existing && !mayReplace) {
-      const every = formatInterval(every_ms)
-      throw new ShoalError('exists', `${name} already has a schedule for every ${every}`, {
-        next: 'to change its retention or its lock, repeat the command with --replace',
-      })
-    }
-    refuseLongLock(state, lock_ms)
-    const others = volume.schedules.filter(one => one !== existing)
-    await this.#set(volume, checkSchedules([...others, added]))
+    await this.#change(name, ({ schedules }, state) => {
+      const existing = schedules.find(one => one.every_ms === every_ms)
+      if (existing?.keep.join() === keep.join() && existing.lock_ms === lock_ms) return null
+      if (existing && !mayReplace) {
+        const every = formatInterval(every_ms)
+        throw new ShoalError('exists', `${name} already has a schedule for every ${every}`, {
+          next: 'to change its retention or its lock, repeat the command with --replace',
+        })
+      }
+      refuseLongLock(state, lock_ms)
+      const others = schedules.filter(one => one !== existing)
+      return checkSchedules([...others, { every_ms, keep, lock_ms }])
+    })
     return { volume: name, ...wanted }
   }
 
@@ -63,25 +63,29 @@ export class Schedules {
    * are kept.
    */
   async remove(name: string, everyMs: number | null): Promise<ScheduleView[]> {
-    const volume = findVolume(await this.#cluster.state(), name)
     const isRemoved = (one: { every_ms: number }) => everyMs === null || one.every_ms === everyMs
-    const removed = scheduleViews(volume).filter(isRemoved)
-    if (removed.length === 0) {
+    let removed: ScheduleView[] = []
+    await this.#change(name, volume => {
+      removed = scheduleViews(volume).filter(isRemoved)
+      if (removed.length > 0) return volume.schedules.filter(one => !isRemoved(one))
       const which = everyMs === null ? '' : ` for every ${formatInterval(everyMs)}`
       throw new ShoalError('not_found', `${name} has no schedule${which}`, {
         next: 'list the schedules: shoal snapshot schedule list',
       })
-    }
-    await this.#set(
-      volume,
-      volume.schedules.filter(one => !isRemoved(one)),
-    )
+    })
     return removed
   }
 
-  async #set(volume: VolumeRecord, all: ScheduleRecord[]): Promise<void> {
-    const schedules = all.toSorted((a, b) => a.every_ms - b.every_ms)
-    await this.#cluster.propose({ type: 'set_schedules', volume: volume.id, schedules })
+  /** `decide` returns all schedules of the volume, or null if they stay. */
+  #change(
+    name: string,
+    decide: (volume: VolumeRecord, state: ClusterState) => ScheduleRecord[] | null,
+  ): Promise<void> {
+    return revise(this.#cluster, `volume ${name}`, state => {
+      const volume = findVolume(state, name)
+      const schedules = decide(volume, state)?.toSorted((a, b) => a.every_ms - b.every_ms)
+      return schedules ? [{ type: 'set_schedules', volume: volume.id, schedules }] : []
+    })
   }
 }
 
