@@ -45,7 +45,6 @@ import type { TokenWatch } from '../services/remote-api/token-watch.ts'
 import type { ApiTokens } from '../services/remote-api/tokens.ts'
 import type { SiteServices } from '../services/sites.ts'
 import type { Bench } from '../services/volume/bench.ts'
-import type { Caching } from '../services/volume/caching.ts'
 import type { Clones } from '../services/volume/clones.ts'
 import type { Compression } from '../services/volume/compression.ts'
 import type { Conversions } from '../services/volume/conversions.ts'
@@ -58,7 +57,6 @@ import type { Scrubs } from '../services/volume/scrubs.ts'
 import type { VolumeSearch } from '../services/volume/search.ts'
 import type { Schedules } from '../services/volume/snapshots/schedules.ts'
 import type { Snapshots } from '../services/volume/snapshots/snapshots.ts'
-import type { SpaceLimiter } from '../services/volume/space/limits.ts'
 import type { ProjectMeter } from '../services/volume/space/project-meter.ts'
 import type { SpaceWatch } from '../services/volume/space/watch.ts'
 import type { Transfers } from '../services/volume/transfers/transfers.ts'
@@ -98,12 +96,10 @@ export interface Services extends FloatingOperations {
   volumeSearch: VolumeSearch
   volumes: Volumes
   shrink: (request: { name: string; size: number; signal: AbortSignal }) => Promise<void>
-  spaceLimits: SpaceLimiter
   spaceWatch: SpaceWatch
   scrubSchedule: ScrubSchedule
   compression: Compression
   cache: ReadCache
-  caching: Caching
   clones: Clones
   releases: Releases
   recycleBin: RecycleBin

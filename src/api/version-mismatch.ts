@@ -34,7 +34,7 @@ export async function explainNoField(
   error: Error,
   fetchVersion: () => Promise<string>,
 ): Promise<Error> {
-  const isRefused = error instanceof ShoalError && error.message.startsWith('unknown field ')
+  const isRefused = error instanceof ShoalError && /^(unknown|missing) field /.test(error.message)
   if (!isRefused && !(error instanceof TypeError)) return error
   const own = programVersion()
   const version = await fetchVersion().catch(() => own)

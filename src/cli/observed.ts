@@ -8,19 +8,25 @@ function omit(object: object, ...keys: string[]): object {
 }
 
 /** Returns the settings of a volume, with its schedules and exports. */
-export async function volumeSettings(api: ApiClient, name: string) {
+export async function observedVolume(api: ApiClient, name: string) {
   const volume = await api.call('volume.show', { params: { name }, query: { usage: false } })
-  const { id, size, policy, limits, weight, encrypted, thick, compressed, shared } = volume
-  const { labels, schedules, conversion, snapshot_space_max, key_id, cached } = volume
-  const options = { limits, weight, encrypted, thick, compressed, shared, snapshot_space_max }
-  const isProtected = volume.protected
-  const target = conversion?.to
-  return { id, size, policy, options, cached, isProtected, labels, schedules, target, key_id }
+  const { id, size, policy, settings, encrypted, key_id, labels, schedules, conversion } = volume
+  return {
+    id,
+    size,
+    policy,
+    settings,
+    encrypted,
+    key_id,
+    labels,
+    schedules,
+    target: conversion?.to,
+  }
 }
 
 /** Returns the IDs of the named volumes, with undefined for each that does not exist. */
 export function volumeIds(api: ApiClient, names: string[]) {
-  return Promise.all(names.map(async name => (await unlessAbsent(volumeSettings(api, name)))?.id))
+  return Promise.all(names.map(async name => (await unlessAbsent(observedVolume(api, name)))?.id))
 }
 
 /** Returns the identity and the labels of each named snapshot that exists. */
@@ -34,7 +40,7 @@ export function snapshotSettings(api: ApiClient, names: string[]) {
 }
 
 /** Returns the settings of a policy. */
-export async function policySettings(api: ApiClient, name: string) {
+export async function observedPolicy(api: ApiClient, name: string) {
   const policy = (await api.call('policy.list')).find(one => one.name === name)
   return policy && omit(policy, 'state', 'volumes', 'pg_count_wanted')
 }

@@ -53,6 +53,22 @@ export class Collection<T> {
     }
   }
 
+  /**
+   * Returns the command that sets some fields of a document, and keeps the others. Null removes a field,
+   * and a document without fields is deleted. `volume` is as for `write`.
+   */
+  patch(
+    state: ClusterState,
+    name: string,
+    fields: { [K in keyof T]?: T[K] | null },
+    volume?: number,
+  ): Command {
+    const all = Object.entries({ ...this.get(state, name), ...fields })
+    const kept = all.filter(([, value]) => value !== null)
+    const value = kept.length > 0 ? (Object.fromEntries(kept) as T) : undefined
+    return { type: 'write_documents', writes: [this.write(state, name, value, volume)] }
+  }
+
   /** Changes one document by `transact`. `change` returns the new value, or undefined to delete it. */
   update(
     cluster: ClusterPort,

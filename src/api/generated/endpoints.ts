@@ -36,6 +36,7 @@ export const endpoints = {
   'policy.list': 'GET /v1/policies',
   'policy.show': 'GET /v1/policies/:name',
   'policy.create': 'POST /v1/policies',
+  'policy.set': 'POST /v1/policies/:name/settings',
   'policy.create_default': 'POST /v1/default-policy',
   'policy.recover': 'POST /v1/policies/:name/recover',
   'policy.delete': 'DELETE /v1/policies/:name',

@@ -65,10 +65,8 @@ export const cacheRoutes = {
       body: Type.Object({ cached: Type.Boolean() }),
       reply: VolumeSchema,
     },
-    async ({ services, params, body }) => {
-      await services.caching.set(params.name, body.cached)
-      return services.volumes.show(params.name, false)
-    },
+    ({ services, caller, params, body }) =>
+      services.volumes.set(params.name, { cache: body.cached }, caller),
   ),
   'policy.set_cache': define(
     {
@@ -79,6 +77,6 @@ export const cacheRoutes = {
       body: DefaultSchema,
       reply: DefaultSchema,
     },
-    ({ services, params, body }) => services.caching.setDefault(params.name, body.caches),
+    ({ services, params, body }) => services.policies.set(params.name, { cache: body.caches }),
   ),
 }

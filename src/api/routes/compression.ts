@@ -29,10 +29,8 @@ export const compressionRoutes = {
       body: Type.Object({ compressed: Type.Boolean() }),
       reply: VolumeSchema,
     },
-    async ({ services, params, body }) => {
-      await services.compression.set(params.name, body.compressed)
-      return services.volumes.show(params.name, false)
-    },
+    ({ services, caller, params, body }) =>
+      services.volumes.set(params.name, { compress: body.compressed }, caller),
   ),
   'volume.compression': define(
     {
@@ -62,6 +60,7 @@ export const compressionRoutes = {
       body: DefaultSchema,
       reply: DefaultSchema,
     },
-    ({ services, params, body }) => services.compression.setDefault(params.name, body.compresses),
+    ({ services, params, body }) =>
+      services.policies.set(params.name, { compress: body.compresses }),
   ),
 }

@@ -1,8 +1,6 @@
-// The API routes that limit the I/O and the space of volumes. A token that is confined to some volumes
-// can only lower their I/O limits, because it could otherwise lift what an administrator has set.
+// The API routes that limit the I/O and the space of volumes. Each does a part of what `volume.set` or
+// `policy.set` does, and is older.
 import { Type } from 'typebox'
-import { ShoalError } from '../../common/errors.ts'
-import { formatLimits, raisesLimits } from '../../common/io-limits.ts'
 import { define } from '../route.ts'
 import { LimitsSchema, Name, OvercommitLimit, SnapshotLimit } from './schemas.ts'
 import { VolumeSchema } from './volumes.ts'
@@ -29,20 +27,7 @@ export const ioLimitRoutes = {
       body: LimitChangesSchema,
       reply: VolumeSchema,
     },
-    async ({ services, caller, params, body }) => {
-      const { limits } = await services.volumes.show(params.name, false)
-      if (caller.prefix !== null && raisesLimits(limits, body)) {
-        throw new ShoalError(
-          'denied',
-          `token ${caller.token} can only lower the limits of a volume`,
-          {
-            why: `${params.name} is limited to ${formatLimits(limits)}`,
-            next: 'use a token without a prefix',
-          },
-        )
-      }
-      return services.volumes.setLimits(params.name, body)
-    },
+    ({ services, caller, params, body }) => services.volumes.set(params.name, body, caller),
   ),
   'volume.set_weight': define(
     {
@@ -53,7 +38,7 @@ export const ioLimitRoutes = {
       body: Type.Object({ weight: Type.Integer({ minimum: 1, maximum: 1000 }) }),
       reply: VolumeSchema,
     },
-    ({ services, params, body }) => services.volumes.setWeight(params.name, body.weight),
+    ({ services, caller, params, body }) => services.volumes.set(params.name, body, caller),
   ),
   'volume.limit_space': define(
     {
@@ -64,10 +49,7 @@ export const ioLimitRoutes = {
       body: Type.Object({ snapshot_space_max: SnapshotLimit }),
       reply: VolumeSchema,
     },
-    async ({ services, params, body }) => {
-      await services.spaceLimits.setOfVolume(params.name, body)
-      return services.volumes.show(params.name, false)
-    },
+    ({ services, caller, params, body }) => services.volumes.set(params.name, body, caller),
   ),
   'policy.limit_space': define(
     {
@@ -81,11 +63,7 @@ export const ioLimitRoutes = {
       }),
       reply: SpaceLimitsSchema,
     },
-    async ({ services, params, body }) => {
-      await services.spaceLimits.setOfPolicy(params.name, body)
-      const { snapshot_space_max, overcommit_max } = await services.policies.show(params.name)
-      return { snapshot_space_max, overcommit_max }
-    },
+    ({ services, params, body }) => services.policies.set(params.name, body),
   ),
   'policy.limit': define(
     {
@@ -96,6 +74,6 @@ export const ioLimitRoutes = {
       body: LimitChangesSchema,
       reply: LimitsSchema,
     },
-    ({ services, params, body }) => services.volumes.setDefaultLimits(params.name, body),
+    async ({ services, params, body }) => (await services.policies.set(params.name, body)).limits,
   ),
 }

@@ -1,8 +1,10 @@
-// The API routes that list, create and delete policies. Modifying a policy can move data, so it is
-// a placement change (placement.ts).
+// The API routes that list, create, set and delete policies. A change that can move data is a placement
+// change instead (placement.ts).
+
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { widthMax } from '../../common/erasure-code.ts'
+import { policySettings } from '../../common/settings/policy.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { PolicyCapacitySchema } from './capacity.ts'
@@ -17,7 +19,9 @@ import {
   OrNull,
   OvercommitLimit,
   PgCount,
+  SettingsOf,
   SnapshotLimit,
+  settingFields,
 } from './schemas.ts'
 
 const policyFields = {
@@ -48,6 +52,7 @@ const policyFields = {
   overcommit_max: OvercommitLimit,
   compresses: Type.Boolean({ description: 'its new volumes are compressed' }),
   caches: Type.Boolean({ description: 'its new volumes use read caches' }),
+  settings: SettingsOf(policySettings),
   blocks_per_extent: Type.Integer(),
   volumes: Type.Integer(),
   state: Type.Enum(['ok', 'degraded', 'blocked', 'empty']),
@@ -117,12 +122,24 @@ export const policyRoutes = {
         ),
         labels: Type.Optional(Labels),
         localize: Type.Optional(Nullable(Name)),
+        reads: Type.Optional(Type.Enum(['lease', 'confirmed'])),
+        ...settingFields(policySettings),
         allow_short: Type.Optional(Type.Boolean()),
         dry_run: Flag(),
       }),
       reply: PolicySchema,
     },
     ({ services, body }) => services.policies.create(body),
+  ),
+  'policy.set': define(
+    {
+      endpoint: 'POST /v1/policies/:name/settings',
+      summary: 'Change any settings of a policy that move no data, all or none',
+      params: ByName,
+      body: Type.Object(settingFields(policySettings)),
+      reply: PolicySchema,
+    },
+    ({ services, params, body }) => services.policies.set(params.name, body),
   ),
   'policy.create_default': define(
     {

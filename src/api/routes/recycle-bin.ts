@@ -109,9 +109,7 @@ export const recycleBinRoutes = {
       body: Type.Object({ protected: Type.Boolean() }),
       reply: VolumeSchema,
     },
-    ({ services, caller, params, body }) => {
-      if (!body.protected) requireRole(caller, 'admin', 'ending the protection of a volume')
-      return services.volumes.setProtected(params.name, body.protected)
-    },
+    ({ services, caller, params, body }) =>
+      services.volumes.set(params.name, { protect: body.protected }, caller),
   ),
 }

@@ -1,5 +1,14 @@
 // Request and reply schemas shared by several route modules.
-import { type Static, type TProperties, type TSchema, Type } from 'typebox'
+
+import {
+  type Static,
+  type TOptional,
+  type TProperties,
+  type TSchema,
+  type TUnsafe,
+  Type,
+} from 'typebox'
+import { mapSettings, type SettingTable, type ValuesOf } from '../../common/settings/table.ts'
 
 /** A reference to an object by name. The naming rule is enforced only when objects are created. */
 export const Name = Type.String({ minLength: 1, maxLength: 255 })
@@ -148,3 +157,17 @@ export const Encrypt = Type.Optional(
 export const Decrypt = Type.Optional(
   Type.Boolean({ description: 'accept that the copy of an encrypted volume is not encrypted' }),
 )
+
+/** Returns the schema of all settings of a table, for a reply. */
+export function SettingsOf<T extends SettingTable>(table: T) {
+  const fields = mapSettings(table, row => ({ ...row.type.schema, description: row.help }))
+  return Type.Object(fields) as TSchema as TUnsafe<ValuesOf<T>>
+}
+
+/** Returns an optional field of a request body for each setting of a table. */
+export function settingFields<T extends SettingTable>(table: T) {
+  const fields = mapSettings(table, row =>
+    Type.Optional({ ...row.type.schema, description: row.help }),
+  )
+  return fields as unknown as { [K in keyof T]: TOptional<TUnsafe<T[K]['default']>> }
+}

@@ -1,5 +1,7 @@
 // The API routes for snapshots, clones and schedules. The handlers delegate to src/services/volume.
+
 import { Type } from 'typebox'
+import { volumeSettings } from '../../common/settings/volume.ts'
 import { isInScope, narrowToScope, requireScopedOperation } from '../access/scope.ts'
 import { define } from '../route.ts'
 import {
@@ -12,6 +14,7 @@ import {
   OrNull,
   readQueryFields,
   Strict,
+  settingFields,
 } from './schemas.ts'
 import { LabelChangesSchema, LabelsSchema, ScheduleSchema, VolumeSchema } from './volumes.ts'
 
@@ -61,8 +64,8 @@ const NewClonesSchema = Type.Object({
   policy: OrNull(Type.String({ description: 'by default that of the source' })),
   labels: Type.Optional(LabelsSchema),
   size: Type.Optional(Type.Integer({ description: 'bytes; at least the size of the source' })),
-  shared: Type.Optional(Type.Boolean()),
   encrypt: Encrypt,
+  ...settingFields(volumeSettings),
   if_absent: IfAbsent,
 })
 
@@ -180,7 +183,7 @@ export const snapshotRoutes = {
       body: NewClonesSchema,
       reply: Type.Array(VolumeSchema),
     },
-    ({ services, params, body, signal }) => services.clones.create(params.name, body, signal),
+    input => input.services.clones.create(input.params.name, input.body, input),
   ),
   'volume.clone_current': define(
     {
@@ -192,7 +195,7 @@ export const snapshotRoutes = {
       body: NewClonesSchema,
       reply: Type.Array(VolumeSchema),
     },
-    ({ services, params, body, signal }) => services.clones.create(params.name, body, signal),
+    input => input.services.clones.create(input.params.name, input.body, input),
   ),
   'volume.flatten': define(
     {

@@ -1,7 +1,9 @@
 // The API routes for the life cycle of volumes. The handlers delegate to src/services/volume.
+
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { requireRole } from '../../common/roles.ts'
+import { volumeSettings } from '../../common/settings/volume.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { narrowToScope } from '../access/scope.ts'
 import { define } from '../route.ts'
@@ -16,7 +18,9 @@ import {
   Nullable,
   OrNull,
   readQueryFields,
+  SettingsOf,
   SnapshotLimit,
+  settingFields,
 } from './schemas.ts'
 
 /** An NBD export. `uri` is the address that clients connect to. */
@@ -95,6 +99,7 @@ export const VolumeSchema = Type.Object({
         'a deleted volume is in the recycle bin; a retained one was purged, but clones depend on its snapshots; a restricted client knows no state',
     },
   ),
+  settings: SettingsOf(volumeSettings),
   limits: LimitsSchema,
   own_limits: { ...LimitsSchema, description: '`limits` without those of the policy' },
   snapshot_space_max: SnapshotLimit,
@@ -274,30 +279,32 @@ export const volumeRoutes = {
         size: Type.Integer({ description: 'bytes' }),
         policy: OrNull(Type.String()),
         block_size: Default(Type.Enum([512, 4096]), defaults.blockSize),
-        shared: Type.Optional(Type.Boolean()),
         encrypt: Encrypt,
-        thick: Type.Optional(Type.Boolean({ description: 'reserve space for all blocks' })),
+        ...settingFields(volumeSettings),
         labels: Type.Optional(LabelsSchema),
         if_absent: IfAbsent,
       }),
       reply: VolumeSchema,
     },
-    async ({ services, body }) => {
+    async ({ services, caller, body }) => {
       if ((body.policy ?? defaults.policyName) === defaults.policyName)
         await services.policies.createDefault()
-      return services.volumes.create(body)
+      return services.volumes.create(body, caller)
     },
   ),
   'volume.set': define(
     {
       endpoint: 'POST /v1/volumes/:name/settings',
       role: 'operator',
-      summary: 'Allow or forbid several peers to use a volume at once',
+      summary: 'Change any settings and labels of a volume, all or none',
       params: ByName,
-      body: Type.Object({ shared: Type.Boolean() }),
+      body: Type.Object({
+        ...settingFields(volumeSettings),
+        labels: Type.Optional(LabelChangesSchema.properties.labels),
+      }),
       reply: VolumeSchema,
     },
-    ({ services, params, body }) => services.volumes.setShared(params.name, body.shared),
+    ({ services, caller, params, body }) => services.volumes.set(params.name, body, caller),
   ),
   'volume.set_thick': define(
     {
@@ -308,7 +315,7 @@ export const volumeRoutes = {
       body: Type.Object({ thick: Type.Boolean() }),
       reply: VolumeSchema,
     },
-    ({ services, params, body }) => services.volumes.setThick(params.name, body.thick),
+    ({ services, caller, params, body }) => services.volumes.set(params.name, body, caller),
   ),
   'volume.encrypt': define(
     {

@@ -3,9 +3,12 @@ import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatPolicy } from '../../cli/format/resources.ts'
 import { domains, parseDomainLimits } from '../../cli/parse/domain-limits.ts'
 import { diskLabelFlag, parseNames } from '../../cli/parse/lists.ts'
-import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
+import { settingFlags } from '../../cli/parse/setting-flags.ts'
+import { createOnce, differentError, ifAbsentFlag, named } from '../../cli/repeatable.ts'
 import { defaults } from '../../common/defaults.ts'
 import { widthMax } from '../../common/erasure-code.ts'
+import { policySettings } from '../../common/settings/policy.ts'
+import { firstDifference, parseSettings } from '../../common/settings/table.ts'
 
 export default class PolicyCreate extends ShoalCommand {
   static override summary = 'Create a redundancy and placement policy'
@@ -71,6 +74,7 @@ export default class PolicyCreate extends ShoalCommand {
       description:
         'fixed number of placement groups, a power of two (default: scales with the disks)',
     }),
+    ...settingFlags(policySettings),
     'allow-short': Flags.boolean({
       description: 'allow fewer failure domains than replicas; domains added later are filled',
       default: false,
@@ -85,7 +89,9 @@ export default class PolicyCreate extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PolicyCreate)
     const api = this.client(flags)
+    const settings = parseSettings(policySettings, flags)
     const body = {
+      ...settings,
       name: args.name,
       copies: flags.replicas ?? null,
       ec: flags.ec ?? null,
@@ -118,6 +124,8 @@ export default class PolicyCreate extends ShoalCommand {
       },
       create: () => api.call('policy.create', { body }),
     })
+    const differing = !policy.changed && firstDifference(policySettings, policy.settings, settings)
+    if (differing) throw differentError(`policy ${args.name}`, differing)
     this.print(flags.json, policy, () => formatPolicy(policy))
     if (policy.state === 'empty')
       this.note(`next: add disks on at least ${policy.width} peers (shoal disk add DEV)`)

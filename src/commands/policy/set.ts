@@ -2,14 +2,15 @@ import { Args, Flags } from '@oclif/core'
 import { type ClientValues, confirmFlags } from '../../cli/base-command.ts'
 import { ChangeCommand, changeFlags, type PolicyChange } from '../../cli/change-command.ts'
 import type { ConfirmValues } from '../../cli/confirm.ts'
-import { policySettings } from '../../cli/observed.ts'
+import { renderFields } from '../../cli/format/output.ts'
+import { observedPolicy } from '../../cli/observed.ts'
 import { domains, parseDomainLimits } from '../../cli/parse/domain-limits.ts'
-import { limitFlags, snapshotSpaceFlag } from '../../cli/parse/limit-flags.ts'
 import { diskLabelFlag, parseNames } from '../../cli/parse/lists.ts'
+import { settingFlags } from '../../cli/parse/setting-flags.ts'
 import { widthMax } from '../../common/erasure-code.ts'
 import { ShoalError } from '../../common/errors.ts'
-import { formatLimits, parseLimits } from '../../common/io-limits.ts'
-import { parseOvercommit, parseSnapshotLimit } from '../../common/space-limits.ts'
+import { type PolicySettings, policySettings } from '../../common/settings/policy.ts'
+import { flagName, givenSettings, parseSettings } from '../../common/settings/table.ts'
 
 export default class PolicySet extends ChangeCommand {
   static override summary = 'Change the replication or placement rules of a policy'
@@ -40,20 +41,7 @@ export default class PolicySet extends ChangeCommand {
   static override flags = {
     ...changeFlags,
     ...confirmFlags,
-    ...limitFlags,
-    ...snapshotSpaceFlag,
-    'overcommit-max': Flags.string({
-      description: 'refuse volumes whose sizes add up to more than this many times its disks',
-      helpValue: 'RATIO|none',
-    }),
-    compress: Flags.boolean({
-      description: 'compress the volumes that are created from now on',
-      allowNo: true,
-    }),
-    cache: Flags.boolean({
-      description: 'let the volumes that are created from now on use read caches',
-      allowNo: true,
-    }),
+    ...settingFlags(policySettings),
     rename: Flags.string({ description: 'new name of the policy', helpValue: 'NAME' }),
     replicas: Flags.integer({
       aliases: ['copies'],
@@ -101,7 +89,7 @@ export default class PolicySet extends ChangeCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PolicySet)
-    await this.observe(() => policySettings(this.client(flags), args.name))
+    await this.observe(() => observedPolicy(this.client(flags), args.name))
     const change: PolicyChange = {
       name: flags.rename ?? null,
       copies: flags.replicas ?? null,
@@ -116,25 +104,13 @@ export default class PolicySet extends ChangeCommand {
       ...parsePgCount(flags.groups),
     }
     const isUnchanged = Object.values(change).every(value => value === null)
-    const [body, space] = [parseLimits(flags), parseSpaceLimits(flags)]
-    if ((flags.compress ?? flags.cache) !== undefined) {
-      if (!isUnchanged || body || space || flags['dry-run'])
-        throw new ShoalError(
-          'usage',
-          '--compress and --cache cannot be combined with other options',
-          {
-            next: 'set them in a command of its own',
-          },
-        )
-      return this.#setDefaults(args.name, flags)
+    const settings = parseSettings(policySettings, flags)
+    const [first] = Object.keys(settings)
+    if (first && (!isUnchanged || flags['dry-run'])) {
+      const message = `--${flagName(first)} cannot be combined with a change of placement, or a dry run`
+      throw new ShoalError('usage', message, { next: 'set it in a command of its own' })
     }
-    if (body || space) {
-      if (!isUnchanged || flags['dry-run'])
-        throw new ShoalError('usage', 'limits cannot be combined with other options', {
-          next: 'set them in a command of their own',
-        })
-      return this.#setLimits(args.name, body, space, flags)
-    }
+    if (first) return this.#setSettings(args.name, settings, flags)
     if (isUnchanged)
       throw new ShoalError('usage', 'nothing to set', { next: 'add --help to list the settings' })
     if (!flags['dry-run']) await this.#confirmFewerReplicas(args.name, flags)
@@ -145,40 +121,21 @@ export default class PolicySet extends ChangeCommand {
       await this.#reportMinInSync(name, flags)
   }
 
-  async #setLimits(
+  async #setSettings(
     name: string,
-    io: ReturnType<typeof parseLimits>,
-    space: ReturnType<typeof parseSpaceLimits>,
+    body: Partial<PolicySettings>,
     flags: ClientValues & { json: boolean },
   ): Promise<void> {
-    const [api, params] = [this.client(flags), { name }]
-    const ofIo = io && (await api.call('policy.limit', { params, body: io }))
-    const ofSpace = space && (await api.call('policy.limit_space', { params, body: space }))
-    const lines = [
-      ofIo && `limits of each volume of ${name}: ${formatLimits(ofIo) || 'none'}`,
-      ofSpace &&
-        `snapshot space of each volume of ${name}: ${ofSpace.snapshot_space_max ?? 'no limit'}`,
-      ofSpace && `overcommitment of ${name}: ${ofSpace.overcommit_max ?? 'no limit'}`,
-    ]
-    this.print(flags.json, { ...ofIo, ...ofSpace }, () => lines.filter(Boolean).join('\n'))
-  }
-
-  async #setDefaults(
-    name: string,
-    flags: ClientValues & { json: boolean; compress?: boolean; cache?: boolean },
-  ): Promise<void> {
-    const { compress: compresses, cache: caches } = flags
-    const [api, params] = [this.client(flags), { name }]
-    const lines: string[] = []
-    if (compresses !== undefined) {
-      await api.call('policy.set_compression', { params, body: { compresses } })
-      lines.push(`new volumes of ${name} are ${compresses ? '' : 'not '}compressed`)
-    }
-    if (caches !== undefined) {
-      await api.call('policy.set_cache', { params, body: { caches } })
-      lines.push(`new volumes of ${name} ${caches ? '' : 'do not '}use read caches`)
-    }
-    this.print(flags.json, { compresses, caches }, () => lines.join('\n'))
+    const policy = await this.client(flags).call('policy.set', { params: { name }, body })
+    const { settings, compresses, caches } = policy
+    this.print(flags.json, { ...settings, compresses, caches }, () =>
+      renderFields(
+        givenSettings(policySettings, settings).map(({ key, row, value }) => [
+          flagName(key),
+          String(row.type.format(value)),
+        ]),
+      ),
+    )
   }
 
   async #reportMinInSync(name: string, flags: ClientValues): Promise<void> {
@@ -202,17 +159,6 @@ export default class PolicySet extends ChangeCommand {
       `reduce the ${policy.volumes} volumes of policy ${name} ` +
       `from ${policy.copies} to ${flags.replicas} replicas`
     await this.confirmDestructive(action, name, flags)
-  }
-}
-
-function parseSpaceLimits(
-  flags: Partial<Record<'snapshot-space-max' | 'overcommit-max', string | undefined>>,
-) {
-  const { 'snapshot-space-max': snapshots, 'overcommit-max': ratio } = flags
-  if ((snapshots ?? ratio) === undefined) return undefined
-  return {
-    ...(snapshots !== undefined && { snapshot_space_max: parseSnapshotLimit(snapshots) }),
-    ...(ratio !== undefined && { overcommit_max: parseOvercommit(ratio) }),
   }
 }
 

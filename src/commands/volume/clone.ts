@@ -1,9 +1,12 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { volumeIds } from '../../cli/observed.ts'
+import { settingFlags } from '../../cli/parse/setting-flags.ts'
 import { ifAbsentFlag } from '../../cli/repeatable.ts'
 import { parseLabels } from '../../common/labels.ts'
 import { isSnapshotName } from '../../common/names.ts'
+import { parseSettings } from '../../common/settings/table.ts'
+import { volumeSettings } from '../../common/settings/volume.ts'
 import { parseSize } from '../../common/units.ts'
 
 export default class VolumeClone extends ShoalCommand {
@@ -32,11 +35,11 @@ export default class VolumeClone extends ShoalCommand {
       description: 'size of the clones (default: that of the source)',
       helpValue: 'SIZE',
     }),
-    shared: Flags.boolean({ description: 'allow several peers to use a clone at once' }),
     encrypt: Flags.boolean({
       description:
         'give the clones a key of their own; inherited data stays as it is until a flatten',
     }),
+    ...settingFlags(volumeSettings),
     ...ifAbsentFlag,
     label: Flags.string({
       description: 'metadata to store with each clone; may be repeated',
@@ -57,7 +60,7 @@ export default class VolumeClone extends ShoalCommand {
         policy: flags.policy ?? null,
         labels: parseLabels(flags.label ?? []),
         size: flags.size === undefined ? undefined : parseSize(flags.size),
-        shared: flags.shared,
+        ...parseSettings(volumeSettings, flags),
         encrypt: flags.encrypt,
         if_absent: flags['if-absent'],
       },

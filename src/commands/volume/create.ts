@@ -1,14 +1,15 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
-import { volumeSettings } from '../../cli/observed.ts'
-import { limitFlags, weightFlag } from '../../cli/parse/limit-flags.ts'
+import { observedVolume } from '../../cli/observed.ts'
+import { settingFlags } from '../../cli/parse/setting-flags.ts'
 import { ifAbsentFlag } from '../../cli/repeatable.ts'
 import { checkCompressible } from '../../common/compressible.ts'
 import { defaults } from '../../common/defaults.ts'
-import { parseLimits } from '../../common/io-limits.ts'
 import { parseLabels } from '../../common/labels.ts'
 import { describeOversize } from '../../common/pool-size.ts'
+import { parseSettings } from '../../common/settings/table.ts'
+import { volumeSettings } from '../../common/settings/volume.ts'
 import { parseSize } from '../../common/units.ts'
 
 export default class VolumeCreate extends ShoalCommand {
@@ -40,20 +41,8 @@ export default class VolumeCreate extends ShoalCommand {
       options: ['512', '4096'],
       default: String(defaults.blockSize),
     }),
-    shared: Flags.boolean({
-      description: 'allow several peers to use the volume at once, for a cluster file system',
-      default: false,
-    }),
     encrypt: Flags.boolean({ description: 'encrypt the data; this needs shoal key create' }),
-    thick: Flags.boolean({
-      description: 'reserve space for all blocks, so that a write never fails on a full pool',
-    }),
-    compress: Flags.boolean({
-      description: 'compress cold data (default: as the policy says)',
-      allowNo: true,
-    }),
-    ...limitFlags,
-    weight: weightFlag,
+    ...settingFlags(volumeSettings),
     ...ifAbsentFlag,
     label: Flags.string({
       description: 'metadata to store with the volume; may be repeated',
@@ -65,30 +54,22 @@ export default class VolumeCreate extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(VolumeCreate)
-    const limits = parseLimits(flags)
-    checkCompressible(flags)
+    const settings = parseSettings(volumeSettings, flags)
+    checkCompressible({ ...settings, encrypt: flags.encrypt })
     const api = this.client(flags)
-    await this.observe(() => volumeSettings(api, args.name))
-    const created = await api.call('volume.create', {
+    await this.observe(() => observedVolume(api, args.name))
+    const volume = await api.call('volume.create', {
       body: {
         name: args.name,
         size: parseSize(flags.size),
         policy: flags.policy ?? null,
         block_size: flags['block-size'] === '4096' ? 4096 : 512,
-        shared: flags.shared,
         encrypt: flags.encrypt,
-        thick: flags.thick,
+        ...settings,
         labels: parseLabels(flags.label ?? []),
         if_absent: flags['if-absent'],
       },
     })
-    const params = { name: created.name }
-    const { weight } = flags
-    let volume = limits ? await api.call('volume.limit', { params, body: limits }) : created
-    if (weight) volume = await api.call('volume.set_weight', { params, body: { weight } })
-    const compressed = flags.compress
-    if (compressed !== undefined)
-      volume = await api.call('volume.set_compression', { params, body: { compressed } })
     this.print(flags.json, volume, () => formatVolume(volume))
     if (flags.json || volume.thick) return
     const policy = await api

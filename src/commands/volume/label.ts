@@ -1,7 +1,7 @@
 import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
-import { volumeSettings } from '../../cli/observed.ts'
+import { observedVolume } from '../../cli/observed.ts'
 import { parseLabelChanges, removeLabelFlag } from '../../cli/parse/driver-flags.ts'
 
 export default class VolumeLabel extends ShoalCommand {
@@ -21,7 +21,7 @@ export default class VolumeLabel extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, argv, flags } = await this.parse(VolumeLabel)
-    await this.observe(() => volumeSettings(this.client(flags), args.name))
+    await this.observe(() => observedVolume(this.client(flags), args.name))
     const volume = await this.client(flags).call('volume.label', {
       params: { name: args.name },
       body: { labels: parseLabelChanges(argv.slice(1) as string[], flags.remove) },

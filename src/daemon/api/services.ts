@@ -80,7 +80,6 @@ import { TokenWatch } from '../../services/remote-api/token-watch.ts'
 import { ApiTokens } from '../../services/remote-api/tokens.ts'
 import { SiteServices } from '../../services/sites.ts'
 import { Bench } from '../../services/volume/bench.ts'
-import { Caching } from '../../services/volume/caching.ts'
 import { Clones } from '../../services/volume/clones.ts'
 import { Compression } from '../../services/volume/compression.ts'
 import { Conversions } from '../../services/volume/conversions.ts'
@@ -233,7 +232,7 @@ function spaceServices({ cluster, clock, peer }: ServicesInit, capacity: Capacit
   })
   const spaceWatch = new SpaceWatch(cluster, clock, readFreeSpace)
   const projectMeter = new ProjectMeter(cluster, spaceWatch)
-  return { snapshots, spaceLimits, spaceWatch, projects: new Projects(cluster), projectMeter }
+  return { snapshots, spaceWatch, projects: new Projects(cluster), projectMeter }
 }
 
 function transferServices(
@@ -359,7 +358,6 @@ function diskServices(init: ServicesInit, health: DiskHealthMonitor) {
   return {
     disks,
     cache: new ReadCache(cluster, disks, paths.grantDir),
-    caching: new Caching(cluster),
   }
 }
 

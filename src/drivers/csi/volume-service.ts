@@ -1,11 +1,13 @@
 // The CSI controller's methods for volumes. It keeps no state: the name identifies a volume, and every
 // call can be repeated. It never attaches a volume; the node service does that on the node's own peer.
+
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
-import { checkCompressible } from '../../common/compressible.ts'
 import { defaults } from '../../common/defaults.ts'
 import { formatLimits, raisesLimits } from '../../common/io-limits.ts'
 import { isName } from '../../common/names.ts'
+import { firstDifference } from '../../common/settings/table.ts'
+import { driverSettings } from '../../common/settings/volume.ts'
 import { CsiError, orAbsent, required, toCsiError } from './errors.ts'
 import type { CapacityRange, ContentSource, volumeMethods } from './messages.ts'
 import {
@@ -25,7 +27,7 @@ import {
   sizeNeededFor,
   type VolumeParameters,
 } from './requests.ts'
-import { applyOptions } from './volume-options.ts'
+import { finishCreation, parameterName } from './volume-options.ts'
 import type { Handlers } from './wire.ts'
 
 type Methods = Handlers<typeof volumeMethods>
@@ -83,7 +85,7 @@ export class VolumeService implements Methods {
     const existing = await orAbsent(this.#show(name))
     if (existing) refuseDifferent(existing, wanted)
     const volume = existing ?? (await this.#create(wanted))
-    await applyOptions(this.#api, volume, wanted.options)
+    await finishCreation(this.#api, volume, wanted.options)
     const volume_context: Record<string, string> = wanted.via === 'auto' ? {} : { via: wanted.via }
     return {
       volume: {
@@ -96,14 +98,13 @@ export class VolumeService implements Methods {
 
   async #create(wanted: Wanted): Promise<Volume> {
     const { name, policy, shared, labels, source, range, leastBytes, blockSize } = wanted
-    const { encrypt, thick, compress } = wanted.options
-    const common = { policy, shared, labels, encrypt, if_absent: true }
+    const { encrypt, settings } = wanted.options
+    const common = { ...settings, policy, shared, labels, encrypt, if_absent: true }
     if (source === '') {
       await this.#checkPolicy(policy ?? defaults.policyName, wanted)
       const fields = {
         size: chooseSize(range, leastBytes),
         block_size: blockSize ?? defaults.blockSize,
-        thick,
       }
       return this.#api.call('volume.create', { body: { name, ...fields, ...common } })
     }
@@ -114,7 +115,6 @@ export class VolumeService implements Methods {
       query: current,
     })
     const origin = 'volume_id' in found ? await this.#volumeOf(found) : found
-    checkCompressible({ compress, encrypt: origin?.encrypted })
     await this.#checkPolicy(policy ?? origin?.policy ?? defaults.policyName, wanted)
     const body = { names: [name], size: chooseSize(range, found.size), ...common }
     const [clone] = await this.#api.call(isSnapshot ? 'volume.clone' : 'volume.clone_current', {
@@ -142,7 +142,10 @@ export class VolumeService implements Methods {
         'INVALID_ARGUMENT',
         `policy ${name} does not exist; next: shoal policy list`,
       )
-    if (!policy || !raisesLimits(policy.limits, options.limits)) return
+    // A new volume has no limit of its own that `none` could remove.
+    const { iops_max, bandwidth_max } = options.settings
+    const limits = { iops_max: iops_max ?? undefined, bandwidth_max: bandwidth_max ?? undefined }
+    if (!policy || !raisesLimits(policy.limits, limits)) return
     const message = `the storage class exceeds the limits of policy ${name}, ${formatLimits(policy.limits)}`
     throw new CsiError('INVALID_ARGUMENT', message)
   }
@@ -270,7 +273,11 @@ function refuseDifferent(volume: Volume, wanted: Wanted): void {
     'access mode': volume.shared === wanted.shared,
     encryption: volume.encrypted || !wanted.options.encrypt,
   }
-  const [different] = Object.entries(isEqual).find(([, holds]) => !holds) ?? []
+  // `finishCreation` reserves the space that an interrupted attempt has not.
+  const { thick: _, ...settings } = wanted.options.settings
+  const setting = firstDifference(driverSettings, volume.settings, settings)
+  const different =
+    Object.entries(isEqual).find(([, holds]) => !holds)?.[0] ?? (setting && parameterName(setting))
   if (different)
     throw new CsiError('ALREADY_EXISTS', `${volume.name} exists with another ${different}`)
 }

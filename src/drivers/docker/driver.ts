@@ -3,11 +3,11 @@
 
 import type { ApiClient } from '../../api/client.ts'
 import type { Clock } from '../../common/clock.ts'
-import { checkCompressible } from '../../common/compressible.ts'
 import { ShoalError } from '../../common/errors.ts'
-import { type LimitChanges, parseLimits } from '../../common/io-limits.ts'
 import type { Log } from '../../common/log.ts'
 import type { Loops } from '../../common/loop.ts'
+import { firstDifference, flagName } from '../../common/settings/table.ts'
+import { driverSettings } from '../../common/settings/volume.ts'
 import { formatSize } from '../../common/units.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { checkFormattable } from '../../filesystems/file-systems.ts'
@@ -22,7 +22,6 @@ import {
   fromLabel,
   fsLabel,
   nameLabel,
-  parseCompress,
   parseOptions,
   refuseAmbiguous,
   type VolumeOptions,
@@ -104,50 +103,14 @@ export class VolumeDriver {
    */
   async create(name: string, given: Readonly<Record<string, string>>): Promise<void> {
     checkEngineName(name)
-    const limits = parseLimits(given)
-    const compressed = parseCompress(given)
     const options = parseOptions(given)
-    checkCompressible({ ...options, compress: compressed })
-    const isNew = await this.#createIfAbsent(name, options)
-    try {
-      await this.#configure(name, options, limits, compressed)
-    } catch (thrown) {
-      // The engine would find the volume later, and use it without the options that it was given.
-      if (isNew) await this.remove(name).catch(() => undefined)
-      throw thrown
-    }
-  }
-
-  async #configure(
-    name: string,
-    { encrypt, thick, weight }: VolumeOptions,
-    limits: LimitChanges | null,
-    compressed: boolean | null,
-  ): Promise<void> {
-    const { api } = this.#init
-    const { volume = name, id: ifId } = this.#cached(name) ?? {}
-    const params = { name: volume }
-    if (encrypt && !(await api.call('volume.show', { params })).encrypted) {
-      throw new ShoalError('exists', `volume ${name} already exists, and is not encrypted`, {
-        next: `encrypt it: shoal volume set ${params.name} --encrypt`,
-      })
-    }
-    if (thick) await api.call('volume.set_thick', { params, body: { thick }, ifId })
-    if (weight) await api.call('volume.set_weight', { params, body: { weight } })
-    if (limits) await api.call('volume.limit', { params, body: limits })
-    if (compressed !== null)
-      await api.call('volume.set_compression', { params, body: { compressed } })
-  }
-
-  /** Returns whether this call has created the volume. */
-  async #createIfAbsent(name: string, options: VolumeOptions): Promise<boolean> {
     const state = await this.#refreshFromLeader()
     if (!this.#cached(name)) {
       try {
         if (options.from === null) await this.#createEmpty(state, name, options)
         else await this.#clone(state, name, options.from, options)
         await this.list()
-        return true
+        return
       } catch (thrown) {
         // Another peer may have created it at the same time.
         if (!(await this.list()).some(one => one.name === name)) throw thrown
@@ -157,7 +120,25 @@ export class VolumeDriver {
     refuseAmbiguous(existing)
     refuseMismatch(existing, options)
     if (options.from !== null) refuseOtherSource(await this.refresh(), existing, options.from)
-    return false
+    await this.#refuseOtherSettings(existing, options)
+  }
+
+  async #refuseOtherSettings({ name, volume }: DockerVolume, { encrypt, settings }: VolumeOptions) {
+    const found = await this.#init.api.call('volume.show', {
+      params: { name: volume },
+      query: { usage: false },
+    })
+    if (encrypt && !found.encrypted) {
+      throw new ShoalError('exists', `volume ${name} already exists, and is not encrypted`, {
+        next: `encrypt it: shoal volume set ${volume} --encrypt`,
+      })
+    }
+    const differing = firstDifference(driverSettings, found.settings, settings)
+    if (differing === undefined) return
+    throw new ShoalError('exists', `volume ${name} already exists with other options`, {
+      why: `the difference is in: ${flagName(differing)}`,
+      next: 'omit the option, or change the volume with shoal volume set',
+    })
   }
 
   /**
@@ -181,9 +162,9 @@ export class VolumeDriver {
     checkFormattable(fs, size)
     const labels = { [nameLabel]: name, [fsLabel]: fs }
     const volume = { name: chooseVolumeName(state, name), size, policy: options.policy, labels }
-    const { encrypt, thick } = options
+    const { encrypt, settings } = options
     await this.#init.api.call('volume.create', {
-      body: { ...volume, encrypt, thick, block_size: 512 },
+      body: { ...volume, encrypt, ...settings, block_size: 512 },
     })
   }
 
@@ -192,7 +173,7 @@ export class VolumeDriver {
     state: ClusterState,
     name: string,
     from: string,
-    { policy, encrypt }: VolumeOptions,
+    { policy, encrypt, settings }: VolumeOptions,
   ) {
     const at = from.lastIndexOf('@')
     const known = at > 0 ? this.#cached(from.slice(0, at)) : undefined
@@ -200,7 +181,7 @@ export class VolumeDriver {
     const source = known ? `${known.volume}${from.slice(at)}` : from
     const fs = findSnapshot(state, source).volume.labels[fsLabel] ?? defaultFs
     const labels = { [nameLabel]: name, [fsLabel]: fs, [fromLabel]: from }
-    const body = { names: [chooseVolumeName(state, name)], policy, labels, encrypt }
+    const body = { names: [chooseVolumeName(state, name)], policy, labels, encrypt, ...settings }
     await this.#init.api.call('volume.clone', { params: { name: source }, body })
   }
 

@@ -1,9 +1,14 @@
 // Translates between Docker's view of a volume and Shoal's: names, `-o` options and labels. These
 // are pure functions, called by `VolumeDriver`.
+
 import { createHash } from 'node:crypto'
+import { checkCompressible } from '../../common/compressible.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { engineNameLabel, isLabelValue } from '../../common/labels.ts'
 import { isName } from '../../common/names.ts'
+import { flagName, parseSettings } from '../../common/settings/table.ts'
+import { onOrOff } from '../../common/settings/values.ts'
+import { driverSettings, type VolumeSettings } from '../../common/settings/volume.ts'
 import { nearest } from '../../common/text/nearest.ts'
 import { parseSize } from '../../common/units.ts'
 import { type ClusterState, isActive, peerName, policyName } from '../../data/state.ts'
@@ -27,12 +32,8 @@ const optionNames = [
   'fs',
   'policy',
   'from',
-  'iops-max',
-  'bandwidth-max',
-  'weight',
   'encrypt',
-  'thick',
-  'compress',
+  ...Object.keys(driverSettings).map(flagName),
 ]
 const hashLength = 16
 const prefixLengthMax = 40
@@ -45,8 +46,7 @@ export interface VolumeOptions {
   /** The snapshot to clone, as `VOLUME@SNAPSHOT`. */
   from: string | null
   encrypt?: boolean
-  thick?: boolean
-  weight?: number
+  settings: Partial<VolumeSettings>
 }
 
 /** A volume of the plugin. `name` is the engine's name for it, and `volume` is Shoal's. */
@@ -96,35 +96,21 @@ export function parseOptions(options: Readonly<Record<string, string>>): VolumeO
       next: 'omit the options size and fs',
     })
   }
+  // The engine passes an empty value for `-o NAME`.
+  const texts = Object.fromEntries(
+    Object.entries(options).map(([key, text]) => [key, text || 'true']),
+  )
+  const settings = parseSettings(driverSettings, texts)
+  const encrypt = texts.encrypt === undefined ? undefined : onOrOff.parse(texts.encrypt, 'encrypt')
+  checkCompressible({ ...settings, encrypt })
   return {
     size: size === undefined ? null : parseSize(size),
     fs: fs ?? null,
     policy: policy ?? null,
     from: from ?? null,
-    ...(options.encrypt !== undefined && { encrypt: parseSwitch('encrypt', options.encrypt) }),
-    ...(options.thick !== undefined && { thick: parseSwitch('thick', options.thick) }),
-    ...(options.weight !== undefined && { weight: parseWeight(options.weight) }),
+    encrypt,
+    settings,
   }
-}
-
-/** The engine passes an empty value for `-o NAME`. */
-function parseSwitch(name: string, text: string): boolean {
-  if (['', 'true', 'false'].includes(text)) return text !== 'false'
-  throw new ShoalError('usage', `invalid ${name} "${text}"`, { next: 'use true or false' })
-}
-
-function parseWeight(text: string): number {
-  const weight = Number(text)
-  if (Number.isInteger(weight) && weight >= 1 && weight <= 1000) return weight
-  throw new ShoalError('usage', `invalid weight "${text}"`, { next: 'use a number from 1 to 1000' })
-}
-
-/**
- * Returns the option `compress`, or null if it is not given.
- * @throws ShoalError `usage` unless it is `true` or `false`.
- */
-export function parseCompress({ compress }: Readonly<Record<string, string>>): boolean | null {
-  return compress === undefined ? null : parseSwitch('compress', compress)
 }
 
 /**

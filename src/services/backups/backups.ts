@@ -6,7 +6,7 @@ import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { checkName, checkNewVolumeName, isSnapshotName } from '../../common/names.ts'
 import { systemRandom } from '../../common/random.ts'
 import { proposeAll } from '../../data/batches.ts'
-import type { BackupStep } from '../../data/command.ts'
+import type { BackupStep, CommandOf } from '../../data/command.ts'
 import { requireLevel2 } from '../../data/level.ts'
 import type {
   BackupJobRecord,
@@ -35,6 +35,7 @@ import {
 import type { SiteContext } from '../jobs/job.ts'
 import { type JobView, jobView } from '../mirrors/mirror-view.ts'
 import { backupSchedulesIn, type NamedSchedule } from '../schedule-rules/records.ts'
+import { createVolumes } from '../volume/settings.ts'
 import { choosePolicy, refuseTaken } from '../volume/volumes.ts'
 import type { Archive, Chain } from './archive.ts'
 import { backupDueMs, backupStep, isSuspended } from './backup-writer.ts'
@@ -62,7 +63,7 @@ import {
   keptBackups,
   type RetentionRules,
 } from './retention.ts'
-import { settingCommands, type VolumeSettings } from './settings.ts'
+import { labelAndScheduleCommands, restoredSettings, type SavedSettings } from './settings.ts'
 import { findTarget, refuseUnfit, type Targets } from './targets.ts'
 import type { TestRestores } from './test-restores.ts'
 import type { Verifier, VerifyView } from './verifier.ts'
@@ -463,7 +464,7 @@ export class Backups {
     }
     const saved = savedSettings(chain, with_settings === true)
     // Without compression, the volume may not fit where the original did.
-    const essential: VolumeSettings = saved.compressed ? { compressed: true } : {}
+    const essential: SavedSettings = saved.compressed ? { compressed: true } : {}
     const settings = with_settings ? saved : essential
     const chosen = choosePolicy(state, policy ?? settings.policy ?? null)
     const isCompressed = saved.compressed === true
@@ -475,11 +476,10 @@ export class Backups {
       policy: chosen.id,
       ...(await newKey(cluster, encrypt ?? wasEncrypted(chain))),
     }
-    const applied = dry_run
-      ? null
-      : await cluster.propose({ type: 'start_restore', volume, source })
-    if (applied?.type === 'volumes')
-      await this.#applySettings(applied.volumes[0]!, source, settings)
+    if (!dry_run)
+      await this.#startRestore(volume, source, settings).catch(thrown => {
+        throw with_settings ? withSettingsAdvice(toShoalError(thrown)) : thrown
+      })
     return destinationOf(name, null)
   }
 
@@ -507,26 +507,24 @@ export class Backups {
     return destinationOf(volume.name, in_place)
   }
 
-  /** A restore that cannot get its settings is cancelled, so that the command can be repeated. */
-  async #applySettings(id: number, source: RestoreSource, settings: VolumeSettings): Promise<void> {
+  /** A restore that cannot get its settings leaves no volume, so that the command can be repeated. */
+  async #startRestore(
+    volume: CommandOf<'start_restore'>['volume'],
+    source: RestoreSource,
+    saved: SavedSettings,
+  ): Promise<void> {
     const { cluster } = this.#context
-    try {
-      const state = await cluster.state()
-      const origin = { original: source.volume, target: findTarget(state, source.target) }
-      for (const command of settingCommands(settings, volumeById(state, id), origin))
-        await cluster.propose(command)
-    } catch (thrown) {
-      const { code, message } = toShoalError(thrown)
-      const isCancelled = await cluster
-        .propose(restoreStep(id, { step: 'cancel' }))
-        .then(Boolean, () => false)
-      throw new ShoalError(code, `the settings of ${source.volume} cannot be restored`, {
-        why: message,
-        next: isCancelled
-          ? 'correct the cause, or omit --with-settings'
-          : 'the volume may lack some of them; check it with: shoal volume list',
-      })
-    }
+    const { name, size_bytes, policy, key } = volume
+    const target = findTarget(await cluster.state(), source.target)
+    const restored = { name, isEncrypted: Boolean(key), original: source.volume, target }
+    await createVolumes(cluster, {
+      command: { type: 'start_restore', volume, source },
+      size_bytes,
+      policy,
+      settings: restoredSettings(saved, restored),
+      completion: id => labelAndScheduleCommands(saved, id, restored),
+      discard: id => cluster.propose(restoreStep(id, { step: 'cancel' })),
+    })
   }
 
   async #find(
@@ -613,8 +611,13 @@ function wasEncrypted({ links }: Chain): boolean {
   return links.some(link => link.manifest?.volume_encrypted)
 }
 
+function withSettingsAdvice({ code, message, why, next, data }: ShoalError): ShoalError {
+  const advice = [next, 'if a saved setting is the cause, omit --with-settings'].filter(Boolean)
+  return new ShoalError(code, message, { why, next: advice.join('; '), data })
+}
+
 /** If the manifest of a backup is damaged, the settings are those of the newest readable one in its chain. */
-function savedSettings({ links }: Chain, areRequired: boolean): VolumeSettings {
+function savedSettings({ links }: Chain, areRequired: boolean): SavedSettings {
   const manifest = links.findLast(link => link.manifest)?.manifest
   if (manifest || !areRequired) return manifest?.settings ?? {}
   throw new ShoalError('not_found', 'the settings of this backup are lost', {

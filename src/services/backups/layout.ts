@@ -4,7 +4,7 @@ import type { BackupSchedule } from '../../data/state.ts'
 import { timeStamp } from '../jobs/job.ts'
 import type { ObjectEntry } from './bucket.ts'
 import type { Range } from './ranges.ts'
-import type { VolumeSettings } from './settings.ts'
+import type { SavedSettings } from './settings.ts'
 
 /** The place of a backup in a target. Sequence 0 is the full backup of its chain. */
 export interface Position {
@@ -49,7 +49,7 @@ export interface Manifest extends BackupId {
   stored_bytes: number
   /** Present if the volume was encrypted. A restore then encrypts the new volume by default. */
   volume_encrypted?: true
-  settings?: VolumeSettings | undefined
+  settings?: SavedSettings | undefined
   /** The schedules that backed the volume up to this target at the time, if there were any. */
   retention?: RetentionRules[]
   /** Present if this many volumes were captured at one instant. Their backups have the same name. */

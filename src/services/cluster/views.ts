@@ -3,6 +3,7 @@
 // folder and by the volume views.
 
 import { type IoLimits, limitsInForce } from '../../common/io-limits.ts'
+import type { PolicySettings } from '../../common/settings/policy.ts'
 import { countUsable } from '../../common/shards.ts'
 import { downDisks } from '../../data/presence.ts'
 import type { LogArrival } from '../../data/protocol.ts'
@@ -21,8 +22,8 @@ import {
   width,
 } from '../../data/state.ts'
 import { countReplicas, type ReplicaCounts } from '../../state/holdings.ts'
-import { policySpaceLimits } from './capacity/space-limits.ts'
 import { recommendedPgCount } from './policies/pg-count.ts'
+import { policyStore } from './policies/settings.ts'
 import { type GrantView, grantView } from './projects/grant-names.ts'
 
 /** A peer's liveness according to gossip. It is only a hint; the cluster state is authoritative. */
@@ -99,6 +100,7 @@ export interface PolicyView {
   compresses: boolean
   /** Whether its new volumes use read caches. */
   caches: boolean
+  settings: PolicySettings
   blocks_per_extent: number
   volumes: number
   state: PolicyState
@@ -171,7 +173,7 @@ export function policyView(
   currentState: PolicyState = policyState(state, policy),
 ): PolicyView {
   const ec = erasureCodeOf(policy)
-  const spaceLimits = policySpaceLimits.get(state, `${policy.id}`)
+  const settings = policyStore.read(state, policy)
   return {
     name: policy.name,
     id: policy.id,
@@ -192,10 +194,11 @@ export function policyView(
     follows_peers: policy.id === state.automatic_policy,
     deferred_min_in_sync: policy.deferred_min_in_sync ?? null,
     limits: limitsInForce(policy.limits),
-    snapshot_space_max: spaceLimits?.snapshot_space_max ?? null,
-    overcommit_max: spaceLimits?.overcommit_max ?? null,
+    snapshot_space_max: settings.snapshot_space_max,
+    overcommit_max: settings.overcommit_max,
     compresses: policy.compresses,
     caches: policy.caches,
+    settings,
     blocks_per_extent: policy.blocks_per_extent,
     volumes: volumesOf(state, policy.id).filter(one => !one.recycled).length,
     state: currentState,

@@ -1,19 +1,24 @@
-// Implements `shoal volume clone`. The clones appear in one cluster command with their final size and
+// Implements `shoal volume clone`. The clones appear in one batch with their final size and
 // settings, so that a failure leaves nothing half-made. The API routes call this service.
 
 import { ShoalError } from '../../common/errors.ts'
 import { checkLabels, cloneSourceLabel, type Labels } from '../../common/labels.ts'
 import { checkNewVolumeName, isSnapshotName } from '../../common/names.ts'
 import type { Random } from '../../common/random.ts'
+import type { Caller } from '../../common/roles.ts'
+import { pickSettings } from '../../common/settings/table.ts'
+import { type VolumeSettings, volumeSettings } from '../../common/settings/volume.ts'
 import { formatSize } from '../../common/units.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, VolumeRecord } from '../../data/state.ts'
+import { isEncrypted } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
 import { newKey } from '../../state/keys.ts'
 import { findSnapshot, findVolume, type OwnedSnapshot, parentOf } from '../../state/lookups.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import type { PresenceOf } from '../cluster/views.ts'
-import { differentError, isTaken, refuseDifferent } from './if-absent.ts'
+import { acceptSettings, differentError, isTaken, refuseDifferent } from './if-absent.ts'
+import { checkNewSettings, createVolumes } from './settings.ts'
 import { refuseRepeated } from './snapshots/guards.ts'
 import type { Snapshots } from './snapshots/snapshots.ts'
 import { readIndexUsage, refuseFullIndex } from './snapshots/space.ts'
@@ -26,13 +31,12 @@ const generationsMax = 6
 const temporaryMs = 600_000
 
 /** Parameters of `shoal volume clone`. A null `policy` means that of the source. */
-export interface NewClones {
+export interface NewClones extends Partial<VolumeSettings> {
   names: string[]
   policy: string | null
   labels?: Labels
   /** Bytes; by default the size of the source. */
   size?: number
-  shared?: boolean
   /** Give the clones a key of their own. Otherwise they are encrypted like the source. */
   encrypt?: boolean | undefined
   /** Accept equal clones of these names. */
@@ -59,10 +63,15 @@ export class Clones {
   /**
    * Creates writable volumes, all or none, from a snapshot or from the current content of a volume.
    * @throws ShoalError `exists` if a name is taken; `no_space` if an index is too full or a quota is
-   *   exceeded; `refused` if the size is less than that of the source.
+   *   exceeded; `refused` if the size is less than that of the source; the errors of `checkNewSettings`.
    */
-  async create(source: string, wanted: NewClones, signal?: AbortSignal): Promise<VolumeView[]> {
+  async create(
+    source: string,
+    wanted: NewClones,
+    { caller, signal }: { caller: Caller; signal?: AbortSignal },
+  ): Promise<VolumeView[]> {
     const { names } = wanted
+    const { shared: _, ...settings } = pickSettings(volumeSettings, wanted)
     refuseRepeated(names)
     const state = await this.#cluster.state()
     const origin = describeSource(state, source)
@@ -74,14 +83,16 @@ export class Clones {
       if (wanted.size !== undefined) refuseSmaller(source, checkSize(wanted.size), origin.sizeBytes)
       const policy =
         wanted.policy === null ? origin.volume.policy : choosePolicy(state, wanted.policy).id
+      const encrypt = wanted.encrypt || isEncrypted(origin.volume)
+      checkNewSettings(state, { name: names[0]!, policy, encrypt }, settings, caller)
       refuseOvercommit(state, policy, names.length * (wanted.size ?? origin.sizeBytes))
       refuseFullIndex(state, policy, await readIndexUsage(this.#cluster))
-      const request = { ...wanted, labels, policyId: policy }
+      const request = { ...wanted, labels, settings, policyId: policy }
       if (origin.owned) return await this.#clone(origin.owned, request, false)
       return await this.#cloneVolume(source, request, signal)
     } catch (thrown) {
       if (!wanted.if_absent || !isTaken(thrown)) throw thrown
-      return this.#findEqual({ ...wanted, labels })
+      return this.#findEqual({ ...wanted, labels, settings })
     }
   }
 
@@ -100,7 +111,7 @@ export class Clones {
   }
 
   async #clone({ volume, snapshot }: OwnedSnapshot, request: Request, isTemporary: boolean) {
-    const { names, labels, policyId: policy } = request
+    const { names, labels, settings, policyId: policy } = request
     const options = {
       size_bytes: request.size ?? null,
       shared: request.shared ?? false,
@@ -109,8 +120,11 @@ export class Clones {
       ...(await newKey(this.#cluster, request.encrypt)),
     }
     const fields = { volume: volume.id, snapshot: snapshot.id, policy, names, labels, options }
-    const applied = await this.#cluster.propose({ type: 'clone_snapshot', ...fields })
-    const created = new Set(applied.type === 'volumes' ? applied.volumes : [])
+    const command = { type: 'clone_snapshot', ...fields } as const
+    const size_bytes = request.size ?? snapshot.size_bytes
+    const created = new Set(
+      await createVolumes(this.#cluster, { command, size_bytes, policy, settings }),
+    )
     const state = await this.#cluster.state()
     const clones = state.volumes.filter(one => created.has(one.id))
     return volumeViews(state, this.#init.presenceOf, undefined, clones)
@@ -129,11 +143,14 @@ export class Clones {
         throw differentError(view.name, 'source')
       refuseDifferent(view, { size, policy: policy ?? undefined, shared, encrypted }, labels)
     }
-    return views
+    await acceptSettings(this.#cluster, names, request.settings)
+    const now = await this.#cluster.state()
+    const clones = names.map(name => findVolume(now, name))
+    return volumeViews(now, this.#init.presenceOf, undefined, clones)
   }
 }
 
-type Request = NewClones & { labels: Labels; policyId: number }
+type Request = NewClones & { labels: Labels; settings: Partial<VolumeSettings>; policyId: number }
 
 function describeSource(state: ClusterState, name: string) {
   if (!isSnapshotName(name)) {

@@ -1,12 +1,10 @@
-// Switches the compression of volumes on and off, and has the stores compress a volume at once. The
-// API routes call this service.
-
+// Has the stores compress a volume at once, and shows their progress. The API routes call this service.
 import { sleep } from '../../common/clock.ts'
 import { checkCompressible } from '../../common/compressible.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { isCompressed, isEncrypted, pgsOf, placementsOf } from '../../data/state.ts'
-import { findPolicy, findVolume } from '../../state/lookups.ts'
+import { findVolume } from '../../state/lookups.ts'
 import { volumeById } from '../../state/sites.ts'
 import { measuredUsage } from './volume-view.ts'
 
@@ -31,28 +29,6 @@ export class Compression {
 
   constructor(cluster: ClusterPort) {
     this.#cluster = cluster
-  }
-
-  /**
-   * Sets whether the volume's cold data is compressed. What is compressed already stays so.
-   * @throws ShoalError `usage` for a thick or encrypted volume.
-   */
-  async set(name: string, is_compressed: boolean): Promise<void> {
-    const found = findVolume(await this.#cluster.state(), name)
-    checkCompressible({
-      compress: is_compressed,
-      encrypt: isEncrypted(found),
-      thick: found.is_thick,
-    })
-    const volume = found.id
-    await this.#cluster.propose({ type: 'set_volume_compression', volume, is_compressed })
-  }
-
-  /** Sets whether the volumes that are created with the policy from now on are compressed. */
-  async setDefault(policyName: string, compresses: boolean): Promise<{ compresses: boolean }> {
-    const policy = findPolicy(await this.#cluster.state(), policyName).id
-    await this.#cluster.propose({ type: 'set_policy_compression', policy, compresses })
-    return { compresses }
   }
 
   /**

@@ -21,12 +21,11 @@ export interface FenceRequest {
 const pollMs = 20
 
 /**
- * Allows or forbids several attachments at once. Idempotent.
- * @throws ShoalError `busy` if it is to be forbidden while there are several.
+ * Checks that several attachments at once can be allowed or forbidden.
+ * @throws ShoalError `busy` if they are to be forbidden while there are several.
  */
-export async function setShared(cluster: ClusterPort, name: string, shared: boolean) {
-  const state = await cluster.state()
-  const volume = findVolume(state, name)
+export function checkSharing(state: ClusterState, volume: VolumeRecord, shared: boolean): void {
+  const { name } = volume
   refuseIfReceiving(state, volume)
   if (!shared && volume.attachments.length > 1) {
     throw new ShoalError('busy', `${name} is in use on ${attachedPeers(state, volume)}`, {
@@ -34,7 +33,6 @@ export async function setShared(cluster: ClusterPort, name: string, shared: bool
       next: `on all but one of them: shoal detach ${name}, or shoal export delete ${name}`,
     })
   }
-  await cluster.propose({ type: 'set_shared', volume: volume.id, shared })
 }
 
 /**

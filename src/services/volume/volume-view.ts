@@ -2,9 +2,9 @@
 // uses. These are pure functions of the cluster state, called by the volume and export services and
 // by the metrics.
 
-import { defaults } from '../../common/defaults.ts'
 import { type IoLimits, limitsInForce } from '../../common/io-limits.ts'
 import type { Labels } from '../../common/labels.ts'
+import type { VolumeSettings } from '../../common/settings/volume.ts'
 import type { DataMethods } from '../../data/protocol.ts'
 import type { IscsiTarget } from '../../data/state.ts'
 import {
@@ -13,7 +13,6 @@ import {
   dataShards,
   type ExportRecord,
   isActive,
-  isCompressed,
   isEncrypted,
   overheadOf,
   type PolicyRecord,
@@ -33,11 +32,12 @@ import { isTransferExport } from '../../state/exports/transfer-exports.ts'
 import { isClientView } from '../../state/grants.ts'
 import { fullName, parentOf, policiesReadBy, volumeWithId } from '../../state/lookups.ts'
 import { effectivePolicyState } from '../cluster/blocked-io.ts'
-import { snapshotLimits, volumeSpaceLimits } from '../cluster/capacity/space-limits.ts'
+import { snapshotLimits } from '../cluster/capacity/space-limits.ts'
 import { afterCompression, type Used, usageEstimator } from '../cluster/capacity/used-space.ts'
 import { cutOffVolumes } from '../cluster/health/cut-off-peers.ts'
 import { type PolicyState, type PresenceOf, worstState } from '../cluster/views.ts'
 import { exportUri } from './nbd-uri.ts'
+import { volumeStore } from './settings.ts'
 import { type ScheduleView, scheduleViews } from './snapshots/snapshot-view.ts'
 
 /** The output of `shoal volume show`. Sizes are bytes. */
@@ -65,6 +65,8 @@ export interface VolumeView {
    */
   /** It is `unknown` on a restricted client. */
   state: PolicyState | 'unknown' | 'deleted' | 'deleting' | 'retained'
+  /** Its own settings. Other fields repeat some of them, or add what the policy contributes. */
+  settings: VolumeSettings
   /** The limits in force, including those that come from the policy. */
   limits: IoLimits
   own_limits: IoLimits
@@ -210,6 +212,7 @@ function viewOf(
   }))
   const parent = parentOf(state, volume)
   const policy = state.policies.find(one => one.id === volume.policy)
+  const settings = volumeStore.read(state, volume)
   return {
     name: volume.name,
     id: volume.id,
@@ -223,19 +226,19 @@ function viewOf(
     redundancy: policy ? redundancyText(policy) : 'unknown',
     conversion: conversionView(state, volume),
     state: stateOf(volume),
+    settings,
     limits: limitsInForce(volume.limits, policy?.limits),
     own_limits: limitsInForce(volume.limits),
     snapshot_space_max: snapshotLimitOf(volume),
-    own_snapshot_space_max:
-      volumeSpaceLimits.get(state, `${volume.id}`)?.snapshot_space_max ?? null,
-    weight: volume.weight ?? defaults.weight,
+    own_snapshot_space_max: settings.snapshot_space_max,
+    weight: settings.weight,
     encrypted: isEncrypted(volume) && volume.rekey?.kind !== 'plain',
     key_id: volume.encryption.kind === 'encrypted' ? volume.encryption.key.id : null,
     thick: volume.is_thick,
-    compressed: isCompressed(volume),
+    compressed: settings.compress,
     cached: volume.is_cached,
     protected: volume.protected,
-    shared: volume.shared && !volume.is_handing_over,
+    shared: settings.shared,
     handover: volume.is_handing_over,
     attached: attachments[0] ?? null,
     attachments,

@@ -3,7 +3,6 @@
 
 import { defaults } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
-import { type IoLimits, type LimitChanges, limitsInForce } from '../../common/io-limits.ts'
 import {
   checkLabelChanges,
   checkLabels,
@@ -12,10 +11,14 @@ import {
   type Labels,
 } from '../../common/labels.ts'
 import { checkNewVolumeName } from '../../common/names.ts'
+import type { Caller } from '../../common/roles.ts'
+import { pickSettings } from '../../common/settings/table.ts'
+import { type VolumeSettings, volumeSettings } from '../../common/settings/volume.ts'
 import { countUsable } from '../../common/shards.ts'
 import { formatExactSize, formatSize } from '../../common/units.ts'
+import { revise } from '../../data/batches.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { pgResults } from '../../data/command.ts'
+import { type Command, pgResults } from '../../data/command.ts'
 import { absentDisks, type Observations } from '../../data/presence.ts'
 import {
   type ClusterState,
@@ -35,17 +38,18 @@ import { releaseAdvice } from '../../state/exports/held-elsewhere.ts'
 import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
 import { newKey } from '../../state/keys.ts'
 import { explainLock } from '../../state/locks.ts'
-import { findIntactVolume, findPolicy, findVolume } from '../../state/lookups.ts'
+import { findIntactVolume, findVolume } from '../../state/lookups.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import { feasibleCopies } from '../cluster/policies/default-policy.ts'
 import type { PresenceOf } from '../cluster/views.ts'
-import { differentError, isTaken, refuseDifferent } from './if-absent.ts'
+import { acceptSettings, differentError, isTaken, refuseDifferent } from './if-absent.ts'
 import { layoutOf, type VolumeLayout } from './layout.ts'
 import { type ListQuery, selectPage } from './listing.ts'
 import { type PolicyRecoveryView, recoverPolicy } from './policy-recovery.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
 import { type RedundancyView, redundancyOf } from './redundancy.ts'
-import { type FenceRequest, fence, setShared } from './sharing.ts'
+import { checkNewSettings, createVolumes, planSettings } from './settings.ts'
+import { type FenceRequest, fence } from './sharing.ts'
 import { measureSpace, type VolumeSpace } from './snapshots/exclusive-space.ts'
 import type { MeasureVolumes } from './usage.ts'
 import { measuredUsage, type VolumeView, volumeView, volumeViews } from './volume-view.ts'
@@ -55,14 +59,12 @@ const alignBytes = 4096
 const sizeBytesMax = 2 ** 46
 
 /** Parameters of `shoal volume create`. `size` is in bytes; a null `policy` means `default`. */
-export interface NewVolume {
+export interface NewVolume extends Partial<VolumeSettings> {
   name: string
   size: number
   policy: string | null
   block_size: 512 | 4096
-  shared?: boolean
   encrypt?: boolean | undefined
-  thick?: boolean | undefined
   labels?: Labels
   /** Accept an equal volume of this name. */
   if_absent?: boolean
@@ -180,69 +182,56 @@ export class Volumes {
   }
 
   /**
-   * Creates a volume.
+   * Creates a volume with all of its settings, or none.
    * @throws ShoalError `bad_request` for an invalid name or size; `exists` if the name is taken;
-   *   `not_found` for an unknown policy; `no_space` for a thick volume that does not fit.
+   *   `not_found` for an unknown policy; the errors of `checkNewSettings` and `createVolumes`.
    */
-  async create(wanted: NewVolume): Promise<VolumeView> {
+  async create(wanted: NewVolume, caller?: Caller): Promise<VolumeView> {
     const name = checkNewVolumeName(wanted.name)
     const size_bytes = checkSize(wanted.size)
-    const { block_size, shared = false } = wanted
+    const { block_size, encrypt } = wanted
+    const { shared = false, ...settings } = pickSettings(volumeSettings, wanted)
     const labels = checkLabels(wanted.labels ?? {})
     const state = await this.#cluster.state()
     try {
       refuseTaken(state, name)
       const policy = choosePolicy(state, wanted.policy).id
+      checkNewSettings(state, { name, policy, encrypt }, settings, caller)
       refuseOvercommit(state, policy, size_bytes)
       const fields = { name, size_bytes, block_size, policy, labels, shared }
-      const key = await newKey(this.#cluster, wanted.encrypt)
-      const applied = await this.#cluster.propose({ type: 'create_volume', ...fields, ...key })
-      if (wanted.thick && applied.type === 'volume') await this.#reserveOrDelete(applied.volume)
+      const key = await newKey(this.#cluster, encrypt)
+      const command = { type: 'create_volume', ...fields, ...key } as const
+      await createVolumes(this.#cluster, { command, size_bytes, policy, settings })
     } catch (thrown) {
       if (!wanted.if_absent || !isTaken(thrown)) throw thrown
       const existing = await this.#find(name)
       const isClone = existing.parent !== null || cloneSourceLabel in existing.labels
       const policy = wanted.policy ?? defaults.policyName
       if (isClone) throw differentError(name, 'source')
-      const encrypted = wanted.encrypt || undefined
+      const encrypted = encrypt || undefined
       // A volume may have grown since its creation.
       const size = Math.max(size_bytes, existing.size)
       refuseDifferent(existing, { size, block_size, policy, shared, encrypted }, labels)
-      // The first attempt may have ended before it had reserved the space.
-      if (wanted.thick) return this.setThick(name, true)
+      await acceptSettings(this.#cluster, [name], settings)
     }
     return this.#find(name)
   }
 
-  async #reserveOrDelete(volume: number): Promise<void> {
-    try {
-      await this.#cluster.propose({ type: 'set_thick', volume, is_thick: true })
-    } catch (thrown) {
-      // A volume that another client has begun to use stays.
-      const record = (await this.#cluster.state()).volumes.find(one => one.id === volume)
-      if (record?.generation === 0) await this.#cluster.propose({ type: 'delete_volume', volume })
-      throw thrown
-    }
-  }
-
-  /** Reserves space for all blocks of a volume, or releases it. @throws ShoalError `no_space`. */
-  async setThick(name: string, is_thick: boolean): Promise<VolumeView> {
-    const { id } = findVolume(await this.#cluster.state(), name)
-    await this.#cluster.propose({ type: 'set_thick', volume: id, is_thick })
-    return this.#find(name)
-  }
-
-  /** Sets the share of a busy disk that a volume gets. */
-  async setWeight(name: string, wanted: number): Promise<VolumeView> {
-    const { id } = findVolume(await this.#cluster.state(), name)
-    const weight = wanted === defaults.weight ? null : wanted
-    await this.#cluster.propose({ type: 'set_volume_weight', volume: id, weight })
-    return this.#find(name)
-  }
-
-  /** See `setShared` in ./sharing.ts. */
-  async setShared(name: string, shared: boolean): Promise<VolumeView> {
-    await setShared(this.#cluster, name, shared)
+  /**
+   * Changes the given settings and labels, all or none.
+   * @throws ShoalError `no_space` if a thick volume does not fit; the errors of `planSettings` and `setLabels`.
+   */
+  async set(
+    name: string,
+    { labels, ...changes }: Partial<VolumeSettings> & { labels?: LabelChanges },
+    caller: Caller,
+  ): Promise<VolumeView> {
+    const wanted = pickSettings(volumeSettings, changes)
+    await revise(this.#cluster, `volume ${name}`, state => {
+      const volume = findVolume(state, name)
+      const commands = planSettings(state, volume, wanted, caller)
+      return labels ? [...commands, labelCommand(volume, labels)] : commands
+    })
     return this.#find(name)
   }
 
@@ -257,9 +246,9 @@ export class Volumes {
    * @throws ShoalError `usage` for an invalid label, or too many.
    */
   async setLabels(name: string, changes: LabelChanges): Promise<VolumeView> {
-    const { id, labels } = findVolume(await this.#cluster.state(), name)
-    checkLabelChanges(labels, changes)
-    await this.#cluster.propose({ type: 'set_labels', volume: id, snapshot: null, changes })
+    await this.#cluster.propose(
+      labelCommand(findVolume(await this.#cluster.state(), name), changes),
+    )
     return this.#find(name)
   }
 
@@ -304,33 +293,15 @@ export class Volumes {
     return this.#find(to)
   }
 
-  /** Protects a volume from deletion, or ends the protection. */
-  async setProtected(name: string, isProtected: boolean): Promise<VolumeView> {
-    const { id } = findVolume(await this.#cluster.state(), name)
-    await this.#cluster.propose({ type: 'set_protected', volume: id, protected: isProtected })
-    return this.#find(name)
-  }
-
-  /** Changes the limits of a volume. Where it has none, those of its policy apply. */
-  async setLimits(name: string, changes: LimitChanges): Promise<VolumeView> {
-    const volume = findVolume(await this.#cluster.state(), name)
-    const limits = { ...limitsInForce(volume.limits), ...changes }
-    await this.#cluster.propose({ type: 'set_volume_limits', volume: volume.id, limits })
-    return this.#find(name)
-  }
-
-  /** Changes the limits that a policy gives to its volumes, and returns them. */
-  async setDefaultLimits(policyName: string, changes: LimitChanges): Promise<IoLimits> {
-    const policy = findPolicy(await this.#cluster.state(), policyName)
-    const limits = { ...limitsInForce(policy.limits), ...changes }
-    await this.#cluster.propose({ type: 'set_policy_limits', policy: policy.id, limits })
-    return limits
-  }
-
   async #find(name: string): Promise<VolumeView> {
     const state = await this.#cluster.state()
     return volumeView(state, findVolume(state, name), null, this.#presenceOf)
   }
+}
+
+function labelCommand({ id, labels }: VolumeRecord, changes: LabelChanges): Command {
+  checkLabelChanges(labels, changes)
+  return { type: 'set_labels', volume: id, snapshot: null, changes }
 }
 
 /** @throws ShoalError `exists` if an active volume has this name. */

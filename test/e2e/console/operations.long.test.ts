@@ -168,9 +168,9 @@ test('a volume is renamed, shared, exported on another peer and moved to a new p
 
 test('a volume and a policy are limited', async () => {
   await tab.go('Policies')
-  await act('Limit scratch', { Requests: '5000', Bytes: '1GiB' })
+  await act('Configure scratch', { Requests: '5000', Bytes: '1GiB' })
   await openVolume('cache')
-  await act('Limit cache', { Bytes: '200MiB' })
+  await act('Configure cache', { Bytes: '200MiB' })
   await tab.region('Properties').getByText('5000 IOPS, 200MiB/s').waitFor()
   assert.equal((await volume('cache')).limits, { iops_max: 5000, bandwidth_max: 200 * 2 ** 20 })
 })

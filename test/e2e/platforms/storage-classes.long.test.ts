@@ -108,9 +108,10 @@ test('the same holds for a snapshot whose claim was deleted, and after the purge
   }
 })
 
-test('a copy whose space cannot be reserved stays in progress, so that it is not forgotten', async () => {
+test('a copy whose space cannot be reserved is deleted again', async () => {
   const call = create('huge', { thick: 'true' }, copyOf('plain'), 4096)
-  assert.match(await refusal(call), /^ABORTED: k8s-huge lacks an option/)
+  assert.match(await refusal(call), /^RESOURCE_EXHAUSTED/)
+  await failure(show('huge'), 'not_found')
 })
 
 test('the token can lower a limit, but neither raise nor remove it', async () => {

@@ -75,7 +75,7 @@ test('another peer lists each change and refusal with its user', async () => {
       `${user}: volume.delete done`,
       `${user}: volume.restore refused`,
       `${user}: volume.restore done`,
-      `${user}: volume.protect done`,
+      `${user}: volume.set done`,
       `${user}: volume.delete refused`,
       `${user}: volume.protect done`,
       `${user}: volume.delete done`,

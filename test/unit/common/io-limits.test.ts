@@ -1,12 +1,16 @@
 // Tests the text forms of I/O limits.
+
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { formatLimits, parseLimits } from '../../../src/common/io-limits.ts'
+import { formatLimits } from '../../../src/common/io-limits.ts'
+import { parseSettings } from '../../../src/common/settings/table.ts'
+import { volumeSettings } from '../../../src/common/settings/volume.ts'
 
 const limits = suite('I/O limits')
+const parseLimits = (options: Record<string, string>) => parseSettings(volumeSettings, options)
 
 limits('only the named limits change', () => {
-  assert.is(parseLimits({}), null)
+  assert.equal(parseLimits({}), {})
   assert.equal(parseLimits({ 'iops-max': 'none' }), { iops_max: null })
   assert.equal(parseLimits({ 'bandwidth-max': '2MiB/s' }), { bandwidth_max: 2 ** 21 })
 })

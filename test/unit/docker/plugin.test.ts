@@ -317,11 +317,10 @@ plugin(
     await create('old')
     const body = { snapshots: ['old@s'], keep_ms: null, lock_ms: null, freeze: false }
     await volumes.fixture.api.call('snapshot.create', { body })
-    const { api } = volumes.fixture
-    const call = api.call.bind(api)
-    const full = new ShoalError('no_space', 'the space cannot be reserved')
-    api.call = ((name: 'volume.set_thick', input: never) =>
-      name === 'volume.set_thick' ? Promise.reject(full) : call(name, input)) as typeof api.call
+    const full = { reservations_index: Number.MAX_SAFE_INTEGER, overcommitted_bytes: 4096 }
+    const { data } = volumes.fixture
+    const disks = Object.fromEntries(data.state!.disks.map(({ id }) => [id, full]))
+    data.overrides.set('store.usage', () => ({ disks }))
     const Opts = { from: 'old@s', thick: 'true' }
     assert.match(await refused('Create', { Name: 'db', Opts }), 'cannot be reserved')
     assert.match(await refused('Get', { Name: 'db' }), 'no such volume')

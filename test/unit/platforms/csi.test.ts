@@ -41,10 +41,10 @@ test('unknown parameters and a file system for several nodes are refused', () =>
 test('the options of a class are strict, and must go together', () => {
   const { options } = parseParameters({ thick: 'true', iopsMax: 'none', bandwidthMax: '1MiB' })
   const limits = { bandwidth_max: 2 ** 20 }
-  assert.equal(options, { encrypt: false, thick: true, compress: null, limits })
-  assert.throws(() => parseParameters({ encrypt: 'yes' }), /encrypt must be "true" or "false"/)
+  assert.equal(options, { encrypt: false, settings: { thick: true, iops_max: null, ...limits } })
+  assert.throws(() => parseParameters({ encrypt: 'yes' }), /invalid encrypt "yes"/)
   assert.throws(() => parseParameters({ iopsMax: '0' }), /invalid iopsMax "0"/)
-  assert.equal(parseParameters({ bandwidthMax: '1Mi' }).options.limits, limits)
+  assert.equal(parseParameters({ bandwidthMax: '1Mi' }).options.settings, limits)
   assert.throws(
     () => parseParameters({ encrypt: 'true', compress: 'true' }),
     /cannot be compressed/,

@@ -3,27 +3,11 @@
 import type { ApiClient } from '../../../api/client.ts'
 import { defaults } from '../../../common/defaults.ts'
 import { widthMax } from '../../../common/erasure-code.ts'
-import { parseOvercommit, parseSnapshotLimit } from '../../../common/space-limits.ts'
+import { policySettings } from '../../../common/settings/policy.ts'
+import { pickSettings } from '../../../common/settings/table.ts'
 import * as is from '../fields.ts'
 import { defineKind, type Values } from '../kind.ts'
-
-/** The keys of the I/O limits, which volumes have too. */
-export const limitFields = { iops_max: is.orNone(is.count()), bandwidth_max: is.orNone(is.size) }
-
-/** A size, or a percentage of the volume's size. */
-export const snapshotSpace = is.textual(parseSnapshotLimit, limit => limit ?? 'none')
-
-/** Returns the risk of a new limit on snapshot space, at which schedules delete their oldest snapshots. */
-export function snapshotSpaceRisk(subject: string, limit: string | null | undefined): string[] {
-  return limit
-    ? [`limit the snapshots of ${subject} to ${limit}, beyond which scheduled ones are deleted`]
-    : []
-}
-
-const ratio: is.Field<number | null> = {
-  parse: raw => parseOvercommit(String(raw)),
-  format: value => value ?? 'none',
-}
+import { settingFields, settingRisks } from '../setting-fields.ts'
 
 /** From the smallest to the largest. */
 const domains = ['disk', 'peer', 'rack', 'zone'] as const
@@ -40,11 +24,7 @@ const fields = {
   localize: is.text,
   groups: is.orNone(is.count(262_144), 'auto'),
   reads: is.choice('lease', 'confirmed'),
-  compress: is.flag,
-  cache: is.flag,
-  ...limitFields,
-  snapshot_space_max: snapshotSpace,
-  overcommit_max: ratio,
+  ...settingFields(policySettings),
   allow_short: is.writeOnly(is.flag),
 }
 
@@ -84,18 +64,14 @@ export const policies = defineKind({
       localize: one.localize ?? 'none',
       groups: one.follows_disks ? null : one.pg_count,
       reads: one.reads as Policy['reads'],
-      compress: one.compresses,
-      cache: one.caches,
-      ...one.limits,
-      snapshot_space_max: one.snapshot_space_max,
-      overcommit_max: one.overcommit_max,
+      ...one.settings,
     })),
   create: (wanted, { api }) => ({
     run: async () => {
-      const { name, reads, compress, iops_max, bandwidth_max, snapshot_space_max, overcommit_max } =
-        wanted
       const body = {
-        name,
+        ...pickSettings(policySettings, wanted),
+        name: wanted.name,
+        reads: wanted.reads,
         copies: wanted.replicas ?? null,
         ec: wanted.ec ?? null,
         min_in_sync: wanted.min_in_sync ?? null,
@@ -108,24 +84,13 @@ export const policies = defineKind({
         allow_short: wanted.allow_short,
         dry_run: false,
       }
-      const created = await api.call('policy.create', { body })
-      const rest = {
-        compress,
-        // A cluster below level 2 has no caches, and rejects even the default.
-        cache: wanted.cache || undefined,
-        iops_max,
-        bandwidth_max,
-        snapshot_space_max,
-        overcommit_max,
-        allow_short: wanted.allow_short,
-      }
-      await update(api, name, reads === created.reads ? rest : { ...rest, reads })
+      await api.call('policy.create', { body })
     },
   }),
   change: (current, changes, { api }, wanted) => {
     const { name, replicas = 0 } = current
     const hasFewer = changes.replicas !== undefined && changes.replicas < replicas
-    const risks = snapshotSpaceRisk(`policy ${name}`, changes.snapshot_space_max)
+    const risks = settingRisks(policySettings, `policy ${name}`, changes)
     if (hasFewer)
       risks.push(`reduce policy ${name} from ${replicas} to ${changes.replicas} replicas`)
     if (hasSmallerDomain(current, { ...current, ...changes }))
@@ -141,7 +106,7 @@ export const policies = defineKind({
 })
 
 async function update(api: ApiClient, name: string, changes: Policy): Promise<void> {
-  const { groups, compress, iops_max, bandwidth_max, allow_short } = changes
+  const { groups, allow_short } = changes
   const change = {
     name: null,
     copies: changes.replicas ?? null,
@@ -155,18 +120,10 @@ async function update(api: ApiClient, name: string, changes: Policy): Promise<vo
     pg_count: groups ?? null,
     follows_disks: groups === undefined ? null : groups === null,
   }
-  const params = { name }
   if (Object.values(change).some(value => value !== null)) {
     const body = { change: { type: 'policy_set', policy: name, change } as const, allow_short }
     await api.call('placement.change', { body })
   }
-  if (compress !== undefined)
-    await api.call('policy.set_compression', { params, body: { compresses: compress } })
-  if (changes.cache !== undefined)
-    await api.call('policy.set_cache', { params, body: { caches: changes.cache } })
-  if (iops_max !== undefined || bandwidth_max !== undefined)
-    await api.call('policy.limit', { params, body: { iops_max, bandwidth_max } })
-  const { snapshot_space_max, overcommit_max } = changes
-  if (snapshot_space_max !== undefined || overcommit_max !== undefined)
-    await api.call('policy.limit_space', { params, body: { snapshot_space_max, overcommit_max } })
+  const body = pickSettings(policySettings, changes)
+  if (Object.keys(body).length > 0) await api.call('policy.set', { params: { name }, body })
 }

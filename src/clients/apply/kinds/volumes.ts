@@ -6,10 +6,13 @@ import { defaults } from '../../../common/defaults.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkLabels, type Labels } from '../../../common/labels.ts'
 import { describeOversize } from '../../../common/pool-size.ts'
+import { pickSettings } from '../../../common/settings/table.ts'
+import { volumeSettings } from '../../../common/settings/volume.ts'
 import { formatSize } from '../../../common/units.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, required, type Values } from '../kind.ts'
-import { isWeaker, limitFields, snapshotSpace, snapshotSpaceRisk } from './policies.ts'
+import { settingFields, settingRisks } from '../setting-fields.ts'
+import { isWeaker } from './policies.ts'
 
 const labelTable = is.table(is.text)
 
@@ -18,15 +21,8 @@ const fields = {
   size: is.size,
   policy: is.text,
   block_size: is.choice(512, 4096),
-  shared: is.flag,
   encrypt: is.flag,
-  thick: is.flag,
-  compress: is.flag,
-  cache: is.flag,
-  protect: is.flag,
-  ...limitFields,
-  snapshot_space_max: snapshotSpace,
-  weight: is.count(1000),
+  ...settingFields(volumeSettings),
   labels: { ...labelTable, parse: (raw: unknown) => checkLabels(labelTable.parse(raw, {})) },
 }
 
@@ -49,18 +45,14 @@ export const volumes = defineKind({
     return all
       .filter(one => !goneStates.includes(one.state))
       .map(one => {
-        const { name, size, shared, thick, weight, labels, conversion } = one
+        const { name, size, settings, labels, conversion } = one
         const volume = {
-          ...{ name, size, shared, thick, weight, labels },
+          ...{ name, size, labels },
           policy: conversion?.to ?? one.policy,
           block_size: one.block_size as 512 | 4096,
           // A conversion within one policy is an encryption.
           encrypt: one.encrypted || (conversion !== null && conversion.from === conversion.to),
-          compress: one.compressed,
-          cache: one.cached,
-          protect: one.protected,
-          ...(one.own_limits ?? one.limits),
-          snapshot_space_max: one.own_snapshot_space_max,
+          ...settings,
         }
         ids.set(volume, one.id)
         return volume
@@ -75,25 +67,16 @@ export const volumes = defineKind({
   create: async (wanted, context) => {
     const { api } = context
     checkCompressible(wanted)
-    const {
-      name,
-      size,
-      policy = null,
-      block_size,
-      shared,
-      encrypt,
-      thick,
-      labels,
-      ...rest
-    } = wanted
+    const { name, size, policy = null, block_size, encrypt, labels } = wanted
     const body = {
-      ...{ name, policy, shared, encrypt, thick, labels },
+      ...{ name, policy, encrypt, labels },
+      ...pickSettings(volumeSettings, wanted),
       size: required(size, 'size'),
       block_size: block_size ?? defaults.blockSize,
     }
     return {
       note: await recycledNote(context, name),
-      run: async () => update(api, await api.call('volume.create', { body }), rest),
+      run: () => api.call('volume.create', { body }),
     }
   },
   change: async (current, changes, context) => {
@@ -103,8 +86,8 @@ export const volumes = defineKind({
         next: 'correct the file, or copy the data to a new volume',
       })
     }
-    const { name, labels, cache } = current
-    const volume = { name, id: ids.get(current)!, labels: labels!, cached: cache! }
+    const { name, labels } = current
+    const volume = { name, id: ids.get(current)!, labels: labels! }
     return {
       risk: (await risksOf(current, changes, context)).join('; ') || undefined,
       run: () => update(context.api, volume, changes),
@@ -120,7 +103,7 @@ export const volumes = defineKind({
 async function risksOf(current: Volume, changes: Volume, context: Context): Promise<string[]> {
   const { name, policy: oldPolicy } = current as Required<Volume>
   const { policy, size } = changes
-  const risks = snapshotSpaceRisk(name, changes.snapshot_space_max)
+  const risks = settingRisks(volumeSettings, name, changes)
   const policyOf = (one: string) => context.require('policy', one)
   if (policy !== undefined && isWeaker(policyOf(oldPolicy), policyOf(policy)))
     risks.push(`move ${name} to policy ${policy}, which survives fewer failures`)
@@ -151,34 +134,18 @@ function driverLabels(labels: Labels): Labels {
 
 async function update(
   api: ApiClient,
-  volume: { name: string; id: number; labels: Labels; cached: boolean },
+  volume: { name: string; id: number; labels: Labels },
   changes: Volume,
 ): Promise<void> {
-  const { size, policy, shared, thick, compress, protect, weight, iops_max, bandwidth_max } =
-    changes
-  const byName = { params: { name: volume.name } }
-  // A token with a prefix may not use the other routes, and so they do not take an ID.
-  const byId = { ...byName, ifId: volume.id }
-  if (changes.labels) {
-    const removed = Object.fromEntries(Object.keys(volume.labels).map(key => [key, null]))
-    await api.call('volume.label', { ...byId, body: { labels: { ...removed, ...changes.labels } } })
+  const { size, policy } = changes
+  const byId = { params: { name: volume.name }, ifId: volume.id }
+  const removed = Object.fromEntries(Object.keys(volume.labels).map(key => [key, null]))
+  const body = {
+    ...pickSettings(volumeSettings, changes),
+    ...(changes.labels && { labels: { ...removed, ...changes.labels } }),
   }
-  if (protect !== undefined)
-    await api.call('volume.protect', { ...byId, body: { protected: protect } })
-  if (shared !== undefined) await api.call('volume.set', { ...byId, body: { shared } })
-  if (thick !== undefined) await api.call('volume.set_thick', { ...byId, body: { thick } })
+  if (Object.keys(body).length > 0) await api.call('volume.set', { ...byId, body })
   if (size !== undefined) await api.call('volume.resize', { ...byId, body: { size } })
-  if (compress !== undefined)
-    await api.call('volume.set_compression', { ...byName, body: { compressed: compress } })
-  // A cluster below level 2 has no caches, and rejects even the default.
-  if (changes.cache !== undefined && changes.cache !== volume.cached)
-    await api.call('volume.set_cache', { ...byName, body: { cached: changes.cache } })
-  if (iops_max !== undefined || bandwidth_max !== undefined)
-    await api.call('volume.limit', { ...byName, body: { iops_max, bandwidth_max } })
-  const { snapshot_space_max } = changes
-  if (snapshot_space_max !== undefined)
-    await api.call('volume.limit_space', { ...byName, body: { snapshot_space_max } })
-  if (weight !== undefined) await api.call('volume.set_weight', { ...byName, body: { weight } })
   if (policy !== undefined)
     await api.call('volume.set_policy', { ...byId, body: { policy, dry_run: false } })
   if (changes.encrypt)

@@ -2,8 +2,8 @@
 import type { Reply } from '../../../api/contract.ts'
 import { formatLimits } from '../../../common/io-limits.ts'
 import { ActionButtons } from '../actions/dialog.tsx'
-import { limitPolicy } from '../actions/limits.ts'
 import { createPolicy, deletePolicy, editPolicy } from '../actions/policies.tsx'
+import { configurePolicy } from '../actions/settings.ts'
 import { type Column, Table } from '../components/table.tsx'
 import { PageHeader, StateBadge } from '../components/ui.tsx'
 import { slowRefreshMs, useQuery } from '../data/hooks.ts'
@@ -35,7 +35,7 @@ const columns: Column<Row>[] = [
     cell: row => (
       <ActionButtons
         subject={row.name}
-        actions={[editPolicy(row), limitPolicy(row), row.volumes === 0 && deletePolicy(row)]}
+        actions={[editPolicy(row), configurePolicy(row), row.volumes === 0 && deletePolicy(row)]}
       />
     ),
   },

@@ -6,8 +6,8 @@ import { formatLimits } from '../../../common/io-limits.ts'
 import { explainDelay } from '../../../common/text/delay.ts'
 import { ActionButtons } from '../actions/dialog.tsx'
 import { createTarget } from '../actions/iscsi.ts'
-import { limitSnapshots, limitVolume } from '../actions/limits.ts'
 import { createNvmeExport } from '../actions/nvme.ts'
+import { configureVolume, limitSnapshots } from '../actions/settings.ts'
 import * as snapshots from '../actions/snapshots.tsx'
 import * as volumes from '../actions/volumes.tsx'
 import { PeerLinks } from '../components/peer-links.tsx'
@@ -57,7 +57,7 @@ export function VolumePage({ name }: { name: string }) {
           {volume.exports.some(one => one.kind === 'iscsi') && <Target volume={name} />}
           {volume.attached && <Latency name={name} />}
           <IoCharts volume={name} />
-          <Snapshots volume={name} />
+          <Snapshots volume={volume} />
           <Schedules volume={volume} />
           <VolumeBackups volume={name} />
         </>
@@ -153,7 +153,7 @@ function Properties({ volume }: { volume: Volume }) {
   const actions = [
     volumes.renameVolume(volume),
     volumes.changePolicy(volume, useStatus()),
-    limitVolume(volume),
+    configureVolume(volume),
     volumes.toggleSharing(volume),
     volumes.protectVolumes([volume], !volume.protected),
     volumes.scrubVolumes([name]),
@@ -302,17 +302,17 @@ const snapshotColumns: Column<Snapshot>[] = [
   },
 ]
 
-function Snapshots({ volume }: { volume: string }) {
+function Snapshots({ volume }: { volume: Volume }) {
   const page = { offset: useOffset(), limit: pageLength }
   const query = useQuery(
     'volume.snapshots',
-    { params: { name: volume }, query: page },
+    { params: { name: volume.name }, query: page },
     slowRefreshMs,
   )
   return (
     <Card
       title="Snapshots"
-      aside={<ActionButtons subject={`of ${volume}`} actions={[limitSnapshots(volume)]} />}
+      aside={<ActionButtons subject={`of ${volume.name}`} actions={[limitSnapshots(volume)]} />}
     >
       <Table
         query={query}

@@ -1,7 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../../cli/base-command.ts'
 import { formatSchedule } from '../../../cli/format/snapshots.ts'
-import { volumeSettings } from '../../../cli/observed.ts'
+import { observedVolume } from '../../../cli/observed.ts'
 import { parsePositiveDuration } from '../../../common/duration.ts'
 import { parseRetention } from '../../../common/retention.ts'
 
@@ -41,7 +41,7 @@ export default class ScheduleAdd extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ScheduleAdd)
-    await this.observe(() => volumeSettings(this.client(flags), args.volume))
+    await this.observe(() => observedVolume(this.client(flags), args.volume))
     const every_ms = parsePositiveDuration(flags.every)
     const lockFor = flags['lock-for']
     const lock_ms = lockFor === undefined ? null : parsePositiveDuration(lockFor)

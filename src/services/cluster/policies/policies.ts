@@ -1,11 +1,13 @@
 // Implements the `shoal policy` operations. A policy defines how volumes are protected, and owns a
-// table of PGs; this service creates both. Changes to an existing policy go through
+// table of PGs; this service creates both. Changes that can move data go through
 // `PlacementService`.
 
 import { defaultMinInSync, defaultMinShards, defaults } from '../../../common/defaults.ts'
 import { parseErasureCode } from '../../../common/erasure-code.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
+import { type PolicySettings, policySettings } from '../../../common/settings/policy.ts'
+import { pickSettings } from '../../../common/settings/table.ts'
 import { proposeCreation, revise } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { Command, NewPolicyRecord, PgMembers } from '../../../data/command.ts'
@@ -31,6 +33,7 @@ import { type PolicyView, type PresenceOf, policyView, volumesOf } from '../view
 import { initialRedundancy } from './default-policy.ts'
 import { checkMinInSync } from './min-in-sync.ts'
 import { allowedPgCount } from './pg-count.ts'
+import { policyStore } from './settings.ts'
 import { stretched } from './stretch.ts'
 
 /** 4 MiB of 4 KiB blocks: one extent, the unit of placement. */
@@ -39,7 +42,7 @@ const blocksPerExtent = 1024
 const planAttemptsMax = 5
 
 /** Parameters of `shoal policy create`. A null `pg_count` lets the count follow the disks. */
-export interface NewPolicy {
+export interface NewPolicy extends Partial<PolicySettings> {
   name: string
   /** The number of replicas. If neither this nor `ec` is set, the default number. */
   copies: number | null
@@ -56,6 +59,7 @@ export interface NewPolicy {
   labels?: string[] | undefined
   /** `peer:NAME` or `zone:NAME`. */
   localize?: string | null | undefined
+  reads?: PolicyRecord['reads'] | undefined
   /** Create the policy even if there are fewer failure domains than a PG has members. */
   allow_short?: boolean | undefined
   dry_run: boolean
@@ -136,14 +140,35 @@ export class Policies {
     const draft = withDraft(state, record, { ...rules, follows_disks })
     const plan = await planState(draft).catch(rethrowPlacementError)
     if (!wanted.allow_short) refuseShortPolicy(plan.warnings, draftId, record)
-    if (wanted.dry_run) return policyView(draft, findPolicy(draft, name))
+    const settings = pickSettings(policySettings, wanted)
+    // This refuses what the cluster level does not allow, also in a dry run.
+    policyStore.initialize(state, draftId, settings)
+    if (wanted.dry_run) {
+      const view = policyView(draft, findPolicy(draft, name))
+      return { ...view, settings: { ...view.settings, ...settings } }
+    }
     await proposeCreation(this.#cluster, {
       preparation: replaces === undefined ? [] : deletionOf(state, replaces),
       command: { type: 'create_policy', policy: record },
-      completion: id => completionOf(id, rules, follows_disks, isAutomatic),
+      completion: id => [
+        ...completionOf(id, rules, follows_disks, isAutomatic),
+        ...policyStore.initialize(state, id, settings),
+      ],
       discard: policy => this.#cluster.propose({ type: 'delete_policy', policy }),
     })
     await this.#place(name)
+    return this.show(name)
+  }
+
+  /**
+   * Changes the given settings, all or none.
+   * @throws ShoalError `usage` for an invalid value; `unsupported` if the cluster level is too low.
+   */
+  async set(name: string, changes: Partial<PolicySettings>): Promise<PolicyView> {
+    const wanted = pickSettings(policySettings, changes)
+    await revise(this.#cluster, `policy ${name}`, state =>
+      policyStore.change(state, findPolicy(state, name), wanted),
+    )
     return this.show(name)
   }
 
@@ -181,7 +206,7 @@ export class Policies {
           : `shoal volume flatten ${clone.name}`,
       })
     }
-    await revise(this.#cluster, `policy ${policy.id}`, now => deletionOf(now, policy.id))
+    await revise(this.#cluster, `policy ${name}`, now => deletionOf(now, policy.id))
   }
 
   /** Commits the first PG table, unless the leader's reconciler has already done so. */
@@ -251,7 +276,7 @@ function newRecord(state: ClusterState, name: string, wanted: NewPolicy): NewPol
     failure_domain: wanted.failure_domain,
     class: wanted.class,
     min_in_sync,
-    reads: 'lease',
+    reads: wanted.reads ?? 'lease',
     blocks_per_extent: blocksPerExtent,
     pg_count: wanted.pg_count ?? allowedPgCount(state, rules, 0),
     algorithm_version: algorithmVersion,

@@ -1,19 +1,10 @@
-// Sets the limits on space, and refuses a new snapshot of a volume whose snapshots hold too much. The API
-// routes and the snapshot service call it; `SpaceWatch` applies the same rule to schedules.
-
+// Refuses a new snapshot of a volume whose snapshots hold too much. The snapshot service calls it;
+// `SpaceWatch` applies the same rule to schedules.
 import { ShoalError } from '../../../common/errors.ts'
-import { parseSnapshotLimit } from '../../../common/space-limits.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ClusterState, VolumeRecord } from '../../../data/state.ts'
-import { findPolicy, findVolume } from '../../../state/lookups.ts'
 import { nearlyFullRatio } from '../../cluster/capacity/disk-space.ts'
-import {
-  describeExcess,
-  policySpaceLimits,
-  type SpaceLimits,
-  snapshotLimitsInBytes,
-  volumeSpaceLimits,
-} from '../../cluster/capacity/space-limits.ts'
+import { describeExcess, snapshotLimitsInBytes } from '../../cluster/capacity/space-limits.ts'
 import { measureSpace } from '../snapshots/exclusive-space.ts'
 
 /** The free bytes of a policy, if they are known, and its fill from 0 to 1. */
@@ -23,9 +14,6 @@ export interface FreeSpace {
 }
 /** Returns the free space of every policy, by its ID. */
 export type ReadFreeSpace = (state: ClusterState) => Promise<ReadonlyMap<number, FreeSpace>>
-
-/** Changes of limits. Null removes a limit, and one that is not named stays. */
-export type SpaceLimitChanges = { [K in keyof SpaceLimits]?: SpaceLimits[K] | null }
 
 /** Returns whether a pool has reached the threshold of the warning. */
 export function isNearlyFull(pool: FreeSpace | undefined): boolean {
@@ -55,18 +43,6 @@ export class SpaceLimiter {
     this.#readFreeSpace = readFreeSpace
   }
 
-  /** @throws ShoalError `not_found`; `usage` for an invalid limit; `unsupported` at level 1. */
-  async setOfVolume(name: string, changes: Pick<SpaceLimitChanges, 'snapshot_space_max'>) {
-    const { id } = findVolume(await this.#cluster.state(), name)
-    await volumeSpaceLimits.update(this.#cluster, `${id}`, old => changed(old, changes), id)
-  }
-
-  /** Throws like `setOfVolume`. */
-  async setOfPolicy(name: string, changes: SpaceLimitChanges): Promise<void> {
-    const { id } = findPolicy(await this.#cluster.state(), name)
-    await policySpaceLimits.update(this.#cluster, `${id}`, old => changed(old, changes))
-  }
-
   /**
    * Checks that the volumes may get another snapshot. One that cannot be measured may.
    * @throws ShoalError `no_space`.
@@ -87,16 +63,4 @@ export class SpaceLimiter {
       })
     }
   }
-}
-
-/** Returns undefined once no limit is left. */
-function changed(
-  old: SpaceLimits | undefined,
-  changes: SpaceLimitChanges,
-): SpaceLimits | undefined {
-  const all = { ...old, ...changes }
-  if (typeof all.snapshot_space_max === 'string')
-    all.snapshot_space_max = parseSnapshotLimit(all.snapshot_space_max)
-  const entries = Object.entries(all).filter(([, limit]) => limit !== null)
-  return entries.length > 0 ? Object.fromEntries(entries) : undefined
 }

@@ -1,0 +1,46 @@
+// The settings of a policy that move no data. The flags, the API, cluster files and the console derive theirs
+// from this table. Its redundancy and its rules of placement are planned instead (`PolicyChange`).
+import { type SettingTable, setting, type ValuesOf } from './table.ts'
+import { countLimit, onOrOff, rateLimit, ratioLimit, spaceLimit } from './values.ts'
+import { volumeSettings } from './volume.ts'
+
+/** A key that volumes have too gives them their default. */
+export const policySettings = {
+  compress: setting(onOrOff, {
+    default: false,
+    label: 'Compress new volumes',
+    help: 'compress the volumes that are created from now on',
+  }),
+  cache: setting(onOrOff, {
+    default: false,
+    label: 'New volumes use read caches',
+    help: 'let the volumes that are created from now on use read caches',
+    level: 2,
+  }),
+  iops_max: setting(countLimit, {
+    default: null,
+    label: 'Requests per second',
+    help: 'most requests per second of each volume that has no limit of its own',
+  }),
+  bandwidth_max: setting(rateLimit, {
+    default: null,
+    label: 'Bytes per second',
+    help: 'most bytes per second of each volume that has no limit of its own',
+  }),
+  snapshot_space_max: setting(spaceLimit, {
+    default: null,
+    label: 'Snapshot space',
+    help: "most space that only a volume's snapshots hold, such as 100GiB, or 50% of its size",
+    level: 2,
+    risk: volumeSettings.snapshot_space_max.risk,
+  }),
+  overcommit_max: setting(ratioLimit, {
+    default: null,
+    label: 'Overcommitment',
+    help: 'refuse volumes whose sizes add up to more than this many times its disks',
+    level: 2,
+  }),
+} satisfies SettingTable
+
+/** A value for each setting. */
+export type PolicySettings = ValuesOf<typeof policySettings>

@@ -1,0 +1,192 @@
+// Where the cluster state keeps the settings of a volume (src/common/settings/volume.ts), who may
+// change them, and how a new volume gets them. Creations, clones and restores share this.
+import { checkCompressible } from '../../common/compressible.ts'
+import { defaults } from '../../common/defaults.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { formatLimits, limitsInForce } from '../../common/io-limits.ts'
+import { type Caller, requireRole } from '../../common/roles.ts'
+import { flagName, givenSettings } from '../../common/settings/table.ts'
+import { type VolumeSettings, volumeSettings } from '../../common/settings/volume.ts'
+import { completeOrDiscard, createdId, proposeAll, proposeCreation } from '../../data/batches.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { Command } from '../../data/command.ts'
+import {
+  type ClusterState,
+  isCompressed,
+  isEncrypted,
+  policyById,
+  type VolumeRecord,
+} from '../../data/state.ts'
+import { volumeWithId } from '../../state/lookups.ts'
+import { SettingStore } from '../../state/setting-store.ts'
+import { volumeSpaceLimits } from '../cluster/capacity/space-limits.ts'
+import { policyStore } from '../cluster/policies/settings.ts'
+import { checkSharing } from './sharing.ts'
+
+/** One entry for each row of the table. */
+export const volumeStore = new SettingStore<VolumeRecord, typeof volumeSettings>(volumeSettings, {
+  thick: {
+    read: volume => volume.is_thick,
+    write: (volume, all) => ({ type: 'set_thick', volume, is_thick: all.thick }),
+  },
+  shared: {
+    read: volume => volume.shared && !volume.is_handing_over,
+    write: (volume, all) => ({ type: 'set_shared', volume, shared: all.shared }),
+  },
+  protect: {
+    read: volume => volume.protected,
+    write: (volume, all) => ({ type: 'set_protected', volume, protected: all.protect }),
+  },
+  compress: {
+    read: isCompressed,
+    write: (volume, all) => ({
+      type: 'set_volume_compression',
+      volume,
+      is_compressed: all.compress,
+    }),
+  },
+  cache: {
+    read: volume => volume.is_cached,
+    write: (volume, all) => ({ type: 'set_volume_cache', volume, is_cached: all.cache }),
+  },
+  iops_max: { read: volume => volume.limits.iops_max, write: writeIoLimits },
+  bandwidth_max: { read: volume => volume.limits.bandwidth_max, write: writeIoLimits },
+  snapshot_space_max: {
+    read: ({ id }, state) => volumeSpaceLimits.get(state, `${id}`)?.snapshot_space_max ?? null,
+    write: (id, { snapshot_space_max }, state) =>
+      volumeSpaceLimits.patch(state, `${id}`, { snapshot_space_max }, id),
+  },
+  weight: {
+    read: volume => volume.weight ?? defaults.weight,
+    write: (volume, { weight }) => ({
+      type: 'set_volume_weight',
+      volume,
+      weight: weight === defaults.weight ? null : weight,
+    }),
+  },
+})
+
+function writeIoLimits(volume: number, { iops_max, bandwidth_max }: VolumeSettings): Command {
+  return { type: 'set_volume_limits', volume, limits: { iops_max, bandwidth_max } }
+}
+
+/** Returns the defaults that the policy with this ID has for its volumes. */
+export function policySettingsOf(state: ClusterState, policy: number): Partial<VolumeSettings> {
+  return policyStore.read(state, policyById(state, policy))
+}
+
+/**
+ * Returns the commands that give a volume the `wanted` settings.
+ * @throws ShoalError `denied`; `usage` if they do not go together; `unsupported` if the cluster level is too
+ *   low; the errors of `checkSharing`.
+ */
+export function planSettings(
+  state: ClusterState,
+  volume: VolumeRecord,
+  wanted: Partial<VolumeSettings>,
+  caller: Caller,
+): Command[] {
+  const { name, policy, is_thick } = volume
+  authorize(state, caller, { name, policy, own: volumeStore.read(state, volume) }, wanted)
+  const { compress, thick = is_thick, shared } = wanted
+  checkCompressible({ compress, thick, encrypt: isEncrypted(volume) })
+  if (shared !== undefined) checkSharing(state, volume, shared)
+  return volumeStore.change(state, volume, wanted)
+}
+
+/**
+ * Checks the settings of a volume that is about to be created. Without a `caller`, the daemon has chosen them.
+ * @throws As `planSettings`.
+ */
+export function checkNewSettings(
+  state: ClusterState,
+  { name, policy, encrypt }: { name: string; policy: number; encrypt: boolean | undefined },
+  wanted: Partial<VolumeSettings>,
+  caller: Caller | undefined,
+): void {
+  if (caller) authorize(state, caller, { name, policy, own: {} }, volumeStore.unusual(wanted))
+  checkCompressible({ ...wanted, encrypt })
+  volumeStore.initialize(state, createdId, wanted)
+}
+
+/** A token with a prefix could otherwise lift what an administrator has set, or displace other volumes. */
+function authorize(
+  state: ClusterState,
+  caller: Caller,
+  { name, policy, own }: { name: string; policy: number; own: Partial<VolumeSettings> },
+  wanted: Partial<VolumeSettings>,
+): void {
+  const inherited = policySettingsOf(state, policy)
+  const denied = (message: string, why: string) =>
+    new ShoalError('denied', message, { why, next: 'use a token without a prefix' })
+  for (const { key, row, value } of givenSettings(volumeSettings, wanted)) {
+    if (row.adminAction && value === false) requireRole(caller, 'admin', row.adminAction)
+    if (caller.prefix === null || row.withPrefix === undefined) continue
+    if (row.withPrefix === 'denied') {
+      throw denied(
+        `setting ${flagName(key)} is not allowed with this token`,
+        `token ${caller.token} is limited to the volumes whose names begin with ${caller.prefix}`,
+      )
+    }
+    const inForce = own[key] ?? inherited[key] ?? null
+    if (inForce === null || (value !== null && Number(value) <= Number(inForce))) continue
+    throw denied(
+      `token ${caller.token} can only lower the limits of a volume`,
+      `${name} is limited to ${formatLimits(limitsInForce(own, inherited))}`,
+    )
+  }
+}
+
+/** A command that creates volumes of one size and one policy, and what they get besides. */
+export interface VolumeCreation {
+  command: Command
+  size_bytes: number
+  policy: number
+  settings: Partial<VolumeSettings>
+  /** Returns further commands for one new volume. */
+  completion?: (id: number) => Command[]
+  /** Deletes a new volume that could not be completed. By default, one that is in use stays. */
+  discard?: (id: number) => Promise<unknown>
+}
+
+/**
+ * Creates volumes with their settings, all or none, and returns their IDs. The stores can reserve space only
+ * for a volume that exists, so a thick one is created with a plan, by which `isAwaitingSpace` recognizes it.
+ * @throws ShoalError `no_space` if a thick volume does not fit, and the errors of `ClusterPort.propose`.
+ */
+export async function createVolumes(cluster: ClusterPort, creation: VolumeCreation) {
+  const { command, size_bytes, policy, discard = id => discardUnused(cluster, id) } = creation
+  const { thick, ...settings } = creation.settings
+  const state = await cluster.state()
+  const plan = {
+    type: 'plan_reservation',
+    need: { size_bytes, policy, replaces_top: false },
+    is_confirmed: false,
+  } as const
+  const completion = (volume: number) => [
+    ...volumeStore.initialize(state, volume, settings),
+    ...(creation.completion?.(volume) ?? []),
+    ...(thick ? [{ ...plan, volume }] : []),
+  ]
+  const ids = await proposeCreation(cluster, { command, completion, discard })
+  if (thick) await completeOrDiscard(cluster, ids, { completion: id => [makeThick(id)], discard })
+  return ids
+}
+
+/** Returns whether the creation of a thick volume is still running, or was interrupted. */
+export function isAwaitingSpace(volume: VolumeRecord): boolean {
+  return volume.plan !== null && !volume.is_thick && volume.generation === 0
+}
+
+/** Returns the command that reserves the space of a volume. */
+export function makeThick(volume: number): Command {
+  return { type: 'set_thick', volume, is_thick: true }
+}
+
+async function discardUnused(cluster: ClusterPort, volume: number): Promise<void> {
+  if (volumeWithId(await cluster.state(), volume)?.generation !== 0) return
+  await proposeAll(cluster, [
+    { type: 'set_protected', volume, protected: false },
+    { type: 'delete_volume', volume },
+  ])
+}

@@ -1,0 +1,156 @@
+// Checks that a request changes everything or nothing, and that two at once act as if one had come first.
+// test/e2e/volumes/settings.test.ts sends the settings through every client.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import type { CallInput } from '../../../src/api/client.ts'
+import type { Caller } from '../../../src/common/roles.ts'
+import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+
+const test = suite('atomic requests')
+let fixture: ApiFixture
+
+test.before.each(async () => {
+  fixture = await startApi(data => {
+    data.state = threePeers()
+    data.selfId = 1
+  })
+})
+test.after.each(() => fixture.close())
+
+type Settings = NonNullable<CallInput<'volume.set'>['body']>
+
+const params = { name: 'db' }
+const shape = { size: 2 ** 20, policy: null, block_size: 512 } as const
+const create = (more: object = {}) =>
+  fixture.api.call('volume.create', { body: { ...params, ...shape, ...more } })
+const set = (body: Settings) => fixture.api.call('volume.set', { params, body })
+const show = () => fixture.api.call('volume.show', { params, query: { usage: false } })
+const setLevel = (level: number) => fixture.mutate(state => Object.assign(state, { level }))
+
+/** Makes the stores answer a reservation, for which each lacks `missing` bytes. */
+function answerReservations(missing: number): void {
+  const usage = { reservations_index: Number.MAX_SAFE_INTEGER, overcommitted_bytes: missing }
+  const disks = Object.fromEntries(fixture.data.state!.disks.map(({ id }) => [id, usage]))
+  fixture.data.overrides.set('store.usage', () => ({ disks }))
+}
+
+test('requests that change different parts of one record at once all take effect', async () => {
+  const { api } = fixture
+  await create()
+  const policy = { params: { name: 'default' } }
+  const schedule = (every_ms: number) =>
+    api.call('schedule.add', {
+      params,
+      body: { every_ms, keep: [{ period_ms: every_ms, count: 1 }] },
+    })
+  const cluster = (body: object) => api.call('cluster.set', { body: body as never })
+  const place = (change: object) =>
+    api.call('placement.change', {
+      body: { change: { type: 'policy_set', policy: 'default', change } as never },
+    })
+  await Promise.all([
+    ...[set({ iops_max: 5 }), set({ bandwidth_max: 6 })],
+    api.call('policy.limit', { ...policy, body: { iops_max: 7 } }),
+    api.call('policy.limit', { ...policy, body: { bandwidth_max: 8 } }),
+    ...[schedule(60_000), schedule(120_000)],
+    ...[cluster({ rebuild_after_ms: 9_000 }), cluster({ longest_lock_ms: 10 })],
+    ...[place({ min_in_sync: 1 }), place({ failure_domain: 'disk' })],
+  ])
+  const { own_limits, schedules } = await show()
+  assert.equal([own_limits, schedules.length], [{ iops_max: 5, bandwidth_max: 6 }, 2])
+  const { limits, min_in_sync, failure_domain } = await api.call('policy.show', policy)
+  assert.equal(
+    [limits, min_in_sync, failure_domain],
+    [{ iops_max: 7, bandwidth_max: 8 }, 1, 'disk'],
+  )
+  const { rebuild_after_ms, longest_lock_ms } = await api.call('cluster.show')
+  assert.equal([rebuild_after_ms, longest_lock_ms], [9_000, 10])
+})
+
+test('a refused part of the settings of the cluster leaves the others as they were', async () => {
+  await fixture.mutate(state => Object.assign(state.peers[0]!.domains, { zone: 'east' }))
+  const before = await fixture.api.call('cluster.show')
+  const body = { preferred_zone: 'east', rebuild_after_ms: 9_000, scrub_window: 'nonsense' }
+  await failure(fixture.api.call('cluster.set', { body: body as never }), 'usage')
+  assert.equal(await fixture.api.call('cluster.show'), before)
+})
+
+test('a command that the cluster rejects undoes the earlier ones of its request', async () => {
+  const { api } = fixture
+  const before = await api.call('policy.list')
+  const change = { name: 'other', pg_count: 8, max_per: { disk: 1 }, labels: [] }
+  // The rename must rewrite this document, which only the state machine knows to be too large.
+  await fixture.mutate(state => {
+    const body = JSON.stringify({ name: 's', policy: 'default', padding: 'x'.repeat(65_536) })
+    state.documents.push({ key: 'schedule/s', version: 1, volume: null, body })
+  })
+  const body = { change: { type: 'policy_set', policy: 'default', change } as never }
+  assert.is((await failure(api.call('placement.change', { body }), 'conflict')).data?.code, 'limit')
+  assert.equal(await api.call('policy.list'), before)
+})
+
+for (const level of [1, 2, 3]) {
+  test(`at level ${level}, a volume is created and changed completely or not at all`, async () => {
+    await setLevel(level)
+    answerReservations(4096)
+    const values = { protect: true, weight: 7, iops_max: 5 }
+    await failure(create({ ...values, thick: true }), 'no_space')
+    await failure(show(), 'not_found')
+    const { settings } = await create({ ...values, cache: false, snapshot_space_max: null })
+    assert.equal(settings, { ...settings, ...values })
+    await failure(set({ weight: 8, thick: true }), 'no_space')
+    await failure(set({ weight: 8, snapshot_space_max: 'nonsense' }), 'usage')
+    await failure(set({ weight: 8, labels: { 'not a key': '' } }), 'usage')
+    if (level === 1) await failure(set({ compress: true, cache: true }), 'unsupported')
+    assert.equal((await show()).settings, settings)
+  })
+}
+
+test('if_absent accepts equal settings, and changes no volume that exists', async () => {
+  answerReservations(0)
+  const { settings } = await create({ snapshot_space_max: '1G' })
+  await create({ snapshot_space_max: '1024MiB', weight: 100, if_absent: true })
+  for (const other of [{ iops_max: 10 }, { thick: true }, { compress: true }]) {
+    const { data } = await failure(create({ ...other, if_absent: true }), 'exists')
+    assert.equal([data?.differs], Object.keys(other))
+  }
+  assert.equal((await show()).settings, settings)
+})
+
+test('if_absent finishes the creation of a thick volume that was interrupted', async () => {
+  const { data } = fixture
+  // The peer stops after the first of its proposals.
+  data.overrides.set('propose', ({ command }) => {
+    if (data.state!.volumes.length > 0) throw new Error('stopped')
+    return { outcome: data.apply(command as never), index: data.state!.index }
+  })
+  await failure(create({ thick: true, weight: 7 }), 'internal')
+  data.overrides.delete('propose')
+  assert.not((await show()).thick)
+  answerReservations(0)
+  assert.ok((await create({ thick: true, weight: 7, if_absent: true })).thick)
+})
+
+test('a limited caller gets no setting through the common request that its own route denies', async () => {
+  const { volumes } = fixture.services
+  await fixture.api.call('policy.set', { params: { name: 'default' }, body: { iops_max: 100 } })
+  const operator = { token: 't', role: 'operator', prefix: null } as Caller
+  const tenant = { ...operator, prefix: 'db' }
+  await volumes.create({ ...params, ...shape, weight: 100, iops_max: null, protect: true }, tenant)
+  for (const values of [{ weight: 200 }, { snapshot_space_max: '1G' }, { iops_max: 101 }]) {
+    await failure(volumes.create({ name: 'db2', ...shape, ...values }, tenant), 'denied')
+    await failure(volumes.set('db', { compress: true, ...values }, tenant), 'denied')
+  }
+  await failure(volumes.set('db', { protect: false }, operator), 'denied')
+  assert.is((await volumes.set('db', { iops_max: 99 }, tenant)).limits.iops_max, 99)
+  await failure(volumes.set('db', { iops_max: null }, tenant), 'denied')
+})
+
+test('a project counts a volume that is created together with its settings', async () => {
+  await fixture.services.projects.create('lab', null, { volumes_max: 1 })
+  await create({ name: 'lab-a', weight: 7 })
+  await failure(create({ name: 'lab-b', weight: 7 }), 'no_space')
+})
+
+test.run()
