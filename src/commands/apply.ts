@@ -3,7 +3,8 @@ import { dirname, resolve } from 'node:path'
 import { text as readText } from 'node:stream/consumers'
 import { Args, Flags } from '@oclif/core'
 import { confirmFlags, ShoalCommand } from '../cli/base-command.ts'
-import { located, parseFile } from '../clients/apply/file.ts'
+import { located, parseFile, titleOf } from '../clients/apply/file.ts'
+import { isSingle } from '../clients/apply/kind.ts'
 import { kinds } from '../clients/apply/kinds/index.ts'
 import {
   type Change,
@@ -15,7 +16,7 @@ import {
 import { ShoalError } from '../common/errors.ts'
 
 export default class Apply extends ShoalCommand {
-  static override summary = 'Make policies, volumes, exports, schedules and targets match a file'
+  static override summary = 'Make the configuration of the cluster match a file'
   static override description =
     'The file is TOML or JSON, as shoal cluster dump prints it. Objects and keys that it omits ' +
     'stay as they are, and a volume that is larger than its size stays so. The command checks ' +
@@ -41,7 +42,7 @@ export default class Apply extends ShoalCommand {
     prune: Flags.string({
       description: 'delete the objects of this section that the file omits; may be repeated',
       helpValue: 'SECTION',
-      options: kinds.map(kind => kind.section),
+      options: kinds.filter(kind => !isSingle(kind)).map(kind => kind.section),
       multiple: true,
       multipleNonGreedy: true,
       delimiter: ',',
@@ -85,7 +86,7 @@ export default class Apply extends ShoalCommand {
         this.note(
           `${index} of ${changes.length} changes were made; apply the file again to continue`,
         )
-        throw located(`${change.kind} ${change.name}`, thrown)
+        throw located(titleOf(change.kind, change.name), thrown)
       })
       if (!isJson) this.log(formatChange(change))
     }

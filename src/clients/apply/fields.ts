@@ -1,8 +1,11 @@
 // The types of the values in a cluster file (docs/operating/automation.md). Each one parses what TOML or
 // JSON yields into a value that can be compared, and formats such a value so that it parses again.
+
+import { isIPv6 } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'
-import { formatInterval, parsePositiveDuration } from '../../common/duration.ts'
+import { formatInterval, parseDuration, parsePositiveDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { parseHostPort } from '../../common/host-port.ts'
 import { checkName } from '../../common/names.ts'
 import { parseRetention, type Tier } from '../../common/retention.ts'
 import { formatExactSize, parseSize } from '../../common/units.ts'
@@ -46,6 +49,17 @@ export const text = textual(String, String)
 export const size = textual(parseSize, formatExactSize)
 /** Milliseconds, written as in `1h`. */
 export const duration = textual(parsePositiveDuration, formatInterval)
+/** Like `duration`, but also `0s`. */
+export const durationOrZero = textual(parseDuration, ms => (ms === 0 ? '0s' : formatInterval(ms)))
+
+/** An IP address with a port, which is `usual` unless it is given. The word `none` stays. */
+export function address(usual: number): Field<string> {
+  const withPort = (given: string) => {
+    if (given === 'none' || parseHostPort(given)) return given
+    return `${isIPv6(given) ? `[${given}]` : given}:${usual}`
+  }
+  return textual(withPort, String)
+}
 
 /** The name of a `kind` of object. */
 export function name(kind: Parameters<typeof checkName>[0]): Field<string> {

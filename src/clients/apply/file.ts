@@ -3,8 +3,8 @@
 import { parse, stringify, TomlError } from 'smol-toml'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { nearest } from '../../common/text/nearest.ts'
-import { isTable, type Table } from './fields.ts'
-import type { Kind } from './kind.ts'
+import { expected, isTable, type Table } from './fields.ts'
+import { isSingle, type Kind } from './kind.ts'
 import { kinds } from './kinds/index.ts'
 
 /** The parsed entries of each kind. */
@@ -13,6 +13,11 @@ export type Inventory = Map<Kind, Table[]>
 /** Returns the name of an object, as in `db0` or `db0/1h`. */
 export function nameOf(kind: Kind, entry: Table): string {
   return kind.id.map(key => kind.fields[key]!.format(entry[key], entry)).join('/')
+}
+
+/** Names an object in a message, as in `volume db0` or `cluster`. */
+export function titleOf(section: string, name: string): string {
+  return `${section} ${name}`.trimEnd()
 }
 
 /** Returns `thrown` with `place` before its message. */
@@ -27,7 +32,22 @@ export function parseFile(text: string): Inventory {
   const { schema_version: _, ...document } = parseDocument(text)
   const sections = kinds.map(kind => kind.section)
   refuseUnknown(document, sections, 'section')
-  return new Map(kinds.map(kind => [kind, parseSection(kind, document[kind.section] ?? [])]))
+  return new Map(
+    kinds.map(kind => {
+      const raw = document[kind.section]
+      if (raw === undefined) return [kind, []]
+      return [kind, isSingle(kind) ? [parseSingle(kind, raw)] : parseSection(kind, raw)]
+    }),
+  )
+}
+
+function parseSingle(kind: Kind, raw: unknown): Table {
+  try {
+    if (isTable(raw)) return parseEntry(kind, raw)
+    throw expected(`one table, which begins with a line [${kind.section}]`)
+  } catch (thrown) {
+    throw located(kind.section, thrown)
+  }
 }
 
 function parseDocument(text: string): Table {
@@ -93,12 +113,17 @@ export function formatEntry({ fields }: Kind, entry: Table): Table {
 }
 
 /** Returns the document that describes `inventory`, in the order of names. */
-export function toDocument(inventory: Inventory): Record<string, Table[]> {
-  const sections = [...inventory].map(([kind, entries]) => {
-    const sorted = entries.toSorted((a, b) => nameOf(kind, a).localeCompare(nameOf(kind, b), 'en'))
-    return [kind.section, sorted.map(entry => formatEntry(kind, entry))] as const
-  })
-  return Object.fromEntries(sections.filter(([, entries]) => entries.length > 0))
+export function toDocument(inventory: Inventory): Record<string, Table | Table[]> {
+  const sections = [...inventory]
+    .filter(([, entries]) => entries.length > 0)
+    .map(([kind, entries]) => {
+      const sorted = entries.toSorted((a, b) =>
+        nameOf(kind, a).localeCompare(nameOf(kind, b), 'en'),
+      )
+      const tables = sorted.map(entry => formatEntry(kind, entry))
+      return [kind.section, isSingle(kind) ? tables[0]! : tables] as const
+    })
+  return Object.fromEntries(sections)
 }
 
 /** Formats a value as TOML on one line. */
@@ -114,9 +139,15 @@ function formatPairs(table: Table): string[] {
 }
 
 /** Formats a document as TOML, with one paragraph for each object. */
-export function formatToml(document: Record<string, Table[]>): string {
+export function formatToml(document: Record<string, Table | Table[]>): string {
   const paragraphs = Object.entries(document).flatMap(([section, entries]) =>
-    entries.map(entry => [`[[${section}]]`, ...formatPairs(entry)].join('\n')),
+    [entries]
+      .flat()
+      .map(entry =>
+        [Array.isArray(entries) ? `[[${section}]]` : `[${section}]`, ...formatPairs(entry)].join(
+          '\n',
+        ),
+      ),
   )
   return paragraphs.join('\n\n')
 }

@@ -27,13 +27,15 @@ export interface Context {
   readFile: (path: string) => string
   /** Returns an object as it will be after the plan has run. @throws ShoalError `not_found`. */
   require: (section: string, name: string) => Table
+  /** Returns whether the file has an entry for an object. */
+  isListed: (section: string, name: string) => boolean
 }
 
 /** The methods that plan a step change nothing. They throw `ShoalError` if it is impossible. */
 export interface Kind<F extends Fields = Fields, Id extends keyof F = keyof F> {
   section: string
   fields: F
-  /** The keys that identify an object. */
+  /** The keys that identify an object. Without any, there is exactly one, which is written `[section]`. */
   id: Id[]
   /** The keys that cannot be changed, each with the alternative. */
   fixed?: Partial<Record<keyof F, string>>
@@ -63,6 +65,11 @@ export function defineKind<F extends Fields, Id extends keyof F>(
   kind: { fields: F; id: Id[] } & NoInfer<Kind<F, Id>>,
 ): Kind {
   return kind as unknown as Kind
+}
+
+/** Returns whether a kind has exactly one object, which can be neither created nor deleted. */
+export function isSingle(kind: Kind): boolean {
+  return kind.id.length === 0
 }
 
 /** Returns `value`. @throws ShoalError `usage` if the file omits this `key`. */

@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { ApiClient } from '../../api/client.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Table } from './fields.ts'
-import { formatEntry, formatValue, type Inventory, located, nameOf } from './file.ts'
+import { formatEntry, formatValue, type Inventory, located, nameOf, titleOf } from './file.ts'
 import type { Context, Kind, Step } from './kind.ts'
 import { kinds } from './kinds/index.ts'
 
@@ -63,7 +63,11 @@ export class Planner {
     this.#wanted = byName(wanted)
     this.#current = byName(current)
     this.#pruned = pruned
-    this.#context = { ...access, require: (section, name) => this.#require(section, name) }
+    this.#context = {
+      ...access,
+      require: (section, name) => this.#require(section, name),
+      isListed: (section, name) => this.#wanted.get(kindOf(section))!.has(name),
+    }
   }
 
   /**
@@ -75,7 +79,7 @@ export class Planner {
     for (const kind of kinds) {
       for (const [name, entry] of this.#wanted.get(kind)!) {
         const update = await this.#update(kind, name, entry).catch(thrown => {
-          throw located(`${kind.section} ${name}`, thrown)
+          throw located(titleOf(kind.section, name), thrown)
         })
         if (update) updates.push(update)
       }
@@ -135,7 +139,7 @@ export class Planner {
   }
 
   #require(section: string, name: string): Table {
-    const kind = kinds.find(one => one.section === section)!
+    const kind = kindOf(section)
     const wanted = this.#wanted.get(kind)!.get(name)
     const current = this.#current.get(kind)!.get(name)
     if (wanted || (current && !this.#pruned.includes(section))) return { ...current, ...wanted }
@@ -147,6 +151,10 @@ export class Planner {
       },
     )
   }
+}
+
+function kindOf(section: string): Kind {
+  return kinds.find(one => one.section === section)!
 }
 
 function byName(inventory: Inventory): Map<Kind, Map<string, Table>> {
@@ -164,5 +172,5 @@ export function formatChange({ action, kind, name, from, to }: Change): string {
     const previous = key in from ? `${formatValue(from[key])} -> ` : ''
     return `${key} ${previous}${formatValue(value)}`
   })
-  return `${action} ${kind} ${name}${keys.length > 0 ? `: ${keys.join(', ')}` : ''}`
+  return `${action} ${titleOf(kind, name)}${keys.length > 0 ? `: ${keys.join(', ')}` : ''}`
 }

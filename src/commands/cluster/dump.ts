@@ -3,7 +3,7 @@ import { formatToml, toDocument } from '../../clients/apply/file.ts'
 import { readInventory } from '../../clients/apply/plan.ts'
 
 export default class ClusterDump extends ShoalCommand {
-  static override summary = 'Print the policies, volumes, exports, schedules and targets as a file'
+  static override summary = 'Print the configuration of the cluster as a file'
   static override description =
     'The output is a file for shoal apply, which finds nothing to change in it. It has no ' +
     'secrets, so add those before you apply it to another cluster. It is no backup: it holds ' +

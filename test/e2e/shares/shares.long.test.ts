@@ -69,6 +69,34 @@ test('NFS refuses an unprivileged port, unless the share is set to accept it or 
   assert.match(await refusal('share set office --privileged-ports'), 'only an NFS share')
 })
 
+test('a refused change of a share leaves all of its settings', async () => {
+  const before = await host.shoal('cluster dump')
+  for (const flag of ['--remove-peer p1', '--serve-on p9'])
+    await refusal(`share set docs --privileged-ports --allow 198.51.100.0/24 ${flag}`)
+  assert.is(await host.shoal('cluster dump'), before)
+})
+
+test('a cluster file creates, changes and prunes a share with its users', async () => {
+  const [file, password] = [join(host.demo.dir, 'cluster.toml'), join(host.demo.dir, 'password')]
+  const apply = async (text: string, flags = '') => {
+    writeFileSync(file, text)
+    await host.shoal(`apply ${file}${flags}`)
+    assert.match((await host.attempt(`apply ${file}${flags}`)).stderr, 'nothing was changed')
+  }
+  writeFileSync(password, 'a-password\n')
+  const dump = await host.shoal('cluster dump')
+  await apply(`[[volume]]\nname = "team"\nsize = "64MiB"\npolicy = "one"
+    [[share]]\nvolume = "team"\nprotocol = "smb"\naddress = "192.0.2.99/24"\nallow = ["192.0.2.0/24"]
+    [[share_user]]\nshare = "team"\nname = "bob"\npassword_file = "password"
+    [[share]]\nvolume = "docs"\nallow_read_only = ["198.51.100.7"]\nroot_squash = false`)
+  addresses.team = '192.0.2.99'
+  await windows('team', 'bob%a-password', 'write', 'file', 'x')
+  assert.match(await host.shoal('share show docs'), '198.51.100.7/32')
+  await until('the prune', () => apply(dump, ' --prune share,share_user').then(() => true))
+  await host.shoal('volume delete team --confirm team')
+  assert.is(await host.shoal('cluster dump'), dump)
+})
+
 test('Windows can execute a file and open it with full access, also one of release 1.0', async () => {
   const older = join(await host.dataDirOf('office'), 'older.exe')
   writeFileSync(older, 'MZ', { mode: 0o644 })

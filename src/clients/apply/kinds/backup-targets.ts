@@ -1,4 +1,4 @@
-// The section `[[backup_target]]` of a cluster file.
+// The sections `[[backup_target]]` and `[[backup_verification]]` of a cluster file.
 import { parseCredentials } from '../../../common/s3-credentials.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, type Entry, required } from '../kind.ts'
@@ -20,7 +20,7 @@ const fields = {
   virtual_hosted: is.writeOnly(is.flag),
 }
 
-/** The kind. It omits the targets that show the past of a bucket, which serve one restore. */
+/** The kind `[[backup_target]]`. It omits the targets that show the past of a bucket, which serve one restore. */
 export const backupTargets = defineKind({
   section: 'backup_target',
   fields,
@@ -71,4 +71,33 @@ function requestOf(target: Entry<typeof fields, 'name'>, { readFile }: Context) 
     key: read(target.encrypt ? required(target.key_file, 'key_file') : target.key_file),
     lock_ms: target.immutable_for,
   }
+}
+
+const verificationFields = { target: is.text, every: is.duration, limit: is.size, restore: is.flag }
+
+/** The kind `[[backup_verification]]`, which verifies a target periodically. */
+export const verifications = defineKind({
+  section: 'backup_verification',
+  fields: verificationFields,
+  id: ['target'],
+  isRemovedFirst: true,
+  read: async api =>
+    (await api.call('backup.status')).verifications.map(one => ({
+      target: one.target,
+      every: one.every_ms,
+      limit: one.limit,
+      restore: one.restores,
+    })),
+  references: ({ target }) => [['backup_target', target]],
+  create: (wanted, context) =>
+    verify({ ...wanted, every: required(wanted.every, 'every') }, context),
+  change: (current, changes, context) => verify({ ...current, ...changes }, context),
+  remove: ({ target }, context) => verify({ target }, context),
+})
+
+/** Without an interval, it ends the verification. */
+function verify(wanted: Entry<typeof verificationFields, 'target'>, { api }: Context) {
+  const { target: name, every: every_ms = null, limit = null, restore: restores = false } = wanted
+  const body = { every_ms, limit, restores }
+  return { run: () => api.call('backup_target.verify', { params: { name }, body }) }
 }

@@ -1,12 +1,9 @@
-// The sections of a cluster file that hold exports: `[[nbd_export]]`, `[[iscsi_export]]` and
-// `[[nvme_export]]`. No step is forced, so an export with clients is never deleted.
-import { isIPv6 } from 'node:net'
 import type { ApiClient } from '../../../api/client.ts'
-import { parseHostPort } from '../../../common/host-port.ts'
 import * as is from '../fields.ts'
-import { type Context, defineKind, missingFrom, type Values } from '../kind.ts'
+import { type Context, defineKind, missingFrom, required, type Values } from '../kind.ts'
 
 const nbdPort = 10_809
+const iscsiPort = 3260
 const names = is.set(is.text)
 const accessFields = { hosts: names, read_only_hosts: names }
 const recreate = 'delete the export first: shoal export delete VOLUME'
@@ -43,7 +40,8 @@ function accessChange(current: Access, changes: Access) {
   return { ...grantsOf(next), remove_hosts: missingFrom(all(next), all(current)) }
 }
 
-function peerChange(current: string[] | undefined, wanted: string[] | undefined) {
+/** Returns the fields of a request that changes the peers of an export or a share. */
+export function peerChange(current: string[] | undefined, wanted: string[] | undefined) {
   const peers = {
     add_peers: missingFrom(current, wanted),
     remove_peers: missingFrom(wanted, current),
@@ -63,15 +61,28 @@ function removeExport({ volume }: { volume: string }, { api }: Context) {
   return { run: () => api.call('export.delete_of_volume', { params: { name: volume } }) }
 }
 
-function withPort(address: string): string {
-  if (address === 'none' || parseHostPort(address)) return address
-  return `${isIPv6(address) ? `[${address}]` : address}:${nbdPort}`
+/** The kind `[[portal]]`, at which a peer accepts iSCSI initiators. */
+export const portals = defineKind({
+  section: 'portal',
+  fields: { peer: is.text, address: is.address(iscsiPort) },
+  id: ['peer'],
+  read: async api =>
+    (await api.call('portal.list')).map(({ peer, address }) => ({ peer, address })),
+  create: ({ peer, address }, context) => setPortal(peer, required(address, 'address'), context),
+  change: ({ peer }, { address }, context) => setPortal(peer, address!, context),
+  remove: ({ peer }, { api }) => ({
+    run: () => api.call('portal.remove', { params: { name: peer } }),
+  }),
+})
+
+function setPortal(name: string, address: string, { api }: Context) {
+  return { run: () => api.call('portal.set', { params: { name }, body: { address } }) }
 }
 
 /** The kind `[[nbd_export]]`. It omits the exports with a socket of their own, which drivers create. */
 export const nbdExports = defineKind({
   section: 'nbd_export',
-  fields: { volume: is.text, peer: is.text, listen: is.textual(withPort, String), ...accessFields },
+  fields: { volume: is.text, peer: is.text, listen: is.address(nbdPort), ...accessFields },
   id: ['volume', 'peer'],
   fixed: { listen: recreate },
   isRemovedFirst: true,

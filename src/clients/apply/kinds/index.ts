@@ -2,22 +2,29 @@
 
 import type { Kind } from '../kind.ts'
 import { alertTargets } from './alert-targets.ts'
-import { backupTargets } from './backup-targets.ts'
-import { iscsiExports, nbdExports, nvmeExports } from './exports.ts'
+import { backupTargets, verifications } from './backup-targets.ts'
+import { cluster } from './cluster.ts'
+import { iscsiExports, nbdExports, nvmeExports, portals } from './exports.ts'
 import { hosts } from './hosts.ts'
+import { mirrors, remotes } from './mirrors.ts'
 import { namedSchedules } from './named-schedules.ts'
 import { policies } from './policies.ts'
 import { projects } from './projects.ts'
 import { backupSchedules, snapshotSchedules } from './schedules.ts'
+import { shares, shareUsers } from './shares.ts'
 import { volumes } from './volumes.ts'
 
 /** Each kind comes after those that it refers to. */
 export const kinds: readonly Kind[] = [
+  cluster,
   alertTargets,
   policies,
   projects,
   hosts,
+  portals,
+  remotes,
   backupTargets,
+  verifications,
   volumes,
   snapshotSchedules,
   backupSchedules,
@@ -25,4 +32,7 @@ export const kinds: readonly Kind[] = [
   nbdExports,
   iscsiExports,
   nvmeExports,
+  shares,
+  shareUsers,
+  mirrors,
 ]

@@ -1,5 +1,3 @@
-// The section `[[project]]` of a cluster file.
-import { formatInterval, parseDuration } from '../../../common/duration.ts'
 import * as is from '../fields.ts'
 import { defineKind, type Values } from '../kind.ts'
 
@@ -16,7 +14,7 @@ const fields = {
   used_max: is.orNone(is.size),
   volumes_max: is.orNone(count),
   snapshots_max: is.orNone(count),
-  lock_max: is.orNone(is.textual(parseDuration, ms => (ms === 0 ? '0s' : formatInterval(ms)))),
+  lock_max: is.orNone(is.durationOrZero),
   policies: is.orNone(is.set(is.name('policy')), 'any'),
 }
 

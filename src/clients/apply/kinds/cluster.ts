@@ -1,0 +1,70 @@
+// The section `[cluster]` of a cluster file, which has the settings of `shoal cluster set`.
+import { formatDailyWindow, parseDailyWindow } from '../../../common/daily-window.ts'
+import { formatInterval } from '../../../common/duration.ts'
+import { ShoalError } from '../../../common/errors.ts'
+import * as is from '../fields.ts'
+import { defineKind } from '../kind.ts'
+
+const dailyWindow = is.textual(text => formatDailyWindow(parseDailyWindow(text)), String)
+
+const fields = {
+  rebuild_after: is.duration,
+  replace_voter_after: is.duration,
+  volume_retention: is.durationOrZero,
+  longest_lock: is.durationOrZero,
+  scrub_interval: is.orNone(is.duration, 'auto'),
+  scrub_window: is.orNone(dailyWindow),
+  preferred_zone: is.orNone(is.text),
+  networks: is.set(is.text),
+  fallback_networks: is.set(is.text),
+}
+
+function refuseOtherCluster(): never {
+  throw new ShoalError('usage', 'a file can neither create nor delete the cluster')
+}
+
+/** The kind. */
+export const cluster = defineKind({
+  section: 'cluster',
+  fields,
+  id: [] as never[],
+  read: async api => {
+    const shown = await api.call('cluster.show')
+    return [
+      {
+        rebuild_after: shown.rebuild_after_ms,
+        replace_voter_after: shown.replace_voter_after_ms,
+        volume_retention: shown.volume_retention_ms,
+        longest_lock: shown.longest_lock_ms,
+        scrub_interval: shown.scrub_interval_ms,
+        scrub_window: shown.scrub_window,
+        preferred_zone: shown.preferred_zone,
+        networks: shown.networks.replication.toSorted(),
+        fallback_networks: shown.networks.fallback.toSorted(),
+      },
+    ]
+  },
+  create: refuseOtherCluster,
+  change: (current, changes, { api }) => {
+    const { volume_retention: retention = null } = changes
+    const { networks: replication = null, fallback_networks: fallback = null } = changes
+    const body = {
+      rebuild_after_ms: changes.rebuild_after ?? null,
+      replace_voter_after_ms: changes.replace_voter_after ?? null,
+      volume_retention_ms: retention,
+      longest_lock_ms: changes.longest_lock ?? null,
+      scrub_interval_ms: changes.scrub_interval,
+      scrub_window: changes.scrub_window,
+      preferred_zone: changes.preferred_zone,
+      networks: replication || fallback ? { replication, fallback } : undefined,
+    }
+    const isShorter = retention !== null && retention < current.volume_retention!
+    return {
+      risk: isShorter
+        ? `purge deleted volumes sooner than after ${formatInterval(current.volume_retention!)}`
+        : undefined,
+      run: () => api.call('cluster.set', { body }),
+    }
+  },
+  remove: refuseOtherCluster,
+})
