@@ -26,7 +26,8 @@ export const backupLabels = {
   limit: 'shoal.backup-limit',
 } as const
 
-const labelsMax = 32
+/** The most labels that a volume can have. */
+export const labelsMax = 32
 const valueBytesMax = 255
 
 /**

@@ -11,6 +11,7 @@ import { isInScope } from './scope.ts'
 interface Relatives {
   parent?: { snapshot?: string } | null
   clones?: string[]
+  former_names?: string[]
 }
 
 /** @throws ShoalError `denied` if a scoped token would set or remove such a label. */
@@ -38,7 +39,7 @@ export function refuseSchedulingLabels(body: unknown): void {
   })
 }
 
-/** Returns a reply, or a list of them, without the parents and clones outside the caller's prefix. */
+/** Returns a reply, or a list of them, without the parents, clones and former names outside the caller's prefix. */
 export function hideForeignRelatives(caller: Caller, reply: unknown): unknown {
   if (caller.prefix === null || typeof reply !== 'object' || reply === null) return reply
   if (Array.isArray(reply)) return reply.map(one => hideForeignRelatives(caller, one))
@@ -46,6 +47,7 @@ export function hideForeignRelatives(caller: Caller, reply: unknown): unknown {
   const origin = visible.parent?.snapshot
   if (origin !== undefined && !isInScope(caller, origin)) visible.parent = null
   if (visible.clones) visible.clones = visible.clones.filter(name => isInScope(caller, name))
+  visible.former_names &&= visible.former_names.filter(name => isInScope(caller, name))
   return visible
 }
 

@@ -141,6 +141,7 @@ export const VolumeSchema = Type.Object({
   snapshots: Type.Array(Type.String(), { description: 'their names after the @, oldest first' }),
   schedules: Type.Array(ScheduleSchema),
   labels: LabelsSchema,
+  former_names: Type.Array(Type.String(), { description: 'its latest names before a rename' }),
   created_at: Type.String(),
 })
 

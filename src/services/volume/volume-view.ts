@@ -25,6 +25,7 @@ import {
   type VolumeRecord,
   width,
 } from '../../data/state.ts'
+import { formerNames } from '../../state/documents/former-names.ts'
 import { iscsiUri, targetOf } from '../../state/exports/iscsi.ts'
 import { kindOf, serviceName, serviceOf, serviceUri } from '../../state/exports/services.ts'
 import { exportedName } from '../../state/exports/tls-exports.ts'
@@ -116,6 +117,8 @@ export interface VolumeView {
   snapshots: string[]
   schedules: ScheduleView[]
   labels: Labels
+  /** Its latest names before a rename, oldest first. */
+  former_names: string[]
   created_at: string
 }
 
@@ -166,7 +169,11 @@ export function volumeView(
 
 /** Gathers once what the views of many volumes need. */
 function lookupsOf(state: ClusterState) {
-  return { exported: exportedVolumes(state), snapshotLimitOf: snapshotLimits(state) }
+  return {
+    exported: exportedVolumes(state),
+    snapshotLimitOf: snapshotLimits(state),
+    renamed: formerNames.all(state),
+  }
 }
 
 /** Returns the IDs of the volumes that may have an export. A disabled one has no attachment. */
@@ -200,7 +207,7 @@ function viewOf(
   volume: VolumeRecord,
   used: Used | null,
   stateOf: StateOf,
-  { exported, snapshotLimitOf }: ReturnType<typeof lookupsOf>,
+  { exported, snapshotLimitOf, renamed }: ReturnType<typeof lookupsOf>,
 ): VolumeView {
   const attachments = volume.attachments.map(({ peer, via, read_only, generation, boot }) => ({
     peer: peerName(state, peer),
@@ -256,6 +263,7 @@ function viewOf(
     snapshots: snapshotsOf(volume).map(one => one.name),
     schedules: scheduleViews(volume),
     labels: volume.labels,
+    former_names: renamed.get(`${volume.id}`) ?? [],
     created_at: new Date(volume.created_ms).toISOString(),
   }
 }

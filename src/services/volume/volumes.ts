@@ -34,6 +34,7 @@ import {
   type VolumeRecord,
 } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
+import { recordRename } from '../../state/documents/former-names.ts'
 import { releaseAdvice } from '../../state/exports/held-elsewhere.ts'
 import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
 import { newKey } from '../../state/keys.ts'
@@ -281,15 +282,20 @@ export class Volumes {
    * @throws ShoalError `exists` if the name is taken; `busy` if the volume or one of its snapshots
    *   is attached or exported, unless `force` is set; `refused` if a snapshot is locked.
    */
-  async rename(name: string, wanted: string, force: boolean): Promise<VolumeView> {
-    const state = await this.#cluster.state()
-    const volume = findVolume(state, name)
-    const to = checkNewVolumeName(wanted)
-    refuseTaken(state, to)
-    if (!force) refuseInUse(state, volume, to)
-    await this.#cluster
-      .propose({ type: 'rename_volume', volume: volume.id, name: to })
-      .catch(explainLock(state, 'a lock protects the name of its volume'))
+  async rename(name: string, to: string, force: boolean): Promise<VolumeView> {
+    const explain = explainLock(
+      await this.#cluster.state(),
+      'a lock protects the name of its volume',
+    )
+    await revise(this.#cluster, `volume ${name}`, state => {
+      const volume = findVolume(state, name)
+      refuseTaken(state, checkNewVolumeName(to))
+      if (!force) refuseInUse(state, volume, to)
+      return [
+        { type: 'rename_volume', volume: volume.id, name: to },
+        ...recordRename(state, volume, to),
+      ]
+    }).catch(explain)
     return this.#find(to)
   }
 

@@ -3,6 +3,7 @@
 
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { visibleLabels } from '../../../src/clients/apply/applied-labels.ts'
 import { retention } from '../../../src/clients/apply/fields.ts'
 import { formatToml, parseFile, toDocument } from '../../../src/clients/apply/file.ts'
 import { kinds } from '../../../src/clients/apply/kinds/index.ts'
@@ -104,7 +105,30 @@ test("omitted keys, a grown size and a driver's labels stay", async () => {
   await fixture.api.call('volume.resize', { params: { name: 'db' }, body: { size: 2 ** 31 } })
   await apply('[[volume]]\nname = "db"\nsize = "1GiB"\nlabels = { tier = "1" }')
   const { size, weight, labels } = await show('db')
-  assert.equal([size, weight, labels], [2 ** 31, 200, { tier: '1', 'docker.name': 'Db' }])
+  const expected = { tier: '1', 'docker.name': 'Db' }
+  assert.equal([size, weight, visibleLabels(labels)], [2 ** 31, 200, expected])
+})
+
+test('a file removes only the labels that it has set, however many those are', async () => {
+  const labelled = (labels: object) => JSON.stringify({ volume: [{ name: 'db', labels }] })
+  const keys = async () => Object.keys(visibleLabels((await show('db')).labels)).sort()
+  const body = { labels: { backup: 'daily', owner: 'a' } }
+  await fixture.api.call('volume.label', { params: { name: 'db' }, body })
+  const long = Array.from({ length: 12 }, (_, at) => [`${'k'.repeat(50)}${at}`, ''])
+  await apply(labelled({ ...Object.fromEntries(long), owner: 'b' }))
+  assert.is((await keys()).length, 15)
+  assert.not.match(formatToml(toDocument(await readInventory(fixture.api))), 'shoal.applied')
+  await apply(labelled({}))
+  assert.equal((await show('db')).labels, { backup: 'daily', 'docker.name': 'Db' })
+})
+
+test('the settings of the cluster are one table, and a shorter retention is a risk', async () => {
+  const text = '[cluster]\nrebuild_after = "20m"\nscrub_window = "22-6"\nlongest_lock = "0s"'
+  assert.match((await apply(text))[0]!, /^change cluster: rebuild_after "\w+" -> "20m"/)
+  const { rebuild_after_ms, scrub_window } = await fixture.api.call('cluster.show')
+  assert.equal([rebuild_after_ms, scrub_window], [1_200_000, '22:00-06:00 UTC'])
+  assert.match((await risks('[cluster]\nvolume_retention = "1s"'))[0]!, 'purge deleted volumes')
+  assert.match(await refusal('[[cluster]]'), 'cluster: expected one table')
 })
 
 test('a change of the secret part of a URL is found', async () => {
@@ -169,11 +193,13 @@ test('only the named sections are pruned, and never the successor of a volume', 
   ])
   const [deletion] = await plan('', 'volume')
   await fixture.api.call('volume.rename', { params: { name: 'db' }, body: { name: 'old' } })
-  await apply('[[volume]]\nname = "db"\nsize = "1GiB"')
+  const outdated = '[[volume]]\nname = "db"\nsize = "1GiB"'
+  assert.match(await refusal(outdated, 'volume'), 'volume db: it has been renamed to old')
+  await apply(`${outdated}\n[[volume]]\nname = "old"`)
   assert.is(await deletion!.run().catch(thrown => thrown.code), 'not_found')
   assert.equal(await apply('[[volume]]\nname = "old"', 'volume'), ['delete volume db'])
   assert.is((await fixture.api.call('volume.list_deleted')).length, 1)
-  const [creation] = await plan('[[volume]]\nname = "db"\nsize = "1GiB"')
+  const [creation] = await plan(`${outdated}\n[[volume]]\nname = "old"`)
   assert.match(creation!.note!, 'recycle bin')
 })
 

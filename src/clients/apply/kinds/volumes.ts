@@ -1,6 +1,7 @@
 // The section `[[volume]]` of a cluster file.
 
 import type { ApiClient } from '../../../api/client.ts'
+import type { Reply } from '../../../api/contract.ts'
 import { checkCompressible } from '../../../common/compressible.ts'
 import { defaults } from '../../../common/defaults.ts'
 import { ShoalError } from '../../../common/errors.ts'
@@ -9,6 +10,7 @@ import { describeOversize } from '../../../common/pool-size.ts'
 import { pickSettings } from '../../../common/settings/table.ts'
 import { volumeSettings } from '../../../common/settings/volume.ts'
 import { formatSize } from '../../../common/units.ts'
+import { foreignLabels, labelChanges, visibleLabels, withAppliedLists } from '../applied-labels.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, required, type Values } from '../kind.ts'
 import { settingFields, settingRisks } from '../setting-fields.ts'
@@ -28,8 +30,10 @@ const fields = {
 
 type Volume = Values<typeof fields>
 
-/** The IDs of the volumes that were read, so that a step never acts on a successor of the same name. */
-const ids = new WeakMap<Volume, number>()
+/** What an entry does not show of a volume that was read. The ID keeps a step off a successor of its name. */
+const records = new WeakMap<Volume, { id: number; labels: Labels }>()
+/** The volumes, for those entries that have none. They are read once for each plan. */
+const listed = new WeakMap<Context, Promise<Reply<'volume.list'>>>()
 /** The recycle bin, which is read once for each plan. */
 const recycled = new WeakMap<Context, Promise<{ former_name: string }[]>>()
 const goneStates = ['deleted', 'deleting', 'retained']
@@ -47,14 +51,14 @@ export const volumes = defineKind({
       .map(one => {
         const { name, size, settings, labels, conversion } = one
         const volume = {
-          ...{ name, size, labels },
+          ...{ name, size, labels: visibleLabels(labels) },
           policy: conversion?.to ?? one.policy,
           block_size: one.block_size as 512 | 4096,
           // A conversion within one policy is an encryption.
           encrypt: one.encrypted || (conversion !== null && conversion.from === conversion.to),
           ...settings,
         }
-        ids.set(volume, one.id)
+        records.set(volume, { id: one.id, labels })
         return volume
       })
   },
@@ -62,14 +66,15 @@ export const volumes = defineKind({
   references: ({ policy }) => (policy === defaults.policyName ? [] : [['policy', policy]]),
   adjust: ({ size, labels }, current) => ({
     size: size && Math.max(size, current.size!),
-    labels: labels && { ...driverLabels(current.labels!), ...labels },
+    labels: labels && { ...foreignLabels(records.get(current)!.labels), ...labels },
   }),
   create: async (wanted, context) => {
     const { api } = context
     checkCompressible(wanted)
+    await refuseRenamed(context, wanted.name)
     const { name, size, policy = null, block_size, encrypt, labels } = wanted
     const body = {
-      ...{ name, policy, encrypt, labels },
+      ...{ name, policy, encrypt, labels: labels && withAppliedLists({}, labels) },
       ...pickSettings(volumeSettings, wanted),
       size: required(size, 'size'),
       block_size: block_size ?? defaults.blockSize,
@@ -86,8 +91,7 @@ export const volumes = defineKind({
         next: 'correct the file, or copy the data to a new volume',
       })
     }
-    const { name, labels } = current
-    const volume = { name, id: ids.get(current)!, labels: labels! }
+    const volume = { name: current.name, ...records.get(current)! }
     return {
       risk: (await risksOf(current, changes, context)).join('; ') || undefined,
       run: () => update(context.api, volume, changes),
@@ -96,7 +100,7 @@ export const volumes = defineKind({
   remove: (current, { api }) => ({
     risk: `delete volume ${current.name} with its snapshots`,
     run: () =>
-      api.call('volume.delete', { params: { name: current.name }, ifId: ids.get(current) }),
+      api.call('volume.delete', { params: { name: current.name }, ifId: records.get(current)!.id }),
   }),
 })
 
@@ -127,9 +131,21 @@ async function recycledNote(context: Context, name: string): Promise<string | un
   return `the new ${name} is empty; the data of an earlier ${name} is in the recycle bin: shoal volume list --deleted`
 }
 
-/** Drivers find their volumes by labels such as `docker.name`, so those are never removed. */
-function driverLabels(labels: Labels): Labels {
-  return Object.fromEntries(Object.entries(labels).filter(([key]) => key.includes('.')))
+/** A file that also lists the new name is up to date, and does ask for a second volume. */
+async function refuseRenamed(context: Context, name: string): Promise<void> {
+  if (!listed.has(context))
+    listed.set(context, context.api.call('volume.list', { query: { usage: false } }))
+  const renamed = (await listed.get(context)!).find(
+    one =>
+      one.former_names.includes(name) &&
+      !goneStates.includes(one.state) &&
+      !context.isListed('volume', one.name),
+  )
+  if (!renamed) return
+  throw new ShoalError('conflict', `it has been renamed to ${renamed.name}`, {
+    why: `a new ${name} would be empty`,
+    next: `correct the name in the file; or, for a second volume, add an entry for ${renamed.name}`,
+  })
 }
 
 async function update(
@@ -139,10 +155,10 @@ async function update(
 ): Promise<void> {
   const { size, policy } = changes
   const byId = { params: { name: volume.name }, ifId: volume.id }
-  const removed = Object.fromEntries(Object.keys(volume.labels).map(key => [key, null]))
+  const labels = changes.labels && withAppliedLists(volume.labels, changes.labels)
   const body = {
     ...pickSettings(volumeSettings, changes),
-    ...(changes.labels && { labels: { ...removed, ...changes.labels } }),
+    ...(labels && { labels: labelChanges(volume.labels, labels) }),
   }
   if (Object.keys(body).length > 0) await api.call('volume.set', { ...byId, body })
   if (size !== undefined) await api.call('volume.resize', { ...byId, body: { size } })
