@@ -16,6 +16,8 @@ export type MethodName = keyof DataMethods
 export type BenchLoad = Omit<BenchParams, 'volume'>
 
 const defaultTimeoutMs = 30_000
+/** The data process replies to `volume.attach` within 80 s of the commit, and names the cause. */
+const attachTimeoutMs = 100_000
 /** Long enough for `volume.bench`, which runs for up to an hour and then drains its requests. */
 const longTimeoutMs = 65 * 60_000
 /** The methods that write a whole disk, wait for a disk, or run for a requested duration. */
@@ -32,5 +34,6 @@ const longMethods: ReadonlySet<MethodName> = new Set([
 
 /** Returns how long the client waits for the reply to a method, in milliseconds. */
 export function timeoutMs(method: MethodName): number {
+  if (method === 'volume.attach') return attachTimeoutMs
   return longMethods.has(method) ? longTimeoutMs : defaultTimeoutMs
 }

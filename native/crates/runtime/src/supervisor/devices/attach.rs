@@ -14,8 +14,11 @@ use crate::supervisor::membership::StartupSync;
 use crate::supervisor::volumes::{Heads, generation_to_fence};
 use crate::supervisor::{Event, Followup};
 
-/// How long a request waits for the device. The device may still appear later.
+/// How long a request waits for the volume's head. The device may still appear later.
 const ATTACH_TIMEOUT_MS: u64 = 20_000;
+/// How much longer it waits once only this machine has work left. A step in the kernel that hangs fails
+/// within that time, with its own error.
+const START_TIMEOUT_MS: u64 = 60_000;
 
 /// The operator's next step for a device whose volume cannot be identified.
 pub(super) const UNIDENTIFIED_HINT: &str = "start the version of Shoal that created it; or, if it \
@@ -133,12 +136,11 @@ impl Devices {
     /// Fails all waiters of the device once one of them has timed out.
     pub(super) fn expire_waiters(&mut self, volume: VolumeId, now_ms: u64, heads: &Heads) {
         let Some(entry) = self.entries.get_mut(&volume) else { return };
-        if !entry.waiters.iter().any(|(deadline_ms, _)| *deadline_ms <= now_ms) {
-            return;
-        }
+        let earliest = entry.waiters.iter().map(|(deadline_ms, _)| *deadline_ms).min();
+        let Some(overdue_ms) = earliest.and_then(|at_ms| now_ms.checked_sub(at_ms)) else { return };
+        let of_head = heads.get(volume).and_then(|head| head.state.reason());
+        let Some(reason) = timeout_reason(&entry.phase, overdue_ms, of_head) else { return };
         let name = &entry.spec.name;
-        let reason = heads.get(volume).and_then(|head| head.state.reason());
-        let reason = reason.unwrap_or("some of its disks have not responded yet");
         let message = format!("{name} is attached, but its device is not ready yet: {reason}");
         let next = format!(
             "the device appears automatically; watch with: shoal device list; or cancel with: \
@@ -146,6 +148,21 @@ impl Devices {
         );
         let error = ControlError::new(ErrorCode::Timeout, message).with_next(next);
         entry.answer_waiters(&Err(error));
+    }
+}
+
+/// Returns what a request is waiting for, `overdue_ms` after its deadline, or `None` if it continues
+/// to wait. `of_head` is why the volume's head is not granted.
+fn timeout_reason<'a>(
+    phase: &'a Phase,
+    overdue_ms: u64,
+    of_head: Option<&'a str>,
+) -> Option<&'a str> {
+    match phase {
+        Phase::Starting if overdue_ms < START_TIMEOUT_MS => None,
+        Phase::Starting => Some("the kernel has not finished starting it"),
+        Phase::Failed { reason, .. } => Some(reason),
+        _ => Some(of_head.unwrap_or("some of its disks have not responded yet")),
     }
 }
 
@@ -210,6 +227,17 @@ mod tests {
     use shoal_types::PeerId;
 
     use super::*;
+
+    #[test]
+    fn a_request_outlasts_a_slow_start_and_never_blames_the_disks_for_it() {
+        assert_eq!(timeout_reason(&Phase::Starting, START_TIMEOUT_MS - 1, None), None);
+        let late = timeout_reason(&Phase::Starting, START_TIMEOUT_MS, None);
+        assert_eq!(late, Some("the kernel has not finished starting it"));
+        let failed = Phase::Failed { retry_at_ms: 0, reason: "no driver".into() };
+        assert_eq!(timeout_reason(&failed, 0, None), Some("no driver"));
+        assert_eq!(timeout_reason(&Phase::Waiting, 0, Some("no leader")), Some("no leader"));
+        assert!(timeout_reason(&Phase::Waiting, 0, None).unwrap().contains("disks"));
+    }
 
     #[test]
     fn an_attachment_matches_the_request_or_the_difference_is_described() {

@@ -181,7 +181,7 @@ impl DeviceEntry {
         match &self.phase {
             _ if self.is_fenced => ServeState::Fenced,
             Phase::Verifying | Phase::Unverified { .. } => ServeState::Recovering,
-            Phase::Waiting | Phase::Starting if self.kernel.is_some() => ServeState::Recovering,
+            Phase::Waiting | Phase::Starting if self.was_started => ServeState::Recovering,
             Phase::Waiting | Phase::Starting => ServeState::Starting,
             Phase::Active => head.unwrap_or(ServeState::Waiting),
             Phase::Failed { .. } => ServeState::Failed,
@@ -256,6 +256,16 @@ mod tests {
         let entry = DeviceEntry::new(spec(), Via::Ublk);
         assert!(entry.detaches_on_failure(true));
         assert!(!entry.detaches_on_failure(false));
+    }
+
+    #[test]
+    fn only_a_device_that_has_served_before_is_recovering() {
+        let mut entry = DeviceEntry::new(spec(), Via::Ublk);
+        entry.kernel = Some(KernelDevice::Ublk(record()));
+        entry.phase = Phase::Starting;
+        assert_eq!(entry.serve_state(None), ServeState::Starting);
+        entry.was_started = true;
+        assert_eq!(entry.serve_state(None), ServeState::Recovering);
     }
 
     #[test]
