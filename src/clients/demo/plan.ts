@@ -59,7 +59,7 @@ export interface DemoRequest {
   has_volume: boolean
   /** Disk files are written in full, as `disk add` does, instead of only allocated. */
   fills_disks?: boolean
-  /** How long a peer may take to become ready. */
+  /** How long a peer may take to become ready, and the cluster for each later step. */
   ready_ms?: number
 }
 

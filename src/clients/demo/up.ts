@@ -53,12 +53,13 @@ export async function demoUp(request: DemoRequest, report: Report): Promise<Demo
       members(demo).map(peer => addDisks(demo, peer, request, report)),
     )
     const disks = counts.reduce((sum, one) => sum + one, 0)
-    await createPolicy(demo, disks, report)
+    const waitMs = request.ready_ms ?? settleMs
+    await createPolicy(demo, disks, waitMs, report)
     const volume = demo.has_volume ? await serveVolume(demo, report) : null
     await Promise.all(members(demo).map(peer => awaitExports(demo, peer)))
     await Promise.all(members(demo).map(peer => openPortal(peer, report)))
-    await awaitVoters(demo)
-    await Promise.all(members(demo).map(peer => awaitRemoteApi(peer, report)))
+    await awaitVoters(demo, waitMs)
+    await Promise.all(members(demo).map(peer => awaitRemoteApi(peer, waitMs, report)))
     return demoView(demo, volume)
   })
 }
@@ -172,11 +173,16 @@ async function addDisks(
   return present.length + missing.length
 }
 
-async function createPolicy(demo: Demo, disks: number, report: Report): Promise<void> {
+async function createPolicy(
+  demo: Demo,
+  disks: number,
+  waitMs: number,
+  report: Report,
+): Promise<void> {
   const api = apiOf(members(demo)[0]!)
   const policies = await api.call('policy.list')
   if (policies.some(policy => policy.name === policyName)) return
-  await awaitDisks(demo, disks)
+  await awaitDisks(demo, disks, waitMs)
   report(`creating policy ${policyName}`)
   await api.call('policy.create', {
     body: { name: policyName, ...demoPolicy(demo), class: null, pg_count: null, dry_run: false },
@@ -184,10 +190,10 @@ async function createPolicy(demo: Demo, disks: number, report: Report): Promise<
 }
 
 /** Waits until the first peer has learned of the disks that the other peers added. */
-async function awaitDisks(demo: Demo, wanted: number): Promise<void> {
+async function awaitDisks(demo: Demo, wanted: number, waitMs: number): Promise<void> {
   const first = members(demo)[0]!
   const api = apiOf(first)
-  const found = await poll(settleMs, pollMs, async () =>
+  const found = await poll(waitMs, pollMs, async () =>
     (await api.call('disk.list')).length >= wanted ? true : undefined,
   )
   if (found) return
@@ -210,20 +216,20 @@ async function openPortal(peer: DemoPeer, report: Report): Promise<void> {
 }
 
 /** Waits for more than one voter, because the demo suggests killing a peer next. */
-async function awaitVoters(demo: Demo): Promise<void> {
+async function awaitVoters(demo: Demo, waitMs: number): Promise<void> {
   const [first, ...others] = members(demo)
   if (others.length < 2) return
   const api = apiOf(first!)
-  await poll(settleMs, pollMs, async () => {
+  await poll(waitMs, pollMs, async () => {
     const { voters } = await api.call('cluster.show')
     return voters.length > 1 ? true : undefined
   })
 }
 
 /** Waits for the peer's certificate. The demo is usable without it, so a failure is only reported. */
-async function awaitRemoteApi(peer: DemoPeer, report: Report): Promise<void> {
+async function awaitRemoteApi(peer: DemoPeer, waitMs: number, report: Report): Promise<void> {
   if (peer.api_port === undefined) return
-  const problem = await poll(settleMs, pollMs, async () => {
+  const problem = await poll(waitMs, pollMs, async () => {
     const remote = await apiOf(peer).call('remote.show')
     return remote.urls.length > 0 ? null : (remote.problem ?? undefined)
   })

@@ -37,7 +37,8 @@ export default class DemoUp extends DemoCommand {
       helpValue: 'SIZE',
     }),
     timeout: Flags.string({
-      description: 'timeout for the peers to start (default: 20s plus 1s per peer)',
+      description:
+        'timeout for the peers to start, and for each later step (default: 20s plus 1s per peer, then 15s)',
       helpValue: 'DURATION',
     }),
     'fill-disks': Flags.boolean({
