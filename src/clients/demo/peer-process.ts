@@ -22,6 +22,8 @@ import { type DemoPeer, peerSettings } from './plan.ts'
 export const defaultReadyMs = 20_000
 const stopMs = 6_000
 const pollMs = 20
+/** A refused request costs a millisecond or two, which the peers that are starting need. */
+const readyPollMs = 100
 
 /** The processes of a peer; undefined if not running. */
 export interface PeerProcesses {
@@ -51,7 +53,7 @@ export async function startPeer(peer: DemoPeer, readyMs = defaultReadyMs): Promi
   const isRunning = findProcesses(peer).control !== undefined
   if (!isRunning) spawnControl(peer)
   const paths = peerPaths(peer.dir)
-  const isReady = await poll(readyMs, pollMs, async () => {
+  const isReady = await poll(readyMs, readyPollMs, async () => {
     if (!findProcesses(peer).control) return false
     return (await probeReady(peer)) ? true : undefined
   })
