@@ -11,6 +11,8 @@ for (const name of readdirSync(dir)) if (!pages.has(name)) rmSync(join(dir, name
 for (const [name, text] of pages) writeFileSync(join(dir, name), text)
 
 const manifest = join(dir, '../package.json')
-const written = JSON.parse(readFileSync(manifest, 'utf8'))
-written.man = [...pages.keys()].sort().map(name => `man/${name}`)
-writeFileSync(manifest, `${JSON.stringify(written, null, 2)}\n`)
+const before = readFileSync(manifest, 'utf8')
+const man = [...pages.keys()].sort().map(name => `man/${name}`)
+const after = `${JSON.stringify({ ...JSON.parse(before), man }, null, 2)}\n`
+// Any write would make the bundles stale.
+if (after !== before) writeFileSync(manifest, after)
