@@ -35,7 +35,7 @@ export async function makeCluster(shape: GuestShape): Promise<GuestCluster> {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-guest-'))
   const demo = ['--dir', dir]
   const sizes = ['--peers', String(peers), '--disks', String(disks), '--disk-size', diskSize]
-  succeeded(await runShoal(['demo', 'up', ...demo, ...sizes, '--no-volume']))
+  succeeded(await runShoal(['demo', 'up', ...demo, ...sizes, '--no-volume', '--timeout', '100s']))
   const server = `unix:${join(dir, 'p1/run/shoal.sock')}`
   const create = ['volume', 'create', 'vol', '--size', volumeSize, '--server', server]
   const policy = ['policy', 'create', 'ec', '--ec', `${ec}`, '--groups', '8', '--server', server]

@@ -68,6 +68,8 @@ export interface GuestOptions {
   isVerbose?: boolean
   /** Use one CPU whose clock advances by a nanosecond per instruction. */
   countsInstructions?: boolean
+  /** Slow the clock down with the emulation, so that no timeout depends on the load of the host. */
+  isPaced?: boolean
   /** Options for QEMU that add devices. */
   devices?: string[]
   /** An ext4 image that keeps the guest's writes for the next guest. */
@@ -106,7 +108,8 @@ export function runArguments(
     String(cpus),
   ]
   const clock = options.countsInstructions ? ['--icount'] : []
+  const pace = options.isPaced ? ['--paced'] : []
   const devices = (options.devices ?? []).flatMap(device => ['--qemu', device])
   const kept = options.keptImage ? ['--keep', options.keptImage] : []
-  return [script, ...sizes, ...clock, ...kept, ...devices, ...pairs, '--', ...args]
+  return [script, ...sizes, ...clock, ...pace, ...kept, ...devices, ...pairs, '--', ...args]
 }

@@ -11,7 +11,7 @@ const test = suite('device of a volume')
 test('a volume is attached as a ublk device, stores data and is detached', async () => {
   const cluster = await makeCluster({ peers: 1, disks: 3 })
   try {
-    runInGuest('shoal-smoke', { SHOAL_VM_PEER, SHOAL_VM_CLUSTER: cluster.dir })
+    runInGuest('shoal-smoke', { SHOAL_VM_PEER, SHOAL_VM_CLUSTER: cluster.dir }, { isPaced: true })
   } finally {
     cluster.remove()
   }
