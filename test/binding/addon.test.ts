@@ -9,6 +9,7 @@ import * as assert from 'uvu/assert'
 import { poll } from '../../src/common/clock.ts'
 import { programVersion } from '../../src/common/version.ts'
 import { native } from '../../src/native.ts'
+import { hangGuardMs } from '../helpers/hang-guard.ts'
 
 const addon = suite('addon')
 let dir: string
@@ -27,7 +28,7 @@ async function spawned(script: string, env: string[]): Promise<string> {
   writeFileSync(log, 'earlier\n')
   const pid = native().spawnData(['/bin/sh', '-c', `${script}; echo end`], env, log)
   assert.ok(pid > 1)
-  const text = await poll(10_000, 20, () => {
+  const text = await poll(hangGuardMs, 20, () => {
     const found = readFileSync(log, 'utf8')
     return found.endsWith('end\n') ? found : undefined
   })

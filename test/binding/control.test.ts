@@ -29,6 +29,7 @@ import type { DataRunner } from '../../src/daemon/data-process/link.ts'
 import { DataProcess } from '../../src/daemon/data-process/process.ts'
 import { noGossip } from '../../src/daemon/gossip/port.ts'
 import { failure } from '../helpers/fixtures/api-fixture.ts'
+import { hangGuardMs } from '../helpers/hang-guard.ts'
 
 const control = suite('control')
 const root = mkdtempSync(join(tmpdir(), 'shoal-control-'))
@@ -112,7 +113,10 @@ control('other users cannot read state or logs or use the sockets', async () => 
   await daemon.start()
   try {
     const api = new ApiClient(join(dir, 'run/shoal.sock'))
-    assert.ok(await poll(30_000, 50, () => daemon.peer.isConnected || undefined), 'no data process')
+    assert.ok(
+      await poll(hangGuardMs, 50, () => daemon.peer.isConnected || undefined),
+      'no data process',
+    )
     await api.call('cluster.init', { body: { name: 'c' } })
     const names = readdirSync(dir, { recursive: true, encoding: 'utf8' })
     for (const name of ['cluster.json', 'data.lock', 'log/data.log', 'run/nbd.sock'])

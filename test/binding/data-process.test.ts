@@ -19,6 +19,7 @@ import type { ClusterState } from '../../src/data/state.ts'
 import { volumeNamed } from '../../src/data/state-delta.ts'
 import { detachWithoutDaemon } from '../../src/ublk/force-detach.ts'
 import { dataConfig } from '../helpers/fixtures/data-config.ts'
+import { hangGuardMs } from '../helpers/hang-guard.ts'
 
 const data = suite('data process')
 
@@ -56,7 +57,10 @@ async function startDataProcess(
   const socketPath = config.control_socket
   writeFileSync(join(dir, 'data.json'), JSON.stringify(config))
   const child: ChildProcess = spawn(dataProgram, [join(dir, 'data.json')], { stdio: 'inherit' })
-  assert.ok(await poll(30_000, 20, () => existsSync(socketPath) || undefined), 'it did not start')
+  assert.ok(
+    await poll(hangGuardMs, 20, () => existsSync(socketPath) || undefined),
+    'it did not start',
+  )
   const init = { socketPath, clock: systemClock, onEvent, onClose: () => {} }
   const { client } = await DataClient.connect(init)
   const end = async (signal: NodeJS.Signals = 'SIGKILL') => {
@@ -133,7 +137,7 @@ data('state.get omits an unchanged state, and a new leader triggers an event', a
     try {
       await client.request('cluster.init', initParams)
       const isLeader = await poll(
-        30_000,
+        hangGuardMs,
         20,
         () => events.includes('sessions.changed') || undefined,
       )
@@ -142,7 +146,7 @@ data('state.get omits an unchanged state, and a new leader triggers an event', a
         const state = await client.request('state.get', {})
         return !('volumes' in state) || !state.is_leader || !state.reachable ? undefined : state
       }
-      const first = (await poll(30_000, 20, leads))!
+      const first = (await poll(hangGuardMs, 20, leads))!
       const known = first.tag
       assert.equal(await client.request('state.get', { known }), { tag: known, unchanged: true })
       const settings = { type: 'set_settings' as const, settings: first.settings }
@@ -190,7 +194,7 @@ data('a state that is updated by deltas equals the whole state', async () => {
     for (const command of changingCommands()) {
       await cluster.propose(command(await cluster.state(0)) as Command)
       // The data process may commit a command of its own between the two reads.
-      const pair = await poll(30_000, 20, async () => {
+      const pair = await poll(hangGuardMs, 20, async () => {
         const merged = await cluster.state(0)
         const whole = (await client.request('state.get', {})) as ClusterState
         return merged.tag === whole.tag ? { merged, whole } : undefined
@@ -230,7 +234,7 @@ data('forgets a fenced attachment without a device and keeps the current one', a
       await attach(1, null)
       await attach(2, 1)
       await attach(1, 2)
-      const settled = await poll(30_000, 20, async () => {
+      const settled = await poll(hangGuardMs, 20, async () => {
         const state = await client.request('state.get', {})
         if (!('volumes' in state)) return undefined
         const { attachments, fenced } = state.volumes[0]!

@@ -1,7 +1,9 @@
 // Kills all peers at once, as in a power failure, and verifies the data after they restart.
 import { suite } from 'uvu'
 import { before } from '../../helpers/before.ts'
+import { apiOf, waitUntilServed } from '../../helpers/cluster/api.ts'
 import { DemoCluster, fio } from '../../helpers/cluster/demo-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 const test = suite('kill all')
 const demo = new DemoCluster()
@@ -16,6 +18,7 @@ test('the cluster recovers all acknowledged writes after all peers are killed at
   await demo.killAtOnce('p1', 'p2', 'p3')
   await demo.up()
   await demo.waitHealthy()
+  await waitUntilServed(apiOf(demo.peer('p1').server), 'demo', hangGuardMs)
   await fio({ uri: demo.uri, rw: 'randread', more })
 })
 

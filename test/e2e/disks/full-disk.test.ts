@@ -5,6 +5,7 @@ import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, type StatusResult, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
+import { until } from '../../helpers/until.ts'
 
 const test = suite('full disk')
 const demo = new DemoCluster()
@@ -39,8 +40,11 @@ test('a full pool reports ENOSPC, accepts overwrites and discards, and recovers 
   const reason = reasons.find(({ code }) => code === 'disk_full')
   assert.is((await demo.status()).health, 'error')
   assert.match(reason!.message, 'is full: writes of new blocks fail')
-  const shown = await demo.shoal('p1', 'disk', 'show', await ownDisk())
-  assert.match(shown.stdout, /^kept_free_bytes:? +[1-9]/m, 'space is reserved for overwrites')
+  // The figure is absent while the store replies late.
+  await until('the space that is reserved for overwrites', async () => {
+    const { stdout } = await demo.shoal('p1', 'disk', 'show', await ownDisk())
+    return /^kept_free_bytes:? +[1-9]/m.test(stdout)
+  })
 
   const again = await writes(uri, 0x44, '1M', large.accepted)
   assert.equal(

@@ -60,8 +60,8 @@ test('large writes go through the log device, and survive a crash', async () => 
   await createVolume(api('p1'), 'v', 32 * MiB, 'three')
   uri = (await exportAt(api('p1'), 'v', { limitMs: hangGuardMs })).uri
   await qemuIo(uri, ...pieces.map(piece => `write ${piece}`))
-  const { stats } = await show()
-  assert.equal([stats!.log_device_bytes, stats!.direct_bytes], [32 * MiB, 0])
+  const { stats } = await demo.measuredDisk('p3', added.id)
+  assert.equal([stats.log_device_bytes, stats.direct_bytes], [32 * MiB, 0])
   await demo.killAtOnce('p3')
   await demo.act('start', 'p3')
   await until('the replay', async () => (await show()).stats?.used_bytes === 2 * MiB)
@@ -70,7 +70,7 @@ test('large writes go through the log device, and survive a crash', async () => 
 })
 
 test('the store stays closed while its log device is missing', async () => {
-  await demo.act('stop', 'p3')
+  await demo.shutDown('p3')
   renameSync(pathOf('ssd'), pathOf('away'))
   await demo.act('start', 'p3')
   await until('the reason', async () =>
@@ -87,7 +87,7 @@ test('the store stays closed while its log device is missing', async () => {
 })
 
 test('a corrupt index page has its replica rebuilt', async () => {
-  await demo.act('stop', 'p3')
+  await demo.shutDown('p3')
   const log = readFileSync(pathOf('ssd'))
   const pages = []
   for (let at = 0; at < log.length; at += 4096)

@@ -66,7 +66,7 @@ test('the secrets in a refused request reach neither the history nor the log', a
 })
 
 test('without a daemon, a bundle has the logs, and names what it lacks', async () => {
-  await demo.act('stop', 'p1')
+  await demo.shutDown('p1')
   const { read, omitted } = await unpackedBundle(demo)
   assert.ok(omitted.some(one => one.name === 'cluster/status.show.json'))
   assert.match(read('logs/control.log'), /^\{.*"stopped"/s, 'it continued in the emptied file')

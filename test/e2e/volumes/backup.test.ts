@@ -6,6 +6,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { poll } from '../../../src/common/clock.ts'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
 import { apiOf, createVolume, exportAt } from '../../helpers/cluster/api.ts'
@@ -52,7 +53,8 @@ test('a full stream creates a copy of its snapshot', async () => {
 test('a restarted peer undoes the receive that its crash interrupted', async () => {
   await sh(`"$0" snapshot send src@b --from a > ${increment}`)
   const usedBytes = async () => (await api().call('volume.show', { params: { name: 'dst' } })).used
-  const usedBefore = (await usedBytes())!
+  // A store that replies late is left out, and there is no other.
+  const usedBefore = (await poll(hangGuardMs, 100, async () => (await usedBytes()) ?? undefined))!
   const env = { ...process.env, SHOAL_SERVER: demo.peer('p1').server }
   const receive = spawn(shoalPath, ['snapshot', 'receive', 'dst'], { env, timeout: hangGuardMs })
   const ended = once(receive, 'exit')

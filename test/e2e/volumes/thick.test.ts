@@ -20,7 +20,7 @@ async function exhaust(): Promise<void> {
   const small = Array.from({ length: 600 }, (_, at) => `write -P 1 ${102_400 + 4 * at}k 4k`)
   const outcome = await qemuIo(await uriOf('thin'), ...large, ...small).then(String, String)
   assert.match(outcome, 'No space left on device')
-  assert.ok((await api().call('disk.list'))[0]!.stats!.writable_bytes! < 2 ** 20)
+  assert.ok((await demo.measuredDisk('p1', 1)).stats.writable_bytes! < 2 ** 20)
 }
 
 before(test, async () => {

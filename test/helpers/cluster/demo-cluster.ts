@@ -75,9 +75,9 @@ export class DemoCluster {
   private readonly program: string
 
   /** `program` is the CLI that starts and controls the cluster. */
-  constructor(program = shoalPath) {
+  constructor(program = shoalPath, dir = mkdtempSync(join(tmpdir(), 'shoal-e2e-'))) {
     this.program = program
-    this.dir = mkdtempSync(join(tmpdir(), 'shoal-e2e-'))
+    this.dir = dir
   }
 
   /** Runs `shoal demo up` with the additional `args`. */
@@ -133,8 +133,14 @@ export class DemoCluster {
     const peers = names.map(name => this.peer(name))
     const pids = peers.flatMap(peer => [peer.pid, peer.data_pid]).filter(pid => pid !== null)
     for (const pid of pids) process.kill(pid, 'SIGKILL')
-    const haveExited = () => pids.every(pid => !identifyProcess(pid)) || undefined
-    if (!(await poll(hangGuardMs, 10, haveExited))) throw new Error(`${names} did not exit`)
+    await waitForExit(pids)
+  }
+
+  /** Stops a peer in order, however long that takes. `shoal demo stop` kills it after six seconds. */
+  async shutDown(name: string): Promise<void> {
+    const { pid, data_pid } = this.peer(name)
+    process.kill(pid!, 'SIGTERM')
+    await waitForExit([pid!, data_pid!])
   }
 
   async status(peer = 'p1'): Promise<StatusResult> {
@@ -209,6 +215,17 @@ export class DemoCluster {
     }
   }
 
+  /** Returns a disk of `peer` with its statistics, which are absent while its store replies late. */
+  async measuredDisk(peer: string, id: number) {
+    const measure = async () => {
+      const disk = await apiOf(this.peer(peer).server).call('disk.show', { params: { id } })
+      return disk.stats ? { ...disk, stats: disk.stats } : undefined
+    }
+    const disk = await poll(hangGuardMs, pollMs, measure)
+    if (!disk) throw new Error(`disk ${id} reports no statistics`)
+    return disk
+  }
+
   /** Starts an additional peer that does not belong to any cluster yet. */
   async startNonMember(name: string, folder = name, servesApi = false): Promise<DemoPeer> {
     const [data_port = 0, gossip_port = 0, api_port] = await findFreePorts(3, systemRandom)
@@ -228,6 +245,11 @@ export class DemoCluster {
     unmountBelow(this.dir)
     rmSync(this.dir, { recursive: true, force: true })
   }
+}
+
+async function waitForExit(pids: number[]): Promise<void> {
+  const haveExited = () => pids.every(pid => !identifyProcess(pid)) || undefined
+  if (!(await poll(hangGuardMs, 10, haveExited))) throw new Error(`processes ${pids} did not exit`)
 }
 
 function parseOutput(ran: CommandResult): unknown {

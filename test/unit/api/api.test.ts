@@ -19,6 +19,7 @@ import type { ClusterState } from '../../../src/data/state.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { PretendError } from '../../helpers/pretend-data.ts'
 
 const api = suite<{ fixture: ApiFixture }>('api')
@@ -215,11 +216,11 @@ api('a benchmark stops when its client disconnects', async ({ fixture }) => {
   benchRequest.on('error', () => undefined)
   benchRequest.end(text)
   const benches = () => data.calls.filter(call => call.method === 'volume.bench').length
-  assert.ok(await poll(10_000, 5, () => benches() === 2 || undefined))
+  assert.ok(await poll(hangGuardMs, 5, () => benches() === 2 || undefined))
   await api.call('device.list')
   assert.is(data.connections, 2, 'the benchmark has its own connection')
   benchRequest.destroy()
-  assert.ok(await poll(10_000, 5, () => data.connections === 1 || undefined))
+  assert.ok(await poll(hangGuardMs, 5, () => data.connections === 1 || undefined))
 })
 
 api('a live device link of another daemon is not overwritten', async ({ fixture }) => {

@@ -9,6 +9,7 @@ import { ShoalError } from '../../../src/common/errors.ts'
 import { createLog } from '../../../src/common/log.ts'
 import { DataLink, type DataRunner } from '../../../src/daemon/data-process/link.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { PretendData } from '../../helpers/pretend-data.ts'
 
 const link = suite('data link')
@@ -83,7 +84,7 @@ function make(clock = systemClock) {
 }
 
 const connected = (dataLink: DataLink) =>
-  poll(10_000, 5, () => (dataLink.isConnected ? true : undefined))
+  poll(hangGuardMs, 5, () => (dataLink.isConnected ? true : undefined))
 
 link('starts exactly one data process if none is running', async () => {
   const { link: dataLink, runner, warnings } = make()
@@ -92,7 +93,7 @@ link('starts exactly one data process if none is running', async () => {
   assert.ok(await connected(dataLink))
   assert.is(runner.starts, 1)
   assert.equal(await dataLink.request('disk.list', {}), [])
-  await dataLink.stop(5_000)
+  await dataLink.stop(hangGuardMs)
   assert.equal(runner.signals, [])
   assert.equal(warnings, [], 'a clean shutdown logs no warning')
 })
@@ -103,8 +104,8 @@ link('requests fail with the last log line of a data process that exited', async
   assert.ok(await connected(dataLink))
   runner.start = () => undefined
   await runner.die()
-  await poll(10_000, 5, () => (dataLink.isConnected ? undefined : true))
-  const why = await poll(10_000, 5, async () => {
+  await poll(hangGuardMs, 5, () => (dataLink.isConnected ? undefined : true))
+  const why = await poll(hangGuardMs, 5, async () => {
     const error = await failure(dataLink.request('disk.list', {}), 'unavailable')
     return error.why === 'it is starting' ? undefined : error.why
   })
@@ -118,7 +119,7 @@ link('connects to a data process that is already running', async () => {
   dataLink.start()
   assert.ok(await connected(dataLink))
   assert.is(runner.starts, 1)
-  await dataLink.stop(5_000)
+  await dataLink.stop(hangGuardMs)
 })
 
 function speakAnotherProtocol({ data }: FakeRunner): void {
@@ -134,7 +135,7 @@ link('replaces a running data process of another protocol version', async () => 
   dataLink.start()
   assert.ok(await connected(dataLink))
   assert.equal([runner.starts, runner.signals, seen], [2, [], ['connect']])
-  await dataLink.stop(5_000)
+  await dataLink.stop(hangGuardMs)
 })
 
 link('is outdated if the data process that it starts has another protocol version', async () => {
@@ -145,9 +146,9 @@ link('is outdated if the data process that it starts has another protocol versio
     speakAnotherProtocol(runner)
   }
   dataLink.start()
-  await poll(10_000, 5, () => seen[0])
+  await poll(hangGuardMs, 5, () => seen[0])
   assert.equal([runner.starts, runner.isAlive(), seen], [1, true, ['outdated']])
-  await dataLink.stop(5_000)
+  await dataLink.stop(hangGuardMs)
 })
 
 link('sends heartbeats while it is idle', async () => {
@@ -156,8 +157,8 @@ link('sends heartbeats while it is idle', async () => {
   await connected(dataLink)
   const { data } = runner
   const heartbeats = () => data!.calls.filter(call => call.method === 'hello').length
-  assert.ok(await poll(10_000, 5, () => heartbeats() > 4 || undefined))
-  await dataLink.stop(5_000)
+  assert.ok(await poll(hangGuardMs, 5, () => heartbeats() > 4 || undefined))
+  await dataLink.stop(hangGuardMs)
 })
 
 link('restarts the data process immediately when it dies', async () => {
@@ -165,12 +166,12 @@ link('restarts the data process immediately when it dies', async () => {
   dataLink.start()
   await connected(dataLink)
   await runner.die()
-  await poll(10_000, 5, () =>
+  await poll(hangGuardMs, 5, () =>
     seen.filter(one => one === 'connect').length === 2 ? true : undefined,
   )
   assert.equal(seen, ['connect', 'disconnect', 'connect'])
   assert.is(runner.starts, 2)
-  await dataLink.stop(5_000)
+  await dataLink.stop(hangGuardMs)
 })
 
 link('restarts it immediately after every healthy run', async () => {
@@ -182,9 +183,9 @@ link('restarts it immediately after every healthy run', async () => {
     assert.ok(await connected(dataLink), `run ${run}`)
     leapMs += 2_000
     await runner.die()
-    await poll(10_000, 1, () => (dataLink.isConnected ? undefined : true))
+    await poll(hangGuardMs, 1, () => (dataLink.isConnected ? undefined : true))
   }
-  await dataLink.stop(5_000)
+  await dataLink.stop(hangGuardMs)
 })
 
 link('kills a data process that does not exit', async () => {

@@ -11,10 +11,9 @@ import type { Identity } from '../../../src/gossip/membership/identity.ts'
 import { publicKeyOfSeed } from '../../../src/gossip/membership/keys.ts'
 import type { Member } from '../../../src/gossip/membership/member-table.ts'
 import type { DigestBody, EventBody } from '../../../src/gossip/records/types.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 export const clusterId = 'c0'.repeat(16)
-/** Generous, because the machine may be busy. A passing test never waits this long. */
-export const timeoutMs = 30_000
 
 export function identityOf(number: number): Identity {
   const seed = new Uint8Array(32).fill(number)
@@ -66,6 +65,8 @@ export class TestPeer {
   readonly deltas: string[] = []
   readonly events: string[] = []
   readonly warnings: string[] = []
+  /** While this is set, it is the time of the peer, so none of its timeouts expires. */
+  frozenAtMs: number | undefined
   measure = async (windowMs: number): Promise<unknown> => ({ from: this.number, windowMs })
 
   constructor(number: number, port: number, times: Partial<GossipTimes> = {}) {
@@ -77,7 +78,7 @@ export class TestPeer {
       listen: `/ip4/127.0.0.1/tcp/${port}`,
       version: '0.1.0',
       times: { digestMs: 5_000, syncMs: 500, downAfterMs: 10_000, ...times },
-      clock: systemClock,
+      clock: { ...systemClock, monotonicMs: () => this.frozenAtMs ?? systemClock.monotonicMs() },
       random: seededRandom(number),
       loops: new Loops(systemClock, createLog('error')),
       log: Object.assign(createLog('error'), {
@@ -131,8 +132,8 @@ export async function meshed(peers: readonly TestPeer[]): Promise<void> {
 }
 
 export async function eventually(what: string, condition: () => boolean): Promise<void> {
-  const found = await poll(timeoutMs, 10, () => (condition() ? true : undefined))
-  assert.ok(found, `${what}: not within ${timeoutMs} ms`)
+  const found = await poll(hangGuardMs, 10, () => (condition() ? true : undefined))
+  assert.ok(found, `${what}: not within ${hangGuardMs} ms`)
 }
 
 export async function stopAll(peers: readonly TestPeer[]): Promise<void> {

@@ -205,15 +205,13 @@ nodes('a silent peer becomes suspect, then down', async () => {
   const [first, second] = peers as [TestPeer, TestPeer]
   introduce(peers)
   await meshed(peers)
+  first.frozenAtMs = performance.now()
   // Drop the connection without a `leaving` digest, as a crash would.
   const { member } = first
   second.gossip.update([{ ...member, publicKey: 'ff'.repeat(32) }, second.member])
-  const seen = new Set<string | undefined>()
-  await eventually('down', () => {
-    seen.add(first.presenceOf(2))
-    return first.presenceOf(2) === 'down'
-  })
-  assert.ok(seen.has('suspect'))
+  await eventually('suspect', () => first.connections() === 0 && first.presenceOf(2) === 'suspect')
+  first.frozenAtMs = undefined
+  await eventually('down', () => first.presenceOf(2) === 'down')
   await stopAll(peers)
 })
 

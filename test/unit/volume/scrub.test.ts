@@ -7,10 +7,12 @@ import {
   formatWaitingDisks,
   scrubProgress,
 } from '../../../src/cli/format/scrub.ts'
+import { poll } from '../../../src/common/clock.ts'
 import type { BlockRange, Command } from '../../../src/data/command.ts'
 import type { ClusterState, ScrubResult } from '../../../src/data/state.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 const scrub = suite<{ fixture: ApiFixture; state: ClusterState }>('scrub')
 
@@ -50,12 +52,12 @@ const range = (first: number, count: number): BlockRange => ({ first, count })
 
 /** Polls until the daemon has received the change and reread the state. */
 async function until<T>(read: () => Promise<T>, isTrue: (value: T) => boolean): Promise<T> {
-  for (let tries = 0; tries < 200; tries++) {
+  const found = await poll(hangGuardMs, 10, async () => {
     const value = await read()
-    if (isTrue(value)) return value
-    await new Promise(resolve => setTimeout(resolve, 10))
-  }
-  throw new Error('timed out waiting for the condition')
+    return isTrue(value) ? { value } : undefined
+  })
+  if (!found) throw new Error('timed out waiting for the condition')
+  return found.value
 }
 
 scrub('is done when every in-sync disk has reported', async context => {

@@ -410,7 +410,8 @@ impl Heads {
 
     /// Queries the I/O threads for the status of their heads. A thread that times out is left out.
     pub fn reports(&self) -> HashMap<VolumeId, PortReport> {
-        let reports = self.context.io_threads.iter().filter_map(query_reports).flatten();
+        let query = |thread| query_reports(thread, REPORT_TIMEOUT);
+        let reports = self.context.io_threads.iter().filter_map(query).flatten();
         reports.map(|report| (report.volume, report)).collect()
     }
 
@@ -418,15 +419,15 @@ impl Heads {
     /// timed out, so there may be some.
     pub fn count_clients(&self, volume: VolumeId) -> Option<Clients> {
         let Some(entry) = self.get(volume) else { return Some(Clients::default()) };
-        query_clients(self.thread_of(volume), PortKey(entry.key))
+        query_clients(self.thread_of(volume), PortKey(entry.key), REPORT_TIMEOUT)
     }
 }
 
 /// Returns `None` if the thread times out.
-fn query_reports(thread: &Sender<IoMessage>) -> Option<Vec<PortReport>> {
+fn query_reports(thread: &Sender<IoMessage>, timeout: Duration) -> Option<Vec<PortReport>> {
     let (reply, reports) = sync_channel(1);
     thread.send(IoMessage::Status(reply));
-    reports.recv_timeout(REPORT_TIMEOUT).ok()
+    reports.recv_timeout(timeout).ok()
 }
 
 /// The number of a volume's clients, by protocol.
@@ -436,8 +437,8 @@ pub struct Clients {
     pub vhost_user: u32,
 }
 
-fn query_clients(thread: &Sender<IoMessage>, port: PortKey) -> Option<Clients> {
-    let reports = query_reports(thread)?;
+fn query_clients(thread: &Sender<IoMessage>, port: PortKey, timeout: Duration) -> Option<Clients> {
+    let reports = query_reports(thread, timeout)?;
     let report = reports.iter().find(|report| report.port == port);
     let count =
         |one: &PortReport| Clients { nbd: one.clients - one.machines, vhost_user: one.machines };
@@ -452,7 +453,7 @@ mod tests {
     #[test]
     fn an_unresponsive_thread_may_have_clients() {
         let (thread, mut inbox) = mailbox().unwrap();
-        assert_eq!(query_clients(&thread, PortKey(7)), None);
+        assert_eq!(query_clients(&thread, PortKey(7), Duration::ZERO), None);
         let idle = std::thread::spawn(move || {
             let mut messages = Vec::new();
             while messages.len() < 2 {
@@ -462,7 +463,7 @@ mod tests {
             let Some(IoMessage::Status(reply)) = messages.pop() else { panic!("not a query") };
             reply.send(Vec::new()).unwrap();
         });
-        let clients = query_clients(&thread, PortKey(7));
+        let clients = query_clients(&thread, PortKey(7), Duration::from_secs(120));
         assert_eq!(clients, Some(Clients::default()), "the thread has no such port");
         idle.join().unwrap();
     }

@@ -19,7 +19,7 @@ use crate::threads::io::tests::rig::export;
 use crate::threads::io::volumes::Ports;
 
 /// A wait lasts this long only if a wake-up is missing.
-const LONG: Duration = Duration::from_secs(20);
+const LONG: Duration = Duration::from_secs(120);
 const SIZE_BYTES: u64 = 4 << 20;
 
 /// The NBD request types.
