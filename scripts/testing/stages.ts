@@ -12,6 +12,7 @@ import type { LongPlan } from './long-plan.ts'
 import type { Pool } from './pool.ts'
 import { type Finished, prefixed, runLimited } from './process.ts'
 import { failedOne, type Result } from './result.ts'
+import { runOnSharedCluster, sharesCluster } from './shared-cluster.ts'
 import { compileStateSpace, crashEnumerations, type Subject, searches } from './state-space.ts'
 import { runLints, runStyle } from './style.ts'
 import { includesFile, runsInBackground, type Tier } from './tiers.ts'
@@ -199,7 +200,10 @@ async function* runUvuStage(
   }
   const network = stage.usesPorts ? ownNetwork : []
   const concurrency = stage.usesPorts && network.length === 0 ? 1 : stage.concurrency
-  yield* runConcurrently(inStage, concurrency, test => runFile(test, network))
+  const sharing = inStage.filter(test => sharesCluster(join(root, test.subject.module)))
+  yield* runOnSharedCluster(root, sharing, runFile)
+  const others = inStage.filter(test => !sharing.includes(test))
+  yield* runConcurrently(others, concurrency, test => runFile(test, network))
 }
 
 /** Returns this command prefix, or none if it fails on this machine. */

@@ -6,22 +6,23 @@ import * as assert from 'uvu/assert'
 import { exitCode } from '../../../src/common/exit-code.ts'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
-import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
+import { SharedCluster } from '../../helpers/cluster/shared-cluster.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('remote API')
-const demo = new DemoCluster()
+const demo = new SharedCluster()
 const tokens = { admin: '', viewer: '' }
 
 before(test, async () => {
-  await demo.up('--disk-size', '256MiB')
+  await demo.acquire()
   for (const role of ['admin', 'viewer'] as const) {
     const args = ['token', 'create', `the-${role}`, '--role', role]
     tokens[role] = (await demo.json<{ token: string }>('p1', ...args)).token
   }
 })
-test.after(() => demo.down())
+test.after(() => demo.release())
 
 /** Runs a command at p1 over TLS, expects its exit code, and returns its output. */
 async function remote(token: string, line: string, code = 0, env = {}): Promise<string> {

@@ -5,27 +5,26 @@ import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
 import { apiOf, createPolicy, exportAt, waitUntilServed } from '../../helpers/cluster/api.ts'
-import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
+import { SharedCluster } from '../../helpers/cluster/shared-cluster.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('compression')
-const demo = new DemoCluster()
+const demo = new SharedCluster()
 const api = (peer: string) => apiOf(demo.peer(peer).server)
 const params = { name: 'v' }
 const MiB = 2 ** 20
 let uri = ''
 
 before(test, async () => {
-  await demo.up('--no-volume', '--disk-size', '256MiB')
-  await demo.waitForCluster('three voters', 'p1', cluster => cluster.may_fail === 1)
+  await demo.acquire()
   await createPolicy(api('p1'), 'small', { pg_count: 4 })
   await demo.json('p1', 'policy', 'set', 'small', '--compress')
   await demo.json('p1', 'volume', 'create', 'v', '--size=16MiB', '--policy=small')
   uri = (await exportAt(api('p1'), 'v', { limitMs: hangGuardMs })).uri
   await waitUntilServed(api('p1'), 'v', hangGuardMs)
 })
-test.after(() => demo.down())
+test.after(() => demo.release())
 
 test('a volume takes a sixteenth of its size, and keeps its data', async () => {
   await qemuIo(uri, 'write -P 1 0 8M')

@@ -1,16 +1,15 @@
 // Checks that a peer's NBD exports follow their volumes through a rename, and through a takeover
 // and return, and that snapshots and clones export the right data.
-import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { ApiClient } from '../../../src/api/client.ts'
 import { poll, systemClock } from '../../../src/common/clock.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { DataClient } from '../../../src/data/client.ts'
 import type { Command } from '../../../src/data/command.ts'
 import { before } from '../../helpers/before.ts'
 import { apiOf, retry } from '../../helpers/cluster/api.ts'
-import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
+import { SharedCluster } from '../../helpers/cluster/shared-cluster.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 interface Exported {
@@ -21,11 +20,9 @@ interface Exported {
 const pollMs = 50
 
 const test = suite('exports')
-const demo = new DemoCluster()
-before(test, async () => {
-  await demo.up('--no-volume')
-})
-test.after(() => demo.down())
+const demo = new SharedCluster()
+before(test, () => demo.acquire())
+test.after(() => demo.release())
 
 test('a renamed volume is exported only under its new name, and its old name is reusable', async () => {
   const old = await exportNew('a')
@@ -54,9 +51,9 @@ test('a volume can be exported again at the peer from which it was taken over', 
 
 test('a volume is blank until its first write, and again after a discard', async () => {
   const { uri } = await exportNew('blank')
-  const api = new ApiClient(peerPaths(join(demo.dir, 'p2')).apiSocket)
+  const api = demo.api('p2')
   const isBlank = () =>
-    poll(10_000, pollMs, () =>
+    poll(hangGuardMs, pollMs, () =>
       api.call('volume.blank', { params: { name: 'blank' } }).catch(() => undefined),
     )
   assert.equal(await isBlank(), { blank: true })

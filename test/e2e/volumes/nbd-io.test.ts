@@ -11,21 +11,27 @@ import { poll } from '../../../src/common/clock.ts'
 import { dataMemoryPeak } from '../../bench/io/costs.ts'
 import { before } from '../../helpers/before.ts'
 import { openClient } from '../../helpers/clients/qemu-io.ts'
-import { apiOf } from '../../helpers/cluster/api.ts'
-import { DemoCluster, fio, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { apiOf, createVolume, exportAt } from '../../helpers/cluster/api.ts'
+import { fio, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { SharedCluster } from '../../helpers/cluster/shared-cluster.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { readExposition } from '../../helpers/prometheus.ts'
 import { shoalPath } from '../../helpers/run-shoal.ts'
 
 const test = suite('nbd io')
-const demo = new DemoCluster()
+const demo = new SharedCluster()
+let demoUri = ''
 before(test, async () => {
-  await demo.up()
+  await demo.acquire()
+  await createVolume(demo.api(), 'demo', 2 ** 30)
+  demoUri = (await exportAt(demo.api(), 'demo', { limitMs: hangGuardMs })).uri
+  // This resets the peak of the memory, which an earlier file may have raised (proc(5)).
+  writeFileSync(`/proc/${demo.peer('p1').data_pid}/clear_refs`, '5')
 })
-test.after(() => demo.down())
+test.after(() => demo.release())
 
 test('the export advertises its size and capabilities', async () => {
-  const info = JSON.parse(await tool('nbdinfo', '--json', demo.uri))
+  const info = JSON.parse(await tool('nbdinfo', '--json', demoUri))
   const [shown] = info.exports
   assert.is(shown['export-size'], 2 ** 30)
   for (const can of ['can_flush', 'can_fua', 'can_trim', 'can_zero', 'can_multi_conn'])
@@ -52,7 +58,7 @@ test('data that is copied in is copied out unchanged', async () => {
 
 test('unaligned writes are merged, and zeroed or discarded ranges read as zeros', async () => {
   const io = (...commands: string[]) =>
-    tool('qemu-io', '-f', 'raw', ...commands.flatMap(one => ['-c', one]), demo.uri)
+    tool('qemu-io', '-f', 'raw', ...commands.flatMap(one => ['-c', one]), demoUri)
   await io('write -P 0x11 0 64k', 'write -P 0x22 4097 513', 'flush')
   const read = await io(
     'read -P 0x11 0 4097',
@@ -69,9 +75,9 @@ test('unaligned writes are merged, and zeroed or discarded ranges read as zeros'
 test('block status reports exactly the unallocated ranges as holes', async () => {
   const mib = 2 ** 20
   const commands = ['write 512M 8M', 'write 600M 4k', 'discard 514M 4M']
-  await tool('qemu-io', '-f', 'raw', ...commands.flatMap(one => ['-c', one]), demo.uri)
+  await tool('qemu-io', '-f', 'raw', ...commands.flatMap(one => ['-c', one]), demoUri)
   const map: { offset: number; length: number; type: number }[] = JSON.parse(
-    await tool('nbdinfo', '--map', '--json', demo.uri),
+    await tool('nbdinfo', '--map', '--json', demoUri),
   )
   const data = map.filter(({ offset, type }) => type === 0 && offset >= 512 * mib)
   assert.equal(
@@ -99,18 +105,18 @@ test('an unaligned discard frees the whole blocks inside it', async () => {
 
 test('random writes verify at queue depth 32', async () => {
   const more = ['--size=64M', '--bs=4k', '--iodepth=32', '--io_size=8M']
-  await fio({ uri: demo.uri, rw: 'randwrite', more })
+  await fio({ uri: demoUri, rw: 'randwrite', more })
 })
 
 test('mixed block sizes verify', async () => {
   const more = ['--size=64M', '--bsrange=512-256k', '--bs_unaligned=1', '--iodepth=8']
-  await fio({ uri: demo.uri, rw: 'randwrite', more: [...more, '--io_size=24M'] })
+  await fio({ uri: demoUri, rw: 'randwrite', more: [...more, '--io_size=24M'] })
 })
 
 test('many clients with deep queues do not exceed the memory budget', async () => {
   // The clients request 1 GiB at once from a peer with a budget of 128 MiB.
   const deep = ['--size=64M', '--bs=1M', '--iodepth=64', '--numjobs=16', '--thread']
-  await tool('fio', '--name=deep', '--ioengine=nbd', `--uri=${demo.uri}`, '--rw=read', ...deep)
+  await tool('fio', '--name=deep', '--ioengine=nbd', `--uri=${demoUri}`, '--rw=read', ...deep)
   const peak = dataMemoryPeak([demo.peer('p1')])
   console.log(`      peak ${peak >> 20} MiB`)
   assert.ok(peak < 400 * 2 ** 20, `${peak >> 20} MiB, code and stacks included`)

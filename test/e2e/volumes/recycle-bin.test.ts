@@ -5,44 +5,58 @@ import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'
 import { before } from '../../helpers/before.ts'
 import { apiOf } from '../../helpers/cluster/api.ts'
-import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
+import { SharedCluster } from '../../helpers/cluster/shared-cluster.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 const test = suite('recycle bin and history')
-const demo = new DemoCluster()
+const demo = new SharedCluster()
 const api = (peer = 'p1') => apiOf(demo.peer(peer).server)
 const named = (name: string) => ({ params: { name } })
 
-before(test, () => demo.up('--no-volume'))
-test.after(() => demo.down())
+let earlierEntriesEnd = 0
+
+/** Lists the entries of the history that this file has caused. */
+async function history(peer: string, match: string) {
+  const entries = await api(peer).call('history.list', { query: { match } })
+  return entries.filter(entry => entry.id > earlierEntriesEnd)
+}
+
+before(test, async () => {
+  await demo.acquire()
+  // A peer records its pending entries before it lists them.
+  for (const { name } of demo.peers)
+    earlierEntriesEnd = (await history(name, 'volume.')).at(-1)?.id ?? earlierEntriesEnd
+})
+test.after(() => demo.release())
 
 test('a deleted volume returns with its data after its name was reused', async () => {
-  await create('db')
+  const { id } = await create('db')
   await io('db', 'write -P 0x11 0 1M')
   await demo.json('p1', 'volume', 'delete', 'db', '--confirm', 'db')
   assert.equal(await api().call('volume.list'), [])
   assert.match((await demo.shoal('p1', 'df')).stdout, 'recycle bin: 1 volume, 1MiB used')
   assert.match(
     (await demo.shoal('p1', 'volume', 'list', '--deleted')).stdout,
-    /^db~1 +16MiB +1MiB/m,
+    new RegExp(`^db~${id} +16MiB +1MiB`, 'm'),
   )
   await create('db')
   const taken = await failure(api().call('volume.restore', named('db')), 'exists')
-  assert.match(taken.next!, 'shoal volume restore db~1 --as NEW')
-  await demo.json('p2', 'volume', 'restore', 'db~1', '--as', 'old')
+  assert.match(taken.next!, `shoal volume restore db~${id} --as NEW`)
+  await demo.json('p2', 'volume', 'restore', `db~${id}`, '--as', 'old')
   await io('old', 'read -P 0x11 0 1M')
 })
 
 test('a protected volume stays, and a purge or the expiry ends a deleted one', async () => {
+  const { id } = await api().call('volume.show', named('old'))
   await demo.json('p1', 'volume', 'set', 'old', '--protect')
   await failure(api().call('volume.delete', named('old')), 'refused')
   await api().call('volume.protect', { ...named('old'), body: { protected: false } })
   await api().call('volume.delete', named('old'))
   await demo.json('p1', 'cluster', 'set', '--volume-retention', '1s')
   await api().call('volume.delete', named('db'))
-  const expiries = () => api().call('history.list', { query: { match: 'volume.expire' } })
-  await until('the expiry', async () => (await expiries()).length > 0)
+  await until('the expiry', async () => (await history('p1', 'volume.expire')).length > 0)
   const { purged } = await demo.json<{ purged: string[] }>(
     'p1',
     'volume',
@@ -51,7 +65,7 @@ test('a protected volume stays, and a purge or the expiry ends a deleted one', a
     '--confirm',
     'all',
   )
-  assert.equal(purged, ['old~1'])
+  assert.equal(purged, [`old~${id}`])
   await until('the disks to purge', async () => (await api().call('volume.list')).length === 0)
 })
 
@@ -64,7 +78,7 @@ test('a revoked join token is no longer open', async () => {
 })
 
 test('another peer lists each change and refusal with its user', async () => {
-  const read = () => api('p3').call('history.list', { query: { match: 'volume.' } })
+  const read = () => history('p3', 'volume.')
   await until('all outcomes', async () => (await read()).every(one => one.outcome !== 'started'))
   const user = `user ${userInfo().username}`
   const line = (one: Awaited<ReturnType<typeof read>>[number]) =>
