@@ -247,6 +247,15 @@ tidy('every source file is used', () => {
   )
 })
 
+tidy('a test of npm test has no time limit of its own for a condition', () => {
+  none(
+    typescript
+      .filter(file => /^test\/.*(?<!\.long|\.timed)\.test\.ts$/.test(file.path))
+      .filter(file => /\b(poll|retry|within)\(\s*\d/.test(file.text))
+      .map(file => `${file.path}: wait for up to hangGuardMs`),
+  )
+})
+
 tidy('every test file runs all of its tests', () => {
   none(
     typescript
