@@ -10,6 +10,7 @@ import { backupRoutes } from './routes/backups.ts'
 import { benchRoutes } from './routes/bench.ts'
 import { cacheRoutes } from './routes/cache.ts'
 import { capacityRoutes } from './routes/capacity.ts'
+import { clientRoutes } from './routes/clients.ts'
 import { clusterRoutes } from './routes/cluster.ts'
 import { compressionRoutes } from './routes/compression.ts'
 import { configRoutes } from './routes/config.ts'
@@ -65,6 +66,7 @@ export const routes = {
   ...scheduleRoutes,
   ...benchRoutes,
   ...deviceRoutes,
+  ...clientRoutes,
   ...nbdRoutes,
   ...iscsiRoutes,
   ...shareRoutes,

@@ -61,6 +61,7 @@ import type { ProjectMeter } from '../services/volume/space/project-meter.ts'
 import type { SpaceWatch } from '../services/volume/space/watch.ts'
 import type { Transfers } from '../services/volume/transfers/transfers.ts'
 import type { Volumes } from '../services/volume/volumes.ts'
+import type { ClientProcess } from '../state/documents/flagged-clients.ts'
 import type { Keys } from '../state/keys.ts'
 import type { Devices } from '../ublk/devices.ts'
 import type { Releases } from './releases.ts'
@@ -113,6 +114,8 @@ export interface Services extends FloatingOperations {
   bench: Bench
   devices: Devices
   exports: Exports
+  /** Returns the ID of this peer, and the processes that use its exports. */
+  localClients: () => Promise<{ self: number | null; processes: ClientProcess[] }>
   nbd: NbdExports
   iscsi: IscsiService
   tokens: ApiTokens

@@ -34,7 +34,7 @@ export const nvmeFlags = {
 /** Creates an NVMe export. */
 export function createNvmeExport(
   api: ApiClient,
-  body: { volume: string; hosts: string[]; peers: string[] },
+  body: { volume: string; hosts: string[]; peers: string[]; reuse_name: boolean | undefined },
   { transport = 'tcp', port }: { transport?: string | undefined; port?: number | undefined },
 ) {
   const transports = transport.split(',') as ('tcp' | 'rdma')[]

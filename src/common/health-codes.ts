@@ -16,6 +16,7 @@ export const healthCodes: readonly string[] = [
   'blocks_lost',
   'blocks_unrepaired',
   'cache_failed',
+  'client_fenced',
   'clock_skew',
   'command_failed',
   'consensus_log',

@@ -31,6 +31,7 @@ import { flushAll, unmountAll } from '../ublk/unmount.ts'
 import { listen } from './api/listener.ts'
 import { buildServices, readQueues, readSpaces, readStoreStates } from './api/services.ts'
 import { findGroup, setAccess } from './api/socket-access.ts'
+import { watchClients } from './client-watch.ts'
 import { dataConfig, writeDataConfig } from './data-process/config.ts'
 import { DataLink, type DataRunner } from './data-process/link.ts'
 import { DiskListRepair } from './directory/disk-list-repair.ts'
@@ -188,6 +189,7 @@ export class Control {
     const addresses = () => addressesOf(config)
     this.#watches = [watchAddresses({ loops, addresses, onChange }), mounts.start(loops)]
     this.#watches.push(watchLowSpace(loops, cluster, this.peer), this.#followChanges())
+    this.#watches.push(watchClients(loops, cluster, this.peer))
   }
 
   /** The previous data process could write to its configuration, which determines its confinement. */

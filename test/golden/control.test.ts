@@ -104,6 +104,7 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'cache.get': {},
   'cache.remove': {},
   'cluster.announce_authority': { seed: '07'.repeat(32), ca: 'pem' },
+  'client.list': {},
 }
 
 const headerBytes = 4

@@ -213,6 +213,7 @@ export class PretendData {
       return this.#cache
     },
     'cache.get': () => this.#cache,
+    'client.list': () => [],
     'cache.remove': () => {
       this.#cache = null
       return {}

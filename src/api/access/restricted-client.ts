@@ -23,6 +23,7 @@ const available: ReadonlySet<string> = new Set([
   'volume.show',
   'volume.blank',
   'volume.bench',
+  'volume.clients',
   'volume.label',
   'volume.fence',
   'volume.release',

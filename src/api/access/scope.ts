@@ -42,6 +42,7 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'volume.create': ({ body }) => [body.name],
   'volume.show': inPath,
   'volume.blank': inPath,
+  'volume.clients': inPath,
   'volume.io': inPath,
   'volume.space': inPath,
   'volume.set': inPath,

@@ -162,6 +162,7 @@ export const endpoints = {
   'export.create': 'POST /v1/exports',
   'export.delete': 'DELETE /v1/exports/:id',
   'export.delete_of_volume': 'DELETE /v1/volumes/:name/export',
+  'volume.clients': 'GET /v1/volumes/:name/clients',
   'nbd.create': 'POST /v1/nbd/exports',
   'nbd.show': 'GET /v1/nbd/exports/:name',
   'nbd.set': 'POST /v1/nbd/exports/:name/settings',

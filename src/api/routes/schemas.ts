@@ -46,7 +46,7 @@ const Label = Type.String({ pattern: '^[a-z0-9][a-z0-9._-]{0,62}$' })
 /** The field of a new export or share that ends the hold on its name. */
 export const ReuseName = Type.Optional(
   Type.Boolean({
-    description: 'use the name although it is reserved for another volume after a forced release',
+    description: 'use the name although clients that were disconnected by force may return to it',
   }),
 )
 

@@ -271,6 +271,7 @@ export const shareRoutes = {
         peers: Names('NAME or NAME=ADDRESS; by default, up to three are chosen'),
         transports: Default(Type.Array(Transport, { minItems: 1, maxItems: 2 }), ['tcp']),
         port: OrNull(Type.Integer({ minimum: 1024, maximum: 65_535 })),
+        reuse_name: ReuseName,
       }),
       reply: NvmeSchema,
     },

@@ -61,6 +61,7 @@ interface Measurements {
   space?: Reply<'volume.space'>
   io?: Reply<'volume.io'> | null
   coverage?: Reply<'named_schedule.coverage'>[number] | null
+  clients?: Reply<'volume.clients'>['clients'] | null
 }
 
 /** Formats the output of `volume show`. */
@@ -87,6 +88,7 @@ export function formatVolume(volume: Volume & Measurements): string {
     ...(volume.io ? volumeIoFields(volume.io) : []),
     ...(volume.fenced.length > 0 ? [['fenced', formatFenced(volume)] as const] : []),
     ...volume.exports.map(one => [`export ${one.id}`, `${one.peer}  ${one.uri}`] as const),
+    ...clientFields(volume),
     ...snapshotFields(volume),
     ...coverageFields(volume),
     ...Object.entries(volume.labels).map(([key, value]) => ['label', `${key}=${value}`] as const),
@@ -103,6 +105,13 @@ function spaceFields({ space, snapshots }: Volume & Measurements): [string, stri
     ['  snapshots', size(space.snapshots)],
   ]
   return space.freeing > 0 ? [...fields, ['  being freed', size(space.freeing)]] : fields
+}
+
+function clientFields({ clients }: Measurements): [string, string][] {
+  return (clients ?? []).map(({ peer, pid, name, kind, fenced }) => [
+    fenced ? 'fenced client' : 'client',
+    `${peer}  process ${pid} (${name}), ${kind}`,
+  ])
 }
 
 function coverageFields({ coverage }: Measurements): [string, string | null][] {

@@ -20,7 +20,8 @@ export default class ExportCreate extends ShoalCommand {
     "The URI contains the volume's ID. The plain name works too, except for a day after another " +
     'volume of that name was taken from its clients by force.\n\n' +
     'A virtual machine survives a restart of the peer if QEMU reconnects. To enable that, ' +
-    'set reconnect-delay on the drive, for example to 600 seconds.\n\n' +
+    'set reconnect-delay on the drive, for example to 600 seconds. A process that has lost ' +
+    'its export, for example by a takeover, is refused by every later export of the volume.\n\n' +
     'With --vhost-user, one virtual machine on this peer uses the volume through shared memory, ' +
     'which is faster than NBD. The command prints the path of the socket. The machine needs ' +
     'QEMU 10.0 or newer, and its memory must be shared.\n\n' +
@@ -55,8 +56,8 @@ export default class ExportCreate extends ShoalCommand {
       exclusive: ['iscsi', 'own-socket', 'handover-from', 'transient'],
     }),
     'reuse-name': Flags.boolean({
-      description: 'use the name although clients of another volume may still reconnect to it',
-      exclusive: ['nvme'],
+      description:
+        'use the name although the clients of an earlier export may still reconnect to it',
     }),
     nbd: Flags.boolean({ description: 'export over NBD (the default)' }),
     'vhost-user': Flags.boolean({
@@ -86,7 +87,7 @@ export default class ExportCreate extends ShoalCommand {
     const reuse_name = flags['reuse-name']
     await this.observe(() => exportSettings(this.client(server), args.volume))
     if (flags.nvme) {
-      const body = { volume: args.volume, hosts, peers }
+      const body = { volume: args.volume, hosts, peers, reuse_name }
       const created = await createNvmeExport(this.client(server), body, flags)
       this.print(flags.json, created, () => formatNvmeConnect(created))
       if (hosts.length === 0)

@@ -41,15 +41,22 @@ export default class VolumeShow extends ShoalCommand {
     }
     const volume = await api.call('volume.show', { params })
     const isMeasured = volume.attached !== null && (flags.io ?? !flags.json)
-    const [space, io, coverages] = await Promise.all([
+    const [space, io, coverages, clients] = await Promise.all([
       api.call('volume.space', { params }).catch(() => null),
       isMeasured
         ? api.call('volume.io', { params, query: { window_ms: 500 } }).catch(() => null)
         : null,
       // A token with a prefix may not read this.
       api.call('named_schedule.coverage', { query: { volume: args.name } }).catch(() => []),
+      api.call('volume.clients', { params, query: {} }).catch(() => null),
     ])
-    const shown = { ...volume, space, io, coverage: coverages[0] ?? null }
+    const shown = {
+      ...volume,
+      space,
+      io,
+      coverage: coverages[0] ?? null,
+      clients: clients?.clients ?? null,
+    }
     this.print(flags.json, shown, () => formatVolume(shown))
   }
 }

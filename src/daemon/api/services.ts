@@ -33,6 +33,7 @@ import { Fstab } from '../../filesystems/fstab.ts'
 import { Capacity } from '../../services/cluster/capacity/capacity.ts'
 import { type DiskSpaces, reportedSpace } from '../../services/cluster/capacity/disk-space.ts'
 import { withNamedSubjects } from '../../services/cluster/event-subjects.ts'
+import { fencedClientFindings } from '../../services/cluster/health/client-findings.ts'
 import { clientStatus } from '../../services/cluster/health/client-status.ts'
 import { type Fullness, fullnessOf } from '../../services/cluster/health/disk-findings.ts'
 import type { DiskQueues } from '../../services/cluster/health/overload.ts'
@@ -86,6 +87,7 @@ import { Conversions } from '../../services/volume/conversions.ts'
 import { Exports } from '../../services/volume/exports.ts'
 import { Flattens } from '../../services/volume/flatten.ts'
 import { iscsiService } from '../../services/volume/iscsi/service.ts'
+import { localClients, localFencedClients } from '../../services/volume/local-clients.ts'
 import { NbdExports } from '../../services/volume/nbd-exports.ts'
 import { RecycleBin } from '../../services/volume/recycle-bin.ts'
 import { Scrubs } from '../../services/volume/scrubs.ts'
@@ -280,7 +282,16 @@ function attachmentServices({ cluster, config, paths, peer }: ServicesInit, forw
   const releases = new Releases(cluster, { devices, exports, forwarder, selfId })
   const nbd = new NbdExports(cluster, exports, selfId)
   const floating = floatingOperations(cluster, selfId, config['data.lease'])
-  return { devices, exports, nbd, releases, iscsi: iscsiService(cluster), ...floating }
+  const clients = async () => ({ self: selfId(), processes: await localClients(cluster) })
+  return {
+    devices,
+    exports,
+    localClients: clients,
+    nbd,
+    releases,
+    iscsi: iscsiService(cluster),
+    ...floating,
+  }
 }
 
 /** Creates the services that measure the cluster and report on it. */
@@ -441,9 +452,9 @@ async function readStatus(
   peer: PeerState,
   movement: Movement,
   backoffs: (state: ClusterState, nowMs: number) => FlapBackoff[],
-  own: ReturnType<typeof localFacts>,
+  facts: ReturnType<typeof localFacts>,
 ) {
-  const [state, time, data, local, cache, moving, network] = await Promise.all([
+  const [state, time, data, local, cache, moving, network, fenced] = await Promise.all([
     cluster.state(),
     cluster.time(),
     cluster.data.request('status.get', { elsewhere: true }),
@@ -451,7 +462,10 @@ async function readStatus(
     cluster.data.request('cache.get', {}),
     movement.tasks(),
     readNetwork(cluster, peer),
+    localFencedClients(cluster),
   ])
+  const clients = fencedClientFindings(state, peer.peerId, fenced)
+  const own = { ...facts, ownFindings: [...facts.ownFindings, ...clients] }
   if (isRestricted(state, peer.peerId)) return clientStatus(state, peer.peerId, own)
   return clusterStatus({
     state,

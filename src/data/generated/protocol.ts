@@ -471,6 +471,8 @@ export type DataMethods = {
   'secret.open': { params: OpenSecretsParams; result: OpenedSecrets }
   /** Lists the devices and exports of this peer. A volume that is both appears twice. */
   'device.list': { params: Empty; result: Array<ServedDevice> }
+  /** Lists the processes that use this peer's exports, and the fenced ones that keep trying. */
+  'client.list': { params: Empty; result: Array<LocalClient> }
   /** Returns the status of this peer's stores, heads and joining members. */
   'status.get': { params: GetStatusParams; result: DataStatus }
   /** Exchanges frames of data size with the other peers, and lists the paths that drop them. */
@@ -619,7 +621,7 @@ export type ErrorData =
     }
   | RejectionReason
 
-/** The protocol of a new export. */
+/** The protocol of an export on a Unix socket. */
 export type ExportKind = 'nbd' | 'vhost_user'
 
 /** What one gateway does for a target. */
@@ -804,6 +806,18 @@ export type LocalCache = {
   misses: number
   /** The bytes written to the device. */
   written: number
+}
+
+/** A process that uses a volume through a Unix socket of this peer. */
+export type LocalClient = {
+  /** The ID of the volume. */
+  volume_id: VolumeId
+  /** The protocol. */
+  kind: ExportKind
+  /** The ID of the process. */
+  pid: number
+  /** Whether the process is refused, because the export that it had opened has ended. */
+  is_fenced: boolean
 }
 
 /** A disk of this peer and the status of its store. */

@@ -16,6 +16,7 @@ import {
   type VolumeRecord,
 } from '../../data/state.ts'
 import { type AttachSettings, attachOptions } from '../../state/exports/attach-options.ts'
+import { clearAwaited } from '../../state/exports/awaited-addresses.ts'
 import {
   attachedElsewhereError,
   isAttachedElsewhere,
@@ -273,6 +274,8 @@ export class Exports {
     if (force && exported) await holdName(this.#cluster, nbdClaim(exported))
     await this.#cluster.data.request('export.delete', { export_id: id, force })
     this.#cluster.invalidate()
+    if (!force && found.endpoint.type === 'nbd_tls')
+      await clearAwaited(this.#cluster, found.volume, found.endpoint.address)
   }
 
   /**

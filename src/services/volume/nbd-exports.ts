@@ -13,6 +13,7 @@ import {
   type HostAccess,
   peerName,
 } from '../../data/state.ts'
+import { markTlsExports, refuseIfAwaited } from '../../state/exports/awaited-addresses.ts'
 import { exportedName, isFingerprint, tlsExports } from '../../state/exports/tls-exports.ts'
 import { isTransferExport } from '../../state/exports/transfer-exports.ts'
 import type { Exports } from './exports.ts'
@@ -58,7 +59,8 @@ export class NbdExports {
    * Exports a volume or a snapshot at an address of this peer, and returns once hosts can connect.
    * Repeating the same request returns the existing export.
    * @throws ShoalError `busy` if the peer cannot listen there; `exists` if it has a different export of
-   *   the volume; `conflict` if it or a host has no certificate; otherwise as `Exports.create`.
+   *   the volume; `conflict` if it or a host has no certificate, or old hosts may wait at the address;
+   *   otherwise as `Exports.create`.
    */
   async create(request: NewTlsExport) {
     const [state, self] = [await this.#cluster.state(), this.#selfId()]
@@ -71,10 +73,13 @@ export class NbdExports {
         next: 'set api.remote = true in its shoal.toml, and restart the daemon',
       })
     }
+    const volume = state.volumes.find(one => one.name === request.volume)
+    if (volume && !request.reuse_name) await refuseIfAwaited(this.#cluster, volume, address)
     const settings = { tls: { address, access }, reuse_name: request.reuse_name }
     const { id, name_held_until } = await this.#exports
       .create(request.volume, request.takeover, settings)
       .catch(explainListenError)
+    await markTlsExports(this.#cluster, self!)
     const served = await poll(timeoutMs, pollMs, () => this.#whenServed(request.volume, id))
     if (served) return { ...served, ...(name_held_until && { name_held_until }) }
     throw new ShoalError(

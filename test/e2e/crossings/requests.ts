@@ -116,19 +116,23 @@ export class Requests {
     const listen = this.#volume.site.tlsAddresses.get(peer)!
     const access = { hosts: ['client'], read_only_hosts: [] }
     return request('nbd.create', {
-      body: { volume: this.#name, listen, ...access, takeover: false },
+      body: { volume: this.#name, listen, ...access, takeover: false, reuse_name: true },
     })
   }
 
   exportOverIscsi() {
     const access = { hosts: ['client'], read_only_hosts: [] }
     const peers = this.#volume.site.peers.map(one => one.name)
-    return request('iscsi.create', { body: { volume: this.#name, ...access, peers, target: null } })
+    return request('iscsi.create', {
+      body: { volume: this.#name, ...access, peers, target: null, reuse_name: true },
+    })
   }
 
   exportOverNvme() {
     const where = { peers: [`p1=${foreignNetwork}.250`], transports: ['tcp' as const], port: null }
-    return request('nvme.create', { body: { volume: this.#name, hosts: ['nvme'], ...where } })
+    return request('nvme.create', {
+      body: { volume: this.#name, hosts: ['nvme'], ...where, reuse_name: true },
+    })
   }
 
   share() {

@@ -9,6 +9,7 @@ import { type OpenClient, openClient, qemuIo } from '../../helpers/clients/qemu-
 import { createVolume } from '../../helpers/cluster/api.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { TlsCluster } from '../../helpers/cluster/tls-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
 import { until } from '../../helpers/until.ts'
 
@@ -126,13 +127,32 @@ test('the address of a snapshot does not lead to the next one of that name', asy
   await cluster.api().call('snapshot.digest', { params: { name: 'db@daily' } })
 })
 
-test('a client does return to its own volume, under either name', async () => {
+test('a volume keeps both of its names, but only for new clients', async () => {
   await createVolume(cluster.api(), 'same', size)
   const { uri } = await serve('same')
-  await connect([uri, withName(uri, 'same')], 600)
+  await connect([uri, withName(uri, 'same')])
   await deleteByForce('same')
   assert.not((await serve('same')).name_held_until)
-  assert.equal(await writeAll(), [true, true])
+  assert.equal(await writeAll(), [false, false])
+  for (const address of [uri, withName(uri, 'same')]) await qemuIo(address, 'write 0 4k')
+})
+
+test('an address with TLS is used again only if its hosts have left', async () => {
+  const access = { hosts: ['a'], read_only_hosts: [], takeover: false }
+  const body = { volume: 'remote', listen: cluster.address, ...access }
+  const create = (more = {}) => cluster.api().call('nbd.create', { body: { ...body, ...more } })
+  await createVolume(cluster.api(), 'remote', size)
+  const { id } = await create()
+  assert.is((await create()).id, id)
+  await cluster.api().call('export.delete', { params: { id }, query: {} })
+  await connect([withKey((await create()).uri)])
+  // Like a takeover, this ends the export without the control process of its peer.
+  const fence = { peer: 'p1', if_attached: false, timeout_ms: hangGuardMs }
+  await cluster.api().call('volume.fence', { params: { name: 'remote' }, body: fence })
+  assert.match(await create().then(() => 'created', String), 'may be waiting at')
+  assert.equal(await writeAll(), [false])
+  clients.pop()!.close()
+  await qemuIo(withKey((await create({ reuse_name: true })).uri), 'write 0 4k')
 })
 
 test('a member of export.group can open the socket of a single export, and no other', async () => {

@@ -3,6 +3,7 @@
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { connect as connectTls, type SecureContextOptions } from 'node:tls'
+import { connectAsNewClient } from './new-client.ts'
 
 /** The size of a block, in bytes. */
 export const blockBytes = 4096
@@ -51,12 +52,21 @@ export class NbdSocket {
   }
 
   /**
-   * Connects to `nbd+unix:///NAME?socket=PATH`. Returns null if the connection or handshake fails.
+   * Connects to `nbd+unix:///NAME?socket=PATH` as a new client, which no earlier takeover has fenced.
+   * Returns null if the connection or handshake fails.
    */
   static async open(uri: string): Promise<NbdSocket | null> {
-    const { pathname, searchParams } = new URL(uri)
-    const client = new NbdSocket(connect(searchParams.get('socket')!))
-    return (await client.#greet()) ? client.#select(pathname) : null
+    const socket = await connectAsNewClient(uri)
+    return socket && new NbdSocket(socket).#negotiate(uri)
+  }
+
+  /** Like `open`, as the same client each time, which a takeover fences permanently. */
+  static reopen(uri: string): Promise<NbdSocket | null> {
+    return new NbdSocket(connect(new URL(uri).searchParams.get('socket')!)).#negotiate(uri)
+  }
+
+  async #negotiate(uri: string): Promise<NbdSocket | null> {
+    return (await this.#greet()) ? this.#select(new URL(uri).pathname) : null
   }
 
   /** Like `open`, for `nbds://HOST:PORT/NAME` with the certificates and the key of a host. */

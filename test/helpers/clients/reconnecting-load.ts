@@ -87,7 +87,7 @@ export class ReconnectingLoad {
 
   async #connect(): Promise<void> {
     await until(this.#uri, async () => {
-      this.#socket = await NbdSocket.open(this.#uri)
+      this.#socket = await NbdSocket.reopen(this.#uri)
       return this.#socket !== null
     })
     this.#connections++

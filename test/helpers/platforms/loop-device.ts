@@ -6,8 +6,9 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { constants, existsSync, mkdirSync } from 'node:fs'
 import { open } from 'node:fs/promises'
-import { connect, createServer, type Server, type Socket } from 'node:net'
+import { createServer, type Server, type Socket } from 'node:net'
 import { join } from 'node:path'
+import { connectAsNewClient } from '../clients/new-client.ts'
 import { tool } from '../cluster/demo-cluster.ts'
 import { until } from '../until.ts'
 
@@ -84,7 +85,8 @@ export class LoopDevice {
   /** Negotiates with the option EXPORT_NAME, so that all replies are simple ones. */
   async #connect(): Promise<void> {
     this.#upstream?.destroy()
-    const socket = connect(this.#uri.searchParams.get('socket')!).on('error', () => undefined)
+    const socket = await connectAsNewClient(this.#uri.href)
+    if (!socket) throw new Error('the export has no socket')
     this.#upstream = socket
     const name = Buffer.from(decodeURIComponent(this.#uri.pathname.slice(1)))
     await take(socket, 18)

@@ -53,6 +53,7 @@ const named: Record<string, (v: string) => { query?: string; body?: object; path
   'volume.flatten': path => [{ path }],
   'volume.protect': path => [{ path, body: { protected: true } }],
   'volume.fence': path => [{ path, body: { peer: 'p1' } }],
+  'volume.clients': path => [{ path }],
   'volume.release': path => [{ path, body: { peer: 'p1' } }],
   'volume.delete': path => [{ path }],
   'volume.rename': v => [{ path: v, body: { name: 'lab-x' } }, { body: { name: v } }],

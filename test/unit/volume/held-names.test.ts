@@ -90,6 +90,34 @@ test('the name of a target is held after a forced deletion, and after that of a 
   assert.equal([await isHeldFrom(1), await isHeldFrom(2)], [true, false])
 })
 
+test('the hosts that have lost an iSCSI or NVMe export do not find the next one of their volume', async () => {
+  await cluster.propose({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
+  await fixture.mutate(state => {
+    state.peers[1]!.state = 'down'
+  })
+  const target = { volume: 'old', hosts: [], read_only_hosts: [], peers: ['p2'], target: null }
+  const subsystem = {
+    volume: 'new',
+    hosts: [],
+    peers: ['p1=10.0.0.1'],
+    transports: ['tcp'],
+    port: null,
+  }
+  const creations: Record<string, (more?: object) => Promise<unknown>> = {
+    old: more => fixture.api.call('iscsi.create', { body: { ...target, ...more } }),
+    new: more =>
+      serve(fixture.api.call('nvme.create', { body: { ...subsystem, ...more } as never })),
+  }
+  for (const [name, create] of Object.entries(creations)) {
+    await create()
+    await fixture.api.call('export.delete_of_volume', { params: { name }, query: { force: true } })
+    assert.match((await failure(create(), 'conflict')).next!, '--reuse-name')
+    await create({ reuse_name: true })
+  }
+  await fixture.api.call('export.delete_of_volume', { params: { name: 'new' }, query: {} })
+  await creations.new!()
+})
+
 test('the address of a share is held after a forced deletion, until it is reused', async () => {
   await share('old', 'nfs')
   await deleteShare('old', false)

@@ -160,6 +160,8 @@ methods! {
     "secret.open" => OpenSecrets(OpenSecretsParams) -> OpenedSecrets;
     /// Lists the devices and exports of this peer. A volume that is both appears twice.
     "device.list" => ListDevices(Empty) -> Vec<ServedDevice>;
+    /// Lists the processes that use this peer's exports, and the fenced ones that keep trying.
+    "client.list" => ListClients(Empty) -> Vec<LocalClient>;
     /// Returns the status of this peer's stores, heads and joining members.
     "status.get" => GetStatus(GetStatusParams) -> DataStatus;
     /// Exchanges frames of data size with the other peers, and lists the paths that drop them.

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use shoal_meta::hex::{Hex, ProposalId};
 use shoal_meta::state::{Address, AttachOptions, Command, DiskClass, Domains, WrappedKey};
 use shoal_types::{DiskId, LayerId, PolicyId, VolumeId};
@@ -406,8 +406,8 @@ pub struct TlsExportParams {
     pub access: Vec<shoal_meta::state::HostAccess>,
 }
 
-/// The protocol of a new export.
-#[derive(Clone, Copy, Debug, Deserialize, TS)]
+/// The protocol of an export on a Unix socket.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum ExportKind {
     /// The Network Block Device protocol.

@@ -88,6 +88,9 @@ pub enum LookupError {
     /// receives ERR_POLICY.
     #[error("this name has recently meant another volume; use the address with the ID")]
     Ambiguous,
+    /// The client has used an export of this data that has ended. It receives ERR_POLICY.
+    #[error("this process has lost an earlier export of the volume; restart it")]
+    Fenced,
 }
 
 /// The exports that a connection can negotiate.

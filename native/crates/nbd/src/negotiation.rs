@@ -319,7 +319,7 @@ fn refuse_bad(out: &mut Outbox, option: u32, bad: BadOption) {
 fn refuse_lookup(out: &mut Outbox, option: u32, error: LookupError) {
     let code = match error {
         LookupError::Unknown => rep::ERR_UNKNOWN,
-        LookupError::Refused | LookupError::Ambiguous => rep::ERR_POLICY,
+        LookupError::Refused | LookupError::Ambiguous | LookupError::Fenced => rep::ERR_POLICY,
     };
     refuse(out, option, code, &error.to_string());
 }

@@ -7,6 +7,7 @@
 #![warn(clippy::print_stderr, missing_docs)]
 
 mod allocator;
+mod clients;
 mod confinement;
 mod control;
 #[cfg(test)]
@@ -14,6 +15,7 @@ mod control;
 mod golden;
 mod logging;
 mod metrics;
+mod mutants;
 mod net;
 pub mod ring;
 mod run;

@@ -11,6 +11,7 @@ use shoal_wire::identity::sealed_box::OpeningKey;
 use shoal_wire::stream::{Endpoint, StreamLimits};
 use shoal_wire::trust::MemberKeys;
 
+use crate::clients::LocalClients;
 use crate::control::{ControlServer, Termination};
 use crate::metrics::SlowLog;
 use crate::net::{
@@ -145,6 +146,7 @@ fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context
         loss_consents: Default::default(),
         link_threads: Arc::default(),
         exports: Arc::new(ExportDirectory::default()),
+        clients: Arc::new(LocalClients::load(&config.dir)?),
         targets: Arc::default(),
         opening_key: Arc::new(OpeningKey::of(&identity)),
         keys: Arc::new(Keyring::load(&config.dir)),
@@ -178,6 +180,7 @@ fn start_io_threads(context: &mut Context) -> io::Result<()> {
             thread: index,
             threads: senders.clone(),
             exports: context.exports.clone(),
+            clients: context.clients.clone(),
             targets: context.targets.clone(),
             pool: context.pool.clone(),
         };

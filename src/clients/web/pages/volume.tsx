@@ -54,6 +54,7 @@ export function VolumePage({ name }: { name: string }) {
           <Redundancy volume={volume} />
           <Properties volume={volume} />
           <Uses volume={volume} />
+          <Clients name={name} />
           {volume.exports.some(one => one.kind === 'iscsi') && <Target volume={name} />}
           {volume.attached && <Latency name={name} />}
           <IoCharts volume={name} />
@@ -255,6 +256,30 @@ function Uses({ volume: { name, attachments, exports, shared } }: { volume: Volu
         {...{ columns, rows }}
         keyOf={row => `${row.peer} ${row.kind}`}
         empty={{ icon: 'exports', title: 'The volume is not in use' }}
+      />
+    </Card>
+  )
+}
+
+const clientColumns: Column<Reply<'volume.clients'>['clients'][number]>[] = [
+  { header: 'Process', cell: row => `${row.pid} (${row.name})` },
+  { header: 'Peer', cell: row => <PeerLinks names={row.peer} /> },
+  { header: 'Protocol', class: 'wide', cell: row => row.kind },
+  { header: 'State', cell: row => (row.fenced ? 'Fenced: stop this process' : 'Connected') },
+]
+
+/** Names the processes on the unix sockets of the exports. It renders nothing while there is none. */
+function Clients({ name }: { name: string }) {
+  const input = { params: { name }, query: {} }
+  const rows = useQuery('volume.clients', input, slowRefreshMs).data?.clients ?? []
+  if (rows.length === 0) return null
+  return (
+    <Card title="Clients">
+      <Table
+        columns={clientColumns}
+        rows={rows}
+        keyOf={row => `${row.peer} ${row.pid} ${row.kind}`}
+        empty={{ icon: 'exports', title: 'No process is connected' }}
       />
     </Card>
   )

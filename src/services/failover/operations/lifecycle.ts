@@ -16,6 +16,7 @@ import {
   peerName,
   type ServiceSettings,
 } from '../../../data/state.ts'
+import { clearAwaited, markAwaited } from '../../../state/exports/awaited-addresses.ts'
 import { holdName } from '../../../state/exports/held-names.ts'
 import {
   candidateState,
@@ -306,18 +307,22 @@ export class Lifecycle {
   }
 
   /**
-   * Stops a service, and deletes it. The volume is kept. The address of a share is held if clients may
-   * be waiting for it, which those of a share that is not served do unnoticed.
+   * Stops a service, and deletes it. The volume is kept. Its address is held if clients may
+   * be waiting for it, which those of a service that is not served do unnoticed.
    * @throws ShoalError `busy` if clients may be connected, unless `force` is set; `timeout`.
    */
   async delete(found: Found, force: boolean, ask: AskSessions): Promise<void> {
     if (!force) await this.refuseIfInUse(found, ask)
     const { volume, settings } = found.service
-    if (settings.protocol.type !== 'nvme' && (force || !isServed(found.state, found.service))) {
-      const name = shareHost(settings.protocol)
-      await holdName(this.cluster, { kind: 'share', name, owner: volume })
+    const { protocol } = settings
+    const mayBeAwaited = force || !isServed(found.state, found.service)
+    if (mayBeAwaited) {
+      if (protocol.type === 'nvme') await markAwaited(this.cluster, volume, protocol.nqn)
+      else await holdName(this.cluster, { kind: 'share', name: shareHost(protocol), owner: volume })
     }
     await this.#delete(volume)
+    if (!mayBeAwaited && protocol.type === 'nvme')
+      await clearAwaited(this.cluster, volume, protocol.nqn)
   }
 
   async #delete(volume: number): Promise<void> {

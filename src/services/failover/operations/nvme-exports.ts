@@ -11,6 +11,7 @@ import type {
   NvmeSettings,
   NvmeTransport,
 } from '../../../data/state.ts'
+import { refuseIfAwaited } from '../../../state/exports/awaited-addresses.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
 import { portalOf } from '../../../state/exports/iscsi.ts'
 import { serviceName, serviceOf } from '../../../state/exports/services.ts'
@@ -40,6 +41,8 @@ export interface NewNvmeExport {
   peers: string[]
   transports: NvmeTransport[]
   port: number | null
+  /** Use the NQN although the hosts of an earlier export may be waiting for it. */
+  reuse_name?: boolean | undefined
 }
 
 /** The parameters of `shoal export set` for an NVMe export. */
@@ -90,6 +93,7 @@ export class NvmeExports {
       transports: [...new Set(request.transports)],
       hosts: checkHosts(state, request.hosts),
     }
+    if (!request.reuse_name) await refuseIfAwaited(this.#lifecycle.cluster, volume, protocol.nqn)
     const found = await this.#lifecycle.create(volume.id, { candidates, protocol }, isChoice)
     return nvmeView(found.state, found.service, [])
   }

@@ -11,6 +11,11 @@ import {
   type IscsiTarget,
   peerName,
 } from '../../../data/state.ts'
+import {
+  clearAwaited,
+  markAwaited,
+  refuseIfAwaited,
+} from '../../../state/exports/awaited-addresses.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
 import { holdName, refuseIfHeld, reuseName } from '../../../state/exports/held-names.ts'
 import { isPortalUp, portalOf, targetOf } from '../../../state/exports/iscsi.ts'
@@ -84,7 +89,10 @@ export async function createTarget(cluster: ClusterPort, request: NewTarget): Pr
     const peers = named.length > 0 ? named : chooseGateways(state)
     const claim = { kind: 'iscsi', name, owner: volume.id } as const
     if (request.reuse_name) await reuseName(cluster, claim)
-    else refuseIfHeld(state, claim)
+    else {
+      refuseIfHeld(state, claim)
+      await refuseIfAwaited(cluster, volume, name)
+    }
     await cluster.propose({ type: 'create_target', volume: volume.id, name, peers, access })
   }
   return untilServed(cluster, request.volume)
@@ -254,8 +262,13 @@ async function refuseIfInUse(cluster: ClusterPort, name: string): Promise<void> 
 export async function deleteTarget(cluster: ClusterPort, target: IscsiTarget, force: boolean) {
   const { volume, name, is_enabled } = target
   if (!force) await refuseIfInUse(cluster, volumeWithId(await cluster.state(), volume)!.name)
-  if (force || !is_enabled) await holdName(cluster, { kind: 'iscsi', name, owner: volume })
+  const mayBeAwaited = force || !is_enabled
+  if (mayBeAwaited) {
+    await holdName(cluster, { kind: 'iscsi', name, owner: volume })
+    await markAwaited(cluster, volume, name)
+  }
   await cluster.propose({ type: 'delete_target', volume })
+  if (!mayBeAwaited) await clearAwaited(cluster, volume, name)
 }
 
 /**

@@ -8,6 +8,8 @@ use shoal_meta::state::Via;
 use shoal_types::{DiskId, HeadEpoch, VolumeId};
 use ts_rs::TS;
 
+use crate::params::ExportKind;
+
 /// A block device that serves I/O.
 #[derive(Clone, Debug, Serialize, TS)]
 pub struct AttachedDevice {
@@ -27,6 +29,19 @@ pub struct CreatedExport {
     pub export_id: u64,
     /// The path of the NBD socket.
     pub socket: String,
+}
+
+/// A process that uses a volume through a Unix socket of this peer.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct LocalClient {
+    /// The ID of the volume.
+    pub volume_id: VolumeId,
+    /// The protocol.
+    pub kind: ExportKind,
+    /// The ID of the process.
+    pub pid: u32,
+    /// Whether the process is refused, because the export that it had opened has ended.
+    pub is_fenced: bool,
 }
 
 /// A device or an export of this peer.

@@ -16,6 +16,7 @@ use shoal_wire::identity::sealed_box::OpeningKey;
 
 use super::errors::no_cluster;
 use super::{Event, EventSender, Followup, IoPlacement, Keyring, PeerFiles, StoreDirectory};
+use crate::clients::LocalClients;
 use crate::control::ControlServer;
 use crate::metrics::SlowLog;
 use crate::net::{AddressBook, Dialer, LinkThreadCounters, Listener, TrustRoot};
@@ -44,6 +45,8 @@ pub struct Context {
     pub link_threads: Arc<LinkThreadCounters>,
     /// The exports that NBD clients can select.
     pub exports: Arc<ExportDirectory>,
+    /// The processes that have opened exports on Unix sockets.
+    pub clients: Arc<LocalClients>,
     /// The iSCSI hosts, targets and sessions.
     pub targets: Arc<TargetDirectory>,
     /// Opens the secrets that the cluster state holds for this peer.

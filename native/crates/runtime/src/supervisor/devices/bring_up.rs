@@ -118,7 +118,7 @@ impl Devices {
     fn connect_nbd(&mut self, volume: VolumeId, heads: &mut Heads) {
         let Some(entry) = self.entries.get(&volume) else { return };
         let head = heads.get(volume).filter(|head| entry.may_connect_to(head.generation));
-        let (Some(head), Some((export, _))) = (head, exports::describe(&self.context, volume))
+        let (Some(head), Some((export, ..))) = (head, exports::describe(&self.context, volume))
         else {
             // The device is fenced, so there is no head to connect it to.
             self.on_up(volume);

@@ -3,6 +3,7 @@
 //! requests, which report on the cluster state and on the other components.
 
 mod bench;
+mod clients;
 #[cfg(test)]
 mod golden_tests;
 mod liveness_events;
@@ -45,10 +46,7 @@ impl Supervisor {
         let reporter = Reporter::new(context, disks, heads, integrity);
         match request {
             Request::Hello(params, to) => to.answer(hello(context, &params)),
-            Request::InitCluster(params, to) => {
-                let followup = membership.init(params, to);
-                self.follow_up(followup);
-            }
+            Request::InitCluster(params, to) => self.init_cluster(params, to),
             Request::CreateToken(params, to) => membership.create_token(&params, to),
             Request::AnnounceAuthority(params, to) => membership.announce_authority(params, to),
             Request::JoinCluster(params, to) => membership.join(params, to),
@@ -97,6 +95,7 @@ impl Supervisor {
             Request::SealSecret(params, to) => to.answer(secrets::seal(&params)),
             Request::OpenSecrets(params, to) => to.answer(Ok(secrets::open(context, &params))),
             Request::ListDevices(_, to) => to.answer(Ok(devices.list(reporter.head_lines()))),
+            Request::ListClients(_, to) => to.answer(Ok(clients::list(context))),
             Request::GetStatus(params, to) => self.peer_queries.status(&params, to, &reporter),
             Request::CheckMtu(_, to) => path_mtu::check(context, to),
             Request::ListPaths(params, to) => self.peer_queries.paths(&params, to, &reporter),
@@ -107,6 +106,15 @@ impl Supervisor {
             Request::ListSlow(params, to) => to.answer(Ok(context.slow_log.slowest(params.limit))),
             Request::Shutdown(how, to) => self.shutdown.begin(&how, to, heads, devices, disks),
         }
+    }
+
+    fn init_cluster(
+        &mut self,
+        request: params::InitClusterParams,
+        to: Responder<reply::Membership>,
+    ) {
+        let followup = self.membership.init(request, to);
+        self.follow_up(followup);
     }
 
     fn import_key(

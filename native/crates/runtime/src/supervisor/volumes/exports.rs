@@ -18,7 +18,7 @@ use super::{Heads, export_sockets, generation_to_fence, vhost_sockets};
 use crate::supervisor::context::ProposalResult;
 use crate::supervisor::errors::{applied, no_cluster, unexpected_outcome};
 use crate::supervisor::{Context, Followup};
-use crate::threads::io::fronts::nbd::Aliases;
+use crate::threads::io::fronts::nbd::{Aliases, ExportIds};
 
 /// The results of the intermediate steps of an export request.
 pub enum ExportEvent {
@@ -160,9 +160,12 @@ pub fn delete(
     });
 }
 
-/// Returns the volume's properties as NBD clients see them, and the aliases that they may use, or
-/// `None` if it does not exist.
-pub fn describe(context: &Context, id: VolumeId) -> Option<(shoal_nbd::Export, Aliases)> {
+/// Returns the volume's properties as NBD clients see them, the aliases that they may use and the
+/// IDs of its exports, or `None` if it does not exist.
+pub fn describe(
+    context: &Context,
+    id: VolumeId,
+) -> Option<(shoal_nbd::Export, Aliases, ExportIds)> {
     let export = |state: &ClusterState| {
         let volume = state.volumes().get(&id)?;
         let (me, claim) = (context.peer_id()?, state.volumes().nbd_claim(id)?);
@@ -178,9 +181,29 @@ pub fn describe(context: &Context, id: VolumeId) -> Option<(shoal_nbd::Export, A
             read_only: is_read_only(state, volume, me),
             bitmaps: bitmaps(state, volume).unwrap_or_default().into(),
         };
-        Some((export, aliases(state, me, id, &claim)))
+        Some((export, aliases(state, me, id, &claim), export_ids(context, state, id)))
     };
     context.meta.read(export).flatten()
+}
+
+/// The common socket serves a volume that has an export of any kind.
+fn export_ids(context: &Context, state: &ClusterState, volume: VolumeId) -> ExportIds {
+    let (me, mut ids) = (context.peer_id(), ExportIds::default());
+    let own = state.exports().values().filter(|one| one.volume == volume && Some(one.peer) == me);
+    for export in own.filter(|export| export.owner == ExportOwner::Operator) {
+        ids.all.push(export.id);
+        if let Endpoint::NbdUnix { path } = &export.endpoint {
+            let is_own = export_sockets::is_private(context, Path::new(path));
+            let socket = if is_own { &mut ids.on_own_socket } else { &mut ids.on_common_socket };
+            socket.get_or_insert(export.id);
+        }
+    }
+    let oldest = ids.all.first().copied();
+    ExportIds {
+        on_common_socket: ids.on_common_socket.or(oldest),
+        on_own_socket: ids.on_own_socket.or(oldest),
+        ..ids
+    }
 }
 
 /// Returns whether the exports of a volume on the peer `me` refuse writes.

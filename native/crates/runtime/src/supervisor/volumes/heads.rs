@@ -362,9 +362,16 @@ impl Heads {
     }
 
     fn export(&self, volume: VolumeId, port: PortKey) {
-        if let Some((export, aliases)) = exports::describe(&self.context, volume) {
+        if let Some((export, aliases, ids)) = exports::describe(&self.context, volume) {
             let thread = self.context.io_thread_of(volume);
-            self.context.exports.insert(ExportTarget { export, aliases, volume, thread, port });
+            self.context.exports.insert(ExportTarget {
+                export,
+                aliases,
+                ids,
+                volume,
+                thread,
+                port,
+            });
         }
     }
 

@@ -44,10 +44,8 @@ impl Served {
     }
 
     fn start(&self, context: &Context, volume: VolumeId, port: PortKey) {
-        self.send(
-            context,
-            vhost::serve(volume, port, self.export.disk.clone(), self.listener.clone()),
-        );
+        let Wanted { id, disk, .. } = &self.export;
+        self.send(context, vhost::serve(*id, volume, port, disk.clone(), self.listener.clone()));
     }
 }
 

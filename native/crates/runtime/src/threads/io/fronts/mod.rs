@@ -26,6 +26,7 @@ use shoal_types::{BLOCK_BYTES, VolumeId};
 use super::IoMessage;
 use super::context::IoContext;
 use super::volumes::{Completed, PortKey, Ports};
+use crate::clients::LocalClients;
 use crate::ring::{FrontTag, Reactor, Sender, Tag};
 
 type Constructor = fn(&FrontParts) -> Box<dyn FrontEnd>;
@@ -49,6 +50,7 @@ pub struct FrontParts {
     /// The senders of all I/O threads, including this one.
     pub threads: Vec<Sender<IoMessage>>,
     pub exports: Arc<nbd::ExportDirectory>,
+    pub clients: Arc<LocalClients>,
     pub targets: Arc<iscsi::TargetDirectory>,
     pub pool: BufferPool,
 }

@@ -173,8 +173,15 @@ impl Rig {
             }
         }
         let export = export(VOLUME_BLOCKS * BLOCK);
-        let (aliases, port) = (Default::default(), self.port);
-        self.exports.insert(ExportTarget { export, aliases, volume: VOLUME, thread: HOME, port });
+        let ((aliases, ids), port) = (Default::default(), self.port);
+        self.exports.insert(ExportTarget {
+            export,
+            aliases,
+            ids,
+            volume: VOLUME,
+            thread: HOME,
+            port,
+        });
         self.run();
     }
 
@@ -431,6 +438,7 @@ fn threads(exports: &Arc<ExportDirectory>) -> Vec<IoThread> {
             reactor: Reactor::new(64, inbox.wake_fd()).unwrap(),
             inbox,
             fronts: FrontParts {
+                clients: Arc::default(),
                 targets: Arc::default(),
                 thread: index,
                 threads: senders.clone(),

@@ -11,6 +11,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use shoal_nbd::{Export, ExportEntry, Exports, LookupError};
 use shoal_types::VolumeId;
 
+use super::ExportIds;
 use crate::threads::io::volumes::PortKey;
 
 /// An export, and the port that serves it.
@@ -18,6 +19,7 @@ use crate::threads::io::volumes::PortKey;
 pub struct ExportTarget {
     pub export: Export,
     pub aliases: Aliases,
+    pub ids: ExportIds,
     pub volume: VolumeId,
     /// The index of the I/O thread that has the port.
     pub thread: usize,
@@ -199,7 +201,8 @@ mod tests {
             bitmaps: [].into(),
         };
         let aliases = Aliases { has_plain_name: true, is_default: true };
-        ExportTarget { export, aliases, volume: VolumeId(port), thread: 0, port: PortKey(port) }
+        let (ids, volume) = (ExportIds::default(), VolumeId(port));
+        ExportTarget { export, aliases, ids, volume, thread: 0, port: PortKey(port) }
     }
 
     /// Returns the name and port of every export.

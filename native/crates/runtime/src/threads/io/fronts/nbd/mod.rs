@@ -3,6 +3,7 @@
 //! connects them, and translates between NBD requests and the operations of a port.
 
 mod exports;
+mod local;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -19,12 +20,15 @@ use shoal_types::buffer::BufferPool;
 
 use exports::SingleExport;
 pub use exports::{Aliases, ExportDirectory, ExportTarget};
+pub use local::ExportIds;
+use local::LocalVisitor;
 pub(super) use session::Session;
 
 use super::stream::{
     ClientToken, Connection as _, Event, MovedClient, Protocol, Reaction, Request, StreamFront,
 };
 use super::{FrontEnd, FrontMessage, FrontParts, VolumeChange};
+use crate::clients::LocalClients;
 use crate::threads::io::volumes::{Completed, PortKey};
 
 type NbdFront = StreamFront<Nbd>;
@@ -63,6 +67,7 @@ pub fn serve_kernel(
 /// One thread's instance of the protocol.
 pub(super) struct Nbd {
     directory: Arc<ExportDirectory>,
+    clients: Arc<LocalClients>,
     pool: BufferPool,
     /// The memory budget of all clients accepted by this thread, including moved ones.
     budget: Arc<MemoryBudget>,
@@ -83,7 +88,17 @@ impl Nbd {
     pub(super) fn new(parts: &FrontParts) -> Self {
         // The budget equals the pool's idle limit, which is a share of the peer's memory.
         let budget = MemoryBudget::new(parts.pool.idle_bytes_max() as u64);
-        Self { directory: parts.exports.clone(), pool: parts.pool.clone(), budget }
+        let (directory, clients) = (parts.exports.clone(), parts.clients.clone());
+        Self { directory, clients, pool: parts.pool.clone(), budget }
+    }
+
+    /// Returns `None` if the export has ended or changed since the connection looked it up.
+    fn open(&self, session: &mut Session, name: &str) -> Option<Event<PendingOp>> {
+        let target = self.directory.get(name)?;
+        if let Some(visitor) = &session.visitor {
+            session.pass = visitor.open(&target).ok()?;
+        }
+        Some(Event::Opened { port: target.port, thread: target.thread })
     }
 }
 
@@ -91,24 +106,36 @@ impl Protocol for Nbd {
     type Connection = Session;
     type Op = PendingOp;
 
-    fn accept(&self, _socket: BorrowedFd, only: Option<VolumeId>) -> Option<Session> {
+    fn accept(&self, socket: BorrowedFd, only: Option<VolumeId>) -> Option<Session> {
         let directory = self.directory.clone();
-        let exports: Arc<dyn Exports + Send + Sync> = match only {
+        let offered: Arc<dyn Exports + Send + Sync> = match only {
             Some(volume) => Arc::new(SingleExport { directory, volume }),
             None => directory,
         };
+        let visitor = self.clients.identify(socket).ok()?.map(|process| {
+            Arc::new(LocalVisitor {
+                offered: offered.clone(),
+                is_on_own_socket: only.is_some(),
+                process,
+                directory: self.directory.clone(),
+                clients: self.clients.clone(),
+            })
+        });
+        let exports: Arc<dyn Exports + Send + Sync> = match &visitor {
+            Some(visitor) => visitor.clone(),
+            None => offered,
+        };
         let connection = Connection::new(exports, Limits::default(), self.pool.clone());
-        Some(Session::new(connection.with_budget(self.budget.clone())))
+        let mut session = Session::new(connection.with_budget(self.budget.clone()));
+        session.visitor = visitor;
+        Some(session)
     }
 
     fn next_event(&self, session: &mut Session) -> Option<Event<PendingOp>> {
         loop {
             match session.nbd.next_event()? {
-                shoal_nbd::Event::Opened(export) => match self.directory.get(&export.name) {
-                    Some(ExportTarget { port, thread, .. }) => {
-                        return Some(Event::Opened { port, thread });
-                    }
-                    // The export has ended since the connection looked it up.
+                shoal_nbd::Event::Opened(export) => match self.open(session, &export.name) {
+                    Some(opened) => return Some(opened),
                     None => session.leave(),
                 },
                 shoal_nbd::Event::Request(request) => {
@@ -133,6 +160,10 @@ impl Protocol for Nbd {
     ) -> (Completed, Option<Request<PendingOp>>) {
         let mut completed = Completed { kind: op.kind, offset: op.offset, length: op.length };
         let mut next = None;
+        // A client may answer this error by closing and reopening the export, so it keeps its ticket.
+        if matches!(result, Err(ClientError::Fenced)) {
+            session.pass = None;
+        }
         let nbd = &mut session.nbd;
         match result {
             Ok(ClientReply::Read(segments)) if op.kind == OpKind::Status => {

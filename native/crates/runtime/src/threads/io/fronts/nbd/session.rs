@@ -2,7 +2,12 @@
 
 use std::io::IoSlice;
 use std::mem::MaybeUninit;
+use std::sync::Arc;
 
+use shoal_nbd::CloseReason;
+
+use super::local::LocalVisitor;
+use crate::clients::Pass;
 use crate::threads::io::fronts::stream::Connection;
 
 /// One client's protocol state.
@@ -10,16 +15,20 @@ pub struct Session {
     pub nbd: shoal_nbd::Connection,
     /// Whether this is the kernel's nbd client, which serves a device of this peer.
     pub is_kernel: bool,
+    /// Set if the client is a known process on this peer.
+    pub visitor: Option<Arc<LocalVisitor>>,
+    /// Binds that process to the export which it has selected.
+    pub pass: Option<Pass>,
     is_ending: bool,
 }
 
 impl Session {
     pub fn new(nbd: shoal_nbd::Connection) -> Self {
-        Self { nbd, is_kernel: false, is_ending: false }
+        Self { nbd, is_kernel: false, visitor: None, pass: None, is_ending: false }
     }
 
     pub fn for_kernel(nbd: shoal_nbd::Connection) -> Self {
-        Self { is_kernel: true, ..Self::new(nbd) }
+        Self { nbd, is_kernel: true, visitor: None, pass: None, is_ending: false }
     }
 
     /// Ends the connection because the export has ended or moved to another peer. Earlier requests are
@@ -28,6 +37,17 @@ impl Session {
     pub fn shut_down(&mut self) {
         self.is_ending = true;
         self.nbd.shutdown();
+    }
+}
+
+impl Drop for Session {
+    /// A client also sends `NBD_CMD_DISC` after a shutdown error, and may then try again.
+    fn drop(&mut self) {
+        let has_departed =
+            self.nbd.finished() == Some(CloseReason::Disconnected) && !self.is_ending;
+        if has_departed && let Some(pass) = self.pass.take() {
+            pass.depart();
+        }
     }
 }
 

@@ -81,6 +81,7 @@ impl Fixture {
         let target = ExportTarget {
             export: export(SIZE_BYTES),
             aliases: Default::default(),
+            ids: Default::default(),
             volume: VolumeId(1),
             thread,
             port: PORT,

@@ -33,6 +33,7 @@ impl Host {
                 thread: 0,
                 threads: vec![sender; 2],
                 exports: Arc::default(),
+                clients: Arc::default(),
                 targets: Arc::default(),
                 pool: BufferPool::new(1 << 20),
             },

@@ -1,6 +1,6 @@
 //! One connection. It owns the socket and the eventfds, and performs the I/O that its [`Device`] asks for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use shoal_vhost::{Device, Inbox, Output, Violation};
 
 use super::socket;
 use super::waits::{Awaited, ClientEvent, Waits};
+use crate::clients::Pass;
 use crate::threads::io::fronts::FrontIo;
 
 /// The most receives for one client in one iteration of the event loop.
@@ -18,6 +19,8 @@ const RECEIVES_PER_TURN_MAX: usize = 16;
 /// Why a connection ends.
 pub enum End {
     Closed,
+    /// The client has closed its socket.
+    HungUp,
     Violation(Violation),
 }
 
@@ -46,12 +49,36 @@ pub struct Client {
     channel: Option<OwnedFd>,
     calls: BTreeMap<u8, Call>,
     awaits_turn: bool,
+    /// Binds the client's process to the export, unless that process is unknown.
+    pub pass: Option<Pass>,
+    /// The queues that are running. It is `None` until the first has started.
+    running: Option<BTreeSet<u8>>,
 }
 
 impl Client {
     pub fn new(key: usize, volume: VolumeId, device: Device, socket: Arc<OwnedFd>) -> Self {
-        let (inbox, calls) = Default::default();
-        Self { key, volume, device, socket, inbox, channel: None, calls, awaits_turn: false }
+        let (inbox, channel, calls, pass, running) = Default::default();
+        Self {
+            key,
+            volume,
+            device,
+            socket,
+            inbox,
+            channel,
+            calls,
+            awaits_turn: false,
+            pass,
+            running,
+        }
+    }
+
+    /// Ends the connection. A client that has stopped its queues before it hung up has removed the disk.
+    pub fn end(self, end: &End) {
+        let has_stopped = self.running.is_some_and(|queues| queues.is_empty());
+        let has_departed = matches!(end, End::HungUp) && has_stopped && !self.device.is_fenced();
+        if has_departed && let Some(pass) = self.pass {
+            pass.depart();
+        }
     }
 
     pub fn has_hung_up(&self) -> bool {
@@ -102,7 +129,8 @@ impl Client {
             let mut buffer = vec![0; self.inbox.wanted()];
             let (count, fds) = match socket::receive(&self.socket, &mut buffer) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                Ok((0, _)) | Err(_) => return Err(End::Closed),
+                Ok((0, _)) => return Err(End::HungUp),
+                Err(_) => return Err(End::Closed),
                 Ok(received) => received,
             };
             if let Some(message) = self.inbox.push(&buffer[..count], fds)? {
@@ -126,7 +154,10 @@ impl Client {
                 Output::Kick(queue, eventfd) => {
                     let kick = Awaited::Client(self.key, ClientEvent::Kick(queue));
                     waits.abandon(|awaited| awaited == kick);
+                    let running = self.running.get_or_insert_default();
+                    running.remove(&queue);
                     if let Some(eventfd) = eventfd {
+                        running.insert(queue);
                         waits.start(kick, Arc::new(socket::require_eventfd(eventfd)?), io);
                     }
                 }

@@ -12,6 +12,7 @@ const LIFT_US: u64 = 2_000_000;
 const LIFT_INTERVAL_US: u64 = 60_000_000;
 
 pub struct Export {
+    pub id: u64,
     pub listener: Arc<OwnedFd>,
     pub disk: Disk,
     /// The volume's newest port, which may have been removed.
@@ -26,8 +27,8 @@ pub struct Export {
 }
 
 impl Export {
-    pub fn new(listener: Arc<OwnedFd>, disk: Disk, port: PortKey, is_open: bool) -> Self {
-        Self { listener, disk, port, is_open, client: None, logged: None, lifted_us: None }
+    pub fn new(id: u64, listener: Arc<OwnedFd>, disk: Disk, port: PortKey, is_open: bool) -> Self {
+        Self { id, listener, disk, port, is_open, client: None, logged: None, lifted_us: None }
     }
 
     /// Returns whether the volume's limits may be lifted for a queue that is draining (rule V8).

@@ -14,7 +14,7 @@ mod waits;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
 use shoal_engine::client::{ClientError, ClientOp, ClientReply, OpResult, Segment};
@@ -29,6 +29,7 @@ use export::Export;
 use waits::{Awaited, ClientEvent, Waits};
 
 use super::{FrontEnd, FrontIo, FrontMessage, FrontParts, VolumeChange, discard};
+use crate::clients::{self, Admission, LocalClients, Pass, Protocol};
 use crate::ring::{FrontTag, Sender};
 use crate::threads::io::IoMessage;
 use crate::threads::io::volumes::{Completed, PortKey, VolumeMessage};
@@ -41,6 +42,7 @@ pub(super) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
     Box::new(VhostFront {
         pool: parts.pool.clone(),
         thread: parts.threads[parts.thread].clone(),
+        processes: parts.clients.clone(),
         exports: BTreeMap::new(),
         clients: Slab::new(),
         touched: Vec::new(),
@@ -52,14 +54,20 @@ pub(super) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
     })
 }
 
-/// Returns the message that makes the thread of `port` serve a volume on a listening socket.
-pub fn serve(volume: VolumeId, port: PortKey, disk: Disk, listener: Arc<OwnedFd>) -> FrontMessage {
+/// Returns the message that makes the thread of `port` serve the export `id` on a listening socket.
+pub fn serve(
+    id: u64,
+    volume: VolumeId,
+    port: PortKey,
+    disk: Disk,
+    listener: Arc<OwnedFd>,
+) -> FrontMessage {
     FrontMessage::new(move |front: &mut VhostFront, io| {
         front.withdraw(volume);
         socket::set_nonblocking(&listener);
         front.waits.start(Awaited::Connection(volume), listener.clone(), io);
         let is_open = io.ports.volume(port).is_some();
-        front.exports.insert(volume, Export::new(listener, disk, port, is_open));
+        front.exports.insert(volume, Export::new(id, listener, disk, port, is_open));
     })
 }
 
@@ -97,6 +105,7 @@ struct VhostFront {
     pool: BufferPool,
     /// This thread's own inbox.
     thread: Sender<IoMessage>,
+    processes: Arc<LocalClients>,
     exports: BTreeMap<VolumeId, Export>,
     /// The clients of the exports, and at most one fenced client per volume.
     clients: Slab<Client>,
@@ -276,6 +285,7 @@ impl VhostFront {
             && export.client.take_if(|client| *client == key).is_some()
         {
             warn!(volume = volume.0, "fenced a vhost-user client of an earlier attachment");
+            self.clients[key].pass.iter_mut().for_each(Pass::revoke);
             self.close_fenced_except(key, volume);
         }
     }
@@ -346,23 +356,47 @@ impl VhostFront {
         self.waits.start(Awaited::Connection(volume), listener, io);
     }
 
-    /// An export has one client (rule V3). A second one is disconnected at once.
+    /// An export has one client (rule V3). A second one is disconnected at once. The process of an
+    /// earlier export is fenced from its first message on, and takes no part in that (rule V6).
     fn admit(&mut self, volume: VolumeId, socket: Arc<OwnedFd>, io: &mut FrontIo) {
-        match self.exports[&volume].client {
-            Some(previous) if self.clients[previous].has_hung_up() => {
-                self.close(previous, End::Closed)
-            }
-            Some(_) => return,
-            None => {}
+        let Export { id, client: previous, .. } = self.exports[&volume];
+        if let Some(previous) = previous.filter(|key| self.clients[*key].has_hung_up()) {
+            self.close(previous, End::Closed);
         }
+        let Ok(process) = self.processes.identify(socket.as_fd()) else { return };
+        let owner = process.map(|process| clients::Client {
+            process,
+            volume,
+            protocol: Protocol::VhostUser,
+        });
         let export = self.exports.get_mut(&volume).expect("only an export has a listener");
+        let is_acceptable = |owner| self.processes.check(owner, &[id]).is_ok();
+        if export.client.is_some() && owner.is_none_or(is_acceptable) {
+            return;
+        }
+        let (pass, is_fenced) = match owner.map(|owner| self.processes.admit(owner, id, &[id])) {
+            None => (None, false),
+            Some(Admission::Admitted(pass)) => (Some(pass), false),
+            Some(Admission::Fenced(pass)) => (Some(pass), true),
+            Some(Admission::Deferred) => return,
+        };
         let (key, device) = (self.clients.vacant_key(), Device::new(export.disk.clone()));
-        export.client = Some(self.clients.insert(Client::new(key, volume, device, socket.clone())));
+        let mut client = Client::new(key, volume, device, socket.clone());
+        client.pass = pass;
+        self.clients.insert(client);
+        if is_fenced {
+            self.clients[key].device.fence().expect("a new device has no requests");
+            self.close_fenced_except(key, volume);
+        } else {
+            export.client = Some(key);
+        }
         self.waits.start(Awaited::Client(key, ClientEvent::Message), socket, io);
     }
 
     fn close(&mut self, key: usize, end: End) {
-        let volume = self.clients.remove(key).volume;
+        let client = self.clients.remove(key);
+        let volume = client.volume;
+        client.end(&end);
         self.touched.retain(|other| *other != key);
         self.waits.abandon(|awaited| matches!(awaited, Awaited::Client(owner, _) if owner == key));
         self.orphan_ops_of(key);
@@ -400,8 +434,9 @@ impl VhostFront {
     }
 
     fn close_fenced_except(&mut self, key: usize, volume: VolumeId) {
-        let is_older =
-            |(other, client): &(usize, &Client)| *other != key && client.volume == volume;
+        let is_older = |(other, client): &(usize, &Client)| {
+            *other != key && client.volume == volume && client.device.is_fenced()
+        };
         if let Some((older, _)) = self.clients.iter().find(is_older) {
             self.close(older, End::Closed);
         }

@@ -21,10 +21,15 @@ use crate::threads::io::tests::suite::{Outcome, TestClient, front_end_suite};
 
 /// Exports the rig's volume under an attachment, and returns the address of the socket.
 fn export(rig: &mut Rig, generation: u64) -> SocketAddr {
+    export_as(rig, 1, generation)
+}
+
+/// Like [`export`], with the ID of the export.
+fn export_as(rig: &mut Rig, id: u64, generation: u64) -> SocketAddr {
     let (listener, address) = listener();
     let attachment = Attachment { volume: VOLUME.0, generation };
     let disk = Disk { attachment, ..disk(VOLUME_BLOCKS * BLOCK) };
-    rig.send(IoMessage::Front(serve(VOLUME, rig.port, disk, Arc::new(listener.into()))));
+    rig.send(IoMessage::Front(serve(id, VOLUME, rig.port, disk, Arc::new(listener.into()))));
     address
 }
 
@@ -175,7 +180,7 @@ fn a_resubmitted_write_waits_for_that_of_the_previous_connection() {
 }
 
 #[test]
-fn the_guest_of_an_earlier_attachment_neither_writes_nor_blocks_the_export() {
+fn the_guest_of_an_earlier_attachment_neither_writes_nor_counts_as_a_client() {
     let (mut rig, _, mut old) = started(Route::Head);
     old.submit(0, 2);
     let guest = old.into_guest();
@@ -186,10 +191,30 @@ fn the_guest_of_an_earlier_attachment_neither_writes_nor_blocks_the_export() {
     rig.run();
     assert_eq!([old.guest.take_used(), old.guest.take_used()], [Some((0, 1)), Some((3, 1))]);
     assert_eq!((rig.report().clients, rig.writes.len()), (0, 0));
-    let mut new = Machine::start(&mut rig, &address, Guest::default());
-    new.submit(0, 2);
+    // The region has shown where this process comes from, so a reset of the guest does not help it.
+    let mut reset = Machine::start(&mut rig, &address, Guest::default());
+    reset.submit(0, 2);
     rig.run();
-    assert_eq!(new.outcome(&mut rig), Outcome::Done);
+    assert_eq!(reset.outcome(&mut rig), Outcome::Failed);
+}
+
+#[test]
+fn a_process_gets_a_later_export_only_if_it_has_removed_its_disk() {
+    for (has_removed_disk, expected) in [(true, Outcome::Done), (false, Outcome::Failed)] {
+        let (mut rig, _, old) = started(Route::Head);
+        if has_removed_disk {
+            while_running(&mut rig, || old.frontend.get_vring_base(0)).unwrap();
+        }
+        drop(old);
+        rig.run();
+        let address = export_as(&mut rig, 2, 3);
+        // After a reset, a guest has no in-flight region.
+        let mut machine = Machine::start(&mut rig, &address, Guest::default());
+        machine.submit(0, 2);
+        rig.run();
+        assert_eq!(machine.outcome(&mut rig), expected);
+        assert_eq!(rig.writes.len(), usize::from(has_removed_disk));
+    }
 }
 
 #[test]

@@ -43,7 +43,7 @@ impl Protocol for NbdTls {
     type Op = PendingOp;
 
     fn accept(&self, socket: BorrowedFd, _only: Option<VolumeId>) -> Option<TlsSession> {
-        let Nbd { directory, pool, budget } = &self.0;
+        let Nbd { directory, pool, budget, .. } = &self.0;
         // These calls fail if the client has reset the connection already.
         let socket = TcpStream::from(socket.try_clone_to_owned().ok()?);
         crate::net::set_client_options(&socket).ok()?;

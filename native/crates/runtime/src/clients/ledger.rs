@@ -1,0 +1,132 @@
+//! Decides which processes may use an export (`docs/internals/clients.md`, whose rules the comments
+//! cite). The [`Ledger`] performs no I/O; its owner stores the tickets.
+
+use std::collections::BTreeMap;
+
+use shoal_types::{VolumeId, mutant};
+
+/// A process of this boot. The start time tells it from a later one with the same ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Process {
+    pub pid: u32,
+    /// Clock ticks since the boot.
+    pub start_ticks: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Protocol {
+    Nbd,
+    VhostUser,
+}
+
+/// A process as the user of one volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Client {
+    pub process: Process,
+    pub volume: VolumeId,
+    pub protocol: Protocol,
+}
+
+/// Records that a client has opened an export, and has not closed it in an orderly way. The client may
+/// therefore have writes to resend, or cached data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket {
+    pub client: Client,
+    pub export: u64,
+    /// Distinguishes the simultaneous connections of a client.
+    pub serial: u32,
+}
+
+/// Why a client is not served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The export of this ticket has ended (rule C2).
+    Fenced(Ticket),
+    /// The client has used an export that this peer has yet to learn of again (rule C4).
+    TooEarly,
+}
+
+/// What is known of a ticket since this process has started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Activity {
+    pub connections: u32,
+    /// When its client was last refused because of it, in monotonic milliseconds.
+    pub refused_at_ms: Option<u64>,
+}
+
+/// The tickets of one peer.
+#[derive(Debug, Default)]
+pub struct Ledger {
+    tickets: BTreeMap<Ticket, Activity>,
+}
+
+impl Ledger {
+    /// Returns the ledger of a new data process, which has no connections.
+    pub fn restore(stored: impl IntoIterator<Item = Ticket>) -> Self {
+        mutant!(TicketsForgotten => return Self::default());
+        Self { tickets: stored.into_iter().map(|ticket| (ticket, Activity::default())).collect() }
+    }
+
+    pub fn tickets(&self) -> impl Iterator<Item = (Ticket, Activity)> {
+        self.tickets.iter().map(|(ticket, activity)| (*ticket, *activity))
+    }
+
+    /// Checks a client against `exports`, the IDs of the volume's present exports for its protocol.
+    ///
+    /// # Errors
+    /// If it has a ticket of any other export. A fence is noted with the time `now_ms`.
+    pub fn check(&mut self, client: Client, exports: &[u64], now_ms: u64) -> Result<(), Refusal> {
+        let foreign = self.tickets_of(client).find(|(one, _)| !exports.contains(&one.export));
+        mutant!(EndedExportIgnored => let foreign = None);
+        let Some((ticket, _)) = foreign else { return Ok(()) };
+        let is_newer = exports.iter().max().is_some_and(|newest| ticket.export > *newest);
+        mutant!(NewerTicketFenced => let is_newer = false);
+        if is_newer {
+            return Err(Refusal::TooEarly);
+        }
+        self.tickets.entry(ticket).or_default().refused_at_ms = Some(now_ms);
+        Err(Refusal::Fenced(ticket))
+    }
+
+    /// Returns the ticket for a new connection of a client that has passed [`Self::check`]. That is the
+    /// ticket of a broken connection if there is one, so that reconnections leave none behind.
+    pub fn ticket_for(&self, client: Client, export: u64) -> Ticket {
+        let is_in_use = |ticket| self.tickets.get(&ticket).is_some_and(|one| one.connections > 0);
+        let broken = self.tickets_of(client).find(|(_, activity)| activity.connections == 0);
+        let mut ticket = broken.map_or(Ticket { client, export, serial: 0 }, |(ticket, _)| ticket);
+        while is_in_use(ticket) {
+            ticket.serial += 1;
+        }
+        ticket
+    }
+
+    pub fn contains(&self, ticket: Ticket) -> bool {
+        self.tickets.contains_key(&ticket)
+    }
+
+    /// Counts a connection. A new ticket must have been stored before (rule C1).
+    pub fn connect(&mut self, ticket: Ticket) {
+        self.tickets.entry(ticket).or_default().connections += 1;
+    }
+
+    /// Ends a connection, and returns whether its ticket is to be deleted. Only a client that
+    /// `has_departed` gives its ticket up (rule C3).
+    pub fn disconnect(&mut self, ticket: Ticket, has_departed: bool) -> bool {
+        let activity = self.tickets.get_mut(&ticket).expect("a connection keeps its ticket");
+        activity.connections -= 1;
+        mutant!(BreakReturnsTicket => let has_departed = true);
+        has_departed && self.forget(ticket)
+    }
+
+    /// Removes a ticket unless it has a connection, and returns whether it did.
+    pub fn forget(&mut self, ticket: Ticket) -> bool {
+        let is_unused = self.tickets.get(&ticket).is_some_and(|one| one.connections == 0);
+        is_unused && self.tickets.remove(&ticket).is_some()
+    }
+
+    fn tickets_of(&self, client: Client) -> impl Iterator<Item = (Ticket, Activity)> {
+        let first = Ticket { client, export: 0, serial: 0 };
+        let own = self.tickets.range(first..).take_while(move |(one, _)| one.client == client);
+        own.map(|(ticket, activity)| (*ticket, *activity))
+    }
+}

@@ -1,0 +1,167 @@
+//! Binds the processes on this peer to the exports that they have opened, so that the client of an export
+//! that has ended cannot continue on a later one (`docs/internals/clients.md`). [`LocalClients`] owns the
+//! tickets and their files. The front ends on Unix sockets ask it for a [`Pass`] for each connection, and
+//! the supervisor for its report.
+
+mod files;
+mod ledger;
+mod processes;
+#[cfg(test)]
+mod tests;
+
+use std::os::fd::BorrowedFd;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fs, io};
+
+use tracing::warn;
+
+use files::TicketFiles;
+use ledger::Ledger;
+pub use ledger::{Activity, Client, Process, Protocol, Refusal, Ticket};
+
+use crate::os::clock;
+use crate::os::error::cannot;
+
+/// The IDs of exports begin at 1.
+const UNKNOWN_EXPORT: u64 = 0;
+
+/// The answer to a new connection.
+pub enum Admission {
+    Admitted(Pass),
+    /// The client must not write. The pass keeps it in the report while it stays connected.
+    Fenced(Pass),
+    /// The connection is to be closed, and the client may succeed later.
+    Deferred,
+}
+
+/// The clients of this peer's exports, shared by all threads. The default stores nothing.
+#[derive(Debug, Default)]
+pub struct LocalClients {
+    ledger: Mutex<Ledger>,
+    files: Option<TicketFiles>,
+    control_pid_file: Option<PathBuf>,
+}
+
+impl LocalClients {
+    /// Loads the tickets that earlier data processes have left in the peer's directory `dir`.
+    ///
+    /// # Errors
+    /// If they cannot be read.
+    pub fn load(dir: &Path) -> io::Result<Self> {
+        let files = TicketFiles::new(dir.join("run/clients"), processes::boot_id()?);
+        let tickets = files.load().map_err(cannot("read", "run/clients"))?;
+        Ok(Self {
+            ledger: Mutex::new(Ledger::restore(tickets)),
+            files: Some(files),
+            control_pid_file: Some(dir.join("run/control.pid")),
+        })
+    }
+
+    /// Returns the process behind a Unix socket, or `None` if it gets no ticket (rule C5).
+    ///
+    /// # Errors
+    /// If that cannot be determined at the moment. The connection must then be closed.
+    pub fn identify(&self, socket: BorrowedFd) -> io::Result<Option<Process>> {
+        Ok(processes::behind(socket)?.filter(|process| !self.is_control_process(*process)))
+    }
+
+    fn is_control_process(&self, Process { pid, start_ticks }: Process) -> bool {
+        let text = self.control_pid_file.as_ref().and_then(|path| fs::read_to_string(path).ok());
+        text.is_some_and(|text| text.starts_with(&format!("{pid} {start_ticks} ")))
+    }
+
+    /// Checks a client without admitting it. `exports` are the IDs of the volume's present exports for
+    /// its protocol.
+    ///
+    /// # Errors
+    /// If the client has used another export of the volume.
+    pub fn check(&self, client: Client, exports: &[u64]) -> Result<(), Refusal> {
+        self.lock().check(client, exports, clock::now_ms())
+    }
+
+    /// Checks a client like [`Self::check`], and binds it to `export`, which is one of `exports`.
+    pub fn admit(self: &Arc<Self>, client: Client, export: u64, exports: &[u64]) -> Admission {
+        let mut ledger = self.lock();
+        let (ticket, is_fenced) = match ledger.check(client, exports, clock::now_ms()) {
+            Ok(()) => (ledger.ticket_for(client, export), false),
+            Err(Refusal::Fenced(ticket)) => (ticket, true),
+            Err(Refusal::TooEarly) => return Admission::Deferred,
+        };
+        match self.issue(&mut ledger, ticket) {
+            Some(pass) if is_fenced => Admission::Fenced(pass),
+            Some(pass) => Admission::Admitted(pass),
+            None => Admission::Deferred,
+        }
+    }
+
+    /// Returns `None` if the ticket is new, and cannot be stored.
+    fn issue(self: &Arc<Self>, ledger: &mut Ledger, ticket: Ticket) -> Option<Pass> {
+        if !ledger.contains(ticket)
+            && let Some(Err(error)) = self.files.as_ref().map(|files| files.create(ticket))
+        {
+            warn!(%error, "failed to store the ticket of a client in run/clients");
+            return None;
+        }
+        ledger.connect(ticket);
+        Some(Pass { clients: self.clone(), ticket, has_departed: false })
+    }
+
+    /// Deletes the tickets of the processes that have exited, and returns the others.
+    pub fn sweep(&self) -> Vec<(Ticket, Activity)> {
+        let mut all: Vec<_> = self.lock().tickets().collect();
+        let is_obsolete = |(ticket, activity): &mut (Ticket, Activity)| {
+            activity.connections == 0 && processes::has_exited(ticket.client.process)
+        };
+        for (ticket, _) in all.extract_if(.., is_obsolete) {
+            let mut ledger = self.lock();
+            if ledger.forget(ticket) {
+                self.delete_file(ticket);
+            }
+        }
+        all
+    }
+
+    /// The caller holds the lock, so that a new connection cannot store the same ticket meanwhile.
+    fn delete_file(&self, ticket: Ticket) {
+        if let Some(files) = &self.files {
+            files.delete(ticket);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// One connection's hold on a ticket. Dropping it counts as a broken connection, which keeps the ticket.
+pub struct Pass {
+    clients: Arc<LocalClients>,
+    ticket: Ticket,
+    has_departed: bool,
+}
+
+impl Pass {
+    /// Gives the ticket up, because the client has closed the export in an orderly way (rule C3).
+    pub fn depart(mut self) {
+        self.has_departed = true;
+    }
+
+    /// Binds the client to an export that has ended, because it has turned out to come from one.
+    pub fn revoke(&mut self) {
+        let ended = Ticket { export: UNKNOWN_EXPORT, ..self.ticket };
+        let fenced = self.clients.issue(&mut self.clients.lock(), ended);
+        if let Some(fenced) = fenced {
+            std::mem::replace(self, fenced).depart();
+        }
+    }
+}
+
+impl Drop for Pass {
+    fn drop(&mut self) {
+        let mut ledger = self.clients.lock();
+        if ledger.disconnect(self.ticket, self.has_departed) {
+            self.clients.delete_file(self.ticket);
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! The deliberate bugs of this crate (see [`shoal_types::mutant!`]). Only its own tests enable them.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutant {
+    /// The client of an export that has ended is admitted to the next one (rule C2).
+    EndedExportIgnored,
+    /// A restart of the data process forgets the clients (rule C1).
+    TicketsForgotten,
+    /// A broken connection counts as a client's departure (rule C3).
+    BreakReturnsTicket,
+    /// A client that is ahead of this peer's cluster state is fenced (rule C4).
+    NewerTicketFenced,
+}
+
+#[cfg(test)]
+thread_local! {
+    pub static ENABLED: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
+}
+
+#[cfg(test)]
+pub fn is_enabled(mutant: Mutant) -> bool {
+    ENABLED.get() == Some(mutant)
+}
+
+#[cfg(not(test))]
+#[inline(always)]
+pub const fn is_enabled(_mutant: Mutant) -> bool {
+    false
+}

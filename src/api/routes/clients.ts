@@ -1,0 +1,86 @@
+// The API route that names the processes which use a volume. Only their own peer knows them, so the route
+// asks each peer that exports the volume.
+import { json } from 'node:stream/consumers'
+import { type Static, Type } from 'typebox'
+import { peerName } from '../../data/state.ts'
+import { fencedClients } from '../../state/documents/flagged-clients.ts'
+import { findVolume } from '../../state/lookups.ts'
+import { endpoint, fillPath } from '../endpoints.ts'
+import { define, type RouteInput } from '../route.ts'
+import { Name } from './schemas.ts'
+
+const askTimeoutMs = 3_000
+
+const ClientSchema = Type.Object({
+  peer: Type.String(),
+  kind: Type.Enum(['nbd', 'vhost-user']),
+  pid: Type.Integer(),
+  name: Type.String({ description: 'its program, and its virtual machine if it has one' }),
+  fenced: Type.Boolean({ description: 'it is refused, because the export that it had has ended' }),
+})
+type Client = Static<typeof ClientSchema>
+type Calling = Pick<RouteInput<unknown, unknown, unknown>, 'services' | 'caller'>
+
+/** The route `volume.clients`. */
+export const clientRoutes = {
+  'volume.clients': define(
+    {
+      endpoint: 'GET /v1/volumes/:name/clients',
+      summary: 'List the processes that use a volume through the unix sockets of its exports',
+      params: Type.Object({ name: Name }),
+      query: Type.Object({
+        local: Type.Optional(Type.Boolean({ description: 'list only those on this peer' })),
+      }),
+      reply: Type.Object({
+        clients: Type.Array(ClientSchema),
+        unreported: Type.Array(Type.String(), { description: 'the peers that did not reply' }),
+      }),
+    },
+    async ({ services, caller, params: { name }, query }) => {
+      const state = await services.cluster.state()
+      const { id } = findVolume(state, name)
+      const { self, processes } = await services.localClients()
+      const clients: Client[] = processes
+        .filter(one => one.volume === id)
+        .map(({ volume: _, ...process }) => ({ peer: peerName(state, self), ...process }))
+      const isConcerned = (peer: number) =>
+        state.exports.some(one => one.volume === id && one.peer === peer) ||
+        fencedClients.get(state, `${peer}`)?.some(one => one.volume === id)
+      const others = query.local ? [] : state.peers.filter(one => one.id !== self)
+      const asked = others.filter(one => isConcerned(one.id))
+      const replies = await Promise.all(
+        asked.map(peer =>
+          peer.state === 'down' ? null : ask({ services, caller }, peer.name, name),
+        ),
+      )
+      return {
+        clients: [...clients, ...replies.flatMap(reply => reply ?? [])],
+        unreported: asked.filter((_, at) => replies[at] === null).map(one => one.name),
+      }
+    },
+  ),
+}
+
+/** Returns null if the peer does not reply, or is too old to know the route. */
+async function ask(
+  { services, caller }: Calling,
+  peer: string,
+  name: string,
+): Promise<Client[] | null> {
+  const { method, path } = endpoint('volume.clients')
+  const url = fillPath(path, { params: { name }, query: { local: true } })
+  const signal = AbortSignal.timeout(askTimeoutMs)
+  try {
+    const reply = await services.forwarder.send(peer, {
+      method,
+      url,
+      body: undefined,
+      caller,
+      signal,
+    })
+    const body = (await json(reply!)) as { clients: Client[] }
+    return reply!.statusCode === 200 ? body.clients : null
+  } catch {
+    return null
+  }
+}

@@ -1,0 +1,19 @@
+// Keeps the cluster informed of this peer's fenced clients, and of the addresses that its hosts know.
+import type { Loop, Loops } from '../common/loop.ts'
+import type { ClusterPort } from '../data/cluster-port.ts'
+import { publishFencedClients } from '../services/volume/local-clients.ts'
+import { markTlsExports } from '../state/exports/awaited-addresses.ts'
+import type { PeerState } from './peer-state.ts'
+
+const checkMs = 5_000
+
+/** Starts the loop, which does nothing while the peer belongs to no cluster. */
+export function watchClients(loops: Loops, cluster: ClusterPort, peer: PeerState): Loop {
+  return loops.repeat('record the clients of the exports', checkMs, async () => {
+    const self = peer.peerId
+    if (self === null) return
+    await publishFencedClients(cluster, self)
+    // This covers the exports of an earlier release, and a creation that was interrupted.
+    await markTlsExports(cluster, self)
+  })
+}

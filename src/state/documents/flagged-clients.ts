@@ -1,0 +1,18 @@
+// The documents in which each peer lists the processes that it refuses, because the export that they had
+// opened has ended (docs/internals/clients.md). They let every peer report those.
+import { Collection } from '../../data/documents.ts'
+
+/** A process that uses a volume through a Unix socket of its peer. */
+export interface ClientProcess {
+  /** The ID of the volume. */
+  volume: number
+  kind: 'nbd' | 'vhost-user'
+  pid: number
+  /** The name of its program, with that of its virtual machine if it has one. */
+  name: string
+  /** Whether it is refused. */
+  fenced: boolean
+}
+
+/** The fenced processes that keep trying, by the ID of their peer. */
+export const fencedClients = new Collection<ClientProcess[]>('fenced-clients')

@@ -1,0 +1,71 @@
+// Keeps the hosts that have lost an export away from the next export of the same volume
+// (docs/internals/clients.md, rule C6). A remote client cannot be told from its successor, so the next
+// export must not have its address. The services for NBD with TLS, iSCSI and NVMe call these functions.
+import { ShoalError } from '../../common/errors.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import { Collection } from '../../data/documents.ts'
+import { volumeWithId } from '../lookups.ts'
+import { tlsExports } from './tls-exports.ts'
+
+/** By volume ID, the listening addresses, IQNs and NQNs at which hosts may be waiting for it. */
+const awaited = new Collection<string[]>('awaited-addresses')
+
+/** Records that hosts may wait at `address`. Idempotent. It does nothing for a snapshot, or at level 1. */
+export function markAwaited(cluster: ClusterPort, volume: number, address: string): Promise<void> {
+  return setAwaited(cluster, volume, address, true)
+}
+
+/** Records that no host waits at `address` any more. Idempotent. */
+export function clearAwaited(cluster: ClusterPort, volume: number, address: string): Promise<void> {
+  return setAwaited(cluster, volume, address, false)
+}
+
+/**
+ * Guards the creation of an export at `address`.
+ * @throws ShoalError `conflict` if the hosts of an earlier export may be waiting there.
+ */
+export async function refuseIfAwaited(
+  cluster: ClusterPort,
+  volume: { id: number; name: string },
+  address: string,
+): Promise<void> {
+  await cluster.tryCatchUp()
+  const state = await cluster.state()
+  const isServed = tlsExports(state).some(
+    one => one.volume === volume.id && one.endpoint.address === address,
+  )
+  if (isServed || !awaited.get(state, `${volume.id}`)?.includes(address)) return
+  const message = `the hosts of an earlier export of ${volume.name} may be waiting at ${address}`
+  throw new ShoalError('conflict', message, {
+    why: 'they were disconnected by force, and would overwrite newer data when they reconnect',
+    next: 'stop or disconnect those clients, and repeat the command with --reuse-name',
+  })
+}
+
+/**
+ * Marks the addresses of a peer's exports with TLS. A takeover ends those without the help of any
+ * control process, so they count as awaited until an orderly deletion.
+ */
+export async function markTlsExports(cluster: ClusterPort, peer: number): Promise<void> {
+  const state = await cluster.state()
+  for (const { volume, endpoint } of tlsExports(state).filter(one => one.peer === peer)) {
+    const isMarked = awaited.get(state, `${volume}`)?.includes(endpoint.address)
+    if (!isMarked) await markAwaited(cluster, volume, endpoint.address)
+  }
+}
+
+async function setAwaited(
+  cluster: ClusterPort,
+  volume: number,
+  address: string,
+  isAwaited: boolean,
+): Promise<void> {
+  const state = await cluster.state()
+  if (state.level < 2 || !volumeWithId(state, volume)) return
+  const change = (old: string[] = []) => {
+    const others = old.filter(one => one !== address)
+    const all = isAwaited ? [...others, address].sort() : others
+    return all.length > 0 ? all : undefined
+  }
+  await awaited.update(cluster, `${volume}`, change, volume)
+}
