@@ -88,6 +88,11 @@ export class Releases {
     return 'fenced'
   }
 
+  /** Ends this peer's attachment of a volume. @throws ShoalError `busy` if it is in use here. */
+  releaseUnused(volume: VolumeRecord): Promise<void> {
+    return this.#releaseHere(volume, false)
+  }
+
   /**
    * Ends the transient attachments that this peer made before the host's last boot. It does so once
    * per process, and again after a failure.

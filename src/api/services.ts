@@ -50,6 +50,7 @@ import type { Compression } from '../services/volume/compression.ts'
 import type { Conversions } from '../services/volume/conversions.ts'
 import type { Exports } from '../services/volume/exports.ts'
 import type { Flattens } from '../services/volume/flatten.ts'
+import type { Handovers } from '../services/volume/handovers.ts'
 import type { IscsiService } from '../services/volume/iscsi/service.ts'
 import type { NbdExports } from '../services/volume/nbd-exports.ts'
 import type { RecycleBin } from '../services/volume/recycle-bin.ts'
@@ -103,6 +104,7 @@ export interface Services extends FloatingOperations {
   cache: ReadCache
   clones: Clones
   releases: Releases
+  handovers: Handovers
   recycleBin: RecycleBin
   conversions: Conversions
   flattens: Flattens

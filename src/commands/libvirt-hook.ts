@@ -28,17 +28,24 @@ export default class LibvirtHook extends ShoalCommand {
     }),
   }
 
-  /** It prints no result, because libvirt would take that as a new XML for the domain. */
+  /** libvirt takes any output as a new XML for the domain. */
   async run(): Promise<void> {
     const { args, flags } = await this.parse(LibvirtHook)
     const xml = await text(process.stdin)
     if (!['prepare', 'migrate', 'release'].includes(args.operation)) return
     // Imported lazily, so that other commands do not load the XML parser.
-    const { DomainVolumes, parseDomain } = await import('../drivers/hypervisors/libvirt.ts')
+    const { DomainVolumes, parseDomain, withHandover } = await import(
+      '../drivers/hypervisors/libvirt.ts'
+    )
     const domain = parseDomain(xml, flags['link-dir'])
     if (domain.disks.length === 0) return
     const volumes = new DomainVolumes(this.localClient(flags), domain)
-    if (args.operation !== 'release') return volumes.attach(args.operation === 'migrate')
+    if (args.operation === 'prepare') return volumes.attach()
+    // libvirt may still refuse the migration, and would then call no further hook.
+    if (args.operation === 'migrate') {
+      process.stdout.write(withHandover(xml, await volumes.planHandover()))
+      return
+    }
     const [error] = await volumes.release()
     if (error) throw error
   }

@@ -44,6 +44,7 @@ export const healthCodes: readonly string[] = [
   'expiry_suspended',
   'file_system_stopped',
   'flapping',
+  'handover_stale',
   'index_page_lost',
   'io_waits',
   'iscsi_disabled',

@@ -189,7 +189,7 @@ export class Control {
     const addresses = () => addressesOf(config)
     this.#watches = [watchAddresses({ loops, addresses, onChange }), mounts.start(loops)]
     this.#watches.push(watchLowSpace(loops, cluster, this.peer), this.#followChanges())
-    this.#watches.push(watchClients(loops, cluster, this.peer))
+    this.#watches.push(watchClients(loops, cluster, this.peer, services.handovers))
   }
 
   /** The previous data process could write to its configuration, which determines its confinement. */

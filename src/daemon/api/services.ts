@@ -86,6 +86,7 @@ import { Compression } from '../../services/volume/compression.ts'
 import { Conversions } from '../../services/volume/conversions.ts'
 import { Exports } from '../../services/volume/exports.ts'
 import { Flattens } from '../../services/volume/flatten.ts'
+import { Handovers } from '../../services/volume/handovers.ts'
 import { iscsiService } from '../../services/volume/iscsi/service.ts'
 import { localClients, localFencedClients } from '../../services/volume/local-clients.ts'
 import { NbdExports } from '../../services/volume/nbd-exports.ts'
@@ -150,7 +151,8 @@ export function buildServices(init: ServicesInit): Services {
   const placement = new PlacementService(cluster, spaces, self.peerName)
   const diskHealth = healthMonitor(init, placement)
   const facts = () => localFacts(init, access.remote, diskHealth, transfer.sites)
-  const status = () => readStatus(cluster, peer, movement, backoffs, facts())
+  const attachments = attachmentServices(init, access.forwarder)
+  const status = () => readStatus(cluster, peer, movement, backoffs, attachments.handovers, facts())
   const seen = () => readObservations(cluster, peer)
   const presenceOf: PresenceOf = id => peer.presenceOf(id)
   const versions = () => ({ control: version, data: peer.dataVersion, protocol: protocolMax })
@@ -181,7 +183,7 @@ export function buildServices(init: ServicesInit): Services {
     ...transfer,
     scrubs: new Scrubs(cluster, scrubs),
     bench: new Bench(cluster, selfId, () => openConnection(paths.dataSocket, clock)),
-    ...attachmentServices(init, access.forwarder),
+    ...attachments,
     status,
     doctor: () => runDoctor({ cluster, config, dir: paths.dir, self, selfId, versions, status }),
     placement,
@@ -200,12 +202,14 @@ export function buildServices(init: ServicesInit): Services {
     versions,
     settings: init.settings,
     cluster,
-    requireCluster: () => {
-      if (peer.isConnected && peer.peerId === null) throw noCluster()
-    },
+    requireCluster: () => requireCluster(peer),
     isReady: () => peer.isConnected,
     onChange: call => peer.onChange(call),
   }
+}
+
+function requireCluster(peer: PeerState): void {
+  if (peer.isConnected && peer.peerId === null) throw noCluster()
 }
 
 async function isRestrictedClient({ cluster, peer }: ServicesInit): Promise<boolean> {
@@ -264,7 +268,8 @@ function transferServices(
   return { transfers, shrink, sites: new SiteServices(context, dialPartner) }
 }
 
-function attachmentServices({ cluster, config, paths, peer }: ServicesInit, forwarder: Forwarder) {
+function attachmentServices(init: ServicesInit, forwarder: Forwarder) {
+  const { cluster, clock, config, paths, peer } = init
   const selfId = () => peer.peerId
   const links = new DeviceLinks(config['device.link_dir'], config['device.no_probe'])
   const devices = new Devices({ cluster, links, fstab: new Fstab(), selfId, loadDriver })
@@ -280,6 +285,11 @@ function attachmentServices({ cluster, config, paths, peer }: ServicesInit, forw
   const sockets = { socketPath: paths.nbdSocket, socketDir: paths.nbdSocketDir, shareSocket }
   const exports = new Exports(cluster, { ...sockets, vhostDir: paths.vhostSocketDir, selfId })
   const releases = new Releases(cluster, { devices, exports, forwarder, selfId })
+  const handovers = new Handovers(cluster, {
+    clock,
+    selfId,
+    release: volume => releases.releaseUnused(volume),
+  })
   const nbd = new NbdExports(cluster, exports, selfId)
   const floating = floatingOperations(cluster, selfId, config['data.lease'])
   const clients = async () => ({ self: selfId(), processes: await localClients(cluster) })
@@ -289,6 +299,7 @@ function attachmentServices({ cluster, config, paths, peer }: ServicesInit, forw
     localClients: clients,
     nbd,
     releases,
+    handovers,
     iscsi: iscsiService(cluster),
     ...floating,
   }
@@ -452,6 +463,7 @@ async function readStatus(
   peer: PeerState,
   movement: Movement,
   backoffs: (state: ClusterState, nowMs: number) => FlapBackoff[],
+  handovers: Handovers,
   facts: ReturnType<typeof localFacts>,
 ) {
   const [state, time, data, local, cache, moving, network, fenced] = await Promise.all([
@@ -465,7 +477,10 @@ async function readStatus(
     localFencedClients(cluster),
   ])
   const clients = fencedClientFindings(state, peer.peerId, fenced)
-  const own = { ...facts, ownFindings: [...facts.ownFindings, ...clients] }
+  const own = {
+    ...facts,
+    ownFindings: [...facts.ownFindings, ...clients, ...handovers.findings(state)],
+  }
   if (isRestricted(state, peer.peerId)) return clientStatus(state, peer.peerId, own)
   return clusterStatus({
     state,

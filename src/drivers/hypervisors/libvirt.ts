@@ -10,9 +10,11 @@ import { isSnapshotName } from '../../common/names.ts'
 import { retry } from '../../common/retry.ts'
 import { findHolders } from '../../filesystems/holders.ts'
 import { withLock } from '../../filesystems/lock.ts'
-import { type Element, parseXml, select, textAt } from './xml.ts'
+import { type Element, formatXml, parseXml, select, textAt } from './xml.ts'
 
 const domainLabel = 'libvirt.domain'
+/** The element in a domain's metadata that passes a `Handover` from the hook `migrate` to `prepare`. */
+const handoverNamespace = 'urn:shoal:libvirt:1'
 /** libvirt starts its autostart domains once, perhaps before the other peers have booted. */
 const clusterWaitMs = 60_000
 const clusterRetryMs = 1_000
@@ -27,10 +29,15 @@ export interface DomainDisk {
   kind?: 'vhost-user'
 }
 
+/** The attachments of the source of a migration, each as `VOLUME_ID:GENERATION` (decision 0124). */
+export type Handover = string[]
+
 /** What the hook needs to know about a domain. */
 export interface Domain {
   uuid: string
   disks: DomainDisk[]
+  /** Set if the domain has migrated at some time. */
+  handover?: Handover
 }
 
 /** Finds the disks that are a link in `linkDir`, or an export on a socket of its own. */
@@ -51,7 +58,25 @@ export function parseDomain(xml: string, linkDir: string): Domain {
     const disk = { volume: basename(socket, '.sock'), socket, ...(id && { id: Number(id) }) }
     return isOwnSocket ? [disk] : []
   })
-  return { uuid: textAt(domain, 'uuid'), disks }
+  const handover = handoverElements(domain)[0]?.getAttribute('from')?.split(' ')
+  return { uuid: textAt(domain, 'uuid'), disks, ...(handover && { handover }) }
+}
+
+/** Returns the XML of a domain with `handover` in its metadata, in place of an earlier one. */
+export function withHandover(xml: string, handover: Handover): string {
+  const domain = parseXml(xml, 'domain')
+  const document = domain.ownerDocument!
+  for (const earlier of handoverElements(domain)) earlier.parentNode!.removeChild(earlier)
+  const element = document.createElementNS(handoverNamespace, 'shoal:handover')
+  element.setAttribute('from', handover.join(' '))
+  const metadata =
+    select(domain, 'metadata')[0] ?? domain.appendChild(document.createElement('metadata'))
+  metadata.appendChild(element)
+  return formatXml(domain)
+}
+
+function handoverElements(domain: Element): Element[] {
+  return [...domain.getElementsByTagNameNS(handoverNamespace, 'handover')]
 }
 
 /** Returns the source of a disk, followed by those of its backing chain. */
@@ -69,11 +94,22 @@ export class DomainVolumes {
     this.#domain = domain
   }
 
+  /** Returns the attachments that an incoming migration takes over. It changes nothing. */
+  async planHandover(): Promise<Handover> {
+    const volumes = await Promise.all(this.#domain.disks.map(disk => this.#describe(disk.volume)))
+    const { peer } = await this.#api.call('cluster.show')
+    return volumes.flatMap(volume => {
+      const source = volume?.attachments.find(one => one.peer !== peer)
+      const isOurs = volume?.labels[domainLabel] === this.#domain.uuid
+      return source && isOurs ? [`${volume!.id}:${source.generation}`] : []
+    })
+  }
+
   /**
    * Attaches all volumes, or none. Only an incoming migration may attach beside another host. Idempotent.
    * @throws ShoalError `busy` if another host, another domain or a mount on this host uses one of them.
    */
-  async attach(isMigration: boolean): Promise<void> {
+  async attach(): Promise<void> {
     const peer = (
       await retry(outageCodes, () => this.#api.call('cluster.show'), clusterWaitMs, clusterRetryMs)
     ).peer
@@ -92,12 +128,11 @@ export class DomainVolumes {
           if (volume && !volume.shared) await this.#refuseIfUsedHere(volume, peer)
           if (volume?.attachments.every(one => one.peer !== peer)) added.push(known)
           const isOurs = volume?.labels[domainLabel] === this.#domain.uuid
-          const source = volume?.attachments.find(one => one.peer !== peer)?.peer
-          await this.#attachOne(known, isMigration && isOurs ? source : undefined)
+          await this.#attachOne(known, volume && isOurs ? this.#sourceOf(volume, peer) : undefined)
           if (volume && !volume.shared && !isOurs) await this.#claim(volume)
         })
     } catch (thrown) {
-      // libvirt calls no further hook if it is the one for a migration that fails.
+      // The hook `release` would leave a volume that still has the label of another domain.
       await Promise.allSettled(added.map(disk => this.#releaseOne(disk)))
       throw thrown
     }
@@ -121,6 +156,19 @@ export class DomainVolumes {
       one.status === 'rejected' ? [one.reason] : [],
     )
     return errors.filter(error => error.code !== 'not_found')
+  }
+
+  /**
+   * Returns the peer from which the domain is migrating, or undefined if this is an ordinary start.
+   * @throws ShoalError `busy` if such a start would profit from the handover of an earlier migration.
+   */
+  #sourceOf({ id, name, attachments, handover }: Volume, peer: string): string | undefined {
+    const other = attachments.find(one => one.peer !== peer)
+    if (other && this.#domain.handover?.includes(`${id}:${other.generation}`)) return other.peer
+    if (!other || !handover) return undefined
+    throw new ShoalError('busy', `${name} is also attached on ${other.peer}`, {
+      next: `if the domain does not run there: shoal volume release ${name} --peer ${other.peer}`,
+    })
   }
 
   /** Returns null for a snapshot, which any number of domains may read. */

@@ -1,5 +1,5 @@
 // Reads the XML documents that libvirt and OpenNebula pass to their hooks and drivers.
-import { DOMParser, type Element } from '@xmldom/xmldom'
+import { DOMParser, type Element, XMLSerializer } from '@xmldom/xmldom'
 import { ShoalError } from '../../common/errors.ts'
 
 export type { Element }
@@ -17,6 +17,11 @@ export function parseXml(text: string, name: string): Element {
     why = (thrown as Error).message
   }
   throw new ShoalError('usage', `the input is not the XML of a <${name}>`, { why })
+}
+
+/** Returns the text of an element and its content. */
+export function formatXml(element: Element): string {
+  return new XMLSerializer().serializeToString(element)
 }
 
 /** Returns the elements at a path such as `devices/disk` below `parent`. */

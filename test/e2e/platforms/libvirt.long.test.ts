@@ -138,6 +138,16 @@ test('a domain starts with its volumes, but not a second time', async () => {
   await keepsWriting('p1')
 })
 
+test('a migration that the destination refuses attaches nothing, and permits no start there', async () => {
+  const namesake = join(demo.dir, 'namesake.xml')
+  writeFileSync(namesake, domain('vm', 3).replace(/<disk.*<\/disk>/s, ''))
+  await virsh('p2', 'create', namesake)
+  assert.match(await failure(migrate('p1', 'p2')), 'already')
+  assert.is(await users(), 'boot:p1 data:p1')
+  await virsh('p2', 'destroy', 'vm')
+  assert.match(await failure(virsh('p2', 'create', join(demo.dir, 'vm.xml'))), 'exported on p1')
+})
+
 test('a failed migration leaves the volumes with the source', async () => {
   // The destination listens on another address, so the migration fails after its hooks have run.
   assert.match(await failure(migrate('p1', 'p2', '--migrateuri', 'tcp://127.0.0.2')), 'refused')
@@ -154,6 +164,10 @@ test('the guest migrates twice, and loses no write', async () => {
     await until(`the release on ${from}`, async () => (await users()) === `boot:${to} data:${to}`)
     await keepsWriting(to)
   }
+  // A definition that was saved after a migration does not repeat its handover.
+  const saved = join(demo.dir, 'saved.xml')
+  writeFileSync(saved, await virsh('p1', 'dumpxml', 'vm'))
+  assert.match(await failure(virsh('p2', 'create', saved)), 'exported on p1')
   await virsh('p1', 'destroy', 'vm')
   await until('the release on p1', async () => (await users()) === 'boot: data:')
   const { uri } = await api().call('export.create', { body: { volume: 'boot', kind: 'nbd' } })
@@ -165,7 +179,7 @@ const domainOnP1 = (uuid: string, volume: string) =>
 
 test('of two domains that start at once on one host, only one gets the volume', async () => {
   await createVolume(api(), 'contested', 16 * 2 ** 20)
-  const starts = ['a', 'b'].map(uuid => failure(domainOnP1(uuid, 'contested').attach(false)))
+  const starts = ['a', 'b'].map(uuid => failure(domainOnP1(uuid, 'contested').attach()))
   const [loser, winner] = (await Promise.all(starts)).sort()
   assert.match(loser!, 'in use by domain')
   assert.is(winner, 'it succeeded')
@@ -177,9 +191,9 @@ test('a domain does not start while its volume is mounted on the host', async ()
   const body = { volume: 'rescued', via: 'auto', read_only: false, queues: 0 } as const
   const { device } = await host.call('device.attach', { body })
   await tool('sh', '-c', 'mkfs.ext4 -q "$0" && mount -m "$0" "$1"', device, dir)
-  assert.match(await failure(domainOnP1('a', 'rescued').attach(false)), `the mount at ${dir}`)
+  assert.match(await failure(domainOnP1('a', 'rescued').attach()), `the mount at ${dir}`)
   await tool('umount', dir)
-  await domainOnP1('a', 'rescued').attach(false)
+  await domainOnP1('a', 'rescued').attach()
 })
 
 test('the shipped script passes its arguments on, and ignores a domain without volumes', async () => {

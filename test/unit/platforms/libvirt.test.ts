@@ -1,7 +1,7 @@
 // Which disks of a domain the libvirt hook treats as Shoal's.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { parseDomain } from '../../../src/drivers/hypervisors/libvirt.ts'
+import { parseDomain, withHandover } from '../../../src/drivers/hypervisors/libvirt.ts'
 
 const test = suite('libvirt hook')
 
@@ -38,6 +38,15 @@ test('it finds a volume below the overlay of an external snapshot', () => {
   const overlays = `<source file='/2'/><backingStore><source file='/1'/>${base}</backingStore>`
   const xml = `<domain><devices><disk>${overlays}</disk></devices></domain>`
   assert.equal(parseDomain(xml, '/dev/shoal').disks, [{ volume: 'a', socket: null }])
+})
+
+test('a handover replaces the earlier one, and keeps the other metadata', () => {
+  const note = '<app:note xmlns:app="urn:app">a &amp; b</app:note>'
+  for (const metadata of ['', `<metadata>${note}</metadata>`]) {
+    const xml = withHandover(withHandover(`<domain>${metadata}</domain>`, ['1:2']), ['1:5', '2:3'])
+    assert.equal(parseDomain(xml, '/dev/shoal').handover, ['1:5', '2:3'])
+    assert.equal([xml.includes('1:2'), xml.includes(note)], [false, metadata !== ''])
+  }
 })
 
 test('other input is an error, and not a domain without disks', () => {
