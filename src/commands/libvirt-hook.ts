@@ -8,7 +8,8 @@ export default class LibvirtHook extends ShoalCommand {
     'Call this command from a script in /etc/libvirt/hooks/qemu.d, with the arguments of that ' +
     "script. It reads the domain's XML from standard input. It attaches the volumes before the " +
     'domain starts, hands them over during a live migration, and releases them after it has stopped. ' +
-    'A start fails if another host or domain uses one of them. Domains without such disks are not affected.'
+    'A start fails if another host or domain uses one of them, or if a disk on a socket cannot ' +
+    'reconnect. Domains without such disks are not affected.'
   static override examples = ['<%= config.bin %> libvirt-hook -- vm0 prepare begin - < vm0.xml']
   static override args = {
     domain: Args.string({ required: true, description: 'domain name', ignoreStdin: true }),
@@ -34,13 +35,17 @@ export default class LibvirtHook extends ShoalCommand {
     const xml = await text(process.stdin)
     if (!['prepare', 'migrate', 'release'].includes(args.operation)) return
     // Imported lazily, so that other commands do not load the XML parser.
-    const { DomainVolumes, parseDomain, withHandover } = await import(
+    const { DomainVolumes, parseDomain, requireReconnection, withHandover } = await import(
       '../drivers/hypervisors/libvirt.ts'
     )
     const domain = parseDomain(xml, flags['link-dir'])
     if (domain.disks.length === 0) return
     const volumes = new DomainVolumes(this.localClient(flags), domain)
-    if (args.operation === 'prepare') return volumes.attach()
+    if (args.operation === 'prepare') {
+      // A running machine cannot correct its disks, and must still be able to leave its host.
+      if (!(await volumes.isMigrating())) requireReconnection(xml, flags['link-dir'])
+      return volumes.attach()
+    }
     // libvirt may still refuse the migration, and would then call no further hook.
     if (args.operation === 'migrate') {
       process.stdout.write(withHandover(xml, await volumes.planHandover()))

@@ -8,7 +8,8 @@ export default class PeerOkToStop extends ShoalCommand {
     'Exits with status 0 if stopping the peer temporarily would disrupt nothing. Otherwise ' +
     'it lists the reasons and exits with status 5. A volume that is attached or exported on ' +
     'the peer is such a reason, unless --restart is given: during a restart of the daemon, ' +
-    'block devices wait, and NBD and vhost-user clients must reconnect. The migration of a ' +
+    'block devices wait, and NBD and vhost-user clients must reconnect. A QEMU machine that was ' +
+    'started without the option for that is named. The migration of a ' +
     'machine with a vhost-user disk is a reason in both cases.'
   static override examples = [
     '<%= config.bin %> peer ok-to-stop p2',

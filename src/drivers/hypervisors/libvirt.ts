@@ -44,22 +44,48 @@ export interface Domain {
 export function parseDomain(xml: string, linkDir: string): Domain {
   const domain = parseXml(xml, 'domain')
   const sources = select(domain, 'devices/disk').flatMap(sourcesOf)
-  const disks = sources.flatMap((source): DomainDisk[] => {
-    const device = source.getAttribute('dev') ?? ''
-    if (dirname(device) === linkDir) return [{ volume: basename(device), socket: null }]
-    const path = source.getAttribute('path') ?? ''
-    const vhost = /\/vhost\.d\/([^/]+)~(\d+)\.sock$/.exec(path)
-    if (vhost)
-      return [{ volume: vhost[1]!, socket: path, id: Number(vhost[2]), kind: 'vhost-user' }]
-    const socket = select(source, 'host')[0]?.getAttribute('socket') ?? ''
-    const isOwnSocket =
-      source.getAttribute('protocol') === 'nbd' && basename(dirname(socket)) === 'nbd.d'
-    const id = /~(\d+)$/.exec(source.getAttribute('name') ?? '')?.[1]
-    const disk = { volume: basename(socket, '.sock'), socket, ...(id && { id: Number(id) }) }
-    return isOwnSocket ? [disk] : []
-  })
+  const disks = sources.flatMap(source => diskOf(source, linkDir))
   const handover = handoverElements(domain)[0]?.getAttribute('from')?.split(' ')
   return { uuid: textAt(domain, 'uuid'), disks, ...(handover && { handover }) }
+}
+
+/** Returns the disk of a source, or none if that is not on Shoal. */
+function diskOf(source: Element, linkDir: string): DomainDisk[] {
+  const device = source.getAttribute('dev') ?? ''
+  if (dirname(device) === linkDir) return [{ volume: basename(device), socket: null }]
+  const path = source.getAttribute('path') ?? ''
+  const vhost = /\/vhost\.d\/([^/]+)~(\d+)\.sock$/.exec(path)
+  if (vhost) return [{ volume: vhost[1]!, socket: path, id: Number(vhost[2]), kind: 'vhost-user' }]
+  const socket = select(source, 'host')[0]?.getAttribute('socket') ?? ''
+  const isOwnSocket =
+    source.getAttribute('protocol') === 'nbd' && basename(dirname(socket)) === 'nbd.d'
+  const id = /~(\d+)$/.exec(source.getAttribute('name') ?? '')?.[1]
+  const disk = { volume: basename(socket, '.sock'), socket, ...(id && { id: Number(id) }) }
+  return isOwnSocket ? [disk] : []
+}
+
+/**
+ * Guards the start of a domain, which every restart of the daemon would otherwise give I/O errors.
+ * @throws ShoalError `refused` if a disk on a socket neither reconnects nor pauses the domain.
+ */
+export function requireReconnection(xml: string, linkDir: string): void {
+  for (const element of select(parseXml(xml, 'domain'), 'devices/disk')) {
+    const driver = select(element, 'driver')[0]
+    const policy = driver?.getAttribute('error_policy')
+    const pauses = policy === 'stop' && (driver!.getAttribute('rerror_policy') || policy) === 'stop'
+    for (const source of sourcesOf(element)) {
+      const [disk] = diskOf(source, linkDir)
+      const reconnect = select(source, 'reconnect')[0]
+      const waits = Number(reconnect?.getAttribute(disk?.kind ? 'timeout' : 'delay')) > 0
+      if (!disk?.socket || waits || pauses) continue
+      throw new ShoalError('refused', `the disk on ${disk.volume} cannot reconnect`, {
+        why: 'a restart or an upgrade of the daemon would give the guest I/O errors',
+        next: disk.kind
+          ? "add <reconnect enabled='yes' timeout='1'/> to its <source>"
+          : "add <reconnect delay='600'/> to its <source> or, if libvirt drops that, error_policy='stop' to its <driver>",
+      })
+    }
+  }
 }
 
 /** Returns the XML of a domain with `handover` in its metadata, in place of an earlier one. */
@@ -103,6 +129,19 @@ export class DomainVolumes {
       const isOurs = volume?.labels[domainLabel] === this.#domain.uuid
       return source && isOurs ? [`${volume!.id}:${source.generation}`] : []
     })
+  }
+
+  /** Returns whether the domain is arriving by a live migration. */
+  async isMigrating(): Promise<boolean> {
+    const { handover = [] } = this.#domain
+    if (handover.length === 0) return false
+    const planned = await retry(
+      outageCodes,
+      () => this.planHandover(),
+      clusterWaitMs,
+      clusterRetryMs,
+    )
+    return planned.some(one => handover.includes(one))
   }
 
   /**

@@ -1,11 +1,15 @@
-// Lists the processes that use this peer's exports, and publishes the fenced ones for the status of the
-// other peers. The data process decides which are fenced (docs/internals/clients.md).
+// Lists the processes that use this peer's exports, and publishes the fenced and the fragile ones for
+// the other peers. The data process decides which are fenced (docs/internals/clients.md).
 import { readFile } from 'node:fs/promises'
 import { basename } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { LocalClient } from '../../data/protocol.ts'
-import { type ClientProcess, fencedClients } from '../../state/documents/flagged-clients.ts'
+import {
+  type ClientProcess,
+  fencedClients,
+  fragileClients,
+} from '../../state/documents/flagged-clients.ts'
 import { isRestricted } from '../../state/grants.ts'
 
 /** The limit keeps the document of a peer small. */
@@ -23,12 +27,36 @@ export async function localFencedClients(cluster: ClusterPort): Promise<ClientPr
   return describe(fenced.slice(0, publishedMax))
 }
 
-/** Updates the document of the peer `self`. A restricted client reports them only in its own status. */
-export async function publishFencedClients(cluster: ClusterPort, self: number): Promise<void> {
-  const [fenced, state] = await Promise.all([localFencedClients(cluster), cluster.state()])
+/** Updates the documents of the peer `self`. A restricted client may write none. */
+export async function publishClients(cluster: ClusterPort, self: number): Promise<void> {
+  // The request also has the data process forget the clients that have exited.
+  const [all, state] = await Promise.all([localClients(cluster), cluster.state()])
   if (state.level < 2 || isRestricted(state, self)) return
-  if (isDeepStrictEqual(fenced, fencedClients.get(state, `${self}`) ?? [])) return
-  await fencedClients.update(cluster, `${self}`, () => (fenced.length > 0 ? fenced : undefined))
+  const lines = await Promise.all(all.map(one => commandLineOf(one.pid)))
+  const lists = [
+    [fencedClients, all.filter(one => one.fenced)],
+    [fragileClients, all.filter((one, at) => !one.fenced && lacksReconnection(lines[at]!))],
+  ] as const
+  for (const [collection, clients] of lists) {
+    const listed = clients.slice(0, publishedMax)
+    if (isDeepStrictEqual(listed, collection.get(state, `${self}`) ?? [])) continue
+    await collection.update(cluster, `${self}`, () => (listed.length > 0 ? listed : undefined))
+  }
+}
+
+/**
+ * Returns whether a command line is that of a QEMU machine with a disk on a peer's socket that does not
+ * wait for a restart. No protocol reveals that, so other programs and hot-plugged disks are not judged.
+ */
+export function lacksReconnection(commandLine: string): boolean {
+  const [program, ...words] = commandLine.split('\0')
+  const disks = words.filter(word => /\/run\/(nbd\.sock|nbd\.d\/|vhost\.d\/)/.test(word))
+  const isMachine = /^(qemu-system-|qemu-kvm|kvm$)/.test(basename(program!))
+  return isMachine && disks.some(word => !/reconnect(-delay|-ms)?"?[=:] *[1-9]/.test(word))
+}
+
+function commandLineOf(pid: number): Promise<string> {
+  return readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')
 }
 
 function describe(clients: LocalClient[]): Promise<ClientProcess[]> {
@@ -37,7 +65,7 @@ function describe(clients: LocalClient[]): Promise<ClientProcess[]> {
       volume: volume_id,
       kind: kind === 'nbd' ? kind : ('vhost-user' as const),
       pid,
-      name: processName(await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')),
+      name: processName(await commandLineOf(pid)),
       fenced: is_fenced,
     })),
   )

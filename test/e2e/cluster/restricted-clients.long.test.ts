@@ -133,7 +133,7 @@ test('the Docker plugin and the libvirt hook work on it', async () => {
   assert.match(await tool('curl', ...curl, 'http://plugin/VolumeDriver.Get'), 'web-db')
   assert.is(await tool('curl', ...curl, 'http://plugin/VolumeDriver.Create'), '{}')
   const socket = join(peerPaths(client.dir).nbdSocketDir, 'web-vm.sock')
-  const disk = `<disk><source protocol="nbd" name="web-vm"><host socket="${socket}"/></source></disk>`
+  const disk = `<disk><source protocol="nbd" name="web-vm"><host socket="${socket}"/><reconnect delay="600"/></source></disk>`
   const hook = async (operation: string) => {
     const xml = `<domain><uuid>u1</uuid><devices>${disk}</devices></domain>`
     const { code, stderr } = await onClient(
@@ -152,7 +152,7 @@ test('the Docker plugin and the libvirt hook work on it', async () => {
 test('the libvirt hook serves a vhost-user disk on it', async () => {
   const { id } = await volumeOf('web-vm')
   const socket = join(peerPaths(client.dir).vhostSocketDir, `web-vm~${id}.sock`)
-  const disk = `<disk type="vhostuser"><source type="unix" path="${socket}"/></disk>`
+  const disk = `<disk type="vhostuser"><source type="unix" path="${socket}"><reconnect timeout="1"/></source></disk>`
   const xml = `<domain><uuid>u1</uuid><devices>${disk}</devices></domain>`
   const hook = async (operation: string) => {
     const { code, stderr } = await onClient(

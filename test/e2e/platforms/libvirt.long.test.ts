@@ -38,7 +38,7 @@ const domain = (name: string, digit: number) => `
   <os><type arch='x86_64' machine='pc'>hvm</type></os>
   <devices>
     <controller type='usb' model='none'/><memballoon model='none'/>
-    <disk type='network'><driver type='raw' cache='none'/><target dev='vda'/><boot order='1'/>
+    <disk type='network'><driver type='raw' cache='none' error_policy='stop'/><target dev='vda'/><boot order='1'/>
       <source protocol='nbd' name='boot'><host transport='unix' socket='/run/peer/nbd.d/boot.sock'/></source></disk>
     <disk type='block'><driver type='raw' cache='none'/><target dev='vdb'/><source dev='/run/links/data'/></disk>
   </devices>
@@ -121,6 +121,13 @@ test.after(async () => {
   for (const daemon of daemons) daemon.kill('SIGKILL')
   await hosts.close()
   await demo.down()
+})
+
+test('a domain whose disk cannot reconnect does not start', async () => {
+  const path = join(demo.dir, 'fragile.xml')
+  writeFileSync(path, domain('vm', 1).replace(" error_policy='stop'", ''))
+  assert.match(await failure(virsh('p1', 'create', path)), 'boot cannot reconnect')
+  assert.is(await users(), 'boot: data:')
 })
 
 test('a domain starts with its volumes, but not a second time', async () => {

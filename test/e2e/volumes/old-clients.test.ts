@@ -119,4 +119,18 @@ test('another peer names the clients, and warns of the old ones until they are s
   await demo.waitFor('the end of the warnings', one => namedBy(one).length === 0)
 })
 
+test('the check before a restart names only the machine that would not reconnect', async () => {
+  const fragile = await QtestMachine.start(demo.dir, 'fragile', commonUri('p2', 'nbd'), false)
+  machines.push(fragile)
+  const input = { params: { name: 'p2' }, query: { restart: true } }
+  const named = async () => {
+    const { reasons } = await api('p1').call('peer.ok_to_stop', input)
+    return reasons.filter(one => one.includes('reconnection')).map(one => one.split(', ')[0])
+  }
+  await until('the objection', async () => (await named()).length > 0)
+  assert.equal(await named(), [`process ${fragile.pid} (qemu-system-x86_64 for fragile) uses nbd`])
+  await fragile.kill()
+  await until('the end of the objection', async () => (await named()).length === 0)
+})
+
 test.run()

@@ -1,7 +1,14 @@
 // Which disks of a domain the libvirt hook treats as Shoal's.
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { parseDomain, withHandover } from '../../../src/drivers/hypervisors/libvirt.ts'
+import { packageRoot } from '../../../src/common/version.ts'
+import {
+  parseDomain,
+  requireReconnection,
+  withHandover,
+} from '../../../src/drivers/hypervisors/libvirt.ts'
 
 const test = suite('libvirt hook')
 
@@ -46,6 +53,18 @@ test('a handover replaces the earlier one, and keeps the other metadata', () => 
     const xml = withHandover(withHandover(`<domain>${metadata}</domain>`, ['1:2']), ['1:5', '2:3'])
     assert.equal(parseDomain(xml, '/dev/shoal').handover, ['1:5', '2:3'])
     assert.equal([xml.includes('1:2'), xml.includes(note)], [false, metadata !== ''])
+  }
+})
+
+test('the disks of the guide may start, but not without their reconnection', () => {
+  const check = (disks: string) =>
+    requireReconnection(`<domain><devices>${disks}</devices></domain>`, '/dev/shoal')
+  for (const page of ['docs/operating/libvirt.md', 'docs/operating/vhost-user.md']) {
+    const disks = readFileSync(join(packageRoot, page), 'utf8')
+      .match(/<disk .*?<\/disk>/gs)!
+      .join('')
+    check(disks)
+    assert.throws(() => check(disks.replace(/<reconnect .*/, '')), /vm0 cannot reconnect/)
   }
 })
 

@@ -24,7 +24,7 @@ import { countReplicas, describeLoss } from '../../../state/holdings.ts'
 import { refuseLockedReplicas } from '../../../state/locks.ts'
 import { type PeerView, type PresenceOf, peerView } from '../views.ts'
 import { replacedSuffix } from './replaced-peers.ts'
-import { okToMaintain, okToStop, type StopCheck } from './stop-check.ts'
+import { okToMaintain, okToRestart, okToStop, type StopCheck } from './stop-check.ts'
 import { canVote } from './voters.ts'
 
 /**
@@ -203,7 +203,7 @@ export class Peers {
   /** Checks whether the peer can be stopped without affecting I/O or the quorum. */
   async okToStop(name: string, isRestart: boolean): Promise<StopCheck> {
     const [state, seen] = await Promise.all([this.#cluster.state(), this.#init.seen()])
-    return okToStop(state, findPeer(state, name), seen, isRestart)
+    return (isRestart ? okToRestart : okToStop)(state, findPeer(state, name), seen)
   }
 
   async #view(state: ClusterState, peer: PeerRecord): Promise<PeerView> {

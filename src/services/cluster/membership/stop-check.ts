@@ -13,7 +13,9 @@ import {
   peerName,
   pgsOf,
 } from '../../../data/state.ts'
+import { fragileClients } from '../../../state/documents/flagged-clients.ts'
 import { describeLoss } from '../../../state/holdings.ts'
+import { volumeWithId } from '../../../state/lookups.ts'
 
 /** The verdict on stopping a peer. */
 export interface StopCheck {
@@ -40,6 +42,23 @@ export function okToStop(
     ...quorumLoss,
     ...replicaReasons(state, peer, availableDisks(state, seen), blockedIo),
     ...(isRestart ? migrationReasons(state, peer) : headReasons(state, peer)),
+  ]
+  return { ok: reasons.length === 0, reasons }
+}
+
+/**
+ * Checks a restart of the daemon. Unlike a maintenance window, in which machines can still be moved, that
+ * fails the I/O of a machine that does not reconnect.
+ */
+export function okToRestart(state: ClusterState, peer: PeerRecord, seen: Observations): StopCheck {
+  const fragile = peer.state === 'down' ? [] : (fragileClients.get(state, `${peer.id}`) ?? [])
+  const reasons = [
+    ...okToStop(state, peer, seen, true).reasons,
+    ...fragile.map(
+      ({ pid, name, volume }) =>
+        `process ${pid} (${name}) uses ${volumeWithId(state, volume)?.name ?? 'a volume'}, and has a ` +
+        'disk that does not wait for a reconnection: migrate it, or start it again with that option',
+    ),
   ]
   return { ok: reasons.length === 0, reasons }
 }
