@@ -1,5 +1,15 @@
 // The drivers' defaults must fit a daemon that was installed from the package and has no configuration.
-import { readFileSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -24,6 +34,19 @@ test('the daemon stops after the services that shut guests and pods down', () =>
   const units = read('systemd/shoal.service').match(/(?<=^Before=.*)[\w-]+(?=\.service)/gm)!
   for (const name of ['libvirt-guests', 'pve-guests', 'kubelet'])
     assert.ok(units.includes(name), name)
+})
+
+test("every script of the OpenNebula driver exists in an installation, which has no 'common/stat'", () => {
+  const remotes = mkdtempSync(join(tmpdir(), 'shoal-remotes-'))
+  for (const dir of ['tm', 'datastore/fs']) mkdirSync(join(remotes, dir), { recursive: true })
+  writeFileSync(join(remotes, 'datastore/fs/stat'), '')
+  execFileSync(join(packageRoot, 'integrations/opennebula/install'), [remotes])
+  const scripts = ['tm/shoal', 'datastore/shoal'].flatMap(dir =>
+    readdirSync(join(remotes, dir)).map(name => join(dir, name)),
+  )
+  const dangling = scripts.filter(path => !existsSync(join(remotes, path)))
+  rmSync(remotes, { recursive: true })
+  assert.equal([dangling, scripts.includes('datastore/shoal/stat')], [[], true])
 })
 
 test.run()
