@@ -78,18 +78,19 @@ export interface BackupObject {
   setText(text: string): ObjectContent
   /** Returns null if the object is no text, or cannot be decrypted. */
   text(): string | null
-  /** Builds the part from the byte `start` on. `end` is where the next one starts. */
+  /**
+   * Builds the part from the byte `start` on. `end` is where the next one starts, and
+   * `digest` is the SHA-256 of the part before its encryption.
+   */
   pack(
     source: TransferExport,
     part: { from?: string; origin: StreamOrigin; start: number; dataBytesMax: number },
-  ): Promise<{ end: number; data: number; content: ObjectContent } | Failure>
+  ): Promise<{ end: number; data: number; content: ObjectContent; digest: string } | Failure>
   /** Verifies the part, and then applies it if there is a target. Damage is a `bad_request`. */
   unpack(
-    identity: string,
-    start: number,
-    end: number,
+    expected: { identity: string; start: number; end: number; digest?: string },
     target: TransferExport | null,
-  ): Promise<ObjectStatus | Failure>
+  ): Promise<{ digest: string } | Failure>
   /** Makes `unpack` use this memory. It waits while another object uses it. */
   useBuffer(buffer: PartBuffer): void
   useConnections(pool: object): void

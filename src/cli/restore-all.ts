@@ -52,11 +52,7 @@ export async function startRestores(
     try {
       const running = restores.find(one => one.volume === volume)
       if (running) all.push(rowOf(running))
-      else if (!skip)
-        all.push({
-          ...(await start(api, backup, cluster !== null, options)),
-          ...(warning && { warning }),
-        })
+      else if (!skip) all.push(warned(await start(api, backup, cluster !== null, options), warning))
       else if (skip.state === 'failed' && (await exists(api, volume)))
         all.push({ volume, backup: null, state: 'exists', error: null })
       else all.push({ volume, backup: null, state: skip.state, error: skip.why })
@@ -109,7 +105,8 @@ export async function startGroupRestore(
     })
   }
   const later = selector.snapshot === null ? laterThanGroup(backups, members) : undefined
-  if (later) all[0]!.warning = `${later.name} is newer, but belongs to no complete and intact group`
+  const warning = later && `${later.name} is newer, but belongs to no complete and intact group`
+  all[0] = warned(all[0]!, warning)
   return all
 }
 
@@ -153,8 +150,20 @@ async function start(
   return rowOf(await api.call('backup.restore', { body }))
 }
 
-function rowOf({ volume, snapshot, backup, state, error }: Reply<'backup.restore'>): VolumeRestore {
-  return { volume, ...(snapshot && { snapshot }), backup, state, error: error?.message ?? null }
+function rowOf(restore: Reply<'backup.restore'>): VolumeRestore {
+  const { volume, snapshot, backup, state, error, warning } = restore
+  const row = {
+    volume,
+    ...(snapshot && { snapshot }),
+    backup,
+    state,
+    error: error?.message ?? null,
+  }
+  return warned(row, warning)
+}
+
+function warned(row: VolumeRestore, warning: string | undefined): VolumeRestore {
+  return warning ? { ...row, warning: [row.warning, warning].filter(Boolean).join('; ') } : row
 }
 
 /** Whether a restore that has ended has left its result. A cancelled one deletes or releases that. */

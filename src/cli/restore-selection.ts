@@ -15,10 +15,25 @@ export interface Choice {
 }
 
 /**
- * Returns the newest backup of each name. It skips the former names of a renamed volume, and the members of
- * a group whose newest backups are not of one instant.
+ * Returns the newest confirmed backup of each name. It skips the former names of a renamed volume, and the
+ * members of a group whose newest backups are not of one instant.
  */
-export function chooseAll(backups: readonly Backup[]): Choice[] {
+export function chooseAll(all: readonly Backup[]): Choice[] {
+  const choices = chooseConfirmed(all.filter(one => one.state !== 'unconfirmed'))
+  const byVolume = new Map(choices.map(one => [one.backup.volume, one]))
+  return [...new Map(all.map(one => [one.volume, one])).values()].map(last => {
+    const choice = byVolume.get(last.volume)
+    if (!choice) {
+      const why = `its backups are unconfirmed; to trust one: shoal backup restore ${last.name} ${last.volume}`
+      return { backup: last, skip: { state: 'failed', why } }
+    }
+    if (last.state !== 'unconfirmed') return choice
+    const warning = [choice.warning, `${last.name} is unconfirmed`].filter(Boolean).join('; ')
+    return { ...choice, warning }
+  })
+}
+
+function chooseConfirmed(backups: readonly Backup[]): Choice[] {
   const groups = new Groups(backups)
   const newest = [...Map.groupBy(backups, one => one.volume).values()].map(own => own.at(-1)!)
   const latest = latestByVolumeId(backups)
@@ -71,9 +86,13 @@ export function chooseGroup(
   { target, volume, snapshot }: { target: string; volume: string; snapshot: string | null },
   acceptsDamage: boolean,
 ): Backup[] {
-  const groups = new Groups(backups)
+  // An unconfirmed backup counts only if it is named, and never beside a confirmed one of its name.
+  const confirmed = backups.filter(one => one.state !== 'unconfirmed')
+  const isNamed = (one: Backup) => one.volume === volume && one.snapshot === snapshot
+  const groups = new Groups(snapshot === null || confirmed.some(isNamed) ? confirmed : backups)
   const isUsable = (one: Backup) =>
-    groups.isComplete(one) && (acceptsDamage || groups.membersOf(one).every(m => m.state === 'ok'))
+    groups.isComplete(one) &&
+    (acceptsDamage || groups.membersOf(one).every(m => m.state !== 'damaged'))
   const own = backups.filter(one => one.volume === volume && groups.membersOf(one).includes(one))
   const found = own.findLast(one => (snapshot === null ? isUsable(one) : one.snapshot === snapshot))
   if (found && isUsable(found)) return groups.membersOf(found)
@@ -98,7 +117,8 @@ class Groups {
 
   constructor(backups: readonly Backup[]) {
     const candidates = backups.filter(one => one.group_size !== null || one.taken_at === null)
-    this.#members = Map.groupBy(candidates, groupKey)
+    const groups = [...Map.groupBy(candidates, groupKey)]
+    this.#members = new Map(groups.map(([key, all]) => [key, withoutSurplus(all)]))
   }
 
   membersOf(backup: Backup): Backup[] {
@@ -116,12 +136,24 @@ class Groups {
   }
 }
 
+/** An unsigned backup that claims to be a further member of a signed group is forged. */
+function withoutSurplus(members: Backup[]): Backup[] {
+  const signed = members.filter(one => one.signed)
+  return signed.length === signed[0]?.group_size ? signed : members
+}
+
 const groupKey = ({ cluster_id, snapshot }: Backup) => `${cluster_id}/${snapshot}`
 const volumeKey = ({ cluster_id, volume_id }: Backup) => `${cluster_id}/${volume_id}`
 
-/** The IDs of snapshots ascend within a cluster, whatever its clock does. Release 1.0 recorded none. */
+/**
+ * The IDs of snapshots ascend within a cluster, whatever its clock does. Release 1.0 recorded none.
+ * An unsigned backup cannot rename a signed one.
+ */
 function latestByVolumeId(backups: readonly Backup[]): Map<string, Backup> {
   const known = backups.filter(one => one.volume_id !== null && one.snapshot_id !== null)
-  const ordered = known.toSorted((one, other) => one.snapshot_id! - other.snapshot_id!)
+  const ordered = known.toSorted(
+    (one, other) =>
+      Number(one.signed) - Number(other.signed) || one.snapshot_id! - other.snapshot_id!,
+  )
   return new Map(ordered.map(one => [volumeKey(one), one]))
 }

@@ -12,6 +12,8 @@ export const healthCodes: readonly string[] = [
   'backup_damaged',
   'backup_failed',
   'backup_late',
+  'backup_missing',
+  'backup_tampered',
   'backup_unverified',
   'blocks_lost',
   'blocks_unrepaired',

@@ -8,9 +8,10 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { native } from '../../src/native.ts'
 import { parseAgeKey } from '../../src/services/backups/age-key.ts'
-import { Archive, unpackPart } from '../../src/services/backups/archive.ts'
+import { Archive } from '../../src/services/backups/archive.ts'
 import { DirectoryBucket } from '../../src/services/backups/bucket.ts'
 import { manifestKey, partKey, partPrefix } from '../../src/services/backups/layout.ts'
+import { Signer } from '../../src/services/backups/signer.ts'
 import { failure } from '../helpers/fixtures/api-fixture.ts'
 import { goldenKey, goldenTargets, unpackGoldenTarget } from '../helpers/fixtures/golden-backups.ts'
 
@@ -23,9 +24,9 @@ for (const kind of ['plain', 'encrypted'] as const) {
     unpackGoldenTarget(kind, join(dir, kind))
     const key = kind === 'plain' ? null : parseAgeKey(goldenKey)
     const archive = new Archive(kind, new DirectoryBucket(join(dir, kind)), key)
-    await archive.checkMarker(false)
+    await archive.marker.check(false)
     const all = await archive.backups('gold')
-    const { links, size, isComplete } = await archive.chain(all.at(-1)!, all)
+    const { links, size, isComplete } = await archive.chain(all.at(-1)!)
     assert.equal([isComplete, size], [true, 6 * 2 ** 20])
     const names = all.map(manifestKey)
     const { signal } = new AbortController()
@@ -33,9 +34,8 @@ for (const kind of ['plain', 'encrypted'] as const) {
     const buffer = new (native().PartBuffer)()
     for (const link of links) {
       for (const part of link.parts) {
-        const object = await archive.load(part)
-        object!.useBuffer(buffer)
-        assert.ok(await unpackPart(object, link, part, null, signal), part.key)
+        const to = { target: null, buffer }
+        assert.ok(await archive.parts.apply(link.identity!, part, to, signal), part.key)
         names.push(partKey(partPrefix(link.manifest!, link.identity!), part))
       }
     }
@@ -49,9 +49,32 @@ test('a target of a newer format is refused with that format, and left unchanged
   const [marker, text] = [join(dir, 'newer/shoal-target.json'), '{"format":2,"keys":[]}\n']
   writeFileSync(marker, text)
   const archive = new Archive('newer', new DirectoryBucket(join(dir, 'newer')), null)
-  const error = await failure(archive.checkMarker(true), 'unsupported')
+  const error = await failure(archive.marker.check(true), 'unsupported')
   assert.match(error.why!, 'it has the format 2')
   assert.is(readFileSync(marker, 'utf8'), text)
+})
+
+// Python's module `hmac` has computed these codes from the description of the format.
+const signedMarker =
+  '{\n  "format": 2,\n  "mac": "daf8f6b0dcc99734ea698b18e94563a343c9a35895f01ed6ae272a07c356cea1"\n}\n'
+const noteTag = 'bb801379a50cb4be8374e04a56c9087b'
+
+test('texts and names are signed as the format says', () => {
+  const signer = new Signer(parseAgeKey(goldenKey))
+  assert.is(signer.sign({ format: 2 }), signedMarker)
+  assert.is(signer.tagged('notes/v/c/000000.deleted'), `notes/v/c/000000.deleted.${noteTag}`)
+  assert.is(signer.check(signedMarker.replace('2', '3')), 'forged')
+  assert.is(new Signer(Buffer.alloc(32, 7)).check(signedMarker), 'forged')
+})
+
+test('in a target with a key, only a signed marker announces a newer format', async () => {
+  const root = join(dir, 'signed')
+  unpackGoldenTarget('encrypted', root)
+  const { marker } = new Archive('signed', new DirectoryBucket(root), parseAgeKey(goldenKey))
+  writeFileSync(join(root, 'shoal-target.json'), '{"format":2}\n')
+  await marker.check(true)
+  writeFileSync(join(root, 'shoal-target.json'), signedMarker)
+  await failure(marker.check(true), 'unsupported')
 })
 
 test.run()

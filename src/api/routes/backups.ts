@@ -70,8 +70,12 @@ const BackupSchema = Type.Object({
   snapshot: Type.String(),
   chain: Type.String(),
   sequence: Type.Integer({ description: 'the position in the chain; 0 for a full backup' }),
-  state: Type.Enum(['ok', 'damaged'], {
-    description: 'damaged if a backup, a restore or a verification has found damage',
+  state: Type.Enum(['ok', 'damaged', 'unconfirmed'], {
+    description:
+      'damaged if a backup, a restore or a verification has found damage; an unconfirmed one may be forged, and is restored only if it is named',
+  }),
+  signed: Type.Boolean({
+    description: "whether only a holder of the target's key can have written it",
   }),
   taken_at: Nullable(Type.String()),
   size: Nullable(Type.Integer({ description: 'bytes of the volume' })),
@@ -133,6 +137,9 @@ const RestoreSchema = Type.Object({
     description: 'a restore that has succeeded completely is no longer listed',
   }),
   missing: Ranges,
+  warning: Type.Optional(
+    Type.String({ description: 'at its start: what is doubtful about the choice of the backup' }),
+  ),
   ...jobFields,
 })
 

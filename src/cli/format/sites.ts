@@ -87,6 +87,7 @@ export function backupColumns(isExact: boolean): Column<Reply<'backup.list'>[num
     { header: 'verified', value: row => formatTime(row.verified_at) },
     { header: 'cluster', value: row => (row.own ? 'this' : (row.cluster ?? 'unknown')) },
     { header: 'group', value: row => (row.group_size ? `of ${row.group_size}` : ''), isWide: true },
+    { header: 'signed', value: row => (row.signed ? 'yes' : 'no'), isWide: true },
     { header: 'locked until', value: row => formatTime(row.locked_until), isWide: true },
     { header: 'tested', value: row => formatTime(row.tested_at), isWide: true },
     { header: 'chain', value: row => row.chain, isWide: true },

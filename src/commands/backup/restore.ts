@@ -128,7 +128,8 @@ export default class BackupRestore extends ShoalCommand {
     flags: { wait: boolean; json: boolean },
   ): Promise<void> {
     const begun = await api.call('backup.restore', { body })
-    const { volume: name, into, snapshot, backup } = begun
+    const { volume: name, into, snapshot, backup, warning } = begun
+    if (warning) this.note(`warning: ${warning}`)
     if (!flags.wait)
       return this.print(
         flags.json,
@@ -159,7 +160,7 @@ export default class BackupRestore extends ShoalCommand {
     const note = into === 'rollback' ? `; its earlier content is ${snapshot}` : ''
     this.print(
       flags.json,
-      { volume: name, backup, snapshot },
+      { volume: name, backup, snapshot, warning },
       () => `restored ${backup} into ${body.name}${note}`,
     )
   }

@@ -128,11 +128,12 @@ export default class BackupVerify extends ShoalCommand {
       const fault = found.ok
         ? 'builds on a damaged backup'
         : `damaged: ${formatRanges(found.damaged) || (found.manifest_ok ? 'its content' : 'its manifest')}`
+      const doubt = backup.state === 'unconfirmed' ? ', but unconfirmed' : ''
       if (!isJson)
         this.print(
           false,
           null,
-          () => `${found.name}  ${restorable ? `ok, ${formatSize(found.bytes)}` : fault}`,
+          () => `${found.name}  ${restorable ? `ok, ${formatSize(found.bytes)}${doubt}` : fault}`,
         )
     }
     if (isJson) this.print(true, results, () => '')

@@ -1,51 +1,44 @@
-// Reads and writes the backups in one target (docs/internals/formats/backup-target.md). It needs
-// nothing from the cluster that has written them.
-import { createHash, randomInt } from 'node:crypto'
-import { ShoalError } from '../../common/errors.ts'
-import {
-  type BackupObject,
-  native,
-  type ObjectContent,
-  type TransferExport,
-  unwrap,
-} from '../../native.ts'
-import { whileOpen } from '../jobs/job.ts'
+// Reads and writes the backups in one target (docs/internals/formats/backup-target.md). It needs nothing
+// from the cluster that has written them, and trusts no object before that has passed its checks.
+import { createHash } from 'node:crypto'
 import type { Bucket, ObjectEntry } from './bucket.ts'
-import { catalogOf, type Entry } from './catalog.ts'
+import { catalogOf, type Entry, lostBackups, trustedNotes } from './catalog.ts'
 import {
   type BackupId,
-  backupsIn,
   type Changes,
   chainPrefix,
-  cover,
+  isDeletionNote,
   isFrom,
   type Manifest,
-  manifestKey,
+  manifestPrefix,
   noteKey,
-  notesIn,
   type Part,
+  type PartDigests,
   type Position,
   parseChanges,
-  parseManifest,
   partPrefix,
   partsIn,
   writerOf,
 } from './layout.ts'
-import type { Range } from './ranges.ts'
+import { type ManifestRecord, Manifests } from './manifests.ts'
+import { Marker, markerKey } from './marker.ts'
+import { Notes } from './notes.ts'
+import { inParallel, Objects, type Reporter, refusalIn, tryAll } from './objects.ts'
+import { type Coverage, Parts } from './parts.ts'
 
-const markerKey = 'shoal-target.json'
 /** Release 1.0 left this object in a chain in which it had found damage. */
 const damageName = 'damaged'
-const parallelRequests = 8
+
+const silent: Reporter = { rejected: async () => undefined, missing: async () => undefined }
 
 /** What the listing of a chain shows of one backup. The manifest is null if it is missing or damaged. */
-export interface Link {
+export interface Link extends Coverage {
   sequence: number
   manifest: Manifest | null
+  isSigned: boolean
   identity: string | null
-  parts: Part[]
-  /** The ranges whose objects are missing or have the wrong size. */
-  gaps: Range[]
+  /** The further objects that are named like its parts. An interrupted attempt may have left them. */
+  extras: Part[]
 }
 
 /** A chain up to one of its backups. `size` is that of the volume at its end, or 0 if it is unknown. */
@@ -58,113 +51,61 @@ export interface Chain {
   isMarked: boolean
 }
 
-/** One backup target. */
+/** One backup target. It remembers the manifests that it has read, so use it for one job. */
 export class Archive {
   readonly name: string
   readonly bucket: Bucket
-  readonly #key: Buffer | null
+  readonly objects: Objects
+  readonly marker: Marker
+  readonly manifests: Manifests
+  readonly parts: Parts
+  readonly notes: Notes
 
   /** `key` is the age identity of an encrypted target. */
-  constructor(name: string, bucket: Bucket, key: Buffer | null) {
+  constructor(name: string, bucket: Bucket, key: Buffer | null, reporter = silent) {
     this.name = name
     this.bucket = bucket
-    this.#key = key
+    this.objects = new Objects(bucket, key, reporter)
+    this.manifests = new Manifests(this.objects)
+    this.marker = new Marker(name, this.objects, this.manifests, key)
+    this.parts = new Parts(this.objects)
+    this.notes = new Notes(this.objects)
   }
 
   /**
-   * Checks that the place is a target, and that the key fits. With `mayCreate`, an empty place becomes one.
-   * The backups decide if the marker is missing or names another key: it is the oldest object, and so the
-   * first that a bucket's expiry rule removes.
-   * @throws ShoalError `not_found` if it is none; `refused` for a wrong key; `unsupported`.
+   * Lists the backups of one volume or of all in order, with their state, and reports those that are lost.
+   * `damaged` is what the cluster knows. The list includes the entries that are not backups, or `isVoid`.
    */
-  async checkMarker(mayCreate: boolean): Promise<void> {
-    const key_id =
-      this.#key &&
-      createHash('sha256').update('shoal-backup-key\0').update(this.#key).digest('hex').slice(0, 32)
-    const expected = `${JSON.stringify({ format: 1, key_id })}\n`
-    const object = new (native().BackupObject)(null, null)
-    const found = (await this.bucket.get(markerKey, object)) ? (object.text() ?? '') : null
-    if (found === expected) return
-    this.#checkFormat(found)
-    const manifests = await this.bucket.list('manifests/')
-    const ids = backupsIn(manifests)
-    const mark = () => this.bucket.put(markerKey, object, object.setText(expected))
-    if (await this.#opensAny(ids)) {
-      // The credentials may only permit reading.
-      if (found === null || mayCreate) await mark().catch(() => undefined)
-      return
-    }
-    if (found !== null || ids.length > 0) throw this.#wrongKeyError(found, manifests)
-    if (mayCreate) return mark()
-    throw new ShoalError('not_found', `backup target ${this.name} lacks its file ${markerKey}`, {
-      next: 'mount its directory on every voter; if the file was deleted, add the target again with --replace',
-    })
+  async catalog(volume: string | null, damaged: readonly Position[] = []): Promise<Entry[]> {
+    const { entries, lost } = await this.#survey(volume, damaged)
+    if (lost.length > 0) await this.objects.reporter.missing(lost)
+    return entries
   }
 
-  #checkFormat(marker: string | null): void {
-    const format = Number(/^\{"format":(\d+)[,}]/.exec(marker ?? '')?.[1] ?? 1)
-    if (format <= 1) return
-    const message = `backup target ${this.name} needs a newer version of Shoal`
-    throw new ShoalError('unsupported', message, {
-      why: `it has the format ${format}, and this version supports only format 1`,
-      next: 'upgrade this cluster, or choose another prefix',
-    })
+  /** Returns the backups of a volume that its newest manifest lists, and that have disappeared. */
+  async lost(volume: string): Promise<BackupId[]> {
+    return (await this.#survey(volume, [])).lost
   }
 
-  async #opensAny(ids: readonly BackupId[]): Promise<boolean> {
-    for (let at = 0; at < ids.length; at += parallelRequests)
-      if ((await this.manifests(ids.slice(at, at + parallelRequests))).some(Boolean)) return true
-    return false
+  async #survey(volume: string | null, damaged: readonly Position[]) {
+    const folder = volume === null ? '' : `${volume}/`
+    const records = await this.manifests.read(`manifests/${folder}`)
+    // A deletion is noted before it begins, so the notes are listed after the manifests.
+    const notes = trustedNotes(await this.notes.list(`notes/${folder}`), records)
+    const oldFulls = records.filter(one => one.id.sequence === 0 && isOfRelease1(one.manifest))
+    const isMarked = await inParallel(oldFulls, one => this.#isMarked(one.id))
+    const marked = oldFulls.filter((_, at) => isMarked[at]).map(one => one.id)
+    const entries = catalogOf({ records, notes, marked }, damaged, this.bucket)
+    return { entries, lost: lostBackups(entries, notes, this.objects.signer.hasKey) }
   }
 
-  #wrongKeyError(marker: string | null, manifests: readonly ObjectEntry[]): ShoalError {
-    const isPlain =
-      marker?.includes('"key_id":null') ?? manifests.every(one => !one.key.endsWith('.age'))
-    const message = `the key does not fit backup target ${this.name}`
-    if (marker?.startsWith('{"format":1,') === false || (isPlain && !this.#key)) {
-      return new ShoalError('refused', message, {
-        why: `${markerKey} is missing or damaged, and no manifest can be read`,
-        next: 'pass the key of these backups with --key-file, or choose another prefix',
-      })
-    }
-    const encrypted = this.#key ? 'encrypted with another key' : 'encrypted, and no key was given'
-    return new ShoalError('refused', message, {
-      why: `its backups are ${isPlain ? 'not encrypted' : encrypted}`,
-      next: isPlain
-        ? 'omit --key-file, or choose another prefix'
-        : 'pass the key of these backups with --key-file, or choose another prefix',
-    })
+  /** Like `catalog`, without the entries that are not backups. */
+  async backups(volume: string | null): Promise<Entry[]> {
+    return (await this.catalog(volume)).filter(one => !one.isVoid)
   }
 
-  /** Returns an empty object that this target's key encrypts. `limit` is in bytes per second. */
-  newObject(limit: number | null = null): BackupObject {
-    return new (native().BackupObject)(this.#key, limit)
-  }
-
-  /** Stores an object, and adds the suffix for encryption to its key. */
-  put(key: string, object: BackupObject, content: ObjectContent): Promise<void> {
-    return this.bucket.put(this.#suffixed(key), object, content)
-  }
-
-  /** Lists the complete backups of one volume or of all, in order. */
-  async backups(volume: string | null): Promise<BackupId[]> {
-    return backupsIn(
-      await this.bucket.list(volume === null ? 'manifests/' : `manifests/${volume}/`),
-    )
-  }
-
-  /** Returns the manifest of each backup, or null for one that is damaged. */
-  manifests(ids: readonly BackupId[]): Promise<(Manifest | null)[]> {
-    return inParallel(ids, async id => {
-      const object = this.newObject()
-      const exists = await this.bucket.get(this.#suffixed(manifestKey(id)), object)
-      return exists ? parseManifest(object.text(), id) : null
-    })
-  }
-
-  /** Returns the backups of other volumes that were captured at one instant with `id`. */
-  async othersInGroup(id: BackupId): Promise<BackupId[]> {
-    const [manifest] = await this.manifests([id])
+  /** Returns the backups of other volumes that were captured at one instant with `entry`. */
+  async othersInGroup({ manifest, ...id }: Entry): Promise<Entry[]> {
     if (!manifest?.group_size) return []
     const namesakes = (await this.backups(null)).filter(one => one.snapshot === id.snapshot)
     return namesakes.filter(
@@ -172,67 +113,53 @@ export class Archive {
     )
   }
 
-  async putManifest(manifest: Manifest): Promise<void> {
-    const object = this.newObject()
-    await this.put(
-      manifestKey(manifest),
-      object,
-      object.setText(`${JSON.stringify(manifest, null, 2)}\n`),
-    )
-  }
-
-  /** Lists the objects that a restore of `end` needs. `all` are the backups of its volume. */
-  async chain(end: BackupId, all: readonly BackupId[]): Promise<Chain> {
+  /**
+   * Lists the objects that a restore of `end` needs.
+   * @throws ShoalError `refused` if the server withholds one of its manifests.
+   */
+  async chain(end: BackupId): Promise<Chain> {
     // A backup that was cancelled just as it completed may share its position with the next one.
-    const isNeeded = (one: BackupId) => one.sequence < end.sequence || one.snapshot === end.snapshot
-    const ids = all.filter(one => one.chain === end.chain && isNeeded(one))
-    const [manifests, entries] = await Promise.all([
-      this.manifests(ids),
-      this.bucket.list(chainPrefix(end)),
+    const isNeeded = (one: BackupId) =>
+      one.sequence < end.sequence ||
+      (one.sequence === end.sequence && one.snapshot === end.snapshot)
+    const [records, entries] = await Promise.all([
+      this.manifests.readWhole(manifestPrefix(end), isNeeded),
+      this.objects.list(chainPrefix(end)),
     ])
+    const chosen = linkedRecords(records, end.sequence)
     const folders = Map.groupBy(entries, one => one.key.slice(0, partPrefix(end).length))
     const links: Link[] = []
-    let size = 0
-    // Each manifest names its predecessor, which tells a complete backup from an abandoned attempt.
+    let size = chosen.reduce((max, one) => Math.max(max, one?.manifest?.size ?? 0), 0)
     for (let sequence = end.sequence; sequence >= 0; sequence--) {
-      const own = folders.get(partPrefix({ ...end, sequence })) ?? []
-      const wanted = links[0]?.manifest?.from
-      const manifest =
-        manifests.find(one => one?.sequence === sequence && (!wanted || one.identity === wanted)) ??
-        null
-      const identity = manifest?.identity ?? wanted ?? soleIdentity(own)
-      const parts = identity ? partsIn(own, partPrefix({ ...end, sequence }, identity)) : []
-      size ||= Math.max(
-        manifest?.size ?? parts.at(-1)?.end ?? 0,
-        ...manifests.map(one => one?.size ?? 0),
-      )
-      links.unshift({ sequence, manifest, identity, ...cover(parts, manifest?.size ?? size) })
+      const { manifest = null, isSigned = false } = chosen[sequence] ?? {}
+      const all = folders.get(partPrefix({ ...end, sequence })) ?? []
+      const identity = manifest?.identity ?? links[0]?.manifest?.from ?? soleIdentity(all)
+      const prefix = partPrefix({ ...end, sequence }, identity ?? undefined)
+      const own = identity ? all.filter(one => one.key.startsWith(prefix)) : []
+      const named = partsIn(own)
+      if (sequence === end.sequence && !manifest) size = Math.max(size, named.at(-1)?.end ?? 0)
+      const coverage = manifest?.parts
+        ? this.parts.listed(own, prefix, manifest.parts, manifest.size)
+        : await this.parts.unlisted(own, identity!, manifest?.size ?? size)
+      const used = new Map(coverage.parts.map(one => [one.key, one.bytes]))
+      await this.objects.reject(own.filter(one => (used.get(one.key) ?? one.bytes) !== one.bytes))
+      const extras = named.filter(one => !used.has(one.key))
+      links.unshift({ sequence, manifest, isSigned, identity, ...coverage, extras })
     }
     const isComplete = links.every(link => link.manifest && link.gaps.length === 0)
-    return {
-      links,
-      size,
-      isComplete,
-      isMarked: entries.some(one => one.key === `${chainPrefix(end)}${damageName}`),
-    }
+    const hasMark = entries.some(one => one.key === `${chainPrefix(end)}${damageName}`)
+    return { links, size, isComplete, isMarked: hasMark && isOfRelease1(links[0]!.manifest) }
   }
 
-  /** Lists the stored parts of the snapshot `identity`, and their gaps within `size` bytes. */
-  async parts(id: BackupId, identity: string, size: number): Promise<Pick<Link, 'parts' | 'gaps'>> {
+  /** Lists those of the parts in `digests` that are stored for the snapshot `identity` of `size` bytes. */
+  async stored(
+    id: Position,
+    identity: string,
+    digests: PartDigests,
+    size: number,
+  ): Promise<Coverage> {
     const prefix = partPrefix(id, identity)
-    return cover(partsIn(await this.bucket.list(prefix), prefix), size)
-  }
-
-  /** Lists the backups of one volume or of all with their state. `damaged` is what the cluster knows. */
-  async catalog(volume: string | null, damaged: readonly Position[]): Promise<Entry[]> {
-    const ids = await this.backups(volume)
-    const notes = notesIn(await this.bucket.list(volume === null ? 'notes/' : `notes/${volume}/`))
-    const fulls = ids.filter(one => one.sequence === 0)
-    const isMarked = await inParallel(fulls, one =>
-      this.bucket.get(`${chainPrefix(one)}${damageName}`, this.newObject()),
-    )
-    const marked = fulls.filter((_, at) => isMarked[at])
-    return catalogOf({ ids, manifests: await this.manifests(ids), notes, marked }, damaged)
+    return this.parts.listed(await this.objects.list(prefix), prefix, digests, size)
   }
 
   /** Returns the chains of `all`, and those that an abandoned attempt has left without a manifest. */
@@ -241,136 +168,177 @@ export class Archive {
     return [...new Set([...all.map(one => one.chain), ...folders])]
   }
 
-  /** Returns the texts of the notes of a chain's backups, by their sequence. */
-  async notes({ volume, chain }: Position): Promise<Map<number, string[]>> {
-    const all = notesIn(await this.bucket.list(`notes/${volume}/${chain}/`))
-    const groups = Map.groupBy(all, one => one.sequence)
+  /** Returns the texts of the trusted notes of a chain's backups, by their sequence. */
+  async notesOf(at: Position): Promise<Map<number, string[]>> {
+    const all = await this.notes.list(`notes/${at.volume}/${at.chain}/`)
+    const isSigned = all.every(one => one.isSigned)
+    const records = isSigned ? [] : await this.manifests.read(manifestPrefix(at))
+    const groups = Map.groupBy(trustedNotes(all, records), one => one.sequence)
     return new Map([...groups].map(([sequence, own]) => [sequence, own.map(one => one.text)]))
   }
 
-  async addNote(at: Position, text: string): Promise<void> {
-    const object = new (native().BackupObject)(null, null)
-    await this.bucket.put(noteKey(at, text), object, object.setText('\n'))
-  }
-
-  /** Removes the notes of a backup that `isRemoved` selects. */
-  async removeNotes(at: Position, isRemoved: (text: string) => boolean): Promise<void> {
-    for (const text of (await this.notes(at)).get(at.sequence) ?? [])
-      if (isRemoved(text)) await this.bucket.delete(noteKey(at, text))
-  }
-
-  /** Notes when a backup has passed a check, in place of the previous time. */
-  async stamp(at: Position, check: 'verified' | 'restored', time: string): Promise<void> {
-    const text = `${check}-${time}`
-    await this.addNote(at, text)
-    await this.removeNotes(at, other => other.startsWith(check) && other !== text)
-  }
-
-  async putChanges(at: Position, identity: string, changes: Changes): Promise<void> {
-    const object = this.newObject()
-    const key = noteKey(at, `${identity}.changes.json`)
-    await this.put(key, object, object.setText(`${JSON.stringify(changes)}\n`))
-  }
-
-  /** Returns the ranges that a backup writes. If they are unknown, that may be any. */
-  async changes(at: Position, identity: string | null): Promise<Changes> {
-    const object = this.newObject()
-    const key = this.#suffixed(noteKey(at, `${identity}.changes.json`))
-    const found = (await this.bucket.get(key, object)) ? parseChanges(object.text()) : null
-    return found ?? { exact: false, ranges: [[0, Number.MAX_SAFE_INTEGER]] }
-  }
-
-  /** Loads a part, or returns null if it has disappeared. */
-  async load(part: Part): Promise<BackupObject | null> {
-    const object = this.newObject()
-    return (await this.bucket.get(part.key, object)) ? object : null
-  }
-
-  /** Deletes the backups of a chain from `sequence` on. The manifests go first, newest first. */
-  async deleteFrom(start: Position, all: readonly BackupId[]): Promise<void> {
-    for (const id of all.filter(one => isFrom(one, start)).toReversed())
-      await this.bucket.delete(this.#suffixed(manifestKey(id)))
-    const notes = await this.bucket.list(`notes/${start.volume}/${start.chain}/`)
-    const isDeleted = ({ key }: ObjectEntry) =>
-      start.sequence === 0 || (key >= partPrefix(start) && !key.endsWith(damageName))
-    const data = await this.bucket.list(chainPrefix(start))
-    // The data goes last, because it is what shows an interrupted deletion to the next one.
-    for (const entries of [
-      notes.filter(one => one.key >= noteKey(start, '')),
-      data.filter(isDeleted),
-    ])
-      await inParallel(entries, one => this.bucket.delete(one.key))
-  }
-
-  /** Returns when the lock of each backup ends, or null if it has none. */
-  lockEnds(ids: readonly BackupId[]): Promise<(number | null)[]> {
-    const { locks } = this.bucket
-    return inParallel(
-      ids,
-      async id => (await locks?.endOf(this.#suffixed(manifestKey(id)))) ?? null,
-    )
-  }
-
-  /** Returns until when a lock prevents `deleteFrom`, or null if none does. */
-  async lockedUntil(start: Position, all: readonly BackupId[]): Promise<number | null> {
-    const { locks } = this.bucket
-    if (!locks) return null
-    const ends = await this.lockEnds(all.filter(one => isFrom(one, start)))
-    // An abandoned attempt has parts without a manifest.
-    const last = (await this.#dataKeys(start)).findLast(key => key >= partPrefix(start))
-    if (last) ends.push(await locks.endOf(last))
-    return Math.max(0, ...ends.map(endMs => endMs ?? 0)) || null
+  /** Stores the ranges that a backup writes, and returns their digest for its manifest. */
+  async putChanges(at: Position, identity: string, changes: Changes): Promise<string> {
+    const text = `${JSON.stringify(changes)}\n`
+    await this.objects.putText(noteKey(at, `${identity}.changes.json`), text)
+    return sha256(text)
   }
 
   /**
-   * Extends the locks of all objects that a restore of `end` needs. The first part comes last, so its lock
-   * shows that this has been done. `isForced` does it regardless.
+   * Returns the ranges that a backup writes. That may be any, unless its manifest confirms the list: the
+   * list of another backup would hide what a damaged part has lost.
    */
-  async extendLocks(end: BackupId, all: readonly BackupId[], isForced = false): Promise<void> {
+  async changes(at: Position, { manifest, identity }: Link): Promise<Changes> {
+    const key = this.objects.suffixed(noteKey(at, `${identity}.changes.json`))
+    const object = await this.objects.load({ key }).catch(thrown => refusalIn(thrown) && null)
+    const text = object?.text() ?? ''
+    const found = sha256(text) === manifest?.changes_sha256 ? parseChanges(text) : null
+    return found ?? { exact: false, ranges: [[0, Number.MAX_SAFE_INTEGER]] }
+  }
+
+  /** Returns whether an object that a reader has rejected is still there. */
+  async stillHas({ key, version }: Omit<ObjectEntry, 'bytes'>): Promise<boolean> {
+    if (key === markerKey) return this.marker.isForeign()
+    const all = await this.bucket.list(key.slice(0, key.lastIndexOf('/') + 1))
+    return all.some(one => one.key === key && one.version === version)
+  }
+
+  /** Deletes the backups of a chain from `sequence` on. The manifests go first, newest first. */
+  async deleteFrom(start: Position): Promise<void> {
+    const records = await this.manifests.read(`manifests/${start.volume}/`)
+    const left = records.filter(one => !isFrom(one.id, start))
+    const listed = left.flatMap(one => one.manifest?.previous ?? [])
+    const note = async () => {
+      const isListed = listed.some(one => isFrom({ ...start, ...one }, start))
+      if (isListed) await this.notes.add(start, 'deleted')
+    }
+    // A full target has room for the note only afterwards.
+    const isNoted = await note().then(
+      () => true,
+      () => false,
+    )
+    const keysOf = async (prefix: string, from: string) => {
+      const keys = new Set((await this.bucket.list(prefix)).map(one => one.key))
+      return [...keys].filter(key => start.sequence === 0 || key >= from).sort()
+    }
+    const remove = (key: string) => this.bucket.delete(key)
+    const manifests = await keysOf(manifestPrefix(start), manifestPrefix(start, start.sequence))
+    for (const key of manifests.toReversed()) await remove(key)
+    const notes = await keysOf(`notes/${start.volume}/${start.chain}/`, noteKey(start, ''))
+    await tryAll(
+      notes.filter(key => !isDeletionNote(key)),
+      remove,
+    )
+    // The data goes last, because it is what shows an interrupted deletion to the next one.
+    const data = await keysOf(chainPrefix(start), partPrefix(start))
+    await tryAll(
+      data.filter(key => start.sequence === 0 || !key.endsWith(damageName)),
+      remove,
+    )
+    if (!isNoted) await note()
+    const chains = new Set(listed.map(one => one.chain))
+    for (const one of await this.notes.list(`notes/${start.volume}/`))
+      if (one.text === 'deleted' && !chains.has(one.chain))
+        await this.notes.remove(one, text => text === 'deleted')
+  }
+
+  /** Returns when the lock of each backup's manifest ends, or null if it has none. */
+  lockEnds(entries: readonly Entry[]): Promise<(number | null)[]> {
+    return inParallel(entries, one => this.#lastLockEnd(one.versions))
+  }
+
+  /** Returns until when a lock prevents `deleteFrom`, or null if none does. */
+  async lockedUntil(start: Position): Promise<number | null> {
+    if (!this.bucket.locks) return null
+    const first = manifestPrefix(start, start.sequence)
+    const manifests = (await this.objects.list(manifestPrefix(start))).filter(
+      one => one.key >= first,
+    )
+    // An abandoned attempt has parts without a manifest.
+    const data = await this.objects.list(chainPrefix(start))
+    const last =
+      data
+        .map(one => one.key)
+        .sort()
+        .at(-1) ?? ''
+    const parts = data.filter(one => one.key === last && last >= partPrefix(start))
+    return this.#lastLockEnd([...manifests, ...parts])
+  }
+
+  /**
+   * Extends the locks of all objects that a restore of `end` may need, unless this process has done so
+   * already. The locks in the bucket do not show that, because an intruder can extend all but one.
+   */
+  async extendLocks(end: Position): Promise<void> {
     const { locks } = this.bucket
     if (!locks) return
     const endMs = locks.nextEndMs()
+    const sequence = locks.extensions.nextSequence(end, endMs)
+    if (sequence > end.sequence) return
+    const from = partPrefix({ ...end, sequence })
     const bound = partPrefix({ ...end, sequence: end.sequence + 1 })
-    const ids = all.filter(one => one.chain === end.chain && one.sequence <= end.sequence)
-    const [first, ...others] = [
-      ...(await this.#dataKeys(end)).filter(key => key < bound),
-      ...ids.map(id => this.#suffixed(manifestKey(id))),
-    ]
-    if (!isForced && (await locks.endOf(first!)) === endMs) {
-      // An intruder could extend the first lock alone, and wait for the others to end.
-      const sample = others[randomInt(Math.max(others.length, 1))] ?? first!
-      // A pin extends only the start of a chain. The last manifest may just have been written.
-      const ends = await inParallel([sample, ...others.slice(-2)], key => locks.endOf(key))
-      if (ends.every(one => (one ?? 0) >= endMs)) return
-    }
-    await inParallel(others, key => locks.extend(key, endMs))
-    await locks.extend(first!, endMs)
+    const data = await this.objects.list(chainPrefix(end))
+    // Only a download would show which version of a part is the right one.
+    const parts = partsIn(data.filter(one => one.key >= from && one.key < bound))
+    const manifests = (await this.manifests.read(manifestPrefix(end))).filter(
+      ({ id }) => id.sequence >= sequence && id.sequence <= end.sequence,
+    )
+    await tryAll(
+      [...parts, ...manifests].flatMap(one => one.versions),
+      async entry => (await locks.extend(entry, endMs)) || this.objects.reject([entry]),
+    )
+    locks.extensions.record(end, endMs)
   }
 
-  async #dataKeys(of: Position): Promise<string[]> {
-    return (await this.bucket.list(chainPrefix(of))).map(one => one.key).sort()
+  async #lastLockEnd(entries: readonly ObjectEntry[]): Promise<number | null> {
+    const { locks } = this.bucket
+    const ends = locks ? await inParallel(entries, one => locks.endOf(one)) : []
+    return ends.reduce((max: number, endMs) => Math.max(max, endMs ?? 0), 0) || null
   }
 
-  #suffixed(key: string): string {
-    return this.#key ? `${key}.age` : key
+  async #isMarked(full: Position): Promise<boolean> {
+    const key = `${chainPrefix(full)}${damageName}`
+    if (this.bucket.keepsVersions) return (await this.objects.list(key)).length > 0
+    return (await this.objects.load({ key })) !== null
   }
 }
 
-/** Verifies a loaded part, and applies it if there is a `target`. Returns false if it is damaged. */
-export async function unpackPart(
-  object: BackupObject | null,
-  { identity }: Link,
-  part: Part,
-  target: TransferExport | null,
-  signal: AbortSignal,
-): Promise<boolean> {
-  if (!object) return false
-  const result = await whileOpen(object, signal, () =>
-    object.unpack(identity!, part.start, part.end, target),
-  )
-  if ('code' in result && result.code === 'bad_request') return false
-  unwrap(result)
-  return true
+/** Whether it may be of release 1.0 or 1.1, whose chains release 1.0 can have marked. */
+function isOfRelease1(manifest: Manifest | null): boolean {
+  return manifest?.changes_sha256 === undefined
+}
+
+/**
+ * Returns the record of each position in a chain, or undefined where none is certain. Each manifest names
+ * its predecessor, which tells a complete backup from an abandoned attempt. A signed backup builds only on
+ * signed ones.
+ */
+function linkedRecords(
+  records: readonly ManifestRecord[],
+  last: number,
+): (ManifestRecord | undefined)[] {
+  const bySequence = Map.groupBy(records, one => one.id.sequence)
+  const chosen = new Array<ManifestRecord | undefined>(last + 1).fill(undefined)
+  let needsSignature = false
+  for (let sequence = last; sequence >= 0; sequence--) {
+    const all = bySequence.get(sequence) ?? []
+    const signed = all.filter(one => one.isSigned)
+    const wanted = chosen[sequence + 1]?.manifest?.from
+    const valid: ManifestRecord[] =
+      needsSignature || signed.length > 0 ? signed : all.filter(one => one.manifest)
+    let found = valid.filter(one => !wanted || one.manifest!.identity === wanted)
+    if (found.length === 0 && signed.length > 0 && !needsSignature) {
+      // The unsigned successor is at fault, and must not make a signed backup count as damaged.
+      chosen[sequence + 1] = undefined
+      found = signed
+    }
+    const refusal = all.find(one => one.refusal)?.refusal
+    if (found.length === 0 && refusal) throw refusal
+    const isCertain = found.length === 1 || signed.length > 0 || !wanted
+    chosen[sequence] = isCertain ? found[0] : undefined
+    needsSignature ||= chosen[sequence]?.isSigned === true
+  }
+  return chosen
 }
 
 function soleIdentity(entries: readonly ObjectEntry[]): string | null {
@@ -378,9 +346,6 @@ function soleIdentity(entries: readonly ObjectEntry[]): string | null {
   return all.size === 1 ? [...all][0]! : null
 }
 
-async function inParallel<T, R>(items: readonly T[], work: (item: T) => Promise<R>): Promise<R[]> {
-  const results: R[] = []
-  for (let at = 0; at < items.length; at += parallelRequests)
-    results.push(...(await Promise.all(items.slice(at, at + parallelRequests).map(work))))
-  return results
+function sha256(text: string): string {
+  return createHash('sha256').update(text).digest('hex')
 }

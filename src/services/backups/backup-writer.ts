@@ -42,6 +42,7 @@ import { refuseIfConverting } from '../volume/snapshots/guards.ts'
 import { readIndexUsage, refuseFullIndex } from '../volume/snapshots/space.ts'
 import { chainOf } from '../volume/transfers/stream-ends.ts'
 import type { Archive, Link } from './archive.ts'
+import { type Entry, isConfirmed } from './catalog.ts'
 import { DamageLog, damagedIn } from './damage.ts'
 import { expireBackups, protectBackups } from './expiry.ts'
 import {
@@ -49,11 +50,15 @@ import {
   backupName,
   type Changes,
   clusterTag,
+  idOf,
   isDamageNote,
   type Manifest,
   nextChain,
+  type PartDigests,
   partKey,
+  partName,
   partPrefix,
+  writerOf,
 } from './layout.ts'
 import { missingBackup } from './missing.ts'
 import { mergeRanges, type Range } from './ranges.ts'
@@ -69,6 +74,8 @@ const partSeconds = 2
 const chainLengthMax = 1_000
 /** Bounds the list of a backup's changes to about 1 MiB. */
 const changedRangesMax = 50_000
+/** Bounds a manifest to about 100 MiB. That many parts hold up to 30 TiB. */
+const listedPartsMax = 1_000_000
 
 /** Returns the command that applies a step to a backup job. */
 export function backupStep(
@@ -182,11 +189,14 @@ export class BackupWriter {
     const state = await cluster.state()
     const all = await archive.backups(volumeById(state, job.volume).name)
     const schedules = schedulesIn(state)(job)
-    let id = all.find(one => one.snapshot === run.name)
+    // An earlier attempt may have completed the backup.
+    const isDone = (one: Entry) =>
+      one.manifest?.identity === run.identity && one.isSigned === archive.objects.signer.hasKey
+    let id: BackupId | undefined = all.find(one => one.snapshot === run.name && isDone(one))
     if (!id) {
       const planned = await planBackup(cluster, job, archive, all)
       const { volume, to } = planned.span
-      const sizes = await withSnapshot(this.#context, planned.span, attempt.signal, source =>
+      const stored = await withSnapshot(this.#context, planned.span, attempt.signal, source =>
         upload(
           { archive, source, limit: run.request.limit ?? limitOf(schedules), ...planned },
           attempt,
@@ -196,11 +206,14 @@ export class BackupWriter {
         throw await explainLostData(cluster, volume, thrown, restart)
       })
       id = planned.id
-      await checkStored(archive, id, to)
+      await checkStored(archive, id, to, stored.parts)
+      const previous = predecessorsOf(id, await archive.backups(id.volume))
       attempt.signal.throwIfAborted()
-      await archive.putManifest(manifestOf(state, job, planned, sizes))
+      await archive.manifests.put({ ...manifestOf(state, job, planned, stored), previous })
       if (id.sequence === 0) await this.#reportMissing(state, job, archive)
     }
+    // A target that refuses deletions must still get backups.
+    await archive.notes.removeReceipts(id).catch(() => undefined)
     await protectBackups(cluster, archive, id, schedules)
     await this.#expire(schedules, archive, id)
     await cluster.propose(backupStep(job, { step: 'finish', identity: run.identity }))
@@ -246,7 +259,7 @@ export class BackupWriter {
     const { name } = volumeById(state, job.volume)
     const isListed = (one: BackupId) => one.snapshot === job.base?.name
     if (!job.base || (await archive.backups(name)).some(isListed)) return
-    const backup = await missingBackup(state, job, archive, await archive.backups(null))
+    const backup = missingBackup(state, job, archive.name, await archive.backups(null))
     if (backup === null) return
     await this.#context.cluster.propose({
       type: 'record_event',
@@ -280,7 +293,7 @@ function manifestOf(
   state: ClusterState,
   job: BackupJobRecord,
   { id, span: { volume, from, to } }: { id: BackupId; span: Span },
-  { stored_bytes, data_bytes }: Sizes,
+  { stored_bytes, data_bytes, parts, changes_sha256 }: Stored,
 ): Manifest {
   const groupSize = queuedBackupOf(to)?.groupSize ?? 1
   const retention = recordedRules(schedulesIn(state)(job))
@@ -301,41 +314,56 @@ function manifestOf(
     volume_id: volume.id,
     snapshot_id: to.id,
     data_bytes,
+    ...(Object.keys(parts).length <= listedPartsMax && { parts }),
+    changes_sha256,
   }
+}
+
+/** Returns the last backup of each other chain of the same cluster. Each leads to those before it. */
+function predecessorsOf(id: BackupId, all: readonly Entry[]): Omit<BackupId, 'volume'>[] {
+  const isListed = (one: Entry) =>
+    isConfirmed(one) && one.chain !== id.chain && writerOf(one.chain) === writerOf(id.chain)
+  const ends = new Map(all.filter(isListed).map(one => [one.chain, one]))
+  return [...ends.values()].map(({ chain, sequence, snapshot }) => ({ chain, sequence, snapshot }))
 }
 
 /**
  * Continues the chain that ends in the job's base if it is this cluster's newest, intact, young and small.
- * Otherwise it starts one.
+ * Otherwise it starts one. In a target with a key, a backup builds only on signed ones.
  */
 async function planBackup(
   cluster: ClusterPort,
   job: BackupJobRecord,
   archive: Archive,
-  all: BackupId[],
+  all: Entry[],
 ): Promise<{ id: BackupId; span: Span }> {
   const state = await cluster.state()
   const run = job.current!
   const volume = volumeById(state, job.volume)
   const to = snapshotWith(volume, run.identity)!
   const from = chainOf(volume, to.layer).find(one => one.identity === job.base?.identity)
-  const last = all.findLast(one => one.chain.includes(clusterTag(state.cluster_id)))
+  const own = all.filter(one => one.chain.includes(clusterTag(state.cluster_id)))
+  // A forged backup must neither end the chain nor move the names of the next ones.
+  const isDamagedBase = (one: Entry) =>
+    !one.manifest && !one.doubt && one.snapshot === job.base?.name
+  const last = own.findLast(one => isConfirmed(one) || isDamagedBase(one))
   if (from && last && last.snapshot === job.base?.name && !run.request.is_full) {
-    const chain = await archive.chain(last, all)
+    const chain = await archive.chain(last)
     await new DamageLog(cluster, archive).addGaps(last, chain)
     const isDamaged =
       !chain.isComplete ||
       chain.isMarked ||
       damagedIn(state, job.target).some(one => one.chain === last.chain) ||
-      [...(await archive.notes(last)).values()].flat().some(isDamageNote)
+      [...(await archive.notesOf(last)).values()].flat().some(isDamageNote)
     const isLast = chain.links.at(-1)!.identity === from.identity
-    if (!isDamaged && isLast && mayGrow(chain.links, job, schedulesIn(state)(job)))
+    const isTrusted = chain.links.every(one => one.isSigned === archive.objects.signer.hasKey)
+    if (!isDamaged && isLast && isTrusted && mayGrow(chain.links, job, schedulesIn(state)(job)))
       return {
-        id: { ...last, sequence: last.sequence + 1, snapshot: run.name },
+        id: { ...idOf(last), sequence: last.sequence + 1, snapshot: run.name },
         span: { volume, from, to },
       }
   }
-  const chain = nextChain(all, state.cluster_id, run)
+  const chain = nextChain(all.filter(isConfirmed), state.cluster_id, run)
   return {
     id: { volume: volume.name, chain, sequence: 0, snapshot: run.name },
     span: { volume, from: null, to },
@@ -365,15 +393,21 @@ function mayGrow(
  * Checks that the target still has every part. A directory may have been unmounted during the upload,
  * or another cluster may have deleted the backups of this name.
  */
-async function checkStored(archive: Archive, id: BackupId, to: SnapshotRecord): Promise<void> {
-  await archive.checkMarker(false)
-  if ((await archive.parts(id, to.identity, to.size_bytes)).gaps.length === 0) return
+async function checkStored(
+  archive: Archive,
+  id: BackupId,
+  to: SnapshotRecord,
+  parts: PartDigests,
+): Promise<void> {
+  await archive.marker.check(false)
+  if ((await archive.stored(id, to.identity, parts, to.size_bytes)).gaps.length === 0) return
   throw new ShoalError('conflict', `objects have disappeared from backup target ${archive.name}`, {
     next: 'check what else deletes objects there; the job uploads them again',
   })
 }
 
-type Sizes = Required<Pick<Manifest, 'stored_bytes' | 'data_bytes'>>
+/** What a manifest records of an upload. */
+type Stored = Required<Pick<Manifest, 'stored_bytes' | 'data_bytes' | 'parts' | 'changes_sha256'>>
 
 interface Upload {
   archive: Archive
@@ -383,16 +417,24 @@ interface Upload {
   limit: number | null
 }
 
-/** Builds each part while the previous one is uploaded. Returns the sizes of all parts together. */
+/** Builds each part while the previous one is uploaded. It resumes after those that have a receipt. */
 async function upload(
   { archive, id, span, source, limit }: Upload,
   attempt: Attempt,
-): Promise<Sizes> {
+): Promise<Stored> {
   const { signal } = attempt
-  const [prefix, size] = [partPrefix(id, span.to.identity), span.to.size_bytes]
-  const { parts, gaps } = await archive.parts(id, span.to.identity, size)
-  let start = gaps[0]?.[0] ?? size
-  let stored = parts.filter(part => part.start < start).reduce((sum, part) => sum + part.bytes, 0)
+  const { identity, size_bytes: size } = span.to
+  const prefix = partPrefix(id, identity)
+  const earlier = await archive.stored(
+    id,
+    identity,
+    await archive.notes.receipts(id, identity),
+    size,
+  )
+  let start = earlier.gaps[0]?.[0] ?? size
+  const kept = earlier.parts.filter(part => part.start < start)
+  const parts = Object.fromEntries(kept.map(part => [partName(part), part.digest!]))
+  let stored = kept.reduce((sum, part) => sum + part.bytes, 0)
   const measure = (offset: number) =>
     inBackground(
       signal,
@@ -411,21 +453,31 @@ async function upload(
   }
   let uploading: Promise<unknown> = Promise.resolve()
   while (start < size) {
-    const object = archive.newObject(limit)
+    const object = archive.objects.create(limit)
     const packing = whileOpen({ close: () => signal.aborted && object.close() }, signal, () =>
       object.pack(source, { ...selection, start }),
     )
-    const { end, data, content } = unwrap((await Promise.all([packing, uploading]))[0])
-    uploading = archive
-      .put(partKey(prefix, { start, end, bytes: content.bytes }), object, content)
+    const { end, data, content, digest } = unwrap((await Promise.all([packing, uploading]))[0])
+    const part = { start, end, bytes: content.bytes }
+    parts[partName(part)] = digest
+    uploading = archive.objects
+      .put(partKey(prefix, part), object, content)
+      // The manifest follows the last part at once.
+      .then(() =>
+        end < size ? archive.notes.addReceipt(id, identity, partName(part), digest) : undefined,
+      )
       .then(() => (done += data))
       .finally(() => object.close())
     stored += content.bytes
     start = end
   }
   await uploading
-  await archive.putChanges(id, span.to.identity, await listChanges(source, span, signal))
-  return { stored_bytes: stored, data_bytes: total }
+  const changes_sha256 = await archive.putChanges(
+    id,
+    identity,
+    await listChanges(source, span, signal),
+  )
+  return { stored_bytes: stored, data_bytes: total, parts, changes_sha256 }
 }
 
 /** Lists what a backup writes. The loss of a part affects only these ranges, not all that it covers. */

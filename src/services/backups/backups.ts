@@ -39,8 +39,10 @@ import { createVolumes } from '../volume/settings.ts'
 import { choosePolicy, refuseTaken } from '../volume/volumes.ts'
 import type { Archive, Chain } from './archive.ts'
 import { backupDueMs, backupStep, isSuspended } from './backup-writer.ts'
-import { DamageLog, damagedIn } from './damage.ts'
+import type { Entry } from './catalog.ts'
+import { DamageLog } from './damage.ts'
 import { ownBackups, refuseUnrecordedEnd } from './expiry.ts'
+import { FindingLog } from './findings.ts'
 import { planInPlace } from './in-place.ts'
 import {
   type BackupId,
@@ -48,11 +50,12 @@ import {
   clusterTag,
   fullName,
   hasSeveralWriters,
+  idOf,
   isFrom,
   type Position,
-  timeIn,
   writerOf,
 } from './layout.ts'
+import { knownCatalog, setPin } from './pins.ts'
 import type { Range } from './ranges.ts'
 import { refuseOversized } from './restore-space.ts'
 import { damagedError, describeDamage, restoreStep } from './restorer.ts'
@@ -63,25 +66,24 @@ import {
   keptBackups,
   type RetentionRules,
 } from './retention.ts'
+import { type BackupSelector, refuseUncertainNewest, select, warningAbout } from './selection.ts'
 import { labelAndScheduleCommands, restoredSettings, type SavedSettings } from './settings.ts'
 import { findTarget, refuseUnfit, type Targets } from './targets.ts'
 import type { TestRestores } from './test-restores.ts'
 import type { Verifier, VerifyView } from './verifier.ts'
-
-/** Selects the backups of a volume in a target, or one of them. */
-export interface BackupSelector {
-  target: string
-  volume: string
-  snapshot: string | null
-}
 
 /** A backup in a target. The sizes, in bytes, are null if its manifest is damaged. */
 export interface BackupView extends BackupId {
   /** `TARGET/VOLUME@SNAPSHOT`. */
   name: string
   target: string
-  /** `damaged` if damage is known in it, or in a backup before it in its chain. */
-  state: 'ok' | 'damaged'
+  /**
+   * `damaged` if damage is known in it, or in a backup before it in its chain. An `unconfirmed` one may be
+   * forged, and is restored only if it is named.
+   */
+  state: 'ok' | 'damaged' | 'unconfirmed'
+  /** Whether only a holder of the target's key can have written it. */
+  signed: boolean
   taken_at: string | null
   size: number | null
   stored: number | null
@@ -148,6 +150,8 @@ export interface RestoreView extends JobView, RestoreDestination {
   backup: string
   state: 'running' | 'failed' | 'incomplete'
   missing: { offset: number; length: number }[]
+  /** In the reply to its start: what the operator should know about the choice of the backup. */
+  warning?: string
 }
 
 /** The periodic verification of a target. */
@@ -252,7 +256,9 @@ export class Backups {
     const state = await this.#context.cluster.state()
     const own = await ownBackups(state, archive, checkName('volume', volume))
     const kept = keptBackups(own, [rulesOf(retention)])
-    return own.map(one => ({ name: fullName(target, one), kept_as: kept.get(one) ?? null }))
+    return own
+      .filter(one => !one.isVoid)
+      .map(one => ({ name: fullName(target, one), kept_as: kept.get(one) ?? null }))
   }
 
   /**
@@ -264,15 +270,9 @@ export class Backups {
     isPinned: boolean,
   ): Promise<{ name: string; group: string[] }> {
     requireLevel2(await this.#context.cluster.state(), 'pins')
-    const { archive, all, id } = await this.#find(selector)
+    const { archive, id } = await this.#find(selector)
     const others = await archive.othersInGroup(id)
-    for (const one of [id, ...others]) {
-      if (isPinned)
-        await archive.extendLocks(one, one === id ? all : await archive.backups(one.volume), true)
-      await (isPinned
-        ? archive.addNote(one, 'pinned')
-        : archive.removeNotes(one, text => text === 'pinned'))
-    }
+    for (const one of [id, ...others]) await setPin(this.#context.cluster, archive, one, isPinned)
     const nameOf = (one: BackupId) => fullName(selector.target, one)
     return { name: nameOf(id), group: others.map(nameOf) }
   }
@@ -340,17 +340,18 @@ export class Backups {
     const archive = await this.#targets.open(target)
     const state = await this.#context.cluster.state()
     const ownTag = clusterTag(state.cluster_id)
-    const all = await archive.catalog(
-      volume && checkName('volume', volume),
-      damagedIn(state, target),
-    )
+    const catalog = await knownCatalog(state, archive, volume && checkName('volume', volume))
+    const all = catalog.filter(one => !one.isVoid)
     const lockEnds = await archive.lockEnds(all)
-    return all.map(({ manifest, isIntact, isPinned, verifiedMs, restoredMs, ...id }, at) => {
+    return all.map((entry, at) => {
+      const { manifest, doubt, isIntact, isPinned, verifiedMs, restoredMs } = entry
+      const id = idOf(entry)
       return {
         name: fullName(target, id),
         target,
         ...id,
-        state: isIntact ? 'ok' : 'damaged',
+        state: doubt ? 'unconfirmed' : isIntact ? 'ok' : 'damaged',
+        signed: entry.isSigned,
         taken_at: manifest?.taken_at ?? null,
         size: manifest?.size ?? null,
         stored: manifest?.stored_bytes ?? null,
@@ -371,8 +372,8 @@ export class Backups {
 
   /** Reads and checks every object of one backup. Damage makes the next backup start a new chain. */
   async verify(selector: BackupSelector, signal: AbortSignal): Promise<VerifyView> {
-    const { archive, all, id } = await this.#find(selector)
-    return this.#verifier.verify(archive, id, all, signal)
+    const { archive, id } = await this.#find(selector)
+    return this.#verifier.verify(archive, idOf(id), signal)
   }
 
   /** Starts a test restore of the newest backup of one of this cluster's volumes; see `TestRestores`. */
@@ -392,23 +393,26 @@ export class Backups {
   async delete(selector: BackupSelector, isDryRun: boolean): Promise<string[]> {
     const { target, volume, snapshot } = selector
     const archive = await this.#targets.open(target)
-    const all = await archive.backups(checkName('volume', volume))
+    const { cluster } = this.#context
+    const catalog = await knownCatalog(await cluster.state(), archive, checkName('volume', volume))
+    const all = catalog.filter(one => !one.isVoid)
     if (snapshot === null && hasSeveralWriters(all)) {
       throw new ShoalError('conflict', `${target} has backups of ${volume} from several clusters`, {
         next: `find the unwanted full backups with "shoal backup list ${target}/${volume}", and delete each with its chain: shoal backup delete ${target}/${volume}@SNAPSHOT`,
       })
     }
-    const log = new DamageLog(this.#context.cluster, archive)
+    const log = new DamageLog(cluster, archive)
     await log.forgetDeleted()
-    const chains = await archive.chains(volume, all)
+    const chains = await archive.chains(volume, catalog)
     const starts =
       snapshot === null && chains.length > 0
         ? chains.map(chain => ({ volume, chain, sequence: 0 }))
         : [select(selector, all)]
-    refuseInUse(await this.#context.cluster.state(), selector)
+    refuseInUse(await cluster.state(), selector)
     for (const start of starts) await refuseKept(archive, start, all)
-    if (!isDryRun) for (const start of starts) await archive.deleteFrom(start, all)
+    if (!isDryRun) for (const start of starts) await archive.deleteFrom(start)
     await log.forgetDeleted()
+    if (!isDryRun) await new FindingLog(cluster, target).recheck(archive, volume)
     return all.filter(id => starts.some(one => isFrom(id, one))).map(id => fullName(target, id))
   }
 
@@ -420,30 +424,26 @@ export class Backups {
    *   `refused` if the volume is to be encrypted, and the cluster has no key; the errors of `planInPlace`.
    */
   async restore(wanted: NewRestore): Promise<RestoreView> {
-    const { target, volume, snapshot, name, skip_damaged } = wanted
+    const { target, snapshot, skip_damaged } = wanted
     const state = await this.#context.cluster.state()
     const isInPlace = checkDestination(state, wanted)
     const { archive, all, id } = await this.#find(wanted)
-    if (snapshot === null && isNewestInDoubt(all, state.cluster_id)) {
-      const where = `${target}/${volume}`
-      throw new ShoalError('conflict', `the newest backup of ${where} is from another cluster`, {
-        why: 'several clusters have backed up a volume of this name',
-        next: `choose one from "shoal backup list ${where}", and name it: shoal backup restore ${where}@SNAPSHOT ${name}`,
-      })
-    }
-    const chain = await archive.chain(id, all)
+    if (snapshot === null) refuseUncertainNewest(wanted, all, state.cluster_id)
+    const chain = await archive.chain(id)
     await new DamageLog(this.#context.cluster, archive).addGaps(id, chain)
     if (!chain.isComplete && (!skip_damaged || chain.size === 0))
       throw damagedError(fullName(target, id), describeDamage(chain))
-    const notes = [...(await archive.notes(id))].filter(([sequence]) => sequence <= id.sequence)
+    const notes = [...(await archive.notesOf(id))].filter(([sequence]) => sequence <= id.sequence)
     if (!skip_damaged && notes.some(([, texts]) => texts.includes('differs')))
       throw damagedError(fullName(target, id), 'a test restore has given the wrong content')
-    const source = { target, ...id, skips_damage: skip_damaged }
+    const source = { target, ...idOf(id), skips_damage: skip_damaged }
     const destination = await (isInPlace
       ? this.#restoreInPlace(wanted, source, chain)
       : this.#restoreAsNew(wanted, source, chain))
     const idle = { missing: [], peer: null, progress: null, error: null }
-    return { ...destination, backup: fullName(target, id), state: 'running', ...idle }
+    const warning = warningAbout(wanted, all, id, archive.objects.signer.hasKey)
+    const backup = fullName(target, id)
+    return { ...destination, backup, state: 'running', ...idle, ...(warning && { warning }) }
   }
 
   async #restoreAsNew(
@@ -527,11 +527,9 @@ export class Backups {
     })
   }
 
-  async #find(
-    selector: BackupSelector,
-  ): Promise<{ archive: Archive; all: BackupId[]; id: BackupId }> {
+  async #find(selector: BackupSelector): Promise<{ archive: Archive; all: Entry[]; id: Entry }> {
     const archive = await this.#targets.open(selector.target)
-    const all = await archive.backups(checkName('volume', selector.volume))
+    const all = await archive.catalog(checkName('volume', selector.volume))
     return { archive, all, id: select(selector, all) }
   }
 
@@ -563,16 +561,6 @@ function findJobOwner(state: ClusterState, name: string): VolumeRecord {
   const deleted = recycledNamed(state, name)
   const isUnambiguous = deleted.length === 1 && !volumeNamed(state, name)
   return isUnambiguous ? deleted[0]! : findIntactVolume(state, name)
-}
-
-/**
- * No sequence orders the backups of several clusters, because each continues its own chain. The newest is
- * certain only if it is this cluster's both by chain and by time.
- */
-function isNewestInDoubt(all: BackupId[], clusterId: string): boolean {
-  const byTime = all.toSorted((one, other) => timeIn(one.snapshot) - timeIn(other.snapshot))
-  const isOwn = (ids: BackupId[]) => ids.at(-1)!.chain.includes(clusterTag(clusterId))
-  return hasSeveralWriters(all) && !(isOwn(all) && isOwn(byTime))
 }
 
 /** Returns whether a restore is into an existing volume. */
@@ -626,21 +614,8 @@ function savedSettings({ links }: Chain, areRequired: boolean): SavedSettings {
   })
 }
 
-/** Returns the named backup, or else the newest. */
-function select({ target, volume, snapshot }: BackupSelector, all: BackupId[]): BackupId {
-  const found = all.findLast(one => snapshot === null || one.snapshot === snapshot)
-  if (found) return found
-  throw new ShoalError(
-    'not_found',
-    `${target} has no backup of ${volume}${snapshot ? `@${snapshot}` : ''}`,
-    {
-      next: `list the backups: shoal backup list ${target}`,
-    },
-  )
-}
-
-async function refuseKept(archive: Archive, start: Position, all: BackupId[]): Promise<void> {
-  const endMs = await archive.lockedUntil(start, all)
+async function refuseKept(archive: Archive, start: Position, all: Entry[]): Promise<void> {
+  const endMs = await archive.lockedUntil(start)
   if (endMs !== null) {
     const message = `these backups of ${start.volume} are locked until ${isoTime(endMs)}`
     throw new ShoalError('refused', message, {
@@ -648,8 +623,7 @@ async function refuseKept(archive: Archive, start: Position, all: BackupId[]): P
       next: 'wait until then; each new backup extends the locks of its chain, and of those that a schedule keeps',
     })
   }
-  const notes = await archive.notes(start)
-  const pinned = all.find(one => isFrom(one, start) && notes.get(one.sequence)?.includes('pinned'))
+  const pinned = all.find(one => isFrom(one, start) && one.isPinned)
   if (!pinned) return
   const name = fullName(archive.name, pinned)
   throw new ShoalError('refused', `backup ${name} is pinned, and would be deleted`, {

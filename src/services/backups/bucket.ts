@@ -5,6 +5,7 @@ import { type Clock, systemClock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { systemRandom } from '../../common/random.ts'
 import { type BackupObject, type DirectoryEntry, native, type ObjectContent } from '../../native.ts'
+import { chainPrefix, type Position } from './layout.ts'
 
 /** An operation on a directory fails after this time without progress. */
 const stallMs = 30_000
@@ -15,14 +16,20 @@ const flushedBytesPerMs = 128
 export interface ObjectEntry {
   key: string
   bytes: number
+  /** The ID of the version, in a bucket that `keepsVersions`. */
+  version?: string
+  /** It is the mark of a deletion, which Shoal never leaves on such an object. */
+  isDeleteMarker?: boolean
+  /** The server dates it after the time that the bucket shows. */
+  isLate?: boolean
 }
 
 /** Keys are separated by slashes. A prefix ends in one. */
 export interface Bucket {
   /** Stores the object durably. It appears whole or not at all. */
   put(key: string, object: BackupObject, content: ObjectContent): Promise<void>
-  /** Loads the object, and returns false if there is none. */
-  get(key: string, object: BackupObject): Promise<boolean>
+  /** Loads the object or a listed version of it, and returns false if there is none. */
+  get(key: string, object: BackupObject, version?: string): Promise<boolean>
   /** Lists all objects below `prefix`. */
   list(prefix: string): Promise<ObjectEntry[]>
   /** Lists the names that follow `prefix` and have objects below them. */
@@ -31,6 +38,10 @@ export interface Bucket {
   delete(key: string): Promise<void>
   /** Present if the bucket locks the parts and the manifests that are put. */
   readonly locks?: Locks
+  /** Whether `list` has every version of each part and manifest, the oldest first by the server's dates. */
+  readonly keepsVersions?: boolean
+  /** The time that it shows, in ms since the Unix epoch, unless that is the present. */
+  readonly asOfMs?: number
 }
 
 /** A storage in which only one of several writers can create an object. */
@@ -43,10 +54,29 @@ export interface ExclusiveBucket {
 export interface Locks {
   /** Returns until when an object should be locked now. It advances in steps. */
   nextEndMs(): number
-  /** Returns when the lock of an object ends, or null if it has none any more. */
-  endOf(key: string): Promise<number | null>
-  /** Locks an object until at least `endMs`. */
-  extend(key: string, endMs: number): Promise<void>
+  /** Returns when the lock of a listed version ends, or null if it has none any more. */
+  endOf(entry: ObjectEntry): Promise<number | null>
+  /** Locks a listed version until at least `endMs`. Returns false if it has a lock of another kind. */
+  extend(entry: ObjectEntry, endMs: number): Promise<boolean>
+  readonly extensions: Extensions
+}
+
+/** Remembers up to which backup this process has extended the locks of each chain in one bucket. */
+export class Extensions {
+  readonly #sequences = new Map<string, number>()
+  #endMs = 0
+
+  /** Returns the first position in the chain of `at` that may not be locked until `endMs`. */
+  nextSequence(at: Position, endMs: number): number {
+    return endMs === this.#endMs ? (this.#sequences.get(chainPrefix(at)) ?? -1) + 1 : 0
+  }
+
+  /** Records that `at` and all backups before it in its chain are locked until `endMs`. */
+  record(at: Position, endMs: number): void {
+    if (endMs !== this.#endMs) this.#sequences.clear()
+    this.#endMs = endMs
+    this.#sequences.set(chainPrefix(at), at.sequence)
+  }
 }
 
 /**

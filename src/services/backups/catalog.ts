@@ -1,4 +1,5 @@
-// Derives the state of each backup from the manifests and the notes in its target, as a pure function.
+// Derives the state of each backup from the manifests and the notes in its target, as pure functions.
+import type { Bucket, ObjectEntry } from './bucket.ts'
 import {
   type BackupId,
   isDamageNote,
@@ -6,12 +7,29 @@ import {
   type Note,
   type Position,
   timeIn,
+  writerOf,
 } from './layout.ts'
+import type { ManifestRecord } from './manifests.ts'
+
+/**
+ * Why a backup counts only if the operator names it.
+ * - `unsigned`: it follows a signed backup of its cluster. It is forged, or a peer of release 1.1 has taken it.
+ * - `late`: the target shows a past time, which either its own time or the server's date exceeds.
+ * - `withheld`: the bucket keeps every version, and the server refuses to deliver one of its manifest.
+ */
+export type Doubt = 'unsigned' | 'late' | 'withheld'
 
 /** A backup, and what is known about it. Times are in ms of cluster time. */
 export interface Entry extends BackupId {
-  /** Null if it is damaged. */
+  /** Null if it is damaged. It lacks the list of parts. */
   manifest: Manifest | null
+  /** The versions of the manifest that may be the right one. */
+  versions: ObjectEntry[]
+  /** Only a holder of the target's key can have written it. */
+  isSigned: boolean
+  doubt: Doubt | null
+  /** It is only a name: the bucket keeps every version, and none is a manifest of the time that it shows. */
+  isVoid: boolean
   /** No damage is known in it, or in a backup that it builds on. */
   isIntact: boolean
   isPinned: boolean
@@ -23,26 +41,49 @@ export interface Entry extends BackupId {
 
 /** What has been read from a target. */
 export interface Listing {
-  ids: readonly BackupId[]
-  /** In the order of `ids`. */
-  manifests: readonly (Manifest | null)[]
+  records: readonly ManifestRecord[]
+  /** The result of `trustedNotes`. */
   notes: readonly Note[]
   /** The full backups of the chains in which release 1.0 has found damage, which it did not locate. */
   marked: readonly Position[]
 }
 
-const positionKey = ({ volume, chain, sequence }: Position) => `${volume}/${chain}/${sequence}`
+type View = Pick<Bucket, 'keepsVersions' | 'asOfMs'>
 
-/** Returns an entry for each of `ids`. `damaged` adds what could not be noted in the target. */
+const positionKey = ({ volume, chain, sequence }: Position) => `${volume}/${chain}/${sequence}`
+const seriesKey = ({ volume, chain }: Position) => `${volume}/${writerOf(chain)}`
+
+/**
+ * Returns the notes that count. Release 1.1 signed none, so an unsigned note counts for an unsigned backup.
+ * An unsigned pin counts for any, because it can only keep a backup.
+ */
+export function trustedNotes(
+  notes: readonly (Note & { isSigned: boolean })[],
+  records: readonly ManifestRecord[],
+): Note[] {
+  const at = (all: ManifestRecord[]) => new Set(all.map(one => positionKey(one.id)))
+  const signedAt = at(records.filter(one => one.isSigned))
+  const unsignedAt = at(records.filter(one => !signedAt.has(positionKey(one.id))))
+  return notes.filter(
+    one =>
+      one.isSigned ||
+      one.text === 'pinned' ||
+      (one.text !== 'deleted' && unsignedAt.has(positionKey(one))),
+  )
+}
+
+/** Returns an entry for each of `records`. `damaged` adds what could not be noted in the target. */
 export function catalogOf(
-  { ids, manifests, notes, marked }: Listing,
+  { records, notes, marked }: Listing,
   damaged: readonly Position[],
+  view: View,
 ): Entry[] {
   const notesAt = Map.groupBy(notes, positionKey)
   const [damagedAt, markedAt] = [damaged, marked].map(all => new Set(all.map(positionKey)))
   const byIdentity = new Map<string, Entry>()
-  return ids.map((id, index) => {
-    const manifest = manifests[index] ?? null
+  const signedSeries = new Set<string>()
+  return records.map(record => {
+    const { id, manifest, isSigned, versions } = record
     const texts = (notesAt.get(positionKey(id)) ?? []).map(note => note.text)
     const checkedMs = timeOfNote(texts, 'verified')
     const isSuspect = checkedMs === null && markedAt!.has(positionKey({ ...id, sequence: 0 }))
@@ -50,21 +91,71 @@ export function catalogOf(
       !manifest || isSuspect || texts.some(isDamageNote) || damagedAt!.has(positionKey(id))
     const base =
       id.sequence === 0
-        ? { isIntact: true, verifiedMs: Infinity }
-        : byIdentity.get(`${id.chain}/${manifest?.from}`)
-    const isIntact = !isDamaged && base?.isIntact === true
+        ? { isIntact: true, isSigned: true, verifiedMs: Infinity }
+        : byIdentity.get(`${id.volume}/${id.chain}/${manifest?.from}`)
+    const isIntact = !isDamaged && base?.isIntact === true && (base.isSigned || !isSigned)
     const isVerified = isIntact && checkedMs !== null && base.verifiedMs !== null
     const entry = {
       ...id,
       manifest,
+      versions,
+      isSigned,
+      ...standingOf(record, view, signedSeries.has(seriesKey(id))),
       isIntact,
       isPinned: texts.includes('pinned'),
       verifiedMs: isVerified ? Math.min(checkedMs, base.verifiedMs!) : null,
       restoredMs: timeOfNote(texts, 'restored'),
     }
-    if (manifest) byIdentity.set(`${id.chain}/${manifest.identity}`, entry)
+    if (isSigned && !entry.doubt) signedSeries.add(seriesKey(id))
+    const name = `${id.volume}/${id.chain}/${manifest?.identity}`
+    if (manifest && !byIdentity.get(name)?.isSigned) byIdentity.set(name, entry)
     return entry
   })
+}
+
+function standingOf(
+  { manifest, versions, isSigned, isDisputed, refusal }: ManifestRecord,
+  { keepsVersions = false, asOfMs = Infinity }: View,
+  followsSigned: boolean,
+): Pick<Entry, 'doubt' | 'isVoid'> {
+  if (refusal && keepsVersions) return { doubt: 'withheld', isVoid: false }
+  if (!manifest && !isDisputed) return { doubt: null, isVoid: keepsVersions }
+  const isDatedLater = versions.every(one => one.isLate)
+  const isTakenLater = manifest ? Date.parse(manifest.taken_at) > asOfMs : isDatedLater
+  if (isDatedLater || isTakenLater) return { doubt: 'late', isVoid: isDatedLater && isTakenLater }
+  return { doubt: followsSigned && !isSigned ? 'unsigned' : null, isVoid: false }
+}
+
+/** Returns whether a backup has a valid manifest that nothing calls into doubt. */
+export function isConfirmed({ manifest, doubt }: Entry): boolean {
+  return manifest !== null && doubt === null
+}
+
+/**
+ * Returns the backups that the newest manifest of a volume lists, and that are gone without a note of their
+ * deletion. Release 1.1 notes no deletion, but it also lists nothing in the manifest that precedes one.
+ */
+export function lostBackups(
+  entries: readonly Entry[],
+  notes: readonly Note[],
+  hasKey: boolean,
+): BackupId[] {
+  const chainKey = ({ volume, chain }: Position) => `${volume}/${chain}`
+  const present = entries.filter(one => one.manifest || !one.isVoid)
+  const ends = new Map(present.map(one => [chainKey(one), one.sequence]))
+  const deletions = Map.groupBy(
+    notes.filter(one => one.text === 'deleted'),
+    chainKey,
+  )
+  const readable = entries.filter(one => one.manifest && one.doubt !== 'late')
+  const newest = new Map(readable.map(one => [seriesKey(one), one]))
+  return [...newest.values()]
+    .filter(one => one.isSigned || !hasKey)
+    .flatMap(({ volume, manifest }) => (manifest!.previous ?? []).map(one => ({ ...one, volume })))
+    .filter(id => {
+      const kept = (deletions.get(chainKey(id)) ?? []).map(one => one.sequence - 1)
+      return (ends.get(chainKey(id)) ?? -1) < Math.min(id.sequence, ...kept)
+    })
 }
 
 function timeOfNote(texts: readonly string[], kind: string): number | null {

@@ -3,7 +3,7 @@
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, DamagedBackup } from '../../data/state.ts'
 import type { Archive, Chain } from './archive.ts'
-import { isDamageNote, type Position } from './layout.ts'
+import { isDamageNote, manifestPrefix, type Position } from './layout.ts'
 
 /** Returns the backups in a target in which this cluster has found damage. */
 export function damagedIn({ sites }: ClusterState, target: string): DamagedBackup[] {
@@ -30,7 +30,7 @@ export class DamageLog {
   ): Promise<void> {
     const backup = { target: this.#archive.name, volume, chain, sequence }
     if (!(await this.#exists(backup))) return
-    await this.#archive.addNote(backup, note).catch(() => undefined)
+    await this.#archive.notes.add(backup, note).catch(() => undefined)
     const state = await this.#cluster.state()
     if (state.level < 2 || this.#isRecorded(state, backup)) return
     await this.#cluster.propose({ type: 'mark_backup', backup, is_damaged: true }).catch(thrown => {
@@ -48,16 +48,16 @@ export class DamageLog {
   /** Records that all objects of a backup have passed their checks. */
   async clear({ volume, chain, sequence }: Position): Promise<void> {
     const backup = { target: this.#archive.name, volume, chain, sequence }
-    const notes = (await this.#archive.notes(backup)).get(sequence) ?? []
+    const notes = (await this.#archive.notesOf(backup)).get(sequence) ?? []
     if (notes.includes('damaged'))
-      await this.#archive.removeNotes(backup, text => text === 'damaged').catch(() => undefined)
+      await this.#archive.notes.remove(backup, text => text === 'damaged').catch(() => undefined)
     if (!notes.includes('differs') && this.#isRecorded(await this.#cluster.state(), backup))
       await this.#cluster.propose({ type: 'mark_backup', backup, is_damaged: false })
   }
 
   /** Returns whether damage has been recorded for the backup itself. */
   async has(at: Position): Promise<boolean> {
-    const notes = (await this.#archive.notes(at)).get(at.sequence) ?? []
+    const notes = (await this.#archive.notesOf(at)).get(at.sequence) ?? []
     return notes.some(isDamageNote) || this.#isRecorded(await this.#cluster.state(), at)
   }
 
@@ -69,9 +69,9 @@ export class DamageLog {
   }
 
   /** A backup without its manifest still counts while a later one builds on it. */
-  async #exists({ volume, chain, sequence }: Position): Promise<boolean> {
-    const all = await this.#archive.backups(volume)
-    return all.some(one => one.chain === chain && one.sequence >= sequence)
+  async #exists(at: Position): Promise<boolean> {
+    const all = await this.#archive.manifests.names(manifestPrefix(at))
+    return all.some(one => one.sequence >= at.sequence)
   }
 
   #isRecorded(state: ClusterState, { volume, chain, sequence }: Position): boolean {

@@ -8,8 +8,10 @@ import { volumeById } from '../../state/sites.ts'
 import { backupSchedulesIn } from '../schedule-rules/records.ts'
 import type { Archive } from './archive.ts'
 import type { Entry } from './catalog.ts'
-import { DamageLog, damagedIn } from './damage.ts'
+import { DamageLog } from './damage.ts'
 import { type BackupId, clusterTag, isFrom } from './layout.ts'
+import { refusalIn } from './objects.ts'
+import { adoptPins, knownCatalog } from './pins.ts'
 import { expiredPositions, keptBackups, type RetentionRules, tiersOf } from './retention.ts'
 
 /** Returns the backups of a volume to which retention applies: those that this cluster has written. */
@@ -18,7 +20,7 @@ export async function ownBackups(
   archive: Archive,
   volume: string,
 ): Promise<Entry[]> {
-  const all = await archive.catalog(volume, damagedIn(state, archive.name))
+  const all = await knownCatalog(state, archive, volume)
   return all.filter(one => one.chain.includes(clusterTag(state.cluster_id)))
 }
 
@@ -67,24 +69,35 @@ export async function expireBackups(
   const state = await cluster.state()
   if (state.clock.suspended_ms !== null) return
   const own = await ownBackups(state, archive, volume)
+  await adoptPins(cluster, archive.name, own)
   const chains = (await archive.chains(volume, own)).filter(
     chain => chain.includes(clusterTag(state.cluster_id)) && chain < newest.chain,
   )
   let count = 0
+  const refusals: unknown[] = []
   for (const start of expiredPositions(volume, chains, own, schedules)) {
     const { restores } = (await cluster.state()).sites
     if (restores.some(one => !one.is_done && isFrom(one.source, start))) continue
-    if ((await archive.lockedUntil(start, own)) !== null) continue
-    await archive.deleteFrom(start, own)
-    count += own.filter(one => isFrom(one, start)).length
+    if ((await archive.lockedUntil(start)) !== null) continue
+    try {
+      await archive.deleteFrom(start)
+      count += own.filter(one => isFrom(one, start)).length
+    } catch (thrown) {
+      // An object that an intruder has locked must not keep the other chains.
+      refusals.push(refusalIn(thrown))
+    }
   }
-  if (count === 0) return
+  if (count > 0) await reportExpiry(cluster, archive, volume, `${count} of the ${own.length}`)
+  if (refusals.length > 0) throw refusals[0]
+}
+
+async function reportExpiry(cluster: ClusterPort, archive: Archive, volume: string, share: string) {
   await cluster.propose({
     type: 'record_event',
     severity: 'info',
     code: 'backups_expired',
     subject: `backup target ${archive.name}`,
-    message: `retention has deleted ${count} of the ${own.length} backups of ${volume} in ${archive.name}`,
+    message: `retention has deleted ${share} backups of ${volume} in ${archive.name}`,
   })
   await new DamageLog(cluster, archive).forgetDeleted()
 }
@@ -102,7 +115,9 @@ export async function protectBackups(
   if (!archive.bucket.locks) return
   const own = await ownBackups(await cluster.state(), archive, newest.volume)
   const kept = keptBackups(own, schedules)
-  const needed = own.filter(one => kept.has(one) || isFrom(one, newest))
+  const needed = own.filter(one => !one.isVoid && (kept.has(one) || isFrom(one, newest)))
+  const refusals: unknown[] = []
   for (const members of Map.groupBy(needed, one => one.chain).values())
-    await archive.extendLocks(members.at(-1)!, own)
+    await archive.extendLocks(members.at(-1)!).catch(thrown => refusals.push(refusalIn(thrown)))
+  if (refusals.length > 0) throw refusals[0]
 }

@@ -59,22 +59,45 @@ export interface Manifest extends BackupId {
   snapshot_id?: number
   /** The data in its parts, uncompressed. */
   data_bytes?: number
+  /** Absent before release 1.2, and if there are too many. */
+  parts?: PartDigests
+  /** The SHA-256 of the text of its list of changes. Absent before release 1.2. */
+  changes_sha256?: string
+  /** The last backup of each other chain that its cluster had of the volume. Absent before release 1.2. */
+  previous?: Omit<BackupId, 'volume'>[]
 }
 
+/** The SHA-256 of each part before its encryption, by the result of `partName`. */
+export type PartDigests = Record<string, string>
+
 /** An object with the changes in the bytes `start` to `end` of the volume. */
-export interface Part extends ObjectEntry {
+export interface Part {
+  key: string
+  bytes: number
   start: number
   end: number
+  /** Those that have the size which the key states. */
+  versions: ObjectEntry[]
+  /** As in `PartDigests`, if it is known. */
+  digest?: string
 }
 
 const name = '[a-z0-9][a-z0-9._-]{0,62}'
-const manifestPattern = new RegExp(
-  `^manifests/(${name})/(${name})/(\\d{6})\\.(${name})\\.json(?:\\.age)?$`,
-)
+const manifestPattern = new RegExp(`^manifests/(${name})/(${name})/(\\d{6})\\.(${name})\\.json$`)
 const notePattern = new RegExp(`^notes/(${name})/(${name})/(\\d{6})\\.([^/]+)$`)
 const partPattern = /\/([0-9a-f]{12})-([0-9a-f]{12})-(\d+)\.zst(?:\.age)?$/
 
 const pad = (sequence: number) => String(sequence).padStart(6, '0')
+
+/** Returns only the fields of `BackupId`. */
+export function idOf({ volume, chain, sequence, snapshot }: BackupId): BackupId {
+  return { volume, chain, sequence, snapshot }
+}
+
+/** Returns the prefix of the manifests of a chain, or of those at one position in it. */
+export function manifestPrefix({ volume, chain }: Position, sequence?: number): string {
+  return `manifests/${volume}/${chain}/${sequence === undefined ? '' : `${pad(sequence)}.`}`
+}
 
 /** Returns the key of a manifest, without the suffix for encryption. */
 export function manifestKey({ volume, chain, sequence, snapshot }: BackupId): string {
@@ -83,20 +106,23 @@ export function manifestKey({ volume, chain, sequence, snapshot }: BackupId): st
 
 /** Returns the backups that have a manifest among `entries`, by volume, chain and sequence. */
 export function backupsIn(entries: readonly ObjectEntry[]): BackupId[] {
-  return entries
-    .map(one => one.key)
-    .sort()
-    .flatMap(key => {
-      const [, volume, chain, sequence, snapshot] = manifestPattern.exec(key) ?? []
-      return volume
-        ? [{ volume, chain: chain!, sequence: Number(sequence), snapshot: snapshot! }]
-        : []
-    })
+  return [...new Set(entries.map(one => one.key.replace(/\.age$/, '')))].sort().flatMap(key => {
+    const [, volume, chain, sequence, snapshot] = manifestPattern.exec(key) ?? []
+    return volume
+      ? [{ volume, chain: chain!, sequence: Number(sequence), snapshot: snapshot! }]
+      : []
+  })
 }
 
 function isValidRetention({ every_ms, keep_ms, tiers }: RetentionRules): boolean {
   const arePairs = (tiers ?? []).every(tier => tier.length === 2)
   return arePairs && [every_ms, keep_ms, ...(tiers ?? []).flat()].every(Number.isSafeInteger)
+}
+
+function isValidPredecessor(one: Omit<BackupId, 'volume'>): boolean {
+  return (
+    manifestPattern.test(manifestKey({ ...one, volume: 'v' })) && Number.isInteger(one.sequence)
+  )
 }
 
 /** Returns the manifest in `text`, or null if it is invalid or belongs to another backup. */
@@ -105,10 +131,18 @@ export function parseManifest(text: string | null, id: BackupId): Manifest | nul
     const found: Manifest = JSON.parse(text ?? '')
     const isValid =
       /^[0-9a-f]{32}$/.test(found.identity) &&
-      [found.size, found.stored_bytes, found.data_bytes ?? 0].every(Number.isSafeInteger) &&
+      [found.size, found.stored_bytes].every(Number.isSafeInteger) &&
+      [found.data_bytes, found.group_size, found.volume_id, found.snapshot_id].every(one =>
+        Number.isSafeInteger(one ?? 0),
+      ) &&
+      [found.cluster, found.taken_at].every(one => typeof one === 'string') &&
+      typeof found.sequence === 'number' &&
       [512, 4096].includes(found.block_size) &&
       Number.isFinite(Date.parse(found.taken_at)) &&
-      (found.retention ?? []).every(isValidRetention)
+      (found.retention ?? []).every(isValidRetention) &&
+      (found.previous ?? []).every(isValidPredecessor) &&
+      Object.values(found.parts ?? {}).every(one => typeof one === 'string' && one.length === 64) &&
+      (found.from === null || /^[0-9a-f]{32}$/.test(found.from))
     return isValid && found.format === 1 && manifestKey(found) === manifestKey(id) ? found : null
   } catch {
     return null
@@ -125,22 +159,25 @@ export function partPrefix(id: Position, identity?: string): string {
   return `${chainPrefix(id)}${pad(id.sequence)}.${identity ? `${identity}/` : ''}`
 }
 
-/** Returns the key of a part, without the suffix for encryption. It states the object's size. */
-export function partKey(prefix: string, { start, end, bytes }: Omit<Part, 'key'>): string {
+/** Returns the name of a part within its backup. It states the object's size. */
+export function partName({ start, end, bytes }: Pick<Part, 'start' | 'end' | 'bytes'>): string {
   const hex = (offset: number) => offset.toString(16).padStart(12, '0')
-  return `${prefix}${hex(start)}-${hex(end)}-${bytes}.zst`
+  return `${hex(start)}-${hex(end)}-${bytes}`
 }
 
-/** Returns the parts below `prefix` that have the size which their key states, in order. */
-export function partsIn(entries: readonly ObjectEntry[], prefix: string): Part[] {
-  const parts = entries
-    .filter(one => one.key.startsWith(prefix))
-    .flatMap(entry => {
-      const [, start, end, bytes] = partPattern.exec(entry.key) ?? []
-      return Number(bytes) === entry.bytes
-        ? [{ ...entry, start: Number(`0x${start}`), end: Number(`0x${end}`) }]
-        : []
-    })
+/** Returns the key of a part, without the suffix for encryption. */
+export function partKey(prefix: string, part: Pick<Part, 'start' | 'end' | 'bytes'>): string {
+  return `${prefix}${partName(part)}.zst`
+}
+
+/** Returns the parts among `entries` that have a version of the size which their key states, in order. */
+export function partsIn(entries: readonly ObjectEntry[]): Part[] {
+  const parts = [...Map.groupBy(entries, one => one.key)].flatMap(([key, all]) => {
+    const [, start, end, bytes] = partPattern.exec(key) ?? []
+    const versions = all.filter(one => one.bytes === Number(bytes))
+    const range = { start: Number(`0x${start}`), end: Number(`0x${end}`) }
+    return versions.length > 0 ? [{ key, bytes: Number(bytes), ...range, versions }] : []
+  })
   return parts.sort((one, other) => one.start - other.start || other.end - one.end)
 }
 
@@ -220,6 +257,11 @@ export function noteKey({ volume, chain, sequence }: Position, text: string): st
 /** Returns whether a note says that its backup cannot be restored as it was taken. */
 export function isDamageNote(text: string): boolean {
   return text === 'damaged' || text === 'differs'
+}
+
+/** Returns whether a key is that of the note `deleted`, or of its signature. */
+export function isDeletionNote(key: string): boolean {
+  return /^notes\/.*\/\d{6}\.deleted(\.[0-9a-f]{32})?$/.test(key)
 }
 
 /** Returns the notes among `entries`, in the order of their keys. */

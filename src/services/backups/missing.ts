@@ -4,26 +4,26 @@ import { ShoalError } from '../../common/errors.ts'
 import { type BackupJobRecord, type ClusterState, isActive } from '../../data/state.ts'
 import { reservedVolumes, volumeById } from '../../state/sites.ts'
 import type { Archive } from './archive.ts'
-import { type BackupId, fullName } from './layout.ts'
+import type { Entry } from './catalog.ts'
+import { fullName } from './layout.ts'
 
 /**
  * Returns the name of the job's last backup if the target lacks it, and otherwise null. `all` are the backups
  * of every volume, listed after `state` was read.
  */
-export async function missingBackup(
+export function missingBackup(
   state: ClusterState,
   { volume, base }: BackupJobRecord,
-  archive: Archive,
-  all: readonly BackupId[],
-): Promise<string | null> {
+  target: string,
+  all: readonly Entry[],
+): string | null {
   if (!base) return null
   const { name } = volumeById(state, volume)
   const namesakes = all.filter(one => one.snapshot === base.name)
   if (namesakes.some(one => one.volume === name)) return null
   // The volume may have been renamed since. The other namesakes belong to its group.
-  const manifests = await archive.manifests(namesakes)
-  if (manifests.some(one => one?.identity === base.identity)) return null
-  return fullName(archive.name, { volume: name, snapshot: base.name })
+  if (namesakes.some(one => one.manifest?.identity === base.identity)) return null
+  return fullName(target, { volume: name, snapshot: base.name })
 }
 
 /**
@@ -40,7 +40,7 @@ export async function refuseMissing(
   for (const job of jobs) {
     const volume = volumeById(state, job.volume)
     if (!isActive(volume) || reserved.has(volume.id)) continue
-    const backup = await missingBackup(state, job, archive, all)
+    const backup = missingBackup(state, job, archive.name, all)
     if (backup) missing.push({ backup, volume: volume.name })
   }
   const [first, ...others] = missing

@@ -20,7 +20,7 @@ import {
 } from '../jobs/job.ts'
 import { Compression } from '../volume/compression.ts'
 import { readIndexUsage, refuseFullIndex } from '../volume/snapshots/space.ts'
-import { type Archive, type Chain, type Link, unpackPart } from './archive.ts'
+import type { Archive, Chain, Link } from './archive.ts'
 import { DamageLog } from './damage.ts'
 import { type Changes, fullName, type Part } from './layout.ts'
 import { clip, mergeRanges, type Range, subtract } from './ranges.ts'
@@ -49,7 +49,8 @@ export function damagedError(name: string, why: string, first = ''): ShoalError 
 /** Says what an incomplete chain lacks. */
 export function describeDamage({ links }: Chain): string {
   const { sequence, manifest, gaps } = links.find(link => !link.manifest || link.gaps.length > 0)!
-  if (!manifest) return `the manifest at position ${sequence} of its chain is missing or unreadable`
+  if (!manifest)
+    return `the manifest at position ${sequence} of its chain is missing, unreadable or disputed`
   return `${manifest.snapshot} lacks the objects for ${formatSize(gaps[0]![1])} at byte ${gaps[0]![0]}`
 }
 
@@ -121,7 +122,7 @@ export class Restorer {
   async #restore({ volume, source, in_place }: RestoreJobRecord, attempt: Attempt): Promise<void> {
     const { cluster, sessions, socketPath } = this.#context
     const archive = await this.#targets.open(source.target)
-    const chain = await archive.chain(source, await archive.backups(source.volume))
+    const chain = await archive.chain(source)
     const damage = new DamageLog(cluster, archive)
     await damage.addGaps(source, chain)
     if (in_place) await this.#takeSnapshot(volume, in_place.saved, { step: 'save' }, attempt.signal)
@@ -176,7 +177,7 @@ export class Restorer {
         await damage.add(source, 'differs')
         throw damagedError(fullName(source.target, source), 'its content differs from its snapshot')
       }
-      await archive.stamp(source, 'restored', timeStamp(await cluster.nowMs()))
+      await archive.notes.stamp(source, 'restored', timeStamp(await cluster.nowMs()))
       await this.#endTest(job, null)
     })
   }
@@ -248,8 +249,7 @@ async function applyChain(
       refuseUnlessSkipping(`the object ${part.key} fails its checks`)
     }
     if (!isApplied || job.missing.length > 0) {
-      if (known?.link !== link)
-        known = { link, changes: await archive.changes(position, link.identity) }
+      if (known?.link !== link) known = { link, changes: await archive.changes(position, link) }
       job.missing = missingAfter(job.missing, known.changes, range, isApplied)
     }
     job.position = [link.sequence, range[0] + range[1]]
@@ -280,15 +280,14 @@ async function* applySteps(
   /** The step that has used the same buffer before is complete. */
   const write = async (step: Step, index: number) => {
     if (step.part === null) return false
-    const object = await loads.get(step)!
-    object?.useBuffer(buffers[index % parallelParts]!)
-    return unpackPart(object, step.link, step.part, target, signal)
+    const to = { target, buffer: buffers[index % parallelParts]!, loaded: await loads.get(step)! }
+    return archive.parts.apply(step.link.identity!, step.part, to, signal)
   }
   try {
     for (const [index, step] of steps.entries()) {
       const ahead = steps.slice(index, index + parallelParts + 1)
       for (const one of ahead)
-        if (one.part && !loads.has(one)) loads.set(one, started(archive.load(one.part)))
+        if (one.part && !loads.has(one)) loads.set(one, started(archive.parts.prefetch(one.part)))
       for (const [offset, one] of ahead.slice(0, parallelParts).entries())
         if (one.link === step.link && !writes.has(one))
           writes.set(one, started(write(one, index + offset)))

@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Tier } from '../../common/retention.ts'
 import type { BackupSchedule } from '../../data/state.ts'
 import type { NamedSchedule } from '../schedule-rules/records.ts'
-import type { Entry } from './catalog.ts'
+import { type Entry, isConfirmed } from './catalog.ts'
 import { type Position, type RetentionRules, timeIn } from './layout.ts'
 
 export type { RetentionRules }
@@ -63,16 +63,19 @@ export function keptBackups(
   all: readonly Entry[],
   schedules: readonly RetentionRules[],
 ): Map<Entry, KeepReason> {
-  const intact = all.filter(one => one.isIntact)
-  // A damaged backup never displaces an intact one, but what is left of it is kept for the usual time.
+  const views = viewsOf(all)
   const byRule = (select: (entries: readonly Entry[], rules: RetentionRules) => Entry[]) =>
-    schedules.flatMap(rules => [all, intact].flatMap(entries => select(entries, rules)))
+    schedules.flatMap(rules => views.flatMap(entries => select(entries, rules)))
+  const newest = (rules: RetentionRules) =>
+    views.slice(1).flatMap(entries => entries.slice(-(rules.keep_min ?? defaultKeepMin)))
   const selected: [KeepReason, Entry[]][] = [
     ['pinned', all.filter(one => one.isPinned)],
     ['recent', byRule(recent)],
     ['tier', byRule(firstOfTiers)],
-    ['minimum', schedules.flatMap(rules => intact.slice(-(rules.keep_min ?? defaultKeepMin)))],
+    ['minimum', schedules.flatMap(newest)],
     ['other', endedSchedules(all, schedules).flatMap(ended => keptByEnded(all, ended))],
+    // Its manifest is withheld or disputed, so nothing is known about it.
+    ['other', all.filter(one => !one.manifest && one.versions.length > 0)],
   ]
   const kept = new Map<Entry, KeepReason>()
   for (const [reason, entries] of selected)
@@ -83,6 +86,16 @@ export function keptBackups(
     else if (neededChains.has(entry.chain)) kept.set(entry, 'base')
   }
   return kept
+}
+
+/**
+ * Returns the series to each of which the rules apply, starting with `all`. A damaged backup never displaces
+ * an intact one, but what is left of it is kept for the usual time. The last two ignore damage, which an
+ * intruder can feign, and lack the backups that an intruder can forge.
+ */
+function viewsOf(all: readonly Entry[]): (readonly Entry[])[] {
+  const tests = [(one: Entry) => one.isIntact, isConfirmed, (one: Entry) => one.isSigned]
+  return [all, ...tests.map(test => all.filter(test))]
 }
 
 /**
@@ -113,11 +126,13 @@ interface Ended {
 /** Without any schedule nothing expires, and no lock is extended. */
 function endedSchedules(all: readonly Entry[], schedules: readonly RetentionRules[]): Ended[] {
   if (schedules.length === 0) return []
-  const byName = new Map<string | undefined, Ended>()
-  for (const [last, { manifest }] of all.entries())
-    for (const rules of manifest?.retention ?? []) byName.set(rules.name, { rules, last })
-  for (const { name } of schedules) byName.delete(name)
-  return [...byName.values()]
+  const byName = new Map<string, Ended>()
+  // The rules in an unconfirmed manifest count too, but they replace no others.
+  const keyOf = (one: Entry, { name = '' }: RetentionRules) => `${one.doubt}/${name}`
+  for (const [last, one] of all.entries())
+    for (const rules of one.manifest?.retention ?? [])
+      byName.set(keyOf(one, rules), { rules, last })
+  return [...byName.values()].filter(({ rules }) => schedules.every(one => one.name !== rules.name))
 }
 
 /**
@@ -126,12 +141,14 @@ function endedSchedules(all: readonly Entry[], schedules: readonly RetentionRule
  * ones. The age refers to the oldest of the few newest backups, so one wrong time deletes nothing.
  */
 function keptByEnded(all: readonly Entry[], { rules, last }: Ended): Entry[] {
-  const newest = all.filter(one => one.isIntact).slice(-defaultKeepMin)
+  const newest = viewsOf(all)
+    .slice(1)
+    .flatMap(entries => entries.slice(-defaultKeepMin))
   const referenceMs = Math.min(...[...newest, all.at(-1)!].map(one => timeIn(one.snapshot)))
   const within = (spanMs: number) => (one: Entry) => referenceMs - timeIn(one.snapshot) <= spanMs
   const earlier = all.slice(0, last + 1)
   const selected = new Set(
-    [earlier, earlier.filter(one => one.isIntact)].flatMap(entries => [
+    viewsOf(earlier).flatMap(entries => [
       ...recent(entries, rules).filter(within(rules.keep_ms)),
       ...(rules.tiers ?? []).flatMap(tier =>
         firstOfTiers(entries, { ...rules, tiers: [tier] }).filter(within(tier[0] * tier[1])),

@@ -98,7 +98,8 @@ export class S3Bucket implements Bucket, ExclusiveBucket {
 
   async list(prefix: string): Promise<ObjectEntry[]> {
     const pages = await this.#pages('objects', prefix)
-    return pages.flatMap(page => elements(page, 'Contents')).map(one => this.#entryOf(one))
+    const all = pages.flatMap(page => elements(page, 'Contents')).map(one => this.#entryOf(one))
+    return all.filter(one => isAddressable(one.key))
   }
 
   /** Lists all versions of the objects whose keys start with `prefix`, the newest first. */
@@ -112,7 +113,9 @@ export class S3Bucket implements Bucket, ExclusiveBucket {
       isDeleteMarker: kind === 'DeleteMarker',
     }))
     // Some servers list the delete markers of a page apart from its versions.
-    return versions.sort((one, other) => other.timeMs - one.timeMs)
+    return versions
+      .filter(one => isAddressable(one.key))
+      .sort((one, other) => other.timeMs - one.timeMs)
   }
 
   async folders(prefix: string, of: keyof typeof listings = 'objects'): Promise<string[]> {
@@ -121,6 +124,7 @@ export class S3Bucket implements Bucket, ExclusiveBucket {
     return pages
       .flatMap(page => elements(page, 'CommonPrefixes'))
       .map(one => textOf(one, 'Prefix').slice(start, -1))
+      .filter(isAddressable)
   }
 
   async delete(key: string, versionId?: string): Promise<void> {
@@ -204,6 +208,14 @@ export class S3Bucket implements Bucket, ExclusiveBucket {
     const { bucket } = this.#place
     return replyError(reply, { bucket, url: this.#url, action: `s3:${actionOf(request)}` })
   }
+}
+
+/**
+ * A URL resolves the segments `.` and `..`, so the request for such a key would reach another object. Shoal
+ * writes no such key, and none with a character that a terminal would interpret.
+ */
+function isAddressable(key: string): boolean {
+  return /^[!-~]+$/.test(key) && key.split('/').every(one => !['', '.', '..'].includes(one))
 }
 
 /** The server verifies both digests, and a bucket with object lock requires the second. */

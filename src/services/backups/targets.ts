@@ -22,6 +22,7 @@ import { refuseLongLock } from '../volume/snapshots/guards.ts'
 import { parseAgeKey } from './age-key.ts'
 import { Archive } from './archive.ts'
 import { type Bucket, DirectoryBucket } from './bucket.ts'
+import { FindingLog } from './findings.ts'
 import type { S3Access, S3Bucket } from './s3.ts'
 import { LockedBucket, PastBucket, pastError } from './versions.ts'
 
@@ -75,7 +76,7 @@ interface TargetSecrets {
 /** The target service. */
 export class Targets {
   readonly #context: SiteContext
-  /** The bucket of each target that has been opened. It is replaced when the target is. */
+  /** The view of the bucket of each target that has been opened. It is replaced when the target is. */
   readonly #buckets = new Map<string, { sealed: string; bucket: Bucket }>()
 
   constructor(context: SiteContext) {
@@ -121,16 +122,14 @@ export class Targets {
     if (replaced) refuseUnfitReplacement(state, replaced, target)
     const bucket = viewOf(await connect(place, own), target)
     if (bucket instanceof LockedBucket) await bucket.prove()
-    if (bucket instanceof PastBucket && (await bucket.list('manifests/')).length === 0) {
-      throw new ShoalError('not_found', `${wanted.url} had no backups at ${wanted.as_of}`, {
-        next: 'choose another time; only a bucket with versioning or object lock keeps deleted objects',
-      })
-    }
-    await new Archive(name, bucket, keyOf(own)).checkMarker(true)
+    await checkContent(new Archive(name, bucket, keyOf(own)), wanted)
     await secrets.store(own, sealed =>
       cluster.propose({ type: 'set_backup_target', target: { ...target, sealed } }),
     )
     if (replaced) await this.#reportShorterLock(replaced, target)
+    // A peer of release 1.1 leaves the documents of a target that it removes.
+    const isSame = replaced && urlOf(replaced.place) === urlOf(place)
+    if (!isSame) await new FindingLog(cluster, name).forget()
     return targetView(target)
   }
 
@@ -161,21 +160,35 @@ export class Targets {
     refuseIfNeeded(state, findTarget(state, name))
     await this.#context.cluster.propose({ type: 'remove_backup_target', name })
     this.#buckets.delete(name)
+    await new FindingLog(this.#context.cluster, name).forget()
   }
 
-  /** @throws ShoalError `not_found`; the errors of `Archive.checkMarker`. */
+  /** @throws ShoalError `not_found`; the errors of `Marker.check`. */
   async open(name: string): Promise<Archive> {
     const target = findTarget(await this.#context.cluster.state(), name)
     const { place, sealed } = target
     const renewal = `shoal backup target add ${name} ${urlOf(place)} --replace`
     const own = await this.#context.secrets.open<TargetSecrets>(sealed, renewal)
     if (this.#buckets.get(name)?.sealed !== sealed)
-      this.#buckets.set(name, { sealed, bucket: await connect(place, own) })
-    const archive = new Archive(name, viewOf(this.#buckets.get(name)!.bucket, target), keyOf(own))
+      this.#buckets.set(name, { sealed, bucket: viewOf(await connect(place, own), target) })
+    const findings = new FindingLog(this.#context.cluster, name)
+    const archive = new Archive(name, this.#buckets.get(name)!.bucket, keyOf(own), findings)
     // An empty directory is probably not mounted, whereas an empty bucket has only lost its objects.
-    await archive.checkMarker(place.type === 's3')
+    await archive.marker.check(place.type === 's3')
     return archive
   }
+}
+
+/** Checks the key, marks an unused place as a target, and refuses a past time that shows no backup. */
+async function checkContent(archive: Archive, { url, as_of }: NewTarget): Promise<void> {
+  if (as_of === undefined) return archive.marker.check(true)
+  if ((await archive.manifests.names('manifests/')).length > 0) {
+    await archive.marker.check(true)
+    if ((await archive.backups(null)).length > 0) return
+  }
+  throw new ShoalError('not_found', `${url} had no backups at ${as_of}`, {
+    next: 'choose another time; only a bucket with versioning or object lock keeps deleted objects',
+  })
 }
 
 /** The cluster checks the jobs that it has records of, but knows neither named schedules nor queues. */

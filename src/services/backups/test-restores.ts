@@ -10,7 +10,7 @@ import { type TransferExport, unwrap } from '../../native.ts'
 import { newKey } from '../../state/keys.ts'
 import { snapshotWith, volumeById } from '../../state/sites.ts'
 import { inBackground, type SiteContext, withSnapshot } from '../jobs/job.ts'
-import { fullName } from './layout.ts'
+import { fullName, idOf } from './layout.ts'
 import type { Targets } from './targets.ts'
 
 const pollMs = 1_000
@@ -58,7 +58,10 @@ export class TestRestores {
       )
     }
     const to = snapshotWith(volume, job.base?.identity)
-    const id = (await archive.backups(volume.name)).find(one => one.snapshot === job.base?.name)
+    const namesakes = (await archive.backups(volume.name)).filter(
+      one => one.snapshot === job.base?.name,
+    )
+    const id = namesakes.find(one => one.isSigned) ?? namesakes[0]
     if (!to || !id) {
       throw new ShoalError('not_found', `no backup of ${volume.name} in ${target} can be tested`, {
         why: 'a test restore is compared with the snapshot of the newest backup, and one of the two is gone',
@@ -77,7 +80,7 @@ export class TestRestores {
     await cluster.propose({
       type: 'start_restore',
       volume: { name, size_bytes: to.size_bytes, block_size, policy, ...key },
-      source: { target, ...id, skips_damage: false, digest },
+      source: { target, ...idOf(id), skips_damage: false, digest },
     })
     return { backup: fullName(target, id), volume: name }
   }

@@ -5,9 +5,11 @@ import type { Command, VerifyStep } from '../../data/command.ts'
 import type { ClusterState, VerifyJobRecord, VerifySchedule } from '../../data/state.ts'
 import { verifyDueMs, verifyJobId } from '../../state/sites.ts'
 import { type Attempt, type Job, type SiteContext, timeStamp, whileTicking } from '../jobs/job.ts'
-import { type Archive, type Link, unpackPart } from './archive.ts'
+import type { Archive, Link } from './archive.ts'
 import { schedulesIn } from './backup-writer.ts'
+import { isConfirmed } from './catalog.ts'
 import { DamageLog } from './damage.ts'
+import { FindingLog } from './findings.ts'
 import { type BackupId, fullName, type Part, type Position, partPrefix } from './layout.ts'
 import { refuseMissing } from './missing.ts'
 import { clip, mergeRanges, type Range } from './ranges.ts'
@@ -60,19 +62,15 @@ export class Verifier {
     await this.#context.cluster.propose(verifyStep(target, { step: 'schedule', schedule }))
   }
 
-  /** Reads and checks every object of one backup. `all` are the backups of its volume. */
-  async verify(
-    archive: Archive,
-    id: BackupId,
-    all: BackupId[],
-    signal: AbortSignal,
-  ): Promise<VerifyView> {
-    const chain = await archive.chain(id, all)
+  /** Reads and checks every object of one backup, and drops the findings that no longer hold. */
+  async verify(archive: Archive, id: BackupId, signal: AbortSignal): Promise<VerifyView> {
+    await new FindingLog(this.#context.cluster, archive.name).recheck(archive, id.volume)
+    const chain = await archive.chain(id)
     const log = new DamageLog(this.#context.cluster, archive)
     await log.addGaps(id, chain)
     const link = chain.links.at(-1)!
     const damaged = await this.#read(archive, id, link, { signal, position: '' })
-    const changed = damaged.length > 0 ? (await archive.changes(id, link.identity)).ranges : []
+    const changed = damaged.length > 0 ? (await archive.changes(id, link)).ranges : []
     const lost = mergeRanges(damaged.flatMap(range => clip(changed, range)))
     return {
       name: fullName(archive.name, id),
@@ -135,7 +133,7 @@ export class Verifier {
     const { clock, cluster } = this.#context
     const all = await archive.backups(null)
     const isRead = (at: Position) => endKey(at) <= reading.position
-    const sizes = (await archive.manifests(all)).map(one => one?.stored_bytes ?? 0)
+    const sizes = all.map(one => one.manifest?.stored_bytes ?? 0)
     const total = sizes.reduce((sum, bytes) => sum + bytes, 0)
     let done = sizes.reduce((sum, bytes, at) => sum + (isRead(all[at]!) ? bytes : 0), 0)
     attempt.progress = () => [Math.min(done, total), total]
@@ -147,10 +145,13 @@ export class Verifier {
       await sleep(Math.max(waitMs, 0), attempt.signal)
       startedMs = clock.monotonicMs()
     }
-    for (const ids of Map.groupBy(all, one => `${one.volume}/${one.chain}`).values()) {
-      const last = ids.at(-1)!
-      if (isRead(last)) continue
-      const chain = await archive.chain(last, ids)
+    // A forged end of a chain must not take the place of the backups before it.
+    const chains = [...Map.groupBy(all, one => `${one.volume}/${one.chain}`).values()]
+    const ends = chains.flatMap(ids => [ids.findLast(isConfirmed) ?? ids.at(-1)!, ids.at(-1)!])
+    for (const last of ends) {
+      // An object that an intruder has archived must not end the pass.
+      if (isRead(last) || last.doubt === 'withheld') continue
+      const chain = await archive.chain(last)
       await new DamageLog(cluster, archive).addGaps(last, chain)
       for (const link of chain.links) {
         const at = { ...last, sequence: link.sequence }
@@ -180,17 +181,21 @@ export class Verifier {
     const parts = link.parts.filter(part => part.key > reading.position)
     const damaged = [...link.gaps]
     for (const part of parts) {
-      if (!(await unpackPart(await archive.load(part), link, part, null, reading.signal))) {
+      if (!(await archive.parts.verify(link.identity!, part, reading.signal))) {
         if (damaged.length === 0) await log.add(at)
         damaged.push([part.start, part.end - part.start])
       }
       await reading.afterPart?.(part)
     }
+    for (const extra of link.extras)
+      await archive.parts.checkExtra(link.identity!, extra, reading.signal)
     const mayHaveSkippedDamage = parts.length < link.parts.length && (await log.has(at))
     if (!link.manifest || damaged.length > 0 || mayHaveSkippedDamage) return damaged
     await log.clear(at)
     // The credentials may only permit reading.
-    await archive.stamp(at, 'verified', timeStamp(await cluster.nowMs())).catch(() => undefined)
+    await archive.notes
+      .stamp(at, 'verified', timeStamp(await cluster.nowMs()))
+      .catch(() => undefined)
     return damaged
   }
 }

@@ -1,11 +1,14 @@
 // The views of a bucket that keeps the versions of its objects: as it was at some time, and with object
-// lock (docs/decisions/0062-immutable-backups-read-the-first-version.md).
+// lock (docs/decisions/0062-immutable-backups-read-the-first-version.md). Both list every version of a
+// part or a manifest, because an intruder can choose the dates and the order of its own (decision 0125).
 import { createHash } from 'node:crypto'
 import { type Clock, systemClock } from '../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { systemRandom } from '../../common/random.ts'
 import { type BackupObject, native, type ObjectContent } from '../../native.ts'
-import type { Bucket, Locks, ObjectEntry } from './bucket.ts'
+import { type Bucket, Extensions, type Locks, type ObjectEntry } from './bucket.ts'
+import { isDeletionNote } from './layout.ts'
+import { tryAll } from './objects.ts'
 import type { S3Bucket, Version } from './s3.ts'
 import { textOf } from './xml.ts'
 
@@ -14,57 +17,35 @@ const probeLockMs = 3_600_000
 /** A lock ends at a multiple of this share of its length, so that it is extended only that often. */
 const stepShare = 0.25
 
-/** Selects the version of an object to read from all of them, which are listed newest first. */
-type Pick = (versions: readonly Version[]) => Version | undefined
-
-/** Reads one version of each object. It remembers those that it has listed, so use it for one job. */
-class VersionReader {
+/** A bucket as it was at some time. It cannot be changed. */
+export class PastBucket implements Bucket {
+  readonly keepsVersions = true
+  readonly asOfMs: number
   readonly #bucket: S3Bucket
-  readonly #pick: Pick
-  readonly #listed = new Map<string, string>()
 
-  constructor(bucket: S3Bucket, pick: Pick) {
+  constructor(bucket: S3Bucket, asOfMs: number) {
     this.#bucket = bucket
-    this.#pick = pick
+    this.asOfMs = asOfMs
   }
 
-  async list(prefix: string): Promise<ObjectEntry[]> {
-    const byKey = Map.groupBy(await this.#bucket.versions(prefix), one => one.key)
-    const picked = [...byKey.values()].flatMap(versions => this.#pick(versions) ?? [])
-    const existing = picked.filter(one => !one.isDeleteMarker)
-    for (const { key, id } of existing) this.#listed.set(key, id)
-    return existing.map(({ key, bytes }) => ({ key, bytes }))
-  }
-
-  async get(key: string, object: BackupObject): Promise<boolean> {
-    const id = await this.versionOf(key)
+  async get(key: string, object: BackupObject, version?: string): Promise<boolean> {
+    const id = version ?? (await this.list(key)).find(one => one.key === key)?.version
     return id !== undefined && this.#bucket.get(key, object, id)
   }
 
-  async versionOf(key: string): Promise<string | undefined> {
-    if (!this.#listed.has(key)) await this.list(key)
-    return this.#listed.get(key)
-  }
-}
-
-/** A bucket as it was at some time. It cannot be changed. */
-export class PastBucket implements Bucket {
-  readonly #bucket: S3Bucket
-  readonly #reader: VersionReader
-  readonly #timeMs: number
-
-  constructor(bucket: S3Bucket, timeMs: number) {
-    this.#bucket = bucket
-    this.#timeMs = timeMs
-    this.#reader = new VersionReader(bucket, all => all.find(one => one.timeMs <= timeMs))
-  }
-
-  get(key: string, object: BackupObject): Promise<boolean> {
-    return this.#reader.get(key, object)
-  }
-
-  list(prefix: string): Promise<ObjectEntry[]> {
-    return this.#reader.list(prefix)
+  /** A delete marker hides no part and no manifest, because its date may be forged. */
+  async list(prefix: string): Promise<ObjectEntry[]> {
+    const all = await this.#bucket.versions(prefix)
+    const isEarly = (one: Version) => one.timeMs <= this.asOfMs
+    // The note of a later deletion explains why a backup of that time is gone.
+    const pick = (versions: Version[]) =>
+      versions.find(one => isEarly(one) || (isDeletionNote(one.key) && !one.isDeleteMarker)) ?? []
+    const shown = isLocked(prefix)
+      ? all.toReversed()
+      : [...Map.groupBy(all, one => one.key).values()].flatMap(pick)
+    return shown
+      .filter(one => !one.isDeleteMarker)
+      .map(one => ({ ...entryOf(one), isLate: !isEarly(one) }))
   }
 
   folders(prefix: string): Promise<string[]> {
@@ -72,11 +53,11 @@ export class PastBucket implements Bucket {
   }
 
   put(): Promise<void> {
-    return Promise.reject(pastError(this.#timeMs))
+    return Promise.reject(pastError(this.asOfMs))
   }
 
   delete(): Promise<void> {
-    return Promise.reject(pastError(this.#timeMs))
+    return Promise.reject(pastError(this.asOfMs))
   }
 }
 
@@ -88,13 +69,11 @@ export function pastError(timeMs: number): ShoalError {
   })
 }
 
-/**
- * A bucket that locks parts and manifests in compliance mode. Those are written only once, so it reads
- * their first version, whatever has been put or deleted on top of it.
- */
+/** A bucket that locks parts and manifests in compliance mode. */
 export class LockedBucket implements Bucket, Locks {
+  readonly keepsVersions = true
+  readonly extensions = new Extensions()
   readonly #bucket: S3Bucket
-  readonly #reader: VersionReader
   readonly #lockMs: number
   readonly #clock: Clock
 
@@ -102,7 +81,6 @@ export class LockedBucket implements Bucket, Locks {
     this.#bucket = bucket
     this.#lockMs = lockMs
     this.#clock = clock
-    this.#reader = new VersionReader(bucket, all => all.findLast(one => !one.isDeleteMarker))
   }
 
   get locks(): Locks {
@@ -123,23 +101,24 @@ export class LockedBucket implements Bucket, Locks {
     return this.#bucket.put(key, object, content, headers)
   }
 
-  get(key: string, object: BackupObject): Promise<boolean> {
-    return (isLocked(key) ? this.#reader : this.#bucket).get(key, object)
+  get(key: string, object: BackupObject, version?: string): Promise<boolean> {
+    return this.#bucket.get(key, object, version)
   }
 
-  list(prefix: string): Promise<ObjectEntry[]> {
-    return (isLocked(prefix) ? this.#reader : this.#bucket).list(prefix)
+  async list(prefix: string): Promise<ObjectEntry[]> {
+    if (!isLocked(prefix)) return this.#bucket.list(prefix)
+    return (await this.#bucket.versions(prefix)).toReversed().map(entryOf)
   }
 
   folders(prefix: string): Promise<string[]> {
     return this.#bucket.folders(prefix, 'versions')
   }
 
-  /** Deletes every version, the first one last, because a delete marker would free no space. */
+  /** Deletes every version, because a delete marker would free no space. */
   async delete(key: string): Promise<void> {
     try {
       const versions = (await this.#bucket.versions(key)).filter(one => one.key === key)
-      for (const { id } of versions) await this.#bucket.delete(key, id)
+      await tryAll(versions, one => this.#bucket.delete(key, one.id))
     } catch (thrown) {
       if (isLocked(key) || toShoalError(thrown).code !== 'refused') throw thrown
       // The bucket's default retention has locked a note.
@@ -147,19 +126,22 @@ export class LockedBucket implements Bucket, Locks {
     }
   }
 
-  async endOf(key: string): Promise<number | null> {
-    const id = await this.#reader.versionOf(key)
-    const endMs = id === undefined ? null : await this.#retentionOf(key, id)
-    return endMs !== null && endMs > this.#clock.nowMs() ? endMs : null
+  async endOf({ key, version }: ObjectEntry): Promise<number | null> {
+    const lock = await this.#retentionOf(key, version!)
+    return lock?.isCompliance && lock.endMs > this.#clock.nowMs() ? lock.endMs : null
   }
 
-  async extend(key: string, endMs: number): Promise<void> {
-    const id = await this.#reader.versionOf(key)
-    if (id === undefined) return
-    await this.#setRetention(key, id, endMs).catch(async thrown => {
-      // A lock that is already longer cannot be shortened.
-      if (((await this.#retentionOf(key, id)) ?? 0) < endMs) throw thrown
-    })
+  async extend({ key, version }: ObjectEntry, endMs: number): Promise<boolean> {
+    try {
+      await this.#setRetention(key, version!, endMs)
+      return true
+    } catch (thrown) {
+      // A lock that is already longer cannot be shortened, and one of another mode may be kept.
+      const lock = await this.#retentionOf(key, version!)
+      if (lock && lock.endMs >= endMs) return lock.isCompliance
+      if (lock?.isCompliance === false && toShoalError(thrown).code === 'refused') return false
+      throw thrown
+    }
   }
 
   /**
@@ -176,10 +158,11 @@ export class LockedBucket implements Bucket, Locks {
       for (const old of await this.#bucket.versions('shoal-lock-probes/'))
         await this.#bucket.delete(old.key, old.id).catch(() => undefined)
       await this.#bucket.put(key, object, object.setText('probe\n'), lockHeaders(endMs))
-      const id = await this.#reader.versionOf(key)
+      const id = (await this.#bucket.versions(key)).find(one => one.key === key)?.id
       if (id === undefined) throw noLockError('it does not list the versions of its objects')
       await this.#setRetention(key, id, endMs + 1_000)
-      const isExtended = (await this.#retentionOf(key, id)) === endMs + 1_000
+      const lock = await this.#retentionOf(key, id)
+      const isExtended = lock?.isCompliance && lock.endMs === endMs + 1_000
       await this.#bucket.delete(key, id).catch(thrown => {
         if (toShoalError(thrown).code !== 'refused') throw thrown
       })
@@ -194,7 +177,7 @@ export class LockedBucket implements Bucket, Locks {
     }
   }
 
-  async #retentionOf(key: string, versionId: string): Promise<number | null> {
+  async #retentionOf(key: string, versionId: string) {
     const object = new (native().BackupObject)(null, null)
     const request = { method: 'GET', key, query: { retention: '', versionId } } as const
     const isFound = await this.#bucket.call(request, object, [
@@ -203,9 +186,8 @@ export class LockedBucket implements Bucket, Locks {
       'NoSuchKey',
     ])
     const text = isFound ? (object.text() ?? '') : ''
-    return textOf(text, 'Mode') === 'COMPLIANCE'
-      ? Date.parse(textOf(text, 'RetainUntilDate'))
-      : null
+    const [mode, endMs] = [textOf(text, 'Mode'), Date.parse(textOf(text, 'RetainUntilDate'))]
+    return mode === '' ? null : { isCompliance: mode === 'COMPLIANCE', endMs }
   }
 
   async #setRetention(key: string, versionId: string, endMs: number): Promise<void> {
@@ -219,8 +201,13 @@ export class LockedBucket implements Bucket, Locks {
     await this.#bucket.call(
       { method: 'PUT', key, query: { retention: '', versionId }, headers },
       object,
+      ['NoSuchVersion', 'NoSuchKey'],
     )
   }
+}
+
+function entryOf({ key, bytes, id, isDeleteMarker }: Version): ObjectEntry {
+  return { key, bytes, version: id, isDeleteMarker }
 }
 
 function isLocked(key: string): boolean {

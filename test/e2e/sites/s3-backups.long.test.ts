@@ -135,7 +135,9 @@ test('a schedule with retention survives cut connections', async () => {
   const { snapshot } = (await jobOf()).last!
   contents.set(snapshot, await old.read(`db@${snapshot}`))
   assert.ok(proxy.cuts >= 4, `${proxy.cuts} cuts`)
-  assert.not((await s3.keys('backups')).some(key => key.includes(first!.chain)))
+  // The note of its deletion stays while a manifest lists the chain.
+  const left = (await s3.keys('backups')).filter(key => key.includes(first!.chain))
+  assert.ok(left.every(key => key.includes('/notes/') && key.includes('.deleted')))
   await old.run('backup verify s3/db')
   await old.down()
 })

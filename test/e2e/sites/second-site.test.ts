@@ -121,7 +121,11 @@ test('the golden backup is restored, and a new manifest has the golden layout', 
   const text = readFileSync(join(b.dir, 'backups', manifestKey(written!)), 'utf8')
   // Release 1.0 ignores the fields that were added since.
   const added = ',\n  "volume_id": NUMBER,\n  "snapshot_id": NUMBER,\n  "data_bytes": NUMBER'
-  assert.is(layoutOf(text), layoutOf(golden).replace('\n}', `${added}\n}`))
+  const lists = ',\n  "parts": {\n    PART: TEXT\n  },\n  "changes_sha256": TEXT,\n  "previous": []'
+  assert.is(
+    layoutOf(text).replace(/"0{12}-000000800000-\d+"/, 'PART'),
+    layoutOf(golden).replace('\n}', `${added}${lists}\n}`),
+  )
 })
 
 test('the backups of two clusters under one name are not confused', async () => {

@@ -8,7 +8,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { parseAgeKey } from '../../../src/services/backups/age-key.ts'
 import { Archive } from '../../../src/services/backups/archive.ts'
-import { DirectoryBucket, type Locks } from '../../../src/services/backups/bucket.ts'
+import { DirectoryBucket, Extensions, type Locks } from '../../../src/services/backups/bucket.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { goldenKey, unpackGoldenTarget } from '../../helpers/fixtures/golden-backups.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
@@ -28,28 +28,28 @@ test.after.each(() => rmSync(dir, { recursive: true }))
 test('without the marker, the manifests decide whether a key fits', async () => {
   unpackGoldenTarget('encrypted', dir)
   rmSync(marker)
-  assert.match((await failure(open(wrongKey).checkMarker(true), 'refused')).why!, 'another key')
-  assert.match((await failure(open(null).checkMarker(true), 'refused')).why!, 'no key was given')
+  assert.match((await failure(open(wrongKey).marker.check(true), 'refused')).why!, 'another key')
+  assert.match((await failure(open(null).marker.check(true), 'refused')).why!, 'no key was given')
   assert.not(existsSync(marker))
-  await open(rightKey).checkMarker(false)
+  await open(rightKey).marker.check(false)
   assert.ok(existsSync(marker))
 })
 
 test('a plain target without the marker refuses a key', async () => {
   unpackGoldenTarget('plain', dir)
   rmSync(marker)
-  assert.match((await failure(open(rightKey).checkMarker(true), 'refused')).why!, 'not encrypted')
+  assert.match((await failure(open(rightKey).marker.check(true), 'refused')).why!, 'not encrypted')
 })
 
 test('the right key is accepted after release 1.0 has marked the target with a wrong one', async () => {
   unpackGoldenTarget('encrypted', dir)
   writeFileSync(marker, `{"format":1,"key_id":"${'0'.repeat(32)}"}\n`)
-  await open(rightKey).checkMarker(true)
-  await failure(open(wrongKey).checkMarker(true), 'refused')
+  await open(rightKey).marker.check(true)
+  await failure(open(wrongKey).marker.check(true), 'refused')
 })
 
 test('an empty directory is no target, because it may not be mounted', async () => {
-  await failure(open(null).checkMarker(false), 'not_found')
+  await failure(open(null).marker.check(false), 'not_found')
 })
 
 test('a chain that release 1.0 has marked is damaged until it is verified', async () => {
@@ -60,7 +60,7 @@ test('a chain that release 1.0 has marked is damaged until it is verified', asyn
   const [full] = await archive.backups('gold')
   writeFileSync(join(dir, 'data/gold', full!.chain, 'damaged'), 'damaged\n')
   assert.equal(await intact(), [false, false])
-  await archive.addNote(full!, 'verified-20300101-000000')
+  await archive.notes.add(full!, 'verified-20300101-000000')
   assert.equal(await intact(), [true, false])
 })
 
@@ -69,25 +69,26 @@ test('the locks of a whole chain are extended although a pin has extended its st
   const ends = new Map<string, number>()
   const locks: Locks = {
     nextEndMs: () => 1,
-    endOf: async key => ends.get(key) ?? null,
-    extend: async (key, endMs) => void ends.set(key, endMs),
+    endOf: async ({ key }) => ends.get(key) ?? null,
+    extend: async ({ key }, endMs) => ends.set(key, endMs).has(key),
+    extensions: new Extensions(),
   }
   const archive = new Archive('t', Object.assign(new DirectoryBucket(dir), { locks }), null)
   const all = await archive.backups('gold')
-  // The check includes a random object.
-  for (let round = 0; round < 20; round++) {
-    ends.clear()
-    await archive.extendLocks(all[0]!, all, true)
-    await archive.extendLocks(all[1]!, all)
-    assert.equal(await archive.lockEnds(all), [1, 1])
-  }
+  await archive.extendLocks(all[0]!)
+  assert.equal(await archive.lockEnds(all), [1, null])
+  await archive.extendLocks(all[1]!)
+  assert.equal([await archive.lockEnds(all), ends.size], [[1, 1], 5])
+  ends.clear()
+  await archive.extendLocks(all[1]!)
+  assert.is(ends.size, 0)
 })
 
 test('a call that hangs times out, and no other starts until it has returned', async () => {
   const clock = new SteppedClock(10_000)
   const archive = new Archive('t', new DirectoryBucket(dir, clock), null)
   execFileSync('mkfifo', [marker])
-  const hung = failure(archive.checkMarker(false), 'unavailable')
+  const hung = failure(archive.marker.check(false), 'unavailable')
   await clock.pass(60_000)
   assert.match((await hung).message, 'does not respond')
   await failure(archive.backups(null), 'unavailable')

@@ -14,7 +14,7 @@ const entry = (start: number, end: number, bytes = 9) => ({
 
 test('overlapping parts cover a volume, and one of the wrong size is a gap', () => {
   const entries = [entry(40, 60, 8), entry(0, 10), entry(0, 20), entry(10, 40), entry(60, 70)]
-  const { parts, gaps } = cover(partsIn(entries, 'p/'), 100)
+  const { parts, gaps } = cover(partsIn(entries), 100)
   assert.equal(
     parts.map(one => one.end),
     [20, 40, 70],

@@ -15,7 +15,7 @@ function backups(words: string, fields: Partial<Backup> = {}): Backup[] {
   return words.split(' ').map(name => {
     const [volume, snapshot] = name.split('@') as [string, string]
     const ids = { volume_id: volume.charCodeAt(0), snapshot_id: Number(snapshot), cluster_id: 'c' }
-    const rest = { target: 't', state: 'ok', taken_at: '', group_size: null }
+    const rest = { target: 't', state: 'ok', signed: true, taken_at: '', group_size: null }
     return { name, volume, snapshot, ...ids, ...rest, ...fields } as Backup
   })
 }
@@ -73,6 +73,21 @@ test('a group with a damaged member is chosen only if damage is accepted', () =>
       ['a@2', 'b@2'],
     ],
   )
+})
+
+test('a backup that may be forged neither replaces, renames nor tears a signed one', () => {
+  const forged = { signed: false, state: 'unconfirmed' } as const
+  const later = [...backups('a@1'), ...backups('a@2 b@3', forged)]
+  assert.equal(chosen(later), ['a@1', 'failed'])
+  assert.match(chooseAll(later)[0]!.warning!, 'a@2 is unconfirmed')
+  const renamed = [...backups('a@1'), ...backups('b@2', { signed: false, volume_id: 97 })]
+  assert.is(chosen(renamed)[0], 'a@1')
+  const members = backups('a@1 b@1', { group_size: 2 })
+  for (const surplus of [
+    backups('c@1', { signed: false, group_size: 2 }),
+    backups('b@1 a@2 b@2', { ...forged, group_size: 2 }),
+  ])
+    assert.equal(group([...members, ...surplus]), ['a@1', 'b@1'])
 })
 
 test.run()

@@ -44,8 +44,9 @@ class History {
               sequence: 0,
             }
       const known = { isIntact: true, isPinned: false, verifiedMs: null, restoredMs: null }
-      const entry = { volume: 'db', snapshot: name, manifest: null, day, ...position }
-      this.entries.push({ ...entry, ...known, ...fields })
+      const trust = { versions: [], isSigned: false, doubt: null, isVoid: false }
+      const entry = { volume: 'db', snapshot: name, manifest: {} as Manifest, day, ...position }
+      this.entries.push({ ...entry, ...known, ...trust, ...fields })
       const older = [...new Set(this.entries.map(one => one.chain))].slice(0, -1)
       for (const start of expiredPositions('db', older, this.entries, this.schedules))
         this.entries = this.entries.filter(
@@ -110,7 +111,19 @@ test('many backups in one interval push no older one out', () => {
 test('a minimum is always kept, and damaged backups do not count', () => {
   assert.equal(new History(1, 1).backUp(range(0, 9)).days, [7, 8, 9])
   const history = new History(1, 1).backUp(range(0, 3)).backUp(range(4, 9), { isIntact: false })
-  assert.equal(history.days, [1, 2, 3, 8, 9])
+  // The newest three stay too, because their damage may be feigned.
+  assert.equal(history.days, [1, 2, 3, 7, 8, 9])
+})
+
+test('feigned damage and forged backups together displace no backup', () => {
+  const forgeries: Partial<Entry>[] = [{ manifest: null, isIntact: false }, { doubt: 'unsigned' }]
+  for (const [isSigned, forged] of [
+    ...forgeries.map(one => [false, one] as const),
+    [true, {}] as const,
+  ]) {
+    const history = new History(2, 1).backUp(range(0, 2), { isSigned, isIntact: false })
+    assert.equal(history.backUp(range(3, 9), forged).days.slice(0, 3), [0, 1, 2])
+  }
 })
 
 test('each tier keeps the first backup of its periods, and a chain loses its unneeded end', () => {

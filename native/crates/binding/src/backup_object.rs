@@ -42,6 +42,26 @@ pub struct PackedPart {
     /// The bytes of volume data in it.
     pub data: f64,
     pub content: ObjectContent,
+    /// The SHA-256 of the part before its encryption, in 64 hex digits.
+    pub digest: String,
+}
+
+/// What a part must be.
+#[napi(object)]
+pub struct ExpectedPart {
+    /// The identity of its snapshot, in 32 hex digits.
+    pub identity: String,
+    pub start: f64,
+    pub end: f64,
+    /// As in [`PackedPart`], if it is known.
+    pub digest: Option<String>,
+}
+
+/// A part that has passed its checks.
+#[napi(object)]
+pub struct UnpackedPart {
+    /// As in [`PackedPart`].
+    pub digest: String,
 }
 
 /// The HTTP status of an operation, which is 200 if it involves no server.
@@ -162,29 +182,36 @@ impl BackupObject {
         let (slot, key) = (self.bytes.clone(), self.key.clone());
         run(&self.job, move |job| {
             let part = shoal_backup::pack(job, &export.into(), from.as_deref(), origin, window)?;
+            let plain_digest = key.is_some().then(|| sha256(&part.bytes));
             let content = store(&slot, key.as_deref(), part.bytes);
-            Ok(PackedPart { end: part.end as f64, data: part.totals.data_bytes as f64, content })
+            let digest = plain_digest.unwrap_or_else(|| content.sha256.clone());
+            let (end, data) = (part.end as f64, part.totals.data_bytes as f64);
+            Ok(PackedPart { end, data, content, digest })
         })
         .await
     }
 
     /// Verifies the object as a part, and applies it to `export`; see [`shoal_backup::unpack`].
+    /// An object with another digest is damaged, and is not decompressed.
     #[napi]
     pub async fn unpack(
         &self,
-        identity: String,
-        start: f64,
-        end: f64,
+        expected: ExpectedPart,
         export: Option<TransferExport>,
-    ) -> Result<Either<ObjectStatus, TransferFailure>> {
+    ) -> Result<Either<UnpackedPart, TransferFailure>> {
+        let ExpectedPart { identity, start, end, digest: expected_digest } = expected;
         let identity = u128::from_str_radix(&identity, 16).map_err(|error| failure(&error))?;
         let (slot, key) = (self.bytes.clone(), self.key.clone());
         let stream = self.stream.upgrade().unwrap_or_default();
         run(&self.job, move |job| {
             let (bytes, export) = (open(&slot, key.as_deref())?, export.map(Export::from));
+            let digest = sha256(&bytes);
+            if expected_digest.is_some_and(|expected| expected != digest) {
+                return Err(Error::Damaged);
+            }
             let expected = (identity, start as u64..end as u64);
-            shoal_backup::unpack(job, &bytes, expected, export.as_ref(), &mut lock(&stream))
-                .map(|()| DONE)
+            shoal_backup::unpack(job, &bytes, expected, export.as_ref(), &mut lock(&stream))?;
+            Ok(UnpackedPart { digest })
         })
         .await
     }
@@ -304,11 +331,13 @@ fn store(slot: &Mutex<Vec<u8>>, key: Option<&Identity>, plaintext: Vec<u8>) -> O
         Some(key) => key.encrypt(&plaintext),
         None => plaintext,
     };
-    let sha256 =
-        digest(&SHA256, &bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-    let content = ObjectContent { bytes: bytes.len() as f64, sha256 };
+    let content = ObjectContent { bytes: bytes.len() as f64, sha256: sha256(&bytes) };
     *lock(slot) = bytes;
     content
+}
+
+fn sha256(bytes: &[u8]) -> String {
+    digest(&SHA256, bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Takes the object out of its slot, and decrypts it.

@@ -43,6 +43,7 @@ const statesByTone: [Tone, string[]][] = [
       'late',
       'suspended',
       'incomplete',
+      'unconfirmed',
     ],
   ],
   [

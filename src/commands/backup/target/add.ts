@@ -32,7 +32,7 @@ export default class BackupTargetAdd extends ShoalCommand {
     ...ifAbsentFlag,
     ...bucketFlags,
     'key-file': Flags.string({
-      description: 'encrypt with the identity in this file, which "age-keygen" creates',
+      description: 'encrypt and sign with the identity in this file, which "age-keygen" creates',
       helpValue: 'PATH',
     }),
     'immutable-for': Flags.string({
@@ -76,6 +76,10 @@ export default class BackupTargetAdd extends ShoalCommand {
       },
       create: () => api.call('backup_target.add', { body }),
     })
+    if (added.lock_ms && !added.encrypted)
+      this.note(
+        'warning: without --key-file, an intruder who can write to the bucket can forge backups',
+      )
     const kind = [added.encrypted ? 'encrypted' : 'not encrypted', formatTargetMode(added)]
       .filter(Boolean)
       .join(', ')

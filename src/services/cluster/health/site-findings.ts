@@ -7,6 +7,7 @@ import type {
   RestoreJobRecord,
   VerifyJobRecord,
 } from '../../../data/state.ts'
+import { targetFindings } from '../../../state/documents/backup-records.ts'
 import {
   isBackupLate,
   isMirrorLate,
@@ -28,6 +29,7 @@ export function siteFindings(state: ClusterState, nowMs: number): Finding[] {
     ...mirrors.flatMap(mirror => mirrorFinding(state, mirror, nowMs) ?? []),
     ...backups.flatMap(job => backupFinding(state, job, namedOf(job), nowMs) ?? []),
     ...damageFindings(state),
+    ...state.sites.targets.flatMap(({ name }) => readerFindings(state, name)),
     ...state.sites.verifications.flatMap(job => verifyFinding(job, nowMs) ?? []),
     ...restores.flatMap(job => restoreFinding(state, job) ?? []),
   ]
@@ -100,6 +102,28 @@ function damageFindings({ sites }: ClusterState): Finding[] {
     message: `some backups of ${name} are damaged, and cannot be restored completely`,
     next: `take a new backup; then delete those that "shoal backup list ${name}" shows as damaged, or repair them and run: shoal backup verify ${name}`,
   }))
+}
+
+function readerFindings(state: ClusterState, target: string): Finding[] {
+  const { rejected = [], missing = [] } = targetFindings.get(state, target) ?? {}
+  const lost = new Map(missing.map(one => [one.volume, one.snapshot]))
+  const findings = [...lost].map(
+    ([volume, snapshot]): Finding => ({
+      health: 'warn',
+      code: 'backup_missing',
+      message: `backups of ${volume} have disappeared from ${target}, such as ${snapshot}`,
+      next: `check who can delete objects there, and the expiry rules; then put them back or take a new backup, and run: shoal backup verify ${target}/${volume}`,
+    }),
+  )
+  const [first] = rejected
+  if (!first) return findings
+  const example = `${first.key.slice(0, 250)}${first.version ? ` (version ${first.version})` : ''}`
+  return findings.concat({
+    health: 'warn',
+    code: 'backup_tampered',
+    message: `backup target ${target} has objects that Shoal has not written, such as ${example}`,
+    next: `replace its credentials; then continue in a new target, or delete those objects and run: shoal backup verify ${target}`,
+  })
 }
 
 function verifyFinding(job: VerifyJobRecord, nowMs: number): Finding | undefined {

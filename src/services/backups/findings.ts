@@ -1,0 +1,105 @@
+// Records the forged objects and the lost backups that the readers of a target find, as an event and for
+// the status. A verification by the operator drops what no longer holds.
+
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import { transact } from '../../data/documents.ts'
+import {
+  backupPins,
+  type TargetFindings,
+  targetFindings,
+} from '../../state/documents/backup-records.ts'
+import type { Archive } from './archive.ts'
+import type { ObjectEntry } from './bucket.ts'
+import { type BackupId, fullName } from './layout.ts'
+import type { Reporter } from './objects.ts'
+
+/** An intruder chooses the number of objects and the length of their keys. */
+const recordsMax = 16
+const keyLengthShown = 200
+const none: TargetFindings = { rejected: [], missing: [] }
+
+/** The findings of one target. */
+export class FindingLog implements Reporter {
+  readonly #cluster: ClusterPort
+  readonly #target: string
+
+  constructor(cluster: ClusterPort, target: string) {
+    this.#cluster = cluster
+    this.#target = target
+  }
+
+  rejected(entries: readonly ObjectEntry[]): Promise<void> {
+    const found = entries.map(({ key, version }) => ({ key, ...(version && { version }) }))
+    const key = entries[0]!.key.slice(0, keyLengthShown)
+    const message = `backup target ${this.#target} has objects that Shoal has not written, such as ${key}`
+    return this.#add({ ...none, rejected: found }, 'backup_tampered', message)
+  }
+
+  missing(backups: readonly BackupId[]): Promise<void> {
+    const found = backups.map(({ volume, snapshot }) => ({ volume, snapshot }))
+    const message = `the backup ${fullName(this.#target, backups[0]!)} has disappeared`
+    return this.#add({ ...none, missing: found }, 'backup_missing', message)
+  }
+
+  /** Drops the objects that are gone, and the backups of `volume` that its newest manifest does not miss. */
+  async recheck(archive: Archive, volume: string): Promise<void> {
+    const known = targetFindings.get(await this.#cluster.state(), this.#target)
+    if (!known) return
+    const gone = new Set<string>()
+    for (const one of known.rejected)
+      if (!(await archive.stillHas(one))) gone.add(JSON.stringify(one))
+    const lost = new Set((await archive.lost(volume)).map(one => one.snapshot))
+    await this.#update(({ rejected, missing }) => ({
+      rejected: rejected.filter(one => !gone.has(JSON.stringify(one))),
+      missing: missing.filter(one => one.volume !== volume || lost.has(one.snapshot)),
+    }))
+  }
+
+  /** Deletes the documents of a target that has been removed. */
+  async forget(): Promise<void> {
+    await transact(this.#cluster, state => [
+      targetFindings.write(state, this.#target, undefined),
+      ...[...backupPins.all(state).keys()]
+        .filter(name => name.startsWith(`${this.#target}/`))
+        .map(name => backupPins.write(state, name, undefined)),
+    ])
+  }
+
+  /** A failure is dropped: the next reader finds the same, and this one may be restoring a volume. */
+  async #add(found: TargetFindings, code: string, message: string): Promise<void> {
+    const merge = (known: TargetFindings) => ({
+      rejected: union(known.rejected, found.rejected),
+      missing: union(known.missing, found.missing),
+    })
+    try {
+      const state = await this.#cluster.state()
+      const known = targetFindings.get(state, this.#target) ?? none
+      if (JSON.stringify(merge(known)) === JSON.stringify(known)) return
+      // Level 1 has no documents, so only the events show what is known.
+      if (state.level >= 2 && !(await this.#update(merge))) return
+      if (state.events.some(one => one.message === message)) return
+      const subject = `backup target ${this.#target}`
+      await this.#cluster.propose({
+        type: 'record_event',
+        severity: 'warn',
+        code,
+        subject,
+        message,
+      })
+    } catch {
+      return
+    }
+  }
+
+  #update(change: (known: TargetFindings) => TargetFindings): Promise<boolean> {
+    return targetFindings.update(this.#cluster, this.#target, (known = none) => {
+      const next = change(known)
+      return next.rejected.length + next.missing.length > 0 ? next : undefined
+    })
+  }
+}
+
+function union<T>(known: T[], found: T[]): T[] {
+  const all = [...known, ...found.slice(0, 2 * recordsMax)]
+  return [...new Map(all.map(one => [JSON.stringify(one), one])).values()].slice(0, recordsMax)
+}

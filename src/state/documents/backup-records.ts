@@ -1,0 +1,17 @@
+// The documents in which the cluster keeps what it must not leave to a backup target, because an intruder
+// can write there (decision 0125).
+import { Collection } from '../../data/documents.ts'
+
+/** What the readers of a target have found. Each list has only the first few. */
+export interface TargetFindings {
+  /** The objects, versions and delete markers that Shoal has not written. */
+  rejected: { key: string; version?: string }[]
+  /** The last backups of the chains that have disappeared, wholly or in part. */
+  missing: { volume: string; snapshot: string }[]
+}
+
+/** By the name of the target. */
+export const targetFindings = new Collection<TargetFindings>('backup-findings')
+
+/** The pinned backups as `CHAIN/SEQUENCE`, by `TARGET/VOLUME`. */
+export const backupPins = new Collection<string[]>('backup-pins')
