@@ -49,11 +49,13 @@ export async function startRestores(
   const all: VolumeRestore[] = []
   for (const { backup, skip, warning } of chooseAll(backups)) {
     const volume = backup.volume + options.suffix
+    // The volume of that name may be the new one, and empty.
+    const isSuspect = skip?.isDisplacing && options.suffix === ''
     try {
       const running = restores.find(one => one.volume === volume)
       if (running) all.push(rowOf(running))
       else if (!skip) all.push(warned(await start(api, backup, cluster !== null, options), warning))
-      else if (skip.state === 'failed' && (await exists(api, volume)))
+      else if (skip.state === 'failed' && !isSuspect && (await exists(api, volume)))
         all.push({ volume, backup: null, state: 'exists', error: null })
       else all.push({ volume, backup: null, state: skip.state, error: skip.why })
     } catch (thrown) {

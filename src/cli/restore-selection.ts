@@ -2,6 +2,7 @@
 // of a target, which is ordered by volume and oldest first.
 import type { Reply } from '../api/contract.ts'
 import { ShoalError } from '../common/errors.ts'
+import { displacedBackup } from '../common/lineage.ts'
 
 /** A row of `shoal backup list`. */
 export type Backup = Reply<'backup.list'>[number]
@@ -9,7 +10,7 @@ export type Backup = Reply<'backup.list'>[number]
 /** The newest backup under the name of a volume, and why it must not be restored, if so. */
 export interface Choice {
   backup: Backup
-  skip: { state: 'renamed' | 'failed'; why: string } | null
+  skip: { state: 'renamed' | 'failed'; why: string; isDisplacing?: true } | null
   /** Why it may not be consistent with the other volumes of its group, if so. */
   warning?: string
 }
@@ -35,7 +36,8 @@ export function chooseAll(all: readonly Backup[]): Choice[] {
 
 function chooseConfirmed(backups: readonly Backup[]): Choice[] {
   const groups = new Groups(backups)
-  const newest = [...Map.groupBy(backups, one => one.volume).values()].map(own => own.at(-1)!)
+  const byName = Map.groupBy(backups, one => one.volume)
+  const newest = [...byName.values()].map(own => own.at(-1)!)
   const latest = latestByVolumeId(backups)
   const successorOf = (one: Backup) => latest.get(volumeKey(one))?.volume ?? one.volume
   const torn = new Set<Backup>()
@@ -50,10 +52,20 @@ function chooseConfirmed(backups: readonly Backup[]): Choice[] {
     const { target, volume } = backup
     if (successorOf(backup) !== volume)
       return { backup, skip: { state: 'renamed', why: `it became ${successorOf(backup)}` } }
+    const displaced = displacedBackup(byName.get(volume)!)
+    if (displaced)
+      return {
+        backup,
+        skip: { state: 'failed', why: displacement(displaced, backup), isDisplacing: true },
+      }
     if (!torn.has(backup)) return { backup, skip: null, ...warningOf(backup, groups, newest) }
     const why = `the newest backup of its group is incomplete; for the one before: shoal backup restore ${target}/${volume} --group`
     return { backup, skip: { state: 'failed', why } }
   })
+}
+
+function displacement(earlier: Backup, newest: Backup): string {
+  return `${newest.name} is of a new volume of that name, and ${earlier.name} is the last of the earlier one; restore one of them by its name`
 }
 
 /** A volume may have left its group, so a later backup of it is restored, and only reported. */
@@ -79,7 +91,8 @@ export function laterThanGroup(
 /**
  * Returns the members of the named group backup of a volume, or else of its newest that is complete and,
  * unless `acceptsDamage`, intact.
- * @throws ShoalError `not_found` if there is none; `would_lose_data` if the named one lacks members.
+ * @throws ShoalError `not_found` if there is none; `would_lose_data` if the named one lacks members;
+ *   `conflict` if none is named, and a member is a new volume of an old name.
  */
 export function chooseGroup(
   backups: readonly Backup[],
@@ -95,7 +108,11 @@ export function chooseGroup(
     (acceptsDamage || groups.membersOf(one).every(m => m.state !== 'damaged'))
   const own = backups.filter(one => one.volume === volume && groups.membersOf(one).includes(one))
   const found = own.findLast(one => (snapshot === null ? isUsable(one) : one.snapshot === snapshot))
-  if (found && isUsable(found)) return groups.membersOf(found)
+  if (found && isUsable(found)) {
+    if (snapshot === null)
+      for (const one of groups.membersOf(found)) refuseDisplacing(confirmed, one)
+    return groups.membersOf(found)
+  }
   const next = `choose one, or restore the volumes one by one: shoal backup list ${target} -o wide`
   if (!found) {
     const what =
@@ -108,6 +125,16 @@ export function chooseGroup(
   throw new ShoalError('would_lose_data', `the group of ${found.name} is incomplete or damaged`, {
     why: `of its ${groups.sizeOf(found)} volumes, the target has ${members.join(', ')}`,
     next,
+  })
+}
+
+function refuseDisplacing(backups: readonly Backup[], member: Backup): void {
+  const own = backups.filter(one => one.volume === member.volume)
+  const displaced = displacedBackup(own.slice(0, own.indexOf(member) + 1))
+  if (!displaced) return
+  throw new ShoalError('conflict', `the newest group of ${member.volume} is in doubt`, {
+    why: displacement(displaced, member),
+    next: `shoal backup restore ${displaced.name} --group`,
   })
 }
 

@@ -91,6 +91,9 @@ const BackupSchema = Type.Object({
   ),
   volume_id: Nullable(Type.Integer({ description: 'in the cluster that has written it' })),
   snapshot_id: Nullable(Type.Integer()),
+  lineage: Nullable(
+    Type.String({ description: 'the same for a volume and for those that were restored from it' }),
+  ),
   pinned: Type.Boolean(),
   locked_until: Nullable(Type.String({ description: 'in an immutable target' })),
   verified_at: Nullable(

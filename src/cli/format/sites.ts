@@ -90,6 +90,7 @@ export function backupColumns(isExact: boolean): Column<Reply<'backup.list'>[num
     { header: 'signed', value: row => (row.signed ? 'yes' : 'no'), isWide: true },
     { header: 'locked until', value: row => formatTime(row.locked_until), isWide: true },
     { header: 'tested', value: row => formatTime(row.tested_at), isWide: true },
+    { header: 'lineage', value: row => row.lineage ?? '', isWide: true },
     { header: 'chain', value: row => row.chain, isWide: true },
     { header: 'identity', value: row => row.identity ?? '', isWide: true },
   ]

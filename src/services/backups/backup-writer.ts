@@ -13,6 +13,7 @@ import {
   isActive,
   isEncrypted,
   type SnapshotRecord,
+  type VolumeRecord,
 } from '../../data/state.ts'
 import { type TransferExport, unwrap } from '../../native.ts'
 import { backupJobs, queuedBackupOf, queuedSnapshots } from '../../state/backup-queue.ts'
@@ -44,7 +45,7 @@ import { chainOf } from '../volume/transfers/stream-ends.ts'
 import type { Archive, Link } from './archive.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
 import { DamageLog, damagedIn } from './damage.ts'
-import { expireBackups, protectBackups } from './expiry.ts'
+import { expireBackups, type NewBackup, protectBackups } from './expiry.ts'
 import {
   type BackupId,
   backupName,
@@ -60,6 +61,7 @@ import {
   partPrefix,
   writerOf,
 } from './layout.ts'
+import { foreignChains, originOfVolume } from './lineages.ts'
 import { missingBackup } from './missing.ts'
 import { mergeRanges, type Range } from './ranges.ts'
 import { jobScheduleOf, recordedRules } from './retention.ts'
@@ -211,11 +213,13 @@ export class BackupWriter {
       attempt.signal.throwIfAborted()
       await archive.manifests.put({ ...manifestOf(state, job, planned, stored), previous })
       if (id.sequence === 0) await this.#reportMissing(state, job, archive)
+      if (id.sequence === 0) await this.#reportReusedName(state, volume, archive)
     }
     // A target that refuses deletions must still get backups.
     await archive.notes.removeReceipts(id).catch(() => undefined)
-    await protectBackups(cluster, archive, id, schedules)
-    await this.#expire(schedules, archive, id)
+    const newest = { ...idOf(id), of: volumeById(state, job.volume) }
+    await protectBackups(cluster, archive, newest, schedules)
+    await this.#expire(schedules, archive, newest)
     await cluster.propose(backupStep(job, { step: 'finish', identity: run.identity }))
   }
 
@@ -270,8 +274,26 @@ export class BackupWriter {
     })
   }
 
+  /** The operator should learn before a disaster that a restore will need the name of a backup. */
+  async #reportReusedName(
+    state: ClusterState,
+    volume: VolumeRecord,
+    archive: Archive,
+  ): Promise<void> {
+    const all = (await archive.backups(volume.name)).filter(isConfirmed)
+    const before = all.at(-2)
+    if (!before || !foreignChains(all, originOfVolume(state, volume)).has(before.chain)) return
+    await this.#context.cluster.propose({
+      type: 'record_event',
+      severity: 'warn',
+      code: 'backup_name_reused',
+      subject: `backup target ${archive.name}`,
+      message: `${archive.name} has backups of an earlier volume named ${volume.name}; they do not expire, and a restore must name its backup until they are deleted`,
+    })
+  }
+
   /** A failure is only reported, because a target that refuses deletions must still get backups. */
-  async #expire(schedules: BackupSchedule[], archive: Archive, newest: BackupId): Promise<void> {
+  async #expire(schedules: BackupSchedule[], archive: Archive, newest: NewBackup): Promise<void> {
     if (schedules.length === 0) return
     const { cluster } = this.#context
     try {
@@ -313,6 +335,8 @@ function manifestOf(
     ...(groupSize > 1 && { group_size: groupSize }),
     volume_id: volume.id,
     snapshot_id: to.id,
+    lineage: originOfVolume(state, volume).lineage,
+    volume_created_at: new Date(volume.created_ms).toISOString(),
     data_bytes,
     ...(Object.keys(parts).length <= listedPartsMax && { parts }),
     changes_sha256,

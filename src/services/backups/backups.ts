@@ -41,7 +41,7 @@ import type { Archive, Chain } from './archive.ts'
 import { backupDueMs, backupStep, isSuspended } from './backup-writer.ts'
 import type { Entry } from './catalog.ts'
 import { DamageLog } from './damage.ts'
-import { ownBackups, refuseUnrecordedEnd } from './expiry.ts'
+import { refuseUnrecordedEnd, writtenBackups } from './expiry.ts'
 import { FindingLog } from './findings.ts'
 import { planInPlace } from './in-place.ts'
 import {
@@ -99,6 +99,8 @@ export interface BackupView extends BackupId {
   /** The IDs that its volume and its snapshot had in that cluster; null for a backup of release 1.0. */
   volume_id: number | null
   snapshot_id: number | null
+  /** The same for a volume and for those that were restored from it. */
+  lineage: string | null
   pinned: boolean
   locked_until: string | null
   /** Every object that it needs has passed a verification at this time or later. */
@@ -254,7 +256,7 @@ export class Backups {
   ): Promise<{ name: string; kept_as: KeepReason | null }[]> {
     const archive = await this.#targets.open(target)
     const state = await this.#context.cluster.state()
-    const own = await ownBackups(state, archive, checkName('volume', volume))
+    const { own } = await writtenBackups(state, archive, checkName('volume', volume))
     const kept = keptBackups(own, [rulesOf(retention)])
     return own
       .filter(one => !one.isVoid)
@@ -362,6 +364,7 @@ export class Backups {
         group_size: manifest?.group_size ?? null,
         volume_id: manifest?.volume_id ?? null,
         snapshot_id: manifest?.snapshot_id ?? null,
+        lineage: entry.lineage,
         pinned: isPinned,
         locked_until: isoTime(lockEnds[at]!),
         verified_at: isoTime(verifiedMs),

@@ -5,6 +5,7 @@ import {
   isDamageNote,
   type Manifest,
   type Note,
+  newLineage,
   type Position,
   timeIn,
   writerOf,
@@ -23,6 +24,8 @@ export type Doubt = 'unsigned' | 'late' | 'withheld'
 export interface Entry extends BackupId {
   /** Null if it is damaged. It lacks the list of parts. */
   manifest: Manifest | null
+  /** The same for a volume and for those that were restored from it. Null without a manifest. */
+  lineage: string | null
   /** The versions of the manifest that may be the right one. */
   versions: ObjectEntry[]
   /** Only a holder of the target's key can have written it. */
@@ -82,6 +85,7 @@ export function catalogOf(
   const [damagedAt, markedAt] = [damaged, marked].map(all => new Set(all.map(positionKey)))
   const byIdentity = new Map<string, Entry>()
   const signedSeries = new Set<string>()
+  const lineages = lineagesOf(records)
   return records.map(record => {
     const { id, manifest, isSigned, versions } = record
     const texts = (notesAt.get(positionKey(id)) ?? []).map(note => note.text)
@@ -98,6 +102,7 @@ export function catalogOf(
     const entry = {
       ...id,
       manifest,
+      lineage: lineages.get(record) ?? null,
       versions,
       isSigned,
       ...standingOf(record, view, signedSeries.has(seriesKey(id))),
@@ -111,6 +116,25 @@ export function catalogOf(
     if (manifest && !byIdentity.get(name)?.isSigned) byIdentity.set(name, entry)
     return entry
   })
+}
+
+/**
+ * A backup of release 1.0 names no volume. It counts as one of the volume that its cluster has backed up next
+ * under this name, unless that is known to be younger.
+ */
+function lineagesOf(records: readonly ManifestRecord[]): Map<ManifestRecord, string> {
+  const lineages = new Map<ManifestRecord, string>()
+  const successors = new Map<string, ManifestRecord>()
+  for (const record of records.toReversed()) {
+    const { id, manifest } = record
+    if (!manifest) continue
+    const own = manifest.lineage ?? newLineage(writerOf(id.chain), manifest.volume_id ?? 0)
+    if (manifest.volume_id !== undefined) successors.set(seriesKey(id), record)
+    const next = successors.get(seriesKey(id)) ?? record
+    const isYounger = (next.manifest!.volume_created_at ?? '') > manifest.taken_at
+    lineages.set(record, next === record || isYounger ? own : lineages.get(next)!)
+  }
+  return lineages
 }
 
 function standingOf(

@@ -3,25 +3,46 @@
 import { ShoalError } from '../../common/errors.ts'
 import { keepsLess } from '../../common/retention.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { type BackupJobRecord, type ClusterState, isActive } from '../../data/state.ts'
+import {
+  type BackupJobRecord,
+  type ClusterState,
+  isActive,
+  type VolumeRecord,
+} from '../../data/state.ts'
+import { volumeNamed } from '../../data/state-delta.ts'
 import { volumeById } from '../../state/sites.ts'
 import { backupSchedulesIn } from '../schedule-rules/records.ts'
 import type { Archive } from './archive.ts'
 import type { Entry } from './catalog.ts'
 import { DamageLog } from './damage.ts'
 import { type BackupId, clusterTag, isFrom } from './layout.ts'
+import { foreignChains, originOfVolume } from './lineages.ts'
 import { refusalIn } from './objects.ts'
 import { adoptPins, knownCatalog } from './pins.ts'
 import { expiredPositions, keptBackups, type RetentionRules, tiersOf } from './retention.ts'
 
-/** Returns the backups of a volume to which retention applies: those that this cluster has written. */
-export async function ownBackups(
+/** A backup that has just been completed. Its volume may have been renamed since. */
+export interface NewBackup extends BackupId {
+  of: VolumeRecord
+}
+
+/**
+ * Returns the backups under a name that this cluster has written. Retention applies to those that are `own`:
+ * the `others` are of an earlier volume of that name.
+ */
+export async function writtenBackups(
   state: ClusterState,
   archive: Archive,
-  volume: string,
-): Promise<Entry[]> {
-  const all = await knownCatalog(state, archive, volume)
-  return all.filter(one => one.chain.includes(clusterTag(state.cluster_id)))
+  name: string,
+  volume = volumeNamed(state, name),
+): Promise<{ own: Entry[]; others: Entry[] }> {
+  const catalog = await knownCatalog(state, archive, name)
+  const all = catalog.filter(one => one.chain.includes(clusterTag(state.cluster_id)))
+  const foreign = volume ? foreignChains(all, originOfVolume(state, volume)) : new Set()
+  // A backup of release 1.0 gets its lineage from the next one, which may not exist yet.
+  const isOwn = ({ chain }: Entry) =>
+    !foreign.has(chain) || all.every(one => one.manifest?.volume_id === undefined)
+  return { own: all.filter(isOwn), others: all.filter(one => !isOwn(one)) }
 }
 
 /**
@@ -42,7 +63,7 @@ export async function refuseUnrecordedEnd(
     )
   )
     return
-  const newest = (await ownBackups(state, await open(), volume.name)).at(-1)?.manifest
+  const newest = (await writtenBackups(state, await open(), volume.name)).own.at(-1)?.manifest
   const isFromLevel1 = newest && newest.volume_id === undefined
   if (!isFromLevel1) return
   throw new ShoalError(
@@ -62,16 +83,19 @@ export async function refuseUnrecordedEnd(
 export async function expireBackups(
   cluster: ClusterPort,
   archive: Archive,
-  newest: BackupId,
+  newest: NewBackup,
   schedules: readonly RetentionRules[],
 ): Promise<void> {
   const { volume } = newest
   const state = await cluster.state()
   if (state.clock.suspended_ms !== null) return
-  const own = await ownBackups(state, archive, volume)
-  await adoptPins(cluster, archive.name, own)
+  const { own, others } = await writtenBackups(state, archive, volume, newest.of)
+  await adoptPins(cluster, archive.name, [...own, ...others])
   const chains = (await archive.chains(volume, own)).filter(
-    chain => chain.includes(clusterTag(state.cluster_id)) && chain < newest.chain,
+    chain =>
+      chain.includes(clusterTag(state.cluster_id)) &&
+      chain < newest.chain &&
+      others.every(one => one.chain !== chain),
   )
   let count = 0
   const refusals: unknown[] = []
@@ -109,15 +133,19 @@ async function reportExpiry(cluster: ClusterPort, archive: Archive, volume: stri
 export async function protectBackups(
   cluster: ClusterPort,
   archive: Archive,
-  newest: BackupId,
+  newest: NewBackup,
   schedules: readonly RetentionRules[],
 ): Promise<void> {
   if (!archive.bucket.locks) return
-  const own = await ownBackups(await cluster.state(), archive, newest.volume)
+  const state = await cluster.state()
+  const { own, others } = await writtenBackups(state, archive, newest.volume, newest.of)
   const kept = keptBackups(own, schedules)
   const needed = own.filter(one => !one.isVoid && (kept.has(one) || isFrom(one, newest)))
   const refusals: unknown[] = []
-  for (const members of Map.groupBy(needed, one => one.chain).values())
+  for (const members of Map.groupBy(
+    [...needed, ...others.filter(one => one.isPinned)],
+    one => one.chain,
+  ).values())
     await archive.extendLocks(members.at(-1)!).catch(thrown => refusals.push(refusalIn(thrown)))
   if (refusals.length > 0) throw refusals[0]
 }

@@ -57,6 +57,9 @@ export interface Manifest extends BackupId {
   /** The IDs in its cluster, by which a restore recognizes a renamed volume and its latest name. */
   volume_id?: number
   snapshot_id?: number
+  /** Absent before release 1.2; see `Entry.lineage`. */
+  lineage?: string
+  volume_created_at?: string
   /** The data in its parts, uncompressed. */
   data_bytes?: number
   /** Absent before release 1.2, and if there are too many. */
@@ -135,7 +138,7 @@ export function parseManifest(text: string | null, id: BackupId): Manifest | nul
       [found.data_bytes, found.group_size, found.volume_id, found.snapshot_id].every(one =>
         Number.isSafeInteger(one ?? 0),
       ) &&
-      [found.cluster, found.taken_at].every(one => typeof one === 'string') &&
+      [found.cluster, found.taken_at, found.lineage ?? ''].every(one => typeof one === 'string') &&
       typeof found.sequence === 'number' &&
       [512, 4096].includes(found.block_size) &&
       Number.isFinite(Date.parse(found.taken_at)) &&
@@ -218,6 +221,11 @@ export function clusterTag(clusterId: string): string {
 /** Returns the first 8 digits of the ID of the cluster that has written a chain. */
 export function writerOf(chain: string): string {
   return chain.split('-')[2] ?? ''
+}
+
+/** Returns the lineage that a volume begins. Release 1.0 recorded no ID, for which 0 stands. */
+export function newLineage(writer: string, volumeId: number): string {
+  return `${writer}-${volumeId}`
 }
 
 /** Returns whether more than one cluster has written these backups. */

@@ -23,6 +23,7 @@ import { readIndexUsage, refuseFullIndex } from '../volume/snapshots/space.ts'
 import type { Archive, Chain, Link } from './archive.ts'
 import { DamageLog } from './damage.ts'
 import { type Changes, fullName, type Part } from './layout.ts'
+import { inheritLineage } from './lineages.ts'
 import { clip, mergeRanges, type Range, subtract } from './ranges.ts'
 import type { Targets } from './targets.ts'
 import { digestOf } from './test-restores.ts'
@@ -171,6 +172,8 @@ export class Restorer {
           attempt.signal,
         )
       }
+      if (!source.digest && !in_place?.result)
+        await inheritLineage(cluster, archive, source, volume)
       await advance(!source.digest)
       if (!source.digest) return
       if ((await digestOf({ socket: socketPath, name }, attempt.signal)) !== source.digest) {

@@ -1,8 +1,10 @@
 // Finds the backup that the operator means, as pure functions of a volume's catalog. What an intruder has
 // added must neither pass for that backup nor hide it.
 import { ShoalError } from '../../common/errors.ts'
+import { displacedBackup } from '../../common/lineage.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
-import { clusterTag, fullName, hasSeveralWriters, timeIn } from './layout.ts'
+import { clusterTag, fullName, hasSeveralWriters, idOf, timeIn } from './layout.ts'
+import { originOfBackup } from './lineages.ts'
 
 /** Selects the backups of a volume in a target, or one of them. */
 export interface BackupSelector {
@@ -47,7 +49,8 @@ export function select(selector: BackupSelector, catalog: readonly Entry[]): Ent
 
 /**
  * Checks that the newest backup is certain. No sequence orders the backups of several clusters, because
- * each continues its own chain, so it must be this cluster's both by chain and by time.
+ * each continues its own chain, so it must be this cluster's both by chain and by time. It must
+ * also continue the history of its name: a new volume of that name may be empty.
  * @throws ShoalError `conflict`.
  */
 export function refuseUncertainNewest(
@@ -58,9 +61,14 @@ export function refuseUncertainNewest(
   const all = candidates(catalog)
   const byTime = all.toSorted((one, other) => timeIn(one.snapshot) - timeIn(other.snapshot))
   const isOwn = (ids: Entry[]) => ids.at(-1)!.chain.includes(clusterTag(clusterId))
-  if (!hasSeveralWriters(all) || (isOwn(all) && isOwn(byTime))) return
-  const why = 'several clusters have backed up a volume of this name'
-  throw choiceError(selector, 'is from another cluster', why)
+  if (hasSeveralWriters(all) && !(isOwn(all) && isOwn(byTime))) {
+    const why = 'several clusters have backed up a volume of this name'
+    throw choiceError(selector, 'is from another cluster', why)
+  }
+  const displaced = displacedBackup(all.map(one => ({ ...originOfBackup(one), ...idOf(one) })))
+  if (!displaced) return
+  const why = `the last backup of the earlier volume is ${fullName(selector.target, displaced)}`
+  throw choiceError(selector, 'is of a new volume of that name', why)
 }
 
 /** Returns what the operator should know about the choice of `chosen`, if anything. */

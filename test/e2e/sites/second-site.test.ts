@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { ApiClient } from '../../../src/api/client.ts'
+import { startRestores } from '../../../src/cli/restore-all.ts'
 import { channelAddress } from '../../../src/common/channel-client.ts'
 import { native, unwrap } from '../../../src/native.ts'
 import { manifestKey, timeIn } from '../../../src/services/backups/layout.ts'
@@ -120,7 +121,8 @@ test('the golden backup is restored, and a new manifest has the golden layout', 
     text.replace(/: "[^"]*"/g, ': TEXT').replace(/: \d+/g, ': NUMBER')
   const text = readFileSync(join(b.dir, 'backups', manifestKey(written!)), 'utf8')
   // Release 1.0 ignores the fields that were added since.
-  const added = ',\n  "volume_id": NUMBER,\n  "snapshot_id": NUMBER,\n  "data_bytes": NUMBER'
+  const added =
+    ',\n  "volume_id": NUMBER,\n  "snapshot_id": NUMBER,\n  "lineage": TEXT,\n  "volume_created_at": TEXT,\n  "data_bytes": NUMBER'
   const lists = ',\n  "parts": {\n    PART: TEXT\n  },\n  "changes_sha256": TEXT,\n  "previous": []'
   assert.is(
     layoutOf(text).replace(/"0{12}-000000800000-\d+"/, 'PART'),
@@ -146,7 +148,45 @@ test('the backups of two clusters under one name are not confused', async () => 
     all.filter(one => one.own).map(one => one.snapshot),
     [own],
   )
-  await b.api.call('backup.restore', restore)
+  assert.match((await failure(b.api.call('backup.restore', restore), 'conflict')).why!, own)
+})
+
+test('a new volume of an old name neither displaces nor expires the earlier backups', async () => {
+  const content = Buffer.alloc(MiB)
+  await createVolume(a.api, 'reused', MiB)
+  await a.write('reused', content, 0, noise(7, 4096))
+  const earlier = await a.backUp('reused', 'nas')
+  await a.api.call('volume.rename', { params: { name: 'reused' }, body: { name: 'moved' } })
+  await createVolume(a.api, 'reused', MiB)
+  await a.backUp('reused', 'nas')
+  const selector = { target: 'nas', volume: 'reused', snapshot: null }
+  const body = { ...selector, name: 'reused@newest', policy: null, skip_damaged: false }
+  assert.match((await failure(a.api.call('backup.restore', { body }), 'conflict')).why!, earlier)
+  assert.ok((await a.api.call('event.list')).some(one => one.code === 'backup_name_reused'))
+  const options = { policy: null, encrypt: undefined, skip_damaged: false }
+  const earlierCluster = (await a.api.call('backup.list', { params: { name: 'nas' } })).find(
+    one => one.own,
+  )!.cluster_id
+  const all = await startRestores(a.api, 'nas', earlierCluster, { ...options, suffix: '' })
+  assert.is(all.find(one => one.volume === 'reused')!.state, 'failed')
+
+  const rules = { every_ms: 1_000, keep_ms: 1_000, keep_min: 1, full_every_ms: 1_000, limit: null }
+  const job = { volume: 'reused', target: 'nas' }
+  await a.api.call('backup.schedule', { body: { ...job, ...rules } })
+  await until('an expiry', async () =>
+    (await a.api.call('event.list')).some(one => one.code === 'backups_expired'),
+  )
+  await a.api.call('backup.unschedule', { params: job })
+  await a.backUp('reused', 'nas')
+
+  // The volume continues the earlier history once it has been rolled back to that.
+  const rollback = { ...body, snapshot: earlier, name: 'reused', rollback: true }
+  await a.api.call('backup.restore', { body: rollback })
+  await until('the rollback', async () => (await a.api.call('backup.status')).restores.length === 0)
+  await a.assertContent('reused', content)
+  const newest = await a.backUp('reused', 'nas')
+  const { backup } = await a.api.call('backup.restore', { body: { ...body, dry_run: true } })
+  assert.is(backup, `nas/reused@${newest}`)
 })
 
 test('a schedule is removed while its volume is in the recycle bin', async () => {

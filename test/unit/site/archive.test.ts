@@ -9,6 +9,7 @@ import * as assert from 'uvu/assert'
 import { parseAgeKey } from '../../../src/services/backups/age-key.ts'
 import { Archive } from '../../../src/services/backups/archive.ts'
 import { DirectoryBucket, Extensions, type Locks } from '../../../src/services/backups/bucket.ts'
+import type { Entry } from '../../../src/services/backups/catalog.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { goldenKey, unpackGoldenTarget } from '../../helpers/fixtures/golden-backups.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
@@ -82,6 +83,18 @@ test('the locks of a whole chain are extended although a pin has extended its st
   ends.clear()
   await archive.extendLocks(all[1]!)
   assert.is(ends.size, 0)
+})
+
+test('a backup of release 1.0 has the lineage of the next one, unless its volume is younger', async () => {
+  unpackGoldenTarget('plain', dir)
+  const lineagesWith = async (volume_created_at: string) => {
+    const [{ manifest, chain }] = (await open(null).backups('gold')) as [Entry]
+    const later = { chain: `2099${chain.slice(4)}`, volume_id: 7, lineage: 'l', volume_created_at }
+    await open(null).manifests.put({ ...manifest!, ...later })
+    return (await open(null).backups('gold')).map(one => one.lineage === 'l')
+  }
+  assert.equal(await lineagesWith('2000-01-01T00:00:00.000Z'), [true, true, true])
+  assert.equal(await lineagesWith('2098-01-01T00:00:00.000Z'), [false, false, true])
 })
 
 test('a call that hangs times out, and no other starts until it has returned', async () => {

@@ -15,7 +15,14 @@ function backups(words: string, fields: Partial<Backup> = {}): Backup[] {
   return words.split(' ').map(name => {
     const [volume, snapshot] = name.split('@') as [string, string]
     const ids = { volume_id: volume.charCodeAt(0), snapshot_id: Number(snapshot), cluster_id: 'c' }
-    const rest = { target: 't', state: 'ok', signed: true, taken_at: '', group_size: null }
+    const rest = {
+      target: 't',
+      lineage: volume,
+      state: 'ok',
+      signed: true,
+      taken_at: '',
+      group_size: null,
+    }
     return { name, volume, snapshot, ...ids, ...rest, ...fields } as Backup
   })
 }
@@ -28,6 +35,7 @@ test('a renamed volume is restored once, under its latest name', () => {
   assert.equal(chosen(backups('a@1 a@4 b@2 c@3', { volume_id: 7 })), ['a@4', 'renamed', 'renamed'])
   const reused = [
     ...backups('a@1', { volume_id: 7 }),
+    // It was restored from the first, and so has its lineage.
     ...backups('a@3'),
     ...backups('b@2', { volume_id: 7 }),
   ]
@@ -88,6 +96,17 @@ test('a backup that may be forged neither replaces, renames nor tears a signed o
     backups('b@1 a@2 b@2', { ...forged, group_size: 2 }),
   ])
     assert.equal(group([...members, ...surplus]), ['a@1', 'b@1'])
+})
+
+test('a new volume of an old name is not restored in place of the earlier one', () => {
+  const [old, empty] = [{ group_size: 2 }, { group_size: 2, volume_id: 7, lineage: 'new' }]
+  const all = [...backups('a@1', old), ...backups('a@2', empty), ...backups('b@1 b@2', old)]
+  assert.equal(chosen(all), ['failed', 'b@2'])
+  assert.match(chooseAll(all)[0]!.skip!.why, 'a@1 is the last of the earlier one')
+  assert.throws(() => group(all), /in doubt/)
+  assert.equal(group(all, '2'), ['a@2', 'b@2'])
+  const rolledBack = [...backups('a@1'), ...backups('a@2', { lineage: 'other' })]
+  assert.equal(chosen(rolledBack), ['a@2'])
 })
 
 test.run()

@@ -44,7 +44,7 @@ class History {
               sequence: 0,
             }
       const known = { isIntact: true, isPinned: false, verifiedMs: null, restoredMs: null }
-      const trust = { versions: [], isSigned: false, doubt: null, isVoid: false }
+      const trust = { lineage: null, versions: [], isSigned: false, doubt: null, isVoid: false }
       const entry = { volume: 'db', snapshot: name, manifest: {} as Manifest, day, ...position }
       this.entries.push({ ...entry, ...known, ...trust, ...fields })
       const older = [...new Set(this.entries.map(one => one.chain))].slice(0, -1)

@@ -97,13 +97,15 @@ export async function backUpOnSchedule(world: World, volume: Volume): Promise<Ba
 
 /**
  * Starts a restore. It leaves the choice to the cluster if the backup is the newest of its name. The
- * backups of two clusters have no common order.
+ * backups of two clusters have no common order, and a name may have been used by several volumes.
  */
 async function startRestore(world: World, backup: Backup, site: ClockedSite, name: string) {
   const { target, volume, content, wasEncrypted } = backup
   const series = world.model.seriesOf(backup)
   const isNewest = series.at(-1) === backup && series.every(one => one.writer === backup.writer)
-  const snapshot = isNewest ? null : backup.snapshot
+  const listed = await site.api.call('backup.list', { params: { name: target }, query: { volume } })
+  const isOneVolume = listed.every(one => one.volume_id === listed[0]!.volume_id)
+  const snapshot = isNewest && isOneVolume ? null : backup.snapshot
   world.note(
     `restore ${target}/${volume}@${snapshot ?? `newest, ${backup.snapshot},`} as ${site.name}/${name}`,
   )
