@@ -218,10 +218,17 @@ function isAddressable(key: string): boolean {
   return /^[!-~]+$/.test(key) && key.split('/').every(one => !['', '.', '..'].includes(one))
 }
 
-/** The server verifies both digests, and a bucket with object lock requires the second. */
+/**
+ * The server verifies both digests, and a bucket with object lock requires the second. Some servers
+ * recognize that only by the name of its algorithm.
+ */
 function digestHeaders(sha256: string): Record<string, string> {
   const checksum = Buffer.from(sha256, 'hex').toString('base64')
-  return { 'x-amz-content-sha256': sha256, 'x-amz-checksum-sha256': checksum }
+  return {
+    'x-amz-content-sha256': sha256,
+    'x-amz-checksum-sha256': checksum,
+    'x-amz-sdk-checksum-algorithm': 'SHA256',
+  }
 }
 
 function bucketUrl({ endpoint, bucket, region }: Place, isVirtualHosted: boolean): string {

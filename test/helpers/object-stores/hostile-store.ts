@@ -100,6 +100,9 @@ export class HostileStore {
   #put(key: string, headers: IncomingHttpHeaders, body: Buffer): Reply {
     const mode = headers['x-amz-object-lock-mode'] as string | undefined
     const endMs = Date.parse(`${headers['x-amz-object-lock-retain-until-date']}`)
+    // The API reference of S3 requires one of these headers with a lock.
+    if (mode && !headers['content-md5'] && !headers['x-amz-sdk-checksum-algorithm'])
+      return errorOf(400, 'InvalidRequest')
     this.add(key, body, { lock: mode ? { mode, endMs } : undefined })
     return [200, '']
   }
