@@ -1,6 +1,7 @@
 // Reads and writes the backups in one target (docs/internals/formats/backup-target.md). It needs nothing
 // from the cluster that has written them, and trusts no object before that has passed its checks.
 import { createHash } from 'node:crypto'
+import { ShoalError } from '../../common/errors.ts'
 import type { Bucket, ObjectEntry } from './bucket.ts'
 import { catalogOf, type Entry, lostBackups, trustedNotes } from './catalog.ts'
 import {
@@ -29,7 +30,8 @@ import { type Coverage, Parts } from './parts.ts'
 /** Release 1.0 left this object in a chain in which it had found damage. */
 const damageName = 'damaged'
 
-const silent: Reporter = { rejected: async () => undefined, missing: async () => undefined }
+const ignore = async () => undefined
+const silent: Reporter = { rejected: ignore, missing: ignore, withheld: ignore }
 
 /** What the listing of a chain shows of one backup. The manifest is null if it is missing or damaged. */
 export interface Link extends Coverage {
@@ -201,6 +203,11 @@ export class Archive {
     if (key === markerKey) return this.marker.isForeign()
     const all = await this.bucket.list(key.slice(0, key.lastIndexOf('/') + 1))
     return all.some(one => one.key === key && one.version === version)
+  }
+
+  /** Returns whether the server still refuses to deliver an object. */
+  async stillWithholds(entry: Omit<ObjectEntry, 'bytes'>): Promise<boolean> {
+    return (await this.objects.load(entry).catch(refusalIn)) instanceof ShoalError
   }
 
   /** Deletes the backups of a chain from `sequence` on. The manifests go first, newest first. */

@@ -1,6 +1,7 @@
-// Records the forged objects and the lost backups that the readers of a target find, as an event and for
-// the status. A verification by the operator drops what no longer holds.
+// Records the forged and unreadable objects and the lost backups that the readers of a target find, as
+// an event and for the status. A verification by the operator drops what no longer holds.
 
+import type { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { transact } from '../../data/documents.ts'
 import {
@@ -13,10 +14,12 @@ import type { ObjectEntry } from './bucket.ts'
 import { type BackupId, fullName } from './layout.ts'
 import type { Reporter } from './objects.ts'
 
+type Findings = Required<TargetFindings>
+
 /** An intruder chooses the number of objects and the length of their keys. */
 const recordsMax = 16
 const keyLengthShown = 200
-const none: TargetFindings = { rejected: [], missing: [] }
+const none: Findings = { rejected: [], missing: [], withheld: [] }
 
 /** The findings of one target. */
 export class FindingLog implements Reporter {
@@ -41,17 +44,31 @@ export class FindingLog implements Reporter {
     return this.#add({ ...none, missing: found }, 'backup_missing', message)
   }
 
-  /** Drops the objects that are gone, and the backups of `volume` that its newest manifest does not miss. */
-  async recheck(archive: Archive, volume: string): Promise<void> {
+  withheld({ key, version }: ObjectEntry, { message, next }: ShoalError): Promise<void> {
+    const found = [{ key, ...(version && { version }), message, next }]
+    const text = `backup target ${this.#target} cannot be read completely: ${message}`
+    return this.#add({ ...none, withheld: found }, 'backup_unverified', text)
+  }
+
+  /**
+   * Drops the objects that are gone or can be read again, and the backups of `volume` that its newest manifest
+   * does not miss. A periodic verification names no volume, so a loss stays until the operator has reacted.
+   */
+  async recheck(archive: Archive, volume: string | null): Promise<void> {
     const known = targetFindings.get(await this.#cluster.state(), this.#target)
     if (!known) return
     const gone = new Set<string>()
     for (const one of known.rejected)
       if (!(await archive.stillHas(one))) gone.add(JSON.stringify(one))
-    const lost = new Set((await archive.lost(volume)).map(one => one.snapshot))
-    await this.#update(({ rejected, missing }) => ({
-      rejected: rejected.filter(one => !gone.has(JSON.stringify(one))),
-      missing: missing.filter(one => one.volume !== volume || lost.has(one.snapshot)),
+    for (const one of known.withheld ?? [])
+      if (!(await archive.stillWithholds(one))) gone.add(JSON.stringify(one))
+    const isMissed = known.missing.some(one => one.volume === volume)
+    const lost = new Set((isMissed ? await archive.lost(volume!) : []).map(one => one.snapshot))
+    const isLeft = (one: object) => !gone.has(JSON.stringify(one))
+    await this.#update(({ rejected, missing, withheld }) => ({
+      rejected: rejected.filter(isLeft),
+      missing: missing.filter(one => !isMissed || one.volume !== volume || lost.has(one.snapshot)),
+      withheld: withheld.filter(isLeft),
     }))
   }
 
@@ -66,14 +83,15 @@ export class FindingLog implements Reporter {
   }
 
   /** A failure is dropped: the next reader finds the same, and this one may be restoring a volume. */
-  async #add(found: TargetFindings, code: string, message: string): Promise<void> {
-    const merge = (known: TargetFindings) => ({
+  async #add(found: Findings, code: string, message: string): Promise<void> {
+    const merge = (known: Findings) => ({
       rejected: union(known.rejected, found.rejected),
       missing: union(known.missing, found.missing),
+      withheld: union(known.withheld, found.withheld),
     })
     try {
       const state = await this.#cluster.state()
-      const known = targetFindings.get(state, this.#target) ?? none
+      const known = { ...none, ...targetFindings.get(state, this.#target) }
       if (JSON.stringify(merge(known)) === JSON.stringify(known)) return
       // Level 1 has no documents, so only the events show what is known.
       if (state.level >= 2 && !(await this.#update(merge))) return
@@ -91,10 +109,10 @@ export class FindingLog implements Reporter {
     }
   }
 
-  #update(change: (known: TargetFindings) => TargetFindings): Promise<boolean> {
-    return targetFindings.update(this.#cluster, this.#target, (known = none) => {
-      const next = change(known)
-      return next.rejected.length + next.missing.length > 0 ? next : undefined
+  #update(change: (known: Findings) => Findings): Promise<boolean> {
+    return targetFindings.update(this.#cluster, this.#target, known => {
+      const next = change({ ...none, ...known })
+      return Object.values(next).some(all => all.length > 0) ? next : undefined
     })
   }
 }

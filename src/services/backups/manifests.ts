@@ -80,7 +80,8 @@ export class Manifests {
     entries: readonly ObjectEntry[],
     check: (entry: ObjectEntry, id: BackupId) => Promise<Valid | null | undefined>,
   ): Promise<ManifestRecord[]> {
-    const { keepsVersions } = this.#objects.bucket
+    const { reporter, bucket } = this.#objects
+    const { keepsVersions } = bucket
     const byKey = Map.groupBy(entries, one => one.key.replace(/\.age$/, ''))
     const rejected: ObjectEntry[] = []
     const records = await inParallel(backupsIn(entries), async id => {
@@ -98,6 +99,7 @@ export class Manifests {
           refused.push(entry)
         }
       }
+      if (refusal && valid.length === 0) await reporter.withheld(refused.at(-1)!, refusal)
       if (valid.length === 0)
         return {
           id,

@@ -16,6 +16,8 @@ export interface Reporter {
   rejected(entries: readonly ObjectEntry[]): Promise<void>
   /** A later manifest lists these backups, which are gone although Shoal has not deleted them. */
   missing(backups: readonly BackupId[]): Promise<void>
+  /** The server refuses to deliver this object, and the reader has no other version of it. */
+  withheld(entry: ObjectEntry, refusal: ShoalError): Promise<void>
 }
 
 /** The objects of one target. */

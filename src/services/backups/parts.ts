@@ -22,6 +22,12 @@ export interface Application {
   loaded?: BackupObject | null
 }
 
+/** A version that the server does not deliver. */
+interface Refusal {
+  version: ObjectEntry
+  error: ShoalError
+}
+
 /** The parts of one target. `identity` is always that of the backup's snapshot. */
 export class Parts {
   readonly #objects: Objects
@@ -93,7 +99,7 @@ export class Parts {
       return chosen !== null && this.apply(identity, chosen, to, signal)
     }
     const failed: ObjectEntry[] = []
-    let refusal: ShoalError | undefined
+    let refusal: Refusal | undefined
     for (const version of part.versions) {
       try {
         const object = (failed.length === 0 && to.loaded) || (await this.#objects.load(version))
@@ -103,11 +109,11 @@ export class Parts {
           return true
         }
       } catch (thrown) {
-        refusal = refusalIn(thrown)
+        refusal = { version, error: refusalIn(thrown) }
       }
       failed.push(version)
     }
-    if (refusal) throw refusal
+    if (refusal) await this.#failWith(refusal)
     return false
   }
 
@@ -118,7 +124,7 @@ export class Parts {
   async verify(identity: string, part: Part, signal: AbortSignal): Promise<Part | null> {
     const { passed, failed, refusal } = await this.#checkAll(identity, part, signal)
     if (passed.length === 0) {
-      if (refusal) throw refusal
+      if (refusal) await this.#failWith(refusal)
       return null
     }
     const early = passed.filter(one => !one.version.isLate)
@@ -130,10 +136,15 @@ export class Parts {
     return isDisputed ? null : { ...part, digest, versions: candidates.map(one => one.version) }
   }
 
+  async #failWith({ version, error }: Refusal): Promise<never> {
+    await this.#objects.reporter.withheld(version, error)
+    throw error
+  }
+
   async #checkAll(identity: string, part: Part, signal = new AbortController().signal) {
     const passed: { version: ObjectEntry; digest: string }[] = []
     const failed: ObjectEntry[] = []
-    let refusal: ShoalError | undefined
+    let refusal: Refusal | undefined
     for (const version of part.versions) {
       try {
         const object = await this.#objects.load(version)
@@ -141,7 +152,7 @@ export class Parts {
         if (digest) passed.push({ version, digest })
         else if (object) failed.push(version)
       } catch (thrown) {
-        refusal = refusalIn(thrown)
+        refusal = { version, error: refusalIn(thrown) }
         failed.push(version)
       }
     }

@@ -117,6 +117,7 @@ export class Verifier {
       reading.position = endPosition
     }).finally(() => checkpoint().catch(() => undefined))
     await new DamageLog(cluster, archive).forgetDeleted()
+    await new FindingLog(cluster, job.target).recheck(archive, null)
     // The pass keeps failing, and so raises an alert, until each scheduled volume has a backup again.
     const state = await cluster.state()
     const schedulesOf = schedulesIn(state)

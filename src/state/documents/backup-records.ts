@@ -8,6 +8,8 @@ export interface TargetFindings {
   rejected: { key: string; version?: string }[]
   /** The last backups of the chains that have disappeared, wholly or in part. */
   missing: { volume: string; snapshot: string }[]
+  /** The objects that the server has refused to deliver, each with the error's message and next step. */
+  withheld?: { key: string; version?: string; message: string; next: string | null }[]
 }
 
 /** By the name of the target. */

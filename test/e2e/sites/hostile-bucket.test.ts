@@ -332,4 +332,18 @@ test('a chain that disappears is reported, unless Shoal has deleted it', async (
   await removeTarget('gaps')
 })
 
+test('an object in an archive class is reported until a verification has read it', async () => {
+  const genuine = storeGolden('encrypted', 'cold')
+  await addTarget('cold', 'cold', {})
+  for (const folder of ['data', 'manifests']) {
+    const archived = genuine.findLast(one => one.key.startsWith(`cold/${folder}/`))!
+    archived.isArchived = true
+    assert.match((await failure(verify('cold', 'gold'), 'refused')).message, 'archive class')
+    assert.equal(await findingsOf('cold'), ['backup_unverified'])
+    archived.isArchived = false
+    assert.ok((await verify('cold', 'gold')).ok)
+    assert.equal(await findingsOf('cold'), [])
+  }
+})
+
 test.run()

@@ -105,7 +105,7 @@ function damageFindings({ sites }: ClusterState): Finding[] {
 }
 
 function readerFindings(state: ClusterState, target: string): Finding[] {
-  const { rejected = [], missing = [] } = targetFindings.get(state, target) ?? {}
+  const { rejected = [], missing = [], withheld = [] } = targetFindings.get(state, target) ?? {}
   const lost = new Map(missing.map(one => [one.volume, one.snapshot]))
   const findings = [...lost].map(
     ([volume, snapshot]): Finding => ({
@@ -115,6 +115,14 @@ function readerFindings(state: ClusterState, target: string): Finding[] {
       next: `check who can delete objects there, and the expiry rules; then put them back or take a new backup, and run: shoal backup verify ${target}/${volume}`,
     }),
   )
+  for (const { key, message, next } of withheld.slice(0, 1)) {
+    findings.push({
+      health: 'warn',
+      code: 'backup_unverified',
+      message: `backup target ${target} does not deliver ${key.slice(0, 250)}: ${message}`,
+      next: `${next ? `${next}; then: ` : ''}shoal backup verify ${target}`,
+    })
+  }
   const [first] = rejected
   if (!first) return findings
   const example = `${first.key.slice(0, 250)}${first.version ? ` (version ${first.version})` : ''}`
