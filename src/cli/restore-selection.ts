@@ -58,7 +58,8 @@ function chooseConfirmed(backups: readonly Backup[]): Choice[] {
         backup,
         skip: { state: 'failed', why: displacement(displaced, backup), isDisplacing: true },
       }
-    if (!torn.has(backup)) return { backup, skip: null, ...warningOf(backup, groups, newest) }
+    if (!torn.has(backup))
+      return { backup, skip: null, ...warningOf(byName.get(volume)!, groups, newest) }
     const why = `the newest backup of its group is incomplete; for the one before: shoal backup restore ${target}/${volume} --group`
     return { backup, skip: { state: 'failed', why } }
   })
@@ -69,9 +70,16 @@ function displacement(earlier: Backup, newest: Backup): string {
 }
 
 /** A volume may have left its group, so a later backup of it is restored, and only reported. */
-function warningOf(backup: Backup, groups: Groups, newest: Backup[]): { warning?: string } {
+function warningOf(own: Backup[], groups: Groups, newest: Backup[]): { warning?: string } {
+  const backup = own.at(-1)!
   const members = groups.membersOf(backup)
-  if (!members.includes(backup)) return {}
+  if (!members.includes(backup)) {
+    const grouped = own.findLast(one => groups.isComplete(one))
+    if (!grouped) return {}
+    return {
+      warning: `${backup.name} was not taken with the other volumes of its group; for one instant: shoal backup restore ${grouped.name} --group`,
+    }
+  }
   const later = members.filter(one => !newest.includes(one)).map(one => one.volume)
   if (later.length === 0) return {}
   return {

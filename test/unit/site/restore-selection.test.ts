@@ -69,6 +69,15 @@ test('a later backup of one member of a group is reported', () => {
   )
 })
 
+test('a backup outside its group is reported, also if every member has one', () => {
+  const [a, b] = backups('a@1 b@1', { group_size: 2 }) as [Backup, Backup]
+  const all = [a, ...backups('a@2'), b, ...backups('b@3 c@4')]
+  assert.equal(
+    chooseAll(all).map(one => /restore (\S+) --group/.exec(one.warning ?? '')?.[1]),
+    ['a@1', 'b@1', undefined],
+  )
+})
+
 test('a group with a damaged member is chosen only if damage is accepted', () => {
   const all = [
     ...backups('a@1 a@2 b@1', { group_size: 2 }),
