@@ -321,7 +321,7 @@ function reservedHint({ what, name, by, by_name }: Rejection & { code: 'reserved
     return `use a clone of one of its snapshots, or see what the mirror allows: shoal mirror show ${by_name}`
   if (by === 'mirror') return 'it is the base of the next transfer, and is released after that one'
   if (what === 'snapshot')
-    return 'it is the base of the next backup, and is released after that one'
+    return 'it is the base of the next backup, and is released after that one, or when its schedule is removed: shoal backup schedule list'
   return 'remove its schedules, and wait for its backups and restores: shoal backup status'
 }
 

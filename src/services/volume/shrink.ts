@@ -3,7 +3,7 @@
 import { ShoalError } from '../../common/errors.ts'
 import { formatExactSize, formatSize } from '../../common/units.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import type { ClusterState, VolumeRecord } from '../../data/state.ts'
+import type { ClusterState, SnapshotRecord, VolumeRecord } from '../../data/state.ts'
 import { refuseIfAttached } from '../../state/exports/held-elsewhere.ts'
 import { findVolume, fullName, parentOf } from '../../state/lookups.ts'
 import { mergedStacks } from './snapshots/exclusive-space.ts'
@@ -48,8 +48,7 @@ function refuseLargerLayers(state: ClusterState, volume: VolumeRecord, size: num
   )
   if (larger) {
     const name = fullName(larger)
-    const remove =
-      larger.snapshot.state === 'deleted' ? 'flatten its clones' : `shoal snapshot delete ${name}`
+    const remove = removalOf(state, volume, larger.snapshot)
     throw new ShoalError('refused', `snapshot ${name} is larger than ${formatSize(size)}`, {
       next: `choose at least ${formatExactSize(larger.snapshot.size_bytes)}, or first: ${larger.volume === volume ? remove : `shoal volume flatten ${volume.name}`}`,
     })
@@ -59,4 +58,15 @@ function refuseLargerLayers(state: ClusterState, volume: VolumeRecord, size: num
       next: `wait for: shoal task show merge-${volume.name}`,
     })
   }
+}
+
+/** A schedule holds the base of its next backup, whose snapshot would be just as large. */
+function removalOf(state: ClusterState, volume: VolumeRecord, snapshot: SnapshotRecord): string {
+  if (snapshot.state === 'deleted') return 'flatten its clones'
+  const remove = `shoal snapshot delete ${fullName({ volume, snapshot })}`
+  const job = state.sites.backups.find(
+    one => one.volume === volume.id && one.schedule && one.base?.identity === snapshot.identity,
+  )
+  if (!job) return remove
+  return `shoal backup schedule remove ${volume.name} --to ${job.target}; ${remove}; add the schedule again after the resize`
 }

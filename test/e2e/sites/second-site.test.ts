@@ -189,6 +189,29 @@ test('a new volume of an old name neither displaces nor expires the earlier back
   assert.is(backup, `nas/reused@${newest}`)
 })
 
+test('the next steps lead to the shrink of a volume with a backup schedule', async () => {
+  await createVolume(a.api, 'wide', 2 * MiB)
+  const job = { volume: 'wide', target: 'nas' }
+  const rules = {
+    every_ms: 31_536_000_000,
+    keep_ms: 31_536_000_000,
+    full_every_ms: null,
+    limit: null,
+  }
+  await a.api.call('backup.schedule', { body: { ...job, ...rules } })
+  await until('the backup', async () => {
+    const { backups } = await a.api.call('backup.status')
+    return backups.some(one => one.volume === 'wide' && one.last)
+  })
+  const shrink = () =>
+    a.api.call('volume.shrink', { params: { name: 'wide' }, body: { size: MiB } })
+  const { next } = await failure(shrink(), 'refused')
+  const [unschedule, remove] = next!.match(/(?<=shoal )[^;]+/g)!
+  await a.run(unschedule!)
+  await a.run(`${remove} --confirm ${remove!.split('@')[1]}`)
+  await until('the shrink', () => shrink().then(Boolean))
+})
+
 test('a schedule is removed while its volume is in the recycle bin', async () => {
   const scheduled = async () =>
     (await a.api.call('backup.status')).backups.filter(one => one.schedule).map(one => one.volume)
