@@ -28,10 +28,16 @@ export interface FailoverInput {
   silent: ReadonlySet<number>
 }
 
-/** This fault may be one of the leader's own gossip, to which all other peers then seem silent. */
-const silence = 'its daemon does not respond'
-/** Only a peer with blocked I/O has this fault, so a standby behind the same link lacks it. */
-const cutOff = 'it cannot reach all disks'
+/**
+ * Why a peer cannot serve, with the `reason` for the event log.
+ *
+ * - `silent` may be a fault of the leader's own gossip, to which all other peers then seem silent.
+ * - `cut_off` only applies to a peer with blocked I/O, so a standby behind the same link lacks it.
+ */
+interface Fault {
+  kind: 'lapsed' | 'removed' | 'cut_off' | 'failed' | 'overdue' | 'silent'
+  reason: string
+}
 
 /** Returns for how long an owner serves without a confirmation from the leader (rule F3). */
 export function holdTimeMs(leaseMs: number): number {
@@ -54,36 +60,41 @@ export function planFailover(input: FailoverInput): Command[] {
 }
 
 /** Returns why `peer` cannot serve, whatever it has reported, or null. */
-function peerFault(input: FailoverInput, peer: number): string | null {
+function peerFault(input: FailoverInput, peer: number): Fault | null {
   const { state, lapsed } = input
-  if (lapsed.has(peer)) return 'its lease is over'
-  if (state.peers.some(one => one.id === peer && one.state === 'out')) return 'it is being removed'
-  if (state.faults.cut_offs.some(([from]) => from === peer)) return cutOff
+  if (lapsed.has(peer)) return { kind: 'lapsed', reason: 'its lease is over' }
+  if (state.peers.some(one => one.id === peer && one.state === 'out'))
+    return { kind: 'removed', reason: 'it is being removed' }
+  if (state.faults.cut_offs.some(([from]) => from === peer))
+    return { kind: 'cut_off', reason: 'it cannot reach all disks' }
   return null
 }
 
-function ownerFault(input: FailoverInput, service: FloatingService, owner: number): string | null {
+function ownerFault(input: FailoverInput, service: FloatingService, owner: number): Fault | null {
   const report = reportOf(service, owner)
-  if (report?.phase === 'failed' || report?.phase === 'unfit') return report.error ?? 'it failed'
+  if (report?.phase === 'failed' || report?.phase === 'unfit')
+    return { kind: 'failed', reason: report.error ?? 'it failed' }
   const isOverdue = input.nowMs - service.assigned_ms > 3 * input.holdMs
-  if (report?.epoch !== service.epoch && isOverdue) return 'it did not start the service'
+  if (report?.epoch !== service.epoch && isOverdue)
+    return { kind: 'overdue', reason: 'it did not start the service' }
   // The kernel serves NVMe without a control process, but a floating address expires.
   const isSilent = input.silent.has(owner) && kindOf(service) !== 'nvme'
+  const silence: Fault = { kind: 'silent', reason: 'its daemon does not respond' }
   return peerFault(input, owner) ?? (isSilent ? silence : null)
 }
 
 function chooseSuccessor(
   input: FailoverInput,
   service: FloatingService,
-  fault: string | null,
+  fault: Fault | null,
   loads: ReadonlyMap<number | null, number>,
 ): number | undefined {
   const { state, live, silent, nowMs } = input
   const isEligible = (peer: number) =>
     peer !== service.owner &&
     live.has(peer) &&
-    !(fault === silence && silent.has(peer)) &&
-    !(fault === cutOff && isExcluded(state, peer)) &&
+    !(fault?.kind === 'silent' && silent.has(peer)) &&
+    !(fault?.kind === 'cut_off' && isExcluded(state, peer)) &&
     isAble(candidateState(state, service, peer)) &&
     peerFault(input, peer) === null
   const isSecondChoice = (peer: number) => {
@@ -102,7 +113,7 @@ function assign(
   state: ClusterState,
   service: FloatingService,
   owner: number,
-  fault: string | null,
+  fault: Fault | null,
 ): Command[] {
   const command: Command = {
     type: 'assign_service',
@@ -112,10 +123,8 @@ function assign(
   }
   if (fault === null) return [command]
   const [from, to] = [peerName(state, service.owner), peerName(state, owner)]
-  const message = `${serviceTitle(state, service)} moves from ${from} to ${to}: ${fault}`.slice(
-    0,
-    255,
-  )
+  const move = `${serviceTitle(state, service)} moves from ${from} to ${to}`
+  const message = `${move}: ${fault.reason}`.slice(0, 255)
   const subject = `volume ${service.volume}`
   return [
     command,

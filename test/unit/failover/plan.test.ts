@@ -114,6 +114,12 @@ test('a share leaves a silent daemon, unless all others seem silent too', () => 
   assert.equal(pass(state, { silent: new Set([1, 2, 3]), lapsed: new Set([1, 3]) }), [2])
 })
 
+test('the words of a reported failure do not decide where a service moves', () => {
+  const state = served()
+  report(state, 1, 'failed', 'its daemon does not respond')
+  assert.equal(pass(state, { silent: new Set([2, 3]) }), [2])
+})
+
 test('a silent daemon loses the volume of a share as soon as the share has moved', () => {
   const state = served()
   pass(state, { silent: new Set([1, 2, 3]) })
