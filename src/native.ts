@@ -1,10 +1,11 @@
 // Loads the native addon (native/crates/binding) and checks its version. This is the only module
 // that imports the addon; the rest of the program calls `native()`.
+
 import { existsSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { dataProgram } from './common/data-program.ts'
-import { type ErrorCode, ShoalError } from './common/errors.ts'
+import { type ErrorCode, repeatAdvised, ShoalError } from './common/errors.ts'
 import { packageRoot, programVersion } from './common/version.ts'
 
 /** An NBD export of this peer. */
@@ -303,6 +304,9 @@ export function forceDetach(deviceDir: string, volume: string): string {
   }
 }
 
+/** A failure of the stream or the export of a `Transfer` in this process. */
+export class TransferError extends ShoalError {}
+
 const transferHints: Partial<Record<ErrorCode, string>> = {
   bad_request: 'check the file or the command that produced the stream, and receive it again',
   no_space: 'free space or add disks, which shoal df helps to plan, and run the command again',
@@ -312,11 +316,13 @@ const transferHints: Partial<Record<ErrorCode, string>> = {
 /**
  * Returns the result of a method of `Transfer`.
  *
- * @throws ShoalError `bad_request` for an invalid stream; `no_space`, `denied`, `unavailable` or
+ * @throws TransferError `bad_request` for an invalid stream; `no_space`, `denied`, `unavailable` or
  *   `io` if the stream or the export cannot be accessed.
  */
 export function unwrap<T extends object>(result: T | Failure): T {
   if (!('code' in result)) return result
   const next = transferHints[result.code] ?? 'correct the cause, and run the command again'
-  throw new ShoalError(result.code, result.message, { next })
+  const isRepeatAdvised = result.code !== 'bad_request' && result.code !== 'denied'
+  const data = isRepeatAdvised ? repeatAdvised : null
+  throw new TransferError(result.code, result.message, { next, data })
 }

@@ -1,9 +1,10 @@
 // Opens the HTTP requests of `ApiClient`, over a unix socket or over TLS, and explains why a
 // connection failed.
+
 import type { IncomingMessage, RequestOptions } from 'node:http'
 import type { TLSSocket } from 'node:tls'
 import { systemClock } from '../common/clock.ts'
-import { ShoalError } from '../common/errors.ts'
+import { repeatAdvised, ShoalError } from '../common/errors.ts'
 
 /** The remote API of a peer. */
 export interface RemoteServer {
@@ -108,6 +109,7 @@ export function connectionError(server: Server, error: NodeJS.ErrnoException): S
     return new ShoalError('unreachable', `the connection to ${server.url} was lost`, {
       why: error.message,
       next: 'the outcome is unknown; check it before you retry: shoal status, shoal event list',
+      data: repeatAdvised,
     })
   }
   if (error.code === 'EACCES' || error.code === 'EPERM') {

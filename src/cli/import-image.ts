@@ -13,8 +13,7 @@ import type { Contract } from '../api/contract.ts'
 import { ShoalError } from '../common/errors.ts'
 import { Progress } from '../common/text/progress.ts'
 import { parseSize } from '../common/units.ts'
-import { hasCode } from './repeatable.ts'
-import { containerOf, receiveImage, writeToExport } from './transfer.ts'
+import { containerOf, isInvalidStream, receiveImage, writeToExport } from './transfer.ts'
 
 /** The formats that can be imported. */
 export const imageFormats = ['raw', 'qcow2', 'vmdk', 'vhdx'] as const
@@ -148,7 +147,7 @@ export async function importPipe(
     })
   }
   await receiveImage(api, target, refuseContainer, showsProgress).catch(thrown => {
-    if (!hasCode(thrown, 'bad_request') || !thrown.message.startsWith('the image ')) throw thrown
+    if (!isInvalidStream(thrown)) throw thrown
     throw new ShoalError('bad_request', thrown.message, {
       next: 'check --size and the command that writes to the pipe, and import the image again',
     })

@@ -1,6 +1,7 @@
 // Runs `shoal snapshot send` and `receive`. The daemon provides a temporary export, and the addon
 // moves the data between it and a file descriptor; on another machine, through a data channel. The
 // daemon cleans up when this process disconnects, so that no signal needs a handler.
+
 import type { ApiClient } from '../api/client.ts'
 import type { Contract } from '../api/contract.ts'
 import { channelAddress, selectionOf, withServerResult } from '../common/channel-client.ts'
@@ -15,6 +16,7 @@ import {
   type StreamHeader,
   type StreamTotals,
   type Transfer,
+  TransferError,
   type TransferExport,
   unwrap,
 } from '../native.ts'
@@ -106,6 +108,11 @@ export async function receiveImage(
   checkStart(unwrap(await transfer.openImage(stdin)).container)
   unwrap(await transfer.streamImage(target.size))
   await receiveInto(api, transfer, target, showsProgress)
+}
+
+/** Whether a transfer has failed because of its input, and not because the API refused it. */
+export function isInvalidStream(thrown: unknown): thrown is TransferError {
+  return thrown instanceof TransferError && thrown.code === 'bad_request'
 }
 
 /** Names the format of an open file if it looks like an archive or an image that is not raw. */

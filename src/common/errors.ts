@@ -48,6 +48,12 @@ export interface ErrorParts {
   data?: Record<string, unknown> | null
 }
 
+/**
+ * The `data` of an error whose next step is to repeat the request, after checking or correcting
+ * something. A job replaces that advice, because it retries by itself.
+ */
+export const repeatAdvised = { repeat_advised: true } as const
+
 /** An error as the API sends it (application/problem+json) and as `--json` prints it. */
 export interface Problem {
   code: ErrorCode

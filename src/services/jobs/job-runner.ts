@@ -163,13 +163,12 @@ export class JobRunner {
 }
 
 function toJobError(thrown: unknown): JobError {
-  const { code, message, why, next } = toShoalError(thrown)
+  const { code, message, why, next, data } = toShoalError(thrown)
   const shorten = (text: string) => text.slice(0, textLengthMax).toWellFormed()
-  const isRepeated = next?.includes('run the command again') || next?.includes('outcome is unknown')
   return {
     code,
     message: shorten(why ? `${message}: ${why}` : message),
-    next: isRepeated
+    next: data?.repeat_advised
       ? 'correct the cause if it persists; the job retries by itself'
       : next && shorten(next),
   }

@@ -6,7 +6,7 @@
 import { once } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
 import { connect, type TLSSocket } from 'node:tls'
-import { ShoalError } from '../../common/errors.ts'
+import { repeatAdvised, ShoalError } from '../../common/errors.ts'
 import { parseHostPort } from '../../common/host-port.ts'
 import type { Caller } from '../../common/roles.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -166,5 +166,6 @@ function connectionLost(name: string, error: Error): ShoalError {
   return new ShoalError('timeout', `the connection to peer ${name} was lost`, {
     why: error.message,
     next: 'the outcome is unknown; check it before you retry: shoal status, shoal history',
+    data: repeatAdvised,
   })
 }

@@ -1,11 +1,15 @@
 // Tests the job runner against the order in which its reads and its attempts complete.
+
 import { setImmediate } from 'node:timers/promises'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { repeatAdvised, ShoalError } from '../../../src/common/errors.ts'
 import { createLog } from '../../../src/common/log.ts'
 import { Loops } from '../../../src/common/loop.ts'
+import type { JobStatus } from '../../../src/data/state.ts'
 import type { Job, SiteContext } from '../../../src/services/jobs/job.ts'
 import { JobRunner } from '../../../src/services/jobs/job-runner.ts'
+import { endedError } from '../../../src/services/volume/transfers/sessions.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
 
@@ -53,6 +57,41 @@ test('a job that finishes during a pass is not started again from the earlier st
   await setImmediate()
   runner.stop()
   assert.is(attempts, 1)
+})
+
+/** Returns the next step that the runner records for a job that fails with `error`. */
+async function recordedAdvice(error: ShoalError): Promise<string | null | undefined> {
+  const clock = new SteppedClock()
+  const state = { ...threePeers(), voters: [1] }
+  const cluster = { state: async () => state, nowMs: async () => 0, propose: async () => null }
+  const recorded = Promise.withResolvers<JobStatus>()
+  const job: Job = {
+    id: 'backup-1-nas',
+    kind: 'backup',
+    destination: 'nas',
+    dueMs: 0,
+    version: '',
+    status: { progress: null, error: null },
+    report: status => recorded.resolve(status) as never,
+    run: () => Promise.reject(error),
+  }
+  const context = { cluster, clock, selfId: () => 1 } as unknown as SiteContext
+  const runner = new JobRunner(context, () => [job])
+  const log = createLog('error')
+  runner.start(log, new Loops(clock, log))
+  runner.wake()
+  await clock.pass(1_000)
+  const { error: shown } = await recorded.promise
+  runner.stop()
+  return shown?.next
+}
+
+test('a job replaces the advice to repeat a request, however that is worded', async () => {
+  const marked = new ShoalError('io', 'failed', { next: 'try once more', data: repeatAdvised })
+  for (const error of [marked, endedError()])
+    assert.match((await recordedAdvice(error)) ?? '', 'the job retries by itself')
+  const other = new ShoalError('denied', 'failed', { next: 'replace the key' })
+  assert.is(await recordedAdvice(other), 'replace the key')
 })
 
 test.run()

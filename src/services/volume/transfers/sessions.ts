@@ -1,8 +1,9 @@
 // Owns the temporary exports of this peer's transfers. A transfer ends when its client ends it or
 // disconnects; its exports are then deleted, and an incomplete receive is undone. The exports of an
 // earlier control process are treated in the same way (docs/internals/formats/backup.md).
+
 import type { Clock } from '../../../common/clock.ts'
-import { ShoalError } from '../../../common/errors.ts'
+import { repeatAdvised, ShoalError } from '../../../common/errors.ts'
 import type { Random } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type ExportRecord, isActive, snapshotsOf, type Undo } from '../../../data/state.ts'
@@ -213,5 +214,6 @@ export function endedError(): ShoalError {
   return new ShoalError('not_found', 'the transfer was interrupted', {
     why: 'the daemon restarted, or another peer took the volume over',
     next: 'run the command again',
+    data: repeatAdvised,
   })
 }

@@ -1,7 +1,7 @@
 // Implements the daemon's side of `shoal snapshot diff`, `digest`, `send` and `receive`. It validates
 // each request and prepares temporary exports. A stream passes through them in the command itself.
 
-import { ShoalError } from '../../../common/errors.ts'
+import { repeatAdvised, ShoalError } from '../../../common/errors.ts'
 import { checkName, parseSnapshotName } from '../../../common/names.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { isActive, isEncrypted, snapshotsOf, type VolumeRecord } from '../../../data/state.ts'
@@ -294,6 +294,7 @@ export class Transfers {
     if (isAlone && volume.attachments.every(one => one.via === 'export')) return volume
     throw new ShoalError('busy', `${volume.name} was attached or exported meanwhile`, {
       next: 'release the volume, and run the command again',
+      data: repeatAdvised,
     })
   }
 
