@@ -1,9 +1,11 @@
 // Implements the `shoal disk` operations: scanning, adding, listing and removing disks. It refuses
 // to overwrite existing data, and to remove a disk whose data would be lost. The API routes call
 // it, and the data process does the formatting.
+
 import type { Stats } from 'node:fs'
 import { readFile, realpath, rm, stat, truncate } from 'node:fs/promises'
 import { basename, isAbsolute } from 'node:path'
+import type { Static } from 'typebox'
 import { poll } from '../common/clock.ts'
 import { type DiskHealth, unknownHealth, wearOutDate } from '../common/disk-health.ts'
 import { checkDiskSize } from '../common/disk-size.ts'
@@ -32,6 +34,7 @@ import { checkBacking } from './backing.ts'
 import { withGrants } from './grants.ts'
 import { type BlockDevice, classOfLayers, listBlockDevices } from './lsblk.ts'
 import { assessRemoval, type MaxReplicasQuery, type RemoveCheck, safeToRemove } from './removal.ts'
+import type { DiskSchema } from './schemas.ts'
 import { requireZone } from './zone-check.ts'
 
 /** States of a local store that is not serving. Its disk may have reappeared under another path. */
@@ -78,43 +81,7 @@ export interface RemovalOptions {
 }
 
 /** The output of `shoal disk show`. Sizes are bytes; `stats` is null for a remote disk. */
-export interface DiskView {
-  id: number
-  peer: string
-  path: string
-  /** The drive's model and serial number, as last seen while the disk was in service. */
-  model: string | null
-  serial: string | null
-  size: number
-  /** Null if the disk's peer has not reported it. */
-  used: number | null
-  class: string
-  encrypted: boolean
-  weight: number
-  labels: string[]
-  /** Bytes that are kept free. */
-  reserve: number
-  /** Correction of the disk's share in placement, based on its usage; 1 is neutral. */
-  fill_factor: number
-  state: string
-  /** Why the disk is not serving. It is known only for local disks. */
-  reason: string | null
-  /** Median latency of small writes in microseconds, or null if it is unknown. */
-  write_us: number | null
-  /** The end of its last complete scrub, if one is known. */
-  scrubbed_at: string | null
-  /** Number of PGs with a replica on this disk. */
-  groups: number
-  /** Number of those PGs that have no other in-sync replica. */
-  only_copies: number
-  stats: Record<string, number> | null
-  health: DiskHealth & {
-    /** When the wear will reach 100 %, as YYYY-MM-DD. */
-    wear_out_date: string | null
-    /** It is known only for local disks. */
-    why_unknown: string | null
-  }
-}
+export type DiskView = Static<typeof DiskSchema>
 
 /**
  * Dependencies of `Disks`. `used` and `writes` yield the used bytes and the median write latency of

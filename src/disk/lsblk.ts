@@ -1,26 +1,20 @@
 // Lists the host's block devices by running `lsblk`, and determines the class of each and whether
 // it is in use. `Disks` uses this for `shoal disk scan` and when adding a disk.
+
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
+import type { Static } from 'typebox'
 import { ShoalError } from '../common/errors.ts'
 import type { Layer } from '../common/os/device-stack.ts'
 import type { DiskClass } from '../data/state.ts'
+import type { BlockDeviceSchema } from './schemas.ts'
 
 const run = promisify(execFile)
 const columns = 'PATH,SIZE,TYPE,ROTA,TRAN,MODEL,SERIAL,FSTYPE,MOUNTPOINTS,RO'
 const outputBytesMax = 8 * 1024 * 1024
 
 /** A disk or partition of the host. `size` is in bytes. */
-export interface BlockDevice {
-  path: string
-  size: number
-  type: string
-  class: DiskClass
-  model: string
-  serial: string
-  /** Why the device cannot be added in its current state, or null if it can. */
-  refusal: string | null
-}
+export type BlockDevice = Static<typeof BlockDeviceSchema>
 
 interface RawDevice {
   path?: unknown

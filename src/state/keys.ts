@@ -1,22 +1,15 @@
 // Implements `shoal key`. The data processes store, distribute and rotate the cluster keys; this service
 // passes a new one to the local data process, and shows the progress. No reply contains a key.
 
+import type { Static } from 'typebox'
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { ClusterState, Encryption, PeerRecord, WrappedKey } from '../data/state.ts'
 import { isTrusted } from './grants.ts'
+import type { KeySchema } from './schemas.ts'
 
 /** One cluster key. `wraps` counts the keys of volumes and disks that it protects. */
-export interface KeyView {
-  id: string
-  /** A `previous` key is being replaced, and a `retired` one protects nothing. */
-  state: 'current' | 'previous' | 'retired'
-  wraps: number
-  /** The remaining fields are known only for the current key. */
-  created_at: string | null
-  /** The names of the peers that have not received it. */
-  missing_on: string[]
-}
+export type KeyView = Static<typeof KeySchema>
 
 /** The service for the cluster keys. Its methods take the content of a recovery file. */
 export class Keys {

@@ -2,6 +2,7 @@
 // data process creates and serves the devices; this service loads the kernel driver, maintains the
 // links in /dev/shoal and explains refusals.
 
+import type { Static } from 'typebox'
 import { isOutage, ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { ServedDevice } from '../data/protocol.ts'
@@ -20,6 +21,7 @@ import { servedBy } from '../state/exports/held-names.ts'
 import { findAttachable, withAttachable } from '../state/exports/readers.ts'
 import { refuseIfReceiving } from '../state/exports/transfer-exports.ts'
 import type { DeviceLinks } from './links.ts'
+import type { DeviceSchema } from './schemas.ts'
 
 /** Parameters of `shoal attach`. */
 export interface AttachRequest extends AttachSettings {
@@ -33,22 +35,7 @@ export interface AttachRequest extends AttachSettings {
 }
 
 /** A device or export that this peer serves. `path` is the kernel's device node, if any. */
-export interface DeviceView {
-  volume: string
-  /** The link in /dev/shoal, or the device node if the link could not be created. */
-  device: string
-  path: string
-  kind: string
-  state: string
-  /** Why the device is not serving I/O, if that is known. */
-  reason: string | null
-  /** The capacity in bytes; null for an export, and until the device is up. */
-  size: number | null
-  /** Why the device has not grown with its volume. */
-  resize_error: string | null
-  generation: number
-  clients: number
-}
+export type DeviceView = Static<typeof DeviceSchema>
 
 /** Loads the kernel driver for a front end, on a best-effort basis. */
 export type DriverLoader = (via: AttachRequest['via'] | 'export') => Promise<void>

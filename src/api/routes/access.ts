@@ -1,37 +1,20 @@
 // The API routes for remote access: tokens, the caller's identity and the TLS listener.
+
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
-import { roles } from '../../common/roles.ts'
 import { parseSignInTokenName } from '../../common/sign-in.ts'
+import {
+  Prefix,
+  Project,
+  Quota,
+  RemoteApiSchema,
+  Role,
+  tokenFields,
+} from '../../services/remote-api/schemas.ts'
 import { define } from '../route.ts'
-import { Default, Name, Nullable } from './schemas.ts'
-
-const Role = Type.Enum([...roles])
-
-const Prefix = Nullable(Type.String({ description: 'limits the token to volumes named like this' }))
-const Project = Nullable(
-  Type.String({ description: 'limits the token to the volumes of a project' }),
-)
-const Quota = Nullable(
-  Type.Integer({ minimum: 0, description: 'bytes; limits the sum of the sizes of those volumes' }),
-)
-
-const tokenFields = {
-  name: Type.String(),
-  role: Role,
-  prefix: Prefix,
-  project: Project,
-  quota: Quota,
-  parent: Nullable(
-    Type.String({ description: 'the token that created this one, and with which it ends' }),
-  ),
-  state: Type.Enum(['active', 'expired']),
-  created_at: Type.String(),
-  expires_at: Type.String(),
-  used_at: Nullable(Type.String({ description: 'a recent use, to within a day' })),
-}
+import { Default, Name } from './schemas.ts'
 
 const Lifetime = Default(
   Type.Integer({ minimum: 1_000, maximum: parseDuration(defaults.apiToken.lifetimeMax) }),
@@ -129,15 +112,7 @@ export const accessRoutes = {
     {
       endpoint: 'GET /v1/remote',
       summary: 'Show where this peer serves the remote API, and the certificate of the authority',
-      reply: Type.Object({
-        urls: Type.Array(Type.String(), { description: 'empty unless the API is being served' }),
-        ca: Nullable(
-          Type.String({
-            description: 'PEM, with two certificates during a rotation; null until there is one',
-          }),
-        ),
-        problem: Nullable(Type.String({ description: 'why the API is not served as configured' })),
-      }),
+      reply: RemoteApiSchema,
     },
     ({ services }) => services.remote.view(),
   ),

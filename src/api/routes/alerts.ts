@@ -1,18 +1,11 @@
 // The API routes for alert targets and silences. No reply contains the URL of a target.
+
 import { Type } from 'typebox'
+import { AlertTargetSchema } from '../../services/monitoring/alerts/schemas.ts'
 import { define } from '../route.ts'
 import { Default, Name, Nullable, OrNull } from './schemas.ts'
 
 const yearMs = 365 * 86_400_000
-
-const TargetSchema = Type.Object({
-  name: Type.String(),
-  kind: Type.Enum(['webhook', 'smtp']),
-  destination: Type.String({ description: 'the server and the recipients, without secrets' }),
-  severity: Type.String({ description: 'the lowest severity that it receives' }),
-  pending: Type.Integer({ description: 'notifications that it has yet to receive' }),
-  failure: Nullable(Type.String({ description: 'why the latest delivery failed' })),
-})
 
 const SilencesSchema = Type.Array(
   Type.Object({
@@ -71,7 +64,7 @@ export const alertRoutes = {
     {
       endpoint: 'GET /v1/alerts/targets',
       summary: 'List the alert targets',
-      reply: Type.Array(TargetSchema),
+      reply: Type.Array(AlertTargetSchema),
     },
     ({ services }) => services.alerts.targets(),
   ),
@@ -80,7 +73,7 @@ export const alertRoutes = {
       endpoint: 'POST /v1/alerts/targets',
       summary: 'Add a webhook or a mail server as an alert target',
       body: NewTargetSchema,
-      reply: TargetSchema,
+      reply: AlertTargetSchema,
     },
     ({ services, body }) => services.alerts.addTarget(body),
   ),

@@ -1,38 +1,12 @@
 // The API routes that rotate the cluster's authority, and list what a compromised peer exposes. A rotation
 // needs a local caller: with a stolen token, it would lock every client out.
+
 import { Type } from 'typebox'
-import { exposedKinds } from '../../services/cluster/membership/exposure.ts'
+import { ExposureSchema } from '../../services/cluster/membership/schemas.ts'
+import { AuthoritySchema } from '../../services/remote-api/schemas.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
-import { Name, Nullable } from './schemas.ts'
-
-const AuthoritySchema = Type.Object({
-  key: Type.String({ description: 'the public key, in hexadecimal' }),
-  rotated_at: Nullable(Type.String()),
-  exposed_to: Type.Array(Type.String(), { description: 'removed peers that may know the key' }),
-  rotation: Nullable(
-    Type.Object({
-      begun_at: Type.String(),
-      missing_on: Type.Array(Type.String(), { description: 'voters that lack the new key' }),
-      can_finish: Type.Boolean({ description: 'a majority of the voters has the new key' }),
-    }),
-  ),
-})
-
-const ExposureSchema = Type.Object({
-  peer: Type.String(),
-  is_member: Type.Boolean({ description: 'if false, the peer counts as a voter with disks' }),
-  items: Type.Array(
-    Type.Object({
-      kind: Type.Enum(exposedKinds),
-      knows_secret: Type.Boolean({
-        description: 'if false, it could only have added or changed them',
-      }),
-      names: Type.Array(Type.String()),
-      next: Type.String(),
-    }),
-  ),
-})
+import { Name } from './schemas.ts'
 
 const action = 'rotating the authority'
 

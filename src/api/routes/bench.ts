@@ -1,22 +1,13 @@
 // The API route of `shoal bench`.
+
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
 import { patterns } from '../../common/io-pattern.ts'
 import { parseSize } from '../../common/units.ts'
+import { BenchSchema } from '../../services/volume/schemas.ts'
 import { define } from '../route.ts'
 import { Default, Name } from './schemas.ts'
-
-const BenchResultSchema = Type.Object({
-  requests: Type.Integer(),
-  seconds: Type.Number(),
-  requests_per_second: Type.Number(),
-  bytes_per_second: Type.Number(),
-  p50_us: Type.Integer({ description: 'median latency in microseconds' }),
-  p99_us: Type.Integer(),
-  p999_us: Type.Integer(),
-  max_us: Type.Integer(),
-})
 
 /** The route that benchmarks a volume. The run stops when the client disconnects. */
 export const benchRoutes = {
@@ -40,7 +31,7 @@ export const benchRoutes = {
           parseDuration(defaults.bench.runtime) / 1000,
         ),
       }),
-      reply: BenchResultSchema,
+      reply: BenchSchema,
     },
     ({ services, params, body, signal }) => services.bench.run(params.name, body, signal),
   ),

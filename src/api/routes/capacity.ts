@@ -1,20 +1,11 @@
 // The API route of `shoal df`, and the capacity schemas that the status and policy routes share.
+
 import { Type } from 'typebox'
-import { peerLossOutcomes } from '../../services/cluster/capacity/peer-loss.ts'
+import { DiskCapacitySchema, PeerLossSchema } from '../../services/cluster/capacity/schemas.ts'
+import { availableFields } from '../../services/cluster/health/schemas.ts'
 import { define } from '../route.ts'
 import { ProjectSchema } from './projects.ts'
 import { Nullable } from './schemas.ts'
-
-const Fill = Type.Number({ description: 'used fraction of the data capacity, from 0 to 1' })
-
-/** The fields that describe how much can still be written under a policy. */
-export const availableFields = {
-  name: Type.String(),
-  available: Nullable(
-    Type.Integer({ description: 'bytes that clients can write until the first disk is full' }),
-  ),
-  limited_by: Nullable(Type.Object({ disk: Type.Integer(), peer: Type.String(), fill: Fill })),
-}
 
 /** The space of one policy. Sizes are bytes as clients see them, without redundancy. */
 export const PolicyCapacitySchema = Type.Object({
@@ -30,11 +21,7 @@ export const PolicyCapacitySchema = Type.Object({
   ),
   logical: Nullable(Type.Integer({ description: '`used` before compression' })),
   used_is_estimate: Type.Boolean({ description: 'some replicas are out of sync or did not reply' }),
-  peer_loss: Type.Object({
-    outcome: Type.Enum([...peerLossOutcomes]),
-    peer: Nullable(Type.String()),
-    disk: Nullable(Type.Integer()),
-  }),
+  peer_loss: PeerLossSchema,
 })
 
 const CapacitySchema = Type.Object({
@@ -45,17 +32,7 @@ const CapacitySchema = Type.Object({
   ),
   policies: Type.Array(PolicyCapacitySchema),
   projects: Type.Array(ProjectSchema),
-  disks: Type.Array(
-    Type.Object({
-      id: Type.Integer(),
-      peer: Type.String(),
-      state: Type.String(),
-      size: Type.Integer(),
-      used: Nullable(Type.Integer()),
-      available: Nullable(Type.Integer()),
-      fill: Nullable(Fill),
-    }),
-  ),
+  disks: Type.Array(DiskCapacitySchema),
 })
 
 /** The `capacity.*` routes. */

@@ -6,7 +6,15 @@ import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
 import type { Caller } from '../../common/roles.ts'
 import { checkLayers, refuseNewerData } from '../../disk/newer-data.ts'
+import {
+  AddressWarning,
+  JoinedSchema,
+  JoinTokenSchema,
+  LeavingSchema,
+  StoppingSchema,
+} from '../../services/cluster/membership/schemas.ts'
 import { toGrants } from '../../services/cluster/projects/grant-names.ts'
+import { PeerSchema } from '../../services/cluster/schemas.ts'
 import type { PeerView } from '../../services/cluster/views.ts'
 import { networksOf } from '../../state/documents/networks.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
@@ -24,35 +32,12 @@ import {
   toRemovalOptions,
 } from './schemas.ts'
 
-const AddressWarning = Type.Optional(
-  Type.String({ description: 'present if other hosts cannot reach the addresses of this peer' }),
-)
-
-const JoinedSchema = Type.Object({
-  cluster_id: Type.String(),
-  peer_id: Type.Integer(),
-  peer: Type.String(),
-  warning: AddressWarning,
-})
-
 const RecoveredSchema = Type.Object({
   incarnation: Type.Integer(),
   index: Type.Integer({ description: 'log index of the newest state that is present' }),
   time_ms: Type.Integer({ description: 'time of the last change in that state' }),
   absent_peers: Type.Array(Type.String(), { description: 'peers that have not answered' }),
   absent_disks: Type.Array(Type.Integer(), { description: 'disks that may hold a newer state' }),
-})
-
-const StoppingSchema = Type.Object({
-  cluster: Type.String(),
-  peer: Type.String(),
-  volumes: Type.Array(Type.String(), { description: 'those that are attached on the peer' }),
-})
-
-const LeavingSchema = Type.Object({
-  cluster: Type.String(),
-  cluster_id: Type.String(),
-  disks: Type.Array(Type.String(), { description: 'paths of disks that still hold cluster data' }),
 })
 
 const ScrubInterval = Nullable(
@@ -132,47 +117,6 @@ const RestoredSchema = Type.Object({
   unchecked: Type.Optional(
     Type.Array(Type.String(), { description: 'disks that could not be checked for newer layers' }),
   ),
-})
-
-const PeerSchema = Type.Object({
-  name: Type.String(),
-  id: Type.Integer(),
-  state: Type.String(),
-  addresses: Type.Array(Type.String()),
-  rack: Type.String(),
-  zone: Type.String(),
-  disks: Type.Integer(),
-  groups: Type.Integer(),
-  only_copies: Type.Integer({ description: 'PGs whose only in-sync replica is here' }),
-  out_of_sync: Type.Integer({ description: 'PGs whose replica here is not in sync' }),
-  is_client: Type.Boolean(),
-  grants: Type.Optional(
-    Type.Array(
-      Type.Object({
-        kind: Type.Enum(['project', 'volume']),
-        name: Type.String(),
-        read_only: Type.Boolean(),
-      }),
-      { description: 'present if the peer is a restricted client' },
-    ),
-  ),
-  is_voter: Type.Boolean(),
-  is_leader: Type.Boolean(),
-  version: Type.Optional(
-    Nullable(Type.String({ description: 'of its data process, as last reported' })),
-  ),
-  newest_change: Type.Optional(
-    Nullable(
-      Type.Object({
-        index: Type.Integer({ description: 'the last log entry that the peer has applied' }),
-        source: Type.Enum(['raft', 'gossip', 'poll']),
-        delay_ms: Nullable(Type.Integer({ description: 'from its proposal until then' })),
-      }),
-    ),
-  ),
-  public_key: Type.String(),
-  joined_at: Type.String(),
-  maintenance_until: Nullable(Type.String()),
 })
 
 /** A recursive structure, which the schema does not spell out. */
@@ -325,14 +269,7 @@ export const clusterRoutes = {
       endpoint: 'GET /v1/cluster/tokens',
       role: 'admin',
       summary: 'List the join tokens',
-      reply: Type.Array(
-        Type.Object({
-          id: Type.String(),
-          state: Type.Enum(['open', 'used', 'expired']),
-          expires_at: Type.String(),
-          used_by: Nullable(Type.String({ description: 'the peer that joined with it' })),
-        }),
-      ),
+      reply: Type.Array(JoinTokenSchema),
     },
     ({ services }) => services.joinTokens.list(),
   ),

@@ -1,22 +1,13 @@
 // The API routes that control the compression of volumes.
+
 import { Type } from 'typebox'
+import { CompressionSchema } from '../../services/volume/schemas.ts'
 import { define } from '../route.ts'
-import { Name, Nullable } from './schemas.ts'
+import { Name } from './schemas.ts'
 import { VolumeSchema } from './volumes.ts'
 
 const ByName = Type.Object({ name: Name })
 const DefaultSchema = Type.Object({ compresses: Type.Boolean() })
-
-const CompressionSchema = Type.Object({
-  volume: Type.String(),
-  compressed: Type.Boolean(),
-  used: Nullable(Type.Integer({ description: 'bytes without redundancy; null if not measured' })),
-  logical: Nullable(Type.Integer({ description: '`used` before compression' })),
-  pending_disks: Type.Array(Type.Integer(), {
-    description: 'the disks that have not finished the last request to compress the volume',
-  }),
-  silent_disks: Type.Array(Type.Integer(), { description: 'the in-sync disks that did not reply' }),
-})
 
 /** The routes of compression. */
 export const compressionRoutes = {

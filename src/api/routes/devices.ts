@@ -1,28 +1,14 @@
 // The API routes that expose volumes on this peer, as block devices or NBD exports.
+
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
+import { DeviceSchema } from '../../ublk/schemas.ts'
 import { isInScope } from '../access/scope.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
 import { ById, Default, Flag, Name, ReuseName } from './schemas.ts'
 import { askSessions } from './shares.ts'
 import { ExportSchema } from './volumes.ts'
-
-const DeviceSchema = Type.Object({
-  volume: Type.String(),
-  device: Type.String(),
-  path: Type.String(),
-  kind: Type.String(),
-  state: Type.String(),
-  reason: Type.Union([Type.String(), Type.Null()]),
-  size: Type.Union([Type.Integer({ description: 'bytes; null for an export' }), Type.Null()]),
-  resize_error: Type.Union([
-    Type.String({ description: 'why the device has not grown with its volume' }),
-    Type.Null(),
-  ]),
-  generation: Type.Integer(),
-  clients: Type.Integer(),
-})
 
 const attachFields = {
   takeover: Type.Optional(Type.Boolean()),

@@ -1,71 +1,11 @@
 // The API routes that list, add and remove disks. Draining and reweighting are placement changes
 // (placement.ts), and disk checks are in scrubs.ts.
+
 import { Type } from 'typebox'
-import { verdicts } from '../../common/disk-health.ts'
+import { BlockDeviceSchema, DiskClass, DiskSchema } from '../../disk/schemas.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
-import { ById, Flag, Name, Nullable, OrNull, RemovalQuery, toRemovalOptions } from './schemas.ts'
-
-const DiskClass = Type.Enum(['nvme', 'ssd', 'hdd'])
-
-const HealthSchema = Type.Object(
-  {
-    verdict: Type.Enum([...verdicts]),
-    wear_percent: Nullable(Type.Integer({ description: 'used part of the rated endurance' })),
-    spare_percent: Nullable(Type.Integer({ description: 'remaining part of the spare blocks' })),
-    temperature_celsius: Nullable(Type.Integer()),
-    media_errors: Nullable(Type.Integer()),
-    new_media_errors: Nullable(Type.Integer({ description: 'their rise in the last day' })),
-    power_on_hours: Nullable(Type.Integer()),
-    wear_out_date: Nullable(Type.String({ description: 'when the wear will reach 100 %' })),
-    why_unknown: Nullable(Type.String({ description: 'null on peers other than the owner' })),
-  },
-  { description: 'the SMART data of the drive; what it does not report is null' },
-)
-
-const DiskSchema = Type.Object({
-  id: Type.Integer(),
-  peer: Type.String(),
-  path: Type.String(),
-  model: Nullable(Type.String()),
-  serial: Nullable(Type.String({ description: 'it remains known after the drive has failed' })),
-  size: Type.Integer({ description: 'bytes' }),
-  used: Nullable(
-    Type.Integer({ description: 'bytes; null on peers other than the owner of the disk' }),
-  ),
-  class: Type.String(),
-  encrypted: Type.Boolean(),
-  weight: Type.Integer(),
-  labels: Type.Array(Type.String()),
-  reserve: Type.Integer({ description: 'bytes kept free' }),
-  fill_factor: Type.Number({
-    description: 'correction of the data share for the measured fill level',
-  }),
-  state: Type.String(),
-  reason: Nullable(
-    Type.String({ description: 'why the disk is out of service, as reported by its peer' }),
-  ),
-  write_us: Nullable(
-    Type.Integer({ description: 'median latency of a small write, in microseconds' }),
-  ),
-  scrubbed_at: Nullable(Type.String({ description: 'the end of its last complete scrub' })),
-  groups: Type.Integer(),
-  only_copies: Type.Integer({ description: 'PGs whose only in-sync replica is here' }),
-  stats: Nullable(Type.Record(Type.String(), Type.Number())),
-  health: HealthSchema,
-})
-
-const CandidateSchema = Type.Object({
-  path: Type.String(),
-  size: Type.Integer({ description: 'bytes' }),
-  type: Type.String(),
-  class: DiskClass,
-  model: Type.String(),
-  serial: Type.String(),
-  refusal: Nullable(
-    Type.String({ description: 'why the device cannot be added in its current state' }),
-  ),
-})
+import { ById, Flag, Name, OrNull, RemovalQuery, toRemovalOptions } from './schemas.ts'
 
 /** The `disk.*` routes, except for checks. */
 export const diskRoutes = {
@@ -74,7 +14,7 @@ export const diskRoutes = {
       endpoint: 'GET /v1/disks/candidates',
       role: 'admin',
       summary: 'List the block devices of this peer',
-      reply: Type.Array(CandidateSchema),
+      reply: Type.Array(BlockDeviceSchema),
       worksWithoutCluster: true,
     },
     ({ services }) => services.disks.scan(),

@@ -1,14 +1,8 @@
 // The API route of `shoal doctor`. The checks are implemented in src/services/doctor.
-import { Type } from 'typebox'
-import { define } from '../route.ts'
-import { Nullable } from './schemas.ts'
 
-const CheckSchema = Type.Object({
-  name: Type.String(),
-  result: Type.Enum(['ok', 'note', 'warn', 'error']),
-  message: Type.String(),
-  next: Nullable(Type.String()),
-})
+import { Type } from 'typebox'
+import { CheckSchema } from '../../services/doctor/schemas.ts'
+import { define } from '../route.ts'
 
 /** The diagnostics route, which also works before this peer has joined a cluster. */
 export const doctorRoutes = {

@@ -1,50 +1,30 @@
 // The API routes for iSCSI: portals, hosts, targets and SCSI reservations. The `export.*` routes list
 // and delete targets together with the other exports.
+
 import { Type } from 'typebox'
 import { findHost, hostView } from '../../services/volume/iscsi/hosts.ts'
 import { portalView } from '../../services/volume/iscsi/portals.ts'
+import {
+  ChapMode,
+  CredentialsSchema,
+  hostFields,
+  PortalSchema,
+  Strings,
+} from '../../services/volume/iscsi/schemas.ts'
 import { pathStates } from '../../services/volume/iscsi/target-view.ts'
 import { define } from '../route.ts'
 import { Default, Flag, Name, Nullable, OrNull, ReuseName } from './schemas.ts'
 
 const ByName = Type.Object({ name: Name })
-const Strings = Type.Array(Type.String())
 /** A list of names in a request body, which is empty unless it is given. */
 export const Names = (description: string) =>
   Default(Type.Array(Name, { maxItems: 4096, description }), [])
 
-const PortalSchema = Type.Object({
-  peer: Type.String(),
-  address: Type.String(),
-  state: Type.Enum(['pending', 'listening', 'failed']),
-  error: Nullable(Type.String({ description: 'why the peer cannot listen' })),
-})
-
-const ChapMode = Type.Enum(['none', 'one_way', 'mutual'])
 const Initiators = Type.Array(Name, { minItems: 1, maxItems: 64, description: 'iSCSI names' })
-
-const hostFields = {
-  name: Type.String(),
-  initiators: Strings,
-  certificates: Strings,
-  networks: Strings,
-  chap: ChapMode,
-  volumes: Strings,
-}
 
 const ChangedHostSchema = Type.Object({
   ...hostFields,
-  credentials: Nullable(
-    Type.Object(
-      {
-        user: Type.String(),
-        secret: Type.String(),
-        mutual_user: Nullable(Type.String()),
-        mutual_secret: Nullable(Type.String()),
-      },
-      { description: 'the new CHAP credentials, which are not shown again' },
-    ),
-  ),
+  credentials: Nullable(CredentialsSchema),
 })
 
 const hostSettings = {

@@ -1,21 +1,13 @@
 // The API routes of `shoal key`. A cluster key only ever travels towards the daemon, and only from a
 // local caller: with a stolen token, a rotation would void the operator's recovery file.
+
 import { Type } from 'typebox'
+import { KeySchema } from '../../state/schemas.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
-import { Nullable, OrNull } from './schemas.ts'
+import { OrNull } from './schemas.ts'
 
-const KeysSchema = Type.Array(
-  Type.Object({
-    id: Type.String(),
-    state: Type.Enum(['current', 'previous', 'retired'], {
-      description: 'a previous key is being replaced, and a retired one protects nothing',
-    }),
-    wraps: Type.Integer({ description: 'keys of volumes and disks that it protects' }),
-    created_at: Nullable(Type.String()),
-    missing_on: Type.Array(Type.String(), { description: 'peers that have not received it' }),
-  }),
-)
+const KeysSchema = Type.Array(KeySchema)
 
 /** The content of a recovery file. The history omits every field whose name contains `key`. */
 export const KeyText = Type.String({ maxLength: 4096, description: 'the text of a recovery file' })

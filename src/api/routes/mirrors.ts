@@ -1,7 +1,9 @@
 // The API routes through which the operator manages remotes and mirrors. The handlers delegate to
 // src/services/mirrors.
+
 import { Type } from 'typebox'
 import { mirrorStates } from '../../services/mirrors/mirror-view.ts'
+import { MirrorRoleSchema, RemoteSchema } from '../../services/mirrors/schemas.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
 import { Decrypt, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
@@ -26,9 +28,6 @@ export const Certificates = Type.String({
   description: 'the certificates to trust, in PEM format; default: the public authorities',
 })
 
-/** The role of one side of a mirror. */
-export const MirrorRoleSchema = Type.Enum(['primary', 'demoting', 'yielding', 'secondary'])
-
 /** The status of a job. */
 export const jobFields = {
   peer: Nullable(Type.String({ description: 'the peer that runs the job' })),
@@ -44,13 +43,6 @@ export const jobFields = {
 }
 
 const ByName = Type.Object({ name: Name })
-
-const RemoteSchema = Type.Object({
-  name: Type.String(),
-  cluster_id: Type.String(),
-  urls: Type.Array(Type.String()),
-  mirrors: Type.Array(Type.String({ description: 'the mirrors whose other side it has' })),
-})
 
 const AutoYield = Type.Boolean({
   description: 'as a detached and unwritten primary, this side yields to a newer one by itself',

@@ -5,6 +5,7 @@ import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { widthMax } from '../../common/erasure-code.ts'
 import { policySettings } from '../../common/settings/policy.ts'
+import { PolicyRecoverySchema } from '../../services/volume/schemas.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { PolicyCapacitySchema } from './capacity.ts'
@@ -59,17 +60,6 @@ const policyFields = {
 }
 
 const PolicySchema = Type.Object(policyFields)
-
-const RecoverySchema = Type.Object({
-  plan: Type.String({ description: 'identifies this exact loss; pass it as `accept` to proceed' }),
-  resumed: Type.Integer({ description: 'PGs that continue from stale replicas or too few shards' }),
-  abandoned: Type.Integer({ description: 'PGs that restart empty' }),
-  refused: Type.Integer({ description: 'PGs that changed meanwhile' }),
-  volumes: Type.Array(
-    Type.Object({ name: Type.String(), stale_bytes: Type.Integer(), lost_bytes: Type.Integer() }),
-  ),
-  discarded: Type.Array(Type.Integer(), { description: 'offline disks whose data is discarded' }),
-})
 
 const ByName = Type.Object({ name: Name })
 
@@ -161,7 +151,7 @@ export const policyRoutes = {
           }),
         ),
       }),
-      reply: RecoverySchema,
+      reply: PolicyRecoverySchema,
     },
     ({ services, caller, params, body }) => {
       if (body.accept !== null)

@@ -1,30 +1,14 @@
 // The API routes that delete, restore, purge and protect volumes. Whatever makes a deletion final,
 // or ends a protection, is reserved for administrators.
+
 import { Type } from 'typebox'
 import { requireRole } from '../../common/roles.ts'
+import { DeletedVolumeSchema } from '../../services/volume/schemas.ts'
 import { isInScope } from '../access/scope.ts'
 import { refuseSelectingLabels } from '../access/scope-leaks.ts'
 import { define } from '../route.ts'
 import { Name, Nullable, OrNull } from './schemas.ts'
-import { LabelsSchema, VolumeSchema } from './volumes.ts'
-
-const DeletedVolumeSchema = Type.Object({
-  name: Type.String({ description: 'NAME~ID, which is unique' }),
-  former_name: Type.String(),
-  id: Type.Integer(),
-  size: Type.Integer({ description: 'bytes' }),
-  used: Nullable(
-    Type.Integer({
-      description:
-        'bytes that the volume and its snapshots store, without redundancy; null if not measured',
-    }),
-  ),
-  policy: Type.String(),
-  snapshots: Type.Array(Type.String()),
-  labels: LabelsSchema,
-  deleted_at: Type.String(),
-  expires_at: Type.String({ description: 'when the volume is purged automatically' }),
-})
+import { VolumeSchema } from './volumes.ts'
 
 const ByName = Type.Object({ name: Name })
 

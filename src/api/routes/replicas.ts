@@ -1,27 +1,25 @@
 // The API routes that one side of a mirror calls at the other (docs/internals/mirrors.md). They are all
 // that a token with the role `mirror` permits. Only the creation of a secondary is recorded in the
 // history, which a point every few minutes would fill.
+
 import { Type } from 'typebox'
+import {
+  BeginReplySchema,
+  Count,
+  Id,
+  ReplicaReportSchema,
+  revision,
+  SummarySchema,
+} from '../../services/mirrors/schemas.ts'
 import { define } from '../route.ts'
-import { Interval, MirrorRoleSchema } from './mirrors.ts'
+import { Interval } from './mirrors.ts'
 import { Encrypt, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
 
-const Id = Type.String({ pattern: '^[0-9a-f]{32}$' })
-const Count = Type.Integer({ minimum: 0, maximum: 2 ** 47 })
 const key = Type.String({
   pattern: '^[0-9a-f]{32}$',
   description: 'the secret that both sides share',
 })
-const revision = Count
 const ClusterSchema = Strict({ id: Id, name: Name })
-const SummarySchema = Strict({
-  role: MirrorRoleSchema,
-  term: Count,
-  base: Nullable(Id),
-  current: Nullable(Id),
-})
-const ReportSchema = Type.Object({ summary: SummarySchema, revision, points: Type.Array(Id) })
-
 /** Admits one connection to a data channel on the port of the remote API. */
 export const ChannelSchema = Type.Object({
   ticket: Type.String(),
@@ -71,7 +69,7 @@ export const replicaRoutes = {
       ...internal,
       summary: 'Exchange the roles and the newest points of the two sides',
       body: Type.Object({ key, summary: SummarySchema }),
-      reply: ReportSchema,
+      reply: ReplicaReportSchema,
     },
     ({ services, body }) => services.sites.receiver.meet(body.key, body.summary),
   ),
@@ -88,11 +86,7 @@ export const replicaRoutes = {
         point: Strict({ id: Id, taken_ms: Count, is_final: Type.Boolean() }),
         sizes: Type.Array(Count, { maxItems: 256 }),
       }),
-      reply: Type.Object({
-        revision,
-        overwrites: Type.Boolean(),
-        offsets: Type.Array(Nullable(Type.Integer())),
-      }),
+      reply: BeginReplySchema,
     },
     ({ services, body }) => services.sites.receiver.begin(body),
   ),
@@ -120,7 +114,7 @@ export const replicaRoutes = {
           description: 'the name that the snapshots have at the sender',
         }),
       }),
-      reply: ReportSchema,
+      reply: ReplicaReportSchema,
     },
     ({ services, body, signal }) => services.sites.receiver.commit(body, signal),
   ),

@@ -1,9 +1,10 @@
 // The API routes for named schedules. The handlers delegate to src/services/schedules.
+
 import { Type } from 'typebox'
-import { coverageStates } from '../../services/schedule-rules/coverage.ts'
+import { CoverageSchema } from '../../services/schedules/schemas.ts'
 import { define } from '../route.ts'
 import { Interval, Rate } from './mirrors.ts'
-import { Default, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
+import { Default, Flag, Name, OrNull, Strict } from './schemas.ts'
 
 const Count = Type.Integer({ minimum: 1, maximum: 100_000 })
 const Tier = Strict({ period_ms: Interval('the length of a period'), count: Count })
@@ -50,17 +51,6 @@ const viewFields = {
 
 const shortens = Type.Array(Type.String(), {
   description: 'the volumes whose existing snapshots or backups are deleted earlier than before',
-})
-
-const CoverageSchema = Type.Object({
-  volume: Type.String(),
-  state: Type.Enum([...coverageStates], {
-    description: 'the worst state of its schedules and its mirror; pending before a first success',
-  }),
-  schedules: Type.Array(Type.String()),
-  last_snapshot_at: Nullable(Type.String()),
-  last_backup_at: Nullable(Type.String()),
-  why: Nullable(Type.String()),
 })
 
 /** The `named_schedule.*` routes. */

@@ -1,22 +1,11 @@
 // Request and reply schemas shared by several route modules.
 
-import {
-  type Static,
-  type TOptional,
-  type TProperties,
-  type TSchema,
-  type TUnsafe,
-  Type,
-} from 'typebox'
+import { type Static, type TOptional, type TSchema, type TUnsafe, Type } from 'typebox'
+import { Nullable } from '../../common/schemas.ts'
 import { mapSettings, type SettingTable, type ValuesOf } from '../../common/settings/table.ts'
 
 /** A reference to an object by name. The naming rule is enforced only when objects are created. */
 export const Name = Type.String({ minLength: 1, maxLength: 255 })
-
-/** Extends `schema` to accept null. */
-export function Nullable<T extends TSchema>(schema: T) {
-  return Type.Union([schema, Type.Null()])
-}
 
 /**
  * Makes a field of a request body optional. The validator fills in `value`, so the field's static
@@ -34,11 +23,6 @@ export function OrNull<T extends TSchema>(schema: T) {
 /** A field of a request body that is false unless it is given. */
 export function Flag(description?: string) {
   return Default(Type.Boolean(description === undefined ? {} : { description }), false)
-}
-
-/** An object within a request body. Like the body itself, it rejects unknown fields. */
-export function Strict<T extends TProperties>(properties: T) {
-  return Type.Object(properties, { additionalProperties: false })
 }
 
 const Label = Type.String({ pattern: '^[a-z0-9][a-z0-9._-]{0,62}$' })
@@ -123,20 +107,6 @@ export const RemovalQuery = Type.Object({
 /** The path parameter of routes that address an object by numeric ID. */
 export const ById = Type.Object({ id: Type.Integer({ minimum: 1 }) })
 
-/** A background task. `done` and `total` are in `unit`. */
-export const TaskSchema = Type.Object({
-  id: Type.String(),
-  kind: Type.String(),
-  state: Type.String(),
-  done: Type.Number(),
-  total: Type.Number(),
-  unit: Type.String(),
-  message: Nullable(Type.String()),
-  rate: Nullable(Type.Number({ description: 'units per second; null until measured' })),
-  eta_seconds: Nullable(Type.Number()),
-  members_left: Nullable(Type.Integer()),
-})
-
 /** Converts a `RemovalQuery` to options, with absent flags set to false. */
 export function toRemovalOptions(query: { force?: boolean; allow_degraded?: boolean }) {
   return { force: query.force === true, allow_degraded: query.allow_degraded === true }
@@ -171,3 +141,4 @@ export function settingFields<T extends SettingTable>(table: T) {
   )
   return fields as unknown as { [K in keyof T]: TOptional<TUnsafe<T[K]['default']>> }
 }
+export { Nullable, Strict } from '../../common/schemas.ts'

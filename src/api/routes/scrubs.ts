@@ -1,56 +1,10 @@
 // The API routes for data integrity: volume scrubs, disk checks and the list of lost ranges. Scrubs
 // and checks run in the background, and clients poll for their results.
+
 import { Type } from 'typebox'
+import { CheckSchema, ScrubSchema } from '../../services/volume/schemas.ts'
 import { define } from '../route.ts'
 import { ById, Name, Nullable } from './schemas.ts'
-
-const ScrubResult = Type.Object({
-  blocks: Type.Integer({ description: 'blocks read and verified' }),
-  bad: Type.Integer({ description: 'corrupt blocks' }),
-  repaired: Type.Integer(),
-  lost: Type.Integer({ description: 'blocks with no good replica' }),
-  postponed: Type.Integer({ description: 'corrupt blocks whose repair was postponed' }),
-  metadata: Type.Integer({ description: 'metadata errors found and repaired' }),
-})
-
-const ScrubSchema = Type.Object({
-  id: Type.Integer(),
-  asked_at: Type.String(),
-  is_done: Type.Boolean(),
-  disks: Type.Array(
-    Type.Object({
-      disk: Type.Integer(),
-      peer: Type.String(),
-      result: Nullable(ScrubResult),
-      running: Nullable(
-        Type.Object(
-          {
-            done: Type.Integer({ description: 'bytes' }),
-            total: Type.Integer({ description: 'bytes' }),
-            eta_s: Nullable(Type.Integer()),
-          },
-          { description: 'the progress that the peer last reported, a few seconds ago' },
-        ),
-      ),
-      is_away: Type.Boolean({
-        description: 'the disk or its peer is down; the scrub resumes when it returns',
-      }),
-    }),
-  ),
-})
-
-const CheckSchema = Type.Object({
-  id: Nullable(Type.Integer()),
-  running: Nullable(
-    Type.Object({
-      done: Type.Integer({ description: 'bytes' }),
-      total: Type.Integer({ description: 'bytes' }),
-      bad_blocks: Type.Integer(),
-      eta_s: Nullable(Type.Integer()),
-    }),
-  ),
-  result: Nullable(ScrubResult),
-})
 
 const Ranges = Type.Array(
   Type.Object({

@@ -1,9 +1,11 @@
 // The API routes for a sign-in with OpenID Connect. All but the last need no token.
+
 import { Type } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import { roles } from '../../common/roles.ts'
 import { parseSignInTokenName } from '../../common/sign-in.ts'
 import type { Identity } from '../../services/remote-api/sign-in/provider.ts'
+import { DeviceAttemptSchema } from '../../services/remote-api/sign-in/schemas.ts'
 import { define, definePublic, type PublicInput } from '../route.ts'
 import { Name, Nullable, OrNull } from './schemas.ts'
 
@@ -88,13 +90,7 @@ export const signInRoutes = {
     {
       endpoint: 'POST /v1/sign-in/device',
       summary: 'Begin a sign-in with a device code; show the URL and the code to the user',
-      reply: Type.Object({
-        device_code: Type.String(),
-        user_code: Type.String(),
-        url: Type.String(),
-        interval_ms: Type.Number({ description: 'the least time between two polls' }),
-        expires_in_ms: Type.Number(),
-      }),
+      reply: DeviceAttemptSchema,
     },
     ({ services }) => services.signIn.provider.beginOnDevice(),
   ),

@@ -2,6 +2,8 @@
 
 import { Type } from 'typebox'
 import { volumeSettings } from '../../common/settings/volume.ts'
+import { LabelsSchema } from '../../services/volume/schemas.ts'
+import { SnapshotSchema } from '../../services/volume/snapshots/schemas.ts'
 import { isInScope, narrowToScope, requireScopedOperation } from '../access/scope.ts'
 import { define } from '../route.ts'
 import {
@@ -16,7 +18,7 @@ import {
   Strict,
   settingFields,
 } from './schemas.ts'
-import { LabelChangesSchema, LabelsSchema, ScheduleSchema, VolumeSchema } from './volumes.ts'
+import { LabelChangesSchema, ScheduleSchema, VolumeSchema } from './volumes.ts'
 
 const centuryMs = 36_525 * 86_400_000
 
@@ -29,35 +31,6 @@ const DryRun = Flag('only check that the request would be accepted')
 function Milliseconds(description: string) {
   return Type.Integer({ minimum: 1, maximum: centuryMs, description })
 }
-
-const SnapshotSchema = Type.Object({
-  name: Type.String({ description: 'VOLUME@SNAPSHOT' }),
-  volume: Type.String(),
-  volume_id: Type.Integer({
-    description: 'VOLUME~VOLUME_ID@SNAPSHOT stays valid if the volume is deleted without it',
-  }),
-  id: Type.Integer(),
-  identity: Type.String({ description: '32 hex digits, which a received copy keeps' }),
-  group: Type.Integer({ description: 'equal for the snapshots that were taken at one instant' }),
-  size: Type.Integer({ description: 'bytes' }),
-  used: Nullable(
-    Type.Integer({
-      description:
-        'bytes written since the previous snapshot, in one replica; null if not measured',
-    }),
-  ),
-  exclusive: Nullable(
-    Type.Integer({ description: 'bytes that deleting only this snapshot would free' }),
-  ),
-  deleted: Type.Boolean({ description: 'it was deleted, and is kept only while it has clones' }),
-  created_at: Type.String(),
-  expires_at: Nullable(Type.String()),
-  locked_until: Nullable(Type.String()),
-  schedule_ms: Nullable(Type.Integer({ description: 'the interval of the schedule that took it' })),
-  clones: Type.Array(Type.String()),
-  attached: Type.Array(Type.Object({ peer: Type.String(), via: Type.String() })),
-  labels: LabelsSchema,
-})
 
 const NewClonesSchema = Type.Object({
   names: Type.Array(Type.String(), { minItems: 1, maxItems: 10_000 }),

@@ -1,70 +1,10 @@
 // The API routes that measure the I/O of the whole cluster, for `shoal top`, and of one volume.
+
 import { Type } from 'typebox'
-import { delayCauses } from '../../services/cluster/stats/delay.ts'
+import { DelaySchema, ioFields, StatsSchema } from '../../services/cluster/stats/schemas.ts'
 import { windowMsLimits } from '../../services/cluster/stats/stats.ts'
 import { define } from '../route.ts'
 import { Name, Nullable } from './schemas.ts'
-
-const Microseconds = Nullable(Type.Integer({ description: 'microseconds' }))
-
-const RateSchema = Type.Object({
-  iops: Type.Number(),
-  bytes_per_second: Type.Integer(),
-  mean_us: Microseconds,
-  p99_us: Microseconds,
-})
-
-const ioFields = {
-  read: RateSchema,
-  write: RateSchema,
-  errors_per_second: Type.Number(),
-  in_flight: Type.Integer(),
-}
-
-const DelaySchema = Type.Object(
-  {
-    cause: Type.Enum([...delayCauses], { description: 'the largest part; `disk` is a single one' }),
-    limit_us: Type.Integer({ description: 'the wait at the limits of the volume' }),
-    queue_us: Type.Integer({ description: 'the wait for overlapping writes, members or space' }),
-    disks_us: Type.Integer({ description: 'the wait for the disks, including the network' }),
-    disk: Nullable(Type.Object({ id: Type.Integer(), peer: Type.String() })),
-  },
-  { description: 'the mean latency by stage; only the peer that runs the head has it' },
-)
-
-const StatsSchema = Type.Object({
-  total: Type.Object(ioFields),
-  volumes: Type.Array(
-    Type.Object({
-      name: Type.String(),
-      peer: Type.String(),
-      ...ioFields,
-      delay: Nullable(DelaySchema),
-    }),
-  ),
-  peers: Type.Array(
-    Type.Object({
-      name: Type.String(),
-      volumes: Type.Integer(),
-      ...ioFields,
-      disk_write_bytes_per_second: Type.Integer(),
-    }),
-  ),
-  disks: Type.Array(
-    Type.Object({
-      id: Type.Integer(),
-      peer: Type.String(),
-      write_bytes_per_second: Type.Integer(),
-      commits_per_second: Type.Number(),
-      queued: Type.Integer(),
-      read_us: Microseconds,
-      write_us: Microseconds,
-    }),
-  ),
-  unreported: Type.Array(Type.String(), {
-    description: 'peers that did not reply, and whose I/O is not counted',
-  }),
-})
 
 const defaultWindowMs = 1_000
 const WindowMs = Type.Optional(

@@ -1,48 +1,9 @@
 // The read-only monitoring routes: cluster health, recent events, slow I/O requests and versions.
+
 import { Type } from 'typebox'
+import { StatusSchema } from '../../services/cluster/health/schemas.ts'
 import { define } from '../route.ts'
-import { availableFields } from './capacity.ts'
-import { Nullable, TaskSchema } from './schemas.ts'
-
-const Health = Type.Enum(['ok', 'warn', 'error'])
-
-const StatusSchema = Type.Object({
-  health: Health,
-  reasons: Type.Array(
-    Type.Object({
-      code: Type.String(),
-      severity: Health,
-      message: Type.String(),
-      next: Type.String(),
-      planned: Type.Optional(
-        Type.Boolean({ description: 'the maintenance of a peer explains it' }),
-      ),
-    }),
-  ),
-  cluster: Type.Object({
-    name: Type.String(),
-    id: Type.String(),
-    map_epoch: Type.Integer(),
-    leader: Nullable(Type.String()),
-  }),
-  peers: Type.Array(Type.Object({ name: Type.String(), state: Type.String() })),
-  disks: Type.Object({
-    total: Type.Integer(),
-    in: Type.Integer(),
-    down: Type.Integer({ description: 'including the disks of peers that are down' }),
-  }),
-  capacity: Type.Object({
-    total: Type.Integer(),
-    used: Type.Integer(),
-    policies: Type.Array(Type.Object(availableFields)),
-  }),
-  volumes: Type.Object({
-    total: Type.Integer(),
-    degraded: Type.Integer(),
-    blocked: Type.Integer(),
-  }),
-  tasks: Type.Array(TaskSchema),
-})
+import { Nullable } from './schemas.ts'
 
 const EventSchema = Type.Object({
   id: Type.Integer(),

@@ -1,10 +1,12 @@
 // The API routes for background tasks. They can be listed, paused and cancelled, and the rebalance
 // can be throttled.
+
 import { Type } from 'typebox'
 import { requireRebalanceTask } from '../../services/cluster/tasks/movement.ts'
+import { TaskSchema } from '../../services/cluster/tasks/schemas.ts'
 import { tasksInScope } from '../access/scope-leaks.ts'
 import { define } from '../route.ts'
-import { Name, Nullable, OrNull, TaskSchema } from './schemas.ts'
+import { Name, Nullable, OrNull } from './schemas.ts'
 
 const ByTask = Type.Object({ id: Name })
 

@@ -1,28 +1,10 @@
 // The API routes that show and step the cluster time.
+
 import { Type } from 'typebox'
+import { StepSchema, TimeSchema } from '../../services/cluster/membership/schemas.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
-import { Nullable, OrNull } from './schemas.ts'
-
-const TimeSchema = Type.Object({
-  cluster: Type.String(),
-  time: Type.String(),
-  confirmed: Type.Boolean({ description: 'a majority of the clocks agrees with the time' }),
-  offset_ms: Nullable(
-    Type.Integer({ description: 'how far a majority of the clocks is ahead; null without one' }),
-  ),
-  suspended_since: Nullable(Type.String({ description: 'null unless expiry is suspended' })),
-  skewed: Type.Array(Type.Object({ peer: Type.String(), offset_ms: Type.Integer() })),
-})
-
-const StepSchema = Type.Object({
-  cluster: Type.String(),
-  by_ms: Type.Integer({ description: '0 if the clocks already agree with the cluster time' }),
-  time: Type.String({ description: 'the cluster time after the step' }),
-  locks_ended: Type.Integer(),
-  snapshots_expired: Type.Integer(),
-  volumes_expired: Type.Integer({ description: 'volumes in the recycle bin that are purged' }),
-})
+import { OrNull } from './schemas.ts'
 
 /** The `time.*` routes. */
 export const timeRoutes = {

@@ -1,10 +1,12 @@
 // The API routes of `shoal snapshot diff`, `digest`, `send` and `receive`. They carry no volume
 // data: a client on the peer moves it through the NBD export that they return, and any other client
 // through a data channel.
+
 import { Type } from 'typebox'
 import { selectionOf } from '../../common/channel-client.ts'
 import { defaults } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { DiffSchema, DigestSchema, Identity } from '../../services/volume/transfers/schemas.ts'
 import { define } from '../route.ts'
 import { ChannelSchema } from './replicas.ts'
 import { Decrypt, Default, Encrypt, Name, Nullable, OrNull } from './schemas.ts'
@@ -18,31 +20,10 @@ const transferFields = {
   channel: Type.Optional(ChannelSchema),
 }
 
-const Identity = Type.String({ pattern: '^[0-9a-f]{32}$' })
 const IdentitiesSchema = Type.Object(
   { from: Nullable(Identity), to: Identity },
   { description: 'the identities of the base and of the end snapshot' },
 )
-
-const DigestSchema = Type.Object({
-  name: Type.String({ description: 'VOLUME@SNAPSHOT' }),
-  identity: Identity,
-  size: Type.Integer({ description: 'bytes' }),
-  algorithm: Type.Enum(['sparse-sha256', 'sha256']),
-  digest: Type.String({ description: '64 hex digits' }),
-})
-
-const DiffSchema = Type.Object({
-  size: Type.Integer({ description: 'size of the snapshot in bytes' }),
-  ranges: Type.Array(
-    Type.Object({
-      offset: Type.Integer(),
-      length: Type.Integer(),
-      zero: Type.Boolean({ description: 'the range now reads as zeros' }),
-    }),
-  ),
-  next: Nullable(Type.Integer({ description: 'offset of the next page; null after the last' })),
-})
 
 const ByTransfer = Type.Object({ id: Name })
 

@@ -1,7 +1,9 @@
 // The API routes that summarize volumes for the console: its tables, and the redundancy of one.
+
 import { Type } from 'typebox'
-import { absenceCauses } from '../../services/volume/redundancy.ts'
+import { RedundancySchema } from '../../services/volume/schemas.ts'
 import { sortKeys } from '../../services/volume/search.ts'
+import { VolumeSpaceSchema } from '../../services/volume/snapshots/schemas.ts'
 import { define } from '../route.ts'
 import { Name, Nullable } from './schemas.ts'
 
@@ -21,25 +23,6 @@ const RowSchema = Type.Object({
   expires_ms: Nullable(Type.Integer({ description: 'when it is purged from the recycle bin' })),
 })
 
-const RedundancySchema = Type.Object({
-  width: Type.Integer({ description: 'the replicas or shards of a complete placement group' }),
-  available: Type.Integer({ description: 'the fewest that any group has available and in sync' }),
-  spare_for_writes: Type.Integer({ description: 'how many more may fail before writes block' }),
-  spare_for_data: Type.Integer({ description: 'how many more may be lost without losing data' }),
-  groups: Type.Integer(),
-  degraded_groups: Type.Integer(),
-  absent: Type.Array(
-    Type.Object({
-      disk: Type.Integer(),
-      peer: Type.String(),
-      cause: Type.Enum([...absenceCauses]),
-      groups: Type.Integer(),
-      rebuild_ms: Nullable(Type.Integer({ description: 'the earliest start of the rebuild' })),
-      is_irreplaceable: Type.Boolean({ description: 'no other disk may take its replicas' }),
-    }),
-  ),
-})
-
 const SnapshotRowSchema = Type.Object({
   id: Type.Integer(),
   name: Type.String({ description: 'VOLUME@SNAPSHOT' }),
@@ -51,17 +34,6 @@ const SnapshotRowSchema = Type.Object({
   locked_until: Nullable(Type.String()),
   clone_count: Type.Integer(),
 })
-
-const SpaceSchema = Type.Object(
-  {
-    used: Type.Integer(),
-    live: Type.Integer({ description: 'what the volume would use without any snapshot' }),
-    snapshots: Type.Integer({ description: 'what only snapshots hold' }),
-    freeing: Type.Integer({ description: 'what deleted snapshots hold until they are merged' }),
-    is_estimate: Type.Boolean({ description: 'a sample or only some replicas were counted' }),
-  },
-  { description: 'bytes without redundancy; null if the disks did not reply' },
-)
 
 const pageFields = {
   offset: Type.Optional(Type.Integer({ minimum: 0 })),
@@ -109,7 +81,7 @@ export const volumeSummaryRoutes = {
       endpoint: 'GET /v1/volumes/:name/space',
       summary: 'Measure how the used space of a volume divides into live data and snapshots',
       params: Type.Object({ name: Name }),
-      reply: Nullable(SpaceSchema),
+      reply: Nullable(VolumeSpaceSchema),
     },
     ({ services, params }) => services.volumes.space(params.name),
   ),

@@ -4,6 +4,11 @@ import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { requireRole } from '../../common/roles.ts'
 import { volumeSettings } from '../../common/settings/volume.ts'
+import {
+  ConversionSchema,
+  LabelsSchema,
+  VolumeLayoutSchema,
+} from '../../services/volume/schemas.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { narrowToScope } from '../access/scope.ts'
 import { define } from '../route.ts'
@@ -45,9 +50,6 @@ export const ScheduleSchema = Type.Object({
   }),
   lock_ms: Nullable(Type.Integer({ description: 'the time for which each snapshot is locked' })),
 })
-
-/** The labels of a volume. */
-export const LabelsSchema = Type.Record(Type.String(), Type.String())
 
 /** The body of a request that changes some labels. */
 export const LabelChangesSchema = Type.Object({
@@ -145,41 +147,7 @@ export const VolumeSchema = Type.Object({
   created_at: Type.String(),
 })
 
-const LayoutSchema = Type.Object({
-  volume: Type.String(),
-  policy: Type.String(),
-  extent_bytes: Type.Integer(),
-  extents: Type.Integer(),
-  disks: Type.Array(
-    Type.Object({
-      disk: Type.Integer(),
-      peer: Type.String(),
-      rack: Type.String(),
-      zone: Type.String(),
-      extents: Type.Integer({ description: 'extents with a replica on this disk' }),
-      first: Type.Integer({
-        description: 'extents for which this disk is the first choice for reads',
-      }),
-    }),
-  ),
-  groups: Type.Array(
-    Type.Object({
-      index: Type.Integer(),
-      extents: Type.Integer(),
-      disks: Type.Array(Type.Integer()),
-      in_sync: Type.Array(Type.Integer()),
-      joining: Nullable(Type.Integer({ description: 'the disk that is being synchronized' })),
-    }),
-  ),
-})
-
 const ByName = Type.Object({ name: Name })
-
-const SchemeSchema = Type.Object({
-  policy: Type.String(),
-  redundancy: Type.String(),
-  tolerates: Type.Integer({ description: 'replicas or shards of a block that can be lost' }),
-})
 
 const DeleteSnapshots = Type.Optional(
   Type.Boolean({
@@ -187,23 +155,6 @@ const DeleteSnapshots = Type.Optional(
       'delete all snapshots first, also those of mirrors and backups; needs the role admin',
   }),
 )
-
-const ConversionSchema = Type.Object({
-  volume: Type.String(),
-  from: SchemeSchema,
-  to: SchemeSchema,
-  state: Type.Enum(['planned', 'running', 'done'], {
-    description: 'while it is running, the task convert-VOLUME shows the progress',
-  }),
-  space: Nullable(
-    Type.Object(
-      { needed: Type.Integer(), available: Type.Integer() },
-      {
-        description: 'bytes to copy, and the room for them; null if the change had started before',
-      },
-    ),
-  ),
-})
 
 const RecoverySchema = Type.Object({
   plan: Type.String({ description: 'identifies this exact loss; pass it as `accept` to proceed' }),
@@ -252,7 +203,7 @@ export const volumeRoutes = {
       endpoint: 'GET /v1/volumes/:name/layout',
       summary: 'Show which disks hold the data of a volume',
       params: ByName,
-      reply: LayoutSchema,
+      reply: VolumeLayoutSchema,
     },
     ({ services, params }) => services.volumes.layout(params.name),
   ),

@@ -2,11 +2,11 @@
 // policy's replicas. These are pure functions of the cluster state, shared by the services in this
 // folder and by the volume views.
 
+import type { Static } from 'typebox'
 import { type IoLimits, limitsInForce } from '../../common/io-limits.ts'
 import type { PolicySettings } from '../../common/settings/policy.ts'
 import { countUsable } from '../../common/shards.ts'
 import { downDisks } from '../../data/presence.ts'
-import type { LogArrival } from '../../data/protocol.ts'
 import {
   type ClusterState,
   dataShards,
@@ -24,7 +24,8 @@ import {
 import { countReplicas, type ReplicaCounts } from '../../state/holdings.ts'
 import { recommendedPgCount } from './policies/pg-count.ts'
 import { policyStore } from './policies/settings.ts'
-import { type GrantView, grantView } from './projects/grant-names.ts'
+import { grantView } from './projects/grant-names.ts'
+import type { PeerSchema } from './schemas.ts'
 
 /** A peer's liveness according to gossip. It is only a hint; the cluster state is authoritative. */
 export type Presence = 'unknown' | 'up' | 'suspect' | 'down'
@@ -34,33 +35,7 @@ export type PresenceOf = (peer: number) => Presence | undefined
 export type DisplayState = 'up' | 'suspect' | 'down' | 'draining' | 'out'
 
 /** The output of `shoal peer show`. Times are ISO 8601 strings. */
-export interface PeerView {
-  name: string
-  id: number
-  state: DisplayState
-  addresses: string[]
-  rack: string
-  zone: string
-  disks: number
-  /** Number of replicas on its disks. `only_copies` counts those that are the last one in sync. */
-  groups: number
-  only_copies: number
-  /** Number of its replicas that are not in sync. */
-  out_of_sync: number
-  is_client: boolean
-  /** Present if it is a restricted client. */
-  grants?: GrantView[]
-  is_voter: boolean
-  is_leader: boolean
-  /** The version of its data process, which a restart of the daemon updates; null if unknown. */
-  version?: string | null
-  /** How the newest change in its state has reached it, if requested; null if it has not replied. */
-  newest_change?: Omit<LogArrival, 'peer'> | null
-  public_key: string
-  joined_at: string
-  /** End of the announced maintenance window, if any. */
-  maintenance_until: string | null
-}
+export type PeerView = Static<typeof PeerSchema>
 
 /** The output of `shoal policy show`. */
 export interface PolicyView {

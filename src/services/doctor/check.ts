@@ -1,16 +1,13 @@
 // The result type of the checks of `shoal doctor`, with its constructors and sort order.
 
+import type { Static } from 'typebox'
+import type { CheckSchema } from './schemas.ts'
+
 /** The severity of a result. `note` means that it works, but the operator should be aware of it. */
 export type Result = 'ok' | 'note' | 'warn' | 'error'
 
 /** The outcome of one check. `name` identifies the check in `--json` output. */
-export interface Check {
-  name: string
-  result: Result
-  message: string
-  /** The suggested remedy; null if the check passed. */
-  next: string | null
-}
+export type Check = Static<typeof CheckSchema>
 
 /** Creates the result of a check that passed. */
 export function ok(name: string, message: string): Check {

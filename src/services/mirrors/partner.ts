@@ -1,8 +1,11 @@
 // The requests that one side of a mirror sends to the other (docs/internals/mirrors.md). `Receiver`
 // answers them, and the daemon implements the client on top of the remote API.
+
+import type { Static } from 'typebox'
 import type { MirrorSummary } from '../../data/command.ts'
 import type { MirrorRecord, RecoveryPoint } from '../../data/state.ts'
 import type { ChannelOffer } from '../../native.ts'
+import type { BeginReplySchema, ReplicaReportSchema } from './schemas.ts'
 
 /** The address of one peer of another cluster, and the credentials for it. */
 export interface PartnerAddress {
@@ -22,12 +25,7 @@ export interface NewReplica {
 }
 
 /** What a side reports about itself. */
-export interface ReplicaReport {
-  summary: MirrorSummary
-  revision: number
-  /** The IDs of the points that it can continue from. */
-  points: string[]
-}
+export type ReplicaReport = Static<typeof ReplicaReportSchema>
 
 /** Starts or resumes the transfer of a point; see the step `begin`. */
 export interface BeginRequest {
@@ -40,11 +38,7 @@ export interface BeginRequest {
 }
 
 /** The attempt that has begun. An offset is null for a volume that is complete. */
-export interface BeginReply {
-  revision: number
-  overwrites: boolean
-  offsets: (number | null)[]
-}
+export type BeginReply = Static<typeof BeginReplySchema>
 
 /** Completes an attempt. `name` is that of the sender's snapshots, which the copies get too. */
 export interface CommitRequest {

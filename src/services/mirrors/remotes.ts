@@ -1,20 +1,16 @@
 // Manages the other clusters to which mirrors send, and connects to them.
 
+import type { Static } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import type { ClusterState, MirrorRecord, RemoteRecord } from '../../data/state.ts'
 import { checkCertificates } from '../credentials/certificates.ts'
 import type { SiteContext } from '../jobs/job.ts'
 import type { Partner, PartnerAddress } from './partner.ts'
+import type { RemoteSchema } from './schemas.ts'
 
 /** A remote without its token. */
-export interface RemoteView {
-  name: string
-  cluster_id: string
-  urls: string[]
-  /** The mirrors whose other side it has. */
-  mirrors: string[]
-}
+export type RemoteView = Static<typeof RemoteSchema>
 
 /** A remote to add. With `replace`, it may exist already. */
 export interface NewRemote {

@@ -1,11 +1,13 @@
 // Keeps this peer's remote API available. It registers the peer's addresses and key in the cluster
 // state, issues certificates while the peer is the leader, and opens the TLS listener once the
 // peer's own certificate has arrived. A failure is reported and retried, and never stops the daemon.
+
 import { X509Certificate } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import type { RequestListener } from 'node:http'
 import { createSecureContext } from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
+import type { Static } from 'typebox'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { parseHostPort } from '../../common/host-port.ts'
 import type { Log } from '../../common/log.ts'
@@ -20,6 +22,7 @@ import { exportHosts } from '../../state/exports/tls-exports.ts'
 import { isRestricted } from '../../state/grants.ts'
 import { issueCertificates, overdueBeforeMs } from './issuance.ts'
 import { type ChannelHandler, type Credentials, TlsListener } from './listener.ts'
+import type { RemoteApiSchema } from './schemas.ts'
 import { deriveTlsKey, encodePublicKey } from './tls-keys.ts'
 
 /** Configuration and dependencies of `RemoteApi`. */
@@ -38,14 +41,7 @@ export interface RemoteApiInit {
 }
 
 /** The state of this peer's remote API. */
-export interface RemoteApiView {
-  /** Empty unless the API is being served. */
-  urls: string[]
-  /** The certificate of the authority, and of an announced one, in PEM format; null until there is one. */
-  ca: string | null
-  /** Why the API is not served as configured. */
-  problem: string | null
-}
+export type RemoteApiView = Static<typeof RemoteApiSchema>
 
 /** Minimum time between two passes, while the listener is open and while it is not. */
 const passGapMs = { serving: 1_000, starting: 100 }

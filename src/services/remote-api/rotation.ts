@@ -1,6 +1,8 @@
 // Implements `shoal cluster rotate-authority` (docs/decisions/0101-the-authority-rotates-in-two-steps.md).
 // Each step is one command, so an interrupted step has happened completely or not at all. The data
 // processes distribute the new key and delete the old one.
+
+import type { Static } from 'typebox'
 import { poll } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { systemRandom } from '../../common/random.ts'
@@ -11,15 +13,10 @@ import { type ClusterState, type NextAuthorityRecord, peerName } from '../../dat
 import { authorityOf, canSwitchTo, votersWithout } from '../../state/authority.ts'
 import { type AuthorityPaths, loadAuthoritySeed } from './authority-key.ts'
 import { createCa, signEndpoints } from './issuance.ts'
+import type { AuthoritySchema } from './schemas.ts'
 
 /** The authority and its rotation. The lists have the names of peers. */
-export interface AuthorityView {
-  key: string
-  rotated_at: string | null
-  /** The removed peers that may know the key. */
-  exposed_to: string[]
-  rotation: { begun_at: string; missing_on: string[]; can_finish: boolean } | null
-}
+export type AuthorityView = Static<typeof AuthoritySchema>
 
 /** Returns every credential of `state`, encrypted for the authority whose seed is `nextSeed`. */
 export type Reseal = (state: ClusterState, nextSeed: Uint8Array) => Promise<Resealed[]>

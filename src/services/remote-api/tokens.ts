@@ -1,6 +1,8 @@
 // Creates, lists, renews, revokes and checks the bearer tokens of the remote API. The cluster state holds
 // only their SHA-256 hashes. A token has 256 random bits, so a slow hash would add nothing.
+
 import { createHash } from 'node:crypto'
+import type { Static, TObject } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import { systemRandom } from '../../common/random.ts'
@@ -10,26 +12,11 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ApiTokenRecord, ClusterState } from '../../data/state.ts'
 import { lastUseMs } from '../../state/documents/token-uses.ts'
 import { findProject, projectLookup } from '../cluster/projects/records.ts'
+import type { tokenFields } from './schemas.ts'
 import { TokenUseLog } from './token-use-log.ts'
 
 /** A token without its secret. Times are in RFC 3339 format. */
-export interface TokenView {
-  name: string
-  role: Role
-  /** The start of the names of the only volumes that the token may use. */
-  prefix: string | null
-  /** The project to which those volumes belong. */
-  project: string | null
-  /** The limit on the sum of their sizes, in bytes. */
-  quota: number | null
-  /** The token with which this one was created, and with which it is revoked. */
-  parent: string | null
-  state: 'active' | 'expired'
-  created_at: string
-  expires_at: string
-  /** A recent use, to within a day. */
-  used_at: string | null
-}
+export type TokenView = Static<TObject<typeof tokenFields>>
 
 /** The limits of a new token. A `project` stands for its prefix. */
 export type TokenLimits = Pick<TokenView, 'prefix' | 'quota'> & { project?: string | null }

@@ -1,5 +1,7 @@
 // Implements the `shoal schedule` operations (docs/operating/schedules.md). They only change the records;
 // `ScheduleRunner` takes the snapshots.
+
+import type { Static } from 'typebox'
 import { checkTiming, nextPeriodMs } from '../../common/calendar.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
@@ -8,7 +10,7 @@ import { transact } from '../../data/documents.ts'
 import { requireLevel2 } from '../../data/level.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { findTarget, refuseUnfit } from '../backups/targets.ts'
-import { type CoverageState, coverageOf, coverageStates } from '../schedule-rules/coverage.ts'
+import { coverageOf, coverageStates } from '../schedule-rules/coverage.ts'
 import {
   type NamedSchedule,
   namedSchedules,
@@ -21,6 +23,7 @@ import { refuseLongLock } from '../volume/snapshots/guards.ts'
 import { checkSchedules } from '../volume/snapshots/schedules.ts'
 import { choosePolicy } from '../volume/volumes.ts'
 import { shortenedVolumes } from './losses.ts'
+import type { CoverageSchema } from './schemas.ts'
 
 /** Leaves room for the time in the names of its snapshots. */
 const nameLengthMax = 40
@@ -40,14 +43,7 @@ export interface ScheduleChange {
 }
 
 /** The protection of one volume. Times are in ISO 8601. */
-export interface CoverageView {
-  volume: string
-  state: CoverageState
-  schedules: string[]
-  last_snapshot_at: string | null
-  last_backup_at: string | null
-  why: string | null
-}
+export type CoverageView = Static<typeof CoverageSchema>
 
 /** The service for named schedules. */
 export class NamedSchedules {

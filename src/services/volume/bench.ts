@@ -1,5 +1,7 @@
 // Implements `shoal bench`. The data process of the peer that serves a volume generates the load
 // itself; this service validates the request and converts the results.
+
+import type { Static } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import { isWriting, type Pattern } from '../../common/io-pattern.ts'
 import type { DataClient } from '../../data/client.ts'
@@ -7,6 +9,7 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { BenchResult, DataMethods } from '../../data/protocol.ts'
 import { type ClusterState, peerName, type VolumeRecord } from '../../data/state.ts'
 import { findVolume } from '../../state/lookups.ts'
+import type { BenchSchema } from './schemas.ts'
 
 /** The load to generate. */
 export interface BenchRequest {
@@ -19,17 +22,7 @@ export interface BenchRequest {
 }
 
 /** The measured throughput and latency. */
-export interface BenchView {
-  requests: number
-  seconds: number
-  requests_per_second: number
-  bytes_per_second: number
-  /** Latency percentiles and maximum, in microseconds. */
-  p50_us: number
-  p99_us: number
-  p999_us: number
-  max_us: number
-}
+export type BenchView = Static<typeof BenchSchema>
 
 /** The benchmark service. */
 export class Bench {

@@ -1,4 +1,5 @@
 // Has the stores compress a volume at once, and shows their progress. The API routes call this service.
+import type { Static } from 'typebox'
 import { sleep } from '../../common/clock.ts'
 import { checkCompressible } from '../../common/compressible.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -6,22 +7,13 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import { isCompressed, isEncrypted, pgsOf, placementsOf } from '../../data/state.ts'
 import { findVolume } from '../../state/lookups.ts'
 import { volumeById } from '../../state/sites.ts'
+import type { CompressionSchema } from './schemas.ts'
 import { measuredUsage } from './volume-view.ts'
 
 const pollMs = 100
 
 /** The output of `shoal volume compress`. Sizes are bytes, and null if no disk has replied. */
-export interface CompressionView {
-  volume: string
-  compressed: boolean
-  used: number | null
-  /** `used` before compression. */
-  logical: number | null
-  /** The in-sync disks that have not finished the last `shoal volume compress`. */
-  pending_disks: number[]
-  /** The in-sync disks that did not reply. */
-  silent_disks: number[]
-}
+export type CompressionView = Static<typeof CompressionSchema>
 
 /** The compression service. Its methods throw `not_found` for an unknown name. */
 export class Compression {

@@ -1,6 +1,7 @@
 // Implements `shoal volume set --policy` and `--encrypt`. It checks that a volume can be rewritten, and
 // starts the change. The volume's head then copies the data, and resumes after any interruption.
 
+import type { Static } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import { formatSize } from '../../common/units.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -37,6 +38,7 @@ import { checkProjects } from '../cluster/projects/admission.ts'
 import { sweepAdvice } from '../cluster/sweeps.ts'
 import { availabilityOf, type PresenceOf } from '../cluster/views.ts'
 import { sparseFactor } from './row-estimate.ts'
+import type { ConversionSchema, SchemeSchema } from './schemas.ts'
 import { refuseIfConverting } from './snapshots/guards.ts'
 import type { MeasureVolumes } from './usage.ts'
 
@@ -45,22 +47,10 @@ const sparseFactorMin = 1.1
 const domains = ['disk', 'peer', 'rack', 'zone'] as const
 
 /** One side of a policy change. `tolerates` is the number of members that a PG can lose. */
-export interface SchemeView {
-  policy: string
-  redundancy: string
-  tolerates: number
-}
+export type SchemeView = Static<typeof SchemeSchema>
 
 /** The output of `shoal volume set --policy`. */
-export interface ConversionView {
-  volume: string
-  from: SchemeView
-  to: SchemeView
-  /** `planned` is the result of a dry run, and `done` means that the volume has the policy. */
-  state: 'planned' | 'running' | 'done'
-  /** The bytes that the copy takes of the new policy's usable space, and the room there; null once it has started. */
-  space: { needed: number; available: number } | null
-}
+export type ConversionView = Static<typeof ConversionSchema>
 
 /** The options of a change of policy or key. */
 export interface ConversionOptions {

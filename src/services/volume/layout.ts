@@ -1,43 +1,24 @@
 // Computes where a volume's data is placed, by mapping its extents to PGs and those to disks. This
 // needs only the cluster state, because the mapping is a hash. `Volumes.layout` calls it.
+
 import { setImmediate } from 'node:timers/promises'
+import type { Static } from 'typebox'
 import { type ClusterState, dataShards, peerName, type VolumeRecord } from '../../data/state.ts'
 import { pgOfExtent, volumeSeed } from '../../placement/index.ts'
+import type { DiskLayoutSchema, GroupLayoutSchema, VolumeLayoutSchema } from './schemas.ts'
 
 const blockBytes = 4096
 /** Extents to map before yielding to the event loop; about 10 ms of work. */
 const extentsAtOnce = 2 ** 19
 
 /** The share of a volume that is placed on one disk. */
-export interface DiskLayout {
-  disk: number
-  peer: string
-  rack: string
-  zone: string
-  /** Number of extents with an in-sync replica or shard on this disk. */
-  extents: number
-  /** Number of those extents for which this disk is the preferred read source. Shards count equally. */
-  first: number
-}
+export type DiskLayout = Static<typeof DiskLayoutSchema>
 
 /** The share of a volume that is placed in one PG. Members are disk IDs. */
-export interface GroupLayout {
-  index: number
-  extents: number
-  disks: number[]
-  in_sync: number[]
-  joining: number | null
-}
+export type GroupLayout = Static<typeof GroupLayoutSchema>
 
 /** The placement of a volume's whole address space, written or not. */
-export interface VolumeLayout {
-  volume: string
-  policy: string
-  extent_bytes: number
-  extents: number
-  disks: DiskLayout[]
-  groups: GroupLayout[]
-}
+export type VolumeLayout = Static<typeof VolumeLayoutSchema>
 
 /** Computes the layout of `volume`. PGs and disks without any of its extents are omitted. */
 export async function layoutOf(state: ClusterState, volume: VolumeRecord): Promise<VolumeLayout> {

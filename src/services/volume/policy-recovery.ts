@@ -2,6 +2,7 @@
 // continues from a stale replica or its remaining shards, as in `shoal volume recover`. If nothing is
 // left of it, it is abandoned and restarts empty (docs/internals/protocol.md, rule 40).
 
+import type { Static } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import { countUsable, isRecovering } from '../../common/shards.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -17,22 +18,10 @@ import {
 import { findPolicy } from '../../state/lookups.ts'
 import { lostRangesOf, volumesWithLosses } from '../cluster/health/lost-ranges.ts'
 import { chooseShard, chooseStale, hashOf, type Promotion } from './recovery.ts'
+import type { PolicyRecoverySchema } from './schemas.ts'
 
 /** What the recovery of a policy does, or would do. */
-export interface PolicyRecoveryView {
-  /** Hash of the plan. The operator confirms it, so that only the shown plan is executed. */
-  plan: string
-  /** Number of PGs that continue from a stale replica or from too few shards. */
-  resumed: number
-  /** Number of PGs that restart empty. */
-  abandoned: number
-  /** Number of PGs that changed meanwhile, and were left alone. */
-  refused: number
-  /** The affected volumes, with the size of the ranges in either kind of PG. */
-  volumes: { name: string; stale_bytes: number; lost_bytes: number }[]
-  /** IDs of the absent disks whose data is discarded, even if they return. */
-  discarded: number[]
-}
+export type PolicyRecoveryView = Static<typeof PolicyRecoverySchema>
 
 /**
  * Returns the plan for the named policy, and executes it if `accepted` is its hash.

@@ -1,5 +1,7 @@
 // Implements the deletion of volumes and the recycle bin: `shoal volume delete`, `restore`, `purge`
 // and `list --deleted`. The cluster enforces the rules; this service names the operator's next step.
+
+import type { Static } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import { engineNameLabel, type Labels } from '../../common/labels.ts'
 import { checkNewVolumeName } from '../../common/names.ts'
@@ -17,24 +19,12 @@ import { volumeNamed } from '../../data/state-delta.ts'
 import { refuseIfAttached } from '../../state/exports/held-elsewhere.ts'
 import { findVolume, recycledNamed } from '../../state/lookups.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
+import type { DeletedVolumeSchema } from './schemas.ts'
 import { refuseUndeletable } from './snapshots/guards.ts'
 import type { MeasureVolumes } from './usage.ts'
 
 /** A volume in the recycle bin. Sizes are bytes. */
-export interface DeletedVolumeView {
-  /** `NAME~ID`, which is unique. */
-  name: string
-  former_name: string
-  id: number
-  size: number
-  /** The data that the volume and its snapshots store, without redundancy; null if not measured. */
-  used: number | null
-  policy: string
-  snapshots: string[]
-  labels: Labels
-  deleted_at: string
-  expires_at: string
-}
+export type DeletedVolumeView = Static<typeof DeletedVolumeSchema>
 
 /**
  * The recycle bin service. A volume in the bin is given as `NAME~ID`, or by its former name if no

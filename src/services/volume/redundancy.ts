@@ -1,6 +1,7 @@
 // Explains how much redundancy a volume has left, which disks it lacks, and when their replicas will
 // be rebuilt. It is a pure function of the cluster state, which `Volumes` calls.
 
+import type { Static } from 'typebox'
 import { countUsable } from '../../common/shards.ts'
 import { downDisks } from '../../data/presence.ts'
 import {
@@ -14,31 +15,13 @@ import {
 } from '../../data/state.ts'
 import { policiesReadBy } from '../../state/lookups.ts'
 import { rebuildStart } from '../cluster/health/rebuild-forecast.ts'
+import type { RedundancySchema } from './schemas.ts'
 
 /** The reasons for which a disk provides no current replica. */
 export const absenceCauses = ['peer_down', 'disk_down', 'rebuilding', 'resyncing'] as const
 
 /** The redundancy under the weakest of the policies that a volume reads from. */
-export interface RedundancyView {
-  /** The replicas or shards of a complete PG, and the fewest that any PG has available. */
-  width: number
-  available: number
-  /** How many more it can lose before writes are blocked, and before data is lost; negative if past. */
-  spare_for_writes: number
-  spare_for_data: number
-  groups: number
-  degraded_groups: number
-  absent: {
-    disk: number
-    peer: string
-    cause: (typeof absenceCauses)[number]
-    groups: number
-    /** The earliest start of the automatic rebuild, in ms of cluster time. */
-    rebuild_ms: number | null
-    /** No other disk may take its replicas. */
-    is_irreplaceable: boolean
-  }[]
-}
+export type RedundancyView = Static<typeof RedundancySchema>
 
 /** Describes the redundancy of `volume`. */
 export function redundancyOf(state: ClusterState, volume: VolumeRecord): RedundancyView {

@@ -1,35 +1,17 @@
 // Builds the API's representation of a volume scrub. It combines the results in the cluster
 // state with the progress that the peers report. `Scrubs` calls it.
 
+import type { Static } from 'typebox'
 import { downDisks } from '../../data/presence.ts'
-import {
-  type ClusterState,
-  peerName,
-  pgsOf,
-  type ScrubResult,
-  type VolumeRecord,
-} from '../../data/state.ts'
+import { type ClusterState, peerName, pgsOf, type VolumeRecord } from '../../data/state.ts'
 import type { RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
+import type { DiskScrubSchema, ScrubSchema } from './schemas.ts'
 
 /** The state of a scrub on one disk. */
-export interface DiskScrubView {
-  disk: number
-  peer: string
-  /** Null until the disk has finished. */
-  result: ScrubResult | null
-  /** Progress in bytes of this volume, and remaining seconds; null if queued or not reported. */
-  running: { done: number; total: number; eta_s: number | null } | null
-  /** The disk or its peer is down. It reports its result after it returns. */
-  is_away: boolean
-}
+export type DiskScrubView = Static<typeof DiskScrubSchema>
 
 /** The state of a scrub of one volume. `asked_at` is an ISO 8601 time. */
-export interface ScrubView {
-  id: number
-  asked_at: string
-  is_done: boolean
-  disks: DiskScrubView[]
-}
+export type ScrubView = Static<typeof ScrubSchema>
 
 interface ScrubSelector {
   /** Null selects the most recent scrub. */

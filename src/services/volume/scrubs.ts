@@ -1,35 +1,20 @@
 // Implements `shoal volume scrub` and `shoal disk scrub`. The data process performs them; this
 // service starts them and reads the results from the cluster state.
 
+import type { Static } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { LocalDisk } from '../../data/protocol.ts'
-import {
-  type ClusterState,
-  type DiskRecord,
-  peerName,
-  pgsOf,
-  type ScrubResult,
-} from '../../data/state.ts'
+import { type ClusterState, type DiskRecord, peerName, pgsOf } from '../../data/state.ts'
 import { findIntactVolume } from '../../state/lookups.ts'
 import { type Damage, damageOf } from '../cluster/health/lost-blocks.ts'
 import { type LostRanges, lostRangesOf } from '../cluster/health/lost-ranges.ts'
 import { isScrubPaused, type RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
+import type { CheckSchema } from './schemas.ts'
 import { type ScrubView, scrubOf } from './scrub-view.ts'
 
 /** The state of a disk check. `done` and `total` are bytes. */
-export interface CheckView {
-  /** ID of the check. If none was specified, the ID of whichever scrub is running. */
-  id: number | null
-  running: {
-    done: number
-    total: number
-    bad_blocks: number
-    /** Estimated remaining time in seconds. */
-    eta_s: number | null
-  } | null
-  result: ScrubResult | null
-}
+export type CheckView = Static<typeof CheckSchema>
 
 /** The scrub service. Its methods throw `not_found` for an unknown volume or disk. */
 export class Scrubs {

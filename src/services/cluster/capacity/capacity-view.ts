@@ -1,6 +1,8 @@
 // Computes the usable space of every policy, as a pure function of the cluster state and the disks'
 // reports. `shoal df`, `shoal status` and `shoal policy show` all present this result. Replication
 // is treated as a code with one data shard, so the same arithmetic holds for erasure coding.
+
+import type { Static } from 'typebox'
 import type { Observations } from '../../../data/presence.ts'
 import {
   type ClusterState,
@@ -15,13 +17,10 @@ import { volumesOf } from '../views.ts'
 import { type DiskSpaces, deadDisks, fillOf, liveSpaces } from './disk-space.ts'
 import { type PeerLoss, type PeerLossInput, predictPeerLoss } from './peer-loss.ts'
 import { addTo, ReplicaSizes } from './replica-sizes.ts'
+import type { DiskCapacitySchema, LimitingDiskSchema } from './schemas.ts'
 
 /** The disk that fills up first as a policy's volumes are written. `fill` is from 0 to 1. */
-export interface LimitingDisk {
-  disk: number
-  peer: string
-  fill: number
-}
+export type LimitingDisk = Static<typeof LimitingDiskSchema>
 
 /** The space of one policy. Sizes are bytes as clients see them, without redundancy. */
 export interface PolicyCapacity {
@@ -42,17 +41,7 @@ export interface PolicyCapacity {
 }
 
 /** The space of one disk, in bytes. All but `size` are null if it is dead or has not reported. */
-export interface DiskCapacity {
-  id: number
-  peer: string
-  /** The recorded state, or `down` if the disk should serve I/O but does not. */
-  state: string
-  size: number
-  used: number | null
-  available: number | null
-  /** The used fraction of the data capacity, from 0 to 1. */
-  fill: number | null
-}
+export type DiskCapacity = Static<typeof DiskCapacitySchema>
 
 /** The space of the cluster. `raw` counts every replica, on the live disks that are not `out`. */
 export interface CapacityView {

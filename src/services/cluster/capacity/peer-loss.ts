@@ -1,6 +1,8 @@
 // Predicts whether the replicas of any one peer could be rebuilt on the other peers. It computes
 // the share of every disk without that peer, and compares the resulting usage with the threshold at
 // which data movement stops. The capacity report includes the result for each policy.
+
+import type { Static } from 'typebox'
 import {
   type ClusterState,
   dataShards,
@@ -13,6 +15,7 @@ import { type DiskShares, diskSharesIn, PlacementError } from '../../../placemen
 import { placementPolicy, topologyOf } from '../placement-input.ts'
 import { type DiskSpaces, roomOf } from './disk-space.ts'
 import { addTo, type ReplicaSizes } from './replica-sizes.ts'
+import type { PeerLossSchema } from './schemas.ts'
 
 /**
  * The outcomes of losing a peer, from best to worst:
@@ -32,13 +35,7 @@ export const peerLossOutcomes = [
 ] as const
 
 /** The worst outcome of losing one peer. `peer` and `disk` are set only for `no_space`. */
-export interface PeerLoss {
-  outcome: (typeof peerLossOutcomes)[number]
-  /** The name of the peer whose replicas would not fit. */
-  peer: string | null
-  /** A disk that would reach the threshold. */
-  disk: number | null
-}
+export type PeerLoss = Static<typeof PeerLossSchema>
 
 /** The figures that the prediction rests on. `spaces` covers only the disks that are not `dead`. */
 export interface PeerLossInput {

@@ -2,6 +2,7 @@
 // collects the findings of the other modules in this folder and adds those about peers, disks and
 // policies. The daemon gathers the input.
 
+import type { Static } from 'typebox'
 import { countPositions } from '../../../common/shards.ts'
 import { downDisks, excludedDisks } from '../../../data/presence.ts'
 import type { DataStatus, TaskProgress, TimeReport } from '../../../data/protocol.ts'
@@ -22,7 +23,7 @@ import {
 import type { ClaimOutcome } from '../../../state/documents/tie-break.ts'
 import { policiesReadBy } from '../../../state/lookups.ts'
 import { blockedIoFindings, blockingPeers, effectivePolicyState } from '../blocked-io.ts'
-import { capacityView, type DiskCapacity, type PolicyCapacity } from '../capacity/capacity-view.ts'
+import { capacityView, type DiskCapacity } from '../capacity/capacity-view.ts'
 import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
 import { maxReplicasWithout } from '../placement-input.ts'
 import { joinTasks } from '../tasks/join-tasks.ts'
@@ -82,6 +83,7 @@ import { removedDriveFindings } from './removed-drives.ts'
 import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
 import { scheduleFindings } from './schedule-findings.ts'
+import type { StatusSchema } from './schemas.ts'
 import { serviceFindings } from './service-findings.ts'
 import { recoveringFinding, unprotectedFindings } from './shard-findings.ts'
 import { siteFindings } from './site-findings.ts'
@@ -111,23 +113,7 @@ export interface Reason {
 export type Health = 'ok' | 'warn' | 'error'
 
 /** The output of `shoal status`. */
-export interface StatusView {
-  health: Health
-  /** A reason with the severity `ok` is only a notice. */
-  reasons: (Reason & { severity: Health })[]
-  cluster: { name: string; id: string; map_epoch: number; leader: string | null }
-  peers: { name: string; state: string }[]
-  /** A disk counts as `down`, and not as `in`, also while its peer is down. */
-  disks: { total: number; in: number; down: number }
-  /** `total` and `used` are the raw bytes of the live disks, counting every replica. */
-  capacity: {
-    total: number
-    used: number
-    policies: Pick<PolicyCapacity, 'name' | 'available' | 'limited_by'>[]
-  }
-  volumes: { total: number; degraded: number; blocked: number }
-  tasks: TaskView[]
-}
+export type StatusView = Static<typeof StatusSchema>
 
 /**
  * The input of `clusterStatus`. Maps are keyed by disk ID and contain only the disks whose peer has

@@ -1,15 +1,13 @@
 // This peer's part in `shoal cluster stop`, which asks every peer at once. The daemon then ends its own
 // I/O, and keeps its stores open until the other peers have done so too.
+
+import type { Static } from 'typebox'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { attachedOn } from '../../../data/state.ts'
+import type { StoppingSchema } from './schemas.ts'
 
 /** What the stop of one peer interrupts. */
-export interface Stopping {
-  cluster: string
-  peer: string
-  /** The names of the volumes that are attached on the peer. */
-  volumes: string[]
-}
+export type Stopping = Static<typeof StoppingSchema>
 
 /** Dependencies of `ClusterStop`. */
 export interface ClusterStopInit {

@@ -1,5 +1,7 @@
 // Implements `shoal cluster time`. The data process keeps the cluster time (docs/internals/time.md);
 // this service shows it, and lets the operator step it to the time of the peers' clocks.
+
+import type { Static } from 'typebox'
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { TimeReport } from '../../../data/protocol.ts'
@@ -10,34 +12,16 @@ import {
   peerName,
   snapshotsOf,
 } from '../../../data/state.ts'
+import type { StepSchema, TimeSchema } from './schemas.ts'
 
 /** The cluster time. Times are in RFC 3339 format. */
-export interface TimeView {
-  cluster: string
-  time: string
-  /** Whether a majority of the clocks agrees with `time`. */
-  confirmed: boolean
-  /** By how many ms a majority of the clocks is ahead; null if there is no majority. */
-  offset_ms: number | null
-  /** While expiry is suspended, the last time that was confirmed. */
-  suspended_since: string | null
-  skewed: { peer: string; offset_ms: number }[]
-}
+export type TimeView = Static<typeof TimeSchema>
 
 /** `accept` counts the step as time that has passed; `correct` does not. */
 export type StepMode = 'accept' | 'correct'
 
 /** A step and its irreversible effects. */
-export interface StepView {
-  cluster: string
-  by_ms: number
-  time: string
-  /** The numbers of snapshots whose lock ends with the step, and whose `--keep` time does. */
-  locks_ended: number
-  snapshots_expired: number
-  /** The number of deleted volumes whose time in the recycle bin ends. */
-  volumes_expired: number
-}
+export type StepView = Static<typeof StepSchema>
 
 /** A step that the operator has confirmed may differ from the present offset by this much. */
 const toleranceMs = 30_000

@@ -1,6 +1,7 @@
 // Lists what a compromised peer may know and what it could have added, for `shoal peer exposure`. A peer
 // can change the cluster state without a trace, so the list follows from its roles and not from the history.
 
+import type { Static } from 'typebox'
 import {
   type ClusterState,
   type GrantRecord,
@@ -11,6 +12,7 @@ import { authorityOf } from '../../../state/authority.ts'
 import { storageOf } from '../../../state/documents/tie-break.ts'
 import { urlOf } from '../../../state/sites.ts'
 import { joinTokenId } from './join-tokens.ts'
+import type { ExposedItemSchema, ExposureSchema } from './schemas.ts'
 
 /** The kinds of objects, in the order in which the operator should handle them (SECURITY.md). */
 export const exposedKinds = [
@@ -31,21 +33,10 @@ export const exposedKinds = [
 ] as const
 
 /** The affected objects of one kind. */
-export interface ExposedItem {
-  kind: (typeof exposedKinds)[number]
-  /** Whether the peer may know their secrets. Otherwise it could only have added or changed them. */
-  knows_secret: boolean
-  names: string[]
-  next: string
-}
+export type ExposedItem = Static<typeof ExposedItemSchema>
 
 /** The output of `shoal peer exposure`. */
-export interface ExposureView {
-  peer: string
-  /** A removed peer leaves no record of its roles, so it counts as a voter with disks. */
-  is_member: boolean
-  items: ExposedItem[]
-}
+export type ExposureView = Static<typeof ExposureSchema>
 
 /** Returns what the peer called `name` exposes at the cluster time `nowMs`. Empty kinds are omitted. */
 export function exposureOf(state: ClusterState, name: string, nowMs: number): ExposureView {

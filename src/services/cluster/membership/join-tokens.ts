@@ -1,17 +1,14 @@
 // Lists and revokes join tokens, for `shoal cluster token --list` and `--revoke`. The cluster keeps
 // only the hash of a token, whose first digits serve as its ID.
+
+import type { Static } from 'typebox'
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { peerName } from '../../../data/state.ts'
+import type { JoinTokenSchema } from './schemas.ts'
 
 /** A join token, without its secret. */
-export interface JoinTokenView {
-  id: string
-  state: 'open' | 'used' | 'expired'
-  expires_at: string
-  /** The peer that joined with it. */
-  used_by: string | null
-}
+export type JoinTokenView = Static<typeof JoinTokenSchema>
 
 /** Returns the ID of the join token with this hash. */
 export function joinTokenId(hash: string): string {

@@ -1,17 +1,14 @@
 // Checks whether this peer may leave its cluster. A removed peer leaves by discarding its cluster
 // state, after which it can join a cluster again. `Membership` calls this check first.
+
+import type { Static } from 'typebox'
 import { ShoalError } from '../../../common/errors.ts'
 import type { ServedDevice } from '../../../data/protocol.ts'
 import type { ClusterState } from '../../../data/state.ts'
+import type { LeavingSchema } from './schemas.ts'
 
 /** What a peer leaves behind when it leaves its cluster. */
-export interface LeavingView {
-  /** Name of the cluster. */
-  cluster: string
-  cluster_id: string
-  /** Paths of the local disks that still hold data of the cluster, which no longer uses it. */
-  disks: string[]
-}
+export type LeavingView = Static<typeof LeavingSchema>
 
 /**
  * Describes what leaving would leave behind. `self` is the local peer's ID.

@@ -2,6 +2,7 @@
 // upgrading a cluster. The data process does the work; this service adds the local peer's identity
 // and keeps the daemon's view of its membership current. The API routes call it.
 
+import type { Static } from 'typebox'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
@@ -12,6 +13,7 @@ import { type NetworkChoice, networksOf } from '../../../state/documents/network
 import type { PresenceOf } from '../views.ts'
 import { joinTokenId } from './join-tokens.ts'
 import { type LeavingView, leavingView } from './leave.ts'
+import type { JoinedSchema } from './schemas.ts'
 import { describeFaultTolerance, votersView } from './voters.ts'
 
 /** The name, addresses and failure domains with which the local peer registers. */
@@ -58,13 +60,7 @@ export interface ClusterView {
 }
 
 /** The identity of the local peer after it has created or joined a cluster. */
-export interface JoinedView {
-  cluster_id: string
-  peer_id: number
-  peer: string
-  /** See `Self.addressWarning`. */
-  warning?: string | undefined
-}
+export type JoinedView = Static<typeof JoinedSchema>
 
 /** Parameters for restoring a cluster from its disks. */
 export interface RestoreRequest {

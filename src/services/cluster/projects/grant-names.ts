@@ -1,16 +1,14 @@
 // Translates between the grants of restricted clients and the names of projects and volumes, by which
 // the operator knows them.
+
+import type { Static } from 'typebox'
 import type { ClusterState, GrantRecord, GrantScope } from '../../../data/state.ts'
 import { findVolume } from '../../../state/lookups.ts'
 import { findProject, projects } from './records.ts'
+import type { GrantSchema } from './schemas.ts'
 
 /** A grant as the operator sees it. */
-export interface GrantView {
-  kind: 'project' | 'volume'
-  /** The client itself knows a project only by its prefix, and shows `PREFIX*`. */
-  name: string
-  read_only: boolean
-}
+export type GrantView = Static<typeof GrantSchema>
 
 /** Projects and volumes, by name. */
 export interface GrantNames {

@@ -1,22 +1,15 @@
 // Determines what the requests of a volume wait for, from the time that its head has spent in each
 // stage. It is a pure function, behind `shoal top`, `shoal volume show` and the console.
+
+import type { Static } from 'typebox'
 import type { StageCounters } from '../../../data/protocol.ts'
+import type { DelaySchema } from './schemas.ts'
 
 /** The largest part of a latency. `disk` is one disk or the path to it; `disks` is no single one. */
 export const delayCauses = ['limit', 'queue', 'disk', 'disks'] as const
 
 /** The mean latency of a volume's requests by stage, in microseconds. */
-export interface Delay {
-  cause: (typeof delayCauses)[number]
-  /** The wait at the volume's limits. */
-  limit_us: number
-  /** The wait in the head for overlapping writes, a change of members, or space. */
-  queue_us: number
-  /** The wait for the replies of the disks, including the network. */
-  disks_us: number
-  /** The disk that accounts for most of `disks_us`, if there is one. */
-  disk: { id: number; peer: string } | null
-}
+export type Delay = Static<typeof DelaySchema>
 
 /** With two replicas of equal speed, each is the slower one half of the time. */
 const singleDiskShareMin = 0.75

@@ -1,46 +1,22 @@
 // Combines the activity that the peers measured into rates and latencies for the cluster and for each
 // volume, peer and disk. It is a pure function; `Stats` collects its input.
+
+import type { Static, TObject } from 'typebox'
 import { type Activity, type Completed, sum, type VolumeActivity } from './activity.ts'
 import { type Delay, delayOf } from './delay.ts'
+import type { DiskLoadSchema, ioFields, RateSchema, StatsSchema } from './schemas.ts'
 
 /** The rate and latency of reads or of writes. The latencies are null without operations. */
-export interface Rate {
-  iops: number
-  bytes_per_second: number
-  mean_us: number | null
-  /** Interpolated in buckets whose bounds double, so it can be off by up to a factor of two. */
-  p99_us: number | null
-}
+export type Rate = Static<typeof RateSchema>
 
 /** Client I/O, as the heads see it. Replication and background work are not included. */
-export interface Io {
-  read: Rate
-  write: Rate
-  errors_per_second: number
-  /** Operations that had not completed at the end of the interval. */
-  in_flight: number
-}
+export type Io = Static<TObject<typeof ioFields>>
 
 /** The load of one disk. The latencies are medians of small requests, or null if unknown. */
-export interface DiskLoad {
-  id: number
-  peer: string
-  write_bytes_per_second: number
-  commits_per_second: number
-  queued: number
-  read_us: number | null
-  write_us: number | null
-}
+export type DiskLoad = Static<typeof DiskLoadSchema>
 
 /** The output of `shoal top`. Only attached volumes and serving disks are listed. */
-export interface StatsView {
-  total: Io
-  volumes: (Io & { name: string; peer: string; delay: Delay | null })[]
-  peers: (Io & { name: string; volumes: number; disk_write_bytes_per_second: number })[]
-  disks: DiskLoad[]
-  /** The peers that did not reply. Their I/O is missing from all figures. */
-  unreported: string[]
-}
+export type StatsView = Static<typeof StatsSchema>
 
 /** The reply of one peer, or null if there was none. */
 export interface PeerReport {

@@ -1,6 +1,8 @@
 // Implements the `shoal alert` operations: targets, tests and silences. The API routes call this
 // service; `AlertDispatcher` sends the alerts themselves.
+
 import { isDeepStrictEqual } from 'node:util'
+import type { Static } from 'typebox'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkHealthCode } from '../../../common/health-codes.ts'
 import { checkName } from '../../../common/names.ts'
@@ -9,6 +11,7 @@ import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { AlertChannel, AlertsRecord, AlertTargetRecord } from '../../../data/state.ts'
 import { checkChannel, describeChannel } from './channels.ts'
 import { messageOf, summarize } from './message.ts'
+import type { AlertTargetSchema } from './schemas.ts'
 import type { SealedUrls } from './sealed-urls.ts'
 
 /** Parameters of `shoal alert target add`. Exactly one of `webhook` and `smtp` is a URL. */
@@ -22,14 +25,7 @@ export interface NewAlertTarget {
 }
 
 /** A target without its secrets. `pending` counts the notifications that it has yet to receive. */
-export interface AlertTargetView {
-  name: string
-  kind: AlertChannel['kind']
-  destination: string
-  severity: string
-  pending: number
-  failure: string | null
-}
+export type AlertTargetView = Static<typeof AlertTargetSchema>
 
 /** The output of `shoal alert list`. Times are ISO 8601 strings, and a null code means all codes. */
 export interface AlertsView {

@@ -1,10 +1,13 @@
 // Talks to the OpenID Connect provider, and returns the identity that it has verified. The client holds the
 // secrets of its own attempt, so a peer keeps no state, and another peer can complete what one has begun.
 // `SignIn` calls it. The library is loaded on first use, because most clusters have no provider.
+
 import { readFile } from 'node:fs/promises'
 import type * as Library from 'openid-client'
+import type { Static } from 'typebox'
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
+import type { DeviceAttemptSchema } from './schemas.ts'
 
 /** The settings of the section `oidc`. */
 export interface ProviderSettings {
@@ -31,13 +34,7 @@ export interface BrowserSecrets {
 }
 
 /** A started device grant (RFC 8628, section 3.2). */
-export interface DeviceAttempt {
-  device_code: string
-  user_code: string
-  url: string
-  interval_ms: number
-  expires_in_ms: number
-}
+export type DeviceAttempt = Static<typeof DeviceAttemptSchema>
 
 /** Why a device grant has no result yet (RFC 8628, section 3.5). */
 export type DeviceDelay = 'authorization_pending' | 'slow_down'

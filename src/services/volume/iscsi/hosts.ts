@@ -2,6 +2,7 @@
 // targets (docs/internals/iscsi.md, rules G15 and G16), and to NBD exports with TLS.
 
 import { randomBytes } from 'node:crypto'
+import type { Static, TObject } from 'typebox'
 import { sleep } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { canonicalInitiator, withPrefixLength } from '../../../common/initiators.ts'
@@ -10,6 +11,7 @@ import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ClusterState, HostChap, HostRecord } from '../../../data/state.ts'
 import { exportedName, isFingerprint, tlsExports } from '../../../state/exports/tls-exports.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
+import type { CredentialsSchema, hostFields } from './schemas.ts'
 
 /** After this time, no write that a gateway had accepted before a revocation is still on its way. */
 export const revocationMs = 4_000
@@ -32,22 +34,10 @@ export interface HostSettings {
 }
 
 /** A host as the API shows it. `volumes` are those that it may use. */
-export interface HostView {
-  name: string
-  initiators: string[]
-  certificates: string[]
-  networks: string[]
-  chap: ChapMode
-  volumes: string[]
-}
+export type HostView = Static<TObject<typeof hostFields>>
 
 /** New CHAP credentials, which cannot be read again. */
-export interface Credentials {
-  user: string
-  secret: string
-  mutual_user: string | null
-  mutual_secret: string | null
-}
+export type Credentials = Static<typeof CredentialsSchema>
 
 /** Builds the API's representation of a host. */
 export function hostView(state: ClusterState, host: HostRecord): HostView {

@@ -1,6 +1,8 @@
 // Implements `shoal peer set --iscsi-portal`. The portal is part of the cluster state; the peer's
 // data process opens it, and reports the result there.
+
 import { isIP } from 'node:net'
+import type { Static } from 'typebox'
 import { poll } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { parseHostPort } from '../../../common/host-port.ts'
@@ -9,18 +11,14 @@ import { type ClusterState, type PortalRecord, peerName } from '../../../data/st
 import { portalOf } from '../../../state/exports/iscsi.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
 import { findPeer } from '../../cluster/membership/peers.ts'
+import type { PortalSchema } from './schemas.ts'
 
 const defaultPort = 3260
 const reportTimeoutMs = 15_000
 const pollMs = 20
 
 /** A portal as the API shows it. It is `pending` until its peer has tried to listen. */
-export interface PortalView {
-  peer: string
-  address: string
-  state: 'pending' | 'listening' | 'failed'
-  error: string | null
-}
+export type PortalView = Static<typeof PortalSchema>
 
 /** Builds the API's representation of a portal. */
 export function portalView(state: ClusterState, portal: PortalRecord): PortalView {

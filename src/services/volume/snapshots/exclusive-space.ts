@@ -1,24 +1,17 @@
 // Determines how a volume's space divides into live data and snapshots, and what deleting snapshots would
 // free (docs/internals/snapshots.md, "Space"). This module predicts which layers would be merged or
 // dropped, and the stores count the blocks that would remain.
+
+import type { Static } from 'typebox'
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { StackCounts } from '../../../data/protocol.ts'
 import { type ClusterState, pgsOf, type VolumeRecord } from '../../../data/state.ts'
 import { measuredUsage } from '../volume-view.ts'
+import type { VolumeSpaceSchema } from './schemas.ts'
 
 /** The used space of a volume in bytes, without redundancy. The three parts add up to `used`. */
-export interface VolumeSpace {
-  used: number
-  /** What the volume would use without any snapshot. */
-  live: number
-  /** What only snapshots hold. */
-  snapshots: number
-  /** What deleted snapshots hold until their layers are merged. */
-  freeing: number
-  /** The figures come from a sample, or not all replicas were counted. */
-  is_estimate: boolean
-}
+export type VolumeSpace = Static<typeof VolumeSpaceSchema>
 
 /** Layers that become one, from the bottom up. */
 type Stack = number[]

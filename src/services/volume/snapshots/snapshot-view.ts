@@ -1,37 +1,14 @@
 // Builds the API's representation of snapshots and schedules, and attributes the space of a volume's
 // layers to its snapshots. These are pure functions of the cluster state.
-import type { Labels } from '../../../common/labels.ts'
+
+import type { Static } from 'typebox'
 import { type ClusterState, isActive, peerName, type VolumeRecord } from '../../../data/state.ts'
 import { readersOf } from '../../../state/exports/readers.ts'
 import { fullName } from '../../../state/lookups.ts'
+import type { SnapshotSchema } from './schemas.ts'
 
 /** The output of `shoal snapshot show`. Sizes are bytes, and times are in ISO 8601. */
-export interface SnapshotView {
-  /** `VOLUME@SNAPSHOT`. */
-  name: string
-  volume: string
-  volume_id: number
-  id: number
-  /** Equal only for a snapshot and the copies that were received from it. */
-  identity: string
-  /** Snapshots that were taken at one instant have the same group. */
-  group: number
-  size: number
-  /** The data written since the previous snapshot, in one replica; null if it was not measured. */
-  used: number | null
-  /** What deleting only this snapshot would free; null if it was not measured. */
-  exclusive: number | null
-  /** The snapshot was deleted, and is kept only for its clones. */
-  deleted: boolean
-  created_at: string
-  expires_at: string | null
-  locked_until: string | null
-  /** The interval of the schedule that took it. */
-  schedule_ms: number | null
-  clones: string[]
-  attached: { peer: string; via: string }[]
-  labels: Labels
-}
+export type SnapshotView = Static<typeof SnapshotSchema>
 
 /** Keeps the first snapshot of each of the latest `count` periods that have one. */
 export interface RetentionTier {

@@ -1,17 +1,12 @@
 // Implements the daemon's side of `shoal snapshot diff`, `digest`, `send` and `receive`. It validates
 // each request and prepares temporary exports. A stream passes through them in the command itself.
 
+import type { Static } from 'typebox'
 import { repeatAdvised, ShoalError } from '../../../common/errors.ts'
 import { checkName, parseSnapshotName } from '../../../common/names.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { isActive, isEncrypted, snapshotsOf, type VolumeRecord } from '../../../data/state.ts'
-import {
-  type ChangedRange,
-  native,
-  type Transfer,
-  type TransferExport,
-  unwrap,
-} from '../../../native.ts'
+import { native, type Transfer, type TransferExport, unwrap } from '../../../native.ts'
 import { refuseIfPeerRemoved } from '../../../state/exports/held-elsewhere.ts'
 import { canonicalName } from '../../../state/exports/held-names.ts'
 import { transferOf } from '../../../state/exports/transfer-exports.ts'
@@ -20,6 +15,7 @@ import { findVolume } from '../../../state/lookups.ts'
 import { cutGroup, newIdentity } from '../snapshots/cut.ts'
 import { readIndexUsage, refuseFullIndex } from '../snapshots/space.ts'
 import type { Volumes } from '../volumes.ts'
+import type { DiffSchema, DigestSchema } from './schemas.ts'
 import { endedError, Sessions, type SessionsInit } from './sessions.ts'
 import {
   chainOf,
@@ -45,20 +41,10 @@ export interface TransferView {
 }
 
 /** The digest of a snapshot's content (docs/internals/formats/backup.md). `size` is in bytes. */
-export interface DigestView {
-  name: string
-  identity: string
-  size: number
-  algorithm: 'sparse-sha256' | 'sha256'
-  digest: string
-}
+export type DigestView = Static<typeof DigestSchema>
 
 /** One page of changed ranges. `next` is the offset of the next page, or null after the last. */
-export interface DiffView {
-  size: number
-  ranges: ChangedRange[]
-  next: number | null
-}
+export type DiffView = Static<typeof DiffSchema>
 
 const blockBytes = 4096
 /** A failure to take the end snapshot discards the whole stream, so it is worth a long wait. */

@@ -1,0 +1,59 @@
+// The schemas of the views in this folder, with which the API serializes its replies. The services
+// derive their types from them, with imports of types only.
+
+import { Type } from 'typebox'
+import { Nullable } from '../../../common/schemas.ts'
+import { LimitingDiskSchema } from '../capacity/schemas.ts'
+import { TaskSchema } from '../tasks/schemas.ts'
+
+const Health = Type.Enum(['ok', 'warn', 'error'])
+
+/** The fields that describe how much can still be written under a policy. */
+export const availableFields = {
+  name: Type.String(),
+  available: Nullable(
+    Type.Integer({ description: 'bytes that clients can write until the first disk is full' }),
+  ),
+  limited_by: Nullable(LimitingDiskSchema),
+}
+
+/** The schema of `StatusView`. */
+export const StatusSchema = Type.Object({
+  health: Health,
+  /** A reason with the severity `ok` is only a notice. */
+  reasons: Type.Array(
+    Type.Object({
+      code: Type.String(),
+      severity: Health,
+      message: Type.String(),
+      next: Type.String(),
+      planned: Type.Optional(
+        Type.Boolean({ description: 'the maintenance of a peer explains it' }),
+      ),
+    }),
+  ),
+  cluster: Type.Object({
+    name: Type.String(),
+    id: Type.String(),
+    map_epoch: Type.Integer(),
+    leader: Nullable(Type.String()),
+  }),
+  peers: Type.Array(Type.Object({ name: Type.String(), state: Type.String() })),
+  disks: Type.Object({
+    total: Type.Integer(),
+    in: Type.Integer(),
+    down: Type.Integer({ description: 'including the disks of peers that are down' }),
+  }),
+  /** `total` and `used` are the raw bytes of the live disks, counting every replica. */
+  capacity: Type.Object({
+    total: Type.Integer(),
+    used: Type.Integer(),
+    policies: Type.Array(Type.Object(availableFields)),
+  }),
+  volumes: Type.Object({
+    total: Type.Integer(),
+    degraded: Type.Integer(),
+    blocked: Type.Integer(),
+  }),
+  tasks: Type.Array(TaskSchema),
+})

@@ -1,0 +1,73 @@
+// The schemas of the views in this folder, with which the API serializes its replies. The services
+// derive their types from them, with imports of types only.
+
+import { Type } from 'typebox'
+import { Nullable } from '../../../common/schemas.ts'
+import { delayCauses } from './delay.ts'
+
+/** The schema of `Delay`. */
+export const DelaySchema = Type.Object(
+  {
+    cause: Type.Enum([...delayCauses], { description: 'the largest part; `disk` is a single one' }),
+    limit_us: Type.Integer({ description: 'the wait at the limits of the volume' }),
+    queue_us: Type.Integer({ description: 'the wait for overlapping writes, members or space' }),
+    disks_us: Type.Integer({ description: 'the wait for the disks, including the network' }),
+    disk: Nullable(Type.Object({ id: Type.Integer(), peer: Type.String() })),
+  },
+  { description: 'the mean latency by stage; only the peer that runs the head has it' },
+)
+
+const Microseconds = Nullable(Type.Integer({ description: 'microseconds' }))
+
+/** The schema of `Rate`. */
+export const RateSchema = Type.Object({
+  iops: Type.Number(),
+  bytes_per_second: Type.Integer(),
+  mean_us: Microseconds,
+  /** Interpolated in buckets whose bounds double, so it can be off by up to a factor of two. */
+  p99_us: Microseconds,
+})
+
+/** The fields of `Io`. */
+export const ioFields = {
+  read: RateSchema,
+  write: RateSchema,
+  errors_per_second: Type.Number(),
+  in_flight: Type.Integer(),
+}
+
+/** The schema of `DiskLoad`. */
+export const DiskLoadSchema = Type.Object({
+  id: Type.Integer(),
+  peer: Type.String(),
+  write_bytes_per_second: Type.Integer(),
+  commits_per_second: Type.Number(),
+  queued: Type.Integer(),
+  read_us: Microseconds,
+  write_us: Microseconds,
+})
+
+/** The schema of `StatsView`. */
+export const StatsSchema = Type.Object({
+  total: Type.Object(ioFields),
+  volumes: Type.Array(
+    Type.Object({
+      name: Type.String(),
+      peer: Type.String(),
+      ...ioFields,
+      delay: Nullable(DelaySchema),
+    }),
+  ),
+  peers: Type.Array(
+    Type.Object({
+      name: Type.String(),
+      volumes: Type.Integer(),
+      ...ioFields,
+      disk_write_bytes_per_second: Type.Integer(),
+    }),
+  ),
+  disks: Type.Array(DiskLoadSchema),
+  unreported: Type.Array(Type.String(), {
+    description: 'peers that did not reply, and whose I/O is not counted',
+  }),
+})

@@ -1,0 +1,38 @@
+// The schemas of the views in this folder, with which the API serializes its replies. The services
+// derive their types from them, with imports of types only.
+
+import { Type } from 'typebox'
+import { Nullable } from '../../../common/schemas.ts'
+
+export const Strings = Type.Array(Type.String())
+
+export const ChapMode = Type.Enum(['none', 'one_way', 'mutual'])
+
+/** The fields of `HostView`. */
+export const hostFields = {
+  name: Type.String(),
+  initiators: Strings,
+  certificates: Strings,
+  networks: Strings,
+  chap: ChapMode,
+  volumes: Strings,
+}
+
+/** The schema of `Credentials`. */
+export const CredentialsSchema = Type.Object(
+  {
+    user: Type.String(),
+    secret: Type.String(),
+    mutual_user: Nullable(Type.String()),
+    mutual_secret: Nullable(Type.String()),
+  },
+  { description: 'the new CHAP credentials, which are not shown again' },
+)
+
+/** The schema of `PortalView`. */
+export const PortalSchema = Type.Object({
+  peer: Type.String(),
+  address: Type.String(),
+  state: Type.Enum(['pending', 'listening', 'failed']),
+  error: Nullable(Type.String({ description: 'why the peer cannot listen' })),
+})

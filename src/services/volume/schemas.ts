@@ -1,0 +1,194 @@
+// The schemas of the views in this folder, with which the API serializes its replies. The services
+// derive their types from them, with imports of types only.
+
+import { Type } from 'typebox'
+import { Nullable } from '../../common/schemas.ts'
+import { absenceCauses } from './redundancy.ts'
+
+/** The schema of `BenchView`. */
+export const BenchSchema = Type.Object({
+  requests: Type.Integer(),
+  seconds: Type.Number(),
+  requests_per_second: Type.Number(),
+  bytes_per_second: Type.Number(),
+  p50_us: Type.Integer({ description: 'median latency in microseconds' }),
+  p99_us: Type.Integer(),
+  p999_us: Type.Integer(),
+  max_us: Type.Integer(),
+})
+
+/** The schema of `CompressionView`. */
+export const CompressionSchema = Type.Object({
+  volume: Type.String(),
+  compressed: Type.Boolean(),
+  used: Nullable(Type.Integer({ description: 'bytes without redundancy; null if not measured' })),
+  logical: Nullable(Type.Integer({ description: '`used` before compression' })),
+  pending_disks: Type.Array(Type.Integer(), {
+    description: 'the disks that have not finished the last request to compress the volume',
+  }),
+  silent_disks: Type.Array(Type.Integer(), { description: 'the in-sync disks that did not reply' }),
+})
+
+/** The schema of `SchemeView`. */
+export const SchemeSchema = Type.Object({
+  policy: Type.String(),
+  redundancy: Type.String(),
+  tolerates: Type.Integer({ description: 'replicas or shards of a block that can be lost' }),
+})
+
+/** The schema of `ConversionView`. */
+export const ConversionSchema = Type.Object({
+  volume: Type.String(),
+  from: SchemeSchema,
+  to: SchemeSchema,
+  state: Type.Enum(['planned', 'running', 'done'], {
+    description: 'while it is running, the task convert-VOLUME shows the progress',
+  }),
+  space: Nullable(
+    Type.Object(
+      { needed: Type.Integer(), available: Type.Integer() },
+      {
+        description: 'bytes to copy, and the room for them; null if the change had started before',
+      },
+    ),
+  ),
+})
+
+/** The schema of `DiskLayout`. */
+export const DiskLayoutSchema = Type.Object({
+  disk: Type.Integer(),
+  peer: Type.String(),
+  rack: Type.String(),
+  zone: Type.String(),
+  extents: Type.Integer({ description: 'extents with a replica on this disk' }),
+  first: Type.Integer({
+    description: 'extents for which this disk is the first choice for reads',
+  }),
+})
+
+/** The schema of `GroupLayout`. */
+export const GroupLayoutSchema = Type.Object({
+  index: Type.Integer(),
+  extents: Type.Integer(),
+  disks: Type.Array(Type.Integer()),
+  in_sync: Type.Array(Type.Integer()),
+  joining: Nullable(Type.Integer({ description: 'the disk that is being synchronized' })),
+})
+
+/** The schema of `VolumeLayout`. */
+export const VolumeLayoutSchema = Type.Object({
+  volume: Type.String(),
+  policy: Type.String(),
+  extent_bytes: Type.Integer(),
+  extents: Type.Integer(),
+  disks: Type.Array(DiskLayoutSchema),
+  groups: Type.Array(GroupLayoutSchema),
+})
+
+/** The schema of `PolicyRecoveryView`. */
+export const PolicyRecoverySchema = Type.Object({
+  plan: Type.String({ description: 'identifies this exact loss; pass it as `accept` to proceed' }),
+  resumed: Type.Integer({ description: 'PGs that continue from stale replicas or too few shards' }),
+  abandoned: Type.Integer({ description: 'PGs that restart empty' }),
+  refused: Type.Integer({ description: 'PGs that changed meanwhile' }),
+  /** The affected volumes, with the size of the ranges in either kind of PG. */
+  volumes: Type.Array(
+    Type.Object({ name: Type.String(), stale_bytes: Type.Integer(), lost_bytes: Type.Integer() }),
+  ),
+  discarded: Type.Array(Type.Integer(), { description: 'offline disks whose data is discarded' }),
+})
+
+/** The labels of a volume. */
+export const LabelsSchema = Type.Record(Type.String(), Type.String())
+
+/** The schema of `DeletedVolumeView`. */
+export const DeletedVolumeSchema = Type.Object({
+  name: Type.String({ description: 'NAME~ID, which is unique' }),
+  former_name: Type.String(),
+  id: Type.Integer(),
+  size: Type.Integer({ description: 'bytes' }),
+  used: Nullable(
+    Type.Integer({
+      description:
+        'bytes that the volume and its snapshots store, without redundancy; null if not measured',
+    }),
+  ),
+  policy: Type.String(),
+  snapshots: Type.Array(Type.String()),
+  labels: LabelsSchema,
+  deleted_at: Type.String(),
+  expires_at: Type.String({ description: 'when the volume is purged automatically' }),
+})
+
+/** The schema of `RedundancyView`. */
+export const RedundancySchema = Type.Object({
+  width: Type.Integer({ description: 'the replicas or shards of a complete placement group' }),
+  available: Type.Integer({ description: 'the fewest that any group has available and in sync' }),
+  spare_for_writes: Type.Integer({ description: 'how many more may fail before writes block' }),
+  spare_for_data: Type.Integer({ description: 'how many more may be lost without losing data' }),
+  groups: Type.Integer(),
+  degraded_groups: Type.Integer(),
+  absent: Type.Array(
+    Type.Object({
+      disk: Type.Integer(),
+      peer: Type.String(),
+      cause: Type.Enum([...absenceCauses]),
+      groups: Type.Integer(),
+      rebuild_ms: Nullable(Type.Integer({ description: 'the earliest start of the rebuild' })),
+      is_irreplaceable: Type.Boolean({ description: 'no other disk may take its replicas' }),
+    }),
+  ),
+})
+
+const ScrubResult = Type.Object({
+  blocks: Type.Integer({ description: 'blocks read and verified' }),
+  bad: Type.Integer({ description: 'corrupt blocks' }),
+  repaired: Type.Integer(),
+  lost: Type.Integer({ description: 'blocks with no good replica' }),
+  postponed: Type.Integer({ description: 'corrupt blocks whose repair was postponed' }),
+  metadata: Type.Integer({ description: 'metadata errors found and repaired' }),
+})
+
+/** The schema of `DiskScrubView`. */
+export const DiskScrubSchema = Type.Object({
+  disk: Type.Integer(),
+  peer: Type.String(),
+  /** Null until the disk has finished. */
+  result: Nullable(ScrubResult),
+  running: Nullable(
+    Type.Object(
+      {
+        done: Type.Integer({ description: 'bytes' }),
+        total: Type.Integer({ description: 'bytes' }),
+        eta_s: Nullable(Type.Integer()),
+      },
+      { description: 'the progress that the peer last reported, a few seconds ago' },
+    ),
+  ),
+  is_away: Type.Boolean({
+    description: 'the disk or its peer is down; the scrub resumes when it returns',
+  }),
+})
+
+/** The schema of `ScrubView`. */
+export const ScrubSchema = Type.Object({
+  id: Type.Integer(),
+  asked_at: Type.String(),
+  is_done: Type.Boolean(),
+  disks: Type.Array(DiskScrubSchema),
+})
+
+/** The schema of `CheckView`. */
+export const CheckSchema = Type.Object({
+  /** ID of the check. If none was specified, the ID of whichever scrub is running. */
+  id: Nullable(Type.Integer()),
+  running: Nullable(
+    Type.Object({
+      done: Type.Integer({ description: 'bytes' }),
+      total: Type.Integer({ description: 'bytes' }),
+      bad_blocks: Type.Integer(),
+      eta_s: Nullable(Type.Integer()),
+    }),
+  ),
+  result: Nullable(ScrubResult),
+})
