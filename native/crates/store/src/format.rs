@@ -10,9 +10,9 @@ use crate::io::{Device, IoError};
 use crate::log::Log;
 use crate::ondisk::codec::Seal;
 use crate::ondisk::layout::{CELL_BYTES, Layout, ROOT_COPIES, Region};
-use crate::ondisk::root::RootHeader;
 use crate::ondisk::superblock::{FORMATTING, Superblock, encode_label};
 use crate::params::FormatParams;
+use crate::records::root::RootHeader;
 use crate::task::{Disk, DiskTask};
 
 /// Length of one zeroing write, in cells.

@@ -10,8 +10,8 @@ use crate::context::{Context, IoUse};
 use crate::error::GrowError;
 use crate::io::IoKind;
 use crate::ondisk::layout::{CELL_BYTES, Layout};
-use crate::ondisk::root;
 use crate::ondisk::superblock::Superblock;
+use crate::records::root;
 use crate::write::capacity::{Capacity, root_bytes_max};
 
 /// A growth whose superblocks are being written.

@@ -6,9 +6,9 @@ use shoal_types::checksum::crc32c;
 use crate::index::page::Run;
 use crate::ondisk::batch::parse_fixed;
 use crate::ondisk::codec::{Codec, Reader, set_header_crc};
-use crate::ondisk::data_record::DataRecord;
-use crate::ondisk::meta_record::MetaRecord;
-use crate::ondisk::root::BodyReader;
+use crate::records::data_record::DataRecord;
+use crate::records::meta_record::MetaRecord;
+use crate::records::root::BodyReader;
 
 /// Decodes `bytes` as each structure, as if its checksum had been valid, and discards the results. No
 /// input may cause a panic.

@@ -12,8 +12,8 @@ use crate::context::{Context, IoUse};
 use crate::index::{Image, Key};
 use crate::io::{IoError, IoKind};
 use crate::ondisk::layout::CELL_BYTES;
-use crate::ondisk::root::RootHeader;
 use crate::ondisk::superblock::{Parsed, Superblock, encode_label, parse_label};
+use crate::records::root::RootHeader;
 use crate::state_backup::{MapOrder, StateBackup, is_slot_intact};
 
 /// Number of concurrent reads. It is low because a large disk has millions of pages and client I/O

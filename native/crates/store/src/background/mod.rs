@@ -18,8 +18,8 @@ use shoal_types::VolumeId;
 
 use crate::context::Context;
 use crate::log::{Log, Logs};
-use crate::ondisk::root::RootHeader;
 use crate::read::Reader;
+use crate::records::root::RootHeader;
 use crate::state::dirty::FoldScope;
 use crate::write::admission::Jobs;
 use crate::write::capacity::Capacity;

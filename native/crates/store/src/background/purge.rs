@@ -11,7 +11,7 @@ use crate::background::{Conditions, Step};
 use crate::context::Context;
 use crate::index::{Encoded, Entry, Key, PageSummary, Pins, Usage};
 use crate::log::Logs;
-use crate::ondisk::meta_record::{CellChanges, EntryChange};
+use crate::records::meta_record::{CellChanges, EntryChange};
 use crate::state::State;
 use crate::state::tables::Tables;
 

@@ -13,7 +13,7 @@ use super::entry::{Encoded, HEAD_BYTES};
 use super::key::{ChunkKey, Key, KeyRange};
 use super::overlay::{Overlay, apply_changes};
 use super::page::{FULL_BYTES_MIN, Image, PageSummary, Run};
-use crate::state::ordered_map::OrderedMap;
+use crate::ordered_map::OrderedMap;
 
 /// Estimated memory per page in the directory, in bytes.
 const SLOT_BYTES: u64 = 170;

@@ -4,8 +4,8 @@
 use crate::error::{Damage, RecoveryError};
 use crate::ondisk::codec::Seal;
 use crate::ondisk::layout::{CELL_BYTES, Layout, ZONE_SLOTS};
-use crate::ondisk::root::{BodyReader, RootHeader, RootRecord};
 use crate::params::Budget;
+use crate::records::root::{BodyReader, RootHeader, RootRecord};
 use crate::state::State;
 use crate::stats::RecoveryStats;
 use crate::task::Disk;

@@ -8,7 +8,7 @@ use crate::error::Damage;
 use crate::io::IoError;
 use crate::log::{Batch, Logs};
 use crate::ondisk::codec::Codec;
-use crate::ondisk::data_record::DataRecord;
+use crate::records::data_record::DataRecord;
 use crate::store::Store;
 use crate::store::read_only::ReadOnlyStore;
 use crate::task::{Disk, DiskTask};

@@ -8,13 +8,13 @@ use crate::error::{Damage, RecoveryError};
 use crate::index::Key;
 use crate::ondisk::batch::LogPoint;
 use crate::ondisk::codec::{Codec, Reader};
-use crate::ondisk::data_record::{DataRecord, Run, RunBody};
-use crate::ondisk::meta_record::MetaRecord;
+use crate::records::data_record::{DataRecord, Run, RunBody};
+use crate::records::meta_record::MetaRecord;
+use crate::records::rows::LayerRow;
 use crate::recovery::load::damaged;
 use crate::recovery::scan::Batch;
 use crate::space::Space;
 use crate::state::dirty::{Content, DirtyBlock};
-use crate::state::tables::LayerRow;
 use crate::state::{BlockAt, State};
 use crate::stats::RecoveryStats;
 
@@ -160,7 +160,8 @@ impl Replay {
             let at = BlockAt { pg: run.pg, space, tree: row.tree, layer, block: run.block + i };
             // A slice would keep the whole read-ahead window alive, but the memory budget counts
             // only the block.
-            let content = run.content(i as usize, |bytes| Bytes::copy_from_slice(&inline[bytes]));
+            let content =
+                Content::of_run(run, i as usize, |bytes| Bytes::copy_from_slice(&inline[bytes]));
             let has_cell = self.state.has_cell(at);
             let reserves = matches!(content, Content::Inline { .. }) && has_cell != Ok(true);
             let frees = reserves && has_cell.is_err();

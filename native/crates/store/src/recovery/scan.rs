@@ -10,9 +10,9 @@ use shoal_types::{BLOCK_BYTES, mutant};
 use crate::error::{Damage, RecoveryError};
 use crate::ondisk::batch::{BatchHeader, FIXED_BYTES, LogKind, LogPoint, parse_fixed, verify_crc};
 use crate::ondisk::codec::{Codec, Reader, Seal};
-use crate::ondisk::data_record::{DataRecord, RunBody};
 use crate::ondisk::layout::{Region, batch_cells_max};
 use crate::ondisk::superblock::Superblock;
+use crate::records::data_record::{DataRecord, RunBody};
 use crate::recovery::log_reader::LogReader;
 use crate::task::Disk;
 

@@ -18,7 +18,7 @@ use shoal_types::mutant;
 
 use crate::index::entry::bits;
 use crate::ondisk::layout::{Region, SLOT_CELLS, ZONE_CELLS, ZONE_SLOTS};
-use crate::ondisk::root::RootRecord;
+use crate::records::root::RootRecord;
 use crate::space::cell_set::CellSet;
 use crate::space::free_map::FreeMap;
 use crate::space::pinned_cells::PinnedCells;

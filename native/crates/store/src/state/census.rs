@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::index::{Entry, Key, Pins, Usage};
-use crate::ondisk::meta_record::EntryChange;
+use crate::records::meta_record::EntryChange;
 use crate::space::IndexedCells;
 use crate::state::State;
 

@@ -4,13 +4,15 @@
 //! memory and space totals that admission control uses.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use shoal_types::BLOCK_BYTES;
 
 use crate::index::{ChunkKey, Key, KeyRange, Stamp};
 use crate::ondisk::batch::LogPoint;
-use crate::state::ordered_map::OrderedMap;
+use crate::ordered_map::OrderedMap;
+use crate::records::data_record::{Run, RunBody};
 
 /// The newest content of a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +25,19 @@ pub enum Content {
 }
 
 impl Content {
+    /// Returns the content of block `i` of a run. `inline` provides the data if that is in the batch.
+    pub fn of_run(run: &Run, i: usize, inline: impl FnOnce(Range<usize>) -> Bytes) -> Self {
+        match &run.body {
+            RunBody::Inline { crcs } => {
+                Self::Inline { data: inline(i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES), crc: crcs[i] }
+            }
+            RunBody::Direct { cell, crcs } => Self::Direct { cell: cell + i as u64, crc: crcs[i] },
+            RunBody::Zero => Self::Zero,
+            RunBody::Pass => Self::Pass,
+            RunBody::Absent => Self::Absent,
+        }
+    }
+
     pub fn is_data(&self) -> bool {
         matches!(self, Self::Inline { .. } | Self::Direct { .. })
     }

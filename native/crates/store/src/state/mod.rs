@@ -6,7 +6,6 @@ mod census;
 mod crc_overlay;
 pub mod crc_table;
 pub mod dirty;
-pub mod ordered_map;
 pub mod pack_backlog;
 pub mod splits;
 pub mod tables;
@@ -17,8 +16,8 @@ use shoal_types::{LayerId, VolumeId, mutant};
 
 use crate::index::{ChunkKey, Index, IndexedBlock, Key, KeyRange, NotCached, Place, Stamp, Usage};
 use crate::ondisk::layout::Layout;
-use crate::ondisk::meta_record::EntryChange;
 use crate::params::Budget;
+use crate::records::meta_record::EntryChange;
 use crate::space::{Reservations, Space};
 use crate::state::census::Census;
 use crate::state::crc_table::CrcTable;

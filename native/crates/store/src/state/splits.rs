@@ -6,45 +6,11 @@
 
 use std::ops::Bound::{self, Unbounded};
 
+use shoal_types::VolumeId;
 use shoal_types::fast_hash::FastMap;
-use shoal_types::split::PgSplit;
-use shoal_types::{PgEpoch, PgId, VolumeId};
 
-use crate::ondisk::codec::{Codec, Reader, codec_struct};
-use crate::state::ordered_map::OrderedMap;
-
-/// The split of one PG, as the logs and the root record it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SplitRow {
-    /// The PG's number before the split.
-    pub parent: u32,
-    /// The number of the lower half. The upper one has the next.
-    pub lower: u32,
-    pub split: PgSplit,
-    /// The first epoch of both halves.
-    pub epoch: PgEpoch,
-}
-
-impl SplitRow {
-    /// Size of an encoded row with its tag, in bytes.
-    pub const BYTES: u64 = 29;
-
-    /// Returns the number and the ID of each half.
-    pub fn halves(&self) -> [(u32, PgId); 2] {
-        [(self.lower, self.split.pg), (self.lower + 1, self.split.upper())]
-    }
-
-    fn is_valid(&self) -> bool {
-        let Self { parent, lower, split, .. } = *self;
-        (parent..u32::MAX - 1).contains(&lower)
-            && parent != lower
-            && split.pg_count.is_power_of_two()
-            && (split.pg.index..1 << 31).contains(&split.pg_count)
-            && split.extent_len > 0
-    }
-}
-
-codec_struct!(SplitRow { parent, lower, split, epoch } if Self::is_valid);
+use crate::ordered_map::OrderedMap;
+use crate::records::rows::SplitRow;
 
 /// The tree of all splits that still have a half.
 #[derive(Default)]

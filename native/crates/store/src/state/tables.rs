@@ -10,17 +10,17 @@ use std::ops::Bound::{Excluded, Unbounded};
 use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
 
 use crate::index::{ChunkKey, Key, KeyRange};
-use crate::ondisk::meta_record::TableItem;
-use crate::ondisk::root::LAYER_BLOCKS_BYTES;
+use crate::ordered_map::OrderedMap;
+use crate::records::meta_record::TableItem;
+use crate::records::root::LAYER_BLOCKS_BYTES;
+use crate::records::rows::{LayerRow, SplitRow};
 use crate::state::BlockAt;
-use crate::state::ordered_map::OrderedMap;
-use crate::state::splits::{SplitRow, SplitTree};
-use crate::write::change::Change;
+use crate::state::splits::SplitTree;
 use shoal_types::fast_hash::FastSet;
 
 /// Encoded size of each kind of row, in bytes.
 const VOLUME_BYTES: u64 = 13;
-const PG_BYTES: u64 = 17;
+pub const PG_BYTES: u64 = 17;
 const LAYER_BYTES: u64 = 26 + LAYER_BLOCKS_BYTES;
 const LOST_BYTES: u64 = 29;
 const WATERMARK_BYTES: u64 = 33;
@@ -34,25 +34,6 @@ pub enum LayerState {
     /// The layer was deleted. It stays recorded until it is forgotten, so that late writes are
     /// rejected.
     Deleted,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LayerRow {
-    pub layer: LayerId,
-    pub volume: VolumeId,
-    /// The number under which the index keeps all live layers of the volume.
-    pub tree: u32,
-    pub deleted: bool,
-    /// Whether to remove the row once the layer is purged.
-    pub forget: bool,
-    /// Whether the layer is deleted and has no entries left.
-    pub purged: bool,
-}
-
-impl LayerRow {
-    pub fn live(layer: LayerId, volume: VolumeId, tree: u32) -> Self {
-        Self { layer, volume, tree, deleted: false, forget: false, purged: false }
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -548,28 +529,16 @@ impl Tables {
         volumes + pgs + layers + watermarks + self.lost.len() as u64 * LOST_BYTES + NEXT_BYTES
     }
 
-    /// Returns an upper bound of the bytes that the change adds to the root.
-    pub fn growth(&self, change: &Change) -> u64 {
-        match change {
-            Change::Assign(assign) => self.pair_growth(assign.volume, assign.pg),
-            Change::Raise(raise) => {
-                let volumes = raise.volumes.iter().map(|(volume, _)| self.volume_growth(*volume));
-                let pgs = raise.pgs.iter().map(|(pg, _)| self.pg_growth(*pg));
-                let watermarks = raise.watermarks.iter().chain(&raise.newest);
-                let watermarks = watermarks.map(|(v, pg, _)| self.pair_growth(*v, *pg));
-                volumes.chain(pgs).chain(watermarks).sum()
-            }
-            Change::OpenLayer { volume, layer } => match self.remembered_layer(*layer) {
-                Some(_) => 0,
-                None => LAYER_BYTES + self.volume_growth(*volume),
-            },
-            Change::DropPg { .. } => PG_BYTES,
-            Change::SplitPg(_) => 2 * PG_BYTES + SplitRow::BYTES,
-            Change::DeleteLayer { .. } | Change::ForgetLayer { .. } => 0,
+    /// Returns the bytes that opening a layer adds to the root.
+    pub fn layer_growth(&self, volume: VolumeId, layer: LayerId) -> u64 {
+        match self.remembered_layer(layer) {
+            Some(_) => 0,
+            None => LAYER_BYTES + self.volume_growth(volume),
         }
     }
 
-    fn pair_growth(&self, volume: VolumeId, pg: PgId) -> u64 {
+    /// Returns the bytes that a volume's first watermark in a PG adds to the root.
+    pub fn pair_growth(&self, volume: VolumeId, pg: PgId) -> u64 {
         // A store that holds blocks of the volume in a PG must accept its discards and commits, so
         // replacing an inherited row counts as no growth.
         let marked = |local| self.find_watermark(volume, local).is_some();
@@ -579,11 +548,11 @@ impl Tables {
         }
     }
 
-    fn pg_growth(&self, pg: PgId) -> u64 {
+    pub fn pg_growth(&self, pg: PgId) -> u64 {
         if self.pg_numbers.contains_key(&pg) { 0 } else { PG_BYTES }
     }
 
-    fn volume_growth(&self, volume: VolumeId) -> u64 {
+    pub fn volume_growth(&self, volume: VolumeId) -> u64 {
         if self.volumes.contains_key(&volume) { 0 } else { VOLUME_BYTES }
     }
 

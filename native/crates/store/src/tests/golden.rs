@@ -16,14 +16,14 @@ use crate::index::{
 };
 use crate::ondisk::batch::{BatchDraft, FIXED_BYTES, LogKind, LogPoint, parse_fixed, verify_crc};
 use crate::ondisk::codec::{Codec, Reader, Seal};
-use crate::ondisk::data_record::{DataRecord, Run, RunBody};
 use crate::ondisk::layout::{Layout, Region};
-use crate::ondisk::meta_record::{CellChanges, EntryChange, MetaRecord, TableItem};
 use crate::ondisk::packed_piece::PieceCodec;
-use crate::ondisk::root::{BodyReader, BodyWriter, RootHeader, RootRecord};
 use crate::ondisk::superblock::{Parsed, Superblock};
 use crate::params::Identity;
-use crate::state::tables::LayerRow;
+use crate::records::data_record::{DataRecord, Run, RunBody};
+use crate::records::meta_record::{CellChanges, EntryChange, MetaRecord, TableItem};
+use crate::records::root::{BodyReader, BodyWriter, RootHeader, RootRecord};
+use crate::records::rows::LayerRow;
 use crate::state_backup::{MapHeader, MapOrder, SlotHeader};
 
 const UUID: [u8; 16] = *b"golden-store-id!";
@@ -303,10 +303,10 @@ fn records_of_a_root_span_its_pieces() {
     let records: Vec<_> =
         (0..200).flat_map(|number| root_records().into_iter().chain([zone(number)])).collect();
     let mut bytes = encode_root(&records);
-    assert!(bytes.len() > 3 * crate::ondisk::root::PIECE_BYTES);
+    assert!(bytes.len() > 3 * crate::records::root::PIECE_BYTES);
     assert_eq!(decode_root(&bytes), Some(records));
-    bytes[4096..][..2 * crate::ondisk::root::PIECE_BYTES]
-        .rotate_left(crate::ondisk::root::PIECE_BYTES);
+    bytes[4096..][..2 * crate::records::root::PIECE_BYTES]
+        .rotate_left(crate::records::root::PIECE_BYTES);
     assert_eq!(decode_root(&bytes), None, "two pieces are swapped");
 }
 

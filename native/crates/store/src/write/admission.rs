@@ -124,7 +124,7 @@ impl Admission {
     /// Counts what an admitted op needs as taken, until [`Self::release`].
     pub fn reserve(&mut self, op: &mut PendingOp, cx: &Context) {
         op.releases_cells = releases_cells(&op.change);
-        op.rows = cx.state.tables.growth(&op.change);
+        op.rows = op.change.root_growth(&cx.state.tables);
         self.capacity.queued_cells += op.need;
         self.capacity.queued_rows += op.rows;
         self.releasers += u64::from(op.releases_cells);
@@ -276,7 +276,7 @@ impl Admission {
     /// and the tables have no room for its row. Heads rely on that (docs/internals/protocol.md, "No
     /// space"). Other zeros get the highest limits, because a head may need them to undo a write.
     fn admit_zeros(&self, op: &mut PendingOp, cx: &Context) -> Verdict {
-        let rows = cx.state.tables.growth(&op.change);
+        let rows = op.change.root_growth(&cx.state.tables);
         let Change::Assign(assign) = &op.change else { unreachable!("zeros are an `Assign`") };
         if cx.state.tables.live_layer(assign.layer).is_none() {
             return Verdict::Admitted;
@@ -312,7 +312,7 @@ impl Admission {
             }
             _ => return Verdict::Admitted,
         };
-        self.admit_if_rows_fit(cx.state.tables.growth(change), share, cx)
+        self.admit_if_rows_fit(change.root_growth(&cx.state.tables), share, cx)
     }
 
     fn admit_if_rows_fit(&self, rows: u64, share: u64, cx: &Context) -> Verdict {

@@ -13,10 +13,10 @@ use shoal_types::{
 
 use crate::index::{Place, Stamp};
 use crate::ondisk::codec::Codec;
-use crate::ondisk::data_record::{DataRecord, Run, RunBody};
+use crate::records::data_record::{DataRecord, Run, RunBody};
+use crate::records::rows::LayerRow;
+use crate::records::rows::SplitRow;
 use crate::state::dirty::{Content, DirtyBlock, FoldScope};
-use crate::state::splits::SplitRow;
-use crate::state::tables::LayerRow;
 use crate::state::{BlockAt, Newest, State};
 use crate::write::change::{
     Assign, Change, OP_RECORD_BYTES, PendingBody, PendingRun, Room, WriteRaise,
@@ -219,7 +219,7 @@ impl Applier<'_> {
             if i == 0 || at.bit() == 0 {
                 cells = self.state.cell_mask(at.key());
             }
-            let content = record.content(i, |bytes| inline.slice(bytes));
+            let content = Content::of_run(&record, i, |bytes| inline.slice(bytes));
             let has_cell = cells.map(|mask| mask >> at.bit() & 1 == 1);
             let is_inline = matches!(content, Content::Inline { .. });
             let reserves = is_inline && self.reserves(at, has_cell == Ok(true));

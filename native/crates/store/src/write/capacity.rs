@@ -5,7 +5,7 @@
 use crate::context::Context;
 use crate::index::Key;
 use crate::ondisk::layout::{CELL_BYTES, Layout};
-use crate::ondisk::root::{self, INDEX_REF_BYTES};
+use crate::records::root::{self, INDEX_REF_BYTES};
 use crate::state::State;
 use crate::state::dirty::{Content, DirtyBlock};
 

@@ -13,9 +13,11 @@ use shoal_types::{
 };
 
 use crate::index::Stamp;
-use crate::ondisk::data_record::{BLOCKS_MAX, RUN_BLOCKS_MAX};
+use crate::records::data_record::{BLOCKS_MAX, RUN_BLOCKS_MAX};
+use crate::records::rows::SplitRow;
 use crate::state::CHUNK;
 use crate::state::crc_table::UNKNOWN;
+use crate::state::tables::{PG_BYTES, Tables};
 
 /// Writes of at least this many blocks (64 KiB) go directly to cells instead of through the log.
 pub const DIRECT_BLOCKS_MIN: u64 = 16;
@@ -190,6 +192,24 @@ impl Assign {
 }
 
 impl Change {
+    /// Returns an upper bound of the bytes that the change adds to the root.
+    pub fn root_growth(&self, tables: &Tables) -> u64 {
+        match self {
+            Self::Assign(assign) => tables.pair_growth(assign.volume, assign.pg),
+            Self::Raise(raise) => {
+                let volumes = raise.volumes.iter().map(|(volume, _)| tables.volume_growth(*volume));
+                let pgs = raise.pgs.iter().map(|(pg, _)| tables.pg_growth(*pg));
+                let watermarks = raise.watermarks.iter().chain(&raise.newest);
+                let watermarks = watermarks.map(|(v, pg, _)| tables.pair_growth(*v, *pg));
+                volumes.chain(pgs).chain(watermarks).sum()
+            }
+            Self::OpenLayer { volume, layer } => tables.layer_growth(*volume, *layer),
+            Self::DropPg { .. } => PG_BYTES,
+            Self::SplitPg(_) => 2 * PG_BYTES + SplitRow::BYTES,
+            Self::DeleteLayer { .. } | Self::ForgetLayer { .. } => 0,
+        }
+    }
+
     /// Returns whether the change assigns blocks, and may use this room.
     pub fn is_in(&self, room: Room) -> bool {
         matches!(self, Self::Assign(assign) if assign.room == room)

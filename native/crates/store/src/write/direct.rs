@@ -11,8 +11,8 @@ use shoal_types::{BLOCK_BYTES, mutant};
 
 use crate::context::{Context, IoUse, Outbox};
 use crate::io::IoKind;
-use crate::ondisk::data_record::RUN_BLOCKS_MAX;
 use crate::ondisk::layout::CELL_BYTES;
+use crate::records::data_record::RUN_BLOCKS_MAX;
 use crate::space::Stream;
 use crate::write::change::{Change, PendingBody, PendingRun, Room};
 use crate::write::queue::{CommitQueue, PendingOp};

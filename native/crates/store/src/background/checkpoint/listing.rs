@@ -1,8 +1,8 @@
 //! Lists the records of a root's body, a time slice at a time.
 
 use crate::index::Key;
-use crate::ondisk::meta_record::TableItem;
-use crate::ondisk::root::{BodyWriter, RootRecord};
+use crate::records::meta_record::TableItem;
+use crate::records::root::{BodyWriter, RootRecord};
 use crate::state::State;
 use crate::state::tables::RowKey;
 

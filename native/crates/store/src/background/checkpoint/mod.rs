@@ -26,7 +26,7 @@ use crate::index::{Image, Key, MergeStep, Pins};
 use crate::io::IoKind;
 use crate::log::{Log, Logs};
 use crate::ondisk::layout::CELL_BYTES;
-use crate::ondisk::root::{BodyWriter, RootHeader};
+use crate::records::root::{BodyWriter, RootHeader};
 use crate::state::State;
 
 use checksums::{CrcBatch, CrcStep};

@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::index::Image;
 use crate::log::{Log, Logs};
 use crate::ondisk::layout::CELL_BYTES;
-use crate::ondisk::root::RootHeader;
+use crate::records::root::RootHeader;
 use crate::write::capacity::Capacity;
 
 /// A checkpoint starts when the checksum overlay exceeds this multiple of the checksum cache

@@ -19,7 +19,7 @@ use crate::context::Context;
 use crate::index::{Key, Pins};
 use crate::log::{Log, Logs};
 use crate::ondisk::codec::Codec;
-use crate::ondisk::meta_record::MetaRecord;
+use crate::records::meta_record::MetaRecord;
 use crate::state::State;
 use crate::state::dirty::FoldScope;
 

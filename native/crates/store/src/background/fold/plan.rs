@@ -10,7 +10,7 @@ use crate::background::cell_writes::CellWrites;
 use crate::index::entry::bits;
 use crate::index::packed::UNITS;
 use crate::index::{Encoded, Entry, Group, Key, NotCached, Place, Stamp, Usage};
-use crate::ondisk::meta_record::{CellChanges, EntryChange};
+use crate::records::meta_record::{CellChanges, EntryChange};
 use crate::space::{Space, Stream};
 use crate::state::State;
 use crate::state::dirty::{Content, Dirty, DirtyChunk};

@@ -13,8 +13,9 @@ use shoal_types::erasure::AREA_BLOCKS;
 use shoal_types::{LayerId, PgId, StoreError, StoreOp, StoreReply};
 
 use crate::index::{ChunkKey, Encoded, Key, KeyRange, PageSummary, Pins};
+use crate::records::rows::LayerRow;
 use crate::state::dirty::DirtyChunk;
-use crate::state::tables::{LayerRow, Tables};
+use crate::state::tables::Tables;
 use crate::state::{CHUNK, State};
 
 use selection::{Found, Selection};

@@ -7,8 +7,8 @@ use shoal_types::{LayerId, PgEpoch, StoreReply, Version, VolumeId};
 
 use crate::index::entry::BLOCKS;
 use crate::index::{Entry, PageSummary, Place, Stamp};
+use crate::records::rows::LayerRow;
 use crate::state::dirty::{Content, DirtyChunk};
-use crate::state::tables::LayerRow;
 
 /// What a list is of.
 pub(super) enum Selection {

@@ -9,7 +9,7 @@ use shoal_types::{LayerId, PgEpoch, StoreError, StoreOp, StoreReply, Version, Vo
 use super::disk::{Disk, Image};
 use super::model::Model;
 use crate::layout::Layout;
-use crate::ondisk::root::INDEX_REF_BYTES;
+use crate::records::root::INDEX_REF_BYTES;
 use crate::{
     Budget, DiskCipher, Format, FormatParams, Identity, LogDevice, Output, Params, RecoveredStore,
     Recovery, RecoveryError, RecoveryStats, Store,

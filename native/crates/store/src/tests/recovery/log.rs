@@ -8,7 +8,7 @@ use crate::log::Log;
 use crate::mutants::{Mutant, enable};
 use crate::ondisk::batch::{BatchDraft, LogKind, LogPoint};
 use crate::ondisk::codec::{Codec, Seal};
-use crate::ondisk::data_record::DataRecord;
+use crate::records::data_record::DataRecord;
 use crate::state::dirty::Content;
 use crate::tests::harness::disk::{Disk, Image};
 use crate::tests::harness::model::Model;

@@ -3,15 +3,12 @@
 //! Records are idempotent: replaying the log in order from any point at or before the tail produces
 //! the same state.
 
-use std::ops::Range;
-
-use bytes::{BufMut, Bytes};
-use shoal_types::{BLOCK_BYTES, HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
+use bytes::BufMut;
+use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
 
 use crate::index::Stamp;
 use crate::ondisk::codec::{Codec, Reader, codec_enum, get_cell, put_cell};
-use crate::state::dirty::Content;
-use crate::state::splits::SplitRow;
+use crate::records::rows::SplitRow;
 
 /// Maximum number of blocks in one run.
 pub const RUN_BLOCKS_MAX: u16 = 256;
@@ -73,22 +70,6 @@ mod tag {
 }
 
 impl Run {
-    /// Returns the content of its block `i`. `inline` provides the data if that is in the batch.
-    pub fn content(&self, i: usize, inline: impl FnOnce(Range<usize>) -> Bytes) -> Content {
-        match &self.body {
-            RunBody::Inline { crcs } => Content::Inline {
-                data: inline(i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES),
-                crc: crcs[i],
-            },
-            RunBody::Direct { cell, crcs } => {
-                Content::Direct { cell: cell + i as u64, crc: crcs[i] }
-            }
-            RunBody::Zero => Content::Zero,
-            RunBody::Pass => Content::Pass,
-            RunBody::Absent => Content::Absent,
-        }
-    }
-
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_u8(match self.body {
             RunBody::Inline { .. } => tag::INLINE,

@@ -14,7 +14,7 @@ use crate::ondisk::codec::{
     Codec, FIELDS_AT, Reader, Seal, check_header_crc, codec_enum, codec_struct, set_header_crc,
 };
 use crate::ondisk::layout::{CELL_BYTES, Layout, ZONE_CELLS, ZONE_SLOTS};
-use crate::ondisk::meta_record::TableItem;
+use crate::records::meta_record::TableItem;
 
 pub const MAGIC: [u8; 8] = *b"SHOAL\x01RT";
 /// Size of each piece of the body but the last, in bytes.

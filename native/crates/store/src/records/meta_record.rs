@@ -5,13 +5,13 @@
 //! be replayed over pages that already reflect it. The root stores table rows in the same encoding.
 
 use bytes::BufMut;
-use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
+use shoal_types::{HeadEpoch, PgEpoch, PgId, Version, VolumeId};
 
 use crate::index::{Encoded, Entry, KeyRange, Usage};
 use crate::ondisk::batch::LogPoint;
 use crate::ondisk::codec::{Codec, Reader, codec_enum, put_cell};
-use crate::state::splits::SplitRow;
-use crate::state::tables::LayerRow;
+use crate::records::rows::LayerRow;
+use crate::records::rows::SplitRow;
 
 /// Size of a written cell (cell u40, checksum u32) and of a freed run (cell u40, length u8).
 const WRITTEN_BYTES: usize = 9;
@@ -191,23 +191,5 @@ impl<'a> MetaRecord<'a> {
             tag::TAIL => Self::Tail(LogPoint::decode(r)?),
             other => Self::Table(TableItem::decode_tagged(other, r)?),
         })
-    }
-}
-
-impl Codec for LayerRow {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.put_u32_le(self.tree);
-        out.put_u64_le(self.layer.0);
-        out.put_u64_le(self.volume.0);
-        out.put_u8(
-            u8::from(self.deleted) | u8::from(self.forget) << 1 | u8::from(self.purged) << 2,
-        );
-    }
-
-    fn decode(r: &mut Reader<'_>) -> Option<Self> {
-        let (tree, layer, volume) = (r.u32().ok()?, LayerId::decode(r)?, VolumeId::decode(r)?);
-        let flags = r.u8().ok()?;
-        let (deleted, forget, purged) = (flags & 1 != 0, flags & 2 != 0, flags & 4 != 0);
-        Some(Self { layer, volume, tree, deleted, forget, purged })
     }
 }
