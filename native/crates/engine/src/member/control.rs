@@ -11,7 +11,7 @@ use super::ReplyTo;
 use super::blocks::{Cursor, VersionedBlocks};
 use super::job::RequestStep;
 use super::outbox::Outbox;
-use super::shards::Shards;
+use super::state::shards::Shards;
 use super::state::{Replica, Replicas, Volumes};
 use crate::cover::cover;
 

@@ -11,10 +11,11 @@ use super::ReplyTo;
 use super::blocks::BlockAt;
 use super::control::{EntryRead, Round};
 use super::integrity::{DigestRead, ParityCheck, RepairOffer};
+use super::read::ShardRead;
 use super::read::{BlockRead, ChainLookup, ChainRun, ExtentList};
 use super::resync::source::{CopyRead, JoinOpen};
 use super::resync::{JoinId, JoinStep, SourceCall};
-use super::shards::{LoadStep, ShardRead, StageJob};
+use super::state::shards::{LoadStep, StageJob};
 use super::write::WriteJob;
 use crate::common::Key;
 

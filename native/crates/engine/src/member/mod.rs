@@ -20,20 +20,22 @@
 //! belongs to. They build on these:
 //!
 //! - `state` holds the epochs, marks and layers of the store, and checks requests against them.
-//! - `shards` holds what an erasure-coded replica has in addition: its pending writes. It
-//!   shares the types of a row's copy with `resync`.
+//!   An erasure-coded replica also has its pending writes there.
+//! - `live_writes` tracks the writes that heads send during a resync.
+//! - `gather` reads the same rows from several members, for a resync, a repair or a parity check.
 //! - `outbox` collects the outputs, and keeps a `job` for each one that has a result.
 
 mod api;
 mod blocks;
 mod control;
+mod gather;
 mod install_batches;
 mod integrity;
 mod job;
+mod live_writes;
 mod outbox;
 mod read;
 mod resync;
-mod shards;
 mod splits;
 mod state;
 mod write;
@@ -56,14 +58,16 @@ pub use state::{ChainTable, VolumeChains};
 use crate::common::Key;
 use blocks::{BlockAt, ChunkAt, Run};
 use control::{EntryRead, Round};
+use gather::{Gather, Goal};
 use integrity::{Audits, Comparisons, DigestRead, ParityCheck, Repairs};
 use job::{CallPurpose, Job, RequestStep, StoreResult, refusal_of};
 use outbox::Outbox;
+use read::ShardRead;
 use read::{BlockRead, ChainReads, ExtentList, ReadAccess};
 use resync::source::{self, CopyRead, JoinOpen};
 use resync::{JoinId, JoinStep, Resyncs};
-use shards::{Gather, Goal, LoadStep, ShardRead};
 use splits::{Phase, Splits};
+use state::shards::LoadStep;
 use state::{Replicas, Volumes};
 use write::WritePath;
 

@@ -6,9 +6,9 @@
 use shoal_types::message::PgInstall;
 use shoal_types::{DiskId, PgId, PgView, Raise, Refusal, Reply, Request, StoreOp};
 
+use super::gather::Gather;
 use super::install_batches::InstallBatches;
 use super::job::{CallPurpose, Job, RequestStep};
-use super::shards::Gather;
 use super::{MemberOutput, ReplyTo};
 use crate::common::{FastSet, Key, Slab};
 

@@ -9,9 +9,10 @@ use shoal_types::{DiskId, StoreOp, StoreReply, mutant};
 
 use super::AUDIT_BLOCKS;
 use crate::member::blocks::{ChunkAt, Run};
+use crate::member::gather::{Gather, Goal};
 use crate::member::job::{Job, StoreResult};
 use crate::member::outbox::Outbox;
-use crate::member::shards::{Gather, Goal, Overlay};
+use crate::member::state::shards::Overlay;
 use crate::member::state::{Replica, Volumes};
 use crate::member::{AuditOutcome, MemberOutput};
 

@@ -15,9 +15,9 @@ use shoal_types::{
 use crate::common::{FastMap, Key};
 use crate::cover::cover;
 use crate::member::blocks::{BlockAt, Run};
+use crate::member::gather::{Gather, Goal};
 use crate::member::job::{CallPurpose, Job, RequestStep, StoreResult};
 use crate::member::outbox::Outbox;
-use crate::member::shards::{Gather, Goal};
 use crate::member::state::{Replica, Replicas, Volumes};
 use crate::member::{MemberOutput, RepairOutcome, ReplyTo};
 

@@ -19,7 +19,7 @@ use crate::member::ReplyTo;
 use crate::member::blocks::{Run, is_valid_range};
 use crate::member::job::{Job, RequestStep, StoreResult};
 use crate::member::outbox::Outbox;
-use crate::member::shards::Overlay;
+use crate::member::state::shards::Overlay;
 use crate::member::state::{Replica, Replicas, Volumes};
 
 /// The layer that supplies each block of a range, and what it holds there.

@@ -4,6 +4,7 @@
 //! from the store's result. `chain` does the same for reads through several layers.
 
 mod chain;
+mod shards;
 
 use shoal_types::chain::{ChainQuery, ChainRequest};
 use shoal_types::erasure::row_at;
@@ -14,11 +15,12 @@ use shoal_types::{
 };
 
 pub use chain::{ChainLookup, ChainReads, ChainRun};
+pub use shards::ShardRead;
 
 use super::blocks::{Cursor, Run, VersionedBlocks, is_valid_range};
 use super::job::RequestStep;
 use super::outbox::Outbox;
-use super::shards::Overlay;
+use super::state::shards::Overlay;
 use super::state::{Replica, Replicas, Volumes};
 use super::{ApprovedRead, ReadLayers, ReplyTo};
 

@@ -8,12 +8,13 @@ use shoal_types::{
 };
 
 use super::queue::{CopyQueue, CopyRun};
-use super::{JoinId, LiveWrites, RowCopy};
+use super::{JoinId, RowCopy};
 use crate::cover::cover;
 use crate::member::JoinFailure;
+use crate::member::gather::Gather;
 use crate::member::job::Job;
+use crate::member::live_writes::LiveWrites;
 use crate::member::outbox::{Outbox, RAISE_ITEMS};
-use crate::member::shards::Gather;
 use crate::member::state::{Replica, Volumes};
 
 /// The purpose of a store operation in a resync.

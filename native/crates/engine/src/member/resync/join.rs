@@ -12,18 +12,18 @@ use shoal_types::{
 
 use super::copy::{Copier, JoinStep, Next, Outcome};
 use super::listing::Listing;
-use super::live::Parked;
 use super::method::Plan;
 use super::mirror::Mirror;
 use super::queue::CopyRun;
 use super::source::VolumePage;
-use super::{JoinId, LiveWrites, RowCopy};
+use super::{JoinId, RowCopy};
 use crate::common::Key;
 use crate::cover::cover;
 use crate::member::blocks::{Cursor, state_for_lost_block};
+use crate::member::gather::Gather;
 use crate::member::job::{CallPurpose, StoreResult};
+use crate::member::live_writes::{LiveWrites, Parked};
 use crate::member::outbox::Outbox;
-use crate::member::shards::Gather;
 use crate::member::state::{Replica, Volumes};
 use crate::member::{JoinFailure, JoinPhase, JoinProgress, MemberOutput};
 

@@ -5,14 +5,12 @@
 //!
 //! - `join` takes a resync through its phases, with the `sources` that it has chosen.
 //! - `listing` finds the blocks to copy, `queue` holds them, and `copy` stores them.
-//! - `live` tracks the writes that heads send meanwhile.
 //! - `method` is the interface to what differs between the kinds of PG: `mirror` copies a replica,
 //!   and `rebuild` decodes shards.
 
 mod copy;
 mod join;
 mod listing;
-mod live;
 mod method;
 mod mirror;
 mod queue;
@@ -27,10 +25,10 @@ use shoal_types::{DiskId, PgEpoch, PgId, mutant};
 
 pub use copy::JoinStep;
 pub use join::SourceCall;
-pub use live::LiveWrites;
 pub use rebuild::RowCopy;
 
 use super::job::StoreResult;
+use super::live_writes::LiveWrites;
 use super::outbox::Outbox;
 use super::state::{Replica, Replicas, Volumes};
 use super::{JoinFailure, JoinProgress, MemberConfig, MemberOutput};

@@ -17,8 +17,9 @@ use super::sources::Sources;
 use crate::cover::cover;
 use crate::member::JoinFailure;
 use crate::member::blocks::{ABSENT, GROUP_BLOCKS, Run, VersionedBlocks, WriteId, body_of};
+use crate::member::gather::{Gather, Goal};
 use crate::member::outbox::Outbox;
-use crate::member::shards::{Gather, Goal, Rows, Shards};
+use crate::member::state::shards::{Rows, Shards};
 use crate::member::state::{Replica, Volumes};
 
 /// A row is read this many times from all in-sync members before it counts as lost. A read error may

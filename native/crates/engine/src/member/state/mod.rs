@@ -2,6 +2,7 @@
 //! checked against this state.
 //!
 //! - [`Replicas`] has one [`Replica`] per PG: its epoch, view, marks and history.
+//! - [`shards`] has the pending writes of an erasure-coded replica.
 //! - [`Volumes`] has what spans PGs: head epochs, layers and chain epochs.
 
 mod chain_epochs;
@@ -10,6 +11,7 @@ mod history;
 mod marks;
 mod replica;
 mod replicas;
+pub mod shards;
 mod volumes;
 
 pub use chain_epochs::{ChainTable, VolumeChains};

@@ -13,7 +13,7 @@ use crate::member::MemberConfig;
 use crate::member::blocks::Cursor;
 use crate::member::job::Job;
 use crate::member::outbox::Outbox;
-use crate::member::shards::{Overlay, Shards};
+use crate::member::state::shards::{Overlay, Shards};
 
 /// What is known about a replica since the store started (rule 34).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

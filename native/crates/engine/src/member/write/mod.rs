@@ -18,8 +18,8 @@ use super::blocks::{
     Run, VersionedBlocks, WriteId, body_of, is_valid_body, is_valid_range, state_for_lost_block,
 };
 use super::job::{Job, RequestStep, StoreResult, refusal_of};
+use super::live_writes::LiveWrites;
 use super::outbox::Outbox;
-use super::resync::LiveWrites;
 use super::state::{Marks, Replica, Replicas, Volumes};
 use crate::common::FastMap;
 use crate::cover::cover;

@@ -1,5 +1,5 @@
 //! The write path of erasure-coded PGs (rules E3 to E5). It checks a shard like a replicated write,
-//! but only stages it. [`Shards`](crate::member::shards::Shards) commits it once the watermark has
+//! but only stages it. [`Shards`](crate::member::state::shards::Shards) commits it once the watermark has
 //! passed.
 
 use shoal_types::erasure::{AREA_BLOCKS, MESSAGE_ROWS_MAX, ShardWrite};
@@ -9,9 +9,9 @@ use super::{WritePath, cover_refusal, epochs_of, refuse_no_space};
 use crate::member::ReplyTo;
 use crate::member::blocks::{WriteId, is_valid_body};
 use crate::member::job::{StoreResult, refusal_of};
+use crate::member::live_writes::LiveWrites;
 use crate::member::outbox::Outbox;
-use crate::member::resync::LiveWrites;
-use crate::member::shards::{Rows, StageJob};
+use crate::member::state::shards::{Rows, StageJob};
 use crate::member::state::{Replica, Replicas, Volumes};
 
 impl WritePath {

@@ -5,14 +5,10 @@
 //!
 //! - `pending` holds the writes that are not committed, and `load` finds them again after a start.
 //! - `overlay` lays them over the committed shards for a read.
-//! - `gather` reads the same rows from several members, for a resync, a repair or a parity check.
-//!   `read` serves the other side.
 
-mod gather;
 mod load;
 mod overlay;
 mod pending;
-mod read;
 
 use std::collections::BTreeMap;
 
@@ -23,20 +19,18 @@ use shoal_types::{
     Body, HeadEpoch, LayerId, PgEpoch, PgId, StoreOp, Version, VolumeId, WriteOrigin, mutant,
 };
 
-pub use gather::{Gather, Goal};
 pub use load::LoadStep;
 pub use overlay::Overlay;
 pub use pending::Rows;
-pub use read::ShardRead;
 
-use super::ReplyTo;
-use super::blocks::WriteId;
-use super::job::{Job, StoreResult};
-use super::outbox::Outbox;
-use super::resync::LiveWrites;
-use super::state::MarkTable;
 use crate::common::Key;
 use crate::cover::cover;
+use crate::member::ReplyTo;
+use crate::member::blocks::WriteId;
+use crate::member::job::{Job, StoreResult};
+use crate::member::live_writes::LiveWrites;
+use crate::member::outbox::Outbox;
+use crate::member::state::MarkTable;
 use pending::{Pending, PendingWrites, Stage};
 
 /// The uncommitted state of one erasure-coded replica.

@@ -5,11 +5,11 @@ use shoal_types::erasure::{AREA_BLOCKS, MESSAGE_ROWS_MAX, ShardRow};
 use shoal_types::message::CopyBlock;
 use shoal_types::{BlockState, PgEpoch, Refusal, Reply, StoreOp, Version, mutant};
 
-use super::Overlay;
 use crate::member::ReplyTo;
 use crate::member::blocks::{BlockAt, Run, VersionedBlocks};
 use crate::member::job::RequestStep;
 use crate::member::outbox::Outbox;
+use crate::member::state::shards::Overlay;
 use crate::member::state::{Replicas, Volumes};
 
 /// Another member's read, which waits for the committed shards.
