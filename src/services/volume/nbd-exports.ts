@@ -76,9 +76,11 @@ export class NbdExports {
     const volume = state.volumes.find(one => one.name === request.volume)
     if (volume && !request.reuse_name) await refuseIfAwaited(this.#cluster, volume, address)
     const settings = { tls: { address, access }, reuse_name: request.reuse_name }
-    const { id, name_held_until } = await this.#exports
-      .create(request.volume, request.takeover, settings)
-      .catch(explainListenError)
+    const { id, name_held_until } = await this.#exports.create(
+      request.volume,
+      request.takeover,
+      settings,
+    )
     await markTlsExports(this.#cluster, self!)
     const served = await poll(timeoutMs, pollMs, () => this.#whenServed(request.volume, id))
     if (served) return { ...served, ...(name_held_until && { name_held_until }) }
@@ -186,13 +188,6 @@ function requireSame(
   const message = `${name} is already exported at ${own.endpoint.address} with other settings`
   throw new ShoalError('exists', message, {
     next: `change its hosts with shoal export set ${name}, or end it: shoal export delete ${own.id}`,
-  })
-}
-
-function explainListenError(thrown: unknown): never {
-  if (!(thrown instanceof ShoalError) || !thrown.message.includes('cannot listen')) throw thrown
-  throw new ShoalError('busy', thrown.message, {
-    next: 'choose an address of this peer with a free port, or stop the program that uses the port',
   })
 }
 

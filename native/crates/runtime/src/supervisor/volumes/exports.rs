@@ -102,8 +102,12 @@ fn check_can_listen(context: &Context, text: &str) -> Result<(), ControlError> {
     if context.exports.tls.table().listening.contains(&address) {
         return Ok(());
     }
-    let refusal = |error| format!("this peer cannot listen on {address}: {error}");
-    TcpListener::bind(address).map(drop).map_err(|e| ControlError::new(ErrorCode::Busy, refusal(e)))
+    TcpListener::bind(address).map(drop).map_err(|error| {
+        let message = format!("this peer cannot listen on {address}: {error}");
+        ControlError::new(ErrorCode::Busy, message).with_next(
+            "choose an address of this peer with a free port, or stop the program that uses the port",
+        )
+    })
 }
 
 pub fn handle(context: &Context, event: ExportEvent) {
