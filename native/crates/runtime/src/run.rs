@@ -38,7 +38,7 @@ use crate::{confinement, process};
 const POOL_DIVISOR: u64 = 4;
 
 /// The exit code if io_uring is missing or forbidden: `EX_UNAVAILABLE` of sysexits(3). `shoal doctor`
-/// selects its advice by it (`src/doctor/attempts.ts`).
+/// selects its advice by it (`src/services/doctor/attempts.ts`).
 const EXIT_NO_IO_URING: i32 = 69;
 
 /// Runs the data process until it shuts down, and returns its exit code. `config` is a JSON object

@@ -198,7 +198,8 @@ fn thick_volumes(state: &ClusterState) -> Vec<VolumeId> {
     thick.map(|volume| volume.id).collect()
 }
 
-/// Returns the member from which an offline PG continues, as `src/volume/recovery.ts` chooses it.
+/// Returns the member from which an offline PG continues, as
+/// `src/services/volume/recovery.ts` chooses it.
 fn choose_member(record: &PgRecord, cx: &Context) -> Option<DiskId> {
     let serving = || record.members.iter().filter(|member| cx.is_serving(member.disk));
     let stale = serving().filter(|member| !member.full && !record.is_in_sync(member.disk));

@@ -9,7 +9,7 @@ use shoal_types::StoreError;
 use super::{Continuation, Step};
 use crate::context::{Context, ToCluster};
 
-/// The first backoff after a cancelled join, as in `src/cluster/health/resync-backoff.ts`.
+/// The first backoff after a cancelled join, as in `src/services/cluster/health/resync-backoff.ts`.
 const JOIN_BACKOFF_US: u64 = 5_000_000;
 
 pub fn resync_input(message: ToCluster) -> ResyncInput {

@@ -14,7 +14,8 @@ use crate::{FailedCommand, Target};
 /// Failures within this time of an incident's first one belong to that incident, because one fault
 /// can affect several disks or PGs.
 const INCIDENT_MS: u64 = 5_000;
-/// How long an incident is kept. It is the window of `src/cluster/health/resync-backoff.ts`.
+/// How long an incident is kept. It is the window of
+/// `src/services/cluster/health/resync-backoff.ts`.
 const RETENTION_MS: u64 = 600_000;
 
 /// The recent and the lasting faults of a cluster.

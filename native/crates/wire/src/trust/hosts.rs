@@ -51,7 +51,8 @@ pub fn server_config(
     Ok(Arc::new(config))
 }
 
-/// Returns the P-256 key of the peer's remote API, which `src/remote/tls-keys.ts` derives too.
+/// Returns the P-256 key of the peer's remote API, which
+/// `src/services/remote-api/tls-keys.ts` derives too.
 fn api_key(identity: &SecretKey) -> PrivateKeyDer<'static> {
     struct Length;
     impl KeyType for Length {
