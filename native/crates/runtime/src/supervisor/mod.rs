@@ -38,6 +38,7 @@ mod peer_files;
 mod recovery;
 mod rpc;
 mod shutdown;
+mod startup_sync;
 mod volumes;
 
 use std::rc::Rc;
@@ -64,11 +65,12 @@ pub use io_placement::IoPlacement;
 use keys::KeyAgent;
 pub use keys::Keyring;
 pub use loss_consents::LossConsents;
+use membership::Membership;
 pub use membership::{ConnectionRouter, install_credentials};
-use membership::{Membership, StartupSync};
 pub use peer_files::PeerFiles;
 use rpc::{LivenessEvents, PeerQueries, Reporter, StateQueries};
 use shutdown::Shutdown;
+use startup_sync::StartupSync;
 use volumes::{Heads, VolumeEvent};
 
 use crate::allocator::MemoryTrimmer;

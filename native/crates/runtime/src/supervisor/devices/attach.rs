@@ -10,7 +10,7 @@ use super::{DeviceEvent, Devices, THREAD_NAME};
 use crate::devices::choose_driver;
 use crate::os::clock;
 use crate::supervisor::errors::{applied, no_cluster};
-use crate::supervisor::membership::StartupSync;
+use crate::supervisor::startup_sync::StartupSync;
 use crate::supervisor::volumes::{Heads, generation_to_fence};
 use crate::supervisor::{Event, Followup};
 

@@ -21,7 +21,7 @@ use crate::devices::{detached, nbd};
 use crate::os::clock;
 use crate::supervisor::Followup;
 use crate::supervisor::context::ProposalResult;
-use crate::supervisor::membership::StartupSync;
+use crate::supervisor::startup_sync::StartupSync;
 use crate::supervisor::volumes::Heads;
 use crate::threads::meta::MetaError;
 

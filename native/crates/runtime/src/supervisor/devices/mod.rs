@@ -30,7 +30,7 @@ use entry::{DeviceEntry, KernelConnection, KernelDevice, Phase};
 use leftovers::{Leftovers, ScanState};
 
 use super::context::ProposalResult;
-use super::membership::StartupSync;
+use super::startup_sync::StartupSync;
 use super::volumes::{HeadObserver, Heads};
 use super::{Context, Followup};
 use crate::devices::nbd::NbdDevice;

@@ -54,7 +54,7 @@ pub use stores::{StoreDirectory, Stores};
 
 use super::Context;
 use super::context::ProposalResult;
-use super::membership::StartupSync;
+use super::startup_sync::StartupSync;
 use crate::disk::Shrinkage;
 use crate::os::clock;
 use crate::threads::store::StoreMessage;

@@ -31,8 +31,8 @@ use super::store_entry::StoreState;
 use super::{DiskEvent, StoreEntry, Stores, media};
 use crate::supervisor::context::ProposalResult;
 use crate::supervisor::errors::{applied, internal_error, io_error, no_cluster};
-use crate::supervisor::membership::StartupSync;
 use crate::supervisor::peer_files::AddingLine;
+use crate::supervisor::startup_sync::StartupSync;
 use crate::supervisor::{Context, Event};
 
 /// How long the store of a removed disk may take to complete its I/O.

@@ -1,13 +1,12 @@
 //! This peer's membership of a cluster: creating, joining and leaving it, the keys and addresses
 //! that the peer trusts, and the admission of other peers. [`Membership`] handles the requests and
-//! events. Other components use [`StartupSync`] to find out whether the cluster state is current.
+//! events.
 
 mod admission;
 mod authority;
 mod connection_router;
 pub mod credentials;
 mod join;
-mod startup_sync;
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -30,7 +29,6 @@ pub use admission::Welcome;
 use authority::AuthorityKeys;
 pub use connection_router::ConnectionRouter;
 pub use credentials::{install_credentials, update_incarnation, update_protocols};
-pub use startup_sync::StartupSync;
 
 use super::context::ProposalResult;
 use super::disks::Stores;

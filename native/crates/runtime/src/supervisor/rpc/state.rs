@@ -11,7 +11,7 @@ use shoal_meta::state::{ClusterState, HistoryEntry, StateChanges, StateCursor, S
 use crate::os::clock;
 use crate::supervisor::Context;
 use crate::supervisor::errors::no_cluster;
-use crate::supervisor::membership::StartupSync;
+use crate::supervisor::startup_sync::StartupSync;
 
 /// How long a request waits for the current state. This is enough for an election.
 const WAIT_MS: u64 = 4_000;
