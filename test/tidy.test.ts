@@ -16,7 +16,7 @@ import { allStages, longTests } from '../scripts/testing/stages.ts'
 import { staticFault } from '../scripts/testing/uvu-file.ts'
 import { loadCommands } from '../src/cli/main.ts'
 import { healthCodes } from '../src/common/health-codes.ts'
-import { newCircles } from './tidy/circles.ts'
+import { circles } from './tidy/circles.ts'
 import { forbidden, importsOf } from './tidy/imports.ts'
 import { countRustMethods, countTypescriptMethods } from './tidy/methods.ts'
 import { productModules, RustNames } from './tidy/rust-modules.ts'
@@ -64,8 +64,8 @@ tidy('a forbidden import is detected', () => {
   assert.is(forbidden({ from: 'src/cli/main.ts', to: 'src/common/errors.ts' }), undefined)
 })
 
-tidy('folders form no new import circle', () => {
-  none(newCircles([...product.flatMap(importsOf), ...rustImports(rustModules)]))
+tidy('folders form no import circle', () => {
+  none(circles([...product.flatMap(importsOf), ...rustImports(rustModules)]))
 })
 
 tidy('a circle is detected, also through a re-export, but not through a test', () => {
@@ -78,15 +78,15 @@ tidy('a circle is detected, also through a re-export, but not through a test', (
       'native/crates/x/src/c/mod.rs': lines,
       'native/crates/x/src/c/checks.rs': ['use crate::a::Other;'],
     })
-    return newCircles(rustImports(productModules(files))).length
+    return circles(rustImports(productModules(files))).length
   }
   const testModule = ['#[cfg(test)]', 'mod checks;']
   assert.is(circlesWith([...testModule, '// See crate::a.']), 0)
   assert.is(circlesWith(['mod checks;']), 3)
   assert.is(circlesWith([...testModule, 'use crate::Exported;']), 3)
   const there = { from: 'src/services/volume/a/x.ts', to: 'src/services/volume/b/c/y.ts' }
-  assert.is(newCircles([there, { from: there.to, to: 'src/services/volume/z.ts' }]).length, 0)
-  assert.is(newCircles([there, { from: there.to, to: there.from }]).length, 2)
+  assert.is(circles([there, { from: there.to, to: 'src/services/volume/z.ts' }]).length, 0)
+  assert.is(circles([there, { from: there.to, to: there.from }]).length, 2)
 })
 
 tidy('no type has too many methods', () => {

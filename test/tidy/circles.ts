@@ -1,38 +1,18 @@
 // Finds the import circles between sibling folders, each taken with all that is below it. A folder
 // and its own subfolders form one unit, so imports between them are free.
-import { basename } from 'node:path'
 import type { Import } from './imports.ts'
-
-/**
- * The circles that predate the test: for each folder, the siblings that it imports. Delete an entry
- * when its import has gone, and add none.
- */
-const knownCircles: Record<string, readonly string[]> = {
-  'native/crates/engine/src/member/resync': ['shards', 'state'],
-  'native/crates/engine/src/member/shards': ['resync', 'state'],
-  'native/crates/engine/src/member/state': ['shards'],
-  'native/crates/runtime/src/supervisor/disks': ['membership'],
-  'native/crates/runtime/src/supervisor/membership': ['disks'],
-  'native/crates/store/src/index': ['ondisk', 'state'],
-  'native/crates/store/src/ondisk': ['index', 'state'],
-  'native/crates/store/src/space': ['index', 'ondisk'],
-  'native/crates/store/src/state': ['index', 'ondisk', 'space', 'write'],
-  'native/crates/store/src/write': ['index', 'ondisk', 'space', 'state'],
-}
 
 /** An import between two sibling folders, with one pair of files that causes it. */
 interface FolderImport extends Import {
   example: Import
 }
 
-/** Describes each import between folders that closes a circle, and is not a known one. */
-export function newCircles(imports: Import[]): string[] {
-  return circularImports(imports)
-    .filter(({ from, to }) => !knownCircles[from]?.includes(basename(to)))
-    .map(
-      ({ from, to, example }) =>
-        `${from} and ${to} are in a circle: ${example.from} imports ${example.to}`,
-    )
+/** Describes each import between folders that closes a circle. */
+export function circles(imports: Import[]): string[] {
+  return circularImports(imports).map(
+    ({ from, to, example }) =>
+      `${from} and ${to} are in a circle: ${example.from} imports ${example.to}`,
+  )
 }
 
 /** Returns the imports between sibling folders that are part of a circle. */
