@@ -1,7 +1,9 @@
 // The API routes for backup targets, backups and restores. The handlers delegate to src/services/backups.
+
 import { Type } from 'typebox'
 import { requireRole } from '../../common/roles.ts'
 import { keepReasons } from '../../services/backups/retention.ts'
+import { Ranges, TargetSchema, VerifySchema } from '../../services/backups/schemas.ts'
 import { groupVolumesMax } from '../../services/schedule-rules/records.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
@@ -13,7 +15,6 @@ import { Decrypt, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
 const verifyLimit = 50 * 2 ** 20
 const jobStatesWorstFirst = ['failed', 'incomplete', 'running', 'suspended', 'idle']
 const Text = Type.String({ minLength: 1, maxLength: 255 })
-const Ranges = Type.Array(Type.Object({ offset: Type.Integer(), length: Type.Integer() }))
 const selector = { target: Name, volume: Name, snapshot: OrNull(Name) }
 
 /** The fields of a request that say how an S3 service is reached. */
@@ -52,16 +53,6 @@ const retentionFields = {
     }),
   ),
 }
-
-const TargetSchema = Type.Object({
-  name: Type.String(),
-  url: Type.String(),
-  endpoint: Nullable(Type.String()),
-  region: Nullable(Type.String()),
-  encrypted: Type.Boolean(),
-  lock_ms: Nullable(Type.Integer({ description: 'for how long its backups are immutable' })),
-  as_of: Nullable(Type.String({ description: 'the time at which it shows its bucket' })),
-})
 
 const BackupSchema = Type.Object({
   name: Type.String({ description: 'TARGET/VOLUME@SNAPSHOT' }),
@@ -403,14 +394,7 @@ export const backupRoutes = {
       needsVoter: true,
       summary: 'Read and check the objects of one backup, without the earlier ones of its chain',
       body: Type.Object(selector),
-      reply: Type.Object({
-        name: Type.String(),
-        ok: Type.Boolean(),
-        bytes: Type.Integer(),
-        manifest_ok: Type.Boolean(),
-        base_listed: Type.Boolean({ description: 'whether all objects that it builds on exist' }),
-        damaged: Ranges,
-      }),
+      reply: VerifySchema,
     },
     ({ services, body, signal }) => services.sites.backups.verify(body, signal),
   ),

@@ -5,8 +5,10 @@ import { defaults } from '../../common/defaults.ts'
 import { requireRole } from '../../common/roles.ts'
 import { volumeSettings } from '../../common/settings/volume.ts'
 import {
+  AttachmentSchema,
   ConversionSchema,
   LabelsSchema,
+  ScheduleSchema,
   VolumeLayoutSchema,
 } from '../../services/volume/schemas.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
@@ -41,29 +43,11 @@ export const ExportSchema = Type.Object({
   ),
 })
 
-/** A snapshot schedule of a volume. */
-export const ScheduleSchema = Type.Object({
-  volume: Type.String(),
-  every_ms: Type.Integer(),
-  keep: Type.Array(Type.Object({ period_ms: Type.Integer(), count: Type.Integer() }), {
-    description: 'each tier keeps the first snapshot of the latest `count` periods that have one',
-  }),
-  lock_ms: Nullable(Type.Integer({ description: 'the time for which each snapshot is locked' })),
-})
-
 /** The body of a request that changes some labels. */
 export const LabelChangesSchema = Type.Object({
   labels: Type.Record(Type.String(), Nullable(Type.String()), {
     description: 'null removes a label; those that are not named stay',
   }),
-})
-
-const AttachmentSchema = Type.Object({
-  peer: Type.String(),
-  via: Type.String(),
-  read_only: Type.Boolean(),
-  generation: Type.Integer(),
-  transient: Type.Boolean({ description: 'it ends when its host boots' }),
 })
 
 /** A volume. */

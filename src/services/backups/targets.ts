@@ -2,6 +2,7 @@
 
 import { isIP } from 'node:net'
 import { normalize } from 'node:path'
+import type { Static } from 'typebox'
 import { systemClock } from '../../common/clock.ts'
 import { formatInterval } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -24,21 +25,14 @@ import { Archive } from './archive.ts'
 import { type Bucket, DirectoryBucket } from './bucket.ts'
 import { FindingLog } from './findings.ts'
 import type { S3Access, S3Bucket } from './s3.ts'
+import type { TargetSchema } from './schemas.ts'
 import { LockedBucket, PastBucket, pastError } from './versions.ts'
 
 /** A client that names the present time may have a clock that is this far ahead. */
 const clockSkewMs = 60_000
 
 /** A target without its secrets. */
-export interface TargetView {
-  name: string
-  url: string
-  endpoint: string | null
-  region: string | null
-  encrypted: boolean
-  lock_ms: number | null
-  as_of: string | null
-}
+export type TargetView = Static<typeof TargetSchema>
 
 /** A target to add. `key` is the content of an age identity file. */
 export interface NewTarget {

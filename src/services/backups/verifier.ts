@@ -1,5 +1,7 @@
 // Reads backups back and records the result: one at the operator's request, or all of a target as a
 // periodic job. The job records its position in the cluster state, from which any voter can resume.
+
+import type { Static } from 'typebox'
 import { sleep } from '../../common/clock.ts'
 import type { Command, VerifyStep } from '../../data/command.ts'
 import type { ClusterState, VerifyJobRecord, VerifySchedule } from '../../data/state.ts'
@@ -13,6 +15,7 @@ import { FindingLog } from './findings.ts'
 import { type BackupId, fullName, type Part, type Position, partPrefix } from './layout.ts'
 import { refuseMissing } from './missing.ts'
 import { clip, mergeRanges, type Range } from './ranges.ts'
+import type { VerifySchema } from './schemas.ts'
 import { findTarget, type Targets } from './targets.ts'
 import type { TestRestores } from './test-restores.ts'
 
@@ -21,15 +24,7 @@ const checkpointMs = 10_000
 const endPosition = 'end'
 
 /** The result of reading the objects of one backup, without those before it in its chain. */
-export interface VerifyView {
-  name: string
-  ok: boolean
-  bytes: number
-  manifest_ok: boolean
-  /** Whether all objects of the backups that it builds on exist. */
-  base_listed: boolean
-  damaged: { offset: number; length: number }[]
-}
+export type VerifyView = Static<typeof VerifySchema>
 
 /** How the parts of a backup are read. */
 interface Reading {

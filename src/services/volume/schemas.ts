@@ -192,3 +192,22 @@ export const CheckSchema = Type.Object({
   ),
   result: Nullable(ScrubResult),
 })
+
+/** The schema of `AttachmentView`. */
+export const AttachmentSchema = Type.Object({
+  peer: Type.String(),
+  via: Type.String(),
+  read_only: Type.Boolean(),
+  generation: Type.Integer(),
+  transient: Type.Boolean({ description: 'it ends when its host boots' }),
+})
+
+/** A snapshot schedule of a volume. */
+export const ScheduleSchema = Type.Object({
+  volume: Type.String(),
+  every_ms: Type.Integer(),
+  keep: Type.Array(Type.Object({ period_ms: Type.Integer(), count: Type.Integer() }), {
+    description: 'each tier keeps the first snapshot of the latest `count` periods that have one',
+  }),
+  lock_ms: Nullable(Type.Integer({ description: 'the time for which each snapshot is locked' })),
+})

@@ -2,6 +2,7 @@
 // uses. These are pure functions of the cluster state, called by the volume and export services and
 // by the metrics.
 
+import type { Static } from 'typebox'
 import { type IoLimits, limitsInForce } from '../../common/io-limits.ts'
 import type { Labels } from '../../common/labels.ts'
 import type { VolumeSettings } from '../../common/settings/volume.ts'
@@ -38,6 +39,7 @@ import { afterCompression, type Used, usageEstimator } from '../cluster/capacity
 import { cutOffVolumes } from '../cluster/health/cut-off-peers.ts'
 import { type PolicyState, type PresenceOf, worstState } from '../cluster/views.ts'
 import { exportUri } from './nbd-uri.ts'
+import type { AttachmentSchema } from './schemas.ts'
 import { volumeStore } from './settings.ts'
 import { type ScheduleView, scheduleViews } from './snapshots/snapshot-view.ts'
 
@@ -123,14 +125,7 @@ export interface VolumeView {
 }
 
 /** The use of a volume by one peer. */
-export interface AttachmentView {
-  peer: string
-  via: string
-  read_only: boolean
-  generation: number
-  /** Whether the attachment ends when its host boots. */
-  transient: boolean
-}
+export type AttachmentView = Static<typeof AttachmentSchema>
 
 /** An export as the API shows it. `uri` is the address for its clients. */
 export interface ExportView {

@@ -5,6 +5,7 @@ import type { Static } from 'typebox'
 import { type ClusterState, isActive, peerName, type VolumeRecord } from '../../../data/state.ts'
 import { readersOf } from '../../../state/exports/readers.ts'
 import { fullName } from '../../../state/lookups.ts'
+import type { ScheduleSchema } from '../schemas.ts'
 import type { SnapshotSchema } from './schemas.ts'
 
 /** The output of `shoal snapshot show`. Sizes are bytes, and times are in ISO 8601. */
@@ -17,13 +18,7 @@ export interface RetentionTier {
 }
 
 /** A snapshot schedule of one volume. */
-export interface ScheduleView {
-  volume: string
-  every_ms: number
-  keep: RetentionTier[]
-  /** The time for which each snapshot is locked. */
-  lock_ms: number | null
-}
+export type ScheduleView = Static<typeof ScheduleSchema>
 
 /**
  * Builds the views of the snapshots of `volumes`, except for those that are still being taken. Their

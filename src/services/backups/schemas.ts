@@ -1,0 +1,28 @@
+// The schemas of the views in this folder, with which the API serializes its replies. The services
+// derive their types from them, with imports of types only.
+
+import { Type } from 'typebox'
+import { Nullable } from '../../common/schemas.ts'
+
+/** The schema of `TargetView`. */
+export const TargetSchema = Type.Object({
+  name: Type.String(),
+  url: Type.String(),
+  endpoint: Nullable(Type.String()),
+  region: Nullable(Type.String()),
+  encrypted: Type.Boolean(),
+  lock_ms: Nullable(Type.Integer({ description: 'for how long its backups are immutable' })),
+  as_of: Nullable(Type.String({ description: 'the time at which it shows its bucket' })),
+})
+
+export const Ranges = Type.Array(Type.Object({ offset: Type.Integer(), length: Type.Integer() }))
+
+/** The schema of `VerifyView`. */
+export const VerifySchema = Type.Object({
+  name: Type.String(),
+  ok: Type.Boolean(),
+  bytes: Type.Integer(),
+  manifest_ok: Type.Boolean(),
+  base_listed: Type.Boolean({ description: 'whether all objects that it builds on exist' }),
+  damaged: Ranges,
+})
