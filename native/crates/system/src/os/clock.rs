@@ -44,12 +44,18 @@ impl ThreadClock {
         }
     }
 
-    /// Returns the microseconds for which the thread has run, or `None` if it has ended.
+    /// Returns the microseconds for which the thread has run, or `None` if it has ended or its clock
+    /// is negative.
     pub fn used_us(&self) -> Option<u64> {
         let mut spec = libc::timespec { tv_sec: 0, tv_nsec: 0 };
         // SAFETY: `spec` is valid for writes.
         let status = unsafe { libc::clock_gettime(self.0, &mut spec) };
-        (status == 0).then(|| spec.tv_sec as u64 * 1_000_000 + spec.tv_nsec as u64 / 1_000)
+        if status != 0 {
+            return None;
+        }
+        // libfaketime, which the tests of clock jumps use, also sets this clock back.
+        let seconds = u64::try_from(spec.tv_sec).ok()?;
+        Some(seconds * 1_000_000 + spec.tv_nsec as u64 / 1_000)
     }
 }
 
