@@ -133,10 +133,10 @@ impl Fixture {
         self.front.on_change(change, &mut self.host.io());
     }
 
-    /// Runs one iteration of the thread's event loop.
-    fn run_once(&mut self) {
+    /// Runs one iteration of the thread's event loop, which sleeps for at most `timeout`.
+    fn run_once(&mut self, timeout: Duration) {
         let mut done = Vec::new();
-        self.host.reactor.wait(Some(LONG), &mut done).unwrap();
+        self.host.reactor.wait(Some(timeout), &mut done).unwrap();
         for completion in done {
             let Tag::Front(tag) = completion.tag else { panic!("unexpected completion") };
             self.front.on_completion(tag, completion.result, &mut self.host.io());
@@ -147,7 +147,15 @@ impl Fixture {
     fn run_until(&mut self, is_reached: impl Fn(&Self) -> bool) {
         self.flush();
         while !is_reached(self) {
-            self.run_once();
+            self.run_once(LONG);
+        }
+    }
+
+    /// Like `run_until`, for the completion of a send, which does not wake the thread.
+    fn poll_until(&mut self, is_reached: impl Fn(&Self) -> bool) {
+        self.flush();
+        while !is_reached(self) {
+            self.run_once(Duration::from_millis(1));
         }
     }
 
@@ -157,7 +165,7 @@ impl Fixture {
 
     /// Runs until the first client's replies are sent.
     pub fn run_until_sent(&mut self) {
-        self.run_until(|fixture| fixture.front.clients[0].socket.connection.outgoing_bytes() == 0);
+        self.poll_until(|fixture| fixture.front.clients[0].socket.connection.outgoing_bytes() == 0);
     }
 
     pub fn run_until_no_client_remains(&mut self) {
@@ -165,7 +173,7 @@ impl Fixture {
     }
 
     fn run_until_closed(&mut self) {
-        self.run_until(|fixture| fixture.front.clients[0].socket.is_closed());
+        self.poll_until(|fixture| fixture.front.clients[0].socket.is_closed());
     }
 }
 
@@ -283,7 +291,7 @@ fn every_listener_accepts_clients_until_the_stop() {
         clients.push(Box::new(UnixStream::connect_addr(&address).unwrap()));
         clients.push(Box::new(std::net::TcpStream::connect(tcp_address).unwrap()));
     }
-    fixture.run_until(|fixture| {
+    fixture.poll_until(|fixture| {
         let clients = fixture.front.clients.iter();
         clients.filter(|(_, client)| client.socket.connection.outgoing_bytes() == 0).count() == 4
     });
@@ -358,7 +366,7 @@ fn a_client_that_half_closes_after_its_last_request_gets_its_replies() {
     while let Some((key, _)) = fixture.host.pop() {
         fixture.complete(key, Ok(ClientReply::Flushed));
         fixture.flush();
-        fixture.run_once();
+        fixture.run_once(LONG);
     }
     client.read_exact(&mut [0; 32]).unwrap();
 }
