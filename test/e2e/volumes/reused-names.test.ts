@@ -137,6 +137,22 @@ test('a volume keeps both of its names, but only for new clients', async () => {
   for (const address of [uri, withName(uri, 'same')]) await qemuIo(address, 'write 0 4k')
 })
 
+test('a process that has closed its disk may open the next export', async () => {
+  await createVolume(cluster.api(), 'plugged', size)
+  const { id, uri } = await serve('plugged')
+  await connect([uri], 0)
+  await clients[0]!.run('close')
+  const deletion = { params: { id }, query: {} }
+  await until('the deletion', () =>
+    cluster
+      .api()
+      .call('export.delete', deletion)
+      .then(() => true),
+  )
+  await clients[0]!.run(`open -o driver=raw ${(await serve('plugged')).uri}`)
+  assert.equal(await writeAll(), [true])
+})
+
 test('an address with TLS is used again only if its hosts have left', async () => {
   const access = { hosts: ['a'], read_only_hosts: [], takeover: false }
   const body = { volume: 'remote', listen: cluster.address, ...access }

@@ -10,6 +10,8 @@ const prompt = 'qemu-io> '
 export interface OpenClient {
   /** Writes 4 KiB filled with `byte`. Returns false on an I/O error or a closed connection. */
   write: (offset: number, byte: number) => Promise<boolean>
+  /** Runs a command of qemu-io, and returns its output. */
+  run: (command: string) => Promise<string>
   close: () => void
 }
 
@@ -61,6 +63,10 @@ export async function openClient(uri: string, reconnectSeconds = 0): Promise<Ope
       if (child.exitCode !== null) return false
       child.stdin.write(`write -P ${byte} ${offset} 4k\n`)
       return (await untilPrompt()).includes('wrote 4096/4096')
+    },
+    run: command => {
+      child.stdin.write(`${command}\n`)
+      return untilPrompt()
     },
     close: () => void child.kill('SIGKILL'),
   }
