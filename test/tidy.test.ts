@@ -14,6 +14,7 @@ import { Background } from '../scripts/testing/background.ts'
 import { Journal, tablePath } from '../scripts/testing/journal.ts'
 import { allStages, longTests } from '../scripts/testing/stages.ts'
 import { staticFault } from '../scripts/testing/uvu-file.ts'
+import { routes } from '../src/api/contract.ts'
 import { loadCommands } from '../src/cli/main.ts'
 import { healthCodes } from '../src/common/health-codes.ts'
 import { circles } from './tidy/circles.ts'
@@ -22,6 +23,7 @@ import { countRustMethods, countTypescriptMethods } from './tidy/methods.ts'
 import { productModules, RustNames } from './tidy/rust-modules.ts'
 import { measureFunctions, root, sourceFiles } from './tidy/sources.ts'
 import { invalidCommands } from './tidy/suggested-commands.ts'
+import { repeatedSchemas } from './tidy/views.ts'
 
 const fileLinesMax = 800
 /** This table has one row per cluster command and no logic, so it may be of any length. */
@@ -87,6 +89,21 @@ tidy('a circle is detected, also through a re-export, but not through a test', (
   const there = { from: 'src/services/volume/a/x.ts', to: 'src/services/volume/b/c/y.ts' }
   assert.is(circles([there, { from: there.to, to: 'src/services/volume/z.ts' }]).length, 0)
   assert.is(circles([there, { from: there.to, to: there.from }]).length, 2)
+})
+
+tidy('no interface of a service repeats the schema of a reply', () => {
+  const services = product.filter(file => /^src\/(services|state|disk|ublk)\//.test(file.path))
+  const replies = Object.values(routes).map(route => route.reply)
+  none(repeatedSchemas(services, replies))
+})
+
+tidy('a repeated schema is detected, also within an array', () => {
+  const reply = { type: 'array', items: { type: 'object', properties: { a: {}, b: {}, c: {} } } }
+  const repeats = (last: string) => {
+    const lines = ['export interface X {', '  b: { d: 1 }', '  a?: 1', `  ${last}: 1`, '}']
+    return repeatedSchemas(filesOf({ 'x.ts': lines }), [reply]).length
+  }
+  assert.equal([repeats('c'), repeats('d')], [1, 0])
 })
 
 tidy('no type has too many methods', () => {

@@ -1,6 +1,7 @@
 // The building blocks that the schemas of the views share with those of the requests.
 
-import { type TProperties, type TSchema, Type } from 'typebox'
+import { type TProperties, type TSchema, type TUnsafe, Type } from 'typebox'
+import { mapSettings, type SettingTable, type ValuesOf } from './settings/table.ts'
 
 /** Extends `schema` to accept null. */
 export function Nullable<T extends TSchema>(schema: T) {
@@ -10,4 +11,33 @@ export function Nullable<T extends TSchema>(schema: T) {
 /** An object within a request body. Like the body itself, it rejects unknown fields. */
 export function Strict<T extends TProperties>(properties: T) {
   return Type.Object(properties, { additionalProperties: false })
+}
+
+/** I/O limits; null where there is none. */
+export const LimitsSchema = Type.Object({
+  iops_max: Nullable(Type.Integer({ minimum: 1, description: 'requests per second' })),
+  bandwidth_max: Nullable(Type.Integer({ minimum: 1, description: 'bytes per second' })),
+})
+
+/** A limit on the space that only the snapshots of a volume hold. */
+export const SnapshotLimit = Nullable(
+  Type.String({
+    maxLength: 32,
+    description: "a size such as 10GiB, or a part of the volume's size such as 50%",
+  }),
+)
+
+/** A limit on the sum of the sizes of a policy's volumes. */
+export const OvercommitLimit = Nullable(
+  Type.Number({
+    exclusiveMinimum: 0,
+    maximum: 1e6,
+    description: 'their ratio to what its disks can hold',
+  }),
+)
+
+/** Returns the schema of all settings of a table, for a reply. */
+export function SettingsOf<T extends SettingTable>(table: T) {
+  const fields = mapSettings(table, row => ({ ...row.type.schema, description: row.help }))
+  return Type.Object(fields) as TSchema as TUnsafe<ValuesOf<T>>
 }

@@ -1,9 +1,10 @@
 // The API routes that manage the read cache of a peer, and select the volumes that use one.
+
 import { Type } from 'typebox'
+import { VolumeSchema } from '../../services/volume/schemas.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { Flag, Name, Nullable, OrNull } from './schemas.ts'
-import { VolumeSchema } from './volumes.ts'
 
 const ByName = Type.Object({ name: Name })
 const DefaultSchema = Type.Object({ caches: Type.Boolean() })

@@ -1,10 +1,9 @@
 // The API routes that control the compression of volumes.
 
 import { Type } from 'typebox'
-import { CompressionSchema } from '../../services/volume/schemas.ts'
+import { CompressionSchema, VolumeSchema } from '../../services/volume/schemas.ts'
 import { define } from '../route.ts'
 import { Name } from './schemas.ts'
-import { VolumeSchema } from './volumes.ts'
 
 const ByName = Type.Object({ name: Name })
 const DefaultSchema = Type.Object({ compresses: Type.Boolean() })

@@ -2,13 +2,13 @@
 
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
+import { ExportSchema } from '../../services/volume/schemas.ts'
 import { DeviceSchema } from '../../ublk/schemas.ts'
 import { isInScope } from '../access/scope.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
 import { ById, Default, Flag, Name, ReuseName } from './schemas.ts'
 import { askSessions } from './shares.ts'
-import { ExportSchema } from './volumes.ts'
 
 const attachFields = {
   takeover: Type.Optional(Type.Boolean()),

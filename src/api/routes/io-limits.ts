@@ -1,9 +1,10 @@
 // The API routes that limit the I/O and the space of volumes. Each does a part of what `volume.set` or
 // `policy.set` does, and is older.
+
 import { Type } from 'typebox'
+import { VolumeSchema } from '../../services/volume/schemas.ts'
 import { define } from '../route.ts'
 import { LimitsSchema, Name, OvercommitLimit, SnapshotLimit } from './schemas.ts'
-import { VolumeSchema } from './volumes.ts'
 
 const LimitChangesSchema = Type.Partial(LimitsSchema, {
   description: 'null removes a limit; one that is not named stays',

@@ -1,10 +1,11 @@
 // The API routes for NBD exports over TCP with TLS. The `export.*` routes list and delete them.
+
 import { Type } from 'typebox'
 import { nbdPathStates } from '../../services/volume/nbd-exports.ts'
+import { ExportSchema } from '../../services/volume/schemas.ts'
 import { define } from '../route.ts'
 import { grants, Names } from './iscsi.ts'
 import { Flag, Name, Nullable, ReuseName } from './schemas.ts'
-import { ExportSchema } from './volumes.ts'
 
 const ByName = Type.Object({ name: Name })
 

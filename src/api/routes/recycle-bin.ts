@@ -3,12 +3,11 @@
 
 import { Type } from 'typebox'
 import { requireRole } from '../../common/roles.ts'
-import { DeletedVolumeSchema } from '../../services/volume/schemas.ts'
+import { DeletedVolumeSchema, VolumeSchema } from '../../services/volume/schemas.ts'
 import { isInScope } from '../access/scope.ts'
 import { refuseSelectingLabels } from '../access/scope-leaks.ts'
 import { define } from '../route.ts'
 import { Name, Nullable, OrNull } from './schemas.ts'
-import { VolumeSchema } from './volumes.ts'
 
 const ByName = Type.Object({ name: Name })
 

@@ -2,7 +2,7 @@
 
 import { type Static, type TOptional, type TSchema, type TUnsafe, Type } from 'typebox'
 import { Nullable } from '../../common/schemas.ts'
-import { mapSettings, type SettingTable, type ValuesOf } from '../../common/settings/table.ts'
+import { mapSettings, type SettingTable } from '../../common/settings/table.ts'
 
 /** A reference to an object by name. The naming rule is enforced only when objects are created. */
 export const Name = Type.String({ minLength: 1, maxLength: 255 })
@@ -61,23 +61,6 @@ export const readQueryFields = {
   ),
 }
 
-/** A limit on the space that only the snapshots of a volume hold. */
-export const SnapshotLimit = Nullable(
-  Type.String({
-    maxLength: 32,
-    description: "a size such as 10GiB, or a part of the volume's size such as 50%",
-  }),
-)
-
-/** A limit on the sum of the sizes of a policy's volumes. */
-export const OvercommitLimit = Nullable(
-  Type.Number({
-    exclusiveMinimum: 0,
-    maximum: 1e6,
-    description: 'their ratio to what its disks can hold',
-  }),
-)
-
 /** The query parameters that filter and page a list of volumes or snapshots. */
 export const listQueryFields = {
   prefix: Type.Optional(Type.String({ maxLength: 255, description: 'the start of the names' })),
@@ -112,12 +95,6 @@ export function toRemovalOptions(query: { force?: boolean; allow_degraded?: bool
   return { force: query.force === true, allow_degraded: query.allow_degraded === true }
 }
 
-/** I/O limits; null where there is none. */
-export const LimitsSchema = Type.Object({
-  iops_max: Nullable(Type.Integer({ minimum: 1, description: 'requests per second' })),
-  bandwidth_max: Nullable(Type.Integer({ minimum: 1, description: 'bytes per second' })),
-})
-
 /** Asks for a volume with a key of its own. */
 export const Encrypt = Type.Optional(
   Type.Boolean({ description: 'encrypt the new volume; it needs a cluster key' }),
@@ -128,12 +105,6 @@ export const Decrypt = Type.Optional(
   Type.Boolean({ description: 'accept that the copy of an encrypted volume is not encrypted' }),
 )
 
-/** Returns the schema of all settings of a table, for a reply. */
-export function SettingsOf<T extends SettingTable>(table: T) {
-  const fields = mapSettings(table, row => ({ ...row.type.schema, description: row.help }))
-  return Type.Object(fields) as TSchema as TUnsafe<ValuesOf<T>>
-}
-
 /** Returns an optional field of a request body for each setting of a table. */
 export function settingFields<T extends SettingTable>(table: T) {
   const fields = mapSettings(table, row =>
@@ -141,4 +112,11 @@ export function settingFields<T extends SettingTable>(table: T) {
   )
   return fields as unknown as { [K in keyof T]: TOptional<TUnsafe<T[K]['default']>> }
 }
-export { Nullable, Strict } from '../../common/schemas.ts'
+export {
+  LimitsSchema,
+  Nullable,
+  OvercommitLimit,
+  SettingsOf,
+  SnapshotLimit,
+  Strict,
+} from '../../common/schemas.ts'

@@ -2,7 +2,7 @@
 
 import { Type } from 'typebox'
 import { volumeSettings } from '../../common/settings/volume.ts'
-import { LabelsSchema, ScheduleSchema } from '../../services/volume/schemas.ts'
+import { LabelsSchema, ScheduleSchema, VolumeSchema } from '../../services/volume/schemas.ts'
 import { SnapshotSchema } from '../../services/volume/snapshots/schemas.ts'
 import { isInScope, narrowToScope, requireScopedOperation } from '../access/scope.ts'
 import { define } from '../route.ts'
@@ -18,7 +18,7 @@ import {
   Strict,
   settingFields,
 } from './schemas.ts'
-import { LabelChangesSchema, VolumeSchema } from './volumes.ts'
+import { LabelChangesSchema } from './volumes.ts'
 
 const centuryMs = 36_525 * 86_400_000
 

@@ -5,11 +5,10 @@ import { defaults } from '../../common/defaults.ts'
 import { requireRole } from '../../common/roles.ts'
 import { volumeSettings } from '../../common/settings/volume.ts'
 import {
-  AttachmentSchema,
   ConversionSchema,
   LabelsSchema,
-  ScheduleSchema,
   VolumeLayoutSchema,
+  VolumeSchema,
 } from '../../services/volume/schemas.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { narrowToScope } from '../access/scope.ts'
@@ -19,116 +18,19 @@ import {
   Encrypt,
   Flag,
   IfAbsent,
-  LimitsSchema,
   listQueryFields,
   Name,
   Nullable,
   OrNull,
   readQueryFields,
-  SettingsOf,
-  SnapshotLimit,
   settingFields,
 } from './schemas.ts'
-
-/** An NBD export. `uri` is the address that clients connect to. */
-export const ExportSchema = Type.Object({
-  id: Type.Integer(),
-  volume: Type.String(),
-  peer: Type.String(),
-  kind: Type.String(),
-  uri: Type.String(),
-
-  name_held_until: Type.Optional(
-    Type.String({ description: 'until then, the name without the ID is refused' }),
-  ),
-})
 
 /** The body of a request that changes some labels. */
 export const LabelChangesSchema = Type.Object({
   labels: Type.Record(Type.String(), Nullable(Type.String()), {
     description: 'null removes a label; those that are not named stay',
   }),
-})
-
-/** A volume. */
-export const VolumeSchema = Type.Object({
-  name: Type.String(),
-  id: Type.Integer(),
-  size: Type.Integer({ description: 'bytes' }),
-  used: Nullable(
-    Type.Integer({
-      description:
-        'bytes that the volume and its snapshots store, without redundancy but with the excess parity of sparse rows; null if not measured',
-    }),
-  ),
-  stored: Nullable(
-    Type.Integer({ description: 'bytes on the disks, with all replicas or parity' }),
-  ),
-  logical: Nullable(Type.Integer({ description: '`used` before compression' })),
-  used_is_estimate: Type.Boolean({
-    description:
-      'some replicas could not be counted because they are offline, being rebuilt or moving',
-  }),
-  block_size: Type.Integer(),
-  policy: Type.String(),
-  redundancy: Type.String({ description: 'the scheme of the policy, such as 3 replicas or 4+2' }),
-  conversion: Nullable(
-    Type.Object(
-      { from: Type.String(), to: Type.String(), percent: Type.Integer() },
-      { description: 'the change of policy that is in progress' },
-    ),
-  ),
-  state: Type.Enum(
-    ['ok', 'degraded', 'blocked', 'empty', 'unknown', 'deleted', 'deleting', 'retained'],
-    {
-      description:
-        'a deleted volume is in the recycle bin; a retained one was purged, but clones depend on its snapshots; a restricted client knows no state',
-    },
-  ),
-  settings: SettingsOf(volumeSettings),
-  limits: LimitsSchema,
-  own_limits: { ...LimitsSchema, description: '`limits` without those of the policy' },
-  snapshot_space_max: SnapshotLimit,
-  own_snapshot_space_max: SnapshotLimit,
-  weight: Type.Integer({ description: 'share of a busy disk, relative to other volumes' }),
-  encrypted: Type.Boolean({ description: 'all of its own data is encrypted' }),
-  key_id: Nullable(Type.String({ description: 'identifies the key with which it is written' })),
-  thick: Type.Boolean({ description: 'space is reserved for all of its blocks' }),
-  compressed: Type.Boolean({ description: 'the stores compress its cold data' }),
-  cached: Type.Boolean({ description: 'its reads use the cache of its peer, if that has one' }),
-  protected: Type.Boolean({ description: 'deleting the volume is refused' }),
-  shared: Type.Boolean({ description: 'several peers may attach or export the volume at once' }),
-  handover: Type.Boolean({ description: 'two peers have it attached for a live migration' }),
-  attached: Nullable(AttachmentSchema),
-  attachments: Type.Array(AttachmentSchema, {
-    description: 'oldest first; `attached` is the first',
-  }),
-  head: Nullable(Type.String({ description: 'the peer through which all I/O passes' })),
-  fencing: Type.Array(Type.String(), {
-    description: 'peers that are being fenced, and whose writes may still take effect',
-  }),
-  fenced: Type.Array(Type.String()),
-  exports: Type.Array(ExportSchema),
-  parent: Nullable(
-    Type.Object({
-      snapshot: Type.String({ description: 'the VOLUME@SNAPSHOT that this clone depends on' }),
-      deleted: Type.Boolean(),
-      flattening: Type.Boolean(),
-      weaker_policy: Nullable(
-        Type.String({
-          description: "a policy of inherited data that survives fewer failures than the clone's",
-        }),
-      ),
-      unencrypted: Type.Boolean({
-        description: 'the clone is encrypted, but inherits data that is not',
-      }),
-    }),
-  ),
-  snapshots: Type.Array(Type.String(), { description: 'their names after the @, oldest first' }),
-  schedules: Type.Array(ScheduleSchema),
-  labels: LabelsSchema,
-  former_names: Type.Array(Type.String(), { description: 'its latest names before a rename' }),
-  created_at: Type.String(),
 })
 
 const ByName = Type.Object({ name: Name })

@@ -2,7 +2,14 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { Nullable } from '../../common/schemas.ts'
+import {
+  LimitsSchema,
+  Nullable,
+  OvercommitLimit,
+  SettingsOf,
+  SnapshotLimit,
+} from '../../common/schemas.ts'
+import { policySettings } from '../../common/settings/policy.ts'
 import { GrantSchema } from './projects/schemas.ts'
 import type { DisplayState } from './views.ts'
 
@@ -42,3 +49,38 @@ export const PeerSchema = Type.Object({
   /** End of the announced maintenance window, if any. */
   maintenance_until: Nullable(Type.String()),
 })
+
+/** The fields of `PolicyView`. */
+export const policyFields = {
+  name: Type.String(),
+  id: Type.Integer(),
+  copies: Nullable(Type.Integer({ description: 'null under erasure coding' })),
+  ec: Nullable(Type.String({ description: 'the erasure code as K+M; null under replication' })),
+  redundancy: Type.String({ description: 'the scheme for display, such as 3 replicas or 4+2' }),
+  width: Type.Integer({ description: 'the number of replicas, or K+M shards' }),
+  min_in_sync: Type.Integer(),
+  failure_domain: Type.String(),
+  class: Nullable(Type.String()),
+  reads: Type.String(),
+  max_per: Type.Record(Type.String(), Type.Integer()),
+  labels: Type.Array(Type.String()),
+  localize: Nullable(Type.String()),
+  pg_count: Type.Integer(),
+  pg_count_wanted: Type.Integer({
+    description: 'the PG count that a new policy on these disks would get',
+  }),
+  deferred_min_in_sync: Nullable(
+    Type.Integer({ description: 'min_in_sync rises to this once enough replicas are in sync' }),
+  ),
+  follows_disks: Type.Boolean({ description: 'pg_count grows automatically as disks are added' }),
+  follows_peers: Type.Boolean({ description: 'copies grows to 3 as peers with disks are added' }),
+  limits: LimitsSchema,
+  snapshot_space_max: SnapshotLimit,
+  overcommit_max: OvercommitLimit,
+  compresses: Type.Boolean({ description: 'its new volumes are compressed' }),
+  caches: Type.Boolean({ description: 'its new volumes use read caches' }),
+  settings: SettingsOf(policySettings),
+  blocks_per_extent: Type.Integer(),
+  volumes: Type.Integer(),
+  state: Type.Enum(['ok', 'degraded', 'blocked', 'empty']),
+}

@@ -2,16 +2,14 @@
 // policy's replicas. These are pure functions of the cluster state, shared by the services in this
 // folder and by the volume views.
 
-import type { Static } from 'typebox'
-import { type IoLimits, limitsInForce } from '../../common/io-limits.ts'
-import type { PolicySettings } from '../../common/settings/policy.ts'
+import type { Static, TObject } from 'typebox'
+import { limitsInForce } from '../../common/io-limits.ts'
 import { countUsable } from '../../common/shards.ts'
 import { downDisks } from '../../data/presence.ts'
 import {
   type ClusterState,
   dataShards,
   erasureCodeOf,
-  type FailureDomain,
   isInMaintenance,
   type PeerRecord,
   type PolicyRecord,
@@ -25,7 +23,7 @@ import { countReplicas, type ReplicaCounts } from '../../state/holdings.ts'
 import { recommendedPgCount } from './policies/pg-count.ts'
 import { policyStore } from './policies/settings.ts'
 import { grantView } from './projects/grant-names.ts'
-import type { PeerSchema } from './schemas.ts'
+import type { PeerSchema, policyFields } from './schemas.ts'
 
 /** A peer's liveness according to gossip. It is only a hint; the cluster state is authoritative. */
 export type Presence = 'unknown' | 'up' | 'suspect' | 'down'
@@ -38,48 +36,7 @@ export type DisplayState = 'up' | 'suspect' | 'down' | 'draining' | 'out'
 export type PeerView = Static<typeof PeerSchema>
 
 /** The output of `shoal policy show`. */
-export interface PolicyView {
-  name: string
-  id: number
-  /** The number of replicas; null under erasure coding. */
-  copies: number | null
-  /** The erasure code as `K+M`; null under replication. */
-  ec: string | null
-  /** The scheme, for display: `3 replicas` or `4+2`. */
-  redundancy: string
-  /** The number of members of a complete PG. */
-  width: number
-  min_in_sync: number
-  failure_domain: string
-  class: string | null
-  reads: string
-  max_per: Partial<Record<FailureDomain, number>>
-  labels: string[]
-  localize: string | null
-  pg_count: number
-  /** The PG count that a new policy would get on the current disks. */
-  pg_count_wanted: number
-  /** Whether the leader increases `pg_count` as disks are added. */
-  follows_disks: boolean
-  /** Whether the leader raises the number of replicas as peers are added. */
-  follows_peers: boolean
-  /** The value to which `min_in_sync` rises once enough replicas are in sync, if any. */
-  deferred_min_in_sync: number | null
-  /** The limits of each volume that has none of its own. */
-  limits: IoLimits
-  /** The limit on the snapshot space of each volume that has none of its own. */
-  snapshot_space_max: string | null
-  /** The highest ratio of the sizes of its volumes to what its disks can hold. */
-  overcommit_max: number | null
-  /** Whether its new volumes are compressed. */
-  compresses: boolean
-  /** Whether its new volumes use read caches. */
-  caches: boolean
-  settings: PolicySettings
-  blocks_per_extent: number
-  volumes: number
-  state: PolicyState
-}
+export type PolicyView = Static<TObject<typeof policyFields>>
 
 /** Availability of a policy's volumes. `empty` means that no PG has members yet. */
 export type PolicyState = 'ok' | 'degraded' | 'blocked' | 'empty'

@@ -3,9 +3,7 @@
 // by the metrics.
 
 import type { Static } from 'typebox'
-import { type IoLimits, limitsInForce } from '../../common/io-limits.ts'
-import type { Labels } from '../../common/labels.ts'
-import type { VolumeSettings } from '../../common/settings/volume.ts'
+import { limitsInForce } from '../../common/io-limits.ts'
 import type { DataMethods } from '../../data/protocol.ts'
 import type { IscsiTarget } from '../../data/state.ts'
 import {
@@ -37,92 +35,14 @@ import { effectivePolicyState } from '../cluster/blocked-io.ts'
 import { snapshotLimits } from '../cluster/capacity/space-limits.ts'
 import { afterCompression, type Used, usageEstimator } from '../cluster/capacity/used-space.ts'
 import { cutOffVolumes } from '../cluster/health/cut-off-peers.ts'
-import { type PolicyState, type PresenceOf, worstState } from '../cluster/views.ts'
+import { type PresenceOf, worstState } from '../cluster/views.ts'
 import { exportUri } from './nbd-uri.ts'
-import type { AttachmentSchema } from './schemas.ts'
+import type { AttachmentSchema, VolumeSchema } from './schemas.ts'
 import { volumeStore } from './settings.ts'
-import { type ScheduleView, scheduleViews } from './snapshots/snapshot-view.ts'
+import { scheduleViews } from './snapshots/snapshot-view.ts'
 
 /** The output of `shoal volume show`. Sizes are bytes. */
-export interface VolumeView {
-  name: string
-  id: number
-  size: number
-  /** `Used.bytes` of the volume and its snapshots; null if not measured. */
-  used: number | null
-  /** `Used.stored` of the same. */
-  stored: number | null
-  /** `used` before compression. */
-  logical: number | null
-  /** `used` is approximate, because replicas are unavailable, being rebuilt or being moved. */
-  used_is_estimate: boolean
-  block_size: number
-  policy: string
-  /** The scheme of `policy`, for display: `3 replicas` or `4+2`. */
-  redundancy: string
-  /** The change of policy that is in progress. */
-  conversion: { from: string; to: string; percent: number } | null
-  /**
-   * A `deleted` volume is in the recycle bin. A `retained` one was purged, and keeps only the
-   * snapshots that clones depend on.
-   */
-  /** It is `unknown` on a restricted client. */
-  state: PolicyState | 'unknown' | 'deleted' | 'deleting' | 'retained'
-  /** Its own settings. Other fields repeat some of them, or add what the policy contributes. */
-  settings: VolumeSettings
-  /** The limits in force, including those that come from the policy. */
-  limits: IoLimits
-  own_limits: IoLimits
-  /** The limit in force on what only its snapshots hold: a size, or a percentage of `size`. */
-  snapshot_space_max: string | null
-  /** That limit, unless it comes from the policy. */
-  own_snapshot_space_max: string | null
-  /** The share of a busy disk, relative to other volumes. */
-  weight: number
-  /** Whether all of its own data is encrypted. */
-  encrypted: boolean
-  /** The ID of the key with which it is written. It is no secret. */
-  key_id: string | null
-  /** Whether space is reserved for all of its blocks. */
-  thick: boolean
-  /** Whether the stores compress the volume's cold data. */
-  compressed: boolean
-  /** Whether its reads use the cache of the peer that runs its head. */
-  cached: boolean
-  /** Whether deleting the volume is refused. */
-  protected: boolean
-  /** Whether several peers may attach the volume at once. */
-  shared: boolean
-  /** Whether two peers have attached the volume for the duration of a live migration. */
-  handover: boolean
-  /** The oldest attachment, which is the only one unless the volume is shared. */
-  attached: AttachmentView | null
-  attachments: AttachmentView[]
-  /** The peer that runs the head, through which all I/O passes. */
-  head: string | null
-  /** Peers that are being fenced, and whose writes may still take effect. */
-  fencing: string[]
-  /** Peers whose device fails with EIO because it was fenced or taken over. */
-  fenced: string[]
-  exports: ExportView[]
-  /** The snapshot that a clone depends on, as `VOLUME@SNAPSHOT`. */
-  parent: {
-    snapshot: string
-    deleted: boolean
-    flattening: boolean
-    /** A policy that holds inherited data and survives fewer failures than the clone's own. */
-    weaker_policy: string | null
-    /** Whether the clone is encrypted, but inherits data that is not. */
-    unencrypted: boolean
-  } | null
-  /** The names of the volume's snapshots without the volume's, oldest first. */
-  snapshots: string[]
-  schedules: ScheduleView[]
-  labels: Labels
-  /** Its latest names before a rename, oldest first. */
-  former_names: string[]
-  created_at: string
-}
+export type VolumeView = Static<typeof VolumeSchema>
 
 /** The use of a volume by one peer. */
 export type AttachmentView = Static<typeof AttachmentSchema>
