@@ -55,7 +55,7 @@ import {
   type Position,
   writerOf,
 } from './layout.ts'
-import { knownCatalog, setPin } from './pins.ts'
+import { knownCatalog, Pins } from './pins.ts'
 import type { Range } from './ranges.ts'
 import { refuseOversized } from './restore-space.ts'
 import { damagedError, describeDamage, restoreStep } from './restorer.ts'
@@ -274,7 +274,8 @@ export class Backups {
     requireLevel2(await this.#context.cluster.state(), 'pins')
     const { archive, id } = await this.#find(selector)
     const others = await archive.othersInGroup(id)
-    for (const one of [id, ...others]) await setPin(this.#context.cluster, archive, one, isPinned)
+    const pins = new Pins(this.#context.cluster, archive)
+    for (const one of [id, ...others]) await pins.set(one, isPinned)
     const nameOf = (one: BackupId) => fullName(selector.target, one)
     return { name: nameOf(id), group: others.map(nameOf) }
   }

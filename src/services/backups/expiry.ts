@@ -18,7 +18,7 @@ import { DamageLog } from './damage.ts'
 import { type BackupId, clusterTag, isFrom } from './layout.ts'
 import { foreignChains, originOfVolume } from './lineages.ts'
 import { refusalIn } from './objects.ts'
-import { adoptPins, knownCatalog } from './pins.ts'
+import { knownCatalog, Pins } from './pins.ts'
 import { expiredPositions, keptBackups, type RetentionRules, tiersOf } from './retention.ts'
 
 /** A backup that has just been completed. Its volume may have been renamed since. */
@@ -90,7 +90,7 @@ export async function expireBackups(
   const state = await cluster.state()
   if (state.clock.suspended_ms !== null) return
   const { own, others } = await writtenBackups(state, archive, volume, newest.of)
-  await adoptPins(cluster, archive.name, [...own, ...others])
+  await new Pins(cluster, archive).adopt([...own, ...others])
   const chains = (await archive.chains(volume, own)).filter(
     chain =>
       chain.includes(clusterTag(state.cluster_id)) &&

@@ -23,40 +23,46 @@ export async function knownCatalog(
   return all.map(one => (isPinned(one) ? { ...one, isPinned: true } : one))
 }
 
-/** Pins a backup and extends its locks, or removes its pin. Idempotent. */
-export async function setPin(
-  cluster: ClusterPort,
-  archive: Archive,
-  backup: Position,
-  isPinned: boolean,
-): Promise<void> {
-  if (isPinned) {
-    await archive.extendLocks(backup)
-    await archive.notes.add(backup, 'pinned')
-  } else {
-    await archive.notes.remove(backup, text => text === 'pinned')
-  }
-  await recordPin(cluster, archive.name, backup, isPinned)
-}
+/** Changes the pins of the backups in one target. */
+export class Pins {
+  readonly #cluster: ClusterPort
+  readonly #archive: Archive
 
-/** Records the pins that only a note states, such as those of release 1.1 or of another cluster. */
-export async function adoptPins(
-  cluster: ClusterPort,
-  target: string,
-  entries: readonly Entry[],
-): Promise<void> {
-  const state = await cluster.state()
-  if (state.level < 2) return
-  for (const one of entries) {
-    if (!one.isPinned || !one.manifest) continue
-    const isKnown = backupPins.get(state, `${target}/${one.volume}`)?.includes(pinOf(one))
-    if (!isKnown) await recordPin(cluster, target, one, true)
+  constructor(cluster: ClusterPort, archive: Archive) {
+    this.#cluster = cluster
+    this.#archive = archive
   }
-}
 
-async function recordPin(cluster: ClusterPort, target: string, at: Position, isPinned: boolean) {
-  await backupPins.update(cluster, `${target}/${at.volume}`, (known = []) => {
-    const pins = [...known.filter(one => one !== pinOf(at)), ...(isPinned ? [pinOf(at)] : [])]
-    return pins.length > 0 ? pins.sort() : undefined
-  })
+  /** Pins a backup and extends its locks, or removes its pin. Idempotent. */
+  async set(backup: Position, isPinned: boolean): Promise<void> {
+    if (isPinned) {
+      await this.#archive.extendLocks(backup)
+      await this.#archive.notes.add(backup, 'pinned')
+    } else {
+      await this.#archive.notes.remove(backup, text => text === 'pinned')
+    }
+    await this.#record(backup, isPinned)
+  }
+
+  /** Records the pins that only a note states, such as those of release 1.1 or of another cluster. */
+  async adopt(entries: readonly Entry[]): Promise<void> {
+    const state = await this.#cluster.state()
+    if (state.level < 2) return
+    for (const one of entries) {
+      if (!one.isPinned || !one.manifest) continue
+      const isKnown = backupPins.get(state, this.#keyOf(one))?.includes(pinOf(one))
+      if (!isKnown) await this.#record(one, true)
+    }
+  }
+
+  async #record(at: Position, isPinned: boolean): Promise<void> {
+    await backupPins.update(this.#cluster, this.#keyOf(at), (known = []) => {
+      const pins = [...known.filter(one => one !== pinOf(at)), ...(isPinned ? [pinOf(at)] : [])]
+      return pins.length > 0 ? pins.sort() : undefined
+    })
+  }
+
+  #keyOf({ volume }: Position): string {
+    return `${this.#archive.name}/${volume}`
+  }
 }
