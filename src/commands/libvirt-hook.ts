@@ -33,22 +33,27 @@ export default class LibvirtHook extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(LibvirtHook)
     const xml = await text(process.stdin)
-    if (!['prepare', 'migrate', 'release'].includes(args.operation)) return
+    if (!['prepare', 'migrate', 'restore', 'release'].includes(args.operation)) return
     // Imported lazily, so that other commands do not load the XML parser.
-    const { DomainVolumes, parseDomain, requireReconnection, withHandover } = await import(
+    const { DomainVolumes, parseDomain, requireReconnection } = await import(
       '../drivers/hypervisors/libvirt.ts'
+    )
+    const { currentMoment, readNote, withNote } = await import(
+      '../drivers/hypervisors/libvirt-note.ts'
     )
     const domain = parseDomain(xml, flags['link-dir'])
     if (domain.disks.length === 0) return
     const volumes = new DomainVolumes(this.localClient(flags), domain)
     if (args.operation === 'prepare') {
-      // A running machine cannot correct its disks, and must still be able to leave its host.
-      if (!(await volumes.isMigrating())) requireReconnection(xml, flags['link-dir'])
-      return volumes.attach()
+      const handover = readNote(xml, currentMoment())
+      // A running or saved machine cannot correct its disks, and must still be able to continue.
+      if (!handover) requireReconnection(xml, flags['link-dir'])
+      return volumes.attach(handover)
     }
-    // libvirt may still refuse the migration, and would then call no further hook.
-    if (args.operation === 'migrate') {
-      process.stdout.write(withHandover(xml, await volumes.planHandover()))
+    // These attach nothing, because libvirt may still refuse, and would then call no further hook.
+    if (args.operation === 'migrate' || args.operation === 'restore') {
+      const handover = args.operation === 'migrate' ? await volumes.planHandover() : []
+      process.stdout.write(withNote(xml, handover, currentMoment()))
       return
     }
     const [error] = await volumes.release()

@@ -1,5 +1,6 @@
 // Time and timers. This is the only module that reads the clock or sets a timer; other modules take
 // a `Clock`, so that tests can control time.
+import { uptime } from 'node:os'
 
 /** A source of time and timers. All values are in milliseconds. */
 export interface Clock {
@@ -23,6 +24,11 @@ export const systemClock: Clock = {
     timer.unref()
     return () => clearTimeout(timer)
   },
+}
+
+/** Returns the milliseconds since the machine has booted, which its processes can compare. */
+export function uptimeMs(): number {
+  return Math.round(uptime() * 1_000)
 }
 
 /**

@@ -10,11 +10,10 @@ import { isSnapshotName } from '../../common/names.ts'
 import { retry } from '../../common/retry.ts'
 import { findHolders } from '../../filesystems/holders.ts'
 import { withLock } from '../../filesystems/lock.ts'
-import { type Element, formatXml, parseXml, select, textAt } from './xml.ts'
+import type { Handover } from './libvirt-note.ts'
+import { type Element, parseXml, select, textAt } from './xml.ts'
 
 const domainLabel = 'libvirt.domain'
-/** The element in a domain's metadata that passes a `Handover` from the hook `migrate` to `prepare`. */
-const handoverNamespace = 'urn:shoal:libvirt:1'
 /** libvirt starts its autostart domains once, perhaps before the other peers have booted. */
 const clusterWaitMs = 60_000
 const clusterRetryMs = 1_000
@@ -29,15 +28,10 @@ export interface DomainDisk {
   kind?: 'vhost-user'
 }
 
-/** The attachments of the source of a migration, each as `VOLUME_ID:GENERATION` (decision 0124). */
-export type Handover = string[]
-
 /** What the hook needs to know about a domain. */
 export interface Domain {
   uuid: string
   disks: DomainDisk[]
-  /** Set if the domain has migrated at some time. */
-  handover?: Handover
 }
 
 /** Finds the disks that are a link in `linkDir`, or an export on a socket of its own. */
@@ -45,8 +39,7 @@ export function parseDomain(xml: string, linkDir: string): Domain {
   const domain = parseXml(xml, 'domain')
   const sources = select(domain, 'devices/disk').flatMap(sourcesOf)
   const disks = sources.flatMap(source => diskOf(source, linkDir))
-  const handover = handoverElements(domain)[0]?.getAttribute('from')?.split(' ')
-  return { uuid: textAt(domain, 'uuid'), disks, ...(handover && { handover }) }
+  return { uuid: textAt(domain, 'uuid'), disks }
 }
 
 /** Returns the disk of a source, or none if that is not on Shoal. */
@@ -88,23 +81,6 @@ export function requireReconnection(xml: string, linkDir: string): void {
   }
 }
 
-/** Returns the XML of a domain with `handover` in its metadata, in place of an earlier one. */
-export function withHandover(xml: string, handover: Handover): string {
-  const domain = parseXml(xml, 'domain')
-  const document = domain.ownerDocument!
-  for (const earlier of handoverElements(domain)) earlier.parentNode!.removeChild(earlier)
-  const element = document.createElementNS(handoverNamespace, 'shoal:handover')
-  element.setAttribute('from', handover.join(' '))
-  const metadata =
-    select(domain, 'metadata')[0] ?? domain.appendChild(document.createElement('metadata'))
-  metadata.appendChild(element)
-  return formatXml(domain)
-}
-
-function handoverElements(domain: Element): Element[] {
-  return [...domain.getElementsByTagNameNS(handoverNamespace, 'handover')]
-}
-
 /** Returns the source of a disk, followed by those of its backing chain. */
 function sourcesOf(layer: Element): Element[] {
   return [...select(layer, 'source'), ...select(layer, 'backingStore').flatMap(sourcesOf)]
@@ -131,24 +107,12 @@ export class DomainVolumes {
     })
   }
 
-  /** Returns whether the domain is arriving by a live migration. */
-  async isMigrating(): Promise<boolean> {
-    const { handover = [] } = this.#domain
-    if (handover.length === 0) return false
-    const planned = await retry(
-      outageCodes,
-      () => this.planHandover(),
-      clusterWaitMs,
-      clusterRetryMs,
-    )
-    return planned.some(one => handover.includes(one))
-  }
-
   /**
-   * Attaches all volumes, or none. Only an incoming migration may attach beside another host. Idempotent.
+   * Attaches all volumes, or none. It attaches beside another host only if `handover` names that
+   * host's attachment. Idempotent.
    * @throws ShoalError `busy` if another host, another domain or a mount on this host uses one of them.
    */
-  async attach(): Promise<void> {
+  async attach(handover: Handover = []): Promise<void> {
     const peer = (
       await retry(outageCodes, () => this.#api.call('cluster.show'), clusterWaitMs, clusterRetryMs)
     ).peer
@@ -167,7 +131,8 @@ export class DomainVolumes {
           if (volume && !volume.shared) await this.#refuseIfUsedHere(volume, peer)
           if (volume?.attachments.every(one => one.peer !== peer)) added.push(known)
           const isOurs = volume?.labels[domainLabel] === this.#domain.uuid
-          await this.#attachOne(known, volume && isOurs ? this.#sourceOf(volume, peer) : undefined)
+          const source = volume && isOurs ? this.#sourceOf(volume, peer, handover) : undefined
+          await this.#attachOne(known, source)
           if (volume && !volume.shared && !isOurs) await this.#claim(volume)
         })
     } catch (thrown) {
@@ -201,9 +166,13 @@ export class DomainVolumes {
    * Returns the peer from which the domain is migrating, or undefined if this is an ordinary start.
    * @throws ShoalError `busy` if such a start would profit from the handover of an earlier migration.
    */
-  #sourceOf({ id, name, attachments, handover }: Volume, peer: string): string | undefined {
+  #sourceOf(
+    { id, name, attachments, handover }: Volume,
+    peer: string,
+    noted: Handover,
+  ): string | undefined {
     const other = attachments.find(one => one.peer !== peer)
-    if (other && this.#domain.handover?.includes(`${id}:${other.generation}`)) return other.peer
+    if (other && noted.includes(`${id}:${other.generation}`)) return other.peer
     if (!other || !handover) return undefined
     throw new ShoalError('busy', `${name} is also attached on ${other.peer}`, {
       next: `if the domain does not run there: shoal volume release ${name} --peer ${other.peer}`,

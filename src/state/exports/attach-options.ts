@@ -1,6 +1,6 @@
 // Translates the settings with which a volume driver attaches a volume into those of the cluster state.
 // The device and export services share it.
-import { readFileSync } from 'node:fs'
+import { currentBoot } from '../../common/os/boot.ts'
 import type { AttachOptions } from '../../data/command.ts'
 import type { ClusterState } from '../../data/state.ts'
 
@@ -11,11 +11,6 @@ export interface AttachSettings {
   /** End the attachment when the host boots. */
   transient?: boolean | undefined
   no_probe?: boolean | undefined
-}
-
-/** Returns the ID of the kernel's current boot as 32 hex digits (random(4)). */
-export function currentBoot(): string {
-  return readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').replace(/[^0-9a-f]/g, '')
 }
 
 /** An unknown peer holds nothing, so a handover from it is an ordinary attach. */

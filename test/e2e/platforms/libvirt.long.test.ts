@@ -181,6 +181,65 @@ test('the guest migrates twice, and loses no write', async () => {
   assert.ok((await countedSectors(uri, demo.dir, true)) > 25)
 })
 
+const usersOf = async (name: string) =>
+  (await users()).split(' ').find(one => one.startsWith(`${name}:`))
+const onLoopback = ['--listen-address', '127.0.0.1', '--migrateuri', 'tcp://127.0.0.1']
+
+/** Starts a paused domain on p1, whose only disk is a new volume of the same name. */
+async function startIdle(name: string, digit: number, shared = false): Promise<void> {
+  const body = { name, size: 16 * 2 ** 20, policy: 'default', block_size: 512, shared } as const
+  await api().call('volume.create', { body })
+  const xml = domain(name, digit)
+    .replace(/<disk type='block'.*/, '')
+    .replace("name='boot'", `name='${name}'`)
+    .replace('boot.sock', `${name}.sock`)
+  const path = join(demo.dir, `${name}.xml`)
+  writeFileSync(path, xml)
+  await virsh('p1', 'define', path)
+  await virsh('p1', 'start', name, '--paused')
+}
+
+/** Writes a definition as release 1.1 accepted it, and returns the path. */
+function withoutReconnection(xml: string): string {
+  const path = join(demo.dir, 'old.xml')
+  assert.match(xml, " error_policy='stop'")
+  writeFileSync(path, xml.replace(" error_policy='stop'", ''))
+  return path
+}
+
+test('an offline migration of a running domain permits no start at its destination', async () => {
+  await startIdle('copied', 4)
+  // The second one replaces a definition.
+  for (let round = 0; round < 2; round++) {
+    await virsh('p1', 'migrate', '--offline', '--persistent', 'copied', uriOf('p2'))
+    assert.match(await failure(virsh('p2', 'start', 'copied', '--paused')), 'exported on p1')
+    assert.is(await usersOf('copied'), 'copied:p1')
+  }
+  await virsh('p1', 'migrate', '--live', '--persistent', 'copied', uriOf('p2'), ...onLoopback)
+  await until('the release on p1', async () => (await usersOf('copied')) === 'copied:p2')
+  await virsh('p2', 'destroy', 'copied')
+})
+
+test('a running domain on a shared volume migrates although it cannot reconnect', async () => {
+  await startIdle('common', 5, true)
+  const path = withoutReconnection(await virsh('p1', 'dumpxml', '--migratable', 'common'))
+  await virsh('p1', 'migrate', '--live', 'common', uriOf('p2'), '--xml', path, ...onLoopback)
+  await until('the release on p1', async () => (await usersOf('common')) === 'common:p2')
+  await virsh('p2', 'destroy', 'common')
+})
+
+test('a saved domain resumes although it cannot reconnect', async () => {
+  await startIdle('asleep', 6)
+  await virsh('p1', 'managedsave', 'asleep')
+  const path = withoutReconnection(await virsh('p1', 'managedsave-dumpxml', 'asleep'))
+  await virsh('p1', 'managedsave-define', 'asleep', path)
+  await virsh('p1', 'start', 'asleep')
+  const resumed = await virsh('p1', 'dumpxml', 'asleep')
+  assert.not.match(resumed, 'error_policy')
+  assert.is(await usersOf('asleep'), 'asleep:p1')
+  await virsh('p1', 'destroy', 'asleep')
+})
+
 const domainOnP1 = (uuid: string, volume: string) =>
   new DomainVolumes(apiOf(sockets.p1!), { uuid, disks: [{ volume, socket: null }] })
 

@@ -1,16 +1,17 @@
-// Which disks of a domain the libvirt hook treats as Shoal's.
-import { readFileSync } from 'node:fs'
+// Which disks of a domain the libvirt hook treats as Shoal's, and which notes it accepts.
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { packageRoot } from '../../../src/common/version.ts'
-import {
-  parseDomain,
-  requireReconnection,
-  withHandover,
-} from '../../../src/drivers/hypervisors/libvirt.ts'
+import { parseDomain, requireReconnection } from '../../../src/drivers/hypervisors/libvirt.ts'
+import { readNote, withNote } from '../../../src/drivers/hypervisors/libvirt-note.ts'
 
 const test = suite('libvirt hook')
+const definitions = mkdtempSync(join(tmpdir(), 'shoal-libvirt-'))
+const now = { boot: 'a', uptimeMs: 100_000 }
+test.after(() => rmSync(definitions, { recursive: true }))
 
 test('it finds links and sockets of their own, and ignores other disks', () => {
   const nbd = (socket: string) => `<source protocol='nbd'><host socket='${socket}'/></source>`
@@ -50,10 +51,27 @@ test('it finds a volume below the overlay of an external snapshot', () => {
 test('a handover replaces the earlier one, and keeps the other metadata', () => {
   const note = '<app:note xmlns:app="urn:app">a &amp; b</app:note>'
   for (const metadata of ['', `<metadata>${note}</metadata>`]) {
-    const xml = withHandover(withHandover(`<domain>${metadata}</domain>`, ['1:2']), ['1:5', '2:3'])
-    assert.equal(parseDomain(xml, '/dev/shoal').handover, ['1:5', '2:3'])
+    const earlier = withNote(`<domain>${metadata}</domain>`, ['1:2'], now)
+    const xml = withNote(earlier, ['1:5', '2:3'], now)
+    assert.equal(readNote(xml, now, definitions), ['1:5', '2:3'])
     assert.equal([xml.includes('1:2'), xml.includes(note)], [false, metadata !== ''])
   }
+})
+
+test('a note counts for a minute on the host that wrote it, also if it names no attachment', () => {
+  const xml = withNote('<domain/>', [], now)
+  assert.equal(readNote(xml, { ...now, uptimeMs: 159_999 }, definitions), [])
+  for (const other of [{ uptimeMs: 160_000 }, { uptimeMs: 99_999 }, { boot: 'b' }])
+    assert.is(readNote(xml, { ...now, ...other }, definitions), undefined)
+  assert.is(readNote('<domain/>', now, definitions), undefined)
+})
+
+test('a note that libvirt has saved does not count, but the next one does', () => {
+  const saved = withNote('<domain><name>vm</name></domain>', ['1:2'], now)
+  writeFileSync(join(definitions, 'vm.xml'), saved)
+  const later = { ...now, uptimeMs: 101_000 }
+  assert.is(readNote(saved, later, definitions), undefined)
+  assert.equal(readNote(withNote(saved, ['1:2'], later), later, definitions), ['1:2'])
 })
 
 test('the disks of the guide may start, but not without their reconnection', () => {
