@@ -74,7 +74,8 @@ export class NbdExports {
       })
     }
     const volume = state.volumes.find(one => one.name === request.volume)
-    if (volume && !request.reuse_name) await refuseIfAwaited(this.#cluster, volume, address)
+    if (volume && !request.reuse_name)
+      await refuseIfAwaited(this.#cluster, volume, { address, peer: self! })
     const settings = { tls: { address, access }, reuse_name: request.reuse_name }
     const { id, name_held_until } = await this.#exports.create(
       request.volume,

@@ -21,18 +21,19 @@ export function clearAwaited(cluster: ClusterPort, volume: number, address: stri
 }
 
 /**
- * Guards the creation of an export at `address`.
+ * Guards the creation of an export at `address`. For an export with TLS, `peer` is the one that creates
+ * it, and may repeat its own. That of another peer is an earlier export, because IP addresses can move.
  * @throws ShoalError `conflict` if the hosts of an earlier export may be waiting there.
  */
 export async function refuseIfAwaited(
   cluster: ClusterPort,
   volume: { id: number; name: string },
-  address: string,
+  { address, peer }: { address: string; peer?: number },
 ): Promise<void> {
   await cluster.tryCatchUp()
   const state = await cluster.state()
   const isServed = tlsExports(state).some(
-    one => one.volume === volume.id && one.endpoint.address === address,
+    one => one.peer === peer && one.volume === volume.id && one.endpoint.address === address,
   )
   if (isServed || !awaited.get(state, `${volume.id}`)?.includes(address)) return
   const message = `the hosts of an earlier export of ${volume.name} may be waiting at ${address}`

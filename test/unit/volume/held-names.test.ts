@@ -5,6 +5,7 @@ import * as assert from 'uvu/assert'
 import type { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { ClusterState, ShareSettings } from '../../../src/data/state.ts'
 import { fileServers } from '../../../src/services/failover/servers/share-server.ts'
+import { markTlsExports } from '../../../src/state/exports/awaited-addresses.ts'
 import { heldUntil } from '../../../src/state/exports/held-names.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -116,6 +117,20 @@ test('the hosts that have lost an iSCSI or NVMe export do not find the next one 
   }
   await fixture.api.call('export.delete_of_volume', { params: { name: 'new' }, query: {} })
   await creations.new!()
+})
+
+test('an address with TLS that moves to another peer is awaited there', async () => {
+  const address = '10.0.0.50:10809'
+  await fixture.mutate(state => {
+    const endpoint = { type: 'nbd_tls' as const, address, access: [], error: null }
+    state.exports.push({ id: 9, volume: 1, peer: 2, endpoint, owner: { type: 'operator' } })
+    const request = { addresses: [], hosts: [], public_key: '' }
+    state.api_endpoints.push({ peer: 1, request, certificate: null })
+  })
+  await markTlsExports(cluster, 2)
+  const body = { volume: 'old', listen: address, hosts: [], read_only_hosts: [], takeover: true }
+  const { message } = await failure(fixture.api.call('nbd.create', { body }), 'conflict')
+  assert.match(message, `may be waiting at ${address}`)
 })
 
 test('the address of a share is held after a forced deletion, until it is reused', async () => {

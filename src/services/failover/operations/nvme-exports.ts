@@ -93,7 +93,8 @@ export class NvmeExports {
       transports: [...new Set(request.transports)],
       hosts: checkHosts(state, request.hosts),
     }
-    if (!request.reuse_name) await refuseIfAwaited(this.#lifecycle.cluster, volume, protocol.nqn)
+    if (!request.reuse_name)
+      await refuseIfAwaited(this.#lifecycle.cluster, volume, { address: protocol.nqn })
     const found = await this.#lifecycle.create(volume.id, { candidates, protocol }, isChoice)
     return nvmeView(found.state, found.service, [])
   }

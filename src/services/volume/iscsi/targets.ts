@@ -91,7 +91,7 @@ export async function createTarget(cluster: ClusterPort, request: NewTarget): Pr
     if (request.reuse_name) await reuseName(cluster, claim)
     else {
       refuseIfHeld(state, claim)
-      await refuseIfAwaited(cluster, volume, name)
+      await refuseIfAwaited(cluster, volume, { address: name })
     }
     await cluster.propose({ type: 'create_target', volume: volume.id, name, peers, access })
   }
