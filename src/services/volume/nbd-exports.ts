@@ -74,8 +74,16 @@ export class NbdExports {
       })
     }
     const volume = state.volumes.find(one => one.name === request.volume)
-    if (volume && !request.reuse_name)
-      await refuseIfAwaited(this.#cluster, volume, { address, peer: self! })
+    if (volume && !request.reuse_name) {
+      const flags = {
+        listen: address,
+        host: request.hosts,
+        'read-only-host': request.read_only_hosts,
+        peer: peerName(state, self),
+        takeover: request.takeover,
+      }
+      await refuseIfAwaited(this.#cluster, volume, { address, peer: self!, flags })
+    }
     const settings = { tls: { address, access }, reuse_name: request.reuse_name }
     const { id, name_held_until } = await this.#exports.create(
       request.volume,

@@ -2,6 +2,7 @@
 // (docs/internals/clients.md, rule C6). A remote client cannot be told from its successor, so the next
 // export must not have its address. The services for NBD with TLS, iSCSI and NVMe call these functions.
 import { ShoalError } from '../../common/errors.ts'
+import { shellQuote } from '../../common/text/shell-quote.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { Collection } from '../../data/documents.ts'
 import { volumeWithId } from '../lookups.ts'
@@ -9,6 +10,9 @@ import { tlsExports } from './tls-exports.ts'
 
 /** By volume ID, the listening addresses, IQNs and NQNs at which hosts may be waiting for it. */
 const awaited = new Collection<string[]>('awaited-addresses')
+
+/** The flags of `shoal export create` that repeat a request. Those that are false, null or empty are omitted. */
+type Flags = Record<string, string | string[] | number | boolean | null>
 
 /** Records that hosts may wait at `address`. Idempotent. It does nothing for a snapshot, or at level 1. */
 export function markAwaited(cluster: ClusterPort, volume: number, address: string): Promise<void> {
@@ -28,7 +32,7 @@ export function clearAwaited(cluster: ClusterPort, volume: number, address: stri
 export async function refuseIfAwaited(
   cluster: ClusterPort,
   volume: { id: number; name: string },
-  { address, peer }: { address: string; peer?: number },
+  { address, peer, flags }: { address: string; peer?: number; flags: Flags },
 ): Promise<void> {
   await cluster.tryCatchUp()
   const state = await cluster.state()
@@ -39,8 +43,18 @@ export async function refuseIfAwaited(
   const message = `the hosts of an earlier export of ${volume.name} may be waiting at ${address}`
   throw new ShoalError('conflict', message, {
     why: 'they were disconnected by force, and would overwrite newer data when they reconnect',
-    next: 'stop or disconnect those clients, and repeat the command with --reuse-name',
+    next: `stop or disconnect those clients, and then: ${reuseCommand(volume.name, flags)}`,
   })
+}
+
+/** The request may have come from `shoal apply`, which has no such flag. */
+function reuseCommand(volume: string, flags: Flags): string {
+  const words = Object.entries(flags).flatMap(([flag, value]) => {
+    if (value === true) return [`--${flag}`]
+    const text = value ? `${value}` : ''
+    return text === '' ? [] : [`--${flag}`, shellQuote(text)]
+  })
+  return `shoal export create ${volume} ${words.join(' ')} --reuse-name`
 }
 
 /**

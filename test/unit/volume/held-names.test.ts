@@ -109,10 +109,15 @@ test('the hosts that have lost an iSCSI or NVMe export do not find the next one 
     new: more =>
       serve(fixture.api.call('nvme.create', { body: { ...subsystem, ...more } as never })),
   }
+  const flags: Record<string, string> = {
+    old: '--iscsi --peer p2',
+    new: '--nvme --peer p1=10.0.0.1 --transport tcp',
+  }
   for (const [name, create] of Object.entries(creations)) {
     await create()
     await fixture.api.call('export.delete_of_volume', { params: { name }, query: { force: true } })
-    assert.match((await failure(create(), 'conflict')).next!, '--reuse-name')
+    const { next } = await failure(create(), 'conflict')
+    assert.match(next!, `shoal export create ${name} ${flags[name]} --reuse-name`)
     await create({ reuse_name: true })
   }
   await fixture.api.call('export.delete_of_volume', { params: { name: 'new' }, query: {} })
@@ -129,8 +134,9 @@ test('an address with TLS that moves to another peer is awaited there', async ()
   })
   await markTlsExports(cluster, 2)
   const body = { volume: 'old', listen: address, hosts: [], read_only_hosts: [], takeover: true }
-  const { message } = await failure(fixture.api.call('nbd.create', { body }), 'conflict')
+  const { message, next } = await failure(fixture.api.call('nbd.create', { body }), 'conflict')
   assert.match(message, `may be waiting at ${address}`)
+  assert.match(next!, `export create old --listen ${address} --peer p1 --takeover --reuse-name`)
 })
 
 test('the address of a share is held after a forced deletion, until it is reused', async () => {

@@ -15,6 +15,13 @@ export const hostsField: Field = {
   suggest: suggestHosts,
 }
 
+/** The checkbox for `--reuse-name`. */
+export const reuseNameField: Field = {
+  name: 'reuse_name',
+  label: 'The clients of an earlier export are stopped, so reuse its name',
+  type: 'checkbox',
+}
+
 const noChange = {
   ...{ hosts: [], read_only_hosts: [], remove_hosts: [], add_peers: [], remove_peers: [] },
   enabled: null,
@@ -100,11 +107,14 @@ export function createTarget(volume: string): Action {
     submitLabel: 'Export',
     role: 'operator',
     description: 'Up to three peers that have a portal serve it at once, to the named hosts only.',
-    fields: [hostsField],
-    command: form => `shoal export create ${volume} --iscsi --host ${form.word('hosts')}`,
+    fields: [hostsField, reuseNameField],
+    command: form =>
+      `shoal export create ${volume} --iscsi --host ${form.word('hosts')}${form.flags({ 'reuse-name': 'reuse_name' })}`,
     run: async (client, form) => {
       const access = { hosts: form.list('hosts'), read_only_hosts: [] }
-      await client.call('iscsi.create', { body: { volume, ...access, peers: [], target: null } })
+      const reuse_name = form.isSet('reuse_name')
+      const body = { volume, ...access, peers: [], target: null, reuse_name }
+      await client.call('iscsi.create', { body })
       return `Exported ${volume} over iSCSI`
     },
   }

@@ -1,6 +1,6 @@
 // The actions on NVMe exports. services.ts has those that they share with file shares.
 import type { Action } from '../data/action.ts'
-import { hostsField } from './iscsi.ts'
+import { hostsField, reuseNameField } from './iscsi.ts'
 import { noNvmeChange } from './services.ts'
 
 const nvmeHostsField = { ...hostsField, placeholder: 'db1,db2', hint: 'Each needs an NQN.' }
@@ -13,11 +13,14 @@ export function createNvmeExport(volume: string): Action {
     submitLabel: 'Export',
     role: 'operator',
     description: 'One of up to three peers serves it to the named Linux hosts, over TCP.',
-    fields: [nvmeHostsField],
-    command: form => `shoal export create ${volume} --nvme --host ${form.word('hosts')}`,
+    fields: [nvmeHostsField, reuseNameField],
+    command: form =>
+      `shoal export create ${volume} --nvme --host ${form.word('hosts')}${form.flags({ 'reuse-name': 'reuse_name' })}`,
     run: async (client, form) => {
       const paths = { peers: [], transports: ['tcp' as const], port: null }
-      await client.call('nvme.create', { body: { volume, hosts: form.list('hosts'), ...paths } })
+      const reuse_name = form.isSet('reuse_name')
+      const body = { volume, hosts: form.list('hosts'), ...paths, reuse_name }
+      await client.call('nvme.create', { body })
       location.assign(`#/exports/${volume}`)
       return `Exported ${volume} over NVMe`
     },

@@ -93,8 +93,16 @@ export class NvmeExports {
       transports: [...new Set(request.transports)],
       hosts: checkHosts(state, request.hosts),
     }
-    if (!request.reuse_name)
-      await refuseIfAwaited(this.#lifecycle.cluster, volume, { address: protocol.nqn })
+    if (!request.reuse_name) {
+      const flags = {
+        nvme: true,
+        host: request.hosts,
+        peer: request.peers,
+        transport: ['tcp', 'rdma'].filter(one => protocol.transports.some(own => own === one)),
+        port: request.port,
+      }
+      await refuseIfAwaited(this.#lifecycle.cluster, volume, { address: protocol.nqn, flags })
+    }
     const found = await this.#lifecycle.create(volume.id, { candidates, protocol }, isChoice)
     return nvmeView(found.state, found.service, [])
   }

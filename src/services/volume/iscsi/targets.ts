@@ -91,7 +91,14 @@ export async function createTarget(cluster: ClusterPort, request: NewTarget): Pr
     if (request.reuse_name) await reuseName(cluster, claim)
     else {
       refuseIfHeld(state, claim)
-      await refuseIfAwaited(cluster, volume, { address: name })
+      const flags = {
+        iscsi: true,
+        host: request.hosts,
+        'read-only-host': request.read_only_hosts,
+        peer: request.peers,
+        target: request.target,
+      }
+      await refuseIfAwaited(cluster, volume, { address: name, flags })
     }
     await cluster.propose({ type: 'create_target', volume: volume.id, name, peers, access })
   }
