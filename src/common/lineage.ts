@@ -11,6 +11,11 @@ export interface Origin {
   volume_id: number | null
 }
 
+/** Returns the lineage that a volume begins. Release 1.0 recorded no ID, for which 0 stands. */
+export function newLineage(writer: string, volumeId: number): string {
+  return `${writer}-${volumeId}`
+}
+
 /** Returns whether both are of one lineage, or of one volume, whose lineage a rollback may have changed. */
 export function isSameHistory(one: Origin, other: Origin): boolean {
   const isSameVolume = one.cluster_id === other.cluster_id && one.volume_id === other.volume_id
@@ -18,11 +23,31 @@ export function isSameHistory(one: Origin, other: Origin): boolean {
 }
 
 /**
- * A name belongs to the history of its oldest backup. If the newest of `all`, which are ordered, is of another
- * one, this returns the last backup that it would displace.
+ * A name belongs to the history of its oldest backup, until a later one takes it over. If the newest of `all`,
+ * which are ordered, has no claim to the name, this returns the last backup that it would displace.
  */
 export function displacedBackup<T extends Origin>(all: readonly T[]): T | undefined {
   const known = all.filter(one => one.lineage !== null)
-  const last = known.findLast(one => isSameHistory(one, known[0]!))
-  return last === known.at(-1) ? undefined : last
+  let holder = known[0]
+  for (const one of known) if (mayFollow(one, holder!)) holder = one
+  return holder === known.at(-1) ? undefined : holder
+}
+
+/**
+ * Only a volume that was created after that of `holder`, and not from a backup, is suspect. The age of the
+ * backups cannot decide alone: retention deletes those of the live volume, and keeps those of a mistaken one.
+ */
+function mayFollow(one: Origin, holder: Origin): boolean {
+  return isSameHistory(one, holder) || wasRestored(one) || isOlderVolume(one, holder)
+}
+
+/** Only a restore or a rollback gives a volume another lineage than the one that it begins. */
+function wasRestored({ lineage, cluster_id, volume_id }: Origin): boolean {
+  return volume_id !== null && lineage !== newLineage(cluster_id, volume_id)
+}
+
+/** A cluster assigns its IDs in ascending order. */
+function isOlderVolume(one: Origin, other: Origin): boolean {
+  if (one.volume_id === null || other.volume_id === null) return false
+  return one.cluster_id === other.cluster_id && one.volume_id < other.volume_id
 }

@@ -1,11 +1,11 @@
 // Derives the state of each backup from the manifests and the notes in its target, as pure functions.
+import { newLineage } from '../../common/lineage.ts'
 import type { Bucket, ObjectEntry } from './bucket.ts'
 import {
   type BackupId,
   isDamageNote,
   type Manifest,
   type Note,
-  newLineage,
   type Position,
   timeIn,
   writerOf,

@@ -223,11 +223,6 @@ export function writerOf(chain: string): string {
   return chain.split('-')[2] ?? ''
 }
 
-/** Returns the lineage that a volume begins. Release 1.0 recorded no ID, for which 0 stands. */
-export function newLineage(writer: string, volumeId: number): string {
-  return `${writer}-${volumeId}`
-}
-
 /** Returns whether more than one cluster has written these backups. */
 export function hasSeveralWriters(backups: readonly BackupId[]): boolean {
   return new Set(backups.map(one => writerOf(one.chain))).size > 1

@@ -1,12 +1,12 @@
 // Tells the backups of a volume from those of an earlier volume of its name (decision 0126). A volume begins
 // a lineage, unless it continues that of the backup from which it was restored.
-import { isSameHistory, type Origin } from '../../common/lineage.ts'
+import { isSameHistory, newLineage, type Origin } from '../../common/lineage.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, VolumeRecord } from '../../data/state.ts'
 import { inheritedLineages } from '../../state/documents/backup-records.ts'
 import type { Archive } from './archive.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
-import { type BackupId, newLineage, writerOf } from './layout.ts'
+import { type BackupId, writerOf } from './layout.ts'
 
 /** Returns what the next backup of a volume will state. */
 export function originOfVolume(

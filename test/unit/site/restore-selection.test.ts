@@ -17,7 +17,7 @@ function backups(words: string, fields: Partial<Backup> = {}): Backup[] {
     const ids = { volume_id: volume.charCodeAt(0), snapshot_id: Number(snapshot), cluster_id: 'c' }
     const rest = {
       target: 't',
-      lineage: volume,
+      lineage: `${fields.cluster_id ?? 'c'}-${fields.volume_id ?? ids.volume_id}`,
       state: 'ok',
       signed: true,
       taken_at: '',
@@ -36,7 +36,7 @@ test('a renamed volume is restored once, under its latest name', () => {
   const reused = [
     ...backups('a@1', { volume_id: 7 }),
     // It was restored from the first, and so has its lineage.
-    ...backups('a@3'),
+    ...backups('a@3', { lineage: 'c-7' }),
     ...backups('b@2', { volume_id: 7 }),
   ]
   assert.equal(chosen(reused), ['a@3', 'b@2'])
@@ -108,7 +108,7 @@ test('a backup that may be forged neither replaces, renames nor tears a signed o
 })
 
 test('a new volume of an old name is not restored in place of the earlier one', () => {
-  const [old, empty] = [{ group_size: 2 }, { group_size: 2, volume_id: 7, lineage: 'new' }]
+  const [old, empty] = [{ group_size: 2 }, { group_size: 2, volume_id: 200 }]
   const all = [...backups('a@1', old), ...backups('a@2', empty), ...backups('b@1 b@2', old)]
   assert.equal(chosen(all), ['failed', 'b@2'])
   assert.match(chooseAll(all)[0]!.skip!.why, 'a@1 is the last of the earlier one')
@@ -116,6 +116,28 @@ test('a new volume of an old name is not restored in place of the earlier one', 
   assert.equal(group(all, '2'), ['a@2', 'b@2'])
   const rolledBack = [...backups('a@1'), ...backups('a@2', { lineage: 'other' })]
   assert.equal(chosen(rolledBack), ['a@2'])
+})
+
+for (const cluster_id of ['c', 'rebuilt']) {
+  test(`a restored volume keeps its name when the earlier backups are gone, in cluster ${cluster_id}`, () => {
+    const of = (words: string, volume_id: number, fields: Partial<Backup> = {}) =>
+      backups(words, { cluster_id, volume_id, ...fields })
+    const [lost, empty] = [backups('a@1', { volume_id: 5 }), of('a@2', 6)]
+    const restored = of('a@3 a@4', 7, { lineage: 'c-5' })
+    assert.equal(chosen([...lost, ...empty]), ['failed'])
+    assert.equal(chosen([...lost, ...empty, ...restored]), ['a@4'])
+    assert.equal(chosen([...empty, ...restored]), ['a@4'])
+    const [again] = chooseAll([...empty, ...restored, ...of('a@5', 8)])
+    assert.match(again!.skip!.why, 'a@4 is the last of the earlier one')
+  })
+}
+
+test('a volume that returns from the recycle bin keeps its name when its earlier backups are gone', () => {
+  const empty = backups('a@2', { volume_id: 6 })
+  assert.equal(chosen([...empty, ...backups('a@3', { volume_id: 5 })]), ['a@3'])
+  // The IDs of two clusters have no order.
+  const rebuilt = backups('a@3', { volume_id: 5, cluster_id: 'rebuilt' })
+  assert.equal(chosen([...empty, ...rebuilt]), ['failed'])
 })
 
 test.run()
