@@ -13,6 +13,7 @@ export const healthCodes: readonly string[] = [
   'backup_failed',
   'backup_late',
   'backup_missing',
+  'backup_name_reused',
   'backup_tampered',
   'backup_unverified',
   'blocks_lost',

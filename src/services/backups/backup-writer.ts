@@ -13,7 +13,6 @@ import {
   isActive,
   isEncrypted,
   type SnapshotRecord,
-  type VolumeRecord,
 } from '../../data/state.ts'
 import { type TransferExport, unwrap } from '../../native.ts'
 import { backupJobs, queuedBackupOf, queuedSnapshots } from '../../state/backup-queue.ts'
@@ -61,10 +60,11 @@ import {
   partPrefix,
   writerOf,
 } from './layout.ts'
-import { foreignChains, originOfVolume } from './lineages.ts'
+import { originOfVolume } from './lineages.ts'
 import { missingBackup } from './missing.ts'
 import { mergeRanges, type Range } from './ranges.ts'
 import { jobScheduleOf, recordedRules } from './retention.ts'
+import { checkReuse } from './reused-names.ts'
 import { settingsOf } from './settings.ts'
 import type { Targets } from './targets.ts'
 
@@ -213,13 +213,14 @@ export class BackupWriter {
       attempt.signal.throwIfAborted()
       await archive.manifests.put({ ...manifestOf(state, job, planned, stored), previous })
       if (id.sequence === 0) await this.#reportMissing(state, job, archive)
-      if (id.sequence === 0) await this.#reportReusedName(state, volume, archive)
     }
     // A target that refuses deletions must still get backups.
     await archive.notes.removeReceipts(id).catch(() => undefined)
     const newest = { ...idOf(id), of: volumeById(state, job.volume) }
     await protectBackups(cluster, archive, newest, schedules)
     await this.#expire(schedules, archive, newest)
+    // The backup is complete, and the next one repeats a check that has failed.
+    await checkReuse(cluster, archive, { id: job.volume, name: id.volume }).catch(() => undefined)
     await cluster.propose(backupStep(job, { step: 'finish', identity: run.identity }))
   }
 
@@ -271,24 +272,6 @@ export class BackupWriter {
       code: 'backup_missing',
       subject: `backup target ${archive.name}`,
       message: `the previous backup ${backup} has disappeared, so a full one was taken`,
-    })
-  }
-
-  /** The operator should learn before a disaster that a restore will need the name of a backup. */
-  async #reportReusedName(
-    state: ClusterState,
-    volume: VolumeRecord,
-    archive: Archive,
-  ): Promise<void> {
-    const all = (await archive.backups(volume.name)).filter(isConfirmed)
-    const before = all.at(-2)
-    if (!before || !foreignChains(all, originOfVolume(state, volume)).has(before.chain)) return
-    await this.#context.cluster.propose({
-      type: 'record_event',
-      severity: 'warn',
-      code: 'backup_name_reused',
-      subject: `backup target ${archive.name}`,
-      message: `${archive.name} has backups of an earlier volume named ${volume.name}; they do not expire, and a restore must name its backup until they are deleted`,
     })
   }
 

@@ -6,6 +6,7 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import { transact } from '../../data/documents.ts'
 import {
   backupPins,
+  reusedNames,
   type TargetFindings,
   targetFindings,
 } from '../../state/documents/backup-records.ts'
@@ -13,6 +14,7 @@ import type { Archive } from './archive.ts'
 import type { ObjectEntry } from './bucket.ts'
 import { type BackupId, fullName } from './layout.ts'
 import type { Reporter } from './objects.ts'
+import { recheckReuse } from './reused-names.ts'
 
 type Findings = Required<TargetFindings>
 
@@ -55,6 +57,7 @@ export class FindingLog implements Reporter {
    * does not miss. A periodic verification names no volume, so a loss stays until the operator has reacted.
    */
   async recheck(archive: Archive, volume: string | null): Promise<void> {
+    if (volume !== null) await recheckReuse(this.#cluster, archive, volume)
     const known = targetFindings.get(await this.#cluster.state(), this.#target)
     if (!known) return
     const gone = new Set<string>()
@@ -76,9 +79,11 @@ export class FindingLog implements Reporter {
   async forget(): Promise<void> {
     await transact(this.#cluster, state => [
       targetFindings.write(state, this.#target, undefined),
-      ...[...backupPins.all(state).keys()]
-        .filter(name => name.startsWith(`${this.#target}/`))
-        .map(name => backupPins.write(state, name, undefined)),
+      ...[backupPins, reusedNames].flatMap(collection =>
+        [...collection.all(state).keys()]
+          .filter(name => name.startsWith(`${this.#target}/`))
+          .map(name => collection.write(state, name, undefined)),
+      ),
     ])
   }
 

@@ -3,7 +3,7 @@
 import { ShoalError } from '../../common/errors.ts'
 import { displacedBackup } from '../../common/lineage.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
-import { clusterTag, fullName, hasSeveralWriters, idOf, timeIn } from './layout.ts'
+import { type BackupId, clusterTag, fullName, hasSeveralWriters, idOf, timeIn } from './layout.ts'
 import { originOfBackup } from './lineages.ts'
 
 /** Selects the backups of a volume in a target, or one of them. */
@@ -65,10 +65,17 @@ export function refuseUncertainNewest(
     const why = 'several clusters have backed up a volume of this name'
     throw choiceError(selector, 'is from another cluster', why)
   }
-  const displaced = displacedBackup(all.map(one => ({ ...originOfBackup(one), ...idOf(one) })))
+  const displaced = displacedIn(catalog)
   if (!displaced) return
   const why = `the last backup of the earlier volume is ${fullName(selector.target, displaced)}`
   throw choiceError(selector, 'is of a new volume of that name', why)
+}
+
+/** Returns the last backup of an earlier volume if the newest of `catalog` would displace it. */
+export function displacedIn(catalog: readonly Entry[]): BackupId | undefined {
+  // A backup that may be forged must not take the name over.
+  const confirmed = catalog.filter(isConfirmed)
+  return displacedBackup(confirmed.map(one => ({ ...originOfBackup(one), ...idOf(one) })))
 }
 
 /** Returns what the operator should know about the choice of `chosen`, if anything. */

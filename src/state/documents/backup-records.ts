@@ -20,3 +20,6 @@ export const backupPins = new Collection<string[]>('backup-pins')
 
 /** The lineage that a restored volume continues, by the ID of the volume (decision 0126). */
 export const inheritedLineages = new Collection<string>('backup-lineage')
+
+/** The ID of the volume whose newest backup a restore would refuse as a new one, by `TARGET/VOLUME`. */
+export const reusedNames = new Collection<number>('backup-reused-name')

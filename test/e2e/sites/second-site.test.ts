@@ -8,6 +8,8 @@ import { ApiClient } from '../../../src/api/client.ts'
 import { startRestores } from '../../../src/cli/restore-all.ts'
 import { channelAddress } from '../../../src/common/channel-client.ts'
 import { native, unwrap } from '../../../src/native.ts'
+import { Archive } from '../../../src/services/backups/archive.ts'
+import { DirectoryBucket } from '../../../src/services/backups/bucket.ts'
 import { manifestKey, timeIn } from '../../../src/services/backups/layout.ts'
 import { before } from '../../helpers/before.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
@@ -210,6 +212,32 @@ test('the next steps lead to the shrink of a volume with a backup schedule', asy
   await a.run(unschedule!)
   await a.run(`${remove} --confirm ${remove!.split('@')[1]}`)
   await until('the shrink', () => shrink().then(Boolean))
+})
+
+test('a volume that release 1.1 has restored beside earlier backups is reported once', async () => {
+  await createVolume(a.api, 'heir', MiB)
+  await a.write('heir', Buffer.alloc(MiB), 0, noise(8, 4096))
+  await a.backUp('heir', 'nas')
+  const list = () =>
+    a.api.call('backup.list', { params: { name: 'nas' }, query: { volume: 'heir' } })
+  // Its predecessor has a manifest without a lineage, in an earlier chain.
+  const archive = new Archive('nas', new DirectoryBucket(join(b.dir, 'backups')), null)
+  const { lineage: _, ...manifest } = (await archive.backups('heir'))[0]!.manifest!
+  const earlier = { chain: `2000${manifest.chain.slice(4)}`, snapshot: 'earlier', volume_id: 0 }
+  await archive.manifests.put({ ...manifest, ...earlier })
+  const reports = async () =>
+    [await a.api.call('event.list'), (await a.api.call('status.show')).reasons].map(
+      all =>
+        all.filter(one => one.code === 'backup_name_reused' && /heir/.test(one.message)).length,
+    )
+  for (const sequence of [1, 2]) {
+    await a.backUp('heir', 'nas')
+    assert.is((await list()).at(-1)!.sequence, sequence)
+    assert.equal(await reports(), [1, 1])
+  }
+  const body = { target: 'nas', volume: 'heir', snapshot: 'earlier', dry_run: false }
+  await a.api.call('backup.delete', { body })
+  assert.equal(await reports(), [1, 0])
 })
 
 test('a schedule is removed while its volume is in the recycle bin', async () => {

@@ -7,7 +7,7 @@ import type {
   RestoreJobRecord,
   VerifyJobRecord,
 } from '../../../data/state.ts'
-import { targetFindings } from '../../../state/documents/backup-records.ts'
+import { reusedNames, targetFindings } from '../../../state/documents/backup-records.ts'
 import {
   isBackupLate,
   isMirrorLate,
@@ -29,6 +29,7 @@ export function siteFindings(state: ClusterState, nowMs: number): Finding[] {
     ...mirrors.flatMap(mirror => mirrorFinding(state, mirror, nowMs) ?? []),
     ...backups.flatMap(job => backupFinding(state, job, namedOf(job), nowMs) ?? []),
     ...damageFindings(state),
+    ...[...reusedNames.all(state).keys()].map(reuseNotice),
     ...state.sites.targets.flatMap(({ name }) => readerFindings(state, name)),
     ...state.sites.verifications.flatMap(job => verifyFinding(job, nowMs) ?? []),
     ...restores.flatMap(job => restoreFinding(state, job) ?? []),
@@ -102,6 +103,18 @@ function damageFindings({ sites }: ClusterState): Finding[] {
     message: `some backups of ${name} are damaged, and cannot be restored completely`,
     next: `take a new backup; then delete those that "shoal backup list ${name}" shows as damaged, or repair them and run: shoal backup verify ${name}`,
   }))
+}
+
+/** This is no warning, because the earlier backups may be kept on purpose. */
+function reuseNotice(name: string): Finding {
+  return {
+    health: 'ok',
+    code: 'backup_name_reused',
+    message: `${name} has backups of an earlier volume, so a restore needs @SNAPSHOT and --all skips it`,
+    next:
+      `compare the lineages in "shoal backup list ${name} -o wide"; if the new volume is a mistake, roll it back; ` +
+      `otherwise delete the earlier backups when they are no longer needed: shoal backup delete ${name}@SNAPSHOT`,
+  }
 }
 
 function readerFindings(state: ClusterState, target: string): Finding[] {

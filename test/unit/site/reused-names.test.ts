@@ -1,0 +1,89 @@
+// Tests the report of a name whose newest backup a restore would refuse, with a target in a real directory.
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import type { ClusterPort } from '../../../src/data/cluster-port.ts'
+import type { Command } from '../../../src/data/command.ts'
+import { Archive } from '../../../src/services/backups/archive.ts'
+import { DirectoryBucket } from '../../../src/services/backups/bucket.ts'
+import type { Doubt, Entry } from '../../../src/services/backups/catalog.ts'
+import { FindingLog } from '../../../src/services/backups/findings.ts'
+import type { Manifest } from '../../../src/services/backups/layout.ts'
+import { checkReuse } from '../../../src/services/backups/reused-names.ts'
+import { displacedIn } from '../../../src/services/backups/selection.ts'
+import { siteFindings } from '../../../src/services/cluster/health/site-findings.ts'
+import { applyCommand, overflowEventLog } from '../../helpers/fixtures/apply-command.ts'
+import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { unpackGoldenTarget } from '../../helpers/fixtures/golden-backups.ts'
+
+const test = suite('reused backup names')
+const dir = mkdtempSync(join(tmpdir(), 'shoal-reused-'))
+test.after(() => rmSync(dir, { recursive: true }))
+
+/** Returns a cluster whose volume 9 has followed volume 8 under release 1.1, which recorded no lineage. */
+async function upgraded(level: number) {
+  const state = { ...threePeers(), level, volumes: [makeVolume(9, 'gold')] }
+  const path = mkdtempSync(join(dir, 'target-'))
+  const place = { type: 'directory', path } as const
+  if (level >= 2) state.sites.targets.push({ name: 't', place, is_encrypted: false, sealed: '' })
+  const cluster = {
+    state: async () => state,
+    catchUp: async () => undefined,
+    propose: async (command: Command) => assert.ok('applied' in applyCommand(state, command)),
+  } as unknown as ClusterPort
+  unpackGoldenTarget('plain', path)
+  const open = () => new Archive('t', new DirectoryBucket(path), null)
+  const golden = (await open().backups('gold'))[0]!.manifest!
+  let year = 2090
+  const put = (fields: Partial<Manifest>) =>
+    open().manifests.put({ ...golden, chain: `${year++}${golden.chain.slice(4)}`, ...fields })
+  for (const volume_id of [8, 9, 9]) await put({ volume_id })
+  const backUp = async (fields: Partial<Manifest> = {}) => {
+    await put({ volume_id: 9, ...fields })
+    await checkReuse(cluster, open(), state.volumes[0]!)
+  }
+  const reports = () =>
+    [state.events, siteFindings(state, 0)].map(
+      all => all.filter(one => one.code === 'backup_name_reused').length,
+    )
+  return { state, cluster, backUp, reports }
+}
+
+test('a name is reported once, and stays in the status until a rollback', async () => {
+  const { state, backUp, reports } = await upgraded(2)
+  await backUp()
+  assert.equal(reports(), [1, 1])
+  assert.match(siteFindings(state, 0)[0]!.next!, 'shoal backup delete t/gold@SNAPSHOT')
+  overflowEventLog(state)
+  await backUp()
+  assert.equal(reports(), [0, 1])
+  await backUp({ lineage: 'inherited' })
+  assert.equal(reports(), [0, 0])
+})
+
+test('level 1 has one event', async () => {
+  const { backUp, reports } = await upgraded(1)
+  await backUp()
+  await backUp()
+  assert.equal(reports(), [1, 0])
+})
+
+test('the record ends with its target', async () => {
+  const { cluster, backUp, reports } = await upgraded(2)
+  await backUp()
+  await new FindingLog(cluster, 't').forget()
+  assert.equal(reports(), [1, 0])
+})
+
+test('a backup that may be forged does not take a name over', () => {
+  const entry = (volume_id: number, lineage: string, doubt: Doubt | null) =>
+    ({ chain: '0-0-c-0', manifest: { volume_id }, lineage, doubt }) as Entry
+  const around = (doubt: Doubt | null) =>
+    displacedIn([entry(9, 'c-9', null), entry(1, 'other', doubt), entry(9, 'c-9', null)])
+  assert.ok(around(null))
+  assert.not(around('unsigned'))
+})
+
+test.run()
