@@ -268,13 +268,13 @@ fn every_mutant_has_a_test() {
 
 /// The mutants are divided between two tests. Only the long tier runs the second.
 #[test]
-fn every_eighth_mutant_is_detected() {
-    assert_detected(DETECTED_BY_SEED.iter().step_by(8));
+fn every_fourth_mutant_is_detected() {
+    assert_detected(DETECTED_BY_SEED.iter().step_by(4));
 }
 
 #[test]
 fn the_other_mutants_are_detected() {
-    assert_detected(DETECTED_BY_SEED.chunks(8).flat_map(|rows| &rows[1..]));
+    assert_detected(DETECTED_BY_SEED.chunks(4).flat_map(|rows| &rows[1..]));
 }
 
 fn assert_detected(recorded: impl Iterator<Item = &'static (Mutant, &'static str, u64)>) {

@@ -8,7 +8,7 @@ use shoal_sim::report::Report;
 use shoal_sim::{Outcome, run};
 
 /// The number of regression seeds that `npm test` runs. The long tier runs all of them.
-const NEWEST_REGRESSION_SEEDS: usize = 3;
+const NEWEST_REGRESSION_SEEDS: usize = 12;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
 const REGRESSION_SEEDS: &[(&str, u64)] = &[
