@@ -48,7 +48,7 @@ export function machineDigest(root: string, env: NodeJS.ProcessEnv): string {
 /** Digests the sizes and the modification times of files, which may be missing. */
 export function filesDigest(paths: readonly string[]): string {
   return digestOf(
-    paths.map(path => {
+    paths.toSorted().map(path => {
       try {
         const { size, mtimeMs } = statSync(path)
         return `${path} ${size} ${mtimeMs}`

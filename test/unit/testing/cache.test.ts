@@ -100,6 +100,12 @@ test('another environment, tier or compiled program repeats a test', async () =>
   assert.not(open().find(built))
 })
 
+test('the order in which cargo reports the programs of a crate repeats nothing', async () => {
+  const programs = [at('dist/one'), at('dist/two')]
+  await sample.run(open(), { ...units, programs })
+  assert.ok(open().find({ ...units, programs: programs.toReversed() }))
+})
+
 test('npm and the terminal do not change the environment of the tests', () => {
   const env = { PATH: '/bin', HOME: '/h', npm_config_registry: 'r' }
   const added = { npm_lifecycle_event: 'test', SSH_TTY: '1', PATH: '/r/node_modules/.bin:/bin' }
