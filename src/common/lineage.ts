@@ -1,4 +1,4 @@
-// Decides whether backups under one name continue one history (decision 0126). The cluster and the CLI both
+// Decides whether backups under one name continue one history (decision 0119). The cluster and the CLI both
 // choose backups, and so share these pure functions.
 
 /** The volume from which a backup was taken. */

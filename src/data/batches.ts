@@ -1,4 +1,4 @@
-// Makes a request atomic (docs/decisions/0127-a-request-is-one-batch.md). A service collects the commands of
+// Makes a request atomic (docs/decisions/0120-a-request-is-one-batch.md). A service collects the commands of
 // a request, and this module proposes them as one batch. Below cluster level 3 it proposes them in a row, so
 // a service validates first, and puts first the command that is most likely to be rejected.
 import { crc32 } from 'node:zlib'

@@ -1,5 +1,5 @@
 // Decides whether a test has to run, runs it with only its inputs in view, and records that it has passed.
-// docs/decisions/0120-a-test-sees-only-its-inputs.md gives the reasons for this design.
+// docs/decisions/0113-a-test-sees-only-its-inputs.md gives the reasons for this design.
 import { journalPath, tablePath } from '../journal.ts'
 import type { Result } from '../result.ts'
 import { filesDigest, machineDigest } from './machine.ts'

@@ -1,4 +1,4 @@
-// Lets libvirt's hook `prepare` distinguish a machine that continues from one that starts (decision 0124).
+// Lets libvirt's hook `prepare` distinguish a machine that continues from one that starts (decision 0117).
 // The hooks `migrate` and `restore`, which run just before it, add a note to the domain's metadata. libvirt
 // may keep that XML, so `prepare` accepts only a note that was written for the present operation.
 import { readFileSync } from 'node:fs'

@@ -1,4 +1,4 @@
-// Tells the backups of a volume from those of an earlier volume of its name (decision 0126). A volume begins
+// Tells the backups of a volume from those of an earlier volume of its name (decision 0119). A volume begins
 // a lineage, unless it continues that of the backup from which it was restored.
 import { isSameHistory, newLineage, type Origin } from '../../common/lineage.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'

@@ -1,5 +1,5 @@
 // Reads every version of the manifests in a target, and accepts those that pass their checks (decision
-// 0125). Neither the order of the versions nor their dates can make it prefer a forged one.
+// 0118). Neither the order of the versions nor their dates can make it prefer a forged one.
 import { createHash } from 'node:crypto'
 import type { ShoalError } from '../../common/errors.ts'
 import type { ObjectEntry } from './bucket.ts'

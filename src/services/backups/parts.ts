@@ -1,4 +1,4 @@
-// Finds the parts of a backup, and reads the version of each that passes its checks (decision 0125).
+// Finds the parts of a backup, and reads the version of each that passes its checks (decision 0118).
 import type { ShoalError } from '../../common/errors.ts'
 import { type BackupObject, type PartBuffer, type TransferExport, unwrap } from '../../native.ts'
 import { whileOpen } from '../jobs/job.ts'

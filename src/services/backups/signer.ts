@@ -1,4 +1,4 @@
-// Authenticates the manifests, the notes and the marker of a target (decision 0125). Its secret is derived
+// Authenticates the manifests, the notes and the marker of a target (decision 0118). Its secret is derived
 // from the target's key, so a new cluster needs nothing else to check them.
 import { createHmac, hkdfSync, timingSafeEqual } from 'node:crypto'
 

@@ -1,6 +1,6 @@
 // The views of a bucket that keeps the versions of its objects: as it was at some time, and with object
 // lock (docs/decisions/0062-immutable-backups-read-the-first-version.md). Both list every version of a
-// part or a manifest, because an intruder can choose the dates and the order of its own (decision 0125).
+// part or a manifest, because an intruder can choose the dates and the order of its own (decision 0118).
 import { createHash } from 'node:crypto'
 import { type Clock, systemClock } from '../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'

@@ -1,5 +1,5 @@
 // The documents in which the cluster keeps what it knows about backups, and cannot leave to their target.
-// An intruder can write there (decision 0125).
+// An intruder can write there (decision 0118).
 import { Collection } from '../../data/documents.ts'
 
 /** What the readers of a target have found. Each list has only the first few. */
@@ -18,7 +18,7 @@ export const targetFindings = new Collection<TargetFindings>('backup-findings')
 /** The pinned backups as `CHAIN/SEQUENCE`, by `TARGET/VOLUME`. */
 export const backupPins = new Collection<string[]>('backup-pins')
 
-/** The lineage that a restored volume continues, by the ID of the volume (decision 0126). */
+/** The lineage that a restored volume continues, by the ID of the volume (decision 0119). */
 export const inheritedLineages = new Collection<string>('backup-lineage')
 
 /** The ID of the volume whose newest backup a restore would refuse as a new one, by `TARGET/VOLUME`. */
