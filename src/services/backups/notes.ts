@@ -32,7 +32,7 @@ export class Notes {
     await this.#put(noteKey(at, text))
   }
 
-  /** Removes the notes of a backup that `isRemoved` selects, whoever has written them. */
+  /** Removes the notes of a backup that `isRemoved` selects, regardless of their author. */
   async remove(at: Position, isRemoved: (text: string) => boolean): Promise<void> {
     const start = noteKey(at, '')
     const isSelected = ({ key }: ObjectEntry) =>

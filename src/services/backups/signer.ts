@@ -8,7 +8,7 @@ const macFieldBytes = 80
 
 /** The codes of one target. They are HMAC-SHA-256. */
 export class Signer {
-  /** Without a key, anybody can compute the codes. */
+  /** Without a key, any writer can compute the codes. */
   readonly hasKey: boolean
   readonly #secret: Buffer
 
