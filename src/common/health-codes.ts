@@ -94,6 +94,7 @@ export const healthCodes: readonly string[] = [
   'restore_incomplete',
   'restricted_client',
   'schedule_failed',
+  'schedule_open',
   'scrub_overdue',
   'scrub_paused',
   'service_degraded',

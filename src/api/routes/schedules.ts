@@ -4,7 +4,7 @@ import { Type } from 'typebox'
 import { CoverageSchema } from '../../services/schedules/schemas.ts'
 import { define } from '../route.ts'
 import { Interval, Rate } from './mirrors.ts'
-import { Default, Flag, Name, OrNull, Strict } from './schemas.ts'
+import { Default, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
 
 const Count = Type.Integer({ minimum: 1, maximum: 100_000 })
 const Tier = Strict({ period_ms: Interval('the length of a period'), count: Count })
@@ -19,6 +19,9 @@ const scheduleFields = {
     [],
   ),
   policy: OrNull(Name),
+  project: Type.Optional(
+    Nullable(Type.String({ maxLength: 255, description: 'select only volumes of this project' })),
+  ),
   every_ms: Interval('the interval, in whole seconds'),
   at: OrNull(
     Type.String({

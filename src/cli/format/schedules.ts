@@ -18,8 +18,9 @@ export function formatAction({ group, freeze, target }: Schedule): string {
   return `${freeze ? 'frozen ' : ''}${group ? 'group ' : ''}${what}`
 }
 
-function formatSelector({ labels, policy }: Schedule): string {
-  return [...labels, ...(policy === null ? [] : [`policy ${policy}`])].join(',') || 'all'
+function formatSelector({ labels, policy, project }: Schedule): string {
+  const parts = [project && `project ${project}`, ...labels, policy && `policy ${policy}`]
+  return parts.filter(Boolean).join(',') || 'all'
 }
 
 /** The columns of `schedule list`. */

@@ -17,7 +17,9 @@ export default class NamedScheduleAdd extends ShoalCommand {
     'the same name, and asks first if existing snapshots or backups would then be deleted early.\n\n' +
     'With --group, all volumes are captured at one instant, or none is. With --freeze, their ' +
     'mounted file systems are flushed first. Where that is not possible, the snapshot is taken ' +
-    'without a freeze, and an event reports it.'
+    'without a freeze, and an event reports it.\n\n' +
+    'A group, and backups that select by label or policy, include the volumes of a project only ' +
+    'with --project, because its users choose their own labels.'
   static override examples = [
     '<%= config.bin %> schedule add hourly --label tier=gold --every 1h --keep 24h,7d',
     '<%= config.bin %> schedule add nightly --all --to offsite --every 1d --at 02:30 --keep 7d,4w,12mo',
@@ -33,6 +35,10 @@ export default class NamedScheduleAdd extends ShoalCommand {
       multipleNonGreedy: true,
     }),
     policy: Flags.string({ description: 'select the volumes of this policy', helpValue: 'NAME' }),
+    project: Flags.string({
+      description: 'select only volumes of this project',
+      helpValue: 'NAME',
+    }),
     all: Flags.boolean({ description: 'select every volume', exclusive: ['label', 'policy'] }),
     every: Flags.string({ required: true, description: 'interval', helpValue: 'DURATION' }),
     at: Flags.string({
@@ -76,9 +82,9 @@ export default class NamedScheduleAdd extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(NamedScheduleAdd)
-    if (!flags.all && flags.label === undefined && flags.policy === undefined)
+    if (!flags.all && (flags.label ?? flags.policy ?? flags.project) === undefined)
       throw new ShoalError('usage', 'no volumes are selected', {
-        next: 'add --label, --policy or --all',
+        next: 'add --label, --policy, --project or --all',
       })
     const toMs = (text?: string) => (text === undefined ? null : parsePositiveDuration(text))
     const every_ms = parsePositiveDuration(flags.every)
@@ -87,6 +93,7 @@ export default class NamedScheduleAdd extends ShoalCommand {
       name: args.name,
       labels: flags.label ?? [],
       policy: flags.policy ?? null,
+      ...(flags.project && { project: flags.project }),
       every_ms,
       at: flags.at?.toLowerCase() ?? null,
       time_zone: flags['time-zone'] ?? (flags.at === undefined ? 'UTC' : ownZone()),

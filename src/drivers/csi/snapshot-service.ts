@@ -100,7 +100,7 @@ export class SnapshotService implements Methods {
       ...labelsFor(name, parameters),
       ...(isGroup && { [groupLabel]: short }),
     } as Record<string, string>
-    const existing = await this.#list({ label: [`${nameLabel}=${labels[nameLabel]}`] })
+    const existing = await this.#labelled(`${nameLabel}=${labels[nameLabel]}`, volumes)
     if (existing.length === 0) {
       const snapshots = volumes.map(volume => `${volume}@${short}`)
       const body = {
@@ -118,13 +118,20 @@ export class SnapshotService implements Methods {
   }
 
   async #members({ group_snapshot_id, snapshot_ids }: Request<'GetVolumeGroupSnapshot'>) {
-    const label = [`${groupLabel}=${required('group_snapshot_id', group_snapshot_id)}`]
-    const members = await this.#list({ label })
+    const label = `${groupLabel}=${required('group_snapshot_id', group_snapshot_id)}`
+    const volumes = snapshot_ids.map(id => volumeOf({ volume: id }))
+    const members = await this.#labelled(label, volumes)
     const unnamed = members.find(
       one => snapshot_ids.length > 0 && !snapshot_ids.includes(idOf(one)),
     )
     if (!unnamed) return members
     throw new CsiError('INVALID_ARGUMENT', `the group also has the snapshot ${idOf(unnamed)}`)
+  }
+
+  /** Any tenant can set a label, so it counts only within the prefix and on the `named` volumes. */
+  async #labelled(label: string, named: string[]): Promise<Snapshot[]> {
+    const found = await this.#list({ label: [label] })
+    return found.filter(one => one.volume.startsWith(this.#prefix) || named.includes(volumeOf(one)))
   }
 
   #list(query: { prefix?: string; label?: string[]; after?: number; limit?: number }) {
@@ -142,7 +149,7 @@ export class SnapshotService implements Methods {
 }
 
 /** Returns the name that the snapshot's volume has, or had before its deletion. */
-function volumeOf({ volume }: Snapshot): string {
+function volumeOf({ volume }: Pick<Snapshot, 'volume'>): string {
   return volume.split('~')[0]!
 }
 

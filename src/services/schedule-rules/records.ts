@@ -15,6 +15,7 @@ import {
   type VolumeRecord,
 } from '../../data/state.ts'
 import { hasUnacceptedGaps, reservedVolumes, volumeById } from '../../state/sites.ts'
+import { reaches } from './project-reach.ts'
 
 /** A group has at most this many volumes, like a mirror. All of them pause their writes together. */
 export const groupVolumesMax = 256
@@ -26,6 +27,8 @@ export interface NamedSchedule extends Timing {
   labels: string[]
   /** The name of the policy that a volume must have. */
   policy: string | null
+  /** See `Reach`. */
+  project?: string | null
   /** The first tier keeps everything, and each further one the first of each of its periods. */
   keep: { period_ms: number; count: number }[]
   /** Whether the volumes are captured at one instant, all or none. */
@@ -61,14 +64,15 @@ export function protectableVolumes(state: ClusterState): VolumeRecord[] {
   return state.volumes.filter(one => isActive(one) && !reserved.has(one.id))
 }
 
-/** Returns whether a volume has the labels and the policy that a schedule asks for. */
+/** Returns whether a volume has the labels, the policy and the project that a schedule asks for. */
 export function selects(
   state: ClusterState,
   schedule: NamedSchedule,
   volume: VolumeRecord,
 ): boolean {
   const hasPolicy = schedule.policy === null || schedule.policy === policyName(state, volume.policy)
-  return hasPolicy && matchesLabels(volume.labels, schedule.labels)
+  const matches = hasPolicy && matchesLabels(volume.labels, schedule.labels)
+  return matches && reaches(state, schedule, volume.name)
 }
 
 /** Returns the volumes of a schedule. */

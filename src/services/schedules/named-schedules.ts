@@ -9,6 +9,7 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import { transact } from '../../data/documents.ts'
 import { requireLevel2 } from '../../data/level.ts'
 import type { ClusterState } from '../../data/state.ts'
+import { findProject } from '../../state/documents/projects.ts'
 import { findTarget, refuseUnfit } from '../backups/targets.ts'
 import { coverageOf, coverageStates } from '../schedule-rules/coverage.ts'
 import {
@@ -60,13 +61,13 @@ export class NamedSchedules {
 
   /**
    * Adds or replaces a schedule, and says whether that changes anything. Idempotent.
-   * @throws ShoalError `usage`; `not_found` for its target or policy; `unsupported` at level 1; `refused` if it
+   * @throws ShoalError `usage`; `not_found` for its target, policy or project; `unsupported` at level 1; `refused` if it
    *   could not capture the volumes that it selects now.
    */
   async set(wanted: NamedSchedule, isDryRun: boolean): Promise<NamedScheduleView & ScheduleChange> {
-    const schedule = normalized(wanted)
     const state = await this.#cluster.state()
-    const old = namedSchedules.get(state, schedule.name)
+    const old = namedSchedules.get(state, wanted.name)
+    const schedule = normalized(withProject(wanted, old))
     const changed = JSON.stringify(old) !== JSON.stringify(schedule)
     if (changed) checkSchedule(state, schedule)
     const shortens = changed ? shortenedVolumes(state, schedule) : []
@@ -115,9 +116,19 @@ export class NamedSchedules {
 function viewOf(state: ClusterState, schedule: NamedSchedule, nowMs: number): NamedScheduleView {
   return {
     ...schedule,
+    project: schedule.project ?? null,
     volumes: selectedVolumes(state, schedule).map(one => one.name),
     next_at: new Date(nextPeriodMs(schedule, nowMs)).toISOString(),
   }
+}
+
+/** A schedule of release 1.1 keeps its reach when a script replaces it, unless that names a project. */
+function withProject(
+  { project = null, ...rest }: NamedSchedule,
+  old?: NamedSchedule,
+): NamedSchedule {
+  const keepsReach = old !== undefined && old.project === undefined && project === null
+  return keepsReach ? rest : { ...rest, project }
 }
 
 /** Orders the fields and the selectors, so that equal schedules have equal JSON. */
@@ -138,6 +149,7 @@ function checkSchedule(state: ClusterState, schedule: NamedSchedule): void {
     })
   }
   if (policy !== null) choosePolicy(state, policy)
+  if (schedule.project) findProject(state, schedule.project)
   if (target === null) {
     refuseLongLock(state, lock_ms)
     checkSchedules([{ every_ms, keep: keep.map(one => [one.period_ms, one.count]), lock_ms }])

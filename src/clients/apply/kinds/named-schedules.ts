@@ -9,6 +9,7 @@ const fields = {
   name: is.name('schedule'),
   labels: is.set(is.text),
   policy: is.orNone(is.text, 'any'),
+  project: is.orNone(is.name('project')),
   every: is.duration,
   at: is.orNone(is.textual(text => text.toLowerCase(), String)),
   time_zone: is.text,
@@ -39,19 +40,21 @@ export const namedSchedules = defineKind({
       return {
         ...{ name, policy, at, time_zone, keep, group, freeze, target, keep_min, limit },
         labels: one.labels.toSorted(),
+        project: one.project ?? null,
         every: one.every_ms,
         lock_for: one.lock_ms,
         full_every: one.full_every_ms,
         decrypt: one.decrypt,
       }
     }),
-  references: ({ policy, target }) => [
+  references: ({ policy, target, project }) => [
+    ['project', project ?? undefined],
     ['policy', policy === defaults.policyName ? undefined : (policy ?? undefined)],
     ['backup_target', target ?? undefined],
   ],
   create: (wanted, context) => {
     // A schedule that selects every volume must say so, with an empty list.
-    if (!wanted.policy) required(wanted.labels, 'labels')
+    if (!wanted.policy && !wanted.project) required(wanted.labels, 'labels')
     return setSchedule(wanted, context)
   },
   change: async (current, changes, context) => {
@@ -72,6 +75,7 @@ async function setSchedule(wanted: Entry<typeof fields, 'name'>, { api }: Contex
   const { group = false, freeze = false, decrypt = false, keep_min = null, limit = null } = wanted
   const body = {
     ...{ name, labels, policy, at, time_zone, group, freeze, target, keep_min, limit, decrypt },
+    ...(wanted.project && { project: wanted.project }),
     every_ms: required(wanted.every, 'every'),
     keep: required(wanted.keep, 'keep'),
     lock_ms: wanted.lock_for ?? null,

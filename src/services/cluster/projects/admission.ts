@@ -12,8 +12,9 @@ import type { Admission, ClusterPort, ClusterPortInit } from '../../../data/clus
 import type { Command } from '../../../data/command.ts'
 import { Collection } from '../../../data/documents.ts'
 import type { ClusterState } from '../../../data/state.ts'
+import { projects } from '../../../state/documents/projects.ts'
 import { additionsOf, excessOf, isLimitedByProjects, sumCounts } from './limits.ts'
-import { type ProjectCounts, projects } from './records.ts'
+import type { ProjectCounts } from './records.ts'
 
 /** What a running command will add. */
 export interface Claim {

@@ -3,8 +3,8 @@
 
 import type { Static } from 'typebox'
 import type { ClusterState, GrantRecord, GrantScope } from '../../../data/state.ts'
+import { findProject, projects } from '../../../state/documents/projects.ts'
 import { findVolume } from '../../../state/lookups.ts'
-import { findProject, projects } from './records.ts'
 import type { GrantSchema } from './schemas.ts'
 
 /** A grant as the operator sees it. */

@@ -13,14 +13,12 @@ import {
   policyName,
   type VolumeRecord,
 } from '../../../data/state.ts'
+import { type Project, projectLookup, projects } from '../../../state/documents/projects.ts'
 import {
   countVolumes,
   isOutOfSpace,
-  type Project,
   type ProjectCounts,
-  projectLookup,
   projectSpaces,
-  projects,
   volumesOfProject,
 } from './records.ts'
 

@@ -4,17 +4,15 @@ import { checkName } from '../../../common/names.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { Collection, transact } from '../../../data/documents.ts'
 import type { ClusterState, PeerRecord } from '../../../data/state.ts'
-import { findPolicy } from '../../../state/lookups.ts'
 import {
-  countVolumes,
   findProject,
   type Project,
-  type ProjectCounts,
   type ProjectLimits,
-  projectSpaces,
   projects,
-  volumesOfProject,
-} from './records.ts'
+} from '../../../state/documents/projects.ts'
+import { findPolicy } from '../../../state/lookups.ts'
+import { namedSchedules } from '../../schedule-rules/records.ts'
+import { countVolumes, type ProjectCounts, projectSpaces, volumesOfProject } from './records.ts'
 
 /** The limits, with the policies by name. */
 type NamedLimits = Omit<ProjectLimits, 'policies'> & { policies: string[] | null }
@@ -88,7 +86,8 @@ export class Projects {
 
   /**
    * Deletes a project, and keeps its volumes.
-   * @throws ShoalError `not_found`; `busy` while a valid token or a grant would be left without its limits.
+   * @throws ShoalError `not_found`; `busy` while a valid token or a grant would be left without its limits, or
+   *   a schedule without its volumes.
    */
   async delete(name: string): Promise<void> {
     const nowMs = await this.#cluster.nowMs()
@@ -104,6 +103,7 @@ export class Projects {
         })
       }
       refuseGranted(state, { name, prefix }, nowMs)
+      refuseScheduled(state, name)
       return [projects.write(state, name, undefined), projectSpaces.write(state, name, undefined)]
     })
   }
@@ -160,6 +160,15 @@ function refuseGranted(
     next: peer
       ? `withdraw the grant first: shoal peer set ${peer.name} --revoke --project ${name}`
       : 'revoke that token first: shoal cluster token --list',
+  })
+}
+
+function refuseScheduled(state: ClusterState, name: string): void {
+  const schedule = [...namedSchedules.all(state).values()].find(one => one.project === name)
+  if (!schedule) return
+  throw new ShoalError('busy', `schedule ${schedule.name} selects the volumes of project ${name}`, {
+    why: 'it would no longer protect them',
+    next: `remove it first: shoal schedule remove ${schedule.name}`,
   })
 }
 

@@ -1,28 +1,8 @@
-// Projects: prefixes of volume names with limits, and what their volumes use. Both are documents in the
-// cluster state (docs/decisions/0093). This module only reads them; project-admission.ts enforces the limits.
-import { ShoalError } from '../../../common/errors.ts'
+// What the volumes of a project use (docs/decisions/0093). This module only reads the cluster state;
+// admission.ts enforces the limits.
 import { Collection } from '../../../data/documents.ts'
 import { type ClusterState, hasData, isIntact, type VolumeRecord } from '../../../data/state.ts'
-
-/** The limits of a project. Null means that there is none. */
-export interface ProjectLimits {
-  /** The sum of the sizes of its volumes, in bytes. */
-  size_max: number | null
-  /** The space of its volumes and snapshots without redundancy, in bytes. */
-  used_max: number | null
-  volumes_max: number | null
-  snapshots_max: number | null
-  /** The longest lock of a snapshot. */
-  lock_max_ms: number | null
-  /** The IDs of the policies that its volumes may get. */
-  policies: number[] | null
-}
-
-/** The volumes whose names begin with `prefix`. No project's prefix begins with that of another. */
-export interface Project extends ProjectLimits {
-  name: string
-  prefix: string
-}
+import { type Project, projectLookup } from '../../../state/documents/projects.ts'
 
 /** What the leader has measured, in bytes. `snapshots` and `recycled` are separate parts of `used`. */
 export interface ProjectSpace {
@@ -39,24 +19,7 @@ export interface ProjectCounts {
 }
 
 /** By the name of the project. */
-export const projects = new Collection<Project>('project')
-/** By the name of the project. */
 export const projectSpaces = new Collection<ProjectSpace>('project-space')
-
-/** @throws ShoalError `not_found`. */
-export function findProject(state: ClusterState, name: string): Project {
-  const found = projects.get(state, name)
-  if (found) return found
-  throw new ShoalError('not_found', `project ${name} does not exist`, {
-    next: 'list the projects: shoal project list',
-  })
-}
-
-/** Returns a lookup of the project to which the name of a volume, or a longer prefix, belongs. */
-export function projectLookup(state: ClusterState): (name: string) => Project | undefined {
-  const all = [...projects.all(state).values()]
-  return name => all.find(one => name.startsWith(one.prefix))
-}
 
 /** Returns the volumes of a project that hold data, including deleted ones. They keep their prefix. */
 export function volumesOfProject(state: ClusterState, { prefix }: Project): VolumeRecord[] {

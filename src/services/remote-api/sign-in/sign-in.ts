@@ -10,7 +10,7 @@ import { type Caller, roles } from '../../../common/roles.ts'
 import { type Grant, parseSignInTokenName, signInTokenName } from '../../../common/sign-in.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ApiTokenRecord } from '../../../data/state.ts'
-import { projects } from '../../cluster/projects/records.ts'
+import { projects } from '../../../state/documents/projects.ts'
 import type { ApiTokens, TokenView } from '../tokens.ts'
 import { type Identity, Provider } from './provider.ts'
 

@@ -4,12 +4,11 @@ import type { Loop, Loops } from '../../../common/loop.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { transact } from '../../../data/documents.ts'
 import { type ClusterState, isRecycled } from '../../../data/state.ts'
+import { type Project, projects } from '../../../state/documents/projects.ts'
 import { claimLifetimeMs, projectClaims } from '../../cluster/projects/admission.ts'
 import {
-  type Project,
   type ProjectSpace,
   projectSpaces,
-  projects,
   volumesOfProject,
 } from '../../cluster/projects/records.ts'
 import type { SpaceWatch } from './watch.ts'

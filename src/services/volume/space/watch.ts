@@ -16,6 +16,7 @@ import {
   snapshotsOf,
   type VolumeRecord,
 } from '../../../data/state.ts'
+import { projectLookup } from '../../../state/documents/projects.ts'
 import { readersOf } from '../../../state/exports/readers.ts'
 import { isLocked } from '../../../state/locks.ts'
 import { heldSnapshots, reservedVolumes } from '../../../state/sites.ts'
@@ -26,7 +27,6 @@ import {
   spaceReportOf,
   spaceReports,
 } from '../../cluster/capacity/space-limits.ts'
-import { projectLookup } from '../../cluster/projects/records.ts'
 import { isOfOwnSchedule } from '../../schedule-rules/own-schedules.ts'
 import { namedSchedules, selects } from '../../schedule-rules/records.ts'
 import { measureSpace, type VolumeSpace } from '../snapshots/exclusive-space.ts'

@@ -1,0 +1,43 @@
+// The records of projects: prefixes of volume names with limits (docs/decisions/0093). The limits, the
+// tokens and the selectors of schedules read them.
+import { ShoalError } from '../../common/errors.ts'
+import { Collection } from '../../data/documents.ts'
+import type { ClusterState } from '../../data/state.ts'
+
+/** The limits of a project. Null means that there is none. */
+export interface ProjectLimits {
+  /** The sum of the sizes of its volumes, in bytes. */
+  size_max: number | null
+  /** The space of its volumes and snapshots without redundancy, in bytes. */
+  used_max: number | null
+  volumes_max: number | null
+  snapshots_max: number | null
+  /** The longest lock of a snapshot. */
+  lock_max_ms: number | null
+  /** The IDs of the policies that its volumes may get. */
+  policies: number[] | null
+}
+
+/** The volumes whose names begin with `prefix`. No project's prefix begins with that of another. */
+export interface Project extends ProjectLimits {
+  name: string
+  prefix: string
+}
+
+/** By the name of the project. */
+export const projects = new Collection<Project>('project')
+
+/** @throws ShoalError `not_found`. */
+export function findProject(state: ClusterState, name: string): Project {
+  const found = projects.get(state, name)
+  if (found) return found
+  throw new ShoalError('not_found', `project ${name} does not exist`, {
+    next: 'list the projects: shoal project list',
+  })
+}
+
+/** Returns a lookup of the project to which the name of a volume, or a longer prefix, belongs. */
+export function projectLookup(state: ClusterState): (name: string) => Project | undefined {
+  const all = [...projects.all(state).values()]
+  return name => all.find(one => name.startsWith(one.prefix))
+}
