@@ -29,7 +29,7 @@ import type { RemoteApi } from '../services/remote-api/remote-api.ts'
 import type { Devices } from '../ublk/devices.ts'
 import { flushAll, unmountAll } from '../ublk/unmount.ts'
 import { listen } from './api/listener.ts'
-import { buildServices, readQueues, readSpaces, readStoreStates } from './api/services.ts'
+import { buildServices } from './api/services.ts'
 import { findGroup, setAccess } from './api/socket-access.ts'
 import { watchClients } from './client-watch.ts'
 import { dataConfig, writeDataConfig } from './data-process/config.ts'
@@ -43,14 +43,10 @@ import { startFloatingServices } from './floating-services.ts'
 import { GossipFeed } from './gossip/feed.ts'
 import { LogRelay } from './gossip/log-relay.ts'
 import type { Gossip } from './gossip/port.ts'
+import { LeaderLoops } from './leader-loops.ts'
 import { watchLowSpace } from './low-space.ts'
 import { PeerState } from './peer-state.ts'
-import { BinExpiry } from './reconcile/bin-expiry.ts'
-import { ConversionStarter } from './reconcile/conversion-starter.ts'
 import { LocalMaintenance } from './reconcile/local-maintenance.ts'
-import { ReconcileLoop } from './reconcile/loop.ts'
-import { SnapshotScheduler } from './reconcile/snapshot-scheduler.ts'
-import { tableLimits } from './reconcile/tables.ts'
 import { addressesOf, PortAddresses, selfOf, watchAddresses } from './self.ts'
 import { StoppedMounts } from './stopped-mounts.ts'
 
@@ -97,11 +93,8 @@ export class Control {
   #grower: Grower | undefined
   #diskHealth: DiskHealthMonitor | undefined
   #devices: Devices | undefined
-  #loop: ReconcileLoop | undefined
+  #leaderLoops: LeaderLoops | undefined
   #maintenance: Loop | undefined
-  #scheduler: SnapshotScheduler | undefined
-  #binExpiry: BinExpiry | undefined
-  #conversionStarter: ConversionStarter | undefined
   #history: Services['history'] | undefined
   #sites: Services['sites'] | undefined
   #feed: GossipFeed | undefined
@@ -157,11 +150,8 @@ export class Control {
     this.#link = link
     this.#devices = services.devices
     this.#grower = new Grower({ listDevices: () => services.devices.list(), loops, log })
-    this.#loop = this.#makeReconciler(cluster)
+    this.#leaderLoops = new LeaderLoops({ ...this.#init, cluster, services, peer: this.peer })
     this.#maintenance = this.#makeMaintenance(cluster, services)
-    this.#scheduler = new SnapshotScheduler(cluster, { clock, log, loops })
-    this.#binExpiry = new BinExpiry(cluster, { loops, log, history: services.history })
-    this.#conversionStarter = new ConversionStarter(cluster, loops)
     this.#history = services.history
     this.#app = await createServer(services, programVersion(), log)
     await listen(this.#app, this.#apiSocket, group)
@@ -230,11 +220,8 @@ export class Control {
   }
 
   #wakeAll(): void {
-    this.#loop?.wake()
+    this.#leaderLoops?.wake()
     this.#maintenance?.wake()
-    this.#scheduler?.wake()
-    this.#binExpiry?.wake()
-    this.#conversionStarter?.wake()
     this.#remote?.wake()
     this.#sites?.wake()
   }
@@ -265,11 +252,8 @@ export class Control {
   async stop(reason: StopReason = 'daemon'): Promise<void> {
     await this.#stopFloatingServices?.()
     if (reason !== 'daemon') await this.#unmountDevices()
-    this.#loop?.stop()
+    this.#leaderLoops?.stop()
     this.#maintenance?.stop()
-    this.#scheduler?.stop()
-    this.#binExpiry?.stop()
-    this.#conversionStarter?.stop()
     this.#feed?.stop()
     this.#grower?.stop()
     for (const watch of this.#watches) watch.stop()
@@ -363,24 +347,6 @@ export class Control {
     }
     const gapMs = config['reconcile.interval']
     return loops.create({ task: 'apply the cluster state locally', pass, retryMs: gapMs, gapMs })
-  }
-
-  #makeReconciler(cluster: ClusterPort): ReconcileLoop {
-    const { config, clock, log, loops } = this.#init
-    return new ReconcileLoop(cluster, {
-      clock,
-      log,
-      loops,
-      limits: {
-        ...tableLimits,
-        joinsMax: config['reconcile.joins_max'],
-        backoffMsMax: config['reconcile.resync_backoff_max'],
-      },
-      intervalMs: config['reconcile.interval'],
-      spaces: () => readSpaces(cluster, this.peer),
-      queues: () => readQueues(cluster, this.peer),
-      storeStates: () => readStoreStates(cluster, this.peer),
-    })
   }
 
   #feedGossip(cluster: ClusterPort): GossipFeed {

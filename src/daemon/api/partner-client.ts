@@ -5,10 +5,15 @@ import type { Partner, PartnerAddress } from '../../services/mirrors/partner.ts'
 /** A request that a silent link has swallowed must end, so that the job can try another peer. */
 const timeoutMs = { greeting: 15_000, request: 120_000 }
 
+/** Returns a client for the remote API of one peer, whose calls fail after `limitMs`. */
+export type Connect = (address: PartnerAddress, limitMs: number) => Pick<ApiClient, 'call'>
+
+const overTls: Connect = (address, limitMs) => new ApiClient(address, limitMs)
+
 /** Returns the client for one peer. It opens a connection for each request. */
-export function dialPartner(address: PartnerAddress): Partner {
-  const quick = new ApiClient(address, timeoutMs.greeting)
-  const api = new ApiClient(address, timeoutMs.request)
+export function dialPartner(address: PartnerAddress, connect = overTls): Partner {
+  const quick = connect(address, timeoutMs.greeting)
+  const api = connect(address, timeoutMs.request)
   return {
     url: address.url,
     identify: () => quick.call('replica.identify'),

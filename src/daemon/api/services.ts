@@ -114,7 +114,7 @@ import type { PeerState } from '../peer-state.ts'
 import { addressesOf, apiListen, apiNames } from '../self.ts'
 import { LocalUsers } from './local-users.ts'
 import { controlMetrics } from './metrics.ts'
-import { dialPartner } from './partner-client.ts'
+import { type Connect, dialPartner } from './partner-client.ts'
 import { findGroup, setAccess } from './socket-access.ts'
 import { topologyMap } from './topology-map.ts'
 
@@ -135,6 +135,8 @@ export interface ServicesInit {
   findings?: () => Finding[]
   /** See `ClusterStopInit`. */
   stopDaemon: () => void
+  /** How mirrors reach another cluster. By default, they use TLS. */
+  connect?: Connect
 }
 
 /** Creates all services. It performs no I/O. */
@@ -265,7 +267,8 @@ function transferServices(
     availableBytes,
   }
   const shrink: Services['shrink'] = request => shrinkVolume({ cluster, transfers }, request)
-  return { transfers, shrink, sites: new SiteServices(context, dialPartner) }
+  const sites = new SiteServices(context, address => dialPartner(address, init.connect))
+  return { transfers, shrink, sites }
 }
 
 function attachmentServices(init: ServicesInit, forwarder: Forwarder) {
