@@ -1,7 +1,10 @@
 // The job that backs a volume up (docs/internals/formats/backup-target.md). It takes the snapshot,
 // chooses a chain, uploads the parts that the target lacks, writes the manifest, and applies the
 // retention. The target itself records how far an interrupted attempt has come.
+
 import { ShoalError, toShoalError } from '../../common/errors.ts'
+import { invariant } from '../../common/invariant.ts'
+import { mutant } from '../../common/mutants.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { BackupStep, Command } from '../../data/command.ts'
@@ -347,7 +350,8 @@ async function planBackup(
   const state = await cluster.state()
   const run = job.current!
   const volume = volumeById(state, job.volume)
-  const to = snapshotWith(volume, run.identity)!
+  const to = snapshotWith(volume, run.identity)
+  invariant(to, 'a running backup holds its snapshot')
   const from = chainOf(volume, to.layer).find(one => one.identity === job.base?.identity)
   const own = all.filter(one => one.chain.includes(clusterTag(state.cluster_id)))
   // A forged backup must neither end the chain nor move the names of the next ones.
@@ -357,6 +361,7 @@ async function planBackup(
   if (from && last && last.snapshot === job.base?.name && !run.request.is_full) {
     const chain = await archive.chain(last)
     await new DamageLog(cluster, archive).addGaps(last, chain)
+    if (mutant('BaseUnchecked')) return continuing(last, run, { volume, from, to })
     const isDamaged =
       !chain.isComplete ||
       chain.isMarked ||
@@ -365,16 +370,17 @@ async function planBackup(
     const isLast = chain.links.at(-1)!.identity === from.identity
     const isTrusted = chain.links.every(one => one.isSigned === archive.objects.signer.hasKey)
     if (!isDamaged && isLast && isTrusted && mayGrow(chain.links, job, schedulesIn(state)(job)))
-      return {
-        id: { ...idOf(last), sequence: last.sequence + 1, snapshot: run.name },
-        span: { volume, from, to },
-      }
+      return continuing(last, run, { volume, from, to })
   }
   const chain = nextChain(all.filter(isConfirmed), state.cluster_id, run)
   return {
     id: { volume: volume.name, chain, sequence: 0, snapshot: run.name },
     span: { volume, from: null, to },
   }
+}
+
+function continuing(last: Entry, run: BackupRun, span: Span) {
+  return { id: { ...idOf(last), sequence: last.sequence + 1, snapshot: run.name }, span }
 }
 
 /** Returns whether a complete chain is small and young enough for the job's running backup. */
@@ -465,6 +471,7 @@ async function upload(
       object.pack(source, { ...selection, start }),
     )
     const { end, data, content, digest } = unwrap((await Promise.all([packing, uploading]))[0])
+    invariant(start < end && end <= size, 'each part covers a further range of the volume')
     const part = { start, end, bytes: content.bytes }
     parts[partName(part)] = digest
     uploading = archive.objects

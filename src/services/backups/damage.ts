@@ -1,5 +1,6 @@
 // Records which backups are damaged. The note in the target informs every cluster that reads it. The
 // record in the cluster state raises the alert, and also works with credentials that only permit reading.
+import { mutant } from '../../common/mutants.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, DamagedBackup } from '../../data/state.ts'
 import type { Archive, Chain } from './archive.ts'
@@ -63,6 +64,7 @@ export class DamageLog {
 
   /** Drops the records of backups that no longer exist. */
   async forgetDeleted(): Promise<void> {
+    if (mutant('DamageOutlivesDeletion')) return
     for (const backup of damagedIn(await this.#cluster.state(), this.#archive.name))
       if (!(await this.#exists(backup)))
         await this.#cluster.propose({ type: 'mark_backup', backup, is_damaged: false })

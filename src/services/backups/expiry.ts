@@ -1,6 +1,9 @@
 // Deletes the backups that a schedule no longer keeps, and extends the locks of the others. `retention.ts`
 // decides which those are.
+
 import { ShoalError } from '../../common/errors.ts'
+import { invariant } from '../../common/invariant.ts'
+import { mutant } from '../../common/mutants.ts'
 import { keepsLess } from '../../common/retention.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import {
@@ -102,6 +105,7 @@ export async function expireBackups(
   for (const start of expiredPositions(volume, chains, own, schedules)) {
     const { restores } = (await cluster.state()).sites
     if (restores.some(one => !one.is_done && isFrom(one.source, start))) continue
+    invariant(!isFrom(newest, start), 'retention keeps the backup that has just been completed')
     if ((await archive.lockedUntil(start)) !== null) continue
     try {
       await archive.deleteFrom(start)
@@ -136,6 +140,7 @@ export async function protectBackups(
   newest: NewBackup,
   schedules: readonly RetentionRules[],
 ): Promise<void> {
+  if (mutant('LocksNotExtended')) return
   if (!archive.bucket.locks) return
   const state = await cluster.state()
   const { own, others } = await writtenBackups(state, archive, newest.volume, newest.of)

@@ -1,5 +1,6 @@
 // The names and the manifests of the objects in a backup target, and what follows from them
 // (docs/internals/formats/backup-target.md). These are pure functions.
+import { mutant } from '../../common/mutants.ts'
 import type { BackupSchedule } from '../../data/state.ts'
 import { timeStamp } from '../jobs/job.ts'
 import type { ObjectEntry } from './bucket.ts'
@@ -238,6 +239,7 @@ export function nextChain(
   run: { name: string; identity: string },
 ): string {
   const earlier = all.map(one => timeIn(one.chain)).filter(Number.isFinite)
+  if (mutant('ChainNamedByClock')) earlier.length = 0
   const timeMs = earlier.reduce((max, ms) => Math.max(max, ms + 1_000), timeIn(run.name))
   return `${timeStamp(timeMs)}${clusterTag(clusterId)}${run.identity.slice(0, 4)}`
 }

@@ -1,7 +1,10 @@
 // The job that restores a backup into a volume. It applies the parts of the chain in order, and records its
 // position in the cluster state, from which any peer can resume. An existing volume is saved in a snapshot
 // and cleared first (decision 0072).
+
 import { ShoalError, toShoalError } from '../../common/errors.ts'
+import { invariant } from '../../common/invariant.ts'
+import { mutant } from '../../common/mutants.ts'
 import { formatSize } from '../../common/units.ts'
 import type { Command, RestoreStep } from '../../data/command.ts'
 import type { ClusterState, PlannedSnapshot, RestoreJobRecord } from '../../data/state.ts'
@@ -152,6 +155,7 @@ export class Restorer {
         restored.is_compressed || chain.links.some(one => one.manifest?.settings?.compressed)
       const parallelParts = isCompressed ? 1 : parallelPartsMax
       const target = { socket: socketPath, name, volume: restored.name, compress, parallelParts }
+      if (mutant('RestoreKeepsOldData')) in_place = null
       // A full backup has no records for its holes.
       if (in_place && job.position.every(at => at === 0))
         await inBackground(attempt.signal, null, async one =>
@@ -255,6 +259,7 @@ async function applyChain(
       if (known?.link !== link) known = { link, changes: await archive.changes(position, link) }
       job.missing = missingAfter(job.missing, known.changes, range, isApplied)
     }
+    invariant(link.sequence >= job.position[0], 'a restore applies its backups in order')
     job.position = [link.sequence, range[0] + range[1]]
     done += part?.bytes ?? 0
     if (--left % Math.ceil(all.length / compressionRounds) === 0) await compress()

@@ -1,6 +1,8 @@
 // Decides which backups of one volume a schedule keeps. It never reads the present time: it counts the
 // periods that have a backup, so neither a pause nor a wrong clock makes a backup expire.
+
 import { isDeepStrictEqual } from 'node:util'
+import { mutant } from '../../common/mutants.ts'
 import type { Tier } from '../../common/retention.ts'
 import type { BackupSchedule } from '../../data/state.ts'
 import type { NamedSchedule } from '../schedule-rules/records.ts'
@@ -63,6 +65,7 @@ export function keptBackups(
   all: readonly Entry[],
   schedules: readonly RetentionRules[],
 ): Map<Entry, KeepReason> {
+  if (mutant('RetentionByAge')) all = all.filter(one => ageMs(one, all) < schedules[0]!.keep_ms)
   const views = viewsOf(all)
   const byRule = (select: (entries: readonly Entry[], rules: RetentionRules) => Entry[]) =>
     schedules.flatMap(rules => views.flatMap(entries => select(entries, rules)))
@@ -77,6 +80,7 @@ export function keptBackups(
     // Its manifest is withheld or disputed, so nothing is known about it.
     ['other', all.filter(one => !one.manifest && one.versions.length > 0)],
   ]
+  if (mutant('PinIgnored')) selected.shift()
   const kept = new Map<Entry, KeepReason>()
   for (const [reason, entries] of selected)
     for (const entry of entries) if (!kept.has(entry)) kept.set(entry, reason)
@@ -111,6 +115,8 @@ export function expiredPositions(
   const kept = keptBackups(all, schedules)
   return chains.flatMap(chain => {
     const members = all.filter(one => one.chain === chain)
+    if (mutant('ChainExpiresWithFull'))
+      members.splice(kept.get(members[0]!) === 'base' ? 0 : Infinity)
     const sequence = (members.findLast(one => kept.has(one))?.sequence ?? -1) + 1
     const hasExpired = sequence === 0 || members.some(one => one.sequence >= sequence)
     return hasExpired ? [{ volume, chain, sequence }] : []
@@ -160,6 +166,11 @@ function keptByEnded(all: readonly Entry[], { rules, last }: Ended): Entry[] {
   // The rules must stay on record for as long as they keep a backup.
   const isRecorded = kept.at(-1)!.manifest?.retention?.some(one => isDeepStrictEqual(one, rules))
   return isRecorded ? kept : [...kept, all[last]!]
+}
+
+/** Only a mutant judges a backup by its age. */
+function ageMs({ snapshot }: Entry, all: readonly Entry[]): number {
+  return timeIn(all.at(-1)!.snapshot) - timeIn(snapshot)
 }
 
 /** The newest period is not counted, because it has only just begun. */

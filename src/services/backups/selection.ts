@@ -1,7 +1,9 @@
 // Finds the backup that the operator means, as pure functions of a volume's catalog. What an intruder has
 // added must neither pass for that backup nor hide it.
+
 import { ShoalError } from '../../common/errors.ts'
 import { displacedBackup } from '../../common/lineage.ts'
+import { mutant } from '../../common/mutants.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
 import { type BackupId, clusterTag, fullName, hasSeveralWriters, idOf, timeIn } from './layout.ts'
 import { originOfBackup } from './lineages.ts'
@@ -34,6 +36,7 @@ export function select(selector: BackupSelector, catalog: readonly Entry[]): Ent
       next: `list the backups: shoal backup list ${target}`,
     })
   }
+  if (mutant('NewestByTime')) all.sort((a, b) => timeIn(a.snapshot) - timeIn(b.snapshot))
   if (snapshot === null) {
     const newest = candidates(all).at(-1) ?? all.at(-1)!
     if (newest.doubt === null) return newest

@@ -1,9 +1,11 @@
 // Runs the floating services of which this peer is a candidate (docs/internals/failover.md). Three loops
 // do that: one reads the cluster state, one steps the runners, and one reports. Only the second must
 // never wait for the data process or the leader, because it withdraws the services in time.
+
 import { isDeepStrictEqual } from 'node:util'
 import { poll } from '../../common/clock.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
+import { mutant } from '../../common/mutants.ts'
 import type { ServedDevice } from '../../data/protocol.ts'
 import { attachmentOn, type ClusterState, type ServiceReport } from '../../data/state.ts'
 import { reportOf } from '../../state/exports/services.ts'
@@ -211,6 +213,7 @@ export class ServiceAgent {
     // The attachment of a mirror's secondary belongs to the transfer of a recovery point.
     const attachment =
       volume && !reservedVolumes(state).has(volume.id) && attachmentOn(volume, self)
+    if (mutant('ServesUnconfirmed')) this.#confirmedMs = clock.monotonicMs()
     const expiresAtMs = (this.#confirmedMs ?? this.#startedMs) + holdMs
     const unexpired = this.#confirmedMs === null ? 'unknown' : 'valid'
     const hashes = service ? this.#hashes.hashesOf(service) : new Map()

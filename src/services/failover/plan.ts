@@ -1,5 +1,6 @@
 // Decides which peer owns each floating service (docs/internals/failover.md, rules F1 and F2). It is
 // a pure function of the cluster state and of what the leader observes; `Coordinator` calls it.
+import { invariant } from '../../common/invariant.ts'
 import type { Command } from '../../data/command.ts'
 import { isExcluded } from '../../data/presence.ts'
 import { type ClusterState, type FloatingService, peerName } from '../../data/state.ts'
@@ -54,6 +55,7 @@ export function planFailover(input: FailoverInput): Command[] {
     const needsOwner = service.settings.is_enabled && (service.owner === null || fault !== null)
     const successor = needsOwner ? chooseSuccessor(input, service, fault, loads) : undefined
     if (successor === undefined) return fenceOverdue(input, service)
+    invariant(service.settings.is_enabled, 'a disabled service gets no new owner')
     count(successor)
     return assign(input.state, service, successor, fault)
   })

@@ -5,7 +5,9 @@
 import { Backoff } from '../../common/backoff.ts'
 import type { Clock } from '../../common/clock.ts'
 import { type ErrorCode, ShoalError, toShoalError } from '../../common/errors.ts'
+import { invariant } from '../../common/invariant.ts'
 import type { Log } from '../../common/log.ts'
+import { mutant } from '../../common/mutants.ts'
 import type { ServedDevice } from '../../data/protocol.ts'
 import type { ServicePhase, VolumeRecord } from '../../data/state.ts'
 import type { Server, ServiceContext } from './servers/server.ts'
@@ -179,6 +181,7 @@ export class ServiceRunner {
 
   async #serve(facts: RunnerFacts, context: ServiceContext): Promise<void> {
     const { server } = this.#init
+    invariant(facts.isOwner && facts.confirmation === 'valid', 'only a confirmed owner serves')
     const isCurrent = facts.readAtMs > this.#workEndedMs && !this.#isWorking
     if (this.#stage === 'prepared' && isCurrent && this.#offlineWork(facts)) this.#stage = 'used'
     if (this.#stage === 'prepared') {
@@ -215,6 +218,7 @@ export class ServiceRunner {
     const { server, detach, log } = this.#init
     this.#isReady = false
     this.#preparation?.abort(new ShoalError('conflict', 'its start was interrupted'))
+    if (mutant('DetachesWhileExposed')) await detach(true).catch(() => undefined)
     // A machine that lacks the programs of a service cannot have served it.
     await server.withdraw().catch(thrown => {
       if (facts.isAttached) throw thrown

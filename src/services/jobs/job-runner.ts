@@ -5,6 +5,7 @@
 import { Backoff } from '../../common/backoff.ts'
 import type { Clock } from '../../common/clock.ts'
 import { toShoalError } from '../../common/errors.ts'
+import { invariant } from '../../common/invariant.ts'
 import type { Log } from '../../common/log.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -118,6 +119,7 @@ export class JobRunner {
   }
 
   async #attempt(job: Job): Promise<void> {
+    invariant(!this.#running.has(job.id), 'a peer runs one attempt of a job at a time')
     const stop = new AbortController()
     this.#running.set(job.id, { job, stop })
     const attempt: Attempt = { signal: stop.signal, progress: () => null, hasAdvanced: false }

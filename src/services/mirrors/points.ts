@@ -1,6 +1,8 @@
 // Finds the snapshots of a mirror's recovery points, and chooses the base of a transfer. These are pure
 // functions of the cluster state.
+
 import { ShoalError } from '../../common/errors.ts'
+import { invariant } from '../../common/invariant.ts'
 import {
   type ClusterState,
   type MirrorRecord,
@@ -53,7 +55,8 @@ export function planSpans(
 ): { from: string | null; spans: Span[] } {
   const members = mirror.volumes.map((id, index) => {
     const volume = volumeById(state, id)
-    const to = snapshotWith(volume, memberIdentity(point, index))!
+    const to = snapshotWith(volume, memberIdentity(point, index))
+    invariant(to, 'a mirror holds the snapshots of the point that it sends')
     const earlier = chainOf(volume, to.layer).filter(one => one !== to)
     return { volume, to, ancestors: new Map(earlier.map(one => [one.identity, one])) }
   })

@@ -3,6 +3,8 @@
 // because the cluster state has the progress and fences earlier attempts.
 
 import { ShoalError } from '../../common/errors.ts'
+import { invariant } from '../../common/invariant.ts'
+import { mutant } from '../../common/mutants.ts'
 import { checkName, checkNewVolumeName } from '../../common/names.ts'
 import type { CallerWatch } from '../../common/roles.ts'
 import type { MirrorSummary } from '../../data/command.ts'
@@ -186,11 +188,13 @@ export class Receiver {
       (origin.from ?? null) === (from && memberIdentity(from, index))
     if (!volume || !isExpected || size > volume.size_bytes)
       throw new ShoalError('bad_request', 'the stream does not belong to the announced point')
+    invariant(mirror.state.role === 'secondary', 'only a secondary receives a point')
     const advance = (offset: number | null) =>
       cluster.propose(stepOf(mirror, { step: 'advance', revision, index, offset }))
     let recorded = offsets[index] ?? 0
     const checkpoint = async () => {
-      const offset = Math.min(transfer.position(), size)
+      let offset = Math.min(transfer.position(), size)
+      if (mutant('MirrorResumesLate')) offset = size
       if (offset > recorded) await advance(offset)
       recorded = Math.max(recorded, offset)
     }

@@ -1,9 +1,11 @@
 // The job of a mirror's side that is no secondary (docs/internals/mirrors.md). One attempt meets the
 // other side, takes a recovery point unless one is unconfirmed, and sends it from where the receiver
 // has come to. It also saves the diverged data of a side that yields.
+
 import { isDeepStrictEqual } from 'node:util'
 import { channelAddress, withServerResult } from '../../common/channel-client.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { mutant } from '../../common/mutants.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { Command, MirrorStep } from '../../data/command.ts'
 import { type ClusterState, isAttached, type MirrorRecord } from '../../data/state.ts'
@@ -273,6 +275,7 @@ export class Sender {
     const { state } = await this.#read(mirror.key)
     const { spans } = planSpans(state, mirror, id, [mirror.state.base!.id])
     for (const span of spans) {
+      if (mutant('DivergedDataDeleted')) break
       const { from } = span
       if (
         !from ||

@@ -1,5 +1,7 @@
 // Health findings about mirrors, backups and restores. `clusterStatus` collects them.
+
 import { formatDuration } from '../../../common/duration.ts'
+import { mutant } from '../../../common/mutants.ts'
 import type {
   BackupJobRecord,
   ClusterState,
@@ -75,6 +77,7 @@ function backupFinding(
 ): Finding | undefined {
   const { name, recycled } = volumeById(state, job.volume)
   const { error } = job.status
+  if (mutant('BackupFailureUnreported')) return undefined
   if (recycled) return undefined
   if (error) {
     const message = `the backup of ${name} to ${job.target} is retrying: ${error.message}`

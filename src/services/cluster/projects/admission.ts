@@ -5,8 +5,10 @@
 // claims that precede its own in the log, and it releases its claim only after it has been applied. Every
 // command therefore sees each earlier one, as a claim or by its effect. It waits only for earlier claims,
 // so there is no deadlock.
+
 import { type Clock, sleep } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
+import { mutant } from '../../../common/mutants.ts'
 import type { Random } from '../../../common/random.ts'
 import type { Admission, ClusterPort, ClusterPortInit } from '../../../data/cluster-port.ts'
 import type { Command } from '../../../data/command.ts'
@@ -81,6 +83,7 @@ class ProjectAdmission implements Admission {
       // effect, and never its claim, may therefore refuse this one.
       const added = checkProjects(state, command)
       const earlier = projectClaims.writtenBefore(state, name).filter(one => one.expires_ms > nowMs)
+      if (mutant('ClaimsIgnored')) return
       const fits = Object.entries(added).every(([project, counts]) => {
         const pending = sumCounts(earlier.map(one => one.added[project] ?? {}))
         return excessOf(state, projects.get(state, project)!, counts, pending) === null

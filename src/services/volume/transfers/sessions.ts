@@ -4,6 +4,7 @@
 
 import type { Clock } from '../../../common/clock.ts'
 import { repeatAdvised, ShoalError } from '../../../common/errors.ts'
+import { invariant } from '../../../common/invariant.ts'
 import type { Random } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type ExportRecord, isActive, snapshotsOf, type Undo } from '../../../data/state.ts'
@@ -145,6 +146,7 @@ export class Sessions {
   }
 
   async #whileBusy<T>(id: string, work: () => Promise<T>): Promise<T> {
+    invariant(!this.#busy.has(id), 'a transfer takes one step at a time')
     this.#busy.add(id)
     try {
       return await work()

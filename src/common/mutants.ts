@@ -1,0 +1,37 @@
+// Deliberate faults of the control plane, which its simulator must detect
+// (docs/internals/control-simulator.md). Only a test can activate one: no setting or variable does.
+
+/** Each mutant, and the fault that it has. */
+export const mutants = {
+  RetentionByAge: 'as in release 1.0, a pause lets every earlier backup expire',
+  ChainNamedByClock:
+    'as in release 1.0, a chain from before a correction of the time stays the newest',
+  NewestByTime: 'as in release 1.0, a restore chooses the backup with the latest time',
+  ChainExpiresWithFull: 'a chain is deleted when its full backup expires',
+  PinIgnored: 'retention deletes pinned backups',
+  LocksNotExtended: 'a backup builds on objects whose locks end',
+  BaseUnchecked: 'a backup builds on a chain that has lost an object',
+  BackupFailureUnreported: 'the status omits backups that fail or are late',
+  DamageOutlivesDeletion: 'the finding about a damaged backup stays after its deletion',
+  RestoreKeepsOldData: 'a restore into an existing volume does not clear it',
+  MirrorResumesLate: 'an interrupted point skips a block',
+  DivergedDataDeleted: 'a side that yields deletes the snapshots of its own writes',
+  ServesUnconfirmed: 'a share keeps its address without an answer from the leader',
+  DetachesWhileExposed: 'a peer detaches a share without cutting its clients off',
+  ClaimsIgnored: 'simultaneous requests pass the limit of a project together',
+} as const
+
+/** The name of a mutant. */
+export type Mutant = keyof typeof mutants
+
+let active: Mutant | null = null
+
+/** Returns whether a mutant is active. Write `if (mutant('Name')) STATEMENT` on a line of its own. */
+export function mutant(name: Mutant): boolean {
+  return name === active
+}
+
+/** Activates one mutant, or none. The product never calls this. */
+export function activateMutant(name: Mutant | null): void {
+  active = name
+}
