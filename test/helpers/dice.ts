@@ -13,6 +13,15 @@ export class Dice {
     return Math.floor(this.#random.fraction() * bound)
   }
 
+  /** Returns an integer from `low` to `high`, inclusive. */
+  between(low: number, high: number): number {
+    return low + this.below(high - low + 1)
+  }
+
+  chance(probability: number): boolean {
+    return this.#random.fraction() < probability
+  }
+
   pick<T>(items: readonly T[]): T {
     return items[this.below(items.length)]!
   }

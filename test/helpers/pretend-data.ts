@@ -133,12 +133,16 @@ export class PretendData {
     })
   }
 
+  /** Returns the result of a request, without the socket. @throws PretendError. */
+  answer(method: string, params: Params): unknown {
+    const handler = this.overrides.get(method) ?? (this.#handlers[method as MethodName] as Handler)
+    return handler(params) ?? null
+  }
+
   #reply(method: string, params: Params): object {
     this.calls.push({ method, params })
     try {
-      const handler =
-        this.overrides.get(method) ?? (this.#handlers[method as MethodName] as Handler)
-      return { result: handler(params) ?? null }
+      return { result: this.answer(method, params) }
     } catch (thrown) {
       const { code, message, data } = thrown as PretendError
       return { error: { code: code ?? 'internal', message, data: data ?? null } }

@@ -1,0 +1,37 @@
+// The operator who does what a finding says. The steps are recognized in the text of the finding, so a
+// finding that names no step, or one that does not help, stays until the run fails.
+import type { Cluster } from '../world/cluster.ts'
+import type { Remedy, Stage, Workload } from './stage.ts'
+
+/** Follows the next step of each finding. Advice to look or to wait needs no action. */
+export async function followAdvice(
+  stage: Stage,
+  workload: Workload,
+  cluster: Cluster,
+  findings: readonly { next: string }[],
+): Promise<void> {
+  const remedies = [...commonRemedies(stage), ...workload.remedies()]
+  for (const next of new Set(findings.map(one => one.next))) {
+    stage.world.trace('operator', () => `follows: ${next}`)
+    for (const [pattern, follow] of remedies) {
+      const match = pattern.exec(next)
+      if (match) await follow(cluster, ...match.slice(1))
+    }
+  }
+}
+
+function commonRemedies(stage: Stage): Remedy[] {
+  const stepTime = async (cluster: Cluster) => {
+    // The advice begins with "if the clocks are wrong, set them", and the faults do that.
+    if (cluster.peers.some(peer => peer.wallMs() !== stage.world.nowMs)) return
+    const mode = cluster.time.isMisset ? 'correct' : 'accept'
+    const by_ms = (await stage.call(cluster, 'time.step', { body: { mode } })).reply?.by_ms
+    if (by_ms) await stage.call(cluster, 'time.step', { body: { mode, by_ms } })
+  }
+  const renew = (cluster: Cluster, name: string) =>
+    stage.call(cluster, 'token.renew', { params: { name }, body: {} })
+  return [
+    [/shoal cluster time --(?:accept|correct)/, stepTime],
+    [/shoal token renew ([\w-]+)/, renew],
+  ]
+}

@@ -1,0 +1,286 @@
+// The operator of backups: one target, and schedules of single volumes or one named schedule. It records
+// what each acknowledged request promises. A request that weakens a promise counts unless it is refused.
+import { isActive, type VolumeRecord } from '../../../src/data/state.ts'
+import { BackupChecker, type BackupPromises, type Retention } from '../checks/backups.ts'
+import type { StoredBackup } from '../checks/stored-backups.ts'
+import { SimBucket } from '../world/bucket.ts'
+import type { Cluster } from '../world/cluster.ts'
+import { Intruder } from './intruder.ts'
+import type { Answer, BoundCall, Remedy, Stage, Workload } from './stage.ts'
+
+const target = 'vault'
+const ageKey = 'AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX'
+const labels = { protect: 'yes' }
+/** A limit in bytes per second with which each block becomes a part. */
+const lowLimit = 2 ** 19
+/** A longer retention binds a backup that is running after this time. */
+const graceMs = 60_000
+
+/** The workload `backups`. */
+export class Backups implements Workload, BackupPromises {
+  readonly everyMs: number
+  readonly isLocked: boolean
+  readonly owed = new Map<number, number>()
+  readonly retentions = new Map<number, Retention[]>()
+  readonly pins = new Set<string>()
+  verification: BackupPromises['verification'] = null
+  readonly #stage: Stage
+  readonly #cluster: Cluster
+  readonly #checker: BackupChecker
+  readonly #intruder: Intruder
+  readonly #hasKey: boolean
+  readonly #isNamed: boolean
+  /** The volumes that the operator protects, whether or not they exist. */
+  readonly #volumes: number[] = []
+  /** Each deletion covers the rest of a chain, as far as that existed when the request ended. */
+  readonly #deletions: { from: StoredBackup; endMs: number }[] = []
+  #names = 0
+
+  constructor(stage: Stage) {
+    const { world, dice } = stage
+    this.#stage = stage
+    this.everyMs = stage.plan.periodMs
+    this.isLocked = dice.chance(0.4)
+    this.#hasKey = dice.chance(0.6)
+    this.#isNamed = dice.chance(0.5)
+    this.#cluster = stage.addCluster('a')
+    const bucket = new SimBucket(world, target, this.isLocked)
+    this.#intruder = new Intruder(stage, bucket, this.#hasKey)
+    this.#checker = new BackupChecker(world, stage.ledger, this)
+    bucket.observers.push((...change) => this.#checker.followBucket(...change))
+    this.#cluster.observers.push(commit => this.#checker.followCommit(this.#cluster, commit))
+  }
+
+  async setUp(): Promise<void> {
+    const stage = this.#stage
+    const access = { endpoint: 'http://s3', access_key_id: 'id', secret_access_key: 'secret' }
+    const lock_ms = this.isLocked ? 3 * this.everyMs : null
+    const place = { name: target, url: `s3://${target}`, key: this.#hasKey ? ageKey : null }
+    await stage.require(this.#cluster, 'backup_target.add', {
+      body: { ...place, ...access, lock_ms },
+    })
+    for (const name of stage.dice.chance(0.2) ? ['db', 'log'] : ['db'])
+      this.#volumes.push((await stage.createVolume(this.#cluster, name, labels))!)
+    for (const volume of this.#active().slice(0, this.#isNamed ? 1 : 2))
+      await this.#schedule(volume)
+  }
+
+  beginRound(): void {
+    this.#stage.writeAll()
+    if (this.#stage.has('hostile')) this.#intruder.beginRound()
+  }
+
+  actions() {
+    const { dice } = this.#stage
+    const volume = dice.pick(this.#active())
+    const backup = dice.pick(this.#checker.stored.all.filter(one => one.isIntact))
+    const ofVolume = (one: VolumeRecord) => [
+      () =>
+        this.#call('backup.create', { body: { volume: one.name, target, full: dice.chance(0.5) } }),
+      () => this.#call('backup.cancel', { body: { volume: one.name } }),
+      () => this.#schedule(one),
+      () => this.#unschedule(one),
+      () => this.#restoreNewest(one.name, true),
+      () => this.#restoreNewest(one.name, false),
+      ...(this.#stage.has('careless') ? this.#carelessActions(one) : []),
+    ]
+    const ofBackup = (one: StoredBackup) => [
+      () => this.#pin(one),
+      () => this.#delete(one),
+      () =>
+        this.#call('backup.restore', {
+          body: { ...selectorOf(one), name: volume?.name ?? 'db', rollback: true },
+        }),
+    ]
+    return [
+      () => this.#verifyPeriodically(),
+      ...(volume ? ofVolume(volume) : []),
+      ...(backup ? ofBackup(backup) : []),
+    ]
+  }
+
+  /** None of these asks for the end of a promise, so each promise stays. */
+  #carelessActions({ name, id }: VolumeRecord) {
+    const params = { name }
+    const rename = () =>
+      this.#call('volume.rename', { params, body: { name: this.#newName('db') } })
+    const reuseName = async () => {
+      if ((await rename()).outcome === 'done')
+        await this.#stage.createVolume(this.#cluster, name, labels)
+    }
+    const deleteAndReuse = async () => {
+      await this.#weaken([id], () => this.#call('volume.delete', { params }))
+      await this.#stage.createVolume(this.#cluster, name, labels)
+    }
+    const dropLabel = () =>
+      this.#call('volume.label', { params, body: { labels: { protect: null } } })
+    return [rename, reuseName, deleteAndReuse, dropLabel]
+  }
+
+  remedies(): Remedy[] {
+    const listed = async (volume: string | undefined) => {
+      const query = volume ? { volume } : {}
+      return (await this.#call('backup.list', { params: { name: target }, query })).reply ?? []
+    }
+    const backUp = async (_: Cluster, volume: string) => {
+      await this.#call('backup.create', { body: { volume, target } })
+      await this.#stage.world.settle()
+    }
+    const deleteDamaged = async (_: Cluster, volume: string) => {
+      for (const { snapshot } of (await listed(volume)).filter(one => one.state === 'damaged')) {
+        const backup = this.#checker.stored.all.find(one => one.capture.name === snapshot)
+        if (backup && this.pins.has(snapshot)) await this.#pin(backup)
+        if (backup) await this.#delete(backup)
+        else await this.#call('backup.delete', { body: { target, volume, snapshot } })
+      }
+    }
+    const verify = async (_: Cluster, name?: string) => {
+      for (const { volume, snapshot } of await listed(name))
+        await this.#call('backup.verify', { body: { target, volume, snapshot } })
+    }
+    return [
+      [/delete those objects/, async () => this.#intruder.removeForgeries()],
+      [
+        /shoal backup cancel ([\w-]+)/,
+        (_, volume) => this.#call('backup.cancel', { body: { volume } }),
+      ],
+      [/take a new backup.*? vault\/([\w-]+)/, backUp],
+      [/shoal backup create ([\w-]+)/, backUp],
+      [/delete those that "shoal backup list vault\/([\w-]+)"/, deleteDamaged],
+      [/shoal backup verify vault(?:\/([\w-]+))?/, verify],
+    ]
+  }
+
+  checkPromises(): void {
+    this.#checker.checkPromises()
+  }
+
+  /** Restores a backup of which the bucket has every object, whatever else the bucket has. */
+  async drill(): Promise<void> {
+    const { world, dice } = this.#stage
+    for (const { name } of this.#active()) await this.#restoreNewest(name, true)
+    const backup = dice.pick(this.#checker.stored.all.filter(one => one.isIntact))
+    if (!backup) return
+    const answer = await this.#call('backup.restore', {
+      body: { ...selectorOf(backup), name: 'drill' },
+    })
+    await world.settle()
+    const { volumes, sites } = this.#cluster.state
+    const job = sites.restores.find(one => one.volume === volumes.find(v => v.name === 'drill')?.id)
+    const why = answer.outcome === 'done' ? job && JSON.stringify(job.status) : answer.error.message
+    if (why && backup.isIntact)
+      world.fail('unrestorable', `${backup.capture.name} is intact, but is not restored: ${why}`)
+  }
+
+  isReleased({ manifest, capture }: StoredBackup): boolean {
+    return this.#deletions.some(
+      ({ from, endMs }) =>
+        from.manifest.chain === manifest.chain &&
+        from.manifest.sequence <= manifest.sequence &&
+        capture.takenMs <= endMs,
+    )
+  }
+
+  readonly #call: BoundCall = (name, input) => this.#stage.call(this.#cluster, name, input)
+
+  #active(): VolumeRecord[] {
+    return this.#cluster.state.volumes.filter(
+      one => isActive(one) && this.#volumes.includes(one.id),
+    )
+  }
+
+  #newName(prefix: string): string {
+    return `${prefix}-${++this.#names}`
+  }
+
+  /** Adds or replaces the schedule of `volume`, or the named one. */
+  async #schedule(volume: VolumeRecord): Promise<void> {
+    const { dice, world } = this.#stage
+    const every_ms = this.everyMs
+    const [count, keep_min] = [dice.between(1, 4), dice.between(1, 3)]
+    const limit = dice.chance(0.3) ? lowLimit : null
+    const common = {
+      target,
+      every_ms,
+      keep_min,
+      limit,
+      full_every_ms: dice.pick([1, 2, 5]) * every_ms,
+    }
+    const group = dice.chance(0.5)
+    const covered = this.#isNamed ? this.#active().filter(one => one.labels.protect) : [volume]
+    // The first of the periods that a named schedule keeps has only just begun.
+    const wanted = { keepMs: (this.#isNamed ? count - 1 : count) * every_ms, keepMin: keep_min }
+    const isFirst = !this.retentions.has(volume.id)
+    for (const id of this.#isNamed ? this.#volumes : [volume.id]) {
+      const all = this.retentions.get(id) ?? []
+      const { keepMs, keepMin } = all.findLast(one => one.sinceMs <= world.nowMs) ?? wanted
+      const least = {
+        keepMs: Math.min(keepMs, wanted.keepMs),
+        keepMin: Math.min(keepMin, keep_min),
+      }
+      this.retentions.set(id, [{ ...least, sinceMs: world.nowMs }])
+    }
+    const named = {
+      name: 'all',
+      labels: ['protect'],
+      keep: [{ period_ms: every_ms, count }],
+      group,
+    }
+    const own = { volume: volume.name, keep_ms: count * every_ms }
+    const { outcome } = await (this.#isNamed
+      ? this.#call('named_schedule.set', { body: { ...common, ...named } })
+      : this.#call('backup.schedule', { body: { ...common, ...own } }))
+    for (const { id } of outcome === 'done' ? covered : []) {
+      if (!isFirst) this.retentions.get(id)!.push({ ...wanted, sinceMs: world.nowMs + graceMs })
+      if (!this.owed.has(id)) this.owed.set(id, world.nowMs)
+    }
+  }
+
+  #unschedule({ id, name }: VolumeRecord): Promise<void> {
+    const removeNamed = () => this.#call('named_schedule.remove', { params: { name: 'all' } })
+    const removeOwn = () => this.#call('backup.unschedule', { params: { volume: name, target } })
+    return this.#isNamed ? this.#weaken(this.#volumes, removeNamed) : this.#weaken([id], removeOwn)
+  }
+
+  /** Sends a request after which `volumes` are owed no backups, unless it is refused. */
+  async #weaken(volumes: number[], request: () => Promise<Answer<unknown>>): Promise<void> {
+    if ((await request()).outcome !== 'refused') for (const id of volumes) this.owed.delete(id)
+  }
+
+  async #restoreNewest(volume: string, dry_run: boolean): Promise<void> {
+    const own = this.#checker.stored.all.filter(
+      one => one.manifest.volume === volume && one.isIntact,
+    )
+    const newest = own.sort((one, other) => one.capture.order - other.capture.order).at(-1)
+    const name = this.#newName('restored')
+    const { reply } = await this.#call('backup.restore', {
+      body: { target, volume, name, dry_run },
+    })
+    if (reply && newest) this.#checker.checkChoice(reply.backup, newest)
+  }
+
+  /** Pins a backup, or removes its pin. */
+  async #pin(backup: StoredBackup): Promise<void> {
+    const pinned = !this.pins.delete(backup.capture.name)
+    const { outcome } = await this.#call('backup.pin', { body: { ...selectorOf(backup), pinned } })
+    if (pinned && outcome === 'done') this.pins.add(backup.capture.name)
+  }
+
+  async #delete(backup: StoredBackup): Promise<void> {
+    const deletion = { from: backup, endMs: Infinity }
+    this.#deletions.push(deletion)
+    await this.#call('backup.delete', { body: selectorOf(backup) })
+    deletion.endMs = this.#stage.world.nowMs
+  }
+
+  async #verifyPeriodically(): Promise<void> {
+    const { world, dice } = this.#stage
+    const body = { every_ms: 2 * this.everyMs, restores: dice.chance(0.3) }
+    const { outcome } = await this.#call('backup_target.verify', { params: { name: target }, body })
+    if (outcome === 'done') this.verification ??= { everyMs: body.every_ms, sinceMs: world.nowMs }
+  }
+}
+
+function selectorOf({ manifest, capture }: StoredBackup) {
+  return { target, volume: manifest.volume, snapshot: capture.name }
+}

@@ -1,0 +1,114 @@
+// The operators of two clusters with one mirror between them. They switch over, force promotions, let a
+// side yield, pause, and roll back, without regard for what the mirror is doing.
+import { snapshotsOf } from '../../../src/data/state.ts'
+import { MirrorChecker } from '../checks/mirrors.ts'
+import type { Cluster } from '../world/cluster.ts'
+import type { Remedy, Stage, Workload } from './stage.ts'
+
+const params = { name: 'm' }
+const tokenLifeMs = 3_650 * 86_400_000
+
+/** The workload `mirrors`. */
+export class Mirrors implements Workload {
+  readonly #stage: Stage
+  readonly #sides: [Cluster, Cluster]
+  readonly #checker: MirrorChecker
+
+  constructor(stage: Stage) {
+    this.#stage = stage
+    this.#sides = [stage.addCluster('a', true), stage.addCluster('b', true)]
+    this.#checker = new MirrorChecker(stage.world, stage.ledger, this.#sides, stage.plan.periodMs)
+    for (const side of this.#sides)
+      side.observers.push(commit => this.#checker.followCommit(side, commit))
+  }
+
+  async setUp(): Promise<void> {
+    const stage = this.#stage
+    const [first] = this.#sides
+    await this.#addRemote(first)
+    const volumes = stage.dice.chance(0.2) ? ['db', 'log'] : ['db']
+    for (const name of volumes) await stage.createVolume(first, name)
+    const body = { ...params, volumes, remote: 'b', every_ms: stage.plan.periodMs }
+    await stage.require(first, 'mirror.create', { body })
+  }
+
+  beginRound(): void {
+    this.#stage.writeAll()
+  }
+
+  actions() {
+    const stage = this.#stage
+    const { dice, plan } = stage
+    const any = dice.pick(this.#sides)
+    const primary = [any, ...this.#sides].find(one => roleOf(one) === 'primary') ?? any
+    const other = this.#otherThan(primary)
+    const promote = (side: Cluster, force: boolean) =>
+      stage.call(side, 'mirror.promote', { params, body: { force } })
+    const switchOver = async () => {
+      await stage.call(primary, 'mirror.demote', { params })
+      await stage.world.outside.sleep(dice.pick([100, 1_500, 5_000]))
+      await promote(other, false)
+    }
+    const keep = [{ period_ms: plan.periodMs, count: dice.between(1, 2) }]
+    return [
+      switchOver,
+      switchOver,
+      () => promote(any, false),
+      () => promote(other, true),
+      () => stage.call(any, 'mirror.resync', { params }),
+      () => stage.call(primary, 'mirror.sync', { params }),
+      () => stage.call(primary, 'mirror.new_point', { params }),
+      () => stage.call(any, dice.pick(['mirror.pause', 'mirror.resume'] as const), { params }),
+      () => stage.call(any, 'mirror.set', { params, body: { keep, auto_yield: dice.chance(0.7) } }),
+      () => this.#rollBack(primary),
+    ]
+  }
+
+  remedies(): Remedy[] {
+    const stage = this.#stage
+    const resync = async (side: Cluster) => {
+      // The side that was promoted last keeps its changes.
+      const termOf = (one: Cluster) => one.state.sites.mirrors[0]!.state.term
+      const other = this.#otherThan(side)
+      await stage.call(termOf(side) > termOf(other) ? other : side, 'mirror.resync', { params })
+    }
+    const resume = (side: Cluster, there?: string) =>
+      stage.call(there ? this.#otherThan(side) : side, 'mirror.resume', { params })
+    return [
+      [/shoal remote add/, side => this.#addRemote(side)],
+      [/shoal mirror resync/, resync],
+      [/(there: )?shoal mirror resume/, resume],
+    ]
+  }
+
+  checkPromises(cluster: Cluster): void {
+    this.#checker.checkPromises(cluster)
+  }
+
+  #otherThan(side: Cluster): Cluster {
+    return this.#sides.find(one => one !== side)!
+  }
+
+  async #addRemote(side: Cluster): Promise<void> {
+    const stage = this.#stage
+    const other = this.#otherThan(side)
+    const name = `mirror-${other.state.api_tokens.length}`
+    const body = { name, role: 'mirror', ttl_ms: tokenLifeMs } as const
+    const token = (await stage.call(other, 'token.create', { body })).reply?.token
+    const urls = other.peers.map(peer => `https://${peer.name}:8440`)
+    if (token)
+      await stage.call(side, 'remote.add', {
+        body: { name: other.name, urls, token, replace: true },
+      })
+  }
+
+  async #rollBack(side: Cluster): Promise<void> {
+    const volume = side.state.volumes[0]!
+    const name = `${volume.name}@${this.#stage.dice.pick(snapshotsOf(volume))?.name}`
+    await this.#stage.call(side, 'snapshot.rollback', { params: { name }, body: {} })
+  }
+}
+
+function roleOf(side: Cluster) {
+  return side.state.sites.mirrors[0]!.state.role
+}

@@ -1,0 +1,66 @@
+// The operator of one NFS share, who moves, disables and enables it and changes its peers. The failover
+// works in seconds, so a round of this workload runs for a while and skips no time.
+import { ShareChecker } from '../checks/shares.ts'
+import type { Input } from '../world/api.ts'
+import type { Cluster } from '../world/cluster.ts'
+import { blockBytes } from '../world/storage.ts'
+import type { Remedy, Stage, Workload } from './stage.ts'
+
+const name = 'docs'
+
+/** The workload `shares`. */
+export class Shares implements Workload {
+  readonly #stage: Stage
+  readonly #cluster: Cluster
+  readonly #checker: ShareChecker
+
+  constructor(stage: Stage) {
+    this.#stage = stage
+    this.#cluster = stage.addCluster('a')
+    const { peers, observers } = this.#cluster
+    this.#checker = new ShareChecker(stage.world, this.#cluster, peers)
+    observers.push(commit => this.#checker.followCommit(commit))
+    for (const peer of peers)
+      peer.shares.observers.push(event => this.#checker.followHost(peer, event))
+  }
+
+  async setUp(): Promise<void> {
+    const place = { address: '10.0.0.99/24', networks: ['10.0.0.0/24'], size: 512 * blockBytes }
+    await this.#stage.require(this.#cluster, 'share.create', {
+      body: { name, protocol: 'nfs', ...place },
+    })
+  }
+
+  /** A round lasts for several hold times now and then, so that the longer timeouts run out. */
+  beginRound(): void {
+    const { world, dice } = this.#stage
+    world.step(dice.pick([0, 5_000, 15_000, 35_000]))
+    // An idle share takes no steps, at which a fault could begin.
+    for (let count = 0; count < 5; count++)
+      world.outside.after(dice.below(2_000), () => world.step())
+  }
+
+  actions() {
+    const { dice } = this.#stage
+    const peer = dice.pick(this.#cluster.peers).name
+    return [
+      () => this.#set({ serve_on: peer }),
+      () => this.#set({ serve_on: peer }),
+      () => this.#set({ enabled: dice.chance(0.5), force: true }),
+      () => this.#set({ remove_peers: [peer] }),
+      () => this.#set({ add_peers: [peer] }),
+    ]
+  }
+
+  remedies(): Remedy[] {
+    return [[/shoal share set docs --enable/, () => this.#set({ enabled: true })]]
+  }
+
+  checkPromises(): void {
+    this.#checker.checkPromises()
+  }
+
+  #set(body: NonNullable<Input<'share.set'>['body']>) {
+    return this.#stage.call(this.#cluster, 'share.set', { params: { name }, body })
+  }
+}

@@ -1,0 +1,74 @@
+// A tenant with a token for one project. It sends several requests at once, to different peers, about its
+// own volumes and about the operator's. The promises to the operator must hold whatever it does.
+import { isIntact, snapshotsOf } from '../../../src/data/state.ts'
+import type { Dice } from '../../helpers/dice.ts'
+import { checkProject } from '../checks/projects.ts'
+import type { Cluster } from '../world/cluster.ts'
+import { blockBytes, volumeBlocks } from '../world/storage.ts'
+import type { BoundCall, Stage } from './stage.ts'
+
+const project = { name: 'team', prefix: 'team-', volumes_max: 2, snapshots_max: 2 }
+
+/** The feature `tenant`. */
+export class Tenant {
+  readonly #stage: Stage
+  readonly #cluster: Cluster
+  readonly #dice: Dice
+  #token = ''
+  #names = 0
+
+  constructor(stage: Stage, cluster: Cluster) {
+    this.#stage = stage
+    this.#cluster = cluster
+    this.#dice = stage.dice.fork()
+    cluster.observers.push(({ after }) => checkProject(stage.world, after, project))
+  }
+
+  async setUp(): Promise<void> {
+    const stage = this.#stage
+    await stage.require(this.#cluster, 'project.create', { body: project })
+    const ttl_ms = 3_650 * 86_400_000
+    const body = { name: 'tenant', role: 'operator', project: project.name, ttl_ms } as const
+    this.#token = (await stage.require(this.#cluster, 'token.create', { body })).token
+  }
+
+  async playRound(): Promise<void> {
+    const dice = this.#dice
+    const requests = Array.from({ length: dice.pick([0, 0, 1, 3]) }, () => this.#draw())
+    await Promise.all(requests.map(request => request()))
+  }
+
+  #draw(): () => Promise<unknown> {
+    const dice = this.#dice
+    const volume = dice.pick(this.#cluster.state.volumes.filter(isIntact))
+    const fresh = `${project.prefix}${++this.#names}`
+    const labels: Record<string, string> = dice.chance(0.5) ? { protect: 'yes' } : {}
+    const create = () =>
+      this.#call('volume.create', {
+        body: { name: fresh, size: volumeBlocks * blockBytes, labels },
+      })
+    if (!volume || dice.chance(0.4)) return create
+    const params = { name: volume.name }
+    const snapshot = dice.pick(snapshotsOf(volume))
+    const deleteSnapshot = () => {
+      if (snapshot && volume.name.startsWith(project.prefix)) this.#stage.released.add(snapshot.id)
+      return this.#call('snapshot.delete', {
+        body: { snapshots: [`${volume.name}@${snapshot?.name}`] },
+      })
+    }
+    const request = dice.pick([
+      () => this.#call('snapshot.create', { body: { snapshots: [`${volume.name}@${fresh}`] } }),
+      () => this.#call('volume.label', { params, body: { labels: { protect: null, ...labels } } }),
+      () => this.#call('volume.rename', { params, body: { name: fresh } }),
+      () => this.#call('volume.delete', { params }),
+      deleteSnapshot,
+    ])
+    return async () => {
+      if ((await request()).outcome === 'done' && !volume.name.startsWith(project.prefix))
+        this.#stage.world.fail('tenant-escapes', `the tenant has changed ${volume.name}`)
+    }
+  }
+
+  readonly #call: BoundCall = (name, input) =>
+    this.#stage.call(this.#cluster, name, input, this.#token)
+}

@@ -1,0 +1,62 @@
+// The truth about every snapshot: its content, and when it was taken by the true time. The other checkers
+// compare backups, restores and recovery points with it.
+import { type ClusterState, snapshotsOf } from '../../../src/data/state.ts'
+import type { Commit } from '../world/cluster.ts'
+import type { Storage } from '../world/storage.ts'
+import type { Referee } from '../world/world.ts'
+
+/** What a checker may read of a cluster. */
+export interface ClusterView {
+  readonly name: string
+  readonly state: ClusterState
+  readonly storage: Pick<Storage, 'content'>
+}
+
+/** A snapshot, in the cluster that has taken it. */
+export interface Capture {
+  readonly identity: string
+  readonly name: string
+  readonly volume: number
+  readonly content: string
+  readonly takenMs: number
+  /** Its position among all captures. */
+  readonly order: number
+}
+
+/** A job is late after two intervals and a minute, and the status takes a moment. */
+export function deadlineMs(everyMs: number): number {
+  return 2 * everyMs + 120_000
+}
+
+/** Owns the captures of all clusters. */
+export class Ledger {
+  readonly captures = new Map<string, Capture>()
+  /** The number of times that a cluster time was corrected. */
+  corrections = 0
+  readonly #referee: Referee
+  readonly #seen = new Set<string>()
+
+  constructor(referee: Referee) {
+    this.#referee = referee
+  }
+
+  /** Records the snapshots that a commit has sealed, and checks that equal identities have equal contents. */
+  follow(cluster: ClusterView, { command, after }: Commit): void {
+    if (command.type === 'step_time' && command.kind === 'correct') this.corrections++
+    for (const volume of after.volumes) {
+      for (const { id, identity, name, layer } of snapshotsOf(volume)) {
+        if (this.#seen.has(`${cluster.name}/${id}`)) continue
+        this.#seen.add(`${cluster.name}/${id}`)
+        const content = cluster.storage.content(after, volume, layer)
+        const when = { takenMs: this.#referee.nowMs, order: this.captures.size }
+        const first = this.captures.get(identity)
+        if (!first)
+          this.captures.set(identity, { identity, name, volume: volume.id, content, ...when })
+        else if (first.content !== content) {
+          const message = `${cluster.name}/${volume.name}@${name} has ${content}, and its original ${first.content}`
+          this.#referee.fail('copy-differs', message)
+        }
+      }
+    }
+  }
+}

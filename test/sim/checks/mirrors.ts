@@ -1,0 +1,116 @@
+// Checks the two sides of a mirror after every commit (docs/internals/mirrors.md, "Rules"), and that the
+// secondary is recent while a status is OK. `Ledger` checks that every point equals its source.
+import { formatDuration } from '../../../src/common/duration.ts'
+import { type ClusterState, snapshotsOf } from '../../../src/data/state.ts'
+import type { Commit } from '../world/cluster.ts'
+import type { Referee } from '../world/world.ts'
+import { type ClusterView, deadlineMs, type Ledger } from './ledger.ts'
+
+/** The checker of the one mirror between two clusters. */
+export class MirrorChecker {
+  readonly #referee: Referee
+  readonly #ledger: Ledger
+  readonly #sides: readonly ClusterView[]
+  readonly #everyMs: number
+  readonly #createdMs: number
+  /** The contents of the volumes of each side when it last stopped being a primary. */
+  readonly #lastWritten = new Map<ClusterView, string[]>()
+  /** The same, of the side that was demoted last. */
+  #handedOver: string[] = []
+  #isForced = false
+  /** Whether the sides have agreed on a point, and the operator has abandoned none since. */
+  #hasCommonPoint = false
+
+  constructor(referee: Referee, ledger: Ledger, sides: readonly ClusterView[], everyMs: number) {
+    this.#referee = referee
+    this.#ledger = ledger
+    this.#sides = sides
+    this.#everyMs = everyMs
+    this.#createdMs = referee.nowMs
+  }
+
+  followCommit(side: ClusterView, { command, before, after }: Commit): void {
+    const other = this.#sides.find(one => one !== side)!
+    const [was, now, theirs] = [before, after, other.state].map(one => one.sites.mirrors[0]?.state)
+    if (!was || !now || !theirs) return
+    const step = command.type === 'change_mirror' ? command.change : undefined
+    if (was.role === 'primary' && now.role !== 'primary')
+      this.#lastWritten.set(side, contentsOf(side))
+    if (was.role === 'primary' && now.role === 'demoting') this.#handedOver = contentsOf(side)
+    if (step?.step === 'promote') this.#checkPromotion(side, step.force, was.role)
+    if (was.role === 'yielding' && now.role === 'secondary') this.#checkSaved(side)
+    if (command.type === 'delete_snapshots' && countDiverged(before) > countDiverged(after))
+      this.#checkSaved(side)
+    if (now.role === 'primary' && theirs.role === 'primary' && !this.#isForced)
+      this.#referee.fail('two-primaries', 'both sides are primaries, and none was forced')
+    if (step?.step === 'abandon') this.#hasCommonPoint = false
+    else if (step?.step === 'meet' && now.base && now.base.id !== was.base?.id) {
+      this.#hasCommonPoint = true
+      if (theirs.role === 'secondary') this.#isForced = false
+    }
+    const identities = new Set(pointsOf(other.state).map(one => one.identity))
+    if (this.#hasCommonPoint && !pointsOf(after).some(one => identities.has(one.identity)))
+      this.#referee.fail('common-point', `the sides have no common point after ${command.type}`)
+  }
+
+  /** Checks that the other side has a recent point of a primary whose status is OK. */
+  checkPromises(side: ClusterView): void {
+    const { nowMs } = this.#referee
+    const other = this.#sides.find(one => one !== side)!
+    if (side.state.sites.mirrors[0]?.state.role !== 'primary') return
+    const times = pointsOf(other.state).map(one => this.#ledger.captures.get(one.identity)!.takenMs)
+    const ageMs = nowMs - Math.max(this.#createdMs, ...times)
+    if (ageMs > deadlineMs(this.#everyMs))
+      this.#referee.fail(
+        'mirror-owed',
+        `${other.name} is ${formatDuration(ageMs)} behind ${side.name}`,
+      )
+  }
+
+  /** A promotion shows one complete point. Unless it is forced, that has every write of the other side. */
+  #checkPromotion(side: ClusterView, isForced: boolean, role: string): void {
+    this.#isForced ||= isForced
+    if (role !== 'secondary') return
+    const contents = contentsOf(side).join()
+    const [mirror] = side.state.sites.mirrors
+    const point = mirror!.volumes.map((_, index) => {
+      const identity = (BigInt(`0x${mirror!.state.base!.id}`) ^ BigInt(index)).toString(16)
+      return this.#ledger.captures.get(identity.padStart(32, '0'))?.content
+    })
+    const wanted = (isForced ? point : this.#handedOver).join()
+    if (contents !== wanted)
+      this.#referee.fail(
+        'promotion',
+        `${side.name} was promoted with ${contents} instead of ${wanted}`,
+      )
+  }
+
+  /** A side that yields keeps what was written to it, in a snapshot. */
+  #checkSaved(side: ClusterView): void {
+    for (const [index, volume] of volumesOf(side.state).entries()) {
+      const content = this.#lastWritten.get(side)![index]
+      const saved = snapshotsOf(volume).map(one => this.#ledger.captures.get(one.identity)!.content)
+      if (!saved.includes(content!))
+        this.#referee.fail(
+          'diverged-lost',
+          `no snapshot of ${side.name}/${volume.name} has ${content}`,
+        )
+    }
+  }
+}
+
+function volumesOf({ volumes, sites }: ClusterState) {
+  return (sites.mirrors[0]?.volumes ?? []).map(id => volumes.find(one => one.id === id)!)
+}
+
+function contentsOf({ state, storage }: ClusterView): string[] {
+  return volumesOf(state).map(volume => storage.content(state, volume))
+}
+
+function pointsOf(state: ClusterState) {
+  return volumesOf(state).slice(0, 1).flatMap(snapshotsOf)
+}
+
+function countDiverged(state: ClusterState): number {
+  return pointsOf(state).filter(one => one.name.startsWith('diverged-')).length
+}

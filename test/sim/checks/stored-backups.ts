@@ -1,0 +1,115 @@
+// Knows which backups a bucket has, without the product's reader. It follows the objects that a cluster
+// writes (docs/internals/formats/backup-target.md), and notices when a backup loses one that it needs.
+import { digestOf, type PartContent, plainText } from '../world/backup-object.ts'
+import type { Version } from '../world/bucket.ts'
+import { type Blocks, contentOf } from '../world/storage.ts'
+import type { Referee } from '../world/world.ts'
+import type { Capture, Ledger } from './ledger.ts'
+
+/** The fields of a manifest that the checkers read. */
+interface Manifest {
+  volume: string
+  chain: string
+  sequence: number
+  identity: string
+  from: string | null
+  parts: Record<string, string>
+}
+
+/** What the intruder has done to a backup. A listing does not show damage that `isSilent`. */
+export interface Damage {
+  atMs: number
+  isSilent: boolean
+}
+
+/** A backup whose manifest a cluster has written at some time. */
+export interface StoredBackup {
+  readonly manifest: Manifest
+  readonly capture: Capture
+  readonly base: StoredBackup | undefined
+  /** Whether the bucket has every object that its restore needs. */
+  isIntact: boolean
+  damage: Damage | undefined
+}
+
+/** Owns the backups of one bucket, in the order of their completion. */
+export class StoredBackups {
+  readonly all: StoredBackup[] = []
+  readonly #referee: Referee
+  readonly #ledger: Ledger
+  /** The genuine versions that exist: of parts by their digest, and of manifests by `nameOf`. */
+  readonly #versions = new Map<string, Set<Version>>()
+  readonly #names = new Map<Version, string>()
+
+  constructor(referee: Referee, ledger: Ledger) {
+    this.#referee = referee
+    this.#ledger = ledger
+  }
+
+  add(version: Version): void {
+    const { key, body, isGenuine } = version
+    if (!isGenuine || body === null || !/^(manifests|data)\//.test(key)) return
+    const manifest: Manifest | null = key.startsWith('data/') ? null : JSON.parse(plainText(body))
+    const name = manifest ? nameOf(manifest, manifest.identity) : digestOf(body)
+    this.#names.set(version, name)
+    this.#versions.set(name, (this.#versions.get(name) ?? new Set()).add(version))
+    if (manifest) this.#complete(manifest)
+  }
+
+  /** Returns the backups that were intact with `version`, and are no longer. */
+  remove(version: Version, damage: Damage | undefined): StoredBackup[] {
+    const name = this.#names.get(version)
+    if (name === undefined) return []
+    this.#versions.get(name)!.delete(version)
+    if (this.#versions.get(name)!.size > 0) return []
+    const hit = this.all.filter(one => this.#namesOf(one).includes(name))
+    const lost = hit.filter(one => one.isIntact)
+    for (const backup of hit) {
+      backup.isIntact = false
+      if (damage && (backup.damage?.isSilent ?? true)) backup.damage = damage
+    }
+    return lost
+  }
+
+  /** Returns the time until which every object that an intact backup needs is locked. */
+  lockEndMs(backup: StoredBackup): number {
+    const endOf = (name: string) =>
+      Math.max(...[...this.#versions.get(name)!].map(one => one.lockEndMs))
+    return Math.min(...this.#namesOf(backup).map(endOf))
+  }
+
+  #complete(manifest: Manifest): void {
+    const find = (identity: string | null) =>
+      this.all.find(
+        one => nameOf(one.manifest, one.manifest.identity) === nameOf(manifest, identity),
+      )
+    const [base, capture] = [find(manifest.from), this.#ledger.captures.get(manifest.identity)!]
+    const known = find(manifest.identity)
+    const backup = known ?? { manifest, capture, base, isIntact: false, damage: base?.damage }
+    if (!known) this.all.push(backup)
+    backup.isIntact = this.#namesOf(backup).every(name => this.#versions.get(name)?.size)
+    const content = backup.isIntact ? contentOf(this.#blocksOf(backup)) : capture.content
+    if (content !== capture.content) {
+      const message = `${capture.name} has ${content}, and its snapshot ${capture.content}`
+      this.#referee.fail('backup-differs', message)
+    }
+  }
+
+  #namesOf({ manifest, base }: StoredBackup): string[] {
+    const own = [nameOf(manifest, manifest.identity), ...Object.values(manifest.parts)]
+    if (manifest.from === null) return own
+    return [...own, ...(base ? this.#namesOf(base) : [nameOf(manifest, manifest.from)])]
+  }
+
+  #blocksOf({ manifest, base }: StoredBackup): Blocks {
+    const own = Object.values(manifest.parts).flatMap(digest => {
+      const [version] = this.#versions.get(digest)!
+      return (JSON.parse(plainText(version!.body!)) as PartContent).blocks
+    })
+    return new Map([...(base ? this.#blocksOf(base) : []), ...own])
+  }
+}
+
+function nameOf({ volume, chain }: Manifest, identity: string | null): string {
+  return `${volume}/${chain}/${identity}`
+}

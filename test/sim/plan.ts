@@ -1,0 +1,63 @@
+// Decides what a seed simulates. Each seed has one workload and its own subset of the features, so that
+// no kind of fault is always there to hide another.
+import type { Mutant } from '../../src/common/mutants.ts'
+import { Dice } from '../helpers/dice.ts'
+
+/** What the operator does. */
+export const workloads = ['backups', 'snapshots', 'mirrors', 'shares'] as const
+/** What else happens. See docs/internals/control-simulator.md. */
+export const features = ['faults', 'clocks', 'hostile', 'careless', 'tenant'] as const
+
+export type WorkloadName = (typeof workloads)[number]
+export type Feature = (typeof features)[number]
+
+/** The options of a run. The same options and the same seed give the same trace. */
+export interface Options {
+  /** Workloads to choose from, features that every seed has, and `no-FEATURE` for those that none has. */
+  with: readonly string[]
+  /** The number of rounds. About one interval of the schedules passes in each. */
+  rounds: number
+  mutant?: Mutant | undefined
+}
+
+/** What one seed simulates. */
+export interface Plan {
+  workload: WorkloadName
+  features: ReadonlySet<Feature>
+  rounds: number
+  /** The interval of the schedules and mirrors; 0 if there are none. */
+  periodMs: number
+  startMs: number
+}
+
+/** The rounds of the seeds that `npm test` runs, and of a seed by default. */
+export const rounds = { short: 3, usual: 12 }
+
+const hourMs = 3_600_000
+const shares: Record<Feature, number> = {
+  faults: 0.8,
+  clocks: 0.3,
+  hostile: 0.3,
+  careless: 0,
+  tenant: 0.15,
+}
+
+/** @throws Error for an unknown name in `options.with`. */
+export function planOf(seed: number, options: Options): Plan {
+  const known: string[] = [...workloads, ...features, ...features.map(one => `no-${one}`)]
+  const unknown = options.with.find(name => !known.includes(name))
+  if (unknown) throw new Error(`unknown name ${unknown}; choose from: ${known.join(', ')}`)
+  const dice = new Dice(seed ^ 0x5bd1e995)
+  const named = workloads.filter(one => options.with.includes(one))
+  const has = (one: Feature) =>
+    (dice.chance(shares[one]) || options.with.includes(one)) && !options.with.includes(`no-${one}`)
+  const workload = dice.pick(named.length > 0 ? named : [...workloads, 'backups' as const])
+  const periodMs = dice.pick([1, 24, 24, 7 * 24]) * hourMs
+  return {
+    workload,
+    features: new Set(features.filter(has)),
+    rounds: options.rounds,
+    periodMs: workload === 'shares' ? 0 : periodMs,
+    startMs: Date.UTC(2030, 0, 1) + dice.below(365 * 24 * hourMs),
+  }
+}

@@ -1,0 +1,92 @@
+// The NBD exports through which transfers read and write volumes. A connection belongs to one export
+// record, so a fence or a rollback in the cluster state ends it, as it does in the data process.
+import type { ErrorCode } from '../../../src/common/errors.ts'
+import type { VolumeRecord } from '../../../src/data/state.ts'
+import type { TransferExport } from '../../../src/native.ts'
+import type { ControlProcess } from './control-process.ts'
+import type { Blocks } from './storage.ts'
+
+/** What a method of the addon returns instead of throwing. */
+export interface Failure {
+  code: ErrorCode
+  message: string
+}
+
+/** An error of a stream or an export. */
+export class IoError extends Error {}
+
+/** Runs `work`, and returns an `IoError` as the addon does. */
+export function orFailure<T>(work: () => Promise<T>): Promise<T | Failure> {
+  return work().catch(thrown => {
+    if (thrown instanceof IoError) return { code: 'io', message: thrown.message }
+    throw thrown
+  })
+}
+
+/** A connection to an export of the local peer. All its methods throw `IoError` once that has ended. */
+export class Connection {
+  readonly #process: ControlProcess
+  readonly #export: number
+
+  constructor(process: ControlProcess, { name }: TransferExport) {
+    this.#process = process
+    const { state } = process.peer.cluster
+    const id = Number(name.split('~').at(-1))
+    const served = name.includes('@')
+      ? state.readers.filter(one => one.parent?.snapshot === id).map(one => one.id)
+      : [id]
+    const record = state.exports.find(
+      one => one.peer === process.peer.id && served.includes(one.volume),
+    )
+    if (!record) throw new IoError(`there is no export ${name}`)
+    this.#export = record.id
+  }
+
+  get size(): number {
+    return this.#source().size
+  }
+
+  /** Returns the blocks that have changed since the snapshot `base`, or else all, in ascending order. */
+  changes(base: string | null | undefined): Blocks {
+    const { state, storage } = this.#process.peer.cluster
+    const { volume, layer } = this.#source()
+    const since = volume.tree.snapshots.find(one => one.name === base && one.state === 'sealed')
+    if (base && !since) throw new IoError(`there is no snapshot ${base}`)
+    const blocks = [...storage.read(state, volume, layer, since?.layer)]
+    return new Map(blocks.filter(([, value]) => since || value !== 0).sort(([a], [b]) => a - b))
+  }
+
+  write(index: number, value: number): void {
+    const volume = this.#volume()
+    if (volume.reader !== null) throw new IoError('the export is read-only')
+    this.#process.peer.cluster.storage.write(volume, index, value)
+  }
+
+  #source() {
+    const own = this.#volume()
+    if (own.reader === null) return { volume: own, layer: own.tree.top, size: own.size_bytes }
+    const { volumes } = this.#process.peer.cluster.state
+    const volume = volumes.find(one => one.id === own.parent!.volume)!
+    const snapshot = volume.tree.snapshots.find(one => one.id === own.parent!.snapshot)!
+    return { volume, layer: snapshot.layer, size: snapshot.size_bytes }
+  }
+
+  #volume(): VolumeRecord {
+    const { peer } = this.#process
+    const { exports, volumes, readers } = peer.cluster.state
+    const id = exports.find(one => one.id === this.#export)?.volume
+    const volume = [...volumes, ...readers].find(one => one.id === id)
+    if (!volume) throw new IoError('the export has ended')
+    if (!peer.cluster.reaches(peer)) throw new IoError('the volume cannot reach its replicas')
+    return volume
+  }
+}
+
+/** Waits for one piece of I/O of `resource`. @throws IoError if that has been closed. */
+export async function ioStep(process: ControlProcess, resource: { isClosed: boolean }) {
+  const { world } = process.peer.cluster
+  const ms = world.dice.below(process.peer.cluster.ioMsMax + 1)
+  world.step(ms)
+  await process.sleep(ms)
+  if (resource.isClosed) throw new IoError('the transfer was cancelled')
+}
