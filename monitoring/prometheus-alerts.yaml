@@ -5,8 +5,8 @@ groups:
   - name: shoal
     rules:
       - alert: ShoalHealthError
-        # All peers report the problems of the cluster. They become one alert per code.
-        expr: max without (instance) (shoal_health_detail{severity="error"})
+        # All peers report the problems of the cluster. They become one alert per code, unless it is a consequence.
+        expr: max without (instance) (shoal_health_detail{severity="error"} unless ignoring (severity) shoal_health_consequence)
         for: 1m
         labels:
           severity: critical
@@ -16,7 +16,7 @@ groups:
 
       - alert: ShoalHealthWarning
         # The delay covers a reboot and its resync.
-        expr: max without (instance) (shoal_health_detail{severity="warn"} unless ignoring (severity) shoal_health_planned)
+        expr: max without (instance) (shoal_health_detail{severity="warn"} unless ignoring (severity) (shoal_health_planned or shoal_health_consequence))
         for: 10m
         labels:
           severity: warning

@@ -15,6 +15,8 @@ const pollMs = 500
 export default class Status extends ShoalCommand {
   static override summary = 'Show cluster health, capacity, I/O and running tasks'
   static override description =
+    'The lines "survives" and "at risk" say what the loss of one disk, peer, zone or link would do now. ' +
+    'The consequences of a failure are listed under it, with one next step. ' +
     'The I/O line covers the clients of all peers. It is measured for a quarter of a second, or ' +
     'with --watch for each interval. With --watch and --json, each report is one line.'
   static override examples = [

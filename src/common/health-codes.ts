@@ -62,6 +62,8 @@ export const healthCodes: readonly string[] = [
   'link_relayed',
   'link_slow',
   'loop_failed',
+  'low_min_in_sync',
+  'margin_lost',
   'mirror_diverged',
   'mirror_failed',
   'mirror_late',
@@ -69,6 +71,7 @@ export const healthCodes: readonly string[] = [
   'nbd_listen_failed',
   'network_missing',
   'no_leader',
+  'no_margin',
   'no_placement',
   'no_rebuild_headroom',
   'no_redundancy',
@@ -116,6 +119,7 @@ export const healthCodes: readonly string[] = [
   'voter_down',
   'voter_lost_log',
   'writes_blocked',
+  'zone_down',
 ]
 
 /** @throws ShoalError `usage`, with the most similar code, unless `code` is a health code. */

@@ -1,5 +1,7 @@
 // Formats the cluster status for `shoal status` and `shoal demo up`.
 import type { Reply } from '../../api/contract.ts'
+import { incidentsOf } from '../../common/incidents.ts'
+import { describeRisks, describeSurvived } from '../../common/survival.ts'
 import { formatSize } from '../../common/units.ts'
 import { formatAvailable } from './capacity.ts'
 import { renderFields } from './output.ts'
@@ -9,8 +11,8 @@ import { formatIoLine } from './stats.ts'
 type Io = Parameters<typeof formatIoLine>[0]
 
 /**
- * Formats the summary fields and active tasks, followed by each health reason and its remedy. The
- * I/O line is omitted if `io` is null.
+ * Formats the summary fields and active tasks, followed by each incident with its consequences and
+ * its remedy. The I/O line is omitted if `io` is null.
  */
 export function formatStatus(status: Reply<'status.show'>, io: Io | null = null): string {
   const { cluster, capacity, volumes, disks } = status
@@ -29,15 +31,27 @@ export function formatStatus(status: Reply<'status.show'>, io: Io | null = null)
     ['raw', `${formatSize(capacity.used)} of ${formatSize(capacity.total)} used`],
     ...availableFields(capacity.policies),
     ['volumes', `${volumes.total} total, ${volumes.degraded} degraded, ${volumes.blocked} blocked`],
+    ...survivalFields(status.survival),
   ]
   if (io) fields.push(['io', formatIoLine(io)])
   fields.push(...taskFields(status.tasks))
-  const reasons = status.reasons.map(
-    reason => `${reason.code}: ${reason.message}\n  next: ${reason.next}`,
-  )
+  const reasons = incidentsOf(status.reasons).flatMap(({ code, message, consequences, next }) => [
+    `${code}: ${message}`,
+    ...consequences.map(one => `  - ${one.code}: ${one.message}`),
+    `  next: ${next}`,
+  ])
   // A restricted client has no figures but those of its peers.
   const isRestricted = status.reasons.some(reason => reason.code === 'restricted_client')
   return [renderFields(isRestricted ? fields.slice(0, 2) : fields), ...reasons].join('\n')
+}
+
+function survivalFields(survival: Reply<'status.show'>['survival']): [string, string][] {
+  if (!survival) return []
+  const risks = survival.flatMap(describeRisks)
+  return [
+    ['survives', describeSurvived(survival)],
+    ...risks.map((risk): [string, string] => ['at risk', risk]),
+  ]
 }
 
 const policiesShownMax = 5

@@ -7,7 +7,7 @@ import type { TimeReport } from '../../data/protocol.ts'
 import { type ClusterState, peerName } from '../../data/state.ts'
 import type { DiskHealthMonitor } from '../../disk/health-monitor.ts'
 import type { StatusView } from '../../services/cluster/health/status.ts'
-import { plannedCodes } from '../../services/monitoring/alerts/changes.ts'
+import { coveredCodes, plannedCodes } from '../../services/monitoring/alerts/changes.ts'
 import type { SpaceWatch } from '../../services/volume/space/watch.ts'
 import { volumeViews } from '../../services/volume/volume-view.ts'
 import type { PeerState } from '../peer-state.ts'
@@ -161,6 +161,19 @@ function healthLines(status: StatusView): string[] {
       'shoal_health_planned',
       'One for each of those reasons that the maintenance of a peer explains.',
       [...plannedCodes(status.reasons)].map(code => [{ code }, 1]),
+    ),
+    ...gauge(
+      'shoal_health_consequence',
+      'One for each of those reasons that follows from another, which is at least as severe.',
+      [...coveredCodes(status.reasons)].map(code => [{ code }, 1]),
+    ),
+    ...gauge(
+      'shoal_survives',
+      'Whether I/O would continue after the loss of any one part of this kind.',
+      (status.survival ?? []).map(one => [
+        { fault: one.fault },
+        Number(one.outcome === 'continues'),
+      ]),
     ),
   ]
 }

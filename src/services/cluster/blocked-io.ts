@@ -72,6 +72,7 @@ export function blockedIoFindings(
           state.peers.filter(peer => blocking.includes(peer.name)),
           isRunning,
         ),
+        about: ['leader' as const],
       },
     ]
   })

@@ -1,19 +1,15 @@
-// The checks of `shoal doctor` that need the cluster state: policies, memory budget, disks and
+// The checks of `shoal doctor` that need the cluster state: this peer's clock, memory budget, disks, links and
 // addresses. They are pure functions of the facts that doctor.ts collects.
 import { BlockList, isIPv4 } from 'node:net'
-import { defaultMinInSync } from '../../common/defaults.ts'
-import { type ErasureCode, formatErasureCode } from '../../common/erasure-code.ts'
 import { isLoopback, parseHostPort } from '../../common/host-port.ts'
 import type { Layer } from '../../common/os/device-stack.ts'
 import { formatExactSize, formatSize } from '../../common/units.ts'
 import type { NarrowPath } from '../../data/protocol.ts'
-import { type ClusterState, type PolicyRecord, peerName, width } from '../../data/state.ts'
+import { type ClusterState, type PolicyRecord, peerName } from '../../data/state.ts'
 import { networksOf } from '../../state/documents/networks.ts'
 import { shareHost } from '../../state/exports/services.ts'
 import type { FailedLink } from './attempts.ts'
 import { type Check, finding, ok } from './check.ts'
-import { tieBreakerChecks } from './tie-breaker-checks.ts'
-import { zoneChecks } from './zone-checks.ts'
 
 /** The inputs of the cluster checks. */
 export interface ClusterFacts {
@@ -36,7 +32,7 @@ export interface ClusterFacts {
   narrowPaths: readonly NarrowPath[]
 }
 
-/** Runs the checks of this peer, followed by those of each policy. */
+/** Runs the checks of this peer, followed by that of its clock for each policy. */
 export function clusterChecks(facts: ClusterFacts): Check[] {
   const checks = [
     checkMemory(facts),
@@ -47,14 +43,8 @@ export function clusterChecks(facts: ClusterFacts): Check[] {
     checkClientAddresses(facts),
     checkLinks(facts),
     checkMtu(facts),
-    ...tieBreakerChecks(facts.state),
-    ...zoneChecks(facts.state),
   ]
-  return [...checks, ...facts.state.policies.flatMap(policy => policyChecks(policy, facts))]
-}
-
-function policyChecks(policy: PolicyRecord, { hypervisor }: ClusterFacts): Check[] {
-  return [checkReadMode(policy, hypervisor), checkRedundancy(policy)]
+  return [...checks, ...facts.state.policies.map(policy => checkReadMode(policy, facts.hypervisor))]
 }
 
 /**
@@ -70,37 +60,6 @@ function checkReadMode(policy: PolicyRecord, hypervisor: string | null): Check {
       'saved or migrated, so it could serve stale reads under an expired lease',
     `unless the clock never stops: shoal policy set ${policy.name} --reads confirmed`,
   )
-}
-
-function checkShards(policy: PolicyRecord, code: ErasureCode): Check {
-  const name = `shards of ${policy.name}`
-  const scheme = `erasure code ${formatErasureCode(code)}`
-  if (policy.min_in_sync > code.data)
-    return ok(name, `${scheme}, at least ${policy.min_in_sync} shards must be in sync for writes`)
-  const message = `${scheme} accepts writes without a spare shard; one more failure then loses data`
-  const raise = `shoal policy set ${policy.name} --min-in-sync ${code.data + 1}`
-  return code.parity === 1
-    ? finding('note', name, message, 'for important data, use a policy with two parity shards')
-    : finding('warn', name, message, `once all shards are in sync: ${raise}`)
-}
-
-function checkRedundancy(policy: PolicyRecord): Check {
-  if ('erasure' in policy.redundancy) return checkShards(policy, policy.redundancy.erasure)
-  const name = `copies of ${policy.name}`
-  const copies = width(policy)
-  const addReplicas = `with disks in three failure domains: shoal policy set ${policy.name} --replicas 3`
-  if (copies === 1) {
-    const message = 'only one replica: a disk failure loses data'
-    return finding('warn', name, message, addReplicas)
-  }
-  if (policy.min_in_sync === 1) {
-    const message =
-      'writes may be acknowledged by one replica (min_in_sync 1) and are lost if it fails'
-    if (copies === 2) return finding('note', name, message, addReplicas)
-    const raise = `shoal policy set ${policy.name} --min-in-sync ${defaultMinInSync(copies, policy.max_per)}`
-    return finding('warn', name, message, `once all replicas are in sync: ${raise}`)
-  }
-  return ok(name, `${copies} replicas, at least ${policy.min_in_sync} must acknowledge a write`)
 }
 
 /** Access to the file of a disk exposes the data of all volumes on it. */

@@ -26,7 +26,7 @@ export interface DoctorInit {
   /** `addressWarning` says why other hosts cannot use this peer's fallback addresses. */
   self: { addressWarning?: string | undefined }
   versions: () => { control: string; data: string | null }
-  status: () => Promise<{ health: Check['result']; reasons: readonly unknown[] }>
+  status: () => Promise<{ health: Check['result'] }>
 }
 
 /**
@@ -126,9 +126,7 @@ function checkVersions({ versions }: DoctorInit): Check {
   return finding('warn', 'version', message, 'restart the daemon on each peer in turn')
 }
 
-function checkHealth(status: { health: Check['result']; reasons: readonly unknown[] }): Check {
-  if (status.health === 'ok') return ok('cluster', 'healthy')
-  const count = status.reasons.length
-  const message = `${count} health problem${count === 1 ? '' : 's'}`
-  return finding(status.health, 'cluster', message, 'shoal status')
+function checkHealth({ health }: { health: Check['result'] }): Check {
+  if (health === 'ok') return ok('cluster', 'healthy')
+  return finding(health, 'cluster', 'the cluster is not healthy', 'shoal status')
 }

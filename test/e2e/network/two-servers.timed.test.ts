@@ -190,8 +190,11 @@ test('a server that ignores If-None-Match is refused, and one that honours it is
   await rclone.stop()
   assert.equal((await api('p1').call('cluster.show')).voters, ['p1'])
   await setTieBreaker('p1', `s3://quorum/a ${minio.flags}`)
-  const checks = JSON.parse((await shoal('p2', 'doctor --json')).stdout)
-  assert.match(JSON.stringify(checks), 'either voter continues alone if it wins at s3://quorum/a')
+  await settle()
+  assert.match(
+    (await shoal('p2', 'status')).stdout,
+    'any one disk, peer or link, or of the tie-breaker',
+  )
 })
 
 for (const leader of pair) {

@@ -48,9 +48,6 @@ test('a policy is created with the default minimum of its code', async ({ fixtur
   const wide = { ec: '4+2', failure_domain: 'disk', pg_count: 4 } as const
   assert.is((await createPolicy(api, 'b', wide)).min_in_sync, 5)
   assert.equal(data.state!.policies.at(-1)!.pgs[0]!.positions.toSorted(), [0, 1, 2, 3, 4, 5])
-  const { checks } = await api.call('doctor.show')
-  const levels = checks.filter(one => one.name.startsWith('shards of')).map(one => one.result)
-  assert.equal(levels, ['note', 'ok'])
 })
 
 test('an impossible policy is refused with its limit, and nothing is proposed', async ({

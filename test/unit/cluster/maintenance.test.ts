@@ -5,11 +5,7 @@ import * as assert from 'uvu/assert'
 import { peerColumns } from '../../../src/cli/format/resources.ts'
 import { renderTable } from '../../../src/common/text/table.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
-import {
-  alertsOf,
-  compareAlerts,
-  plannedCodes,
-} from '../../../src/services/monitoring/alerts/changes.ts'
+import { compareHealth } from '../../../src/services/monitoring/alerts/changes.ts'
 import { failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makePg, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { statusOf } from '../../helpers/fixtures/status-fixture.ts'
@@ -24,12 +20,12 @@ function announced(leftMs: number, change: (state: ClusterState) => void = () =>
     change(state)
   })
   const none = { active: [], silences: [] }
-  const difference = compareAlerts(none, alertsOf(reasons), 0, plannedCodes(reasons))
+  const difference = compareHealth(none, reasons, 0)
   return difference?.changes.map(one => one.alert.code).sort() ?? []
 }
 
 test('a planned reboot sends no alert, but an overdue one and another failure do', () => {
-  const usual = ['degraded', 'peer_down', 'voter_down']
+  const usual = ['peer_down']
   assert.equal(announced(60_000), [])
   assert.equal(announced(-1), usual)
   const loseReplica = (state: ClusterState) => {

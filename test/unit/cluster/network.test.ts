@@ -183,7 +183,11 @@ test('replicas that are about to be placed need no further disks', () => {
     state.volumes = []
     for (const pg of state.policies[0]!.pgs) Object.assign(pg, { members: [1, 2], in_sync: [1, 2] })
   })
-  assert.match(textOf(status), /^policy default: .*; wait for the replicas to be created$/)
+  const reasons = status.reasons.filter(one => one.cause === undefined)
+  assert.match(
+    textOf({ ...status, reasons }),
+    /^policy default: .*; wait for the replicas to be created$/,
+  )
 })
 
 test('a digest carries the faulty paths and a failed cache', () => {

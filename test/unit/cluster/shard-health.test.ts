@@ -41,7 +41,7 @@ function converting(): ClusterState {
 
 test('the status follows a 4+2 policy from healthy to unreadable', () => {
   assert.equal(findings('4+2', six), {})
-  assert.equal(Object.keys(findings('4+2', six, [1])), ['degraded'])
+  assert.equal(Object.keys(findings('4+2', six, [1])), ['degraded', 'margin_lost'])
   assert.match(
     findings('4+2', six, [1, 2]).writes_blocked!,
     /fewer than 5 shards.*reads still work/,

@@ -1,13 +1,12 @@
-// Tests the policy, the preferred zone and the checks of a stretch cluster against the real state machine.
+// Tests the policy and the preferred zone of a stretch cluster against the real state machine.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { defaultMinInSync } from '../../../src/common/defaults.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { adjustedMinInSync } from '../../../src/services/cluster/policies/min-in-sync.ts'
-import { zoneChecks } from '../../../src/services/doctor/zone-checks.ts'
 import { runnerOf } from '../../../src/state/sites.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
-import { addDisk, addPeer, makePg, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { addDisk, addPeer, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const test = suite<{ fixture: ApiFixture }>('stretch cluster')
 
@@ -82,23 +81,6 @@ test('the default minimum survives a limited domain, but not with a single repli
   assert.is(defaultMinInSync(2, { zone: 1 }), 1)
   const state = twoSites()
   assert.equal(adjustedMinInSync(state, state.policies[0]!, 4, { zone: 2 }), { min_in_sync: 2 })
-})
-
-test('the doctor warns if the loss of a zone blocks writes or removes the quorum', () => {
-  const state = twoSites()
-  const policy = state.policies[0]!
-  const warnings = () => zoneChecks(state).flatMap(one => (one.result === 'ok' ? [] : one.message))
-  assert.equal(warnings(), ['the loss of zone east blocks writes'])
-  policy.pgs = [makePg(0, [1, 2, 3, 4])]
-  assert.equal(warnings(), [])
-  policy.min_in_sync = 3
-  assert.equal(warnings(), ['the loss of zone east or west blocks writes'])
-  policy.min_in_sync = 2
-  state.peers[4]!.domains.zone = 'west'
-  assert.equal(warnings(), ['zone west has 3 of 5 voters: its loss stops the whole cluster'])
-  state.peers[3]!.domains.zone = ''
-  assert.match(warnings().join(), /^p4 has no zone/)
-  assert.equal(zoneChecks(threePeers()), [])
 })
 
 test.run()

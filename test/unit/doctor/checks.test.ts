@@ -119,17 +119,9 @@ doctor('notes a client address in a replication network', () => {
   assert.match(withPortalAt('[fd00::1]:3260').join(), 'fd00::1')
 })
 
-doctor('reports unsuitable policies, memory budgets, disks and addresses', () => {
+doctor('reports unsuitable memory budgets, disks and addresses', () => {
   const names = (checks: readonly { result: string; name: string }[]) =>
     checks.map(check => `${check.result} ${check.name}`)
-  const oneReplica = (state: ClusterState) => {
-    state.policies[0]!.redundancy = { replicas: { copies: 1 } }
-  }
-  assert.equal(names(clusterFindings(oneReplica)), ['warn copies of default'])
-  const oneAck = (state: ClusterState) => {
-    state.policies[0]!.min_in_sync = 1
-  }
-  assert.equal(names(clusterFindings(oneAck)), ['warn copies of default'])
   const [small] = clusterFindings(noChange, { memoryWantedBytes: 3 * 2 ** 30 })
   assert.match(small!.message, /512MiB, but full disks need 3GiB: .* reads get slower/)
   assert.match(small!.next!, '3GiB')

@@ -1,4 +1,4 @@
-// Tests the records of a tie-breaker in a real directory, and what the status and the doctor say about two
+// Tests the records of a tie-breaker in a real directory, and what the status says about two
 // voters.
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -11,7 +11,6 @@ import { DirectoryBucket } from '../../../src/services/backups/bucket.ts'
 import { claimFindings } from '../../../src/services/cluster/health/tie-break-findings.ts'
 import { voterFindings } from '../../../src/services/cluster/health/voter-findings.ts'
 import { tieBreakerView, votersView } from '../../../src/services/cluster/membership/voters.ts'
-import { tieBreakerChecks } from '../../../src/services/doctor/tie-breaker-checks.ts'
 import { ClaimAttempts } from '../../../src/services/tie-breaker/claim-attempts.ts'
 import { recordDivergence } from '../../../src/services/tie-breaker/divergence.ts'
 import { TieBreakRecords } from '../../../src/services/tie-breaker/records.ts'
@@ -161,17 +160,12 @@ test('the outcome of a claim is reported only for the current generation', () =>
   assert.equal(claimFindings(state, 1, { generation: 6, winner: 2 }), [])
 })
 
-test('the doctor and the summary name a policy that would block on one peer', () => {
+test('the summary names a policy that would block on one peer', () => {
   const state = pairWith(null, null)
   for (const pg of state.policies[0]!.pgs) pg.members = [1, 2]
-  assert.match(tieBreakerChecks(state)[0]!.message, 'volumes of policy default block')
   assert.match(tieBreakerView(state).safety, 'too few replicas for the policy default')
   state.policies[0]!.min_in_sync = 1
   assert.match(tieBreakerView(state).safety, 'either of the voters p1, p2 can fail')
-  assert.equal(
-    tieBreakerChecks(state).map(one => one.result),
-    ['ok'],
-  )
 })
 
 test.run()

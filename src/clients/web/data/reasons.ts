@@ -1,7 +1,14 @@
 // Orders the reasons of the cluster's health for the overview, which shows the worst one first.
 
 /** The warnings that mean that data is at risk, most urgent first. They precede the other warnings. */
-const urgentWarnings = ['no_redundancy', 'degraded', 'peer_down', 'disk_down', 'disk_failing']
+const urgentWarnings = [
+  'zone_down',
+  'peer_down',
+  'disk_down',
+  'degraded',
+  'margin_lost',
+  'disk_failing',
+]
 
 /** Returns the errors, then the warnings by urgency, and then the notices. */
 export function worstFirst<Reason extends { code: string; severity: string }>(

@@ -1,5 +1,7 @@
 // The first page: health with the next step, the key counts, live I/O, capacity, tasks and events.
 import type { Reply } from '../../../api/contract.ts'
+import { incidentsOf } from '../../../common/incidents.ts'
+import { describeRisks, describeSurvived } from '../../../common/survival.ts'
 import { Icon } from '../components/icon.tsx'
 import { CapacityCharts, IoCharts } from '../components/trends.tsx'
 import { Card, Empty, Message, Meter, PageHeader, Pending } from '../components/ui.tsx'
@@ -45,8 +47,9 @@ export function OverviewPage() {
   )
 }
 
-function Health({ status: { health, reasons, cluster } }: { status: Status }) {
-  const count = (severity: string) => reasons.filter(one => one.severity === severity).length
+function Health({ status: { health, reasons, cluster, survival } }: { status: Status }) {
+  const incidents = incidentsOf(reasons)
+  const count = (severity: string) => incidents.filter(one => one.severity === severity).length
   const problems = [
     count('error') > 0 && counted(count('error'), 'error'),
     count('warn') > 0 && counted(count('warn'), 'warning'),
@@ -60,24 +63,46 @@ function Health({ status: { health, reasons, cluster } }: { status: Status }) {
         </h2>
         <span class="muted">{cluster.leader ? `Leader ${cluster.leader}` : 'No leader'}</span>
       </header>
-      {reasons.length > 0 && (
+      {(incidents.length > 0 || survival) && (
         <ul class="rows">
-          {worstFirst(reasons).map(({ code, severity, message, next }) => (
+          {worstFirst(incidents).map(({ code, severity, message, next, consequences }) => (
             <li class="reason">
               <span class={`tag ${severity === 'ok' ? 'neutral' : severity}`}>{code}</span>
               <div>
                 <strong>
                   <Message text={message} />
                 </strong>
+                {consequences.map(one => (
+                  <p class={one.severity === 'error' ? 'error toned' : undefined}>
+                    <Message text={one.message} /> <span class="muted">({one.code})</span>
+                  </p>
+                ))}
                 <p class="muted">
                   <Message text={`Next: ${next}`} />
                 </p>
               </div>
             </li>
           ))}
+          {survival && <Survives survival={survival} />}
         </ul>
       )}
     </section>
+  )
+}
+
+function Survives({ survival }: { survival: NonNullable<Status['survival']> }) {
+  return (
+    <li class="reason">
+      <span class="tag neutral">survives</span>
+      <div>
+        <Message text={describeSurvived(survival)} />
+        {survival.flatMap(describeRisks).map(risk => (
+          <p class="muted">
+            <Message text={risk} />
+          </p>
+        ))}
+      </div>
+    </li>
   )
 }
 

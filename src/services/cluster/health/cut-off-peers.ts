@@ -65,6 +65,9 @@ export function cutOffFindings(state: ClusterState): Finding[] {
       code: 'peer_cut_off',
       message: `${name} cannot reach ${others}${contrast}: writes to ${named.join(', ')}${more} are blocked`,
       next: `${repair}; ${alternative(state, peer, isPartition)}`,
+      about: [peer, ...from.filter(id => isPartitioned(state, id))].map(
+        id => `peer ${id}` as const,
+      ),
     }
   })
 }
@@ -99,6 +102,7 @@ export function exclusionFindings(state: ClusterState): Finding[] {
         code: 'peer_excluded',
         message: `${name} is excluded from replication: ${why}`,
         next: `repair the network: shoal peer links ${name}; it is resynced once its links have been good for 10 s`,
+        about: [`peer ${peer}`],
       }
     })
 }

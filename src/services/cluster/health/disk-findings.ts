@@ -176,6 +176,7 @@ export function closedStoreFindings(
       {
         health: 'warn' as const,
         code: 'disk_not_open',
+        about: [storeState === 'opening' && !state.reachable ? 'leader' : `disk ${disk.id}`],
         ...describeClosedStore(state, disk, storeState),
       },
     ]
@@ -192,6 +193,7 @@ function backingFullFinding(state: ClusterState, { id, path, peer }: DiskRecord)
     next:
       'free space in the file system or thin pool that holds the disk, or enlarge it; writes ' +
       'resume by themselves',
+    about: [`disk ${id}`],
   }
 }
 

@@ -78,6 +78,7 @@ function findViolations(
         `policy ${policy.name}: ${shared.length} of ${policy.pgs.length} placement groups have ` +
         `more than ${replicas} in one ${domain} (${where}): a single failure would affect several`,
       next: `add disks in other ${domain}s; replicas move automatically once there is space`,
+      about: [`policy ${policy.id}`],
     },
   ]
 }

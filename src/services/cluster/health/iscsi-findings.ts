@@ -46,11 +46,16 @@ function targetFinding(state: ClusterState, target: IscsiTarget): Finding | unde
   const total = target.gateways.length
   const up = target.gateways.filter(one => isPortalUp(state, one.peer)).length
   const next = `restore its gateways, or add one: shoal export set ${name} --add-peer PEER`
-  if (up === 0)
-    return { health: 'error', code: 'iscsi_no_path', message: `no gateway serves ${name}`, next }
+  const about = target.gateways
+    .filter(one => !isPortalUp(state, one.peer))
+    .map(one => `peer ${one.peer}` as const)
+  if (up === 0) {
+    const message = `no gateway serves ${name}`
+    return { health: 'error', code: 'iscsi_no_path', message, next, about }
+  }
   if (up === total) return undefined
   const message = `only ${up} of ${total} gateways serve ${name}`
-  return { health: 'warn', code: 'iscsi_path_down', message, next }
+  return { health: 'warn', code: 'iscsi_path_down', message, next, about }
 }
 
 function tlsFinding(state: ClusterState, record: TlsExport): Finding | undefined {
@@ -59,7 +64,13 @@ function tlsFinding(state: ClusterState, record: TlsExport): Finding | undefined
   if (state.peers.some(one => one.id === record.peer && one.state === 'down')) {
     const message = `the hosts of ${name} cannot reach it at ${address}, because ${peer} is down`
     const next = `restore ${peer}, or on another peer: shoal export create ${name} --listen ADDRESS --host NAME`
-    return { health: 'warn', code: 'nbd_export_down', message, next }
+    return {
+      health: 'warn',
+      code: 'nbd_export_down',
+      message,
+      next,
+      about: [`peer ${record.peer}`],
+    }
   }
   if (error === null) return undefined
   const message = `${peer} cannot serve ${name} over NBD on ${address}: ${error}`

@@ -11,11 +11,13 @@ import type { Finding } from './status.ts'
 const consequences: ReadonlySet<string> = new Set([
   'degraded',
   'iscsi_path_down',
+  'margin_lost',
   'no_redundancy',
   'peer_down',
   'peer_silent',
   'service_degraded',
   'voter_down',
+  'zone_down',
 ])
 
 /**

@@ -75,6 +75,7 @@ export function flappingFindings(state: ClusterState, backoffs: readonly FlapBac
       `${nameOf(state, backoff)} failed ${backoff.losses} times in ten minutes: its resync is delayed ` +
       `until ${new Date(backoff.untilMs).toISOString()}, except where too few replicas are left`,
     next: 'check its network, power and disks: shoal event list',
+    about: [`${backoff.kind} ${backoff.id}` as const],
   }))
 }
 

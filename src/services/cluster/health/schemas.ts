@@ -3,6 +3,7 @@
 
 import { Type } from 'typebox'
 import { Nullable } from '../../../common/schemas.ts'
+import { faultKinds, outcomes } from '../../../common/survival.ts'
 import { LimitingDiskSchema } from '../capacity/schemas.ts'
 import { TaskSchema } from '../tasks/schemas.ts'
 
@@ -17,6 +18,22 @@ export const availableFields = {
   limited_by: Nullable(LimitingDiskSchema),
 }
 
+const Outcome = Type.Enum(outcomes)
+
+const SurvivalSchema = Type.Object({
+  fault: Type.Enum(faultKinds),
+  outcome: Outcome,
+  critical: Type.Array(
+    Type.Object({
+      name: Type.String({ description: 'a disk ID, a peer, a zone, or the ends of a link as A/B' }),
+      outcome: Outcome,
+      loses_quorum: Type.Boolean(),
+      policies: Type.Array(Type.String()),
+    }),
+    { description: 'up to 32 parts whose loss is not survived, the worst first' },
+  ),
+})
+
 /** The schema of `StatusView`. */
 export const StatusSchema = Type.Object({
   health: Health,
@@ -30,6 +47,14 @@ export const StatusSchema = Type.Object({
       planned: Type.Optional(
         Type.Boolean({ description: 'the maintenance of a peer explains it' }),
       ),
+      cause: Type.Optional(
+        Type.Integer({ description: 'the index of the reason from which this one follows' }),
+      ),
+    }),
+  ),
+  survival: Type.Optional(
+    Type.Array(SurvivalSchema, {
+      description: 'the worst outcome of each kind of single loss; absent without a leader',
     }),
   ),
   cluster: Type.Object({

@@ -52,14 +52,19 @@ function serviceFinding(state: ClusterState, service: FloatingService): Finding 
     return error ? [`${peerName(state, peer)}: ${error}`] : []
   })
   const next = serviceCommand(state, service, 'show')
+  const down = service.settings.candidates.filter(
+    ({ peer }) => candidateState(state, service, peer) === 'down',
+  )
+  // The error of a server needs its own step, even while another peer is down.
+  const about = down.length === faults.length ? down.map(({ peer }) => `peer ${peer}` as const) : []
   if (!isServed(state, service)) {
     const message = `no peer serves ${title}${faults.length > 0 ? ` (${faults[0]})` : ''}`
-    return { health: 'error', code: 'service_down', message, next }
+    return { health: 'error', code: 'service_down', message, next, about }
   }
   if (faults.length === 0) return undefined
   const impairment = reportOf(service, service.owner)!.error
   const message = impairment
     ? `${title} is impaired (${peerName(state, service.owner)}: ${impairment})`
     : `not all peers of ${title} can serve it (${faults[0]})`
-  return { health: 'warn', code: 'service_degraded', message, next }
+  return { health: 'warn', code: 'service_degraded', message, next, about }
 }

@@ -16,7 +16,7 @@ export function unprotectedFindings(
   const message =
     `${volumesText(state, policy)}: writes have no redundancy left in ${unprotected} of ` +
     `${policy.pgs.length} placement groups: the loss of one more disk would lose data`
-  return [{ health: 'warn', code: 'no_redundancy', message, next }]
+  return [{ health: 'warn', code: 'no_redundancy', message, next, about: [`policy ${policy.id}`] }]
 }
 
 /** Returns an error if PGs are offline until the joins that `shoal volume recover` allows finish. */

@@ -4,7 +4,7 @@
 
 import type { Static } from 'typebox'
 import { countPositions } from '../../../common/shards.ts'
-import { downDisks, excludedDisks } from '../../../data/presence.ts'
+import { downDisks, excludedDisks, type Observations } from '../../../data/presence.ts'
 import type { DataStatus, TaskProgress, TimeReport } from '../../../data/protocol.ts'
 import {
   type Address,
@@ -44,6 +44,10 @@ import { ageFindings } from './age-findings.ts'
 import { alertTargetFindings } from './alert-findings.ts'
 import { authorityFindings } from './authority-findings.ts'
 import { type CacheFailures, cacheFindings } from './cache-findings.ts'
+import { type Subject, withCauses, zoneFindings } from './causes.ts'
+import { marginFindings } from './margin-findings.ts'
+import { assessLosses, survivalOf } from './survival.ts'
+import { countReplicas } from '../../../state/holdings.ts'
 import { clockFindings } from './clock-findings.ts'
 import { commandFindings } from './command-findings.ts'
 import { cutOffFindings, cutOffVolumes, exclusionFindings } from './cut-off-peers.ts'
@@ -107,6 +111,8 @@ export interface Reason {
   next: string
   /** Set if the maintenance of a peer explains it. No alert is sent for it. */
   planned?: boolean
+  /** The index of the reason from which this one follows. `withCauses` sets it. */
+  cause?: number
 }
 
 /** Severity of a finding. The cluster's health is that of its worst finding. */
@@ -166,6 +172,8 @@ type View = StatusInput & Liveness
 /** A reason together with its effect on the cluster's health. */
 export interface Finding extends Reason {
   health: Health
+  /** The parts that it concerns. It is listed under a more fundamental finding about one of them. */
+  about?: readonly Subject[]
 }
 
 /** Returns the findings that derive from what each peer reports about its disks. */
@@ -204,6 +212,7 @@ function dataFindings(state: ClusterState): Finding[] {
 function reachabilityFindings(current: ClusterState, view: View): Finding[] {
   const { state } = view
   return [
+    ...zoneFindings(current, view),
     ...peerFindings(current, view),
     ...blockedIoFindings(state, view.presenceOf, view.isRunning),
     ...cutOffFindings(state),
@@ -219,11 +228,9 @@ export function clusterStatus(reported: StatusInput): StatusView {
   const input: View = { ...reported, ...livenessOf(reported.state, reported) }
   const { state, spaces } = input
   const current = withReturnedPeers(state, input)
-  const capacity = capacityView(state, spaces, {
-    self: input.self,
-    isPeerUnreachable: id => input.presenceOf(id) === 'down',
-    storeState: id => input.storeStates.get(id),
-  })
+  const seen = observationsOf(input)
+  const capacity = capacityView(state, spaces, seen)
+  const losses = assessLosses(state, seen, input.pathFaults ?? new Map())
   const away = downDisks(state)
   const availabilities = state.policies.map(policy => availabilityOf(policy, away))
   const consensus = voterFindings(current, input.self, input, input.addresses)
@@ -246,6 +253,7 @@ export function clusterStatus(reported: StatusInput): StatusView {
     ...peerLossFindings(capacity.policies),
     ...policyFindings(input, availabilities),
     ...dataFindings(state),
+    ...marginFindings(state, losses),
     ...ageFindings(state, input.time?.time_ms ?? state.time_ms),
     ...projectFindings(state),
     ...flappingFindings(state, input.backoffs),
@@ -254,10 +262,11 @@ export function clusterStatus(reported: StatusInput): StatusView {
   // A refused clone opens no disk and has a stale state, so any other advice would be wrong.
   const own = state.duplicate ? consensus : [...consensus, ...withRecycleBinAdvice(state, others)]
   const now = { nowMs: input.time?.time_ms ?? state.time_ms, presenceOf: input.presenceOf }
-  const findings = withMaintenance(state, own, now)
+  const findings = withCauses(current, withMaintenance(state, own, now), input)
   return {
     health: worst(findings.map(finding => finding.health)),
     reasons: findings.map(toReason),
+    ...(losses.length > 0 && { survival: survivalOf(losses) }),
     cluster: {
       name: state.name,
       id: state.cluster_id,
@@ -273,22 +282,31 @@ export function clusterStatus(reported: StatusInput): StatusView {
       in: state.disks.filter(disk => disk.state === 'in' && !away.has(disk.id)).length,
       down: away.size,
     },
-    capacity: {
-      ...capacity.raw,
-      policies: capacity.policies.map(({ name, available, limited_by }) => ({
-        name,
-        available,
-        limited_by,
-      })),
-    },
+    capacity: capacitySummary(capacity),
     volumes: volumeCounts(input, availabilities),
     tasks: allTasks(input, bytesPerMember(state, usedBytesOf(spaces))),
   }
 }
 
+function observationsOf({ self, presenceOf, storeStates }: View): Observations {
+  return {
+    self,
+    isPeerUnreachable: id => presenceOf(id) === 'down',
+    storeState: id => storeStates.get(id),
+  }
+}
+
+function capacitySummary({ raw, policies }: ReturnType<typeof capacityView>) {
+  return {
+    ...raw,
+    policies: policies.map(({ name, available, limited_by }) => ({ name, available, limited_by })),
+  }
+}
+
 /** Returns a finding as the API shows it. */
-export function toReason({ health, code, message, next, planned }: Finding) {
-  return { code, severity: health, message, next, ...(planned && { planned }) }
+export function toReason({ health, code, message, next, planned, cause }: Finding) {
+  const optional = { ...(planned && { planned }), ...(cause !== undefined && { cause }) }
+  return { code, severity: health, message, next, ...optional }
 }
 
 function allDiskFindings(input: StatusInput, capacities: readonly DiskCapacity[]): Finding[] {
@@ -346,9 +364,15 @@ export function worst(healths: Health[]): Health {
   return healths.includes('warn') ? 'warn' : 'ok'
 }
 
-function peerFindings(state: ClusterState, { self, isRunning }: View): Finding[] {
+function peerFindings(state: ClusterState, { self, isRunning, presenceOf }: View): Finding[] {
+  // A draining peer is never marked down. Its absence matters until it is empty.
+  const hasFailedInDrain = ({ id, state: recorded }: PeerRecord) => {
+    if (recorded !== 'draining' || presenceOf(id) !== 'down' || isRunning(id)) return false
+    const held = countReplicas(state)
+    return state.disks.some(disk => disk.peer === id && held(disk.id).pgs > 0)
+  }
   return state.peers
-    .filter(peer => peer.state === 'down')
+    .filter(peer => peer.state === 'down' || hasFailedInDrain(peer))
     .filter(peer => !hasMissingDisks(state, peer.id))
     .map(peer => (isRunning(peer.id) ? isolatedFinding(peer, self) : downFinding(state, peer)))
 }
@@ -364,6 +388,7 @@ function isolatedFinding({ id, name }: PeerRecord, self: number | null): Finding
     code: 'peer_down',
     message,
     next: id === self ? checkOwnNetwork : repair,
+    about: [`peer ${id}`],
   }
 }
 
@@ -380,6 +405,7 @@ function downFinding(state: ClusterState, peer: PeerRecord): Finding {
     code: 'peer_down',
     message: `peer ${name} is down${detail}${rebuildForecast(state, own)}`,
     next: downPeerAdvice(state, name, own, isGivenUp),
+    about: [`peer ${id}`],
   }
 }
 
@@ -409,6 +435,7 @@ function missingDiskFindings(state: ClusterState): Finding[] {
       next:
         'on the peer that has it: shoal disk add PATH --existing; ' +
         `if it is permanently lost: shoal disk remove ${disk.id} --force`,
+      about: [`disk ${disk.id}` as const],
     }))
 }
 
@@ -436,6 +463,7 @@ function diskFindings(state: ClusterState): Finding[] {
       next:
         `on ${peerName(state, disk.peer)}: shoal disk show ${disk.id} gives the cause; if the disk is ` +
         `permanently lost: ${writeOffAdvice(state, [disk], `shoal disk remove ${disk.id}`)}`,
+      about: [`disk ${disk.id}` as const],
     }))
 }
 
@@ -445,6 +473,10 @@ function policyFindings(view: View, availabilities: readonly Availability[]): Fi
   return state.policies.flatMap((policy, i) => {
     const availability = availabilities[i]!
     const advice = () => adviceFor(view, policy, lacksSpace)
+    const about = (): Subject[] => [
+      `policy ${policy.id}`,
+      ...[...missingMembers(policy, downDisks(state))].map(id => `disk ${id}` as const),
+    ]
     const isBeingBuilt = isUnusedAndGrowing(state, policy, availability)
     if (availability.state === 'blocked' && !isBeingBuilt) {
       const lost = lostWritesFinding(state, policy)
@@ -453,10 +485,11 @@ function policyFindings(view: View, availabilities: readonly Availability[]): Fi
       if (recovering) return [recovering]
       // The `io_waits` finding covers this case, and adds that reads are blocked too.
       const isReported = blockingPeers(state, policy, presenceOf).length > 0
-      return isReported ? [] : [blockedFinding(state, policy, availability, advice())]
+      if (isReported) return []
+      return [{ ...blockedFinding(state, policy, availability, advice()), about: about() }]
     }
     if (availability.state === 'degraded' || isBeingBuilt) {
-      const degraded = degradedFinding(state, policy, availability, advice())
+      const degraded = { ...degradedFinding(state, policy, availability, advice()), about: about() }
       return [degraded, ...unprotectedFindings(state, policy, availability, degraded.next)]
     }
     if (availability.state === 'empty') return [emptyFinding(policy)]
@@ -530,6 +563,15 @@ function emptyFinding(policy: PolicyRecord): Finding {
   }
 }
 
+/** Returns the IDs of the disks that are out of sync in some PG of the policy, or are among `away`. */
+function missingMembers({ pgs }: PolicyRecord, away: ReadonlySet<number>): Set<number> {
+  const missing = new Set<number>()
+  for (const { members, in_sync } of pgs) {
+    for (const disk of members) if (!in_sync.includes(disk) || away.has(disk)) missing.add(disk)
+  }
+  return missing
+}
+
 /**
  * Returns the step that restores the policy's missing replicas, as far as it can be determined.
  * `lacksSpace` means that the rebuild has stopped, so waiting would not help.
@@ -541,10 +583,7 @@ function adviceFor(
 ): string {
   const away = downDisks(state)
   const excluded = excludedDisks(state)
-  const missing = new Set<number>()
-  for (const { members, in_sync } of policy.pgs) {
-    for (const disk of members) if (!in_sync.includes(disk) || away.has(disk)) missing.add(disk)
-  }
+  const missing = missingMembers(policy, away)
   const peers = new Map<number | null, PeerRecord>()
   const down: number[] = []
   let isRebuilding = false

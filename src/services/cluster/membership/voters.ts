@@ -68,7 +68,7 @@ function describePair(state: ClusterState, names: string): string {
     const blocked = policiesBlockedAlone(state).map(policy => policy.name)
     if (blocked.length === 0)
       return `either of the voters ${names} can fail: the tie-breaker lets the other continue`
-    return `if one of the voters ${names} fails, the other continues, but has too few replicas for the policy ${blocked.join(', ')}: see shoal doctor`
+    return `if one of the voters ${names} fails, the other continues, but has too few replicas for the policy ${blocked.join(', ')}: see shoal status`
   }
   if (!state.tie_break!.generation.is_open)
     return `the voters ${names} are preparing the tie-breaker`

@@ -1,6 +1,7 @@
 // Decides what to announce: it compares the cluster's health with the alerts that have been sent.
 // Everything here is pure, and `AlertDispatcher` acts on the results.
 
+import { incidentsOf } from '../../../common/incidents.ts'
 import type {
   AlertChange,
   AlertRecord,
@@ -23,26 +24,80 @@ export interface Difference {
   changes: AlertChange[]
 }
 
-/** Returns one alert for each code among the warnings and errors. */
-export function alertsOf(reasons: StatusView['reasons']): AlertRecord[] {
-  const problems = reasons.filter(one => one.severity !== 'ok')
+type Reasons = StatusView['reasons']
+type Reason = Reasons[number]
+
+/**
+ * Compares the health with the recorded alerts at the cluster time `nowMs`, like `compareAlerts`. An alert
+ * that has become the consequence of another is not announced as cleared while it lasts.
+ */
+export function compareHealth(
+  recorded: Pick<AlertsRecord, 'active' | 'silences'>,
+  all: Reasons,
+  nowMs: number,
+): Difference | null {
+  const isSilent = (reason: Reason) => isSilenced(recorded.silences, reason.code, nowMs)
+  const reasons = all.map(reason => {
+    const isUnplanned = causeOf(all, reason)?.planned && !reason.planned
+    return isUnplanned || isSilent(reason) ? withoutCause(reason) : reason
+  })
+  // An error also has a record of its own, so that its end is announced, and no silent cause hides it.
+  const errors = reasons.filter(one => one.cause !== undefined && one.severity === 'error')
+  const current = alertsOf([...reasons, ...errors.map(withoutCause)])
+  const isHeld = (one: Reason) => one.planned || (one.cause !== undefined && !errors.includes(one))
+  const difference = compareAlerts(recorded, current, nowMs, codesWhere(reasons, isHeld))
+  if (!difference) return null
+  const raised = new Set(difference.changes.map(change => change.alert.code))
+  const quoted = codesWhere(reasons, one => raised.has(causeOf(reasons, one)?.code ?? ''))
+  return { ...difference, changes: difference.changes.filter(one => !quoted.has(one.alert.code)) }
+}
+
+/** Returns the reason as one that follows from no other. */
+export function withoutCause({ cause: _, ...alone }: Reason): Reason {
+  return alone
+}
+
+function causeOf(reasons: Reasons, { cause }: Reason): Reason | undefined {
+  return cause === undefined ? undefined : reasons[cause]
+}
+
+/** Returns one alert for each code among the causes of the warnings and errors. */
+export function alertsOf(reasons: Reasons): AlertRecord[] {
+  const problems = incidentsOf(reasons).filter(one => one.severity !== 'ok')
   return [...Map.groupBy(problems, one => one.code)].map(([code, all]) => {
     const quoted = all.slice(0, quotedMax)
     const omitted = all.length > quotedMax ? [`and ${all.length - quotedMax} more`] : []
+    const following = all
+      .flatMap(one => one.consequences)
+      .map(one => `- ${one.code}: ${one.message}`)
     return {
       code,
       severity: all.some(one => one.severity === 'error') ? 'error' : 'warn',
       count: all.length,
-      message: joined([...quoted.map(one => one.message), ...omitted]),
+      message: joined([...quoted.map(one => one.message), ...omitted, ...following]),
       next: joined(quoted.map(one => one.next)),
     }
   })
 }
 
 /** Returns the codes whose findings are all explained by maintenance. */
-export function plannedCodes(reasons: StatusView['reasons']): Set<string> {
+export function plannedCodes(reasons: Reasons): Set<string> {
+  return codesWhere(reasons, one => one.planned === true)
+}
+
+/** Returns the codes whose findings all follow from one that is at least as severe, and is not planned. */
+export function coveredCodes(reasons: Reasons): Set<string> {
+  return codesWhere(reasons, reason => {
+    const cause = causeOf(reasons, reason)
+    return (
+      cause !== undefined && !cause.planned && [reason.severity, 'error'].includes(cause.severity)
+    )
+  })
+}
+
+function codesWhere(reasons: Reasons, holds: (reason: Reason) => boolean): Set<string> {
   const byCode = [...Map.groupBy(reasons, one => one.code)]
-  return new Set(byCode.filter(([, all]) => all.every(one => one.planned)).map(([code]) => code))
+  return new Set(byCode.filter(([, all]) => all.every(holds)).map(([code]) => code))
 }
 
 function joined(lines: string[]): string {
@@ -61,16 +116,16 @@ export function isSilenced(
 /**
  * Compares the `current` alerts with the recorded ones, and returns null if they agree. A silenced
  * code keeps its record, so whatever has changed is announced when the silence ends. An improvement
- * is recorded without a change, so that a relapse is announced. The `planned` codes are treated like
+ * is recorded without a change, so that a relapse is announced. The `held` codes are treated like
  * silenced ones.
  */
 export function compareAlerts(
   { active: recorded, silences }: Pick<AlertsRecord, 'active' | 'silences'>,
   current: readonly AlertRecord[],
   nowMs: number,
-  planned: ReadonlySet<string> = new Set(),
+  held: ReadonlySet<string> = new Set(),
 ): Difference | null {
-  const isFrozen = ({ code }: AlertRecord) => planned.has(code) || isSilenced(silences, code, nowMs)
+  const isFrozen = ({ code }: AlertRecord) => held.has(code) || isSilenced(silences, code, nowMs)
   const active = [...recorded.filter(isFrozen), ...current.filter(one => !isFrozen(one))]
   if (signatureOf(active) === signatureOf(recorded)) return null
   const changes: AlertChange[] = []

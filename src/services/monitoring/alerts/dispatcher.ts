@@ -18,7 +18,14 @@ import {
 import { alertSenders } from '../../../state/documents/alert-urls.ts'
 import type { StatusView } from '../../cluster/health/status.ts'
 import type { PresenceOf } from '../../cluster/views.ts'
-import { alertsOf, compareAlerts, plannedCodes, recipientsOf, Settling } from './changes.ts'
+import {
+  alertsOf,
+  compareAlerts,
+  compareHealth,
+  recipientsOf,
+  Settling,
+  withoutCause,
+} from './changes.ts'
 import type { Deliver } from './channels.ts'
 import { messageOf } from './message.ts'
 
@@ -96,7 +103,7 @@ export class AlertDispatcher {
     const [current, nowMs] = await Promise.all([reasons(), cluster.nowMs()])
     // The quorum was lost since `state` was read, which the next pass handles.
     if (current.some(one => outageCodes.includes(one.code))) return
-    const difference = compareAlerts(state.alerts, alertsOf(current), nowMs, plannedCodes(current))
+    const difference = compareHealth(state.alerts, current, nowMs)
     if (!difference) return this.#settling.reset()
     const { active, changes } = difference
     if (!this.#settling.isDue(active, clock.monotonicMs())) return
@@ -110,7 +117,9 @@ export class AlertDispatcher {
     if (this.#outage) return
     const { cluster, clock, reasons } = this.#init
     const [current, nowMs] = await Promise.all([reasons(), cluster.nowMs()])
-    const alerts = alertsOf(current.filter(one => outageCodes.includes(one.code)))
+    // The outage is announced under its own code, even if the status lists it under a cause.
+    const separated = current.map(one => (outageCodes.includes(one.code) ? withoutCause(one) : one))
+    const alerts = alertsOf(separated).filter(one => outageCodes.includes(one.code))
     const difference = compareAlerts({ ...state.alerts, active: [] }, alerts, nowMs)
     if (!difference || !this.#isSenderInOutage(state)) return this.#settling.reset()
     if (!this.#settling.isDue(alerts, clock.monotonicMs())) return

@@ -1,0 +1,115 @@
+// Decides which findings follow from which, so that one failure is one incident with one next step
+// (docs/decisions/0126-the-status-says-what-is-survived.md). A finding names the parts that it is about,
+// and follows from the most fundamental finding about one of those. One that names none stands alone.
+import type { ClusterState, PeerRecord } from '../../../data/state.ts'
+import { type Liveness, reachAdvice } from './liveness.ts'
+import type { Finding } from './status.ts'
+
+/** A part of the cluster, by its ID. `leader` is its absence, and `quorum` the margin of the voters. */
+export type Subject = `${'peer' | 'disk' | 'policy'} ${number}` | 'leader' | 'quorum'
+
+/** The codes by which a peer reports that it has no leader, or not the only one. */
+const leaderCodes = [
+  'recovered_twice',
+  'continued_twice',
+  'not_a_member',
+  'addresses_changed',
+  'only_log_lost',
+  'tie_break_lost',
+  'leader_unreachable',
+  'no_leader',
+]
+
+/** The codes that explain why the voters have no margin. */
+const quorumCodes = [
+  'voter_lost_log',
+  'tie_breaker_failed',
+  'tie_breaker_pending',
+  'voter_down',
+  'single_voter',
+  'link_relayed',
+]
+
+/** The codes that can be a cause, the most fundamental first. Each follows only from earlier ones. */
+const causeCodes = [
+  ...leaderCodes,
+  'zone_down',
+  'peer_down',
+  'peer_cut_off',
+  'peer_excluded',
+  'drive_removed',
+  'disk_backing_full',
+  'disk_missing',
+  'disk_down',
+  'disk_not_open',
+  'flapping',
+  ...quorumCodes,
+  'writes_blocked',
+  'degraded',
+  'copies_together',
+]
+
+/** Sets `cause` in each warning and error that follows from another, to the index of the first cause. */
+export function withCauses(state: ClusterState, findings: Finding[], view: Liveness): Finding[] {
+  const owners = new Map<Subject, Subject>(state.disks.map(d => [`disk ${d.id}`, `peer ${d.peer}`]))
+  const absent = state.peers.filter(peer => isAbsent(state, peer, view))
+  const entries = findings.map((finding, index) => {
+    const rank = causeCodes.indexOf(finding.code)
+    const about = finding.health === 'ok' ? [] : (finding.about ?? implied(state, finding, absent))
+    return { index, about, rank: rank < 0 ? causeCodes.length : rank }
+  })
+  /** The most fundamental finding so far about each subject, with the start of its chain of causes. */
+  const explained = new Map<Subject, { rank: number; root: number }>()
+  const linked = [...findings]
+  for (const { index, about, rank } of entries.sort((a, b) => a.rank - b.rank)) {
+    const [cause] = [...about, ...about.flatMap(one => owners.get(one) ?? [])]
+      .flatMap(one => explained.get(one) ?? [])
+      .filter(one => one.rank < rank)
+      .sort((a, b) => a.rank - b.rank)
+    if (cause) linked[index] = { ...findings[index]!, cause: cause.root }
+    for (const one of about)
+      if (!explained.has(one)) explained.set(one, { rank, root: cause?.root ?? index })
+  }
+  return linked
+}
+
+/** The findings about consensus concern the voters that are absent, whichever those are. */
+function implied(state: ClusterState, { code }: Finding, absent: readonly PeerRecord[]): Subject[] {
+  const subjects = (peers: readonly PeerRecord[]) => peers.map(({ id }) => `peer ${id}` as const)
+  if (leaderCodes.includes(code)) return ['leader', ...subjects(absent)]
+  if (code === 'voter_down')
+    return ['quorum', ...subjects(absent.filter(peer => state.voters.includes(peer.id)))]
+  if (code === 'single_voter') return ['quorum', ...subjects(absent.filter(peer => !peer.client))]
+  if (code === 'tie_breaker_failed' && !state.reachable) return ['leader']
+  return quorumCodes.includes(code) ? ['quorum'] : []
+}
+
+/** Without a leader, no peer is marked down, so its presence decides. */
+function isAbsent(state: ClusterState, peer: PeerRecord, { presenceOf }: Liveness): boolean {
+  return peer.state === 'down' || (!state.reachable && presenceOf(peer.id) === 'down')
+}
+
+/** Reports each zone of several peers that are all down, or all cut off from the others. */
+export function zoneFindings(state: ClusterState, view: Liveness): Finding[] {
+  const isCutOff = (id: number) =>
+    state.faults.exclusions.some(one => one.peer === id && one.cause === 'partition')
+  const members = state.peers.filter(peer => !peer.client && peer.state !== 'out')
+  return [...Map.groupBy(members, peer => peer.domains.zone)].flatMap(
+    ([zone, peers]): Finding[] => {
+      if (zone === '' || peers.length < 2 || peers.length === members.length) return []
+      if (!peers.every(peer => isAbsent(state, peer, view) || isCutOff(peer.id))) return []
+      const runs = (id: number) =>
+        view.isRunning(id) || peers.some(peer => peer.id === id && !isAbsent(state, peer, view))
+      const condition = peers.some(peer => runs(peer.id)) ? 'cut off from the other zones' : 'down'
+      return [
+        {
+          health: 'warn',
+          code: 'zone_down',
+          message: `zone ${zone} is ${condition}`,
+          next: `${reachAdvice(peers, runs)}; meanwhile, attach its volumes in another zone`,
+          about: peers.map(({ id }) => `peer ${id}` as const),
+        },
+      ]
+    },
+  )
+}

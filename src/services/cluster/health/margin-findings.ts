@@ -1,0 +1,162 @@
+// Compares the losses that the cluster would survive with those that its configuration promises. A broken
+// promise is a warning. A margin that was never promised is at most a notice, because the operator may
+// have chosen that. `clusterStatus` collects the findings.
+import { defaultMinInSync } from '../../../common/defaults.ts'
+import { describeRisks, type FaultKind } from '../../../common/survival.ts'
+import {
+  type ClusterState,
+  dataShards,
+  erasureCodeOf,
+  type FailureDomain,
+  type PolicyRecord,
+  width,
+} from '../../../data/state.ts'
+import { storageOf } from '../../../state/documents/tie-break.ts'
+import { canVote, votersWanted } from '../membership/voters.ts'
+import { policyState, volumesOf } from '../views.ts'
+import type { Subject } from './causes.ts'
+import type { Finding } from './status.ts'
+import { type Loss, survivalOf, tieBreakerHost } from './survival.ts'
+
+const domains: readonly FailureDomain[] = ['disk', 'peer', 'rack', 'zone']
+
+/** Returns the findings about the margin, given the result of `assessLosses`. */
+export function marginFindings(state: ClusterState, losses: readonly Loss[]): Finding[] {
+  if (losses.length === 0) return []
+  const complete = state.policies.filter(
+    policy => width(policy) > 1 && policyState(state, policy) === 'ok',
+  )
+  return [
+    ...lostMarginFindings(state, losses),
+    ...zonelessFindings(state),
+    ...complete.flatMap(policy => unpromisedFindings(state, policy, losses)),
+    ...complete.flatMap(policy => lowMinimumFindings(state, policy)),
+  ]
+}
+
+/** Whether the rules of the policy leave enough members for writes after any loss of this kind. */
+function promises(policy: PolicyRecord, fault: FaultKind): boolean {
+  const level = domains.indexOf(fault as FailureDomain)
+  if (level < 0) return false
+  const limits = { disk: 1, [policy.failure_domain]: 1, ...policy.max_per }
+  // The limit of a domain also holds for each smaller one within it.
+  const together = Math.min(...domains.slice(level).map(one => limits[one] ?? width(policy)))
+  return width(policy) - together >= policy.min_in_sync
+}
+
+/** A policy that promises to survive a zone relies on the voters to do so too. */
+function promisesQuorum(state: ClusterState, fault: FaultKind): boolean {
+  if (fault === 'zone') return state.policies.some(policy => promises(policy, 'zone'))
+  const eligible = state.peers.filter(peer => canVote(state, peer)).length
+  const hasTieBreak = eligible === 2 && storageOf(state) !== undefined
+  return fault === 'peer' && (votersWanted(eligible) > 1 || hasTieBreak)
+}
+
+function lostMarginFindings(state: ClusterState, losses: readonly Loss[]): Finding[] {
+  // A policy that is blocked already has an error, and no margin to speak of.
+  const serving = new Set(state.policies.filter(one => policyState(state, one) !== 'blocked'))
+  const quorums = new Set(
+    (['peer', 'zone'] as FaultKind[]).filter(one => promisesQuorum(state, one)),
+  )
+  const broken = losses
+    .filter(loss => loss.losesQuorum || loss.policies.size > 0)
+    .map(loss => ({
+      ...loss,
+      losesQuorum: loss.losesQuorum && quorums.has(loss.fault),
+      policies: new Map(
+        [...loss.policies].filter(([one]) => serving.has(one) && promises(one, loss.fault)),
+      ),
+    }))
+    .filter(loss => loss.losesQuorum || loss.policies.size > 0)
+  if (broken.length === 0) return []
+  const policies = [...new Set(broken.flatMap(loss => [...loss.policies.keys()]))]
+  const serves = new Set(losses.filter(loss => loss.fault === 'disk').map(loss => loss.name))
+  const members = new Set(policies.flatMap(policy => policy.pgs.flatMap(pg => pg.members)))
+  const about: Subject[] = [
+    ...(broken.some(loss => loss.losesQuorum) ? (['quorum'] as const) : []),
+    ...policies.map(({ id }) => `policy ${id}` as const),
+    ...[...members].filter(id => !serves.has(`${id}`)).map(id => `disk ${id}` as const),
+  ]
+  const message = survivalOf(broken).flatMap(describeRisks).join('; ')
+  return [{ health: 'warn', code: 'margin_lost', message, next: remedyOf(state, broken), about }]
+}
+
+/** This step is shown if no failure explains the finding. */
+function remedyOf(state: ClusterState, broken: readonly Loss[]): string {
+  const quorum = broken.find(loss => loss.losesQuorum)
+  if (!quorum) return 'stop nothing until the replicas are in place: shoal task list'
+  const host = state.voters.length % 2 === 0 && tieBreakerHost(state)
+  if (host)
+    return `the tie-breaker has the address of ${host.name}; use one that depends on no peer: shoal cluster tie-breaker --help`
+  if (quorum.fault === 'zone') return 'add a peer in another zone: shoal cluster join --witness'
+  return 'stop no peer until the voters are complete: shoal cluster show'
+}
+
+/** A peer without a zone counts as a zone of its own, so the answer for zones may be too good. */
+function zonelessFindings(state: ClusterState): Finding[] {
+  const promising = state.policies.filter(policy => promises(policy, 'zone'))
+  if (promising.length === 0 || state.peers.every(peer => peer.domains.zone === '')) return []
+  const used = new Set(promising.flatMap(policy => policy.pgs.flatMap(pg => pg.members)))
+  const owners = new Set(state.disks.filter(disk => used.has(disk.id)).map(disk => disk.peer))
+  return state.peers
+    .filter(peer => owners.has(peer.id) && peer.domains.zone === '')
+    .slice(0, 1)
+    .map(({ name }) => ({
+      health: 'warn',
+      code: 'margin_lost',
+      message: `${name} has no zone, so it counts as one of its own, although it may fail with another`,
+      next: `shoal peer set ${name} --domain zone=ZONE`,
+    }))
+}
+
+/** Points out the smallest loss that a policy does not survive, although the hardware would allow it. */
+function unpromisedFindings(state: ClusterState, policy: PolicyRecord, losses: readonly Loss[]) {
+  const owners = new Set(state.disks.map(disk => disk.peer))
+  const kinds: FaultKind[] = owners.size > 1 ? ['disk', 'peer', 'zone'] : ['disk']
+  const critical = losses.filter(loss => loss.policies.has(policy))
+  const fault = kinds.find(
+    kind => !promises(policy, kind) && critical.some(one => one.fault === kind),
+  )
+  if (!fault) return []
+  const own = critical
+    .filter(loss => loss.fault === fault)
+    .map(loss => {
+      const policies = new Map([[policy, loss.policies.get(policy)!]])
+      return { ...loss, losesQuorum: false, policies }
+    })
+  const message = survivalOf(own).flatMap(describeRisks).join('; ')
+  const next = `unless that is intended: ${wideningOf(state, policy, fault)}`
+  return [{ health: 'ok', code: 'no_margin', message, next } satisfies Finding]
+}
+
+function wideningOf(state: ClusterState, policy: PolicyRecord, fault: FaultKind): string {
+  const set = `shoal policy set ${policy.name}`
+  if (fault === 'disk') return `${set} --min-in-sync ${width(policy) - 1}`
+  if (fault === 'peer') return `with enough peers: ${set} --domain peer`
+  const owners = state.peers.filter(peer => state.disks.some(disk => disk.peer === peer.id))
+  const zones = [...new Set(owners.map(peer => peer.domains.zone))].filter(Boolean).sort()
+  if (zones.length > 2) return `with enough zones: ${set} --domain zone`
+  return erasureCodeOf(policy) === null
+    ? `with two peers in each zone: ${set} --replicas 4 --max-per zone=2 --min-in-sync 2`
+    : `move its volumes to a new policy: shoal policy create NAME --stretch ${zones.join()}`
+}
+
+/** With a lower minimum than the default, a write can be acknowledged without any redundancy. */
+function lowMinimumFindings(state: ClusterState, policy: PolicyRecord): Finding[] {
+  const needed = dataShards(policy)
+  const usual =
+    needed === 1
+      ? defaultMinInSync(width(policy), policy.max_per)
+      : Math.min(needed + 1, width(policy) - 1)
+  const risesByItself = policy.id === state.automatic_policy || policy.deferred_min_in_sync
+  if (policy.min_in_sync > needed || usual <= needed || risesByItself) return []
+  if (volumesOf(state, policy.id).length === 0) return []
+  return [
+    {
+      health: 'ok',
+      code: 'low_min_in_sync',
+      message: `after failures, policy ${policy.name} accepts writes without redundancy, which one more failure would lose`,
+      next: `unless that is intended: shoal policy set ${policy.name} --min-in-sync ${usual}`,
+    },
+  ]
+}
