@@ -115,6 +115,18 @@ status('reports a disk that is much slower than its class, and suggests a lower 
     'ok',
     'three disks are too few to compare',
   )
+  const onlyOfItsPeer = of(four, times(300, 400, 9_000, 350))
+  assert.match(onlyOfItsPeer.reasons[0]!.next, /^keep it/)
+  const degraded = (state: ClusterState) => {
+    four(state)
+    state.policies[0]!.pgs[0]!.in_sync = [1, 2]
+  }
+  assert.match(of(degraded, times(9_000, 400, 300, 350)).reasons[0]!.next, /^keep it/)
+  const dead = (state: ClusterState) => {
+    four(state)
+    state.peers[2]!.state = 'down'
+  }
+  assert.not.match(JSON.stringify(of(dead, times(9_000, 400, 300, 350))), 'is slow')
 })
 
 status('warns about a disk that is in but not open, with the cause', () => {

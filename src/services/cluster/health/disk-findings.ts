@@ -4,12 +4,15 @@
 
 import { shellQuote } from '../../../common/text/shell-quote.ts'
 import { formatSize } from '../../../common/units.ts'
+import { downDisks } from '../../../data/presence.ts'
 import type { LocalDisk } from '../../../data/protocol.ts'
-import { type ClusterState, type DiskRecord, peerName } from '../../../data/state.ts'
+import { type ClusterState, type DiskRecord, peerName, width } from '../../../data/state.ts'
 import { slowDisks } from '../../../placement/index.ts'
 import { countReplicas } from '../../../state/holdings.ts'
 import type { DiskCapacity } from '../capacity/capacity-view.ts'
 import { nearlyFullRatio } from '../capacity/disk-space.ts'
+import { maxReplicasWithout } from '../placement-input.ts'
+import { policyState } from '../views.ts'
 import { largestUsersText } from './space-findings.ts'
 import type { Finding } from './status.ts'
 
@@ -226,21 +229,37 @@ export function slowDiskFindings(
   writeUs: ReadonlyMap<number, number>,
 ): Finding[] {
   const byId = new Map(state.disks.map(disk => [disk.id, disk]))
-  const latencies = state.disks.map(({ id, class: of }) => ({
-    id,
-    class: of,
-    latencyUs: writeUs.get(id) ?? null,
-  }))
+  // The last reports of disks that are down are stale, and the others now carry their load.
+  const away = downDisks(state)
+  const latencies = state.disks
+    .filter(disk => !away.has(disk.id))
+    .map(({ id, class: of }) => ({
+      id,
+      class: of,
+      latencyUs: writeUs.get(id) ?? null,
+    }))
   return slowDisks(latencies).map(({ subject, message }) => {
     const disk = byId.get(Number(subject))!
-    const half = Math.floor(disk.weight / 2)
-    const lowerWeight =
-      half > 0 ? `lower its weight: shoal disk set ${disk.id} --weight ${half}; or ` : ''
     return {
       health: 'warn' as const,
       code: 'disk_slower_than_class',
       message: `disk ${disk.id} (${disk.path}) is slow: ${message}`,
-      next: `${lowerWeight}drain it: shoal disk drain ${disk.id}`,
+      next: slowDiskAdvice(state, disk),
     }
   })
+}
+
+/** A drain adds load and needs a destination, so it is advised only if the data can do without the disk. */
+function slowDiskAdvice(state: ClusterState, { id, peer, weight }: DiskRecord): string {
+  const placesOf = maxReplicasWithout(state, new Set([id, ...downDisks(state)]))
+  const isNeeded = state.policies.some(
+    policy =>
+      policy.pgs.some(pg => pg.members.includes(id)) &&
+      (policyState(state, policy) !== 'ok' || placesOf(policy) < width(policy)),
+  )
+  if (isNeeded)
+    return `keep it, because it is needed; check the load of ${peerName(state, peer)}, and there: shoal disk show ${id}`
+  const half = Math.floor(weight / 2)
+  const lowerWeight = half > 0 ? `lower its weight: shoal disk set ${id} --weight ${half}; or ` : ''
+  return `${lowerWeight}drain it: shoal disk drain ${id}`
 }
