@@ -26,6 +26,7 @@ import type { PlacementService } from '../services/cluster/planning/placement-se
 import type { Policies } from '../services/cluster/policies/policies.ts'
 import type { GrantNames } from '../services/cluster/projects/grant-names.ts'
 import type { Projects } from '../services/cluster/projects/projects.ts'
+import type { Replacements } from '../services/cluster/replacement/replacements.ts'
 import type { ClusterChanges } from '../services/cluster/settings.ts'
 import type { Stats } from '../services/cluster/stats/stats.ts'
 import type { Movement } from '../services/cluster/tasks/movement.ts'
@@ -82,6 +83,7 @@ export interface Services extends FloatingOperations {
   time: ClusterTime
   keys: Keys
   peers: Peers
+  replacements: Replacements
   networks: Networks
   /** See `setClusterSettings`. */
   setSettings: (wanted: ClusterChanges) => Promise<ClusterState>

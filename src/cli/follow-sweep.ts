@@ -1,5 +1,5 @@
-// Shows the progress of a task in which a volume's head copies its data: a flatten or a change of
-// policy.
+// Shows the progress of a task that copies data: a flatten, a change of policy, or the replacement of
+// a peer.
 import type { ApiClient } from '../api/client.ts'
 import { sleep } from '../common/clock.ts'
 import type { Progress } from '../common/text/progress.ts'
@@ -14,12 +14,14 @@ export async function followSweep(
   note: (text: string) => void,
 ): Promise<void> {
   let lastStall: string | null = null
+  let total = 100
   for (;;) {
     await sleep(pollMs)
     const task = (await api.call('task.list')).find(one => one.id === taskId)
-    progress?.update(task?.done ?? 100, 100)
+    total = task?.total ?? total
+    progress?.update(task?.done ?? total, total)
     if (!task) return
-    const stall = ['blocked', 'paused'].includes(task.state) ? task.message : null
+    const stall = ['blocked', 'paused', 'no_space'].includes(task.state) ? task.message : null
     if (stall !== null && stall !== lastStall) note(stall)
     lastStall = stall
   }

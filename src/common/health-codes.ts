@@ -92,6 +92,7 @@ export const healthCodes: readonly string[] = [
   'rebuild_paused',
   'recovered_twice',
   'remote_api_failed',
+  'replacement_waiting',
   'reservation_unmet',
   'restore_failed',
   'restore_incomplete',

@@ -308,6 +308,7 @@ export class Control {
     const others = [
       services.spaceWatch.start(loops, isMember),
       services.projectMeter.start(loops, isMember),
+      services.replacements.start(loops, isMember),
       services.signIn.start(loops, isMember),
       services.alertUrls.start(loops, isMember),
       services.tokens.uses.start(loops),

@@ -23,6 +23,7 @@ export const endpoints = {
   'peer.maintenance': 'POST /v1/peers/:name/maintenance',
   'peer.ok_to_stop': 'GET /v1/peers/:name/ok-to-stop',
   'peer.remove': 'DELETE /v1/peers/:name',
+  'peer.replace': 'POST /v1/peers/:name/replacement',
   'peer.check_removal': 'GET /v1/peers/:name/removal',
   'disk.scan': 'GET /v1/disks/candidates',
   'disk.list': 'GET /v1/disks',

@@ -468,6 +468,21 @@ export const clusterRoutes = {
       return services.peers.remove(params.name, toRemovalOptions(query))
     },
   ),
+  'peer.replace': define(
+    {
+      endpoint: 'POST /v1/peers/:name/replacement',
+      summary: 'Start the task that moves the data of a peer to its successor, and then removes it',
+      params: ByName,
+      query: Type.Object({ dry_run: Type.Optional(Type.Boolean()) }),
+      body: Type.Object({ successor: Name }),
+      reply: Type.Object({
+        task: Type.String({ description: 'the ID of the task' }),
+        effects: Type.Array(Type.String({ description: 'completes "This will ..."' })),
+      }),
+    },
+    ({ services, params, query, body }) =>
+      services.replacements.begin(params.name, body.successor, query.dry_run === true),
+  ),
   'peer.check_removal': define(
     {
       endpoint: 'GET /v1/peers/:name/removal',

@@ -4,7 +4,7 @@ import { ShoalCommand } from '../../cli/base-command.ts'
 export default class TaskCancel extends ShoalCommand {
   static override summary = 'Abandon a background task'
   static override description =
-    'A flatten, a scrub and a drain can be cancelled at any time. So can a change of policy or key, ' +
+    'A flatten, a scrub, a drain and the replacement of a peer can be cancelled. So can a change of policy or key, ' +
     'which is then reversed in the background. No data is lost, and each can be started again. The other ' +
     'tasks can only be paused.'
   static override examples = ['<%= config.bin %> task cancel flatten-vm1']

@@ -73,7 +73,9 @@ function memberLines(state: ClusterState, { peers, disks }: StatusView, nowMs: n
 
 /** Resyncs are left out, because there is one task for each PG. */
 function taskLines({ tasks }: StatusView): string[] {
-  const shown = tasks.filter(one => ['rebuild', 'rebalance', 'drain', 'scrub'].includes(one.kind))
+  const shown = tasks.filter(one =>
+    ['rebuild', 'rebalance', 'drain', 'replace', 'scrub'].includes(one.kind),
+  )
   const samples = (value: (task: StatusView['tasks'][number]) => number | null) =>
     shown.map((task): Sample => [{ task: task.id, kind: task.kind }, value(task)])
   return [

@@ -53,6 +53,7 @@ import { maxReplicasWithout } from '../../services/cluster/placement-input.ts'
 import { PlacementService } from '../../services/cluster/planning/placement-service.ts'
 import { Policies } from '../../services/cluster/policies/policies.ts'
 import { Projects } from '../../services/cluster/projects/projects.ts'
+import { Replacements } from '../../services/cluster/replacement/replacements.ts'
 import { type ClusterChanges, setClusterSettings } from '../../services/cluster/settings.ts'
 import { Stats } from '../../services/cluster/stats/stats.ts'
 import { joinTasks } from '../../services/cluster/tasks/join-tasks.ts'
@@ -162,11 +163,13 @@ export function buildServices(init: ServicesInit): Services {
   const volumes = new Volumes(cluster, seen, presenceOf, usage)
   const { snapshots, ...space } = spaceServices(init, capacity)
   const transfer = transferServices(init, { volumes, snapshots, capacity, history: access.history })
+  const members = memberServices(init)
+  const controlled = { movement, placement, replacements: members.replacements }
   const tasks = () => allTasks(cluster, peer, movement)
   const scrubs = async () => runningScrubs(peer, await cluster.data.request('disk.list', {}))
   return {
     ...access,
-    ...memberServices(init),
+    ...members,
     keys: new Keys(cluster),
     networks: new Networks(cluster),
     ...diskServices(init, diskHealth),
@@ -191,12 +194,7 @@ export function buildServices(init: ServicesInit): Services {
     placement,
     movement,
     tasks,
-    taskControl: new TaskControl(cluster, {
-      movement,
-      placement,
-      list: tasks,
-      runningScrubs: scrubs,
-    }),
+    taskControl: new TaskControl(cluster, { ...controlled, list: tasks, runningScrubs: scrubs }),
     map: async () => topologyMap(await cluster.state()),
     events: query => readEvents(cluster, query),
     slow: limit => cluster.data.request('slow.list', { limit }),
@@ -654,6 +652,7 @@ function memberServices(init: ServicesInit) {
     setSettings: (wanted: ClusterChanges) => setClusterSettings(cluster, wanted),
     time: new ClusterTime(cluster),
     peers,
+    replacements: new Replacements(cluster, peers),
     setAccess: changeGrants,
     isRestricted: () => isRestrictedClient(init),
   }

@@ -1,6 +1,7 @@
 // Tests the health findings of `shoal status` and the next steps that they suggest.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { incidentsOf } from '../../../src/common/incidents.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { type Fullness, fullnessOf } from '../../../src/services/cluster/health/disk-findings.ts'
 import type { StatusInput } from '../../../src/services/cluster/health/status.ts'
@@ -250,7 +251,7 @@ status('a missing replica causes a warning that names the peer to start', () => 
   assert.is(found.health, 'warn')
   assert.equal(
     found.reasons.map(reason => reason.code),
-    ['voter_down', 'peer_down', 'degraded'],
+    ['voter_down', 'peer_down', 'degraded', 'margin_lost'],
   )
   assert.is(found.reasons[2]!.next, 'start shoal on p3')
   assert.equal(found.volumes, { total: 1, degraded: 1, blocked: 0 })
@@ -311,10 +312,7 @@ status('does not advise starting a peer whose disks were given up', () => {
     for (const pg of state.policies[0]!.pgs) pg.in_sync = [1, 2]
   }
   const [, down, degraded] = of(gone).reasons
-  assert.match(
-    down!.message,
-    'peer p3 is down: it has been down so long that its replicas are being rebuilt elsewhere',
-  )
+  assert.match(down!.message, 'peer p3 is down: its replicas are being rebuilt elsewhere')
   assert.match(down!.next, 'it rejoins automatically if it returns; if only its disks are left')
   assert.is(degraded!.next, 'wait for the replicas to be rebuilt on other disks')
   const removed = of(state => {
@@ -332,7 +330,7 @@ status('advises only a removal that the cluster accepts', () => {
       state.peers[2]!.state = 'down'
       state.policies[0]!.pgs[0]!.in_sync = inSync
     }).reasons.find(reason => reason.code === 'peer_down')!.next
-  assert.match(advice([1, 2, 3]), 'add a replacement, then: shoal peer remove p3 --force')
+  assert.match(advice([1, 2, 3]), 'join a new peer, then: shoal peer replace p3 NEW')
   assert.match(advice([3]), 'shoal policy recover default')
   assert.not.match(advice([3]), 'peer remove')
 })
@@ -479,7 +477,7 @@ status('warns about replicas behind one log device', () => {
       state.policies[0]!.failure_domain = 'disk'
       state.disks[1]!.peer = 1
       for (const [at, label] of labels.entries()) state.disks[at]!.labels = [label]
-    }).reasons
+    }).reasons.filter(reason => reason.severity !== 'ok')
   assert.equal(reasons('log-on-a', 'log-on-b', 'log-on-a'), [], 'disk 3 is on another peer')
   const [shared] = reasons('log-on-a', 'log-on-a')
   assert.match(shared!.message, 'several replicas behind one log device (log-on-a on p1)')
@@ -487,7 +485,7 @@ status('warns about replicas behind one log device', () => {
 
 status('warns about replicas that violate the failure domain', () => {
   const codes = (change: (state: ClusterState) => void) =>
-    of(change).reasons.map(reason => `${reason.code}: ${reason.message}`)
+    incidentsOf(of(change).reasons).map(reason => `${reason.code}: ${reason.message}`)
   const onOnePeer = (state: ClusterState) => {
     state.disks[1]!.peer = 1
   }
@@ -518,7 +516,9 @@ status('warns about replicas that violate the failure domain', () => {
     onOnePeer(state)
     state.policies[0]!.failure_domain = 'disk'
   }
-  assert.equal(codes(ofDisks), [])
+  assert.equal(codes(ofDisks), [
+    'no_margin: the loss of peer p1 would block the writes of policy default',
+  ])
   const moving = (state: ClusterState) => {
     state.disks[addDisk(state, 1) - 1]!.peer = 1
     for (const pg of state.policies[0]!.pgs) pg.members.push(4)

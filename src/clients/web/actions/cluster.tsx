@@ -9,7 +9,7 @@ import type { Action, Field } from '../data/action.ts'
 
 type Task = Pick<Reply<'task.show'>, 'id' | 'kind' | 'state'>
 
-const cancellableKinds = ['drain', 'scrub', 'flatten', 'convert']
+const cancellableKinds = ['drain', 'replace', 'scrub', 'flatten', 'convert']
 const pausableKinds = [...cancellableKinds, 'rebuild', 'resync', 'rebalance', 'merge']
 
 /** Returns what can be done with a task in its state. */
@@ -27,6 +27,7 @@ export function togglePause({ id, kind, state }: Task): Action {
     resync:
       'This applies to the whole rebuild. Lost redundancy is not restored while it is paused.',
     drain: 'This applies to the whole rebalance, of which a drain is a part.',
+    replace: 'This applies to the whole rebalance, of which a replacement is a part.',
   }
   return {
     label,

@@ -186,6 +186,33 @@ export function toggleDrain(drained: Disk | Peer): Action {
   }
 }
 
+/** `shoal peer replace` */
+export function replacePeer({ name }: Peer): Action {
+  const call = (client: ConsoleClient, form: Form, dry_run: boolean) => {
+    const body = { successor: form.text('successor') }
+    return client.call('peer.replace', { params: { name }, query: { dry_run }, body })
+  }
+  const suggest: Field['suggest'] = async client =>
+    (await client.call('peer.list'))
+      .filter(peer => peer.name !== name && peer.state === 'up' && !peer.is_client)
+      .map(peer => [peer.name, `${peer.disks} disks`])
+  return {
+    label: 'Replace',
+    title: `Replace peer ${name}`,
+    submitLabel: 'Replace peer',
+    role: 'admin',
+    isDestructive: true,
+    description: 'The new peer must have joined. The data moves once it has a disk.',
+    fields: [{ name: 'successor', label: 'New peer', suggest }],
+    preview: async (client, form) => (
+      <p>This will {(await call(client, form, true)).effects.join('; ')}.</p>
+    ),
+    confirm: () => name,
+    command: form => `shoal peer replace ${name} ${form.word('successor')}`,
+    run: async (client, form) => `Started ${(await call(client, form, false)).task}`,
+  }
+}
+
 /** `shoal peer maintenance`, after `shoal peer ok-to-stop`. */
 export function toggleMaintenance({ name, maintenance_until }: Peer): Action {
   const params = { name }

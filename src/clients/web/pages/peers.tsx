@@ -1,7 +1,7 @@
 // The peers by zone and rack with their disks, and the page of one peer.
 import type { Reply } from '../../../api/contract.ts'
 import { ActionButtons } from '../actions/dialog.tsx'
-import { addDisk, toggleDrain, toggleMaintenance } from '../actions/hardware.tsx'
+import { addDisk, replacePeer, toggleDrain, toggleMaintenance } from '../actions/hardware.tsx'
 import { LinkMatrix } from '../components/link-matrix.tsx'
 import {
   BackLink,
@@ -123,7 +123,12 @@ export function PeerPage({ name }: { name: string }) {
       <PageHeader title={name} beside={peer && <StateBadge state={peer.state} />}>
         {peer && peer.state !== 'out' && (
           <ActionButtons
-            actions={[mayHaveDisks && addDisk(name), toggleMaintenance(peer), toggleDrain(peer)]}
+            actions={[
+              mayHaveDisks && addDisk(name),
+              toggleMaintenance(peer),
+              toggleDrain(peer),
+              !peer.is_client && replacePeer(peer),
+            ]}
           />
         )}
       </PageHeader>

@@ -6,11 +6,15 @@ import { type ClusterState, type DiskRecord, dataShards, width } from '../../../
 import { hasDiverged } from '../../../state/documents/tie-break.ts'
 import { adoptCommand, isReplaced } from '../membership/replaced-peers.ts'
 
-/** Returns the commands that write off `disks`. `remove` is their removal command, without flags. */
+/**
+ * Returns the commands that write off `disks`. `remove` is their removal command, without flags, and
+ * `replace` the step for the case that no other disk can take their replicas.
+ */
 export function writeOffAdvice(
   state: ClusterState,
   disks: readonly DiskRecord[],
   remove: string,
+  replace = `add a replacement, then: ${remove} --force`,
 ): string {
   const [ids, away] = [new Set(disks.map(disk => disk.id)), downDisks(state)]
   const isUp = (disk: number) => !away.has(disk) && !ids.has(disk)
@@ -27,7 +31,7 @@ export function writeOffAdvice(
       (policy.failure_domain === 'disk' ? left.length : peers) < width(policy) &&
       policy.pgs.some(pg => pg.members.some(disk => ids.has(disk))),
   )
-  return lacksRoom ? `add a replacement, then: ${remove} --force` : `${remove} --force`
+  return lacksRoom ? replace : `${remove} --force`
 }
 
 /**
@@ -41,7 +45,9 @@ export function downPeerAdvice(
   isGivenUp: boolean,
 ): string {
   const remove = `shoal peer remove ${name}`
-  const writeOff = writeOffAdvice(state, disks, remove)
+  const replace =
+    state.level >= 2 ? `join a new peer, then: shoal peer replace ${name} NEW` : undefined
+  const writeOff = writeOffAdvice(state, disks, remove, replace)
   if (disks.some(disk => hasDiverged(state, disk.peer)))
     return `neither start it nor reuse its data; ${writeOff}`
   if (isReplaced(name)) {

@@ -16,7 +16,7 @@ export const makeRoomAdvice =
 /** Reports a rebuild or rebalance that has stopped for lack of space. A drain is part of either. */
 export function noSpaceFindings(movement: readonly TaskView[]): Finding[] {
   return movement
-    .filter(task => task.state === 'no_space' && task.kind !== 'drain')
+    .filter(task => task.state === 'no_space' && !['drain', 'replace'].includes(task.kind))
     .map(task => ({
       health: 'warn' as const,
       code: `${task.kind}_no_space`,

@@ -21,6 +21,7 @@ import {
   width,
 } from '../../../data/state.ts'
 import type { ClaimOutcome } from '../../../state/documents/tie-break.ts'
+import { countReplicas } from '../../../state/holdings.ts'
 import { policiesReadBy } from '../../../state/lookups.ts'
 import { blockedIoFindings, blockingPeers, effectivePolicyState } from '../blocked-io.ts'
 import { capacityView, type DiskCapacity } from '../capacity/capacity-view.ts'
@@ -45,9 +46,6 @@ import { alertTargetFindings } from './alert-findings.ts'
 import { authorityFindings } from './authority-findings.ts'
 import { type CacheFailures, cacheFindings } from './cache-findings.ts'
 import { type Subject, withCauses, zoneFindings } from './causes.ts'
-import { marginFindings } from './margin-findings.ts'
-import { assessLosses, survivalOf } from './survival.ts'
-import { countReplicas } from '../../../state/holdings.ts'
 import { clockFindings } from './clock-findings.ts'
 import { commandFindings } from './command-findings.ts'
 import { cutOffFindings, cutOffVolumes, exclusionFindings } from './cut-off-peers.ts'
@@ -77,6 +75,7 @@ import { lostBlockFindings } from './lost-blocks.ts'
 import { lostRangeFindings } from './lost-ranges.ts'
 import { lostWritesFinding } from './lost-writes.ts'
 import { withMaintenance } from './maintenance-findings.ts'
+import { marginFindings } from './margin-findings.ts'
 import { downPeerAdvice, writeOffAdvice } from './offline-advice.ts'
 import { keyFindings, reservationFindings } from './option-findings.ts'
 import { type DiskQueues, overloadFindings } from './overload.ts'
@@ -84,6 +83,7 @@ import { projectFindings } from './project-findings.ts'
 import { rebuildForecast } from './rebuild-forecast.ts'
 import { singleReplicaFindings } from './redundancy-findings.ts'
 import { removedDriveFindings } from './removed-drives.ts'
+import { replacementAdvice, replacementFindings } from './replacement-findings.ts'
 import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
 import { scheduleFindings } from './schedule-findings.ts'
@@ -99,6 +99,7 @@ import {
   snapshotSpaceFindings,
   withRecycleBinAdvice,
 } from './space-findings.ts'
+import { assessLosses, survivalOf } from './survival.ts'
 import { pausedTaskFindings, resumeRebuildAdvice } from './task-findings.ts'
 import { claimFindings } from './tie-break-findings.ts'
 import { unrepairedBlockFindings } from './unrepaired-blocks.ts'
@@ -258,6 +259,7 @@ export function clusterStatus(reported: StatusInput): StatusView {
     ...projectFindings(state),
     ...flappingFindings(state, input.backoffs),
     ...movementFindings(input.movement),
+    ...replacementFindings(state),
   ]
   // A refused clone opens no disk and has a stale state, so any other advice would be wrong.
   const own = state.duplicate ? consensus : [...consensus, ...withRecycleBinAdvice(state, others)]
@@ -397,14 +399,12 @@ function downFinding(state: ClusterState, peer: PeerRecord): Finding {
   const { id, name } = peer
   const own = state.disks.filter(disk => disk.peer === id)
   const isGivenUp = own.length > 0 && own.every(disk => disk.state === 'out')
-  const detail = isGivenUp
-    ? ': it has been down so long that its replicas are being rebuilt elsewhere'
-    : ''
+  const detail = isGivenUp ? ': its replicas are being rebuilt elsewhere' : ''
   return {
     health: 'warn',
     code: 'peer_down',
     message: `peer ${name} is down${detail}${rebuildForecast(state, own)}`,
-    next: downPeerAdvice(state, name, own, isGivenUp),
+    next: replacementAdvice(state, peer) ?? downPeerAdvice(state, name, own, isGivenUp),
     about: [`peer ${id}`],
   }
 }
@@ -621,17 +621,17 @@ export function taskView(task: TaskProgress): TaskView {
   return { id, kind, state, done, total, unit, message, ...unmeasured }
 }
 
-/** Reports blocked tasks, which do not finish without the operator's help. */
+/** Reports blocked tasks, which do not finish without the operator's help. A replacement has its own finding. */
 function movementFindings(movement: readonly TaskView[]): Finding[] {
   return movement
-    .filter(task => task.state === 'blocked')
+    .filter(task => task.state === 'blocked' && task.kind !== 'replace')
     .map(task => ({
       health: 'warn' as const,
       code: 'placement_blocked',
       message: task.message ?? task.id,
       next:
         task.kind === 'drain'
-          ? 'add disks that the policies can use, or cancel the drain'
+          ? 'add disks that the policies can use, or cancel the drain; to exchange a peer: shoal peer replace OLD NEW'
           : 'correct the rack and zone of the peers named above: shoal peer set PEER --domain rack=RACK,zone=ZONE',
     }))
 }

@@ -4,7 +4,7 @@
 import { ShoalError } from '../../../common/errors.ts'
 import { proposeAll } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import { setDisk, updatePeer } from '../../../data/command.ts'
+import { type Command, setDisk, updatePeer } from '../../../data/command.ts'
 import {
   availableDisks,
   availableDisksWithout,
@@ -120,11 +120,12 @@ export class Peers {
 
   /**
    * Marks the peer and its disks as `out`. The reconciler deletes them once nothing depends on
-   * them. A restricted client first loses its grants, which fences it.
+   * them. A restricted client first loses its grants, which fences it. `guards` are proposed with the
+   * removal, which fails if one of them does.
    * @throws ShoalError `would_lose_data` if data or redundancy would be lost; `busy` if the peer
    *   holds data or has volumes attached; `conflict` if no other peer could vote.
    */
-  async remove(name: string, options: RemovalOptions): Promise<PeerView> {
+  async remove(name: string, options: RemovalOptions, guards: Command[] = []): Promise<PeerView> {
     const { state, peer, disks } = await this.#removable(name, options)
     if (peer.grants) {
       // A hostile client could otherwise prevent its removal by attaching a volume again.
@@ -135,6 +136,7 @@ export class Peers {
       for (const reader of attachedOn(state, peer.id)) await releaseReader(this.#cluster, reader)
     }
     await proposeAll(this.#cluster, [
+      ...guards,
       ...disks.map(disk => setDisk(disk.id, { state: 'out' })),
       updatePeer(peer.id, { state: 'out' }),
     ])

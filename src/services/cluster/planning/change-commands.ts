@@ -10,6 +10,7 @@ import type {
   PeerRecord,
   PolicyRecord,
 } from '../../../data/state.ts'
+import { replacements, replacementTaskId } from '../../../state/documents/replacements.ts'
 import { findPolicy } from '../../../state/lookups.ts'
 import { followPolicyRename } from '../../schedule-rules/records.ts'
 import { findPeer } from '../membership/peers.ts'
@@ -34,7 +35,7 @@ export function commandsFor(
     case 'disk_set':
       return diskSettings(findDisk(state, change.disk), findDisk(after, change.disk))
     case 'peer_state':
-      return peerState(findPeer(state, change.peer), change.state)
+      return peerState(state, findPeer(state, change.peer), change.state)
     case 'peer_domains':
       return change.peers.map((name): Command => {
         const { id, domains } = findPeer(after, name)
@@ -54,8 +55,13 @@ function diskState(disk: DiskRecord, wanted: MemberState): Command[] {
   return [setDisk(disk.id, { state: wanted })]
 }
 
-function peerState(peer: PeerRecord, wanted: MemberState): Command[] {
+function peerState(state: ClusterState, peer: PeerRecord, wanted: MemberState): Command[] {
   if (peer.state === wanted) return []
+  if (wanted === 'in' && replacements.get(state, `${peer.id}`)) {
+    throw new ShoalError('conflict', `peer ${peer.name} is being replaced`, {
+      next: `to keep it: shoal task cancel ${replacementTaskId(peer.name)}`,
+    })
+  }
   checkTransition(`peer ${peer.name}`, peer.state, wanted)
   return [updatePeer(peer.id, { state: wanted })]
 }

@@ -1,6 +1,6 @@
 // Chooses the redundancy of the policy that a cluster creates for itself. A single peer with several
 // disks keeps two replicas on different disks. From two peers on, there is one replica per peer with
-// disks, up to three. The policy never loses any, and the adjustments end once the operator chooses a
+// disks, up to three. The policy loses one only by `undoGrowth`, and the adjustments end once the operator chooses a
 // redundancy.
 import { defaultMinInSync, defaults } from '../../../common/defaults.ts'
 import type { Command } from '../../../data/command.ts'
@@ -8,8 +8,10 @@ import {
   type ClusterState,
   type DiskRecord,
   type PolicyRecord,
+  redundancyText,
   width,
 } from '../../../data/state.ts'
+import { replacements } from '../../../state/documents/replacements.ts'
 import { adjustedMinInSync } from './min-in-sync.ts'
 
 /** The used and the free bytes of the disks that have reported them, by disk ID. */
@@ -20,8 +22,11 @@ const mirroredFillMax = 0.75
 /** Nor is it added if less than this part of the disks could be used, because one is much larger. */
 const mirroredShareMin = 0.25
 
+/** A peer that is being replaced does not count beside its successor. */
 function usableDisks(state: ClusterState): DiskRecord[] {
   const peers = new Set(state.peers.filter(peer => peer.state === 'in').map(peer => peer.id))
+  for (const { old, successor } of replacements.all(state).values())
+    if (state.disks.some(disk => disk.peer === successor)) peers.delete(old)
   return state.disks.filter(disk => disk.state === 'in' && disk.weight > 0 && peers.has(disk.peer))
 }
 
@@ -74,6 +79,37 @@ function wantedRedundancy(state: ClusterState, policy: PolicyRecord, spaces: Spa
   const isMirrorDue =
     copies === 1 && canMirrorDisks(state) && hasRoomToMirror(state, spaces) && !hasLocks(state)
   return isMirrorDue ? initialRedundancy(state) : { copies, failure_domain: policy.failure_domain }
+}
+
+/**
+ * Returns the command that takes back the replica which the automatic policy has gained from the disks of
+ * the peer `successor`, when that turns out to replace the peer `old`. `effect` completes "This will ...".
+ */
+export function undoGrowth(state: ClusterState, old: number, successor: number) {
+  const policy = state.policies.find(one => one.id === state.automatic_policy)
+  // Peers that are down count too, because they may return.
+  const disks = state.disks.filter(
+    disk => disk.peer !== old && (disk.state !== 'out' || state.given_up.includes(disk.id)),
+  )
+  const owners = new Set(disks.map(disk => disk.peer))
+  if (!policy || policy.failure_domain === 'disk' || !owners.has(successor)) return undefined
+  if (width(policy) !== owners.size + 1) return undefined
+  const { copies, failure_domain } =
+    owners.size > 1
+      ? { copies: owners.size, failure_domain: policy.failure_domain }
+      : initialRedundancy({ ...state, disks })
+  if (copies === 0) return undefined
+  const min_in_sync = Math.min(policy.min_in_sync, defaultMinInSync(copies))
+  const placement = { redundancy: { replicas: { copies } }, min_in_sync, failure_domain }
+  const unchanged = { class: null, rules: null }
+  const command: Command = {
+    type: 'set_policy_placement',
+    policy: policy.id,
+    ...placement,
+    ...unchanged,
+  }
+  const kept = `${redundancyText(placement)}, one per ${failure_domain}`
+  return { command, effect: `reduce policy ${policy.name} to ${kept}` }
 }
 
 /**

@@ -1,8 +1,14 @@
-// Presents each draining disk and peer as a task. Progress is the number of PGs that still have a
-// member there. `Movement` adds these tasks to the task list.
+// Presents each draining disk and peer, and each replacement of a peer, as a task. Progress is the
+// number of PGs that still have a member there. `Movement` adds these tasks to the task list.
 
 import type { ClusterState } from '../../../data/state.ts'
+import {
+  type Replacement,
+  replacements,
+  replacementTaskId,
+} from '../../../state/documents/replacements.ts'
 import { countReplicas } from '../../../state/holdings.ts'
+import { progressOf } from '../replacement/plan.ts'
 import type { TaskView } from './task-view.ts'
 
 /** What the movement of the whole cluster means for a drain that has not finished. */
@@ -17,21 +23,55 @@ export interface DrainOutlook {
   isPaused: boolean
 }
 
-/** Returns one task for each draining disk and peer. */
+/** Returns one task for each draining disk and peer. That of a replacement includes the drain of its peer. */
 export function drainTasks(state: ClusterState, outlook: DrainOutlook): TaskView[] {
   const held = countReplicas(state)
   const task = (id: string, what: string, left: number) => drainTask({ id, what, left, ...outlook })
   const disks = state.disks
     .filter(disk => disk.state === 'draining')
     .map(disk => task(`drain-disk-${disk.id}`, `disk ${disk.id}`, held(disk.id).pgs))
+  // A removed peer keeps its last state, in which its own replacement never ends.
+  const replacing = state.removed ? [] : [...replacements.all(state).values()]
+  const copying = outlook.isPaused ? 'paused' : outlook.lacksSpace ? 'no_space' : 'running'
   const peers = state.peers
-    .filter(peer => peer.state === 'draining')
+    .filter(peer => peer.state === 'draining' && replacing.every(one => one.old !== peer.id))
     .map(peer => {
       const own = state.disks.filter(disk => disk.peer === peer.id)
       const left = own.reduce((sum, disk) => sum + held(disk.id).pgs, 0)
       return task(`drain-peer-${peer.name}`, `peer ${peer.name}`, left)
     })
-  return [...disks, ...peers]
+  return [
+    ...disks,
+    ...peers,
+    ...replacing.flatMap(one => replacementTask(state, one, copying) ?? []),
+  ]
+}
+
+/** Returns the task of a replacement. `copying` is the state of the movement of replicas. */
+function replacementTask(
+  state: ClusterState,
+  replacement: Replacement,
+  copying: 'running' | 'paused' | 'no_space',
+): TaskView | undefined {
+  const progress = progressOf(state, replacement)
+  if (!progress) return undefined
+  const { old, step, left } = progress
+  const describe = () => {
+    if (step.type === 'wait') return { state: 'blocked', message: `${step.why}; ${step.next}` }
+    if (step.type === 'copy') {
+      const unfit = copying === 'no_space' ? ', and they do not fit: shoal df' : ''
+      return {
+        state: copying,
+        message: `${left} replicas of ${old.name} remain to be copied${unfit}`,
+      }
+    }
+    const isEmpty = step.type === 'remove' || step.type === 'leave'
+    return { state: 'running', message: `${isEmpty ? 'removing' : 'emptying'} ${old.name}` }
+  }
+  const total = Math.max(replacement.replicas, left)
+  const amounts = { done: total - left, total, unit: 'items', members_left: left }
+  const id = replacementTaskId(old.name)
+  return { id, kind: 'replace', ...describe(), ...amounts, rate: null, eta_seconds: null }
 }
 
 interface Drain extends DrainOutlook {

@@ -16,6 +16,7 @@ import {
 } from '../../../state/conversion.ts'
 import { pendingConversions, waitingVolumes } from '../../../state/documents/pending-conversions.ts'
 import type { PlacementService } from '../planning/placement-service.ts'
+import type { Replacements } from '../replacement/replacements.ts'
 import { allSweeps } from '../sweeps.ts'
 import { type Movement, rebalanceId, rebuildId } from './movement.ts'
 import { idleScrubTask, type RunningScrub, scrubbedDisk } from './scrub-tasks.ts'
@@ -25,6 +26,7 @@ import type { TaskView } from './task-view.ts'
 export interface TaskControlInit {
   movement: Movement
   placement: PlacementService
+  replacements: Replacements
   list: () => Promise<TaskView[]>
   runningScrubs: () => Promise<readonly RunningScrub[]>
 }
@@ -54,13 +56,13 @@ export class TaskControl {
   }
 
   /**
-   * Pauses or resumes a task, and returns the task that this applied to. A drain is part of the
-   * rebalance, and a resync is part of the rebuild. Idempotent.
+   * Pauses or resumes a task, and returns the task that this applied to. A drain or a replacement is
+   * part of the rebalance, and a resync is part of the rebuild. Idempotent.
    * @throws ShoalError `unsupported` for the preparation of a disk.
    */
   async setPaused(id: string, isPaused: boolean): Promise<TaskView> {
     const task = await this.show(id)
-    if (task.kind === rebalanceId || task.kind === 'drain') {
+    if ([rebalanceId, 'drain', 'replace'].includes(task.kind)) {
       await this.#init.movement.pause(isPaused)
       return this.show(rebalanceId)
     }
@@ -74,8 +76,8 @@ export class TaskControl {
   }
 
   /**
-   * Abandons a flatten, a scrub, a drain, or a change of policy or key, which is reversed. A dry run
-   * only checks. The message of the result describes what remains.
+   * Abandons a flatten, a scrub, a drain, a replacement, or a change of policy or key, which is
+   * reversed. A dry run only checks. The message of the result describes what remains.
    * @throws ShoalError `refused` for any other task.
    */
   async cancel(id: string, isDryRun: boolean): Promise<TaskView> {
@@ -89,6 +91,7 @@ export class TaskControl {
 
   async #planCancellation(task: TaskView): Promise<Cancellation> {
     if (task.kind === 'drain') return this.#planUndrain(task.id)
+    if (task.kind === 'replace') return this.#init.replacements.planCancellation(task.id)
     if (task.kind === 'scrub') return this.#planEndOfScrub(task.id)
     const state = await this.#cluster.state()
     const waiting = waitingVolumes(state).find(one => `convert-${one.name}` === task.id)

@@ -1,0 +1,70 @@
+import { Args, Flags } from '@oclif/core'
+import type { ApiClient } from '../../api/client.ts'
+import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
+import { followSweep } from '../../cli/follow-sweep.ts'
+import { hasCode } from '../../cli/repeatable.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { Progress } from '../../common/text/progress.ts'
+
+export default class PeerReplace extends ShoalCommand {
+  static override summary = 'Replace a dead or a working peer by one that has joined'
+  static override description =
+    'Once NEW has a disk, a background task moves or rebuilds the replicas of OLD, and then removes OLD. ' +
+    'NEW gets the zone and the rack of OLD unless it has its own. The task waits while volumes are in ' +
+    'use on OLD, and never gives up data. It survives restarts, and shoal task cancel ends it.'
+  static override examples = [
+    '<%= config.bin %> peer replace p2 p4 --dry-run',
+    '<%= config.bin %> peer replace p2 p4 --confirm p2 --wait',
+  ]
+  static override args = {
+    old: Args.string({ required: true, description: 'the peer to remove' }),
+    new: Args.string({ required: true, description: 'its successor' }),
+  }
+  static override flags = {
+    ...confirmFlags,
+    'dry-run': Flags.boolean({
+      char: 'n',
+      description: 'show the steps, without changing anything',
+      default: false,
+    }),
+    wait: Flags.boolean({ description: 'show the progress until OLD is removed' }),
+  }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(PeerReplace)
+    const api = this.client(flags)
+    const input = { params: { name: args.old }, body: { successor: args.new } }
+    const plan = await api.call('peer.replace', { ...input, query: { dry_run: true } })
+    if (flags['dry-run']) {
+      this.print(flags.json, plan, () => ['this would:', ...plan.effects].join('\n  '))
+      return this.note('dry run: nothing was changed')
+    }
+    await this.confirmDestructive(plan.effects.join('; '), args.old, flags)
+    const started = await api.call('peer.replace', { ...input, query: {} })
+    const { task } = started
+    while (flags.wait && !(await isRemoved(api, args.old, task))) {
+      const progress = flags.json ? null : new Progress(`replacement of ${args.old}`, 'items')
+      await followSweep(api, task, progress, text => this.note(text))
+    }
+    this.print(flags.json, started, () =>
+      flags.wait
+        ? `${args.new} has replaced ${args.old}`
+        : `replacing ${args.old} by ${args.new}: shoal task show ${task}`,
+    )
+  }
+}
+
+/** @throws ShoalError `conflict` if the peer remains although its task has ended. */
+async function isRemoved(api: ApiClient, name: string, task: string): Promise<boolean> {
+  const isRunning = (await api.call('task.list')).some(one => one.id === task)
+  if (isRunning) return false
+  const peer = await api.call('peer.show', { params: { name } }).catch(thrown => {
+    // The command may be connected to the removed peer itself.
+    if (hasCode(thrown, 'not_found', 'no_cluster')) return undefined
+    throw thrown
+  })
+  if (!peer || peer.state === 'out') return true
+  throw new ShoalError('conflict', `the replacement of ${name} was cancelled`, {
+    next: 'repeat the command to start it again',
+  })
+}

@@ -1,0 +1,139 @@
+// Decides the next step of the replacement of a peer, as a pure function of the cluster state
+// (docs/decisions/0127-a-replacement-is-a-document.md). `Replacements` takes the step on the leader, and the
+// task list and the status describe it.
+import {
+  attachedOn,
+  type ClusterState,
+  type PeerRecord,
+  redundancyText,
+  width,
+} from '../../../data/state.ts'
+import type { Replacement } from '../../../state/documents/replacements.ts'
+import { isStrandedReader } from '../../../state/exports/readers.ts'
+import { countReplicas } from '../../../state/holdings.ts'
+import { adoptCommand } from '../membership/replaced-peers.ts'
+import { maxReplicasWithout } from '../placement-input.ts'
+import { worthGivingUp } from '../planning/worth-giving-up.ts'
+
+/** What a replacement needs next. */
+export type Step =
+  /** The operator must act. `why` completes "the replacement waits, because". */
+  | { type: 'wait'; why: string; next: string }
+  | { type: 'drain' }
+  /** The replicas of these disks are rebuilt, without the usual wait for their return. */
+  | { type: 'give_up'; disks: number[] }
+  | { type: 'copy' }
+  | { type: 'remove' }
+  /** The old peer is out. The reconciler deletes its record once it no longer votes. */
+  | { type: 'leave' }
+
+/** A replacement whose old peer still has a record. `left` is the number of replicas still to be made. */
+export interface Progress {
+  old: PeerRecord
+  step: Step
+  left: number
+}
+
+const namesShownMax = 3
+
+/** Returns how far the replacement has come, or undefined if it is complete. */
+export function progressOf(state: ClusterState, replacement: Replacement): Progress | undefined {
+  const old = state.peers.find(peer => peer.id === replacement.old)
+  if (!old) return undefined
+  const held = countReplicas(state)
+  const sum = (peer: number, field: 'pgs' | 'outOfSync') =>
+    disksOf(state, peer).reduce((total, disk) => total + held(disk.id)[field], 0)
+  const remaining = sum(old.id, 'pgs')
+  const left = Math.max(remaining, sum(replacement.successor, 'outOfSync'))
+  const successor = state.peers.find(peer => peer.id === replacement.successor)
+  if (old.state === 'out') return { old, left, step: { type: 'leave' } }
+  if (successor?.state !== 'in') return { old, left, step: awaitSuccessor(old, successor) }
+  const step =
+    (remaining > 0 ? awaitRoom(state, old, successor) : undefined) ??
+    vacate(state, old) ??
+    (remaining > 0 ? awaitOnlyCopies(state, old, successor) : undefined) ??
+    (left > 0 ? { type: 'copy' } : (awaitClients(state, old) ?? { type: 'remove' }))
+  return { old, left, step }
+}
+
+function disksOf(state: ClusterState, peer: number) {
+  return state.disks.filter(disk => disk.peer === peer)
+}
+
+function awaitSuccessor(old: PeerRecord, successor: PeerRecord | undefined): Step {
+  const another = `name another peer: shoal peer replace ${old.name} NEW`
+  if (successor?.state !== 'down')
+    return { type: 'wait', why: 'its successor is draining or was removed', next: another }
+  const next = `start shoal on ${successor.name}, or ${another}`
+  return { type: 'wait', why: `${successor.name} is down`, next }
+}
+
+/** Nothing moves before the successor has a disk, because it would then have to move twice. */
+function awaitRoom(state: ClusterState, old: PeerRecord, successor: PeerRecord): Step | undefined {
+  const add = `on ${successor.name}: shoal disk add DEV`
+  if (!disksOf(state, successor.id).some(disk => disk.state === 'in')) {
+    const reuse = `; or, for an intact disk of ${old.name}: ${adoptCommand(old.name)}`
+    const next = old.state === 'down' ? add + reuse : add
+    return { type: 'wait', why: `${successor.name} has no disk`, next }
+  }
+  const own = new Set(disksOf(state, old.id).map(disk => disk.id))
+  const placesOf = maxReplicasWithout(state, own)
+  const short = state.policies.find(
+    policy =>
+      policy.pgs.some(pg => pg.members.some(disk => own.has(disk))) &&
+      placesOf(policy) < width(policy),
+  )
+  if (!short) return undefined
+  return {
+    type: 'wait',
+    why: `policy ${short.name} (${redundancyText(short)}) has too few eligible disks without ${old.name}`,
+    next: `${add}; or compare the zone, class and labels with: shoal policy show ${short.name}`,
+  }
+}
+
+/** A dead peer stays `down`, so that its disks can still be adopted, or are taken back if it returns. */
+function vacate(state: ClusterState, old: PeerRecord): Step | undefined {
+  if (old.state === 'in') return { type: 'drain' }
+  if (old.state !== 'down') return undefined
+  const kept = disksOf(state, old.id)
+    .filter(disk => ['in', 'down'].includes(disk.state) && !state.missing.includes(disk.id))
+    .map(disk => disk.id)
+  const disks = worthGivingUp(state, kept)
+  return disks.length > 0 ? { type: 'give_up', disks } : undefined
+}
+
+/** Only the operator may give up data that nothing else has. */
+function awaitOnlyCopies(state: ClusterState, old: PeerRecord, to: PeerRecord): Step | undefined {
+  if (old.state !== 'down') return undefined
+  const held = countReplicas(state)
+  const disk = disksOf(state, old.id).find(
+    ({ id }) => held(id).soleReplicas > 0 || state.missing.includes(id),
+  )
+  if (!disk) return undefined
+  const writeOff = state.missing.includes(disk.id)
+    ? `shoal disk remove ${disk.id} --force`
+    : 'shoal policy recover POLICY'
+  return {
+    type: 'wait',
+    why: `disk ${disk.id} (${disk.path}) may have the only current copy of some data`,
+    next: `on ${to.name}: ${adoptCommand(old.name)}; if it is permanently lost: ${writeOff}`,
+  }
+}
+
+/** Returns the names of the volumes that must leave a peer before its removal, or an empty text. */
+export function volumesToMove(state: ClusterState, peer: PeerRecord): string {
+  const held = attachedOn(state, peer.id).filter(one => !isStrandedReader(state, one))
+  const more = held.length > namesShownMax ? ` and ${held.length - namesShownMax} more` : ''
+  const names = held.slice(0, namesShownMax).map(one => one.name)
+  return names.join(', ') + more
+}
+
+function awaitClients(state: ClusterState, old: PeerRecord): Step | undefined {
+  const names = volumesToMove(state, old)
+  if (names === '') return undefined
+  return {
+    type: 'wait',
+    why: `volumes are in use on ${old.name}: ${names}`,
+    next: `move their clients to another peer, or for each: shoal volume release VOLUME --peer ${old.name}`,
+  }
+}

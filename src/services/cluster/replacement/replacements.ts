@@ -1,0 +1,164 @@
+// Implements `shoal peer replace`. A request records the replacement in a document, and the leader then
+// takes the steps of plan.ts until the old peer is gone, so the task survives any restart.
+import { ShoalError } from '../../../common/errors.ts'
+import type { Loop, Loops } from '../../../common/loop.ts'
+import { proposeAll, revise } from '../../../data/batches.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import { type Command, updatePeer } from '../../../data/command.ts'
+import type { ClusterState, PeerRecord } from '../../../data/state.ts'
+import {
+  type Replacement,
+  replacements,
+  replacementTaskId,
+} from '../../../state/documents/replacements.ts'
+import { countReplicas } from '../../../state/holdings.ts'
+import { explainLock } from '../../../state/locks.ts'
+import { findPeer, type Peers } from '../membership/peers.ts'
+import { undoGrowth } from '../policies/default-policy.ts'
+import { progressOf, volumesToMove } from './plan.ts'
+
+const passMs = 1_000
+/** Events invalidate the cached state earlier on any change. */
+const stateAgeMsMax = 60_000
+
+/** The result of a request. Each of the `effects` completes the sentence "This will ...". */
+export interface StartedReplacement {
+  task: string
+  effects: string[]
+}
+
+/** The service that starts, advances and cancels the replacements of peers. */
+export class Replacements {
+  readonly #cluster: ClusterPort
+  readonly #peers: Peers
+
+  constructor(cluster: ClusterPort, peers: Peers) {
+    this.#cluster = cluster
+    this.#peers = peers
+  }
+
+  /**
+   * Starts to replace the peer `name` by the member `successor`. Repeating it succeeds, and another
+   * successor takes the place of the first. A dry run changes nothing.
+   * @throws ShoalError `not_found` for an unknown peer; `conflict` if the successor is unsuitable;
+   *   `refused` if a lock keeps the default policy from shrinking; `unsupported` below cluster level 2.
+   */
+  async begin(name: string, successor: string, isDryRun: boolean): Promise<StartedReplacement> {
+    await this.#cluster.catchUp()
+    const first = await this.#cluster.state()
+    let { effects } = planStart(first, name, successor)
+    if (!isDryRun) {
+      const why = 'a lock protects the replicas that the default policy has gained'
+      await revise(this.#cluster, 'placement', state => {
+        const plan = planStart(state, name, successor)
+        effects = plan.effects
+        return plan.commands
+      }).catch(explainLock(first, why))
+    }
+    return { task: replacementTaskId(name), effects }
+  }
+
+  /**
+   * Returns what the cancellation of the task `id` leaves, and the function that performs it.
+   * @throws ShoalError `refused` once the old peer is being removed, also from that function.
+   */
+  async planCancellation(id: string) {
+    const find = (state: ClusterState) => {
+      const old = state.peers.find(peer => replacementTaskId(peer.name) === id)
+      if (old && old.state !== 'out') return old
+      throw new ShoalError('refused', `${id} can no longer be cancelled`, {
+        why: 'the old peer is empty, and is being removed',
+        next: 'to use that machine again, run there: shoal cluster leave, then shoal cluster join',
+      })
+    }
+    const { name, state: before } = find(await this.#cluster.state())
+    const run = () =>
+      revise(this.#cluster, 'placement', state => {
+        const old = find(state)
+        const undrain = old.state === 'draining' ? [updatePeer(old.id, { state: 'in' })] : []
+        return [write(state, old.id, undefined), ...undrain]
+      })
+    const data =
+      before === 'down' ? 'a rebuild that has begun continues' : 'its share of the data moves back'
+    return { effect: `both peers stay members, ${name} is not removed, and ${data}`, run }
+  }
+
+  /** Starts the loop that advances the replacements while this peer leads. */
+  start(loops: Loops, isMember: () => boolean): Loop {
+    return loops.repeat('replace a peer', passMs, () => (isMember() ? this.pass() : undefined))
+  }
+
+  /** Takes one step of each replacement. Each step fails if the task was cancelled or changed meanwhile. */
+  async pass(): Promise<void> {
+    const state = await this.#cluster.state(stateAgeMsMax)
+    if (!state.is_leader || state.unreported) return
+    for (const replacement of replacements.all(state).values()) {
+      const progress = progressOf(state, replacement)
+      const guard = write(state, replacement.old, replacement)
+      if (!progress) await this.#cluster.propose(write(state, replacement.old, undefined))
+      else if (progress.step.type === 'drain')
+        await proposeAll(this.#cluster, [guard, updatePeer(replacement.old, { state: 'draining' })])
+      // This command cannot be part of a batch. It needs no guard, because a cancellation does not undo it.
+      else if (progress.step.type === 'give_up')
+        await this.#cluster.propose({ type: 'give_up_disks', disks: progress.step.disks })
+      else if (progress.step.type === 'remove')
+        await this.#peers.remove(progress.old.name, { force: false, allow_degraded: false }, [
+          guard,
+        ])
+    }
+  }
+}
+
+function write(state: ClusterState, old: number, value: Replacement | undefined): Command {
+  return { type: 'write_documents', writes: [replacements.write(state, `${old}`, value)] }
+}
+
+function planStart(state: ClusterState, name: string, successorName: string) {
+  const [old, successor] = [findPeer(state, name), findPeer(state, successorName)]
+  refuseUnsuitable(state, old, successor)
+  const held = countReplicas(state)
+  const own = state.disks.filter(disk => disk.peer === old.id)
+  const replicas = own.reduce((sum, disk) => sum + held(disk.id).pgs, 0)
+  const total = Math.max(replicas, replacements.get(state, `${old.id}`)?.replicas ?? 0)
+  const commands = [write(state, old.id, { old: old.id, successor: successor.id, replicas: total })]
+  const effects: string[] = []
+  const { rack, zone } = old.domains
+  if (successor.domains.zone === '' && successor.domains.rack === '' && (rack || zone)) {
+    commands.push(updatePeer(successor.id, { domains: old.domains }))
+    effects.push(`give ${successor.name} the zone and the rack of ${name}`)
+  }
+  // Only a peer that has joined later can have made the default policy grow.
+  const shrink = successor.id > old.id ? undoGrowth(state, old.id, successor.id) : undefined
+  if (shrink) {
+    // Without the drain, the policy might drop the successor's replicas instead.
+    if (old.state === 'in') commands.push(updatePeer(old.id, { state: 'draining' }))
+    commands.push(shrink.command)
+    effects.push(shrink.effect)
+  }
+  const verb = old.state === 'down' ? 'rebuild' : 'move'
+  if (replicas > 0) effects.push(`${verb} the ${replicas} replicas or shards of ${name} elsewhere`)
+  const volumes = volumesToMove(state, old)
+  if (volumes !== '') effects.push(`wait until you have moved the clients of ${volumes}`)
+  return { commands, effects: [...effects, `permanently remove ${name}`] }
+}
+
+function refuseUnsuitable(state: ClusterState, old: PeerRecord, successor: PeerRecord): void {
+  const refuse = (why: string, next: string) => {
+    throw new ShoalError('conflict', `${successor.name} cannot replace ${old.name}`, { why, next })
+  }
+  const join = 'join the new machine first: shoal cluster token'
+  if (state.level < 2) {
+    throw new ShoalError('unsupported', 'replacing a peer in one task needs cluster level 2', {
+      next: `shoal cluster upgrade; if ${old.name} is dead, add the new disks, then: shoal peer remove ${old.name} --force`,
+    })
+  }
+  if (old.id === successor.id)
+    refuse('they are the same peer', `to reinstall it: shoal cluster token --replace ${old.name}`)
+  if (old.client) refuse('a client holds no data', `shoal peer remove ${old.name}`)
+  if (old.state === 'out') refuse(`${old.name} is already being removed`, 'shoal task list')
+  if (successor.state !== 'in') refuse(`${successor.name} is ${successor.state}`, 'shoal status')
+  if (replacements.get(state, `${successor.id}`)) refuse('it is being replaced itself', join)
+  if (successor.client) refuse('it is a client, which neither stores nor votes', join)
+  if (successor.witness && state.disks.some(disk => disk.peer === old.id))
+    refuse('it is a witness, which has no disks', join)
+}
