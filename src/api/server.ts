@@ -99,9 +99,9 @@ function describeViolation({ instancePath, params, message }: FastifySchemaValid
   const { additionalProperty: unknown, missingProperty: missing } = params
   const parts = [...instancePath.split('/').slice(1), unknown ?? missing ?? []].flat()
   const field = parts.join('.') || 'body'
-  if (unknown !== undefined) return { field, message: `unknown field ${field}` }
-  if (missing !== undefined) return { field, message: `missing field ${field}` }
-  return { field, message: `invalid ${field}: ${message}` }
+  if (unknown !== undefined) return { field, fault: 'unknown', message: `unknown field ${field}` }
+  if (missing !== undefined) return { field, fault: 'missing', message: `missing field ${field}` }
+  return { field, fault: 'value', message: `invalid ${field}: ${message}` }
 }
 
 function fromFastify(error: FastifyError, bodyLimit = bodyBytesMax): ShoalError {
@@ -118,7 +118,7 @@ function fromFastify(error: FastifyError, bodyLimit = bodyBytesMax): ShoalError 
     return new ShoalError('bad_request', invalid?.message ?? error.message, {
       why: 'the request does not match the schema of this route',
       next: 'GET /v1/openapi.json describes the schema',
-      data: invalid ? { invalid_field: invalid.field } : null,
+      data: invalid ? { invalid_field: invalid.field, field_fault: invalid.fault } : null,
     })
   }
   const placement = error as unknown as { name: string; hint?: string }

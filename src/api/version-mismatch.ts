@@ -34,7 +34,7 @@ export async function explainNoField(
   error: Error,
   fetchVersion: () => Promise<string>,
 ): Promise<Error> {
-  const isRefused = error instanceof ShoalError && /^(unknown|missing) field /.test(error.message)
+  const isRefused = error instanceof ShoalError && ['unknown', 'missing'].includes(faultOf(error))
   if (!isRefused && !(error instanceof TypeError)) return error
   const own = programVersion()
   const version = await fetchVersion().catch(() => own)
@@ -46,6 +46,11 @@ export async function explainNoField(
     why: `it runs version ${version}, and ${effect}; this command is version ${own}`,
     next: restartAdvice,
   })
+}
+
+/** Daemons up to release 1.1 state what is wrong with a field only in the message. */
+function faultOf({ data, message }: ShoalError): string {
+  return String(data?.field_fault ?? /^(\w+) field /.exec(message)?.[1])
 }
 
 function describeVersion(document: string): string {

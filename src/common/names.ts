@@ -17,6 +17,7 @@ export function checkName(kind: string, text: string): string {
   throw new ShoalError('usage', `invalid ${kind} name "${text}"`, {
     why: 'a name has 1 to 63 characters from a-z 0-9 . _ - and starts with a letter or digit',
     next: suggestName(text),
+    data: { concerns: 'name' },
   })
 }
 
@@ -48,6 +49,7 @@ export function checkNewVolumeName(text: string): string {
   throw new ShoalError('usage', `invalid volume name "${text}"`, {
     why: 'names that end in -part and a number are reserved for the partitions of volumes',
     next: `try ${text.replace(/-part(\d+)$/, '_part$1')}`,
+    data: { concerns: 'name' },
   })
 }
 

@@ -51,6 +51,7 @@ export function findVolume(state: ClusterState, name: string): VolumeRecord {
   }
   throw new ShoalError('not_found', `volume ${name} does not exist`, {
     next: 'list the volumes: shoal volume list',
+    data: { concerns: 'volume' },
   })
 }
 
@@ -135,5 +136,6 @@ export function findPolicy(state: ClusterState, name: string): PolicyRecord {
   if (policy) return policy
   throw new ShoalError('not_found', `policy ${name} does not exist`, {
     next: 'list the policies: shoal policy list',
+    data: { concerns: 'policy' },
   })
 }

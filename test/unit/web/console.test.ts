@@ -7,10 +7,12 @@ import fastify from 'fastify'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { serveConsole } from '../../../src/api/console-files.ts'
+import { fieldOf } from '../../../src/clients/web/data/action.ts'
 import { failureDomains } from '../../../src/clients/web/data/failure-domains.ts'
 import { historyMs, IoHistory } from '../../../src/clients/web/data/io-history.ts'
 import { worstFirst } from '../../../src/clients/web/data/reasons.ts'
 import { sentence, splitCommands } from '../../../src/clients/web/data/text.ts'
+import { ShoalError } from '../../../src/common/errors.ts'
 import { statsView } from '../../../src/services/cluster/stats/stats-view.ts'
 
 const test = suite('console')
@@ -79,6 +81,14 @@ test('commands in a message are found, and names keep their case', () => {
     'p3 is down',
     'shoal df shows it',
   ])
+})
+
+test('an error is shown beside the field that its data names, whatever its wording', () => {
+  const fields = ['name', 'volumes'].map(name => ({ name, label: name }))
+  const at = (message: string, data: Record<string, unknown> | null) =>
+    fieldOf(new ShoalError('not_found', message, { data }), fields)
+  assert.is(at('it is gone', { concerns: 'volume' }), 'volumes')
+  assert.is(at('no policy has this name', { concerns: 'policy' }), undefined)
 })
 
 test('errors come first, and then the warnings about data at risk', () => {

@@ -127,10 +127,9 @@ export function fieldOf(error: unknown, fields: readonly Field[]): string | unde
   if (error.code === 'exists' && names.includes('name')) return 'name'
   if (!inputCodes.includes(error.code)) return undefined
   if (names.length === 1) return names[0]
-  // A message such as "volume db0 does not exist" concerns the field `volume` or `volumes`.
-  const words = error.message.split(/\W+/)
-  const mentioned = words.flatMap(word => names.filter(name => [word, `${word}s`].includes(name)))
-  return mentioned[0]
+  // An error that concerns a `volume` belongs to the field `volume` or `volumes`.
+  const kind = error.data?.concerns
+  return names.find(name => name === kind || name === `${kind}s`)
 }
 
 /**

@@ -263,6 +263,7 @@ export function findPeer(state: ClusterState, name: string): PeerRecord {
   if (peer) return peer
   throw new ShoalError('not_found', `peer ${name} does not exist`, {
     next: 'list the peers: shoal peer list',
+    data: { concerns: 'peer' },
   })
 }
 
