@@ -147,7 +147,8 @@ export class ClusterPort {
         const isNew = unreserved !== null && !planned.has(unreserved.volume)
         if (!isNew) return this.#withdraw(planned, thrown)
         planned.add(unreserved.volume)
-        await reserve(this, this.#clock, unreserved).catch(error => this.#withdraw(planned, error))
+        const init = { clock: this.#clock, admission: this.#admission }
+        await reserve(this, init, unreserved).catch(error => this.#withdraw(planned, error))
       }
     }
   }

@@ -4,7 +4,7 @@
 import type { Clock } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import { formatSize } from '../common/units.ts'
-import type { ClusterPort } from './cluster-port.ts'
+import type { Admission, ClusterPort } from './cluster-port.ts'
 import { downDisks } from './presence.ts'
 import type { LocalDisk, StoreUsage } from './protocol.ts'
 import { type ClusterState, pgsOf, type SpaceNeed } from './state.ts'
@@ -27,11 +27,17 @@ export function unreservedOf(thrown: unknown): Unreserved | null {
 
 /**
  * Makes the stores hold the space back, and waits until each running one has confirmed that it has it.
- * @throws ShoalError `no_space` or `unavailable`, which name the disk.
+ * @throws ShoalError `no_space` or `unavailable`, which name the disk; the errors of the admission.
  */
-export async function reserve(cluster: ClusterPort, clock: Clock, { volume, need }: Unreserved) {
+export async function reserve(
+  cluster: ClusterPort,
+  { clock, admission }: { clock: Clock; admission: Admission | undefined },
+  { volume, need }: Unreserved,
+) {
   const plan = { type: 'plan_reservation', volume, need } as const
-  const { index } = await cluster.commit({ ...plan, is_confirmed: false })
+  const unconfirmed = { ...plan, is_confirmed: false }
+  const commit = () => cluster.commit(unconfirmed)
+  const { index } = await (admission ? admission.admit(unconfirmed, commit) : commit())
   const state = await cluster.state()
   const name = state.volumes.find(one => one.id === volume)?.name ?? String(volume)
   const deadlineMs = clock.monotonicMs() + confirmTimeoutMs

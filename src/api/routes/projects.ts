@@ -14,6 +14,7 @@ const Limits = Type.Object({
   snapshots_max: Limit('limits `snapshots`'),
   lock_max_ms: Limit('the longest lock of a snapshot'),
   policies: Nullable(Type.Array(Name, { maxItems: 256, description: 'the only allowed policies' })),
+  keep_deleted: Type.Boolean({ description: 'never purge its recycle bin to make room' }),
 })
 
 /** A project with its limits and its use. All figures include the recycle bin. */
@@ -24,9 +25,19 @@ export const ProjectSchema = Type.Object({
   size: Type.Integer({ description: 'the sum of the sizes of its volumes, in bytes' }),
   volumes: Type.Integer(),
   snapshots: Type.Integer(),
-  used: Measured('bytes without redundancy, as measured up to some minutes ago'),
+  used: Measured('bytes without redundancy; writes count up to some minutes later'),
   used_by_snapshots: Measured('the part of `used` that only snapshots hold'),
   used_by_recycle_bin: Measured('the part of `used` that deleted volumes hold'),
+  used_by_reservations: Type.Integer({
+    description: 'the part that thick volumes have not written yet',
+  }),
+  room: Type.Object(
+    { size: Limit('for `size`; 0 if no volume can be created'), used: Limit('for `used`') },
+    {
+      description:
+        'the bytes that are left, after purging if that is allowed; null without a limit',
+    },
+  ),
 })
 
 const ByName = Type.Object({ name: Name })

@@ -24,6 +24,8 @@ export function projectColumns(isExact: boolean): Column<Project>[] {
     { header: 'project', value: row => row.name },
     { header: 'prefix', value: row => row.prefix },
     ...figures.map(([header, value]): Column<Project> => ({ header, value, align: 'right' })),
+    { header: 'reserved', value: row => size(row.used_by_reservations ?? null), isWide: true },
+    { header: 'keep deleted', value: row => (row.keep_deleted ? 'yes' : 'no'), isWide: true },
     { header: 'lock max', value: row => formatLock(row.lock_max_ms), isWide: true },
     { header: 'policies', value: row => row.policies?.join(',') ?? 'any', isWide: true },
   ]

@@ -1,6 +1,9 @@
 // The flags that `shoal project create` and `shoal project set` share.
 import { Flags, type Interfaces } from '@oclif/core'
-import { type ProjectLimitValues, projectLimits } from '../../common/project-limits.ts'
+import type { Contract } from '../../api/contract.ts'
+import { projectLimits } from '../../common/project-limits.ts'
+
+type ProjectChanges = Contract['project.set']['body']
 
 const limit = (description: string, helpValue: string) =>
   Flags.string({ description: `${description}, or none`, helpValue })
@@ -19,17 +22,22 @@ export const projectFlags = {
     multipleNonGreedy: true,
     delimiter: ',',
   }),
+  'keep-deleted': Flags.boolean({
+    description: 'never purge its deleted volumes to make room',
+    allowNo: true,
+  }),
 }
 
 /** Returns the limits that the flags name, as fields of the API. @throws ShoalError `usage`. */
 export function parseProjectFlags(
   flags: Interfaces.InferredFlags<typeof projectFlags>,
-): ProjectLimitValues & { policies?: string[] | null } {
-  const values: ProjectLimitValues = {}
+): ProjectChanges {
+  const values: ProjectChanges = {}
   for (const { field, flag, parse } of projectLimits) {
     const text = flags[flag]
     if (text !== undefined) values[field] = text === 'none' ? null : parse(text)
   }
+  if (flags['keep-deleted'] !== undefined) values.keep_deleted = flags['keep-deleted']
   if (flags.policy === undefined) return values
   return { ...values, policies: flags.policy.join() === 'any' ? null : flags.policy }
 }

@@ -208,14 +208,20 @@ export class VolumeService implements Methods {
     return { entries: items.map(one => ({ volume: describe(one) })), next_token }
   }
 
-  /** Volumes are thin, so one may be larger than the free space, unless there is none. */
+  /** Volumes are thin, so one may exceed the free space, if there is any and its project allows it. */
   async GetCapacity({ parameters }: Request<'GetCapacity'>) {
-    const name = parseParameters(parameters).policy ?? defaults.policyName
-    const { policies } = await this.#api.call('capacity.show')
-    const available = policies.find(one => one.name === name)?.available ?? 0
+    const { policy, options } = parseParameters(parameters)
+    const name = policy ?? defaults.policyName
+    const { policies, projects } = await this.#api.call('capacity.show')
+    const project = projects.find(one => this.#prefix.startsWith(one.prefix))
+    const isAllowed = project?.policies?.includes(name) ?? true
+    const inPool = policies.find(one => one.name === name && isAllowed)?.available ?? 0
+    const size = project?.room?.size ?? sizeBytesMax
+    const available = Math.min(inPool, size, project?.room?.used ?? Infinity)
+    const thinMax = available > 0 ? Math.min(size, sizeBytesMax) : 0
     return {
       available_capacity: available,
-      maximum_volume_size: { value: available > 0 ? sizeBytesMax : 0 },
+      maximum_volume_size: { value: options.settings.thick ? available : thinMax },
     }
   }
 

@@ -22,6 +22,8 @@ export interface ProjectLimits {
 export interface Project extends ProjectLimits {
   name: string
   prefix: string
+  /** Whether its deleted volumes stay although it needs their room. Release 1.1 has no such field. */
+  keep_deleted?: boolean
 }
 
 /** By the name of the project. */

@@ -49,7 +49,7 @@ test('requests through all peers at once fill each limit exactly', async () => {
 })
 
 test('snapshots and the recycle bin use up a project, whose writes still succeed', async () => {
-  await demo.json('p1', 'project', 'create', 'lab', '--used-max', '10MiB')
+  await demo.json('p1', 'project', 'create', 'lab', '--used-max', '10MiB', '--keep-deleted')
   for (const name of ['lab-a', 'lab-b']) await create(name)
   await write('lab-a', 4)
   await snapshot('lab-a@s')

@@ -74,7 +74,7 @@ test('concurrent requests through three peers fill a limit exactly', async () =>
 })
 
 test('every way into a project is limited, and the recycle bin counts', async () => {
-  await project('ways', { volumes_max: 2 })
+  await project('ways', { volumes_max: 2, keep_deleted: true })
   for (const name of ['ways-a', 'outside', 'deleted']) await create(name)
   await snapshot('ways-a@s')
   await failure(clone('ways-a@s', 'ways-b', 'ways-c'), 'no_space')
@@ -118,7 +118,7 @@ test('policies and locks are limited, also those of schedules', async () => {
 })
 
 test('a project above its used space gets nothing new except backups, until it is below', async () => {
-  await project('full', { used_max: 10 * MiB })
+  await project('full', { used_max: 10 * MiB, keep_deleted: true })
   for (const name of ['full-a', 'full-b']) await create(name)
   await snapshot('full-a@s')
   await remove('full-b')
@@ -127,6 +127,7 @@ test('a project above its used space gets nothing new except backups, until it i
     live: 4 * MiB,
     snapshots: 2 * MiB,
     freeing: 0,
+    top: 4 * MiB,
     is_estimate: false,
   }
   const measure = (found: typeof space | null) =>

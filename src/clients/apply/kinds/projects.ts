@@ -16,6 +16,7 @@ const fields = {
   snapshots_max: is.orNone(count),
   lock_max: is.orNone(is.durationOrZero),
   policies: is.orNone(is.set(is.name('policy')), 'any'),
+  keep_deleted: is.flag,
 }
 
 /** The kind. */
@@ -34,6 +35,7 @@ export const projects = defineKind({
       snapshots_max: one.snapshots_max,
       lock_max: one.lock_max_ms,
       policies: one.policies,
+      keep_deleted: one.keep_deleted,
     })),
   references: ({ policies }) => (policies ?? []).map(name => ['policy', name]),
   create: ({ name, prefix = null, ...limits }, { api }) => ({

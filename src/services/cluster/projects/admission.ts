@@ -4,7 +4,7 @@
 // A command that adds to a limited count first commits a claim. It may run if it fits together with all
 // claims that precede its own in the log, and it releases its claim only after it has been applied. Every
 // command therefore sees each earlier one, as a claim or by its effect. It waits only for earlier claims,
-// so there is no deadlock.
+// so there is no deadlock. A project that lacks the room first purges deleted volumes, if that helps.
 
 import { type Clock, sleep } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
@@ -13,10 +13,11 @@ import type { Random } from '../../../common/random.ts'
 import type { Admission, ClusterPort, ClusterPortInit } from '../../../data/cluster-port.ts'
 import type { Command } from '../../../data/command.ts'
 import { Collection } from '../../../data/documents.ts'
-import type { ClusterState } from '../../../data/state.ts'
-import { projects } from '../../../state/documents/projects.ts'
+import type { ClusterState, RecycledVolume } from '../../../data/state.ts'
+import { projectLookup, projects } from '../../../state/documents/projects.ts'
 import { additionsOf, excessOf, isLimitedByProjects, sumCounts } from './limits.ts'
 import type { ProjectCounts } from './records.ts'
+import { volumesToPurge } from './room.ts'
 
 /** What a running command will add. */
 export interface Claim {
@@ -56,7 +57,7 @@ class ProjectAdmission implements Admission {
    */
   async admit<T>(command: Command, propose: () => Promise<T>): Promise<T> {
     if (!isLimitedByProjects(command)) return propose()
-    const state = await this.#cluster.state()
+    const state = await this.#makeRoom(command)
     const added = checkProjects(state, command)
     if (Object.keys(added).length === 0) return propose()
     const name = this.#random.hex(8)
@@ -78,7 +79,7 @@ class ProjectAdmission implements Admission {
 
   async #awaitRoom(name: string, command: Command, endMs: number): Promise<void> {
     while (this.#clock.monotonicMs() < endMs) {
-      const [state, nowMs] = await Promise.all([this.#cluster.state(), this.#cluster.nowMs()])
+      const [state, nowMs] = await Promise.all([this.#makeRoom(command), this.#cluster.nowMs()])
       // An earlier command may have been applied without having released its claim yet. Only its
       // effect, and never its claim, may therefore refuse this one.
       const added = checkProjects(state, command)
@@ -93,6 +94,36 @@ class ProjectAdmission implements Admission {
     }
     throw new ShoalError('busy', 'other requests have claimed the remaining room of the project', {
       next: `retry; the claim of a peer that has failed ends after ${claimLifetimeMs / 1000} s`,
+    })
+  }
+
+  /** Purges the deleted volumes without which `command` fits, and returns the state after that. */
+  async #makeRoom(command: Command): Promise<ClusterState> {
+    const state = await this.#cluster.state()
+    if (fitsProjects(command, state)) return state
+    const volumes = volumesToPurge(command, state, after => fitsProjects(command, after))
+    for (const volume of volumes) await this.#purge(volume, projectLookup(state)(volume.name)!.name)
+    return this.#cluster.state()
+  }
+
+  async #purge({ id, name, recycled }: RecycledVolume, project: string): Promise<void> {
+    try {
+      await this.#cluster.commit({
+        type: 'purge_volume',
+        volume: id,
+        expected: recycled.deleted_ms,
+      })
+    } catch (thrown) {
+      // A rejection means that another request has purged or restored it. The next check decides.
+      if (thrown instanceof ShoalError && thrown.data?.code !== undefined) return
+      throw thrown
+    }
+    await this.#cluster.commit({
+      type: 'record_event',
+      severity: 'info',
+      code: 'volume_purged_early',
+      subject: `project ${project}`,
+      message: `the deleted volume ${name} was purged, because project ${project} needed its room`,
     })
   }
 
@@ -117,6 +148,17 @@ export function checkProjects(state: ClusterState, command: Command): Claim['add
     if (excess) throw excess
   }
   return Object.fromEntries(additions.map(([project, added]) => [project.name, added]))
+}
+
+/** A refusal for any other cause than room is not a matter of purging, and is thrown. */
+function fitsProjects(command: Command, state: ClusterState): boolean {
+  try {
+    checkProjects(state, command)
+    return true
+  } catch (thrown) {
+    if (thrown instanceof ShoalError && thrown.code === 'no_space') return false
+    throw thrown
+  }
 }
 
 function isInDoubt({ code }: ShoalError): boolean {

@@ -1,5 +1,5 @@
 // Decides what a command adds to each project, and whether the limits allow that. These are pure functions
-// of the cluster state, which project-admission.ts applies to every proposal.
+// of the cluster state, which admission.ts applies to every proposal.
 
 import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
@@ -15,10 +15,11 @@ import {
 } from '../../../data/state.ts'
 import { type Project, projectLookup, projects } from '../../../state/documents/projects.ts'
 import {
+  accountOf,
   countVolumes,
   isOutOfSpace,
   type ProjectCounts,
-  projectSpaces,
+  reservedBytes,
   volumesOfProject,
 } from './records.ts'
 
@@ -52,6 +53,12 @@ const rules: { [T in Command['type']]?: Rule<T> } = {
       const size_bytes = options?.size_bytes ?? origin?.size_bytes ?? 0
       return names.map(name => newVolume({ name, size_bytes, policy: policy ?? source.policy }))
     }),
+  // Every reservation begins with a plan, whichever command needs it (src/data/reservations.ts).
+  plan_reservation: ({ volume, need }, state) =>
+    withId(state, volume).map(one => {
+      const missing = (need?.size_bytes ?? 0) - reservedBytes(one, state.time_ms)
+      return { name: one.name, reserved: Math.max(0, missing) }
+    }),
   rename_volume: ({ volume, name }, state) => arrival(state, volume, name),
   restore_volume: ({ volume, name }, state) => arrival(state, volume, name),
   convert_volume: ({ volume, policy }, state) =>
@@ -72,10 +79,16 @@ const rules: { [T in Command['type']]?: Rule<T> } = {
     const schedules = commands.flatMap(one =>
       one.type === 'set_schedules' && one.volume === createdId ? one.schedules : [],
     )
-    const locks = demands
+    const plans = commands.flatMap(one =>
+      one.type === 'plan_reservation' && one.volume === createdId ? (one.need ?? []) : [],
+    )
+    const completions = demands
       .filter(one => one.volumes)
-      .flatMap(({ name }) => schedules.map(one => ({ name, lockMs: one.lock_ms })))
-    return [...demands, ...locks]
+      .flatMap(({ name }) => [
+        ...schedules.map(one => ({ name, lockMs: one.lock_ms })),
+        ...plans.map(one => ({ name, reserved: one.size_bytes })),
+      ])
+    return [...demands, ...completions]
   },
 }
 
@@ -97,18 +110,24 @@ function growth(state: ClusterState, id: number, size: number): Demand[] {
   return smaller.map(({ name, size_bytes }) => ({ name, size: size - size_bytes }))
 }
 
-/** A volume that stays in its project has been counted already. */
+/** A volume that stays in its project has been counted already, but reserves nothing in the recycle bin. */
 function arrival(state: ClusterState, id: number, name: string): Demand[] {
   const projectOf = projectLookup(state)
-  const moved = withId(state, id).filter(one => projectOf(one.name) !== projectOf(name))
-  return moved.map(one => ({ name, policy: one.policy, ...countVolumes([one]) }))
+  return withId(state, id).map(one => {
+    const reserved = one.is_thick ? one.size_bytes : 0
+    if (projectOf(one.name) !== projectOf(name))
+      return { name, policy: one.policy, ...countVolumes([one]), reserved }
+    return { name, reserved: isRecycled(one) ? reserved : 0 }
+  })
 }
 
 function isForBackup(
   state: ClusterState,
-  { identity, labels = {} }: CommandOf<'begin_snapshots'>['snapshots'][number],
+  { volume, identity, labels = {} }: CommandOf<'begin_snapshots'>['snapshots'][number],
 ): boolean {
-  const isRunning = state.sites.backups.some(job => job.current?.identity === identity)
+  const isRunning = state.sites.backups.some(
+    job => job.volume === volume && job.current?.identity === identity,
+  )
   return isRunning || backupLabels.target in labels
 }
 
@@ -134,18 +153,29 @@ export function additionsOf(state: ClusterState, command: Command): Map<Project,
     refuseOptions(state, project, demand)
     const added = countNames.filter(count => demand[count])
     if (added.length > 0) refuseOutOfSpace(state, project)
-    if (added.some(count => project[`${count}_max`] !== null))
+    if (added.some(count => project[limitOf[count]] !== null))
       additions.set(project, sumCounts([additions.get(project) ?? {}, demand]))
   }
   return additions
 }
 
-const countNames = ['volumes', 'size', 'snapshots'] as const
+const limitOf = {
+  volumes: 'volumes_max',
+  size: 'size_max',
+  snapshots: 'snapshots_max',
+  reserved: 'used_max',
+} as const
+const countNames = ['volumes', 'size', 'snapshots', 'reserved'] as const
 
 /** Returns the sum of each count. */
-export function sumCounts(parts: readonly Partial<ProjectCounts>[]): ProjectCounts {
+export function sumCounts(parts: readonly Partial<ProjectCounts>[]): Required<ProjectCounts> {
   const sum = (count: keyof ProjectCounts) => parts.reduce((all, one) => all + (one[count] ?? 0), 0)
-  return { size: sum('size'), volumes: sum('volumes'), snapshots: sum('snapshots') }
+  return {
+    size: sum('size'),
+    volumes: sum('volumes'),
+    snapshots: sum('snapshots'),
+    reserved: sum('reserved'),
+  }
 }
 
 function refuseOptions(state: ClusterState, project: Project, { policy, lockMs }: Demand): void {
@@ -166,11 +196,13 @@ function refuseOptions(state: ClusterState, project: Project, { policy, lockMs }
 }
 
 /** Describes a project for which `isOutOfSpace` holds, and the way out. */
-export function describeOutOfSpace(state: ClusterState, { name, used_max }: Project) {
-  const { used, snapshots, recycled } = projectSpaces.get(state, name)!
+export function describeOutOfSpace(state: ClusterState, project: Project) {
+  const { name, used_max } = project
+  const { used, snapshots, recycled, unwritten } = accountOf(state, project)
+  const thick = unwritten > 0 ? `; thick volumes reserve ${formatSize(unwritten)} more` : ''
   return {
     message: `project ${name} uses ${formatSize(used)}, more than its limit of ${formatSize(used_max!)}`,
-    why: `its snapshots hold ${formatSize(snapshots)}, and the recycle bin ${formatSize(recycled)}`,
+    why: `its snapshots hold ${formatSize(snapshots)}, and the recycle bin ${formatSize(recycled)}${thick}`,
     next: `delete snapshots, or purge deleted volumes; or raise the limit: shoal project set ${name} --used-max SIZE`,
   }
 }
@@ -192,21 +224,37 @@ export function excessOf(
   pending: Partial<ProjectCounts> = {},
 ): ShoalError | null {
   const volumes = volumesOfProject(state, project)
-  const counts = countVolumes(volumes)
+  const counts = { ...countVolumes(volumes), reserved: accountOf(state, project).used }
   const total = sumCounts([counts, pending, added])
   const count = countNames.find(
-    one => added[one] > 0 && total[one] > (project[`${one}_max`] ?? Infinity),
+    one => (added[one] ?? 0) > 0 && total[one] > (project[limitOf[one]] ?? Infinity),
   )
   if (count === undefined) return null
+  if (count === 'reserved') return reservationError(project, counts.reserved, added.reserved!)
   const show = count === 'size' ? formatSize : String
   const noun = count === 'size' ? 'of volumes' : count
   const recycled = countVolumes(volumes.filter(isRecycled))[count]
   const inBin = recycled > 0 ? `, including ${show(recycled)} in the recycle bin` : ''
   const limit = `${show(project[`${count}_max`]!)} ${noun}`
   const flag = `--${count}-max ${count === 'size' ? 'SIZE' : 'COUNT'}`
-  const remedy = count === 'snapshots' ? 'delete snapshots' : 'have an admin purge deleted volumes'
+  const ofVolumes = project.keep_deleted ? 'have an admin purge deleted volumes' : 'delete volumes'
+  const remedy = count === 'snapshots' ? 'delete snapshots' : ofVolumes
   return new ShoalError('no_space', `project ${project.name} would exceed its limit of ${limit}`, {
     why: `it has ${show(counts[count])}${inBin}, and this would add ${show(added[count])}`,
     next: `${remedy}, or have the limit raised: shoal project set ${project.name} ${flag}`,
   })
+}
+
+function reservationError({ name, used_max }: Project, used: number, added: number): ShoalError {
+  const message = `project ${name} would exceed its limit of ${formatSize(used_max!)} of used space`
+  return new ShoalError('no_space', message, {
+    why: `it uses ${formatSize(used)}, and thick volumes would reserve ${formatSize(added)} more`,
+    next: `use thin volumes, or have the limit raised: shoal project set ${name} --used-max SIZE`,
+  })
+}
+
+/** Returns the projects in which a command asks for anything. */
+export function projectsAskedBy(command: Command, state: ClusterState): Project[] {
+  const projectOf = projectLookup(state)
+  return [...new Set(demandsOf(command, state).flatMap(one => projectOf(one.name) ?? []))]
 }

@@ -12,10 +12,20 @@ import {
 } from '../../../state/documents/projects.ts'
 import { findPolicy } from '../../../state/lookups.ts'
 import { namedSchedules } from '../../schedule-rules/records.ts'
-import { countVolumes, type ProjectCounts, projectSpaces, volumesOfProject } from './records.ts'
+import {
+  accountOf,
+  countVolumes,
+  type ProjectCounts,
+  projectSpaces,
+  volumesOfProject,
+} from './records.ts'
+import { type ProjectRoom, roomOf } from './room.ts'
 
 /** The limits, with the policies by name. */
-type NamedLimits = Omit<ProjectLimits, 'policies'> & { policies: string[] | null }
+type NamedLimits = Omit<ProjectLimits, 'policies'> & {
+  policies: string[] | null
+  keep_deleted: boolean
+}
 
 /** A project with its use. The measured sizes are null until the leader has reported them. */
 export interface ProjectView extends NamedLimits, ProjectCounts {
@@ -24,6 +34,8 @@ export interface ProjectView extends NamedLimits, ProjectCounts {
   used: number | null
   used_by_snapshots: number | null
   used_by_recycle_bin: number | null
+  used_by_reservations: number
+  room: ProjectRoom
 }
 
 const projectsMax = 1_000
@@ -121,7 +133,9 @@ export function projectViews(state: ClusterState, prefix = ''): ProjectView[] {
 }
 
 function viewOf(state: ClusterState, project: Project): ProjectView {
-  const space = projectSpaces.get(state, project.name)
+  const account = accountOf(state, project)
+  const isKnown = account.unwritten > 0 || projectSpaces.get(state, project.name) !== undefined
+  const space = isKnown ? account : null
   const allowed = state.policies.filter(one => project.policies?.includes(one.id))
   return {
     ...project,
@@ -130,6 +144,9 @@ function viewOf(state: ClusterState, project: Project): ProjectView {
     used: space?.used ?? null,
     used_by_snapshots: space?.snapshots ?? null,
     used_by_recycle_bin: space?.recycled ?? null,
+    used_by_reservations: account.unwritten,
+    room: roomOf(project, state),
+    keep_deleted: project.keep_deleted ?? false,
   }
 }
 

@@ -1,7 +1,13 @@
 // What the volumes of a project use (docs/decisions/0093). This module only reads the cluster state;
 // admission.ts enforces the limits.
 import { Collection } from '../../../data/documents.ts'
-import { type ClusterState, hasData, isIntact, type VolumeRecord } from '../../../data/state.ts'
+import {
+  type ClusterState,
+  hasData,
+  isActive,
+  isIntact,
+  type VolumeRecord,
+} from '../../../data/state.ts'
 import { type Project, projectLookup } from '../../../state/documents/projects.ts'
 
 /** What the leader has measured, in bytes. `snapshots` and `recycled` are separate parts of `used`. */
@@ -9,6 +15,10 @@ export interface ProjectSpace {
   used: number
   snapshots: number
   recycled: number
+  /** The part of `used` that is written within the reservations of thick volumes. */
+  in_reservations?: number
+  /** The largest parts of `recycled`, by the ID of their volume. */
+  bin?: Record<string, number>
 }
 
 /** What the cluster state shows exactly. `size` is in bytes. */
@@ -16,6 +26,14 @@ export interface ProjectCounts {
   size: number
   volumes: number
   snapshots: number
+  /** The bytes that thick volumes reserve. A claim of release 1.1 lacks it. */
+  reserved?: number
+}
+
+/** All the space that a project holds, in bytes. The other fields are separate parts of `used`. */
+export interface ProjectAccount extends Pick<ProjectSpace, 'used' | 'snapshots' | 'recycled'> {
+  /** What thick volumes have reserved, and not written yet. */
+  unwritten: number
 }
 
 /** By the name of the project. */
@@ -37,6 +55,34 @@ export function countVolumes(volumes: readonly VolumeRecord[]): ProjectCounts {
   }
 }
 
+/** Returns the bytes that the stores hold back for a volume at the cluster time `nowMs`, written or not. */
+export function reservedBytes(volume: VolumeRecord, nowMs: number): number {
+  const { plan, is_thick, size_bytes } = volume
+  const planned = plan && nowMs < plan.until_ms ? plan.need.size_bytes : 0
+  return Math.max(planned, is_thick && isActive(volume) ? size_bytes : 0)
+}
+
+/**
+ * Combines the leader's last measurement with what the cluster state shows exactly. A reservation
+ * therefore counts from its plan on, and a deleted volume until its purge.
+ */
+export function accountOf(state: ClusterState, project: Project): ProjectAccount {
+  const space = projectSpaces.get(state, project.name) ?? { used: 0, snapshots: 0, recycled: 0 }
+  const volumes = volumesOfProject(state, project)
+  const remaining = new Set(volumes.map(one => `${one.id}`))
+  const purged = sum(Object.entries(space.bin ?? {}), ([id, bytes]) =>
+    remaining.has(id) ? 0 : bytes,
+  )
+  const reserved = sum(volumes, one => reservedBytes(one, state.time_ms))
+  const unwritten = Math.max(0, reserved - (space.in_reservations ?? 0))
+  const used = space.used - purged + unwritten
+  return { used, snapshots: space.snapshots, recycled: space.recycled - purged, unwritten }
+}
+
+function sum<T>(items: readonly T[], bytesOf: (item: T) => number): number {
+  return items.reduce((all, one) => all + bytesOf(one), 0)
+}
+
 /** Returns the longest lock in ms that the cluster and their projects allow for snapshots of `volumes`. */
 export function longestLockMs(state: ClusterState, volumes: readonly VolumeRecord[]): number {
   const projectOf = projectLookup(state)
@@ -44,7 +90,7 @@ export function longestLockMs(state: ClusterState, volumes: readonly VolumeRecor
   return Math.min(state.settings.longest_lock_ms, ...limits)
 }
 
-/** Whether the project used more than its limit when it was last measured. */
-export function isOutOfSpace(state: ClusterState, { name, used_max }: Project): boolean {
-  return used_max !== null && (projectSpaces.get(state, name)?.used ?? 0) > used_max
+/** Whether the project holds more than its limit. */
+export function isOutOfSpace(state: ClusterState, project: Project): boolean {
+  return project.used_max !== null && accountOf(state, project).used > project.used_max
 }

@@ -13,6 +13,9 @@ import type { VolumeSpaceSchema } from './schemas.ts'
 /** The used space of a volume in bytes, without redundancy. The three parts add up to `used`. */
 export type VolumeSpace = Static<typeof VolumeSpaceSchema>
 
+/** The space of a volume, with the bytes of its top layer. Only those lie within a thick volume's reservation. */
+export type MeasuredSpace = VolumeSpace & { top: number }
+
 /** Layers that become one, from the bottom up. */
 type Stack = number[]
 
@@ -61,13 +64,14 @@ export async function measureSpace(
   state: ClusterState,
   volume: VolumeRecord,
   deletions: readonly (readonly number[])[] = [],
-): Promise<(VolumeSpace & { frees: number[] }) | null> {
+): Promise<(MeasuredSpace & { frees: number[] }) | null> {
   const cloned = new Set(state.volumes.map(one => one.parent?.snapshot))
   const table = new StackTable()
   const remaining = (isKept: (id: number) => boolean) =>
     table.add(mergedStacks(volume.tree, isKept))
   const [now, bare] = [remaining(() => true), remaining(() => false)]
   const outcomes = deletions.map(ids => remaining(id => cloned.has(id) || !ids.includes(id)))
+  const top = table.add([[volume.tree.top]])
   const isFlat = volume.tree.layers.length === 1 || volume.conversion !== null
   const [usage, counts] = await Promise.all([
     cluster.data.request('volume.usage', { volume: volume.id }),
@@ -78,7 +82,8 @@ export async function measureSpace(
   const used = measured.bytes
   if (!counts || used === 0) {
     const frees = deletions.map(() => 0)
-    return { used, live: used, snapshots: 0, freeing: 0, is_estimate: measured.isEstimate, frees }
+    const parts = { used, live: used, snapshots: 0, freeing: 0, top: used }
+    return { ...parts, is_estimate: measured.isEstimate, frees }
   }
   if (counts.blocks === 0) return null
   const bytesOf = (stacks: number[]) =>
@@ -93,6 +98,7 @@ export async function measureSpace(
     live,
     snapshots: kept - live,
     freeing: used - kept,
+    top: bytesOf(top),
     is_estimate: measured.isEstimate || !isComplete,
     frees: outcomes.map(after => kept - bytesOf(after)),
   }

@@ -9,6 +9,7 @@ import { claimLifetimeMs, projectClaims } from '../../cluster/projects/admission
 import {
   type ProjectSpace,
   projectSpaces,
+  reservedBytes,
   volumesOfProject,
 } from '../../cluster/projects/records.ts'
 import type { SpaceWatch } from './watch.ts'
@@ -16,6 +17,8 @@ import type { SpaceWatch } from './watch.ts'
 const passMs = 5_000
 /** A smaller change is not recorded, so that not every write to a volume changes the cluster state. */
 const resolution = 0.01
+/** It bounds the size of the document. The purge of a smaller volume counts after the next pass. */
+const binEntriesMax = 256
 
 /** The leader's accounting of used space. */
 export class ProjectMeter {
@@ -56,7 +59,8 @@ export class ProjectMeter {
 
   /** The space of deleted snapshots does not count, although their merges may still be running. */
   #addUp(state: ClusterState, project: Project) {
-    const space: ProjectSpace = { used: 0, snapshots: 0, recycled: 0 }
+    const space = { used: 0, snapshots: 0, recycled: 0, in_reservations: 0 }
+    const bin: [number, number][] = []
     let isComplete = true
     for (const volume of volumesOfProject(state, project)) {
       const measured = this.#watch.spaceOf(volume.id)
@@ -68,16 +72,21 @@ export class ProjectMeter {
       space.used += used
       if (isRecycled(volume)) space.recycled += used
       else space.snapshots += measured.snapshots
+      if (isRecycled(volume) && used > 0) bin.push([volume.id, used])
+      space.in_reservations += Math.min(measured.top, reservedBytes(volume, state.time_ms))
     }
-    return { space, isComplete }
+    const largest = bin.sort((a, b) => b[1] - a[1]).slice(0, binEntriesMax)
+    return { space: { ...space, bin: Object.fromEntries(largest) }, isComplete }
   }
 }
 
 function differs({ used_max }: Project, old: ProjectSpace, now: ProjectSpace): boolean {
   const isOver = ({ used }: ProjectSpace) => used > (used_max ?? Infinity)
-  const parts = ['used', 'snapshots', 'recycled'] as const
-  const hasMoved = parts.some(part => Math.abs(now[part] - old[part]) > resolution * old[part])
-  return hasMoved || isOver(old) !== isOver(now)
+  const parts = ['used', 'snapshots', 'recycled', 'in_reservations'] as const
+  const isFar = (before = 0, after = 0) => Math.abs(after - before) > resolution * before
+  const hasMoved = parts.some(part => isFar(old[part], now[part]))
+  const binOf = ({ bin = {} }: ProjectSpace) => Object.keys(bin).join()
+  return hasMoved || binOf(old) !== binOf(now) || isOver(old) !== isOver(now)
 }
 
 /** A claim that ends too far ahead was made before the cluster time was set back. */

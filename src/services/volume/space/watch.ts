@@ -27,9 +27,10 @@ import {
   spaceReportOf,
   spaceReports,
 } from '../../cluster/capacity/space-limits.ts'
+import { reservedBytes } from '../../cluster/projects/records.ts'
 import { isOfOwnSchedule } from '../../schedule-rules/own-schedules.ts'
 import { namedSchedules, selects } from '../../schedule-rules/records.ts'
-import { measureSpace, type VolumeSpace } from '../snapshots/exclusive-space.ts'
+import { type MeasuredSpace, measureSpace } from '../snapshots/exclusive-space.ts'
 import { allowedSnapshotBytes, type FreeSpace, isNearlyFull, type ReadFreeSpace } from './limits.ts'
 
 const passMs = 5_000
@@ -42,7 +43,7 @@ const largestCount = 3
 const exceededMax = 500
 
 interface Measurement {
-  space: VolumeSpace | null
+  space: MeasuredSpace | null
   atMs: number
   /** What the result depends on, other than writes. */
   basis: string
@@ -86,7 +87,7 @@ export class SpaceWatch {
   }
 
   /** Returns the latest measurement of a volume, which can be some minutes old. */
-  spaceOf(volume: number): VolumeSpace | null {
+  spaceOf(volume: number): MeasuredSpace | null {
     return this.#measurements.get(volume)?.space ?? null
   }
 
@@ -166,9 +167,10 @@ export class SpaceWatch {
     const old = spaceReportOf(state)
     const largest = subjects
       .filter(one => isNearlyFull(one.pool))
-      .flatMap(({ volume: { id } }) => {
-        const space = this.spaceOf(id)
-        return space?.used ? [{ volume: id, used: space.used, snapshots: space.snapshots }] : []
+      .flatMap(({ volume }) => {
+        const { used = 0, snapshots = 0, top = 0 } = this.spaceOf(volume.id) ?? {}
+        const taken = used + Math.max(0, reservedBytes(volume, state.time_ms) - top)
+        return taken > 0 ? [{ volume: volume.id, used: taken, snapshots }] : []
       })
       .sort((a, b) => b.used - a.used)
       .slice(0, largestCount)
