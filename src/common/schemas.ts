@@ -1,11 +1,19 @@
 // The building blocks that the schemas of the views share with those of the requests.
 
-import { type TProperties, type TSchema, type TUnsafe, Type } from 'typebox'
+import { type TProperties, type TSchema, type TString, type TUnsafe, Type } from 'typebox'
 import { mapSettings, type SettingTable, type ValuesOf } from './settings/table.ts'
 
 /** Extends `schema` to accept null. */
 export function Nullable<T extends TSchema>(schema: T) {
   return Type.Union([schema, Type.Null()])
+}
+
+/**
+ * Marks a string as a secret, by the format that OpenAPI has for that. The history and the log omit such a
+ * field of a request, and no support bundle may collect a reply that has one.
+ */
+export function Secret<T extends TString>(schema: T): T {
+  return { ...schema, format: 'password' }
 }
 
 /** An object within a request body. Like the body itself, it rejects unknown fields. */

@@ -7,6 +7,7 @@ import type { Caller } from '../../common/roles.ts'
 import { redact } from '../../common/text/redact.ts'
 import { type AuditedRequest, describeError } from '../../services/cluster/history.ts'
 import type { Services } from '../services.ts'
+import { type Shape, withoutSecrets } from './secret-fields.ts'
 
 declare module 'fastify' {
   interface FastifyContextConfig {
@@ -14,8 +15,6 @@ declare module 'fastify' {
     change?: string
   }
 }
-
-const secretField = /token|secret|key|pass|webhook|smtp|proxy/i
 
 /** The requests whose outcome has been recorded. */
 const recorded = new WeakSet<FastifyRequest>()
@@ -63,29 +62,23 @@ function isDryRun({ body }: FastifyRequest): boolean {
 }
 
 function describe(request: FastifyRequest): Omit<AuditedRequest, 'key'> {
-  const { params, query, body, method, routeOptions } = request
+  const { method, routeOptions } = request
   const caller: Caller | undefined = request.caller
   return {
     actor: caller ? (caller.user ?? `token ${caller.token}`) : 'unknown',
     origin: caller?.via ? `peer ${caller.via}` : (request.ip ?? ''),
     operation: routeOptions.config.change ?? `${method} ${routeOptions.url ?? 'unknown route'}`,
-    input: describeInput([params, query, body]),
+    input: describeInput(request),
     ...(caller?.ancestor && { account: `token ${caller.ancestor}` }),
     isUnprivileged: caller?.role !== 'admin',
   }
 }
 
 /** Returns the inputs as JSON, without secrets and unset fields. */
-function describeInput(parts: unknown[]): string {
-  const isShown = (field: string, value: unknown) => value !== null && !secretField.test(field)
-  const toJson = (part: unknown) => {
-    try {
-      return JSON.stringify(part ?? {}, (key, one) => (isShown(key, one) ? one : undefined))
-    } catch {
-      // A body that failed validation can be nested more deeply than the stack allows.
-      return '[too deeply nested]'
-    }
-  }
-  const texts = parts.map(toJson).filter(text => text !== '{}')
-  return redact(texts.join(' '))
+function describeInput({ params, query, body, routeOptions }: FastifyRequest): string {
+  const schemas = (routeOptions.schema ?? {}) as Record<string, Shape | undefined>
+  const texts = Object.entries({ params, querystring: query, body }).map(([part, value]) =>
+    JSON.stringify(withoutSecrets(value, [schemas[part] ?? {}]) ?? {}),
+  )
+  return redact(texts.filter(text => text !== '{}').join(' '))
 }

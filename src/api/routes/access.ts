@@ -14,7 +14,7 @@ import {
   tokenFields,
 } from '../../services/remote-api/schemas.ts'
 import { define } from '../route.ts'
-import { Default, Name } from './schemas.ts'
+import { Default, Name, Secret } from './schemas.ts'
 
 const Lifetime = Default(
   Type.Integer({ minimum: 1_000, maximum: parseDuration(defaults.apiToken.lifetimeMax) }),
@@ -43,7 +43,7 @@ export const accessRoutes = {
         quota: Type.Optional(Quota),
         ttl_ms: Lifetime,
       }),
-      reply: Type.Object({ ...tokenFields, token: Type.String() }),
+      reply: Type.Object({ ...tokenFields, token: Secret(Type.String()) }),
     },
     ({
       services,

@@ -3,7 +3,7 @@
 import { Type } from 'typebox'
 import { AlertTargetSchema } from '../../services/monitoring/alerts/schemas.ts'
 import { define } from '../route.ts'
-import { Default, Name, Nullable, OrNull } from './schemas.ts'
+import { Default, Name, Nullable, OrNull, Secret } from './schemas.ts'
 
 const yearMs = 365 * 86_400_000
 
@@ -17,8 +17,8 @@ const SilencesSchema = Type.Array(
 
 const NewTargetSchema = Type.Object({
   name: Name,
-  webhook: OrNull(Type.String({ description: 'an http or https URL' })),
-  smtp: OrNull(Type.String({ description: 'an smtp or smtps URL' })),
+  webhook: OrNull(Secret(Type.String({ description: 'an http or https URL' }))),
+  smtp: OrNull(Secret(Type.String({ description: 'an smtp or smtps URL' }))),
   from: OrNull(Name),
   to: Default(Type.Array(Name, { maxItems: 32 }), []),
   severity: Default(Type.Enum(['warn', 'error']), 'warn'),

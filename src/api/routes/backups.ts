@@ -9,7 +9,7 @@ import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
 import { Certificates, Interval, jobFields, Rate } from './mirrors.ts'
-import { Decrypt, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
+import { Decrypt, Flag, Name, Nullable, OrNull, Secret, Strict } from './schemas.ts'
 
 /** The default rate of a periodic verification, in bytes per second. */
 const verifyLimit = 50 * 2 ** 20
@@ -22,14 +22,16 @@ export const bucketFields = {
   endpoint: OrNull(Text),
   region: OrNull(Type.String({ pattern: '^[a-z0-9-]{1,63}$' })),
   ca: OrNull(Certificates),
-  access_key_id: OrNull(Type.String({ pattern: '^[!-~]{1,255}$' })),
-  secret_access_key: OrNull(Text),
+  access_key_id: OrNull(Secret(Type.String({ pattern: '^[!-~]{1,255}$' }))),
+  secret_access_key: OrNull(Secret(Text)),
   peer_credentials: Type.Optional(
     Type.Boolean({
       description: "use the credentials that each voter's daemon finds, as AWS's tools do",
     }),
   ),
-  proxy: Type.Optional(Type.String({ maxLength: 255, description: 'the URL of an HTTP proxy' })),
+  proxy: Type.Optional(
+    Secret(Type.String({ maxLength: 255, description: 'the URL of an HTTP proxy' })),
+  ),
   virtual_hosted: Type.Optional(
     Type.Boolean({ description: 'put the bucket before the host of the endpoint' }),
   ),
@@ -163,7 +165,7 @@ export const backupRoutes = {
         }),
         ...bucketFields,
         key: OrNull(
-          Type.String({ maxLength: 4096, description: 'an age identity, which encrypts' }),
+          Secret(Type.String({ maxLength: 4096, description: 'an age identity, which encrypts' })),
         ),
         lock_ms: Type.Optional(
           Nullable(

@@ -28,6 +28,7 @@ import {
   Nullable,
   OrNull,
   RemovalQuery,
+  Secret,
   Strict,
   toRemovalOptions,
 } from './schemas.ts'
@@ -167,7 +168,7 @@ export const clusterRoutes = {
       endpoint: 'POST /v1/cluster/join',
       summary: 'Join a cluster with a token',
       body: Type.Object({
-        token: Type.String({ maxLength: 16384 }),
+        token: Secret(Type.String({ maxLength: 16384 })),
         witness: Type.Optional(Type.Boolean({ description: 'vote, but store no data' })),
         client: Type.Optional(Type.Boolean({ description: 'store no data and never vote' })),
       }),
@@ -226,7 +227,7 @@ export const clusterRoutes = {
       }),
       reply: Type.Object({
         id: Type.String({ description: 'names the token in the list, and is no secret' }),
-        token: Type.String(),
+        token: Secret(Type.String()),
         expires_at: Type.String(),
         warning: AddressWarning,
         replaced: Type.Optional(Type.String({ description: 'the new name of the replaced peer' })),

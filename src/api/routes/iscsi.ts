@@ -13,7 +13,7 @@ import {
 } from '../../services/volume/iscsi/schemas.ts'
 import { pathStates } from '../../services/volume/iscsi/target-view.ts'
 import { define } from '../route.ts'
-import { Default, Flag, Name, Nullable, OrNull, ReuseName } from './schemas.ts'
+import { Default, Flag, Name, Nullable, OrNull, ReuseName, Secret } from './schemas.ts'
 
 const ByName = Type.Object({ name: Name })
 /** A list of names in a request body, which is empty unless it is given. */
@@ -38,7 +38,9 @@ const hostSettings = {
     Type.Array(Name, { maxItems: 64, description: 'ADDRESS/BITS; none admits all' }),
   ),
   chap: OrNull(ChapMode),
-  secret: OrNull(Type.String({ pattern: '^[!-~]{12,64}$', description: 'default: generated' })),
+  secret: OrNull(
+    Secret(Type.String({ pattern: '^[!-~]{12,64}$', description: 'default: generated' })),
+  ),
 }
 
 const SessionSchema = Type.Object({

@@ -5,12 +5,14 @@ import { Type } from 'typebox'
 import { KeySchema } from '../../state/schemas.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
-import { OrNull } from './schemas.ts'
+import { OrNull, Secret } from './schemas.ts'
 
 const KeysSchema = Type.Array(KeySchema)
 
-/** The content of a recovery file. The history omits every field whose name contains `key`. */
-export const KeyText = Type.String({ maxLength: 4096, description: 'the text of a recovery file' })
+/** The content of a recovery file. */
+export const KeyText = Secret(
+  Type.String({ maxLength: 4096, description: 'the text of a recovery file' }),
+)
 
 /** The `key.*` routes. */
 export const keyRoutes = {

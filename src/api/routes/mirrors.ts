@@ -6,7 +6,7 @@ import { mirrorStates } from '../../services/mirrors/mirror-view.ts'
 import { MirrorRoleSchema, RemoteSchema } from '../../services/mirrors/schemas.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
-import { Decrypt, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
+import { Decrypt, Flag, Name, Nullable, OrNull, Secret, Strict } from './schemas.ts'
 
 const centuryMs = 36_525 * 86_400_000
 
@@ -96,10 +96,12 @@ export const mirrorRoutes = {
             description: 'https://HOST:PORT of one or more of its peers',
           },
         ),
-        token: Type.String({
-          pattern: '^[!-~]{1,1024}$',
-          description: 'a token with the role mirror',
-        }),
+        token: Secret(
+          Type.String({
+            pattern: '^[!-~]{1,1024}$',
+            description: 'a token with the role mirror',
+          }),
+        ),
         ca: OrNull(Certificates),
         replace: Flag('replace the remote of this name'),
       }),

@@ -13,16 +13,18 @@ import {
 } from '../../services/mirrors/schemas.ts'
 import { define } from '../route.ts'
 import { Interval } from './mirrors.ts'
-import { Encrypt, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
+import { Encrypt, Flag, Name, Nullable, OrNull, Secret, Strict } from './schemas.ts'
 
-const key = Type.String({
-  pattern: '^[0-9a-f]{32}$',
-  description: 'the secret that both sides share',
-})
+const key = Secret(
+  Type.String({
+    pattern: '^[0-9a-f]{32}$',
+    description: 'the secret that both sides share',
+  }),
+)
 const ClusterSchema = Strict({ id: Id, name: Name })
 /** Admits one connection to a data channel on the port of the remote API. */
 export const ChannelSchema = Type.Object({
-  ticket: Type.String(),
+  ticket: Secret(Type.String()),
   host: Type.String({ description: 'a name in the certificate of the channel' }),
   ca: Type.String({ description: 'the issuer of that certificate, in PEM format' }),
 })
@@ -125,7 +127,7 @@ export const replicaRoutes = {
       summary:
         'Wait until the stream of a data channel has been processed, and fail if it has failed',
       body: Type.Object({
-        secret: Type.String({ maxLength: 64, description: 'the ticket' }),
+        secret: Secret(Type.String({ maxLength: 64, description: 'the ticket' })),
         broken: Flag('the client has given up'),
       }),
     },

@@ -116,6 +116,7 @@ export {
   LimitsSchema,
   Nullable,
   OvercommitLimit,
+  Secret,
   SettingsOf,
   SnapshotLimit,
   Strict,

@@ -10,7 +10,7 @@ import { candidateStates } from '../../state/exports/services.ts'
 import { taskResults } from '../../state/exports/share-records.ts'
 import { endpoint, fillPath } from '../endpoints.ts'
 import { define, type RouteInput } from '../route.ts'
-import { Default, Encrypt, Flag, Name, Nullable, OrNull, ReuseName } from './schemas.ts'
+import { Default, Encrypt, Flag, Name, Nullable, OrNull, ReuseName, Secret } from './schemas.ts'
 
 const sessionsTimeoutMs = 15_000
 /** The lifetime of the snapshot that precedes a repair. */
@@ -238,14 +238,16 @@ export const shareRoutes = {
       params: ByUser,
       body: Type.Object({
         password: OrNull(
-          Type.String({ minLength: 8, maxLength: 127, description: 'default: generated' }),
+          Secret(Type.String({ minLength: 8, maxLength: 127, description: 'default: generated' })),
         ),
         read_only: Flag(),
       }),
       reply: Type.Object({
         name: Type.String(),
         read_only: Type.Boolean(),
-        password: Nullable(Type.String({ description: 'if generated; it is not shown again' })),
+        password: Nullable(
+          Secret(Type.String({ description: 'if generated; it is not shown again' })),
+        ),
       }),
     },
     ({ services, params, body }) =>

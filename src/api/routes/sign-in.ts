@@ -7,14 +7,14 @@ import { parseSignInTokenName } from '../../common/sign-in.ts'
 import type { Identity } from '../../services/remote-api/sign-in/provider.ts'
 import { DeviceAttemptSchema } from '../../services/remote-api/sign-in/schemas.ts'
 import { define, definePublic, type PublicInput } from '../route.ts'
-import { Name, Nullable, OrNull } from './schemas.ts'
+import { Name, Nullable, OrNull, Secret } from './schemas.ts'
 
 const Text = Type.String({ minLength: 1, maxLength: 8_192 })
-const secretFields = { state: Text, nonce: Text, verifier: Text }
+const secretFields = { state: Secret(Text), nonce: Secret(Text), verifier: Secret(Text) }
 const Project = OrNull(Name)
 
 const SignedIn = Type.Object({
-  token: Type.String({ description: 'the secret, which only this reply contains' }),
+  token: Secret(Type.String({ description: 'the secret, which only this reply contains' })),
   name: Type.String({ description: 'the name of the token' }),
   user: Type.String(),
   role: Type.Enum([...roles]),
@@ -77,7 +77,7 @@ export const signInRoutes = {
       endpoint: 'POST /v1/sign-in/browser/finish',
       summary:
         'Exchange the URL to which the provider has redirected, and the secrets, for a token',
-      body: Type.Object({ url: Text, ...secretFields, project: Project }),
+      body: Type.Object({ url: Secret(Text), ...secretFields, project: Project }),
       reply: SignedIn,
     },
     async input => {
@@ -98,7 +98,7 @@ export const signInRoutes = {
     {
       endpoint: 'POST /v1/sign-in/device/poll',
       summary: 'Exchange a device code for a token, if the user has approved it',
-      body: Type.Object({ device_code: Text, project: Project }),
+      body: Type.Object({ device_code: Secret(Text), project: Project }),
       reply: Type.Object({
         signed_in: Nullable(SignedIn),
         slow_down: Type.Boolean({ description: 'add 5 s to the interval' }),

@@ -24,7 +24,8 @@ const programTimeoutMs = 20_000
 const logLinesMax = 50_000
 const historyEntriesMax = 1_000
 
-const endpoints = [
+/** The endpoints whose replies are collected. A test checks that no schema of those marks a secret. */
+export const bundledEndpoints = [
   'status.show',
   'cluster.show',
   'cluster.map',
@@ -79,7 +80,7 @@ export function apiParts(api: ApiClient): Part[] {
   const history = () => api.call('history.list', { query: { limit: historyEntriesMax } })
   return [
     part('version.show.json', () => version().then(asJson)),
-    ...endpoints.map(name => part(`${name}.json`, () => api.call(name).then(asJson))),
+    ...bundledEndpoints.map(name => part(`${name}.json`, () => api.call(name).then(asJson))),
     part('history.list.json', () => history().then(asJson)),
     part('metrics.txt', () => api.text('/metrics')),
   ]

@@ -2,7 +2,7 @@
 // derive their types from them, with imports of types only.
 
 import { Type } from 'typebox'
-import { Nullable } from '../../../common/schemas.ts'
+import { Nullable, Secret } from '../../../common/schemas.ts'
 
 export const Strings = Type.Array(Type.String())
 
@@ -22,9 +22,9 @@ export const hostFields = {
 export const CredentialsSchema = Type.Object(
   {
     user: Type.String(),
-    secret: Type.String(),
+    secret: Secret(Type.String()),
     mutual_user: Nullable(Type.String()),
-    mutual_secret: Nullable(Type.String()),
+    mutual_secret: Nullable(Secret(Type.String())),
   },
   { description: 'the new CHAP credentials, which are not shown again' },
 )
