@@ -12,6 +12,7 @@ export interface RemoteServer {
   url: string
   /** Other peers, which are tried in turn if no connection to `url` can be made. */
   fallbackUrls?: readonly string[]
+  /** Like `ca`, it is read for each request, so a getter can supply a new one. */
   token?: string | undefined
   /** The trusted certificates in PEM format. Default: those that Node.js trusts. */
   ca?: string | undefined
@@ -136,10 +137,16 @@ function dialError(url: string, error: NodeJS.ErrnoException): ShoalError {
 }
 
 function untrustedError(url: string, error: NodeJS.ErrnoException): ShoalError {
+  const dates = 'check the clock of this machine; if it is right, run on a peer: shoal status'
+  const advice: Record<string, string> = {
+    ERR_TLS_CERT_ALTNAME_INVALID:
+      'use one of the names in the certificate, or add this one to api.advertise on that peer',
+    CERT_HAS_EXPIRED: dates,
+    CERT_NOT_YET_VALID: dates,
+  }
   const next =
-    error.code === 'ERR_TLS_CERT_ALTNAME_INVALID'
-      ? 'use one of the names in the certificate, or add this one to api.advertise on that peer'
-      : 'save the output of `shoal cluster ca` from a peer, and pass the file with --ca-file'
+    advice[error.code ?? ''] ??
+    'save the output of `shoal cluster ca` from a peer, and pass the file with --ca-file'
   return new ShoalError('denied', `the certificate of ${url} is not trusted`, {
     why: `${error.message.split(';')[0]}; the token was not sent`,
     next,

@@ -1,5 +1,5 @@
 // Handles the flags of `shoal host` for TLS. A host's key is created on the machine of the CLI, and
-// the cluster receives only the fingerprint of its certificate.
+// the cluster receives only the fingerprint and the end of its certificate.
 import { X509Certificate } from 'node:crypto'
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -26,11 +26,19 @@ export async function withCertificates<T>(
   api: ApiClient,
   host: string,
   flags: { 'tls-dir'?: string | undefined; certificate?: string[] | undefined },
-  save: (fields: { certificates?: string[] }) => Promise<T>,
+  save: (fields: {
+    certificates?: string[]
+    certificate_ends_ms?: Record<string, number>
+  }) => Promise<T>,
 ): Promise<T> {
   const { 'tls-dir': dir, certificate: paths } = flags
-  const given = paths?.map(path => attempt(`read ${path}`, () => fingerprint(readFileSync(path))))
-  if (dir === undefined) return save(given ? { certificates: given } : {})
+  const read = paths?.map(path =>
+    attempt(`read ${path}`, () => new X509Certificate(readFileSync(path))),
+  )
+  const given = read?.map(fingerprint)
+  const endsMs = read?.map(one => [fingerprint(one), one.validToDate.getTime()] as const)
+  const ends = endsMs && { certificate_ends_ms: Object.fromEntries(endsMs) }
+  if (dir === undefined) return save(given ? { certificates: given, ...ends } : {})
   const files = await newFiles(api, host)
   const taken = Object.keys(files).find(name => existsSync(join(dir, name)))
   if (taken)
@@ -41,7 +49,8 @@ export async function withCertificates<T>(
       writeFileSync(join(dir, name), text, { flag: 'wx', mode: /key/.test(name) ? 0o600 : 0o644 })
   })
   try {
-    return await save({ certificates: [...(given ?? []), fingerprint(files['client-cert.pem'])] })
+    const created = fingerprint(new X509Certificate(files['client-cert.pem']))
+    return await save({ certificates: [...(given ?? []), created], ...ends })
   } catch (thrown) {
     // After any other error, the cluster may have the certificate.
     const isRefused =
@@ -65,8 +74,8 @@ async function newFiles(api: ApiClient, host: string) {
   return { 'ca-cert.pem': ca + issuer, 'client-cert.pem': certificate, 'client-key.pem': key }
 }
 
-function fingerprint(pem: string | Buffer): string {
-  return `sha256:${new X509Certificate(pem).fingerprint256.replaceAll(':', '').toLowerCase()}`
+function fingerprint({ fingerprint256 }: X509Certificate): string {
+  return `sha256:${fingerprint256.replaceAll(':', '').toLowerCase()}`
 }
 
 function attempt<T>(what: string, act: () => T): T {

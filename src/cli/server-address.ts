@@ -1,6 +1,6 @@
 // Selects the daemon that a command connects to: the one named by --server or SHOAL_SERVER, or else
 // the local system daemon.
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync, readFileSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
 import type { Server } from '../api/client.ts'
 import { defaults } from '../common/defaults.ts'
@@ -21,27 +21,60 @@ export interface ServerValues {
 
 /**
  * Returns the server that the flags select. `envToken` is used unless they name a token file, and
- * without either, the token that `shoal login` has saved.
+ * without either, the token that `shoal login` has saved. Each request reads the files of the token and
+ * of the CA again, so that a driver follows their rotation.
  * @throws ShoalError `usage` for an invalid address, token or file.
  */
 export function resolveServer(flags: ServerValues, envToken: string | undefined): Server {
   const { server, 'token-file': tokenFile, 'ca-file': caFile } = flags
   if (!server?.startsWith('https://')) return serverSocket(server)
-  const token = (tokenFile ? readFlagFile('--token-file', tokenFile) : envToken)?.trim()
-  if (token && !/^[!-~]{1,1024}$/.test(token)) {
-    throw new ShoalError('usage', 'the token is malformed', {
-      next: 'pass only the one line that `shoal token create NAME --role ROLE` printed',
-    })
-  }
-  const ca = caFile ? readFlagFile('--ca-file', caFile) : undefined
-  if (ca !== undefined && !ca.includes('-----BEGIN CERTIFICATE-----')) {
-    throw new ShoalError('usage', `${caFile} contains no certificate in PEM format`, {
-      next: 'save the output of `shoal cluster ca` from a peer',
-    })
-  }
+  const token = tokenFile
+    ? followFile('--token-file', tokenFile, parseToken)
+    : () => parseToken(envToken ?? '')
+  const hasToken = token() !== '' || Boolean(tokenFile)
+  const ca = caFile ? followFile('--ca-file', caFile, text => checkCa(caFile, text)) : undefined
   const [url, ...fallbackUrls] = server.split(',').map(serverUrl)
-  const remote = { url: url!, ca, ...(fallbackUrls.length > 0 && { fallbackUrls }) }
-  return { ...remote, token: tokenFile || token ? token : savedToken(remote) }
+  const remote = { url: url!, ...(fallbackUrls.length > 0 && { fallbackUrls }) }
+  const saved = hasToken ? undefined : savedToken(remote)
+  return {
+    ...remote,
+    get ca() {
+      return ca?.()
+    },
+    get token() {
+      return hasToken ? token() : saved
+    },
+  }
+}
+
+/**
+ * Reads a file now, and returns a function that reads it again. That returns the previous value if the
+ * file is a pipe, or is missing, empty or invalid while it is being replaced.
+ */
+function followFile(flag: string, path: string, parse: (text: string) => string): () => string {
+  let value = parse(readFlagFile(flag, path))
+  return () => {
+    try {
+      if (statSync(path).isFile()) value = parse(readFileSync(path, 'utf8')) || value
+      return value
+    } catch {
+      return value
+    }
+  }
+}
+
+function parseToken(text: string): string {
+  if (/^[!-~]{0,1024}$/.test(text.trim())) return text.trim()
+  throw new ShoalError('usage', 'the token is malformed', {
+    next: 'pass only the one line that `shoal token create NAME --role ROLE` printed',
+  })
+}
+
+function checkCa(path: string, text: string): string {
+  if (text.includes('-----BEGIN CERTIFICATE-----')) return text
+  throw new ShoalError('usage', `${path} contains no certificate in PEM format`, {
+    next: 'save the output of `shoal cluster ca` from a peer',
+  })
 }
 
 /** The address is not repeated in the error, because it may contain a secret. */

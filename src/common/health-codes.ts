@@ -19,6 +19,7 @@ export const healthCodes: readonly string[] = [
   'blocks_lost',
   'blocks_unrepaired',
   'cache_failed',
+  'certificate_expiring',
   'client_fenced',
   'clock_skew',
   'command_failed',

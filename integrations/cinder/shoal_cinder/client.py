@@ -31,9 +31,10 @@ def path_of(collection, name, action=None):
 class Client:
     """Calls the first of several peers that responds."""
 
-    def __init__(self, servers, token, ca_file):
+    def __init__(self, servers, read_token, ca_file):
+        """Each request calls `read_token`, and reads `ca_file` again."""
         self._servers = [server.rstrip('/') for server in servers]
-        self._token = token
+        self._read_token = read_token
         self._verify = ca_file or True
         self._first = 0
 
@@ -42,7 +43,7 @@ class Client:
 
         :raises ShoalError: with the reason `unreachable` if no peer responded.
         """
-        headers = {'Authorization': f'Bearer {self._token}'}
+        headers = {'Authorization': f'Bearer {self._read_token()}'}
         if peer:
             headers['Shoal-Peer'] = peer
         first, count = self._first, len(self._servers)

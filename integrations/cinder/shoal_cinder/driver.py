@@ -22,6 +22,8 @@ OPTIONS = [
     cfg.ListOpt('shoal_servers', default=[],
                 help='Addresses of peers, as https://HOST:8440. They are tried in turn.'),
     cfg.StrOpt('shoal_token', secret=True, help='An API token with the role operator.'),
+    cfg.StrOpt('shoal_token_file',
+               help='A file with that token, which can be replaced without a restart.'),
     cfg.StrOpt('shoal_ca_file', help='A file with the output of "shoal cluster ca".'),
     cfg.StrOpt('shoal_prefix', default='volume-', regex=r'^[a-z0-9][a-z0-9._-]{0,26}$',
                help='The start of the names of the volumes. Never change it afterwards.'),
@@ -69,10 +71,18 @@ class ShoalDriver(driver.VolumeDriver):
 
     def do_setup(self, context):
         config = self.configuration
-        for name in ('shoal_servers', 'shoal_token'):
+        token_option = 'shoal_token_file' if config.safe_get('shoal_token_file') else 'shoal_token'
+        for name in ('shoal_servers', token_option):
             if not config.safe_get(name):
                 raise exception.InvalidConfigurationValue(option=name, value='')
-        self._api = Client(config.shoal_servers, config.shoal_token, config.shoal_ca_file)
+        self._api = Client(config.shoal_servers, self._read_token, config.shoal_ca_file)
+
+    def _read_token(self):
+        path = self.configuration.safe_get('shoal_token_file')
+        if not path:
+            return self.configuration.shoal_token
+        with open(path, encoding='ascii') as file:
+            return file.read().strip()
 
     def check_for_setup_error(self):
         self._api.call('GET', path_of('policies', self.configuration.shoal_policy))

@@ -34,6 +34,12 @@ const hostSettings = {
       description: 'the fingerprints of its certificates in DER, for NBD with TLS',
     }),
   ),
+  certificate_ends_ms: Type.Optional(
+    Type.Record(Type.String(), Type.Integer({ minimum: 0, maximum: 8.64e15 }), {
+      maxProperties: 8,
+      description: 'by fingerprint, when a certificate ends; the status then warns before that',
+    }),
+  ),
   networks: OrNull(
     Type.Array(Name, { maxItems: 64, description: 'ADDRESS/BITS; none admits all' }),
   ),

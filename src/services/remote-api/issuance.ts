@@ -2,6 +2,7 @@
 // issues and renews the certificate of each peer. `RemoteApi` and `AuthorityRotation` call it.
 import { X509Certificate } from 'node:crypto'
 import type { Command } from '../../data/command.ts'
+import type { TimeReport } from '../../data/protocol.ts'
 import { type ApiEndpointRecord, type ClusterState, peerName } from '../../data/state.ts'
 import { type AuthorityPaths, loadAuthoritySeed } from './authority-key.ts'
 import { deriveTlsKey } from './tls-keys.ts'
@@ -10,10 +11,33 @@ const dayMs = 86_400_000
 /** There is no revocation list, so this limits the use of a removed peer's certificate. */
 const lifetimeMs = 30 * dayMs
 const renewBeforeMs = 20 * dayMs
-/** A certificate with less time left should have been renewed long ago. */
-export const overdueBeforeMs = 10 * dayMs
 /** Allows for clients whose clock is behind. */
 const backdateMs = 7 * dayMs
+
+/** The times at which certificates must be valid, in ms since the Unix epoch. */
+export interface CertificateTime {
+  earliestMs: number
+  latestMs: number
+  /** Whether a majority of the clocks agrees on a time. */
+  isAgreed: boolean
+}
+
+/**
+ * Clients judge a certificate by their wall clocks, and the cluster time does not count an outage. Either
+ * may be the wrong one, so a certificate covers both (docs/internals/time.md). Without a majority of the
+ * clocks, `wallMs` of this peer stands for them.
+ */
+export function certificateTime(
+  { time_ms, offset_ms }: Pick<TimeReport, 'time_ms' | 'offset_ms'>,
+  wallMs: number,
+): CertificateTime {
+  const times = [time_ms, offset_ms === null ? wallMs : time_ms + offset_ms]
+  return {
+    earliestMs: Math.min(...times),
+    latestMs: Math.max(...times),
+    isAgreed: offset_ms !== null,
+  }
+}
 
 /** An authority's seed, and its certificate in PEM format. */
 export interface SigningAuthority {
@@ -22,22 +46,22 @@ export interface SigningAuthority {
 }
 
 /**
- * Returns the commands that publish all certificates that are due at the cluster time `nowMs`. It returns
+ * Returns the commands that publish all certificates that are due at `time`. It returns
  * none until the key of the cluster's current authority has arrived.
  * @throws ShoalError if its file is unreadable or damaged.
  */
 export async function issueCertificates(
   state: ClusterState,
   paths: AuthorityPaths,
-  nowMs: number,
+  time: CertificateTime,
 ): Promise<Command[]> {
   const issuer = state.api_ca === null ? null : new X509Certificate(state.api_ca)
-  const due = state.api_endpoints.filter(endpoint => isDue(endpoint, issuer, nowMs))
+  const due = state.api_endpoints.filter(endpoint => isDue(endpoint, issuer, time))
   if (due.length === 0) return []
   const seed = await loadAuthoritySeed(paths, state.authority_key)
   if (!seed) return []
   const ca = state.api_ca ?? (await createCa(state, seed))
-  const issued = await signEndpoints(state, { seed, ca }, due, nowMs)
+  const issued = await signEndpoints(state, { seed, ca }, due, time)
   const commands = issued.map((one): Command => ({ type: 'set_api_certificate', ...one }))
   return state.api_ca === null ? [{ type: 'set_api_ca', certificate: ca }, ...commands] : commands
 }
@@ -53,17 +77,20 @@ export async function createCa(
   return createCaCertificate({ name, key: deriveTlsKey(seed, 'ca') })
 }
 
-/** Returns `endpoints` with new certificates, which are valid from the cluster time `nowMs` on. */
+/** Returns `endpoints` with new certificates, which are valid at `time`. */
 export async function signEndpoints(
   state: ClusterState,
   { seed, ca }: SigningAuthority,
   endpoints: readonly ApiEndpointRecord[],
-  nowMs: number,
+  time: CertificateTime,
 ): Promise<(ApiEndpointRecord & { certificate: string })[]> {
   const { createServerCertificate } = await import('./x509.ts')
   const name = new X509Certificate(ca).subject.slice('CN='.length)
   const issuer = { name, key: deriveTlsKey(seed, 'ca') }
-  const period = { notBefore: new Date(nowMs - backdateMs), notAfter: new Date(nowMs + lifetimeMs) }
+  const period = {
+    notBefore: new Date(time.earliestMs - backdateMs),
+    notAfter: new Date(time.latestMs + lifetimeMs),
+  }
   return endpoints.map(({ peer, request }) => {
     const certificate = createServerCertificate(issuer, peerName(state, peer), request, period)
     return { peer, request, certificate }
@@ -73,14 +100,15 @@ export async function signEndpoints(
 function isDue(
   { certificate }: ApiEndpointRecord,
   issuer: X509Certificate | null,
-  nowMs: number,
+  time: CertificateTime,
 ): boolean {
   if (certificate === null || issuer === null) return true
   const parsed = new X509Certificate(certificate)
   // A renewal that was signed just before a rotation can be committed after it.
   if (!parsed.checkIssued(issuer)) return true
-  const leftMs = parsed.validToDate.getTime() - nowMs
-  // Release 1.0 has issued it, or the cluster time has been set back since.
-  const lastsTooLong = leftMs > lifetimeMs + backdateMs
-  return lastsTooLong || leftMs < renewBeforeMs
+  const leftMs = parsed.validToDate.getTime() - time.latestMs
+  // Release 1.0 has issued it, or a time has been set back since.
+  const lastsTooLong = time.isAgreed && leftMs > lifetimeMs + backdateMs
+  const startsTooLate = parsed.validFromDate.getTime() > time.earliestMs
+  return lastsTooLong || startsTooLate || leftMs < renewBeforeMs
 }

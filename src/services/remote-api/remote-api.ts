@@ -8,6 +8,7 @@ import type { RequestListener } from 'node:http'
 import { createSecureContext } from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
 import type { Static } from 'typebox'
+import { systemClock } from '../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { parseHostPort } from '../../common/host-port.ts'
 import type { Log } from '../../common/log.ts'
@@ -18,9 +19,10 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { CertificateRequest, ClusterState } from '../../data/state.ts'
 import { loadIdentity } from '../../gossip/membership/identity.ts'
 import { trustedCas } from '../../state/authority.ts'
+import { ownCertificateEnds } from '../../state/documents/certificate-ends.ts'
 import { exportHosts } from '../../state/exports/tls-exports.ts'
 import { isRestricted } from '../../state/grants.ts'
-import { issueCertificates, overdueBeforeMs } from './issuance.ts'
+import { certificateTime, issueCertificates } from './issuance.ts'
 import { type ChannelHandler, type Credentials, TlsListener } from './listener.ts'
 import type { RemoteApiSchema } from './schemas.ts'
 import { deriveTlsKey, encodePublicKey } from './tls-keys.ts'
@@ -114,16 +116,17 @@ export class RemoteApi {
     }
     // Serving comes first, because it must work without a quorum.
     await this.#saveCa(trustedCas(state))
-    const nowMs = await cluster.nowMs()
     await this.#serve(state, self).then(
-      () => this.#report(renewalFault(state, self, nowMs)),
+      () => this.#report(null),
       thrown => this.#report(toShoalError(thrown)),
     )
     await this.#register(state, self)
     if (state.is_leader) {
-      const commands = await issueCertificates(state, paths, nowMs)
-      for (const command of commands) await cluster.propose(command)
+      const time = certificateTime(await cluster.time(), systemClock.nowMs())
+      for (const command of await issueCertificates(state, paths, time))
+        await cluster.propose(command)
     }
+    await this.#recordOwnEnd(state, self)
     return (this.#isServing() || listen === null) && this.#fault === null
   }
 
@@ -139,6 +142,15 @@ export class RemoteApi {
     const registered = state.api_endpoints.find(one => one.peer === peer)?.request ?? null
     if (!isDeepStrictEqual(request, registered))
       await cluster.propose({ type: 'set_api_endpoint', peer, request })
+  }
+
+  /** Only this peer has the operator's certificate, but the status of every peer must warn of its end. */
+  async #recordOwnEnd(state: ClusterState, self: number): Promise<void> {
+    const [own, issued] = this.#installed
+    const end =
+      own && own !== issued ? new X509Certificate(own.cert).validToDate.getTime() : undefined
+    if (state.level < 2 || ownCertificateEnds.get(state, `${self}`) === end) return
+    await ownCertificateEnds.update(this.#init.cluster, `${self}`, () => end)
   }
 
   async #serve(state: ClusterState, self: number): Promise<void> {
@@ -187,17 +199,6 @@ export class RemoteApi {
       this.#running?.log.error({ why: fault.why, next: fault.next }, fault.message)
     this.#fault = fault
   }
-}
-
-function renewalFault(state: ClusterState, self: number, nowMs: number): ShoalError | null {
-  const certificate = state.api_endpoints.find(one => one.peer === self)?.certificate
-  if (!certificate) return null
-  const end = new X509Certificate(certificate).validToDate
-  if (end.getTime() - nowMs > overdueBeforeMs) return null
-  return new ShoalError('unavailable', "the leader has not renewed this peer's certificate", {
-    why: `it is valid until ${end.toISOString()}`,
-    next: 'check that the cluster has a leader, and that the voters which it had before are running',
-  })
 }
 
 async function readOwn(certFile: string | null, keyFile: string | null): Promise<Credentials> {

@@ -3,7 +3,7 @@
 // processes distribute the new key and delete the old one.
 
 import type { Static } from 'typebox'
-import { poll } from '../../common/clock.ts'
+import { poll, systemClock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -12,7 +12,7 @@ import { requireLevel2 } from '../../data/level.ts'
 import { type ClusterState, type NextAuthorityRecord, peerName } from '../../data/state.ts'
 import { authorityOf, canSwitchTo, votersWithout } from '../../state/authority.ts'
 import { type AuthorityPaths, loadAuthoritySeed } from './authority-key.ts'
-import { createCa, signEndpoints } from './issuance.ts'
+import { certificateTime, createCa, signEndpoints } from './issuance.ts'
 import type { AuthoritySchema } from './schemas.ts'
 
 /** The authority and its rotation. The lists have the names of peers. */
@@ -88,8 +88,9 @@ export class AuthorityRotation {
         next: 'start the voters and retry; if the key is lost: shoal cluster rotate-authority --cancel',
       })
     }
-    const [resealed, nowMs] = [await this.#reseal(state, seed), await this.#cluster.nowMs()]
-    const endpoints = await signEndpoints(state, { seed, ca: next.ca }, state.api_endpoints, nowMs)
+    const resealed = await this.#reseal(state, seed)
+    const time = certificateTime(await this.#cluster.time(), systemClock.nowMs())
+    const endpoints = await signEndpoints(state, { seed, ca: next.ca }, state.api_endpoints, time)
     await this.#cluster
       .propose({ type: 'switch_authority', key: next.key, resealed, endpoints })
       .catch(explainRejection)

@@ -11,7 +11,7 @@ import { apiOf as apiOfNonMember } from '../../../src/clients/demo/peer-process.
 import { peerPaths } from '../../../src/common/paths.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { loadIdentity } from '../../../src/gossip/membership/identity.ts'
-import { signEndpoints } from '../../../src/services/remote-api/issuance.ts'
+import { certificateTime, signEndpoints } from '../../../src/services/remote-api/issuance.ts'
 import { deriveTlsKey, encodePublicKey } from '../../../src/services/remote-api/tls-keys.ts'
 import { AlertReceivers } from '../../helpers/alert-receivers.ts'
 import { before } from '../../helpers/before.ts'
@@ -106,7 +106,8 @@ async function startImpostor(ca: string) {
   const request = { addresses: [], hosts: ['127.0.0.1'], public_key: encodePublicKey(key) }
   const state = await askData<ClusterState>(dir, 'state.get')
   const wanted = [{ peer: 1, request, certificate: null }]
-  const [forged] = await signEndpoints(state, { seed, ca }, wanted, Date.now())
+  const time = certificateTime({ time_ms: Date.now(), offset_ms: 0 }, 0)
+  const [forged] = await signEndpoints(state, { seed, ca }, wanted, time)
   const credentials = {
     cert: forged!.certificate,
     key: key.export({ format: 'pem', type: 'pkcs8' }),

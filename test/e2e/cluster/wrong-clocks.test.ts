@@ -1,11 +1,14 @@
 // Wall clocks jump by a year, first on the leader and then on all peers. Nothing may expire until the
 // operator accepts the step.
+import { X509Certificate } from 'node:crypto'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
+import type { ClusterState } from '../../../src/data/state.ts'
 import { before } from '../../helpers/before.ts'
 import { ClockedCluster } from '../../helpers/cluster/clocked-cluster.ts'
+import { askData } from '../../helpers/cluster/data-socket.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
@@ -84,6 +87,13 @@ test('a step of all clocks suspends expiry until the operator accepts it', async
   await until('the suspension', async () => /^no lock.*ahead/.test(await clockWarnings()))
   await awaitScheduler()
   await assertNothingExpired()
+  await until('certificates that are valid by both times', async () => {
+    const { api_endpoints } = await askData<ClusterState>(net.peer('p2').dir, 'state.get')
+    const all = api_endpoints.map(one => new X509Certificate(one.certificate!))
+    const covers = (one: X509Certificate) =>
+      +one.validFromDate < Date.now() && +one.validToDate > Date.now() + 380 * dayMs
+    return all.length === 3 && all.every(covers)
+  })
   await succeed('snapshot create db@b --lock-for 1d --keep 2d')
   assert.match(
     (await shoal('cluster time --accept')).stderr,

@@ -12,7 +12,11 @@ import { ApiClient } from '../../../src/api/client.ts'
 import { resolveServer } from '../../../src/cli/server-address.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { type Role, roles } from '../../../src/common/roles.ts'
-import { createCa, issueCertificates } from '../../../src/services/remote-api/issuance.ts'
+import {
+  certificateTime,
+  createCa,
+  issueCertificates,
+} from '../../../src/services/remote-api/issuance.ts'
 import { defaultLimits, TlsListener } from '../../../src/services/remote-api/listener.ts'
 import { before } from '../../helpers/before.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
@@ -196,7 +200,11 @@ test('an untrusted certificate is an error, and a port in use is a warning', asy
 test('certificates last 30 days, and are renewed after 10', async () => {
   const paths = peerPaths(p1.dir)
   const inDays = (days: number, of = state) =>
-    issueCertificates(of, paths, Date.now() + days * 864e5)
+    issueCertificates(
+      of,
+      paths,
+      certificateTime({ time_ms: Date.now() + days * 864e5, offset_ms: 0 }, 0),
+    )
   assert.equal(await inDays(9), [])
   const [renewal] = await inDays(11)
   if (renewal?.type !== 'set_api_certificate') throw new Error('nothing was renewed')

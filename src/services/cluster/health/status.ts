@@ -46,6 +46,7 @@ import { alertTargetFindings } from './alert-findings.ts'
 import { authorityFindings } from './authority-findings.ts'
 import { type CacheFailures, cacheFindings } from './cache-findings.ts'
 import { type Subject, withCauses, zoneFindings } from './causes.ts'
+import { certificateFindings } from './certificate-findings.ts'
 import { clockFindings } from './clock-findings.ts'
 import { commandFindings } from './command-findings.ts'
 import { cutOffFindings, cutOffVolumes, exclusionFindings } from './cut-off-peers.ts'
@@ -241,7 +242,7 @@ export function clusterStatus(reported: StatusInput): StatusView {
     ...reachabilityFindings(current, input),
     ...loopFindings(state, input.loopFailures ?? new Map(), input.presenceOf),
     ...commandFindings(state, input.time?.time_ms ?? state.time_ms),
-    ...clockFindings(state, input.time),
+    ...[clockFindings, certificateFindings].flatMap(find => find(state, input.time)),
     ...allDiskFindings(input, capacity.disks),
     ...noSpaceFindings(input.movement),
     ...snapshotSpaceFindings(state),

@@ -9,6 +9,7 @@ import { canonicalInitiator, withPrefixLength } from '../../../common/initiators
 import { checkName } from '../../../common/names.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ClusterState, HostChap, HostRecord } from '../../../data/state.ts'
+import { hostCertificateEnds } from '../../../state/documents/certificate-ends.ts'
 import { exportedName, isFingerprint, tlsExports } from '../../../state/exports/tls-exports.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
 import type { CredentialsSchema, hostFields } from './schemas.ts'
@@ -26,6 +27,8 @@ export interface HostSettings {
   initiators: string[] | null
   /** The fingerprints of its certificates, as `sha256:HEX`. */
   certificates?: string[] | undefined
+  /** When those certificates end, in ms since the Unix epoch, by fingerprint. */
+  certificate_ends_ms?: Record<string, number> | undefined
   networks: string[] | null
   /** A mode other than `none` replaces the secrets. */
   chap: ChapMode | null
@@ -79,6 +82,7 @@ export async function createHost(cluster: ClusterPort, name: string, settings: H
   const networks = (settings.networks ?? []).map(withPrefixLength)
   const { chap, credentials } = await newSecrets(cluster, name, settings)
   const host = { name, initiators, networks, chap }
+  await recordEnds(name, settings, cluster)
   await cluster.propose({ type: 'create_host', host })
   return { ...hostView(state, host), credentials }
 }
@@ -96,6 +100,7 @@ export async function setHost(cluster: ClusterPort, name: string, settings: Host
   const networks = settings.networks?.map(withPrefixLength) ?? null
   const { chap, credentials } = await newSecrets(cluster, name, settings)
   const remove_chap = settings.chap === 'none'
+  await recordEnds(name, settings, cluster)
   await cluster.propose({ type: 'update_host', name, initiators, networks, chap, remove_chap })
   if (isInUse) await sleep(revocationMs)
   const state = await cluster.state()
@@ -112,6 +117,19 @@ export async function deleteHost(cluster: ClusterPort, name: string): Promise<vo
     })
   }
   await cluster.propose({ type: 'delete_host', name })
+  if (hostCertificateEnds.get(state, name))
+    await hostCertificateEnds.update(cluster, name, () => undefined)
+}
+
+/** It may precede a change that fails, because only the certificates that a host admits are reported. */
+async function recordEnds(name: string, settings: HostSettings, cluster: ClusterPort) {
+  const { certificates = [], certificate_ends_ms: added } = settings
+  if (added === undefined || (await cluster.state()).level < 2) return
+  await hostCertificateEnds.update(cluster, name, (old, state) => {
+    const admitted = state.iscsi.hosts.find(one => one.name === name)?.initiators ?? []
+    const all = Object.entries({ ...old, ...added })
+    return Object.fromEntries(all.filter(([one]) => [...admitted, ...certificates].includes(one)))
+  })
 }
 
 /** The cluster state keeps a host's names and certificates in one list. Each part is replaced alone. */

@@ -1,0 +1,9 @@
+// When the certificates end that the cluster state does not hold, in ms since the Unix epoch. The status
+// warns of them. Below cluster level 2, they are not recorded.
+import { Collection } from '../../data/documents.ts'
+
+/** The end of the certificate in `api.cert_file`, by the ID of its peer. */
+export const ownCertificateEnds = new Collection<number>('own-certificate-end')
+
+/** By the name of a host, the ends of its certificates by their fingerprints, as far as they are known. */
+export const hostCertificateEnds = new Collection<Record<string, number>>('host-certificate-end')
