@@ -15,7 +15,7 @@ const dataGuards = [
 
 /** The programs that need the machine's network, or a lock of its package managers. */
 const hostPrograms =
-  /'(apt-get|cargo|go|micromamba|npm|prepare)'|bin\/pip'|scripts\/(build|package)'/
+  /'(apt-get|cargo|go|micromamba|mvn|npm|prepare)'|bin\/pip'|scripts\/(build|package)'/
 
 /** `npm pack` replaces the addon and the bundles, which the other tests are running. */
 const rebuildsCheckout = /npm\('pack'/

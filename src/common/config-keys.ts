@@ -15,7 +15,7 @@ export type ConfigKey = KeyBase &
     | { kind: 'size'; default: string | null; min: string; max: string }
     | { kind: 'duration'; default: string; min: string; max: string }
     | { kind: 'count'; default: number | null; min: number; max: number }
-    | { kind: 'url'; default: null }
+    | { kind: 'url' | 'proxy'; default: null }
     | { kind: 'grants'; default: null }
     | { kind: 'flag'; default: boolean }
     | { kind: 'addresses'; default: readonly string[] }
@@ -107,6 +107,18 @@ export const configKeys = {
     default: null,
     doc: 'File with the secret of that client. Without it, Shoal acts as a public client.',
   },
+  'oidc.ca_file': {
+    kind: 'text',
+    default: null,
+    doc: 'PEM file with the certificates to trust for the provider, instead of the public authorities.',
+  },
+  'oidc.proxy': {
+    kind: 'proxy',
+    default: null,
+    doc:
+      'HTTP proxy through which the provider is reached, as http://HOST:PORT. Without it, ' +
+      'HTTPS_PROXY and NO_PROXY of the environment apply, which may include a password.',
+  },
   'oidc.scopes': {
     kind: 'text',
     default: 'openid profile email',
@@ -115,7 +127,9 @@ export const configKeys = {
   'oidc.groups_claim': {
     kind: 'text',
     default: 'groups',
-    doc: "Claim of the ID token, or else of UserInfo, that lists the user's groups.",
+    doc:
+      "Claim of the ID token, or else of UserInfo, that lists the user's groups. Dots select a " +
+      'nested one, as in `realm_access.roles`.',
   },
   'oidc.groups': {
     kind: 'grants',

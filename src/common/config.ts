@@ -14,7 +14,7 @@ import { nearest } from './text/nearest.ts'
 import { parseSize } from './units.ts'
 
 type Value<K extends ConfigKeyName> = (typeof configKeys)[K] extends { kind: infer Kind }
-  ? Kind extends 'text' | 'address' | 'url'
+  ? Kind extends 'text' | 'address' | 'url' | 'proxy'
     ? (typeof configKeys)[K]['default'] extends string
       ? string
       : string | null
@@ -230,6 +230,11 @@ function readValue(origin: string, name: ConfigKeyName, raw: unknown): unknown {
     case 'url':
       if (typeof raw !== 'string' || !/^https:\/\/[^@?#]+$/.test(raw) || !URL.canParse(raw))
         throw fail('expected an https URL, such as "https://login.example.org/realms/staff"')
+      return raw
+    case 'proxy':
+      // Every viewer can read the settings, so a password belongs into the environment.
+      if (typeof raw !== 'string' || !/^https?:\/\/[^@?#]+$/.test(raw) || !URL.canParse(raw))
+        throw fail('expected a URL without a password, such as "http://proxy.example.org:3128"')
       return raw
     case 'grants':
       return readGrants(raw, fail)

@@ -190,7 +190,7 @@ export function buildServices(init: ServicesInit): Services {
     bench: new Bench(cluster, selfId, () => openConnection(paths.dataSocket, clock)),
     ...attachments,
     status,
-    doctor: () => runDoctor({ cluster, config, dir: paths.dir, self, selfId, versions, status }),
+    doctor: () => runDoctor({ ...init, ...access, dir: paths.dir, selfId, versions, status }),
     placement,
     movement,
     tasks,

@@ -3,7 +3,7 @@
 // `runMachineChecks` if no daemon responds.
 
 import { statSync } from 'node:fs'
-import { toShoalError } from '../../common/errors.ts'
+import { type ShoalError, toShoalError } from '../../common/errors.ts'
 import { layersOf } from '../../common/os/device-stack.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { isRestricted } from '../../state/grants.ts'
@@ -14,6 +14,7 @@ import { type Machine, readMachine } from './machine.ts'
 import { machineChecks } from './machine-checks.ts'
 import { isOnDmCrypt, secretChecks } from './secret-checks.ts'
 import { serviceChecks } from './service-checks.ts'
+import { signInChecks } from './sign-in-checks.ts'
 
 /** What the checks need from the daemon. */
 export interface DoctorInit {
@@ -25,6 +26,7 @@ export interface DoctorInit {
   selfId: () => number | null
   /** `addressWarning` says why other hosts cannot use this peer's fallback addresses. */
   self: { addressWarning?: string | undefined }
+  signIn: { findProblems: () => Promise<ShoalError[] | null> }
   versions: () => { control: string; data: string | null }
   status: () => Promise<{ health: Check['result'] }>
 }
@@ -115,6 +117,7 @@ async function runClusterChecks(
     checkHealth(status),
     ...clusterChecks(facts),
     ...secretChecks(state, self, dir),
+    ...signInChecks(await init.signIn.findProblems()),
     ...serviceChecks(state.services, self),
   ]
 }

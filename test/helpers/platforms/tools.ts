@@ -1,7 +1,8 @@
 // Provides the programs of other platforms that the long tests run. They are built or installed into
-// `.cache` on first use, from the Go module proxy, conda-forge and PyPI.
+// `.cache` on first use, from the Go module proxy, conda-forge, PyPI and Maven Central.
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import { createHash } from 'node:crypto'
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { packageRoot } from '../../../src/common/version.ts'
 
@@ -33,6 +34,27 @@ export function pythonPrograms(name: string, packages: string[]): string {
   return install(name, packages, dir => {
     execFileSync('python3', ['-m', 'venv', dir])
     execFileSync(join(dir, 'bin/pip'), ['install', '--quiet', '--no-compile', ...packages])
+  })
+}
+
+/** Returns the `bin` directory of an archive from Maven Central, given as `GROUP:ARTIFACT:VERSION`. */
+export function mavenPrograms(name: string, artifact: string, sha256: string): string {
+  return install(name, [artifact], dir => {
+    const [goal, local] = [
+      'org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy',
+      join(dir, 'maven'),
+    ]
+    const options = [
+      `artifact=${artifact}:tar.gz`,
+      `outputDirectory=${dir}`,
+      `maven.repo.local=${local}`,
+    ]
+    execFileSync('mvn', ['-q', '-B', goal, ...options.map(one => `-D${one}`)])
+    const archive = join(dir, `${artifact.split(':').slice(1).join('-')}.tar.gz`)
+    const found = createHash('sha256').update(readFileSync(archive)).digest('hex')
+    if (found !== sha256) throw new Error(`${artifact} has the unexpected digest ${found}`)
+    execFileSync('tar', ['-xzf', archive, '--strip-components=1', '-C', dir])
+    for (const path of [archive, local]) rmSync(path, { recursive: true })
   })
 }
 

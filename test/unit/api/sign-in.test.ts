@@ -9,6 +9,7 @@ import { signInStepsMax } from '../../../src/api/access/guard.ts'
 import { loadConfig } from '../../../src/common/config.ts'
 import { ShoalError } from '../../../src/common/errors.ts'
 import { parseGrant, signInTokenName } from '../../../src/common/sign-in.ts'
+import { claimAt } from '../../../src/services/remote-api/sign-in/provider.ts'
 import {
   chooseGrant,
   signInTokensMax,
@@ -49,6 +50,25 @@ test('the groups select one role and one project', () => {
   assert.is(choose('mirror admin:a operator:a:b operator:'), undefined)
 })
 
+test('a claim can be nested, and its names can contain dots', () => {
+  const claims = {
+    realm: { roles: ['a'] },
+    access: { 'my.app': { roles: 'b' } },
+    'https://x.org/g': 'c',
+  }
+  const paths = [
+    'realm.roles',
+    'access.my.app.roles',
+    'https://x.org/g',
+    'realm.other',
+    'constructor',
+  ]
+  assert.equal(
+    paths.map(path => claimAt(claims, path)),
+    [['a'], 'b', 'c', undefined, undefined],
+  )
+})
+
 test('the settings need https, and a valid role for each group', () => {
   const file = join(fixture.dir, 'other.toml')
   const load = (text: string) => {
@@ -57,7 +77,12 @@ test('the settings need https, and a valid role for each group', () => {
   }
   const groups = load('[oidc.groups]\n"cn=a,dc=b" = "viewer:lab"')['oidc.groups']!
   assert.equal([...groups], [['cn=a,dc=b', { role: 'viewer', project: 'lab' }]])
-  for (const text of ['issuer = "http://login"', 'groups = { a = "admin:lab" }', 'groups = "a"'])
+  for (const text of [
+    'issuer = "http://login"',
+    'groups = { a = "admin:lab" }',
+    'groups = "a"',
+    'proxy = "http://a:b@c"',
+  ])
     assert.throws(() => load(`[oidc]\n${text}`), /invalid value for "oidc/)
 })
 

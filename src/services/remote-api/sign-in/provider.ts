@@ -7,6 +7,7 @@ import type * as Library from 'openid-client'
 import type { Static } from 'typebox'
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
+import { providerFetch } from './provider-fetch.ts'
 import type { DeviceAttemptSchema } from './schemas.ts'
 
 /** The settings of the section `oidc`. */
@@ -14,6 +15,8 @@ export interface ProviderSettings {
   issuer: string
   clientId: string
   clientSecretFile: string | null
+  caFile: string | null
+  proxy: string | null
   scopes: string
   groupsClaim: string
 }
@@ -49,7 +52,7 @@ const metadataLifetimeMs = 60_000
 
 /**
  * One provider. Its methods throw `denied` if the provider refuses or its response fails a check,
- * `unavailable` if it cannot be reached, and `config_invalid` if the client's secret cannot be read.
+ * `unavailable` if it cannot be reached, and `config_invalid` if one of its files cannot be read.
  */
 export class Provider {
   readonly #settings: ProviderSettings
@@ -87,12 +90,18 @@ export class Provider {
     })
   }
 
+  /** Its `device_code` also holds the verifier of PKCE, so that clients need not know of that. */
   beginOnDevice(): Promise<DeviceAttempt> {
     return this.#run(async (library, client) => {
-      const scope = this.#settings.scopes
-      const begun = await library.initiateDeviceAuthorization(client, { scope })
+      // RFC 8628 has no PKCE, but Keycloak demands it. Others must ignore it (RFC 6749, section 3.1).
+      const verifier = library.randomPKCECodeVerifier()
+      const begun = await library.initiateDeviceAuthorization(client, {
+        scope: this.#settings.scopes,
+        code_challenge: await library.calculatePKCECodeChallenge(verifier),
+        code_challenge_method: 'S256',
+      })
       return {
-        device_code: begun.device_code,
+        device_code: `${verifier} ${begun.device_code}`,
         user_code: begun.user_code,
         url: begun.verification_uri_complete ?? begun.verification_uri,
         interval_ms: 1_000 * (begun.interval ?? 5),
@@ -102,14 +111,16 @@ export class Provider {
   }
 
   /** Asks once whether the user has approved the grant. */
-  pollDevice(device_code: string): Promise<Identity | DeviceDelay> {
+  pollDevice(code: string): Promise<Identity | DeviceDelay> {
+    const [, code_verifier, device_code = code] = /^(\S+) (.+)$/.exec(code) ?? []
+    const grant = { device_code, ...(code_verifier && { code_verifier }) }
     return this.#run(async (library, client) => {
       try {
-        const tokens = await library.genericGrantRequest(client, deviceGrant, { device_code })
+        const tokens = await library.genericGrantRequest(client, deviceGrant, grant)
         return await this.#identify(library, client, tokens)
       } catch (thrown) {
-        const code = thrown instanceof library.ResponseBodyError ? thrown.error : null
-        if (code === 'authorization_pending' || code === 'slow_down') return code
+        const error = thrown instanceof library.ResponseBodyError ? thrown.error : null
+        if (error === 'authorization_pending' || error === 'slow_down') return error
         throw thrown
       }
     })
@@ -120,21 +131,24 @@ export class Provider {
     const { groupsClaim } = this.#settings
     const verified = tokens.claims()
     if (!verified) throw new Error('there is no ID token; oidc.scopes must include openid')
-    const isComplete = groupsClaim in verified && nameIn(verified) !== undefined
+    const isComplete =
+      claimAt(verified, groupsClaim) !== undefined && nameIn(verified) !== undefined
     const more =
       isComplete || !client.serverMetadata().userinfo_endpoint
         ? {}
         : await library.fetchUserInfo(client, tokens.access_token, verified.sub)
     const claims: Record<string, unknown> = { ...more, ...verified }
-    const groups = [claims[groupsClaim]].flat().filter(one => typeof one === 'string')
+    const listed = claimAt(verified, groupsClaim) ?? claimAt(more, groupsClaim)
+    const groups = [listed].flat().filter(one => typeof one === 'string')
     return { subject: verified.sub, user: nameIn(claims) ?? verified.sub, groups }
   }
 
   async #run<T>(step: Step<T>): Promise<T> {
     const library = await import('openid-client')
-    const { issuer, clientId } = this.#settings
-    const secret = await this.#readSecret()
-    const metadata = await this.#discover(library).catch(thrown => {
+    const { issuer, clientId, clientSecretFile, caFile, proxy } = this.#settings
+    const secret = await readSetting('oidc.client_secret_file', clientSecretFile)
+    const send = providerFetch({ ca: await readSetting('oidc.ca_file', caFile), proxy })
+    const metadata = await this.#discover(library, send).catch(thrown => {
       throw unreachable(issuer, thrown)
     })
     const client = new library.Configuration(
@@ -144,6 +158,7 @@ export class Provider {
       authenticationOf(library, metadata, secret),
     )
     client.timeout = timeoutS
+    client[library.customFetch] = send
     // A new configuration fetches the keys again, so their rotation takes effect at once.
     library.enableNonRepudiationChecks(client)
     return step(library, client).catch(thrown => {
@@ -151,30 +166,47 @@ export class Provider {
     })
   }
 
-  async #discover(library: typeof Library): Promise<Library.ServerMetadata> {
+  async #discover(
+    library: typeof Library,
+    send: Library.CustomFetch,
+  ): Promise<Library.ServerMetadata> {
     const { issuer, clientId } = this.#settings
     const atMs = this.#clock.monotonicMs()
     const last = this.#discovered
     if (last && atMs - last.atMs < metadataLifetimeMs) return last.metadata
-    const options = { timeout: timeoutS }
+    const options = { timeout: timeoutS, [library.customFetch]: send }
     const found = await library.discovery(new URL(issuer), clientId, undefined, undefined, options)
     // The spread leaves out the helper functions, which a configuration could not copy.
     this.#discovered = { metadata: { ...found.serverMetadata() }, atMs }
     return this.#discovered.metadata
   }
+}
 
-  async #readSecret(): Promise<string | null> {
-    const path = this.#settings.clientSecretFile
-    if (path === null) return null
-    try {
-      return (await readFile(path, 'utf8')).trim()
-    } catch (thrown) {
-      throw new ShoalError('config_invalid', 'this peer cannot read the secret of its client', {
-        why: (thrown as NodeJS.ErrnoException).code ?? null,
-        next: 'have an administrator check oidc.client_secret_file in shoal.toml',
-      })
-    }
+/** Reads a file anew for each step, so that it can be replaced. `key` is its setting. */
+async function readSetting(key: string, path: string | null): Promise<string | null> {
+  if (path === null) return null
+  try {
+    return (await readFile(path, 'utf8')).trim()
+  } catch (thrown) {
+    throw new ShoalError('config_invalid', `this peer cannot read the file of ${key}`, {
+      why: (thrown as NodeJS.ErrnoException).code ?? null,
+      next: `have an administrator check ${key} in shoal.toml`,
+    })
   }
+}
+
+/**
+ * Returns the claim at a path such as `realm_access.roles`. A name may contain dots itself, as a URL or
+ * the ID of a client does, so the longest name that exists is taken at each level.
+ */
+export function claimAt(claims: unknown, path: string): unknown {
+  if (typeof claims !== 'object' || claims === null) return undefined
+  const [name] = Object.keys(claims)
+    .filter(one => path === one || path.startsWith(`${one}.`))
+    .sort((a, b) => b.length - a.length)
+  if (name === undefined) return undefined
+  const value = (claims as Record<string, unknown>)[name]
+  return name === path ? value : claimAt(value, path.slice(name.length + 1))
 }
 
 /** Basic authentication is the default of OpenID Connect Core, section 9. */

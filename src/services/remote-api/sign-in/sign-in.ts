@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto'
 import type { Clock } from '../../../common/clock.ts'
 import type { Config } from '../../../common/config.ts'
-import { ShoalError } from '../../../common/errors.ts'
+import { ShoalError, toShoalError } from '../../../common/errors.ts'
 import type { Loop, Loops } from '../../../common/loop.ts'
 import { systemRandom } from '../../../common/random.ts'
 import { type Caller, roles } from '../../../common/roles.ts'
@@ -43,6 +43,8 @@ export class SignIn {
     const client = {
       clientId: config['oidc.client_id'],
       clientSecretFile: config['oidc.client_secret_file'],
+      caFile: config['oidc.ca_file'],
+      proxy: config['oidc.proxy'],
       scopes: config['oidc.scopes'],
       groupsClaim: config['oidc.groups_claim'],
     }
@@ -65,6 +67,31 @@ export class SignIn {
     throw new ShoalError('unsupported', 'this peer has no identity provider', {
       next: 'use a token, or have an administrator set oidc.issuer in shoal.toml',
     })
+  }
+
+  /**
+   * Begins a sign-in as `shoal login` does, and checks the table of groups. Returns what would prevent a
+   * sign-in, or null if this peer has no provider.
+   */
+  async findProblems(): Promise<ShoalError[] | null> {
+    if (!this.#provider) return null
+    const existing = projects.all(await this.#cluster.state())
+    const problem = (message: string, next: string) =>
+      new ShoalError('config_invalid', message, { next })
+    const problems = [...this.#grants].flatMap(([group, { project }]) =>
+      project === null || existing.has(project)
+        ? []
+        : problem(
+            `group ${group} has access to project ${project}, which does not exist`,
+            `shoal project create ${project}`,
+          ),
+    )
+    if (this.#grants.size === 0)
+      problems.push(problem('no group has access', 'set oidc.groups in shoal.toml'))
+    return this.#provider.beginOnDevice().then(
+      () => problems,
+      thrown => [toShoalError(thrown), ...problems],
+    )
   }
 
   /** Returns the name of a new token for `identity`. */

@@ -1,0 +1,57 @@
+// Sends the requests of `openid-client` with the CA file and the proxy of the section `oidc`. The global
+// `fetch` can be given neither without changing the whole process.
+import { once } from 'node:events'
+import type { IncomingMessage } from 'node:http'
+import { Agent, request } from 'node:https'
+import type { CustomFetch } from 'openid-client'
+
+/** How the provider is reached. */
+export interface ProviderRoute {
+  /** The certificates to trust, in PEM format. Null stands for those that Node.js trusts. */
+  ca: string | null
+  /** The URL of an HTTP proxy. Null stands for `HTTPS_PROXY` and `NO_PROXY` of the environment. */
+  proxy: string | null
+}
+
+/** Anyone can make this peer send such a request. */
+const replyBytesMax = 1024 * 1024
+/** It closes the connection to a proxy that does not answer, which the signal of a request does not reach. */
+const tunnelMs = 10_000
+
+/** Returns a `fetch` for https URLs. It follows no redirect, and fails with the error that the global one has. */
+export function providerFetch({ ca, proxy }: ProviderRoute): CustomFetch {
+  return async (url, { method, headers, body, signal }) => {
+    try {
+      const agent = new Agent({
+        proxyEnv: proxy === null ? process.env : { HTTPS_PROXY: proxy },
+        timeout: tunnelMs,
+      })
+      const outgoing = request(url, { method, headers, signal, agent, ca: ca ?? undefined })
+      // The waits below report a failure. One that follows an abort has no other listener.
+      outgoing.on('error', () => undefined)
+      // The library sends only forms.
+      outgoing.end(body?.toString())
+      const [incoming] = await once(outgoing, 'response', { signal })
+      return await toResponse(incoming)
+    } catch (cause) {
+      throw new TypeError('fetch failed', { cause })
+    }
+  }
+}
+
+async function toResponse(incoming: IncomingMessage): Promise<Response> {
+  const chunks: Buffer[] = []
+  let bytes = 0
+  for await (const chunk of incoming) {
+    bytes += chunk.length
+    if (bytes > replyBytesMax) throw new Error('the reply is too large')
+    chunks.push(chunk)
+  }
+  const headers = Object.entries(incoming.headersDistinct).map(
+    ([name, values]): [string, string] => [name, values!.join(', ')],
+  )
+  return new Response(bytes > 0 ? Buffer.concat(chunks) : null, {
+    status: incoming.statusCode!,
+    headers,
+  })
+}
