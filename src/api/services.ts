@@ -42,6 +42,7 @@ import type { Forwarder } from '../services/remote-api/forwarder.ts'
 import type { RemoteApi } from '../services/remote-api/remote-api.ts'
 import type { AuthorityRotation } from '../services/remote-api/rotation.ts'
 import type { SignIn } from '../services/remote-api/sign-in/sign-in.ts'
+import type { UserTokens } from '../services/remote-api/sign-in/user-tokens.ts'
 import type { TokenWatch } from '../services/remote-api/token-watch.ts'
 import type { ApiTokens } from '../services/remote-api/tokens.ts'
 import type { SiteServices } from '../services/sites.ts'
@@ -124,6 +125,7 @@ export interface Services extends FloatingOperations {
   iscsi: IscsiService
   tokens: ApiTokens
   signIn: SignIn
+  userTokens: UserTokens
   tokenWatch: TokenWatch
   remote: RemoteApi
   authority: AuthorityRotation

@@ -27,8 +27,15 @@ export interface SignInName {
 
 /** Returns the name of a token. `serial` has four hexadecimal digits. */
 export function signInTokenName({ user, account }: SignInName, serial: string): string {
-  const readable = user.toLowerCase().replace(/[^a-z0-9._-]+/g, '_')
-  return `oidc.${readable.slice(0, 40)}.${account}-${serial}`
+  return `oidc.${readableUser(user)}.${account}-${serial}`
+}
+
+/** Returns a user's name as the name of a token has it. */
+export function readableUser(user: string): string {
+  return user
+    .toLowerCase()
+    .replace(/[^a-z0-9._-]+/g, '_')
+    .slice(0, 40)
 }
 
 /** Reverses `signInTokenName`. Returns null for the name of any other token. */

@@ -234,6 +234,7 @@ export const endpoints = {
   'token.list': 'GET /v1/tokens',
   'token.renew': 'POST /v1/tokens/:name/renew',
   'token.revoke': 'DELETE /v1/tokens/:name',
+  'token.revoke_user': 'POST /v1/tokens/revoke-user',
   'token.whoami': 'GET /v1/whoami',
   'remote.show': 'GET /v1/remote',
   'authority.show': 'GET /v1/authority',

@@ -14,7 +14,7 @@ import {
   tokenFields,
 } from '../../services/remote-api/schemas.ts'
 import { define } from '../route.ts'
-import { Default, Name, Secret } from './schemas.ts'
+import { Default, Flag, Name, Secret } from './schemas.ts'
 
 const Lifetime = Default(
   Type.Integer({ minimum: 1_000, maximum: parseDuration(defaults.apiToken.lifetimeMax) }),
@@ -42,21 +42,19 @@ export const accessRoutes = {
         project: Type.Optional(Project),
         quota: Type.Optional(Quota),
         ttl_ms: Lifetime,
+        lasting: Type.Optional(
+          Type.Boolean({ description: "let it outlast the caller's sign-in" }),
+        ),
       }),
       reply: Type.Object({ ...tokenFields, token: Secret(Type.String()) }),
     },
-    ({
-      services,
-      caller,
-      body: { name, role, ttl_ms, prefix = null, project = null, quota = null },
-    }) =>
-      services.tokens.create(
-        refuseSignInName(name),
-        role,
-        ttl_ms,
-        { prefix, project, quota },
-        caller,
-      ),
+    ({ services, caller, body }) => {
+      const { role, ttl_ms, prefix = null, project = null, quota = null } = body
+      const [name, limits] = [refuseSignInName(body.name), { prefix, project, quota }]
+      return body.lasting
+        ? services.userTokens.createLasting(name, role, ttl_ms, limits, caller)
+        : services.tokens.create(name, role, ttl_ms, limits, caller)
+    },
   ),
   'token.list': define(
     {
@@ -76,7 +74,7 @@ export const accessRoutes = {
       reply: Type.Object(tokenFields),
     },
     ({ services, caller, params, body }) =>
-      services.tokens.renew(refuseSignInName(params.name), body.ttl_ms, caller),
+      services.userTokens.renew(refuseSignInName(params.name), body.ttl_ms, caller),
   ),
   'token.revoke': define(
     {
@@ -88,6 +86,26 @@ export const accessRoutes = {
       }),
     },
     async ({ services, params }) => ({ descendants: await services.tokens.revoke(params.name) }),
+  ),
+  'token.revoke_user': define(
+    {
+      endpoint: 'POST /v1/tokens/revoke-user',
+      summary: "Revoke a user's sign-ins, their descendants, and the lasting tokens of that user",
+      body: Type.Object({
+        user: Type.String({
+          maxLength: 255,
+          description: 'a name, or the account in the name of a token',
+        }),
+        dry_run: Flag('only list the tokens, without their descendants'),
+      }),
+      reply: Type.Object({
+        tokens: Type.Array(Type.String()),
+        lasting: Type.Array(Type.String(), {
+          description: 'those of them that drivers may be using',
+        }),
+      }),
+    },
+    ({ services, body }) => services.userTokens.revoke(body.user, body.dry_run),
   ),
   'token.whoami': define(
     {

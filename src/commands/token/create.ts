@@ -12,7 +12,8 @@ export default class TokenCreate extends ShoalCommand {
   static override description =
     'The token is printed once and is valid on every peer. The cluster stores only its hash. A ' +
     'client passes it in SHOAL_TOKEN or with --token-file. A token that is created with a token ' +
-    'expires no later than that one, and is revoked with it. Create lasting tokens on a peer.\n\n' +
+    'expires no later than that one, and is revoked with it. Create the tokens of drivers on a peer, ' +
+    'or with --lasting after a sign-in.\n\n' +
     'A viewer can read the state of the cluster. An operator can also manage volumes, devices ' +
     'and exports, drain disks and peers, and throttle tasks. An admin can also purge volumes, ' +
     'change policies and create tokens. No token can add disks or peers, or destroy a locked ' +
@@ -51,6 +52,9 @@ export default class TokenCreate extends ShoalCommand {
       helpValue: 'SIZE',
       dependsOn: ['prefix'],
     }),
+    lasting: Flags.boolean({
+      description: 'let the token outlast your sign-in; not for the role admin',
+    }),
     ttl: Flags.string({
       description: 'lifetime of the token',
       default: defaults.apiToken.lifetime,
@@ -68,8 +72,16 @@ export default class TokenCreate extends ShoalCommand {
       })
     }
     const quota = flags.quota === undefined ? null : parseSize(flags.quota)
-    const { role, project, prefix = null } = flags
-    const body = { name: args.name, role, ttl_ms, prefix, quota, ...(project && { project }) }
+    const { role, project, lasting, prefix = null } = flags
+    const body = {
+      name: args.name,
+      role,
+      ttl_ms,
+      prefix,
+      quota,
+      ...(project && { project }),
+      ...(lasting && { lasting }),
+    }
     const api = this.client(flags)
     const created = await createOnce(flags, {
       what: `token ${args.name}`,
@@ -83,7 +95,8 @@ export default class TokenCreate extends ShoalCommand {
     this.print(flags.json, created, () => (created.changed ? created.token : ''))
     if (flags.json || !created.changed) return
     this.note(`this token is not shown again; it expires at ${created.expires_at}`)
-    if (created.parent) this.note(`it ends when token ${created.parent} expires or is revoked`)
+    if (created.parent)
+      this.note(`it ends when token ${created.parent} expires or is revoked; see --lasting`)
     this.note('next: give the client the token and the output of: shoal cluster ca')
   }
 }

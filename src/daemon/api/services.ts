@@ -78,6 +78,7 @@ import { Forwarder } from '../../services/remote-api/forwarder.ts'
 import { RemoteApi } from '../../services/remote-api/remote-api.ts'
 import { AuthorityRotation } from '../../services/remote-api/rotation.ts'
 import { SignIn } from '../../services/remote-api/sign-in/sign-in.ts'
+import { UserTokens } from '../../services/remote-api/sign-in/user-tokens.ts'
 import { TokenWatch } from '../../services/remote-api/token-watch.ts'
 import { ApiTokens } from '../../services/remote-api/tokens.ts'
 import { SiteServices } from '../../services/sites.ts'
@@ -398,6 +399,7 @@ function accessServices({ cluster, config, paths, self, peer, clock, loops }: Se
     allowsRemoteProvisioning: config['api.remote_provisioning'],
     tokens,
     signIn: new SignIn(cluster, tokens, config, clock),
+    userTokens: new UserTokens(cluster, tokens),
     tokenWatch: new TokenWatch(tokens, loops),
     forwarder: new Forwarder(cluster, { id: selfId, identityPath: paths.identity }),
     remote: new RemoteApi({

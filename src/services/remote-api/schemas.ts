@@ -54,6 +54,9 @@ export const tokenFields = {
   parent: Nullable(
     Type.String({ description: 'the token that created this one, and with which it ends' }),
   ),
+  creator: Nullable(
+    Type.String({ description: 'for a lasting token, the user who has created it' }),
+  ),
   state: Type.Enum(['active', 'expired']),
   created_at: Type.String(),
   expires_at: Type.String(),

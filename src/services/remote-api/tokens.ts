@@ -11,7 +11,7 @@ import { parseSignInTokenName } from '../../common/sign-in.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ApiTokenRecord, ClusterState } from '../../data/state.ts'
 import { findProject, projectLookup } from '../../state/documents/projects.ts'
-import { lastUseMs } from '../../state/documents/token-uses.ts'
+import { creatorOf, lastUseMs } from '../../state/documents/token-uses.ts'
 import type { tokenFields } from './schemas.ts'
 import { TokenUseLog } from './token-use-log.ts'
 
@@ -77,6 +77,7 @@ export class ApiTokens {
       project: (record.scope && projectOf(record.scope.prefix)?.name) ?? null,
       quota: record.scope?.quota_bytes ?? null,
       parent: record.parent ?? null,
+      creator: creatorOf(state, record)?.user ?? null,
       state: record.expires_ms <= nowMs ? 'expired' : 'active',
       created_at: new Date(record.created_ms).toISOString(),
       expires_at: new Date(record.expires_ms).toISOString(),
@@ -233,6 +234,7 @@ function isoTime(ms: number | null): string | null {
   return ms === null ? null : new Date(ms).toISOString()
 }
 
-function hashOf(token: string): string {
+/** Returns the hash by which the cluster state knows a token, in hexadecimal. */
+export function hashOf(token: string): string {
   return createHash('sha256').update(token).digest('hex')
 }

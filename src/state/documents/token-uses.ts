@@ -1,5 +1,7 @@
 // When each API token was last presented, as documents in the cluster state (docs/decisions/0068). Only a
 // token that is in use causes a warning before it expires.
+// Other documents name the creators of lasting tokens.
+import type { SignInName } from '../../common/sign-in.ts'
 import { Collection } from '../../data/documents.ts'
 import type { ApiTokenRecord, ClusterState } from '../../data/state.ts'
 
@@ -14,4 +16,14 @@ export function lastUseMs(
   const usedMs = tokenUses.get(state, name)?.used_ms
   // An earlier time is that of a revoked token with the same name.
   return usedMs !== undefined && usedMs >= created_ms ? usedMs : null
+}
+
+/** The users who have created lasting tokens, by the name of the token. */
+export const tokenCreators = new Collection<SignInName & { hash_start: string }>('token-creator')
+
+/** Returns the user who has created a lasting token; null for any other token. */
+export function creatorOf(state: ClusterState, { name, hash }: ApiTokenRecord): SignInName | null {
+  const creator = tokenCreators.get(state, name)
+  // Another hash is that of a revoked token with the same name.
+  return creator && hash.startsWith(creator.hash_start) ? creator : null
 }

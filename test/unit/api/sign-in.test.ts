@@ -6,8 +6,10 @@ import { mock } from 'node:test'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { signInStepsMax } from '../../../src/api/access/guard.ts'
+import type { ApiClient } from '../../../src/api/client.ts'
 import { loadConfig } from '../../../src/common/config.ts'
 import { ShoalError } from '../../../src/common/errors.ts'
+import type { Role } from '../../../src/common/roles.ts'
 import { parseGrant, signInTokenName } from '../../../src/common/sign-in.ts'
 import { claimAt } from '../../../src/services/remote-api/sign-in/provider.ts'
 import {
@@ -18,6 +20,7 @@ import {
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { startRemoteApi } from '../../helpers/fixtures/remote-fixture.ts'
 
 const test = suite('sign-in')
 let fixture: ApiFixture
@@ -150,6 +153,47 @@ test('sign-ins leave room for the tokens of administrators and drivers', async (
   await failure(admit('5', 'Di'), 'conflict')
   await fixture.api.call('token.create', { body: { name: 'csi', role: 'viewer', ttl_ms: 1_000 } })
   await fixture.mutate(state => Object.assign(state, { api_tokens: before }))
+})
+
+test("a signed-in admin creates a lasting token, which ends only with all the user's tokens", async () => {
+  const site = await startRemoteApi({ ...threePeers(), time_ms: Date.now() }, 1, {
+    'oidc.groups': { a: 'admin' },
+  })
+  const signIn = async (subject: string, user: string) => {
+    const [{ signIn }, identity] = [site.services, { subject, user, groups: ['a'] }]
+    return site.clientWith((await signIn.admit(identity, signIn.nameToken(identity), null)).token)
+  }
+  const create = (api: ApiClient, name: string, role: Role = 'operator', lasting = true) =>
+    api.call('token.create', { body: { name, role, ttl_ms: 1e10, lasting } })
+  const revoke = (user: string, dry_run = false) =>
+    site.api.call('token.revoke_user', { body: { user, dry_run } })
+  const days = ({ expires_at }: { expires_at: string }) =>
+    Math.round((Date.parse(expires_at) - Date.now()) / 864e5)
+  try {
+    const [first, second, bo] = [
+      await signIn('1', 'Ann'),
+      await signIn('1', 'Ann'),
+      await signIn('2', 'Bo'),
+    ]
+    const csi = await create(first, 'csi')
+    await failure(create(first, 'root', 'admin'), 'denied')
+    const child = site.clientWith((await create(second, 'child', 'admin', false)).token)
+    await failure(create(child, 'grandchild'), 'denied')
+    await first.call('sign_in.end')
+    const renewal = { params: { name: 'csi' }, body: { ttl_ms: 2e10 } }
+    await failure(child.call('token.renew', renewal), 'refused')
+    assert.equal([days(csi), days(await bo.call('token.renew', renewal))], [116, 231])
+    assert.equal((await revoke('Ann', true)).lasting, ['csi'])
+    await site.clientWith(csi.token).call('token.whoami')
+    assert.is((await revoke('Ann')).tokens.length, 3)
+    assert.match((await bo.call('token.list')).map(one => one.name).join(), /^oidc\.bo\.[^,]+$/)
+    await create(site.api, 'csi')
+    await failure(revoke('Ann'), 'not_found')
+    await signIn('3', 'bo')
+    await revoke((await failure(revoke('bo'), 'conflict')).next!.slice(-12))
+  } finally {
+    await site.close()
+  }
 })
 
 test('the steps of a sign-in are limited in number and in size', async () => {
