@@ -6,6 +6,8 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 import { toShoalError } from '../common/errors.ts'
 import type { EventRecord } from '../data/state.ts'
 import { identifyCaller } from './access/guard.ts'
+import { requireWithinProject } from './access/project-scope.ts'
+import { eventStreamOperation, type NamingRequest } from './access/scope.ts'
 import { eventHeartbeatMs } from './endpoints.ts'
 import type { Services } from './services.ts'
 
@@ -23,6 +25,11 @@ export async function streamEvents(
   reply: FastifyReply,
 ): Promise<void> {
   services.requireCluster()
+  await requireWithinProject(
+    { services, caller: request.caller },
+    eventStreamOperation,
+    request as NamingRequest,
+  )
   const startId = await findStartId(services, request)
   reply.hijack()
   // If the client has already disconnected, `close` will not fire again and the subscription would
@@ -59,7 +66,11 @@ function follow(
     while (needsRefetch && !response.destroyed) {
       needsRefetch = false
       try {
-        const events = await services.events({ after: lastSentId, limit: batchMax })
+        const events = await services.events({
+          after: lastSentId,
+          limit: batchMax,
+          prefix: request.caller.prefix,
+        })
         await identifyCaller(services, request)
         for (const event of events) write(format(event))
         lastSentId = events.at(-1)?.id ?? lastSentId

@@ -9,9 +9,10 @@ import type { Caller, Role } from '../common/roles.ts'
 import { withExpectedId } from '../state/id-precondition.ts'
 import { findSnapshot, findVolume } from '../state/lookups.ts'
 import { audited } from './access/audit.ts'
+import { requireWithinProject } from './access/project-scope.ts'
 import { throwIfTokenEnded } from './access/request-signal.ts'
 import { refuseOnRestrictedClient } from './access/restricted-client.ts'
-import { acceptsIfId, type NamingRequest, requireInScope, subjectsOf } from './access/scope.ts'
+import { acceptsIfId, type NamingRequest, subjectsOf } from './access/scope.ts'
 import {
   hideForeignRelatives,
   refuseSchedulingLabels,
@@ -176,7 +177,7 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
           await refuseOnRestrictedClient(services, name)
         }
         const { caller, params, query, body } = request
-        requireInScope(caller, subjectsOf(name, request as NamingRequest))
+        await requireWithinProject({ services, caller }, name, request as NamingRequest)
         refuseSelectingLabels(caller, body)
         refuseSchedulingLabels(body)
         const input = { services, caller, params, query, body: body ?? {}, signal: request.ended }

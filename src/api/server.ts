@@ -12,6 +12,7 @@ import { ShoalError, toProblem, toShoalError } from '../common/errors.ts'
 import { auditRefusal } from './access/audit.ts'
 import { forwardRequests } from './access/forward.ts'
 import { guardRoutes } from './access/guard.ts'
+import { eventStreamOperation } from './access/scope.ts'
 import { serveConsole } from './console-files.ts'
 import { routes } from './contract.ts'
 import { eventStreamPath } from './endpoints.ts'
@@ -71,7 +72,7 @@ function sendProblem(reply: FastifyReply, error: ShoalError): FastifyReply {
 }
 
 const eventStreamSchema = {
-  operationId: 'event.watch',
+  operationId: eventStreamOperation,
   summary: 'Stream events as server-sent events; Last-Event-ID resumes after that event',
   tags: ['event'],
   'x-role': 'viewer',
@@ -81,7 +82,8 @@ const eventStreamSchema = {
 function registerUntypedRoutes(app: FastifyInstance, services: Services): void {
   const hidden = { schema: { hide: true }, config: { role: 'viewer' } } as const
   const probe = { ...hidden, config: { role: 'public' } } as const
-  const stream = { ...hidden, schema: eventStreamSchema, exposeHeadRoute: false }
+  const config = { ...hidden.config, operation: eventStreamOperation }
+  const stream = { config, schema: eventStreamSchema, exposeHeadRoute: false }
   app.get('/v1/openapi.json', hidden, async () => app.swagger())
   app.get(eventStreamPath, stream, (request, reply) => streamEvents(services, request, reply))
   app.get('/healthz', probe, async () => ({ status: 'ok' }))

@@ -71,6 +71,8 @@ import type { Releases } from './releases.ts'
 
 /** Selects at most `limit` entries of the event log. */
 export interface EventQuery {
+  /** Selects the events of the volumes with this prefix, and of their project. */
+  prefix?: string | null
   /** Only events with a greater ID are returned. */
   after: number
   limit: number

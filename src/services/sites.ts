@@ -106,7 +106,12 @@ export class SiteServices {
   ): Promise<ChannelOffer> {
     const stop = new AbortController()
     void this.#context.sessions.ended(id).then(() => stop.abort(endedError()))
-    return this.channels.offer(watch, transfer =>
+    // Otherwise the offer of a transfer that was ended at once would keep its room until it expires.
+    const untilEnded: CallerWatch = onEnd => {
+      stop.signal.addEventListener('abort', () => onEnd(stop.signal.reason))
+      return watch(onEnd)
+    }
+    return this.channels.offer(untilEnded, transfer =>
       whileOpen(transfer, stop.signal, () => work(transfer, { socket, name })),
     )
   }

@@ -70,6 +70,7 @@ function describe(request: FastifyRequest): Omit<AuditedRequest, 'key'> {
     operation: routeOptions.config.change ?? `${method} ${routeOptions.url ?? 'unknown route'}`,
     input: describeInput(request),
     ...(caller?.ancestor && { account: `token ${caller.ancestor}` }),
+    prefix: caller?.prefix ?? null,
     isUnprivileged: caller?.role !== 'admin',
   }
 }

@@ -7,12 +7,22 @@ import type { EndpointName } from '../endpoints.ts'
 
 /** The fields of a validated request that can name a volume or a snapshot. */
 export interface NamingRequest {
-  params: { name: string; volume: string }
+  params: { name: string; volume: string; id: string }
   query: { volume?: string; snapshot: string[] }
-  body: { name: string; names: string[]; volume: string; snapshots: string[] }
+  body: {
+    name: string
+    names: string[]
+    volume: string
+    snapshots: string[]
+    volumes: string[]
+    target: string
+  }
 }
 
 type Subjects = (request: NamingRequest) => string[]
+
+/** The name of the event stream, which is no typed route. It filters its events. */
+export const eventStreamOperation = 'event.watch'
 
 /** For operations that name no volume, or that filter their reply. */
 const none: Subjects = () => []
@@ -78,9 +88,38 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'export.delete_of_volume': inPath,
 }
 
+/** These are only for the tokens of a project, and pass the further checks of project-scope.ts. */
+const projectSubjects: Partial<Record<EndpointName | typeof eventStreamOperation, Subjects>> = {
+  [eventStreamOperation]: none,
+  'event.list': none,
+  'history.list': none,
+  'transfer.send': inBody,
+  'transfer.receive': inBody,
+  'transfer.hold': none,
+  'transfer.end': none,
+  'channel.wait': none,
+  'backup.status': none,
+  'backup.list': inQuery,
+  'backup.create': inBody,
+  'backup.create_group': ({ body }) => body.volumes,
+  'backup.cancel': inBody,
+  'backup.restore': ({ body }) => [body.volume, body.name],
+}
+
+/** Whether a token with a prefix may use the operation only if it belongs to a project. */
+export function needsProject(operation: string): boolean {
+  return Object.hasOwn(projectSubjects, operation)
+}
+
+/** Whether the caller's project gives it an operation that otherwise needs a higher role than operator. */
+export function isGrantedByProject({ role, prefix }: Caller, operation = ''): boolean {
+  return role === 'operator' && prefix !== null && needsProject(operation)
+}
+
 /** Returns the volumes and snapshots that a request names; none if its operation is not listed. */
 export function subjectsOf(operation: string, request: NamingRequest): string[] {
-  return subjects[operation as EndpointName]?.(request) ?? []
+  const name = operation as EndpointName
+  return (subjects[name] ?? projectSubjects[name])?.(request) ?? []
 }
 
 /** Whether the operation, if it is a change, applies to an existing volume or snapshot. */
@@ -98,6 +137,7 @@ export function requireScopedOperation(
   // That role has only routes of its own, which apply the prefix themselves.
   if (caller.role === 'mirror') return
   if (caller.prefix === null || Object.hasOwn(subjects, operation ?? '')) return
+  if (needsProject(operation ?? '')) return
   throw outOfScope(caller, action)
 }
 
@@ -110,6 +150,11 @@ export function requireInScope(caller: Caller, names: readonly string[]): void {
 /** Whether the caller may use the volume or snapshot of this name. */
 export function isInScope({ prefix }: Caller, name: string): boolean {
   return name.startsWith(prefix ?? '')
+}
+
+/** Returns the rows of a list whose volume the caller may use. */
+export function ownedBy<T extends { volume: string }>(caller: Caller, rows: readonly T[]): T[] {
+  return rows.filter(one => isInScope(caller, one.volume))
 }
 
 /** Limits the query of a list to the caller's volumes. Throws like `requireInScope`. */

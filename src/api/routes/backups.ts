@@ -1,11 +1,14 @@
 // The API routes for backup targets, backups and restores. The handlers delegate to src/services/backups.
 
 import { Type } from 'typebox'
+import { isSnapshotName } from '../../common/names.ts'
 import { requireRole } from '../../common/roles.ts'
 import { keepReasons } from '../../services/backups/retention.ts'
 import { Ranges, TargetSchema, VerifySchema } from '../../services/backups/schemas.ts'
 import { groupVolumesMax } from '../../services/schedule-rules/records.ts'
+import { withTenantRoom } from '../access/project-scope.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
+import { ownedBy } from '../access/scope.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
 import { Certificates, Interval, jobFields, Rate } from './mirrors.ts'
@@ -238,8 +241,11 @@ export const backupRoutes = {
       query: Type.Object({ volume: Type.Optional(Name), ...firstRowsFields }),
       reply: Type.Array(BackupSchema),
     },
-    async ({ services, params, query }) => {
-      const all = await services.sites.backups.list(params.name, query.volume ?? null)
+    async ({ services, caller, params, query }) => {
+      const all = ownedBy(
+        caller,
+        await services.sites.backups.list(params.name, query.volume ?? null),
+      )
       // The newest backup of every volume comes first.
       const volumes = [...Map.groupBy(all, one => one.volume).values()]
       const ranks = new Map(volumes.flatMap(own => own.map((one, at) => [one, own.length - at])))
@@ -258,8 +264,10 @@ export const backupRoutes = {
         verifications: Type.Array(VerifyJobSchema),
       }),
     },
-    async ({ services, query }) => {
-      const { backups, restores, verifications } = await services.sites.backups.status()
+    async ({ services, caller, query }) => {
+      const all = await services.sites.backups.status()
+      const [backups, restores] = [ownedBy(caller, all.backups), ownedBy(caller, all.restores)]
+      const verifications = caller.prefix === null ? all.verifications : []
       const rankOf = ({ state }: { state: string }) => jobStatesWorstFirst.indexOf(state)
       return {
         backups: firstRows(backups, query, one => [one.volume, one.target, one.state], rankOf),
@@ -282,9 +290,11 @@ export const backupRoutes = {
       }),
       reply: JobSchema,
     },
-    async ({ services, body: { volume, target, full, limit, decrypt } }) => {
+    async ({ services, caller, body: { volume, target, full, limit, decrypt } }) => {
       if (!decrypt) await services.sites.backups.refusePlainTarget(volume, target)
-      return services.sites.backups.create(volume, target, full, limit)
+      return withTenantRoom({ services, caller }, [volume], () =>
+        services.sites.backups.create(volume, target, full, limit),
+      )
     },
   ),
   'backup.create_group': define(
@@ -302,10 +312,12 @@ export const backupRoutes = {
       }),
       reply: Type.Object({ snapshot: Type.String({ description: 'the name of each backup' }) }),
     },
-    async ({ services, body, signal }) => {
+    async ({ services, caller, body, signal }) => {
       for (const volume of body.decrypt ? [] : body.volumes)
         await services.sites.backups.refusePlainTarget(volume, body.target)
-      return services.sites.backups.createGroup(body, signal)
+      return withTenantRoom({ services, caller }, body.volumes, () =>
+        services.sites.backups.createGroup(body, signal),
+      )
     },
   ),
   'backup.schedule': define(
@@ -460,7 +472,11 @@ export const backupRoutes = {
     },
     async ({ services, body, caller }) => {
       if (body.with_settings) requireRole(caller, 'admin', 'restoring settings and schedules')
-      return services.sites.backups.restore(body)
+      const isInPlace = (body.rollback || isSnapshotName(body.name)) && !body.dry_run
+      const existing = isInPlace ? [body.name.split('@')[0]!] : []
+      return withTenantRoom({ services, caller }, existing, () =>
+        services.sites.backups.restore(body),
+      )
     },
   ),
 }

@@ -15,6 +15,14 @@ const Limits = Type.Object({
   lock_max_ms: Limit('the longest lock of a snapshot'),
   policies: Nullable(Type.Array(Name, { maxItems: 256, description: 'the only allowed policies' })),
   keep_deleted: Type.Boolean({ description: 'never purge its recycle bin to make room' }),
+  targets: Type.Array(Name, {
+    maxItems: 256,
+    description: 'the backup targets that its tokens may use',
+  }),
+  images: Type.Array(Name, {
+    maxItems: 1024,
+    description: 'the snapshots outside it that they may clone',
+  }),
 })
 
 /** A project with its limits and its use. All figures include the recycle bin. */

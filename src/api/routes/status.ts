@@ -48,8 +48,8 @@ export const statusRoutes = {
       }),
       reply: Type.Array(EventSchema),
     },
-    ({ services, query }) =>
-      services.events({ after: query.after ?? 0, limit: query.limit ?? 1000 }),
+    ({ services, caller: { prefix }, query }) =>
+      services.events({ after: query.after ?? 0, limit: query.limit ?? 1000, prefix }),
   ),
   'slow.list': define(
     {

@@ -28,6 +28,8 @@ export function projectColumns(isExact: boolean): Column<Project>[] {
     { header: 'keep deleted', value: row => (row.keep_deleted ? 'yes' : 'no'), isWide: true },
     { header: 'lock max', value: row => formatLock(row.lock_max_ms), isWide: true },
     { header: 'policies', value: row => row.policies?.join(',') ?? 'any', isWide: true },
+    { header: 'targets', value: row => row.targets?.join(',') || '-', isWide: true },
+    { header: 'images', value: row => row.images?.join(',') || '-', isWide: true },
   ]
 }
 

@@ -8,20 +8,25 @@ type ProjectChanges = Contract['project.set']['body']
 const limit = (description: string, helpValue: string) =>
   Flags.string({ description: `${description}, or none`, helpValue })
 
-/** The limits. */
+const list = (description: string, helpValue: string) =>
+  Flags.string({
+    description: `${description}; can be repeated`,
+    helpValue,
+    multiple: true,
+    multipleNonGreedy: true,
+    delimiter: ',',
+  })
+
+/** The limits and the permissions. */
 export const projectFlags = {
   'size-max': limit('limit on the sum of the sizes of its volumes', 'SIZE'),
   'used-max': limit('limit on the space that its volumes and snapshots use', 'SIZE'),
   'volumes-max': limit('limit on the number of its volumes', 'COUNT'),
   'snapshots-max': limit('limit on the number of its snapshots', 'COUNT'),
   'lock-max': limit('longest lock of a snapshot', 'DURATION'),
-  policy: Flags.string({
-    description: 'policy that its volumes may use, or any; can be repeated',
-    helpValue: 'NAME',
-    multiple: true,
-    multipleNonGreedy: true,
-    delimiter: ',',
-  }),
+  policy: list('policy that its volumes may use, or any', 'NAME'),
+  target: list('backup target that its tokens may use, or none', 'NAME'),
+  image: list('snapshot outside the project that its tokens may clone, or none', 'VOLUME@NAME'),
   'keep-deleted': Flags.boolean({
     description: 'never purge its deleted volumes to make room',
     allowNo: true,
@@ -38,6 +43,9 @@ export function parseProjectFlags(
     if (text !== undefined) values[field] = text === 'none' ? null : parse(text)
   }
   if (flags['keep-deleted'] !== undefined) values.keep_deleted = flags['keep-deleted']
+  const listed = (names: string[]) => (names.join() === 'none' ? [] : names.toSorted())
+  if (flags.target) values.targets = listed(flags.target)
+  if (flags.image) values.images = listed(flags.image)
   if (flags.policy === undefined) return values
   return { ...values, policies: flags.policy.join() === 'any' ? null : flags.policy }
 }

@@ -9,8 +9,8 @@ import { ShoalError } from '../../common/errors.ts'
 export default class ProjectSet extends ShoalCommand {
   static override summary = 'Change the limits of a project'
   static override description =
-    'A limit below the current use deletes nothing, and only prevents further growth. --policy ' +
-    'replaces the whole list.'
+    'A limit below the current use deletes nothing, and only prevents further growth. --policy, ' +
+    '--target and --image each replace the whole list.'
   static override examples = [
     '<%= config.bin %> project set k8s --used-max 12TiB',
     '<%= config.bin %> project set lab --volumes-max none --policy any',

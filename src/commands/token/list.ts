@@ -13,6 +13,7 @@ const columns: Column<Reply<'token.list'>[number]>[] = [
   { header: 'quota', value: row => (row.quota === null ? '-' : formatSize(row.quota)) },
   { header: 'parent', value: row => row.parent ?? '-' },
   { header: 'project', value: row => row.project ?? '-', isWide: true },
+  { header: 'creator', value: row => row.creator ?? '-', isWide: true },
   { header: 'used', value: row => row.used_at ?? '-', isWide: true },
   { header: 'created', value: row => row.created_at, isWide: true },
 ]

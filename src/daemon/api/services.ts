@@ -32,7 +32,7 @@ import { whileFrozen } from '../../filesystems/freeze.ts'
 import { Fstab } from '../../filesystems/fstab.ts'
 import { Capacity } from '../../services/cluster/capacity/capacity.ts'
 import { type DiskSpaces, reportedSpace } from '../../services/cluster/capacity/disk-space.ts'
-import { withNamedSubjects } from '../../services/cluster/event-subjects.ts'
+import { eventsWithin, withNamedSubjects } from '../../services/cluster/event-subjects.ts'
 import { fencedClientFindings } from '../../services/cluster/health/client-findings.ts'
 import { clientStatus } from '../../services/cluster/health/client-status.ts'
 import { type Fullness, fullnessOf } from '../../services/cluster/health/disk-findings.ts'
@@ -221,9 +221,10 @@ async function isRestrictedClient({ cluster, peer }: ServicesInit): Promise<bool
   )
 }
 
-async function readEvents(cluster: ClusterPort, { after, limit }: EventQuery) {
+async function readEvents(cluster: ClusterPort, { after, limit, prefix }: EventQuery) {
   const state = await cluster.state()
-  return withNamedSubjects(state, state.events.filter(event => event.id > after).slice(-limit))
+  const events = prefix ? eventsWithin(prefix, state) : state.events
+  return withNamedSubjects(state, events.filter(event => event.id > after).slice(-limit))
 }
 
 /** Creates the services that measure and limit the space of snapshots, and the one that they restrict. */

@@ -4,6 +4,7 @@
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { defaults } from '../../common/defaults.ts'
+import { ShoalError } from '../../common/errors.ts'
 import { formatLimits, raisesLimits } from '../../common/io-limits.ts'
 import { isName } from '../../common/names.ts'
 import { firstDifference } from '../../common/settings/table.ts'
@@ -128,7 +129,13 @@ export class VolumeService implements Methods {
   async #volumeOf({ volume, volume_id: id }: Reply<'snapshot.show'>): Promise<Volume | undefined> {
     const query = { ...current, after: id - 1, limit: 1 }
     const [listed] = await this.#api.call('volume.list', { query })
-    const found = listed?.id === id ? listed : await orAbsent(this.#show(volume))
+    const shown = () =>
+      orAbsent(this.#show(volume)).catch(thrown => {
+        // A project's token can clone a shared image, but cannot see its volume.
+        if (thrown instanceof ShoalError && thrown.code === 'denied') return null
+        throw thrown
+      })
+    const found = listed?.id === id ? listed : await shown()
     return found?.id === id ? found : undefined
   }
 

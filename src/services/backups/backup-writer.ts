@@ -143,6 +143,7 @@ export class BackupWriter {
         id: backupJobId(job),
         kind: 'backup',
         destination: job.target,
+        volume: job.volume,
         dueMs: backupDueMs(state, job),
         version: [
           job.current?.identity,

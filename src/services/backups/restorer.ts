@@ -75,6 +75,7 @@ export class Restorer {
         id: restoreJobId(job),
         kind: 'restore',
         destination: job.source.target,
+        volume: job.volume,
         dueMs: 0,
         version: sites.targets.find(one => one.name === job.source.target)?.sealed ?? '',
         status: job.status,

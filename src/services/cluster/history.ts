@@ -14,6 +14,8 @@ import type { HistoryEntry } from '../../data/protocol.ts'
 export interface AuditedRequest extends Omit<RequestReport, 'peer' | 'outcome' | 'error'> {
   /** The caller is no administrator. */
   isUnprivileged?: boolean
+  /** The prefix to which the caller's token is limited, if any. */
+  prefix?: string | null
 }
 
 /** A report that the cluster has not accepted yet, and the form in which level 1 takes it. */
@@ -39,6 +41,8 @@ export interface HistoryQuery {
   outcome?: RequestOutcome
   /** Text that the actor, origin, peer, operation, input or error contains. */
   match?: string
+  /** Selects the requests of the tokens that are limited to this prefix, or to a longer one. */
+  prefix?: string | null
 }
 
 /** The limits of the cluster state, in bytes. */
@@ -47,6 +51,8 @@ const [textBytesMax, inputBytesMax] = [255, 65_536]
 const refusalBytesMax = 4_096
 /** At level 1, any entry displaces the oldest one, so unprivileged callers get less room. */
 const unprivilegedBytesMax = 1_024
+/** A report has no field for the prefix of its token, so that precedes its input, which is otherwise JSON. */
+const prefixMark = /^in (\S+): /
 const batchReportsMax = 64
 /** Bounds the load that a flood of requests puts on the voters. */
 const batchGapMs = 100
@@ -150,19 +156,18 @@ export class History {
 
   #unsentOf(request: AuditedRequest, outcome: RequestOutcome, error: string): Unsent {
     const bytesMax = outcome === 'refused' ? refusalBytesMax : inputBytesMax
+    const marked = request.prefix ? `in ${request.prefix}: ${request.input}` : request.input
     const report = {
       key: request.key,
       peer: printable(this.#peerName, textBytesMax),
       actor: printable(request.actor, textBytesMax),
       origin: printable(request.origin, textBytesMax),
       operation: printable(request.operation, textBytesMax),
-      input: printable(request.input, bytesMax),
+      input: printable(marked, bytesMax),
       outcome,
       error: printable(error, refusalBytesMax),
     }
-    const input = request.isUnprivileged
-      ? printable(request.input, unprivilegedBytesMax)
-      : report.input
+    const input = request.isUnprivileged ? printable(marked, unprivilegedBytesMax) : report.input
     const { account } = request
     return { report: { ...report, ...(account && { account }) }, atLevel1: { ...report, input } }
   }
@@ -232,7 +237,8 @@ function printable(text: string, bytesMax: number): string {
 
 function isSelected({ time_ms, request }: HistoryEntry, query: HistoryQuery): boolean {
   const { actor, origin, peer, operation, input, error, outcome } = request
-  const { match = '', since_ms = 0 } = query
+  const { match = '', since_ms = 0, prefix } = query
+  if (prefix && !prefixMark.exec(input)?.[1]?.startsWith(prefix)) return false
   const isMatch = [actor, origin, peer, operation, input, error].some(one => one.includes(match))
   return isMatch && time_ms >= since_ms && (query.outcome ?? outcome) === outcome
 }
@@ -240,5 +246,12 @@ function isSelected({ time_ms, request }: HistoryEntry, query: HistoryQuery): bo
 function viewOf({ id, time_ms, request }: HistoryEntry): HistoryView {
   const { key: _, account: _account, origin, error, ...rest } = request
   const time = new Date(time_ms).toISOString()
-  return { id, time, ...rest, origin: origin || null, error: error || null }
+  return {
+    id,
+    time,
+    ...rest,
+    input: rest.input.replace(prefixMark, ''),
+    origin: origin || null,
+    error: error || null,
+  }
 }

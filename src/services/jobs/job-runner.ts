@@ -10,6 +10,7 @@ import type { Log } from '../../common/log.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, JobError, JobStatus } from '../../data/state.ts'
+import { projectLookup } from '../../state/documents/projects.ts'
 import { restoreJobId, runnerOf } from '../../state/sites.ts'
 import { type Attempt, type Job, type SiteContext, whileTicking } from './job.ts'
 
@@ -24,6 +25,26 @@ const runningMax = { mirror: 16, backup: 4, restore: 4, verify: 1 }
 const stateAgeMsMax = 10_000
 /** The cluster state accepts 1,024 bytes, and a character has at most three. */
 const textLengthMax = 340
+
+/**
+ * Returns whether a job may start beside the `running` ones. A project that has none at the destination gets one
+ * beyond the limit, so that the slow jobs of one tenant cannot stop the backups of the others.
+ */
+export function hasRoom<T extends Pick<Job, 'kind' | 'destination'>>(
+  job: T,
+  running: readonly T[],
+  projectOf: (job: T) => string | undefined,
+): boolean {
+  const rivals = running.filter(one => one.kind === job.kind && one.destination === job.destination)
+  const isFirst = rivals.every(one => projectOf(one) !== projectOf(job))
+  return rivals.length < runningMax[job.kind] * (isFirst ? 2 : 1)
+}
+
+function projectsOfJobs(state: ClusterState): (job: Job) => string | undefined {
+  const lookup = projectLookup(state)
+  const names = new Map(state.volumes.map(one => [one.id, one.name]))
+  return ({ volume = 0 }) => lookup(names.get(volume) ?? '')?.name
+}
 
 /** Owns the running attempts of this peer, and their loop. */
 export class JobRunner {
@@ -93,20 +114,20 @@ export class JobRunner {
     for (const id of this.#failures.keys()) if (!jobs.has(id)) this.#failures.delete(id)
     if (jobs.size === 0) return Infinity
     const nowMs = await this.#cluster.nowMs()
+    const projectOf = projectsOfJobs(state!)
     let nextMs = Infinity
     for (const job of all.toSorted((one, other) => one.dueMs - other.dueMs)) {
       const waitMs = Math.max(job.dueMs - nowMs, this.#backoffLeftMs(job))
       if (waitMs > 0) nextMs = Math.min(nextMs, waitMs)
-      else if (!wasRunning.has(job.id) && this.#hasRoom(job) && isOwn(job)) void this.#attempt(job)
+      else if (!wasRunning.has(job.id) && this.#hasRoom(job, projectOf) && isOwn(job))
+        void this.#attempt(job)
     }
     return nextMs
   }
 
-  #hasRoom({ kind, destination }: Job): boolean {
-    const running = [...this.#running.values()].filter(
-      ({ job }) => job.kind === kind && job.destination === destination,
-    )
-    return this.#log !== undefined && running.length < runningMax[kind]
+  #hasRoom(job: Job, projectOf: (job: Job) => string | undefined): boolean {
+    const running = [...this.#running.values()].map(one => one.job)
+    return this.#log !== undefined && hasRoom(job, running, projectOf)
   }
 
   /** The operator ends a backoff by clearing the error. */

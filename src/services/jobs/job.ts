@@ -20,6 +20,8 @@ export interface Job {
   kind: 'mirror' | 'backup' | 'restore' | 'verify'
   /** The target or the cluster on which it may hang. Each has its own limit of running jobs. */
   destination: string
+  /** The ID of its volume, if it has only one. */
+  volume?: number
   /** The cluster time from which it should run. */
   dueMs: number
   /** A running attempt is interrupted when this changes. */

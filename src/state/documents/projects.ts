@@ -24,6 +24,10 @@ export interface Project extends ProjectLimits {
   prefix: string
   /** Whether its deleted volumes stay although it needs their room. Release 1.1 has no such field. */
   keep_deleted?: boolean
+  /** The names of the backup targets that its tokens may use. */
+  targets?: string[]
+  /** The IDs of the snapshots outside it that its tokens may clone. */
+  images?: number[]
 }
 
 /** By the name of the project. */

@@ -28,11 +28,13 @@ const adminOnly = [
 ]
 /** What a token of a project may use that names no volume. */
 const unnamed = `token.whoami sign_in.end version.show peer.list peer.show policy.list policy.show
-  capacity.show project.list volume.list volume.list_deleted task.list device.list export.list`.split(
-  /\s+/,
-)
+  capacity.show project.list volume.list volume.list_deleted task.list device.list export.list
+  event.list history.list backup.status transfer.hold transfer.end channel.wait`.split(/\s+/)
 
-const policy = 'default'
+/** What the operator of a project may use, although other operators may not. */
+const byProject = /^(transfer\.|channel\.wait)/
+
+const [policy, target] = ['default', 't']
 /** The other operations of such a token, each with input that names the volume `v` at every place. */
 const named: Record<string, (v: string) => { query?: string; body?: object; path?: string }[]> = {
   'volume.create': name => [{ body: { name, size: 4096 } }],
@@ -76,6 +78,16 @@ const named: Record<string, (v: string) => { query?: string; body?: object; path
   'device.detach': path => [{ path }],
   'export.create': volume => [{ body: { volume, kind: 'nbd' } }],
   'export.delete_of_volume': path => [{ path }],
+  'transfer.send': volume => [{ body: { volume, to: 's' } }],
+  'transfer.receive': volume => [{ body: { volume, to: 's', size: 4096 } }],
+  'backup.list': v => [{ path: target, query: `volume=${v}` }],
+  'backup.create': volume => [{ body: { volume, target } }],
+  'backup.create_group': v => [{ body: { volumes: ['lab-x', v], target } }],
+  'backup.cancel': volume => [{ body: { volume } }],
+  'backup.restore': v => [
+    { body: { target, volume: v, name: 'lab-x' } },
+    { body: { target, volume: 'lab-x', name: v } },
+  ],
 }
 
 /** The roles of routes that each role may use. */
@@ -156,13 +168,14 @@ test('every route admits the kinds of token that the table lists, and no others'
       // Forwarding follows the authorization, so the unknown peer keeps the request from running.
       const [status] = await send(line, { ...bearer(token), 'shoal-peer': 'none' })
       const isInScope = !isScoped || role === 'mirror' || unnamed.includes(name) || name in named
-      const expected = included[role].includes(required) && isInScope ? 404 : 403
+      const isGranted = isScoped && role === 'operator' && byProject.test(name)
+      const expected = (included[role].includes(required) || isGranted) && isInScope ? 404 : 403
       if (status !== expected) wrong.push(`${line} as ${kind}: ${status}`)
     }
     await Promise.all(kinds.map(check))
   }
   assert.equal(wrong, [])
-  assert.is((await send('GET /v1/events/stream', bearer(tokenOf('viewer-of-lab'))))[0], 403)
+  assert.is((await send('GET /v1/events/stream', bearer(tokenOf('mirror-of-lab'))))[0], 403)
 })
 
 test("no route lets a project's token name a volume of another, at any place", async () => {

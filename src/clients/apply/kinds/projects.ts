@@ -17,6 +17,7 @@ const fields = {
   lock_max: is.orNone(is.durationOrZero),
   policies: is.orNone(is.set(is.name('policy')), 'any'),
   keep_deleted: is.flag,
+  targets: is.set(is.text),
 }
 
 /** The kind. */
@@ -36,8 +37,12 @@ export const projects = defineKind({
       lock_max: one.lock_max_ms,
       policies: one.policies,
       keep_deleted: one.keep_deleted,
+      targets: one.targets,
     })),
-  references: ({ policies }) => (policies ?? []).map(name => ['policy', name]),
+  references: ({ policies, targets = [] }) => [
+    ...(policies ?? []).map((name): [string, string] => ['policy', name]),
+    ...targets.map((name): [string, string] => ['backup_target', name]),
+  ],
   create: ({ name, prefix = null, ...limits }, { api }) => ({
     run: () => api.call('project.create', { body: { name, prefix, ...limitsOf(limits) } }),
   }),

@@ -1,17 +1,20 @@
 // Implements the `shoal project` operations. The API routes call this service, and the metrics its views.
+import { systemClock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
+import { systemRandom } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { Collection, transact } from '../../../data/documents.ts'
-import type { ClusterState, PeerRecord } from '../../../data/state.ts'
+import { type ClusterState, type PeerRecord, snapshotsOf } from '../../../data/state.ts'
 import {
   findProject,
   type Project,
   type ProjectLimits,
   projects,
 } from '../../../state/documents/projects.ts'
-import { findPolicy } from '../../../state/lookups.ts'
+import { findPolicy, findSnapshot, findVolume } from '../../../state/lookups.ts'
 import { namedSchedules } from '../../schedule-rules/records.ts'
+import { projectAdmission } from './admission.ts'
 import {
   accountOf,
   countVolumes,
@@ -21,10 +24,12 @@ import {
 } from './records.ts'
 import { type ProjectRoom, roomOf } from './room.ts'
 
-/** The limits, with the policies by name. */
+/** The limits, with the policies and the images by name. */
 type NamedLimits = Omit<ProjectLimits, 'policies'> & {
   policies: string[] | null
   keep_deleted: boolean
+  targets: string[]
+  images: string[]
 }
 
 /** A project with its use. The measured sizes are null until the leader has reported them. */
@@ -120,6 +125,23 @@ export class Projects {
     })
   }
 
+  /**
+   * Runs `work`, which takes one snapshot of each of `volumes` for a backup or a restore, if their project has
+   * room for those. The admission never refuses such a snapshot, so a tenant's request must pass here first.
+   * @throws ShoalError `no_space`; `not_found`.
+   */
+  async withRoomForSnapshots<T>(volumes: string[], work: () => Promise<T>): Promise<T> {
+    const state = await this.#cluster.state()
+    const snapshots = volumes.map(name => ({
+      volume: findVolume(state, name).id,
+      name: '',
+      identity: '',
+    }))
+    const times = { keep_ms: null, lock_ms: null, schedule_ms: null }
+    const admission = projectAdmission(this.#cluster, { clock: systemClock, random: systemRandom })
+    return admission.admit({ type: 'begin_snapshots', snapshots, ...times }, work)
+  }
+
   async #show(name: string): Promise<ProjectView> {
     const state = await this.#cluster.state()
     return viewOf(state, findProject(state, name))
@@ -147,6 +169,8 @@ function viewOf(state: ClusterState, project: Project): ProjectView {
     used_by_reservations: account.unwritten,
     room: roomOf(project, state),
     keep_deleted: project.keep_deleted ?? false,
+    targets: project.targets ?? [],
+    images: imagesOf(project, state),
   }
 }
 
@@ -154,10 +178,32 @@ function overlap(one: string, other: string): boolean {
   return one.startsWith(other) || other.startsWith(one)
 }
 
-function withIds(state: ClusterState, { policies, ...others }: Partial<NamedLimits>) {
-  if (policies === undefined) return others
-  const ids = policies?.map(name => findPolicy(state, name).id)
-  return { ...others, policies: ids ? [...new Set(ids)].sort((a, b) => a - b) : null }
+function withIds(
+  state: ClusterState,
+  { policies, images, targets, ...others }: Partial<NamedLimits>,
+) {
+  const sorted = (ids: number[]) => [...new Set(ids)].sort((a, b) => a - b)
+  const result: Partial<Project> = others
+  if (policies !== undefined)
+    result.policies = policies && sorted(policies.map(name => findPolicy(state, name).id))
+  if (images) result.images = sorted(images.map(name => findSnapshot(state, name).snapshot.id))
+  if (targets) result.targets = [...new Set(targets)].sort()
+  const unknown = targets?.find(name => !state.sites.targets.some(one => one.name === name))
+  if (unknown === undefined) return result
+  throw new ShoalError('not_found', `backup target ${unknown} does not exist`, {
+    next: 'shoal backup target list',
+  })
+}
+
+/** Returns the names of the snapshots that are shared with a project, and still exist. */
+function imagesOf({ images = [] }: Project, state: ClusterState): string[] {
+  if (images.length === 0) return []
+  const names = state.volumes.flatMap(volume =>
+    snapshotsOf(volume).flatMap(one =>
+      images.includes(one.id) ? `${volume.name}@${one.name}` : [],
+    ),
+  )
+  return names.sort()
 }
 
 /** A grant names the prefix, and would cover the volumes of a later project that has it. */
