@@ -6,6 +6,7 @@ import type { CacheFailure } from '../common/cache-failure.ts'
 import type { Clock } from '../common/clock.ts'
 import type { DiskHealth } from '../common/disk-health.ts'
 import type { LoopFailure } from '../common/loop.ts'
+import type { MachineFinding } from '../common/machine-finding.ts'
 import type { FaultyPath } from '../common/path-faults.ts'
 import type { Hello, TaskProgress } from '../data/protocol.ts'
 import type { Presence } from '../gossip/membership/failure-detector.ts'
@@ -159,6 +160,11 @@ export class PeerState {
   /** Yields the ID of each other peer and its failing background tasks, from gossip. */
   *remoteLoopFailures(): Iterable<[number, LoopFailure[]]> {
     for (const [peer, digest] of this.#digests) yield [peer, digest.failures ?? []]
+  }
+
+  /** Yields the ID of each other peer and what it has found on its machine, from gossip. */
+  *remoteFindings(): Iterable<[number, MachineFinding[]]> {
+    for (const [peer, digest] of this.#digests) yield [peer, digest.findings ?? []]
   }
 
   /** Yields the ID of each other peer and the failure of its read cache, from gossip. */

@@ -11,6 +11,7 @@ import type { Clock } from '../../common/clock.ts'
 import type { Config } from '../../common/config.ts'
 import type { ConfigReport } from '../../common/config-report.ts'
 import type { Loops } from '../../common/loop.ts'
+import type { MachineFinding } from '../../common/machine-finding.ts'
 import { faultyPaths } from '../../common/path-faults.ts'
 import type { PeerPaths } from '../../common/paths.ts'
 import { systemRandom } from '../../common/random.ts'
@@ -36,6 +37,7 @@ import { eventsWithin, withNamedSubjects } from '../../services/cluster/event-su
 import { fencedClientFindings } from '../../services/cluster/health/client-findings.ts'
 import { clientStatus } from '../../services/cluster/health/client-status.ts'
 import { type Fullness, fullnessOf } from '../../services/cluster/health/disk-findings.ts'
+import { machineFindings } from '../../services/cluster/health/machine-findings.ts'
 import type { DiskQueues } from '../../services/cluster/health/overload.ts'
 import { type FlapBackoff, flapBackoffs } from '../../services/cluster/health/resync-backoff.ts'
 import type { SmartData } from '../../services/cluster/health/smart-findings.ts'
@@ -135,6 +137,8 @@ export interface ServicesInit {
   loops: Loops
   /** Returns the problems that other parts of this control process have found. */
   findings?: () => Finding[]
+  /** Returns the problems of this machine, which the other peers report too. */
+  machineFindings?: () => MachineFinding[]
   /** See `ClusterStopInit`. */
   stopDaemon: () => void
   /** How mirrors reach another cluster. By default, they use TLS. */
@@ -433,6 +437,7 @@ function localFacts(
   return {
     addresses: addressesNow(config),
     ownFindings,
+    machines: new Map([...peer.remoteFindings(), [peer.peerId, init.machineFindings?.() ?? []]]),
     loopFailures,
     smart,
     claim: sites.tieBreaker.lastClaim,
@@ -481,9 +486,10 @@ async function readStatus(
     localFencedClients(cluster),
   ])
   const clients = fencedClientFindings(state, peer.peerId, fenced)
+  const machines = machineFindings(state, facts.machines, id => peer.presenceOf(id))
   const own = {
     ...facts,
-    ownFindings: [...facts.ownFindings, ...clients, ...handovers.findings(state)],
+    ownFindings: [...facts.ownFindings, ...machines, ...clients, ...handovers.findings(state)],
   }
   if (isRestricted(state, peer.peerId)) return clientStatus(state, peer.peerId, own)
   return clusterStatus({

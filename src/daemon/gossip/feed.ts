@@ -8,6 +8,7 @@ import type { Clock } from '../../common/clock.ts'
 import type { DiskHealth } from '../../common/disk-health.ts'
 import { parseHostPort } from '../../common/host-port.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
+import type { MachineFinding } from '../../common/machine-finding.ts'
 import { faultyPaths } from '../../common/path-faults.ts'
 import { programVersion } from '../../common/version.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -33,6 +34,8 @@ export interface GossipFeedInit {
   onView?: () => void
   /** Yields the SMART data of the local disks. */
   health?: () => Iterable<[number, DiskHealth]>
+  /** Returns what this peer has found on its machine. */
+  findings?: () => MachineFinding[]
 }
 
 /** Minimum time between two passes, however often the feed is woken. */
@@ -51,6 +54,8 @@ const scrubSteps = 100
  */
 const recurringGapMsPerMember = 500
 const smallMembers = 8
+/** Release 1.1 would mistake a digest with findings for the report of a failed read cache. */
+const findingsLevel = 3
 
 /** Owns the loop that updates gossip, and remembers the last published digest. */
 export class GossipFeed {
@@ -139,6 +144,7 @@ export class GossipFeed {
     const { clock, peer, loops } = this.#init
     const failures = loops.failures()
     const path_faults = faultyPaths(paths)
+    const findings = state.level >= findingsLevel ? (this.#init.findings?.() ?? []) : []
     const sizes = new Map(state.disks.map(disk => [disk.id, disk.size_bytes]))
     const health = [...(this.#init.health?.() ?? [])].filter(([, one]) => one.verdict !== 'unknown')
     return {
@@ -167,6 +173,7 @@ export class GossipFeed {
       ...(health.length > 0 && { health }),
       ...(failures.length > 0 && { failures }),
       ...(path_faults.length > 0 && { path_faults }),
+      ...(findings.length > 0 && { findings }),
     }
   }
 }
@@ -228,6 +235,7 @@ function changeKeysOf(digest: Digest): { rare: string; recurring: string } {
       ...disks,
       ...verdicts,
       ...failures,
+      ...(digest.findings ?? []).map(one => one.code),
       digest.cache_failure?.path,
     ].join('|'),
     recurring: [...used, ...paths, 'scrubs', ...scrubs].join('|'),

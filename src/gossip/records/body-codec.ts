@@ -5,6 +5,7 @@
 import type { CacheFailure } from '../../common/cache-failure.ts'
 import { type DiskHealth, verdicts } from '../../common/disk-health.ts'
 import type { LoopFailure } from '../../common/loop.ts'
+import type { MachineFinding } from '../../common/machine-finding.ts'
 import { type FaultyPath, pathFaultKinds } from '../../common/path-faults.ts'
 import {
   codeBytesMax,
@@ -65,6 +66,9 @@ const interfaceBytesMax = 16
 /** Encoded size of a faulty path: the peer, the kind, the loss and three texts. */
 const pathFaultBytesMax = 8 + 1 + 4 + 3 + 2 * addressBytesMax + interfaceBytesMax
 const pathFaultsMax = 64
+/** Encoded size of a finding: its severity, its code and two texts. */
+const findingBytesMax = 2 + codeBytesMax + 2 * (2 + messageBytesMax)
+const findingsMax = 16
 const severities = ['info', 'warn', 'error'] as const
 
 /** Returns the wire number of a record kind. */
@@ -121,14 +125,45 @@ function writeDigest(out: ByteWriter, body: DigestBody): void {
   for (const disk of disks) out.u64(disk.free_bytes)
   for (const disk of disks) out.u8(disk.queue ?? 0)
   writeScrubs(out, body.scrubs)
-  const { health = [], failures = [], path_faults = [], cache_failure } = body
+  const { health = [], failures = [], path_faults = [], cache_failure, findings = [] } = body
   // A section is written if it, or one that follows it, has any content.
-  const needsPaths = path_faults.length > 0 || cache_failure !== undefined
+  const needsCache = cache_failure !== undefined || findings.length > 0
+  const needsPaths = path_faults.length > 0 || needsCache
   const needsFailures = failures.length > 0 || needsPaths
   if (health.length > 0 || needsFailures) writeHealth(out, health)
   if (needsFailures) writeFailures(out, failures)
   if (needsPaths) writePathFaults(out, path_faults)
-  if (cache_failure) writeCacheFailure(out, cache_failure)
+  if (needsCache) writeCacheFailure(out, cache_failure ?? { path: '', reason: '' })
+  if (findings.length > 0) writeFindings(out, findings)
+}
+
+/** Writes as many findings as fit in the record, the errors first. */
+function writeFindings(out: ByteWriter, all: readonly MachineFinding[]): void {
+  const hasRoom = (bytes: number) => recordBytesMax - envelopeBytes - out.length >= bytes
+  // With less room, the sections that precede this one may have been left out.
+  if (!hasRoom(1 + findingBytesMax)) return
+  const rank = (finding: MachineFinding) => severities.indexOf(finding.health)
+  const fitting: MachineFinding[] = []
+  let bytes = 1
+  for (const finding of all.toSorted((a, b) => rank(b) - rank(a)).slice(0, findingsMax)) {
+    if (!hasRoom(bytes + findingBytesMax)) break
+    const textBytes = Buffer.byteLength(finding.code + finding.message + finding.next)
+    bytes += Math.min(6 + textBytes, findingBytesMax)
+    fitting.push(finding)
+  }
+  out.u8(fitting.length)
+  for (const finding of fitting) {
+    out.u8(rank(finding) + 1).text(finding.code, codeBytesMax)
+    out.text(finding.message, messageBytesMax).text(finding.next, messageBytesMax)
+  }
+}
+
+function readFindings(from: ByteReader): MachineFinding[] {
+  return Array.from({ length: from.u8() }, () => {
+    const health = severities[from.u8() - 1] === 'error' ? 'error' : 'warn'
+    const code = from.text(codeBytesMax)
+    return { health, code, message: from.text(messageBytesMax), next: from.text(messageBytesMax) }
+  })
 }
 
 function writeCacheFailure(out: ByteWriter, { path, reason }: CacheFailure): void {
@@ -253,6 +288,7 @@ function readDigest(from: ByteReader): DigestBody {
   const failures = from.left > 0 ? readFailures(from) : []
   const path_faults = from.left > 0 ? readPathFaults(from) : []
   const cache_failure = from.left > 0 ? readCacheFailure(from) : undefined
+  const findings = from.left > 0 ? readFindings(from) : []
   const times = { sent_at_ms, map_epoch, load_percent }
   return {
     kind: 'digest',
@@ -265,7 +301,8 @@ function readDigest(from: ByteReader): DigestBody {
     ...(health.length > 0 && { health }),
     ...(failures.length > 0 && { failures }),
     ...(path_faults.length > 0 && { path_faults }),
-    ...(cache_failure && { cache_failure }),
+    ...(cache_failure?.path ? { cache_failure } : {}),
+    ...(findings.length > 0 && { findings }),
   }
 }
 

@@ -3,6 +3,7 @@
 import type { CacheFailure } from '../../common/cache-failure.ts'
 import type { DiskHealth } from '../../common/disk-health.ts'
 import type { LoopFailure } from '../../common/loop.ts'
+import type { MachineFinding } from '../../common/machine-finding.ts'
 import type { FaultyPath } from '../../common/path-faults.ts'
 
 /** The publisher of a record, and the record's version. */
@@ -88,6 +89,8 @@ export interface DigestBody {
   path_faults?: FaultyPath[]
   /** Set if an error has disabled the peer's read cache. */
   cache_failure?: CacheFailure
+  /** What the peer has found on its machine; absent if there is nothing, and below cluster level 3. */
+  findings?: MachineFinding[]
 }
 
 /** A cluster event. `time_ms` is Unix time. */

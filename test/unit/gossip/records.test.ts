@@ -63,6 +63,18 @@ records('a digest carries as many failing tasks as fit', () => {
   assert.is(sent(Array(100).fill(failure)).failures!.length, 50)
 })
 
+records('a digest carries as many findings as fit, the errors first', () => {
+  const sent = (more: Partial<DigestBody>) =>
+    decode(encodeRecord(clusterId, origin, digestOf(1, more), sign)).body as DigestBody
+  const error = { health: 'error', code: 'mount_missing', message: 'm', next: 'n' } as const
+  const cache_failure = { path: '/dev/sdc', reason: 'EIO' }
+  for (const more of [{ findings: [error] }, { findings: [error], cache_failure }])
+    assert.equal(sent(more), digestOf(1, more))
+  const long = { ...error, health: 'warn', message: 'x'.repeat(2_000), next: 'y'.repeat(2_000) }
+  const { findings } = sent({ findings: [...Array(20).fill(long), error] })
+  assert.equal([findings!.length, findings![0]], [8, error])
+})
+
 records('a digest that lacks any of its fields is rejected', () => {
   const bytes = encodeRecord(clusterId, origin, bodies[1]!, sign)
   const body = bytes.subarray(48, bytes.length - 64)
