@@ -1,14 +1,18 @@
+import { realpath } from 'node:fs/promises'
+import { resolve } from 'node:path'
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
 import { ifExistsFlag } from '../cli/repeatable.ts'
 import { findRunDir } from '../cli/server-address.ts'
 import { ShoalError } from '../common/errors.ts'
+import { adviceFor, type Mapping, mappingsOn, removeMappings } from '../filesystems/mappings.ts'
 
 export default class Detach extends ShoalCommand {
   static override summary = 'Detach a volume from this peer'
   static override description =
     'The command is refused while the device is in use. With --force, the device is removed ' +
-    'even if it is in use or no daemon is running.'
+    'even if it is in use or no daemon is running. The mappings of LVM, LUKS and RAID on it are ' +
+    'removed too, and those that must stay are named.'
   static override examples = [
     '<%= config.bin %> detach db0',
     '<%= config.bin %> detach db0 --force',
@@ -35,6 +39,9 @@ export default class Detach extends ShoalCommand {
     const { args, flags } = await this.parse(Detach)
     const api = this.client(flags)
     const query = flags.force ? { force: true } : {}
+    const link = resolve('/dev/shoal', args.volume)
+    const device = flags.force && api.isLocal ? await realpath(link).catch(() => null) : null
+    const mappings = device === null ? [] : await mappingsOn(device)
     try {
       await api.call('device.detach', { params: { volume: args.volume }, query })
     } catch (thrown) {
@@ -42,11 +49,22 @@ export default class Detach extends ShoalCommand {
       const { detachWithoutDaemon } = await import('../ublk/force-detach.ts')
       await detachWithoutDaemon(findRunDir(api.socketPath, flags.dir), args.volume)
     }
+    if (device !== null) await this.#settle(device, mappings)
     this.print(
       flags.json,
       { detached: args.volume, changed: true },
       () => `detached ${args.volume}`,
     )
+  }
+
+  /** Reports what has become of the mappings. If no daemon is running, it removes them first. */
+  async #settle(device: string, mappings: Mapping[]): Promise<void> {
+    const left = await removeMappings(device, mappings)
+    if (left === null) return
+    for (const mapping of mappings) {
+      if (!left.includes(mapping)) this.note(`removed ${mapping.path}`)
+      else this.note(`warning: ${mapping.path} is still on the dead device; ${adviceFor(mapping)}`)
+    }
   }
 }
 

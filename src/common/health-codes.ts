@@ -64,6 +64,7 @@ export const healthCodes: readonly string[] = [
   'link_slow',
   'loop_failed',
   'low_min_in_sync',
+  'mapping_stale',
   'margin_lost',
   'mirror_diverged',
   'mirror_failed',

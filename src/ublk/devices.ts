@@ -10,6 +10,7 @@ import { attachmentOn, type ClusterState, type VolumeRecord } from '../data/stat
 import { volumeNamed } from '../data/state-delta.ts'
 import type { Fstab } from '../filesystems/fstab.ts'
 import { findHolders } from '../filesystems/holders.ts'
+import { mappingsOn, StaleMappings } from '../filesystems/mappings.ts'
 import { type AttachSettings, attachOptions } from '../state/exports/attach-options.ts'
 import {
   attachedElsewhereError,
@@ -51,6 +52,8 @@ export interface DevicesInit {
 
 /** The device service. */
 export class Devices {
+  /** What forced detaches have left on the dead devices. */
+  readonly staleMappings = new StaleMappings()
   readonly #cluster: ClusterPort
   readonly #links: DeviceLinks
   readonly #fstab: Fstab
@@ -136,18 +139,21 @@ export class Devices {
   }
 
   /**
-   * Detaches a device. `name` is the volume name, or the device path if the name is ambiguous.
+   * Detaches a device. `name` is the volume name, or the device path if the name is ambiguous. A
+   * forced detach also removes the mappings on the device, such as those of LVM.
    * @throws ShoalError `not_found`; `conflict` or `busy` if the volume has no device on this peer.
    */
   async detach(name: string, force: boolean): Promise<void> {
     const served = await this.#served(name)
     if (!served) await this.#refuseUnattached(name).catch(markAbsent)
+    const path = served && !hasLostPath(served) ? served.path : null
+    const mappings = force && served?.path ? await mappingsOn(served.path) : []
     await this.#cluster.data
       .request('volume.detach', { volume: name, force })
       .catch(thrown => rethrowWithHolders(thrown, served?.path))
     this.#cluster.invalidate()
-    const path = served && !hasLostPath(served) ? served.path : null
     if (path) await this.#changeLinks(() => this.#links.removeAll(path))
+    if (served?.path) await this.staleMappings.remove(served.volume, served.path, mappings)
   }
 
   /** A fenced device may be detached here, whichever peer holds the volume now. */
@@ -228,8 +234,9 @@ export class Devices {
       state &&
       (volumeNamed(state, volume) ??
         state.readers.find(one => one.name === volume && one.reader === this.#selfId()))
-    const noProbe = record && attachmentOn(record, this.#selfId())?.no_probe
-    await this.#links.set(volume, device, noProbe === true).catch(() => undefined)
+    const attachment = record && attachmentOn(record, this.#selfId())
+    const noProbe = attachment ? attachment.no_probe === true : null
+    await this.#links.set(volume, device, noProbe).catch(() => undefined)
   }
 
   async #view(served: ServedDevice): Promise<DeviceView> {

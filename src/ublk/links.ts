@@ -32,13 +32,20 @@ export class DeviceLinks {
     }
   }
 
-  /** Creates or replaces the volume's link atomically, and returns its path. */
-  async set(volume: string, device: string, noProbe = false): Promise<string> {
+  /**
+   * Creates or replaces the volume's link atomically, and returns its path.
+   * @param noProbe The option of the attachment, or null if that is unknown. An existing link then
+   *   keeps its marker, and a new one gets one, because the volume may belong to a guest.
+   */
+  async set(volume: string, device: string, noProbe: boolean | null = false): Promise<string> {
     await mkdir(this.#dir, { recursive: true })
     const path = this.path(volume)
-    const isExcluded = noProbe || this.#noProbe.some(pattern => matchesGlob(volume, pattern))
+    const isLinked = (await this.read(volume)) === device
+    if (isLinked && noProbe === null) return path
+    const isExcluded =
+      noProbe !== false || this.#noProbe.some(pattern => matchesGlob(volume, pattern))
     const isMarkChanged = await this.#markNoProbe(volume, isExcluded)
-    if ((await this.read(volume)) === device && !isMarkChanged) return path
+    if (isLinked && !isMarkChanged) return path
     const temporary = join(this.#dir, `.${volume}.new`)
     await unlink(temporary).catch(() => undefined)
     await symlink(device, temporary)

@@ -21,7 +21,7 @@ const allowedImports: Record<string, readonly string[]> = {
   state: ['data'],
   filesystems: ['native'],
   disk: [...clusterState, 'native'],
-  ublk: [...clusterState, 'filesystems/fstab', 'filesystems/holders', 'native'],
+  ublk: [...clusterState, 'filesystems', 'native'],
 
   'services/schedule-rules': clusterState,
   'services/cluster': [...clusterState, 'placement', 'services/schedule-rules'],

@@ -114,6 +114,16 @@ links('a fenced device yields its link to a new volume of the same name', async 
   }
 })
 
+links('a device whose attachment is unknown or fenced is never released to udev', async () => {
+  const [fenced, unknown] = [device('ublkb0'), device('ublkb1')]
+  await new DeviceLinks(dir).set('guest', fenced, true)
+  await sync([
+    { volume: 'guest', path: fenced, state: 'fenced' },
+    { volume: 'other', path: unknown, state: 'active' },
+  ])
+  assert.equal(readdirSync(join(dir, '.no-probe')), ['guest', 'other'])
+})
+
 links('the volumes in device.no_probe are marked for udev while they are linked', async () => {
   const marked = () => readdirSync(join(dir, '.no-probe'))
   const selective = new DeviceLinks(dir, 'vm-* backup')
