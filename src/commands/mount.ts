@@ -3,6 +3,7 @@ import { ShoalCommand } from '../cli/base-command.ts'
 import { mountFlags, mountRequest } from '../cli/parse/mount-flags.ts'
 import { canonicalDir, Mounter } from '../drivers/mount/mounter.ts'
 import { Fstab, networkOption } from '../filesystems/fstab.ts'
+import { sealMountPoint } from '../filesystems/mount-point.ts'
 
 export default class Mount extends ShoalCommand {
   static override summary = 'Attach a volume and mount its file system'
@@ -22,7 +23,9 @@ export default class Mount extends ShoalCommand {
   }
   static override flags = {
     ...mountFlags,
-    persist: Flags.boolean({ description: 'add an entry to /etc/fstab to mount it at boot' }),
+    persist: Flags.boolean({
+      description: 'mount it again after each boot, and keep the empty mount point unwritable',
+    }),
     takeover: Flags.boolean({
       description: 'take the volume over from another peer, whose clients then get I/O errors',
     }),
@@ -43,8 +46,11 @@ export default class Mount extends ShoalCommand {
     // systemd orders the unmount by the options of the mount itself, not by those in /etc/fstab.
     const options = flags.persist ? [...request.options, networkOption] : request.options
     const mounted = await mounter.mount({ ...request, options })
-    if (flags.persist)
+    if (flags.persist) {
       await fstab.set({ ...mounted, ...(await mounter.settingsFor(request, mounted.type)) })
+      const gap = await sealMountPoint(mounted.dir)
+      if (gap !== null) this.note(`warning: ${gap}`)
+    }
     const { volume, dir, type, formatted } = mounted
     const text = `mounted ${volume} at ${dir} (${formatted ? 'new ' : ''}${type})`
     this.print(flags.json, mounted, () => text)

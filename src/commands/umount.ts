@@ -4,6 +4,7 @@ import { ifExistsFlag } from '../cli/repeatable.ts'
 import { ShoalError } from '../common/errors.ts'
 import { canonicalDir, Mounter } from '../drivers/mount/mounter.ts'
 import { Fstab } from '../filesystems/fstab.ts'
+import { unsealMountPoint } from '../filesystems/mount-point.ts'
 
 export default class Umount extends ShoalCommand {
   static override summary = 'Unmount a volume and detach it'
@@ -30,7 +31,11 @@ export default class Umount extends ShoalCommand {
         next: 'list the attached volumes: shoal device list',
       })
     }
-    await mounter.unmount(volume, dir, () => fstab.remove(dir))
+    await mounter.unmount(volume, dir, async () => {
+      if (persisted === null) return
+      await unsealMountPoint(dir)
+      await fstab.remove(dir)
+    })
     if (persisted !== null)
       this.note(`removed ${dir} from /etc/fstab; shoal mount --persist adds it again`)
     this.print(flags.json, { volume, dir, changed: true }, () => `unmounted ${volume} from ${dir}`)

@@ -69,6 +69,7 @@ export const healthCodes: readonly string[] = [
   'mirror_diverged',
   'mirror_failed',
   'mirror_late',
+  'mount_missing',
   'nbd_export_down',
   'nbd_listen_failed',
   'network_missing',

@@ -45,6 +45,7 @@ import { LogRelay } from './gossip/log-relay.ts'
 import type { Gossip } from './gossip/port.ts'
 import { LeaderLoops } from './leader-loops.ts'
 import { watchLowSpace } from './low-space.ts'
+import { MachineWatch } from './machine-watch.ts'
 import { PeerState } from './peer-state.ts'
 import { LocalMaintenance } from './reconcile/local-maintenance.ts'
 import { addressesOf, PortAddresses, selfOf, watchAddresses } from './self.ts'
@@ -91,6 +92,7 @@ export class Control {
   #remote: RemoteApi | undefined
   #plugin: DockerPlugin | undefined
   #grower: Grower | undefined
+  #machine: MachineWatch | undefined
   #diskHealth: DiskHealthMonitor | undefined
   #devices: Devices | undefined
   #leaderLoops: LeaderLoops | undefined
@@ -142,6 +144,7 @@ export class Control {
     const services = buildServices({
       ...this.#init,
       findings: () => mounts.findings(),
+      machineFindings: () => this.#machine?.findings() ?? [],
       cluster,
       self: selfOf(config),
       peer: this.peer,
@@ -167,6 +170,7 @@ export class Control {
       apiSocket: this.#apiSocket,
     }
     this.#stopFloatingServices = startFloatingServices({ ...this.#init, ...local })
+    this.#machine = new MachineWatch({ ...this.#init, ...local })
     link.start()
     this.#remote = services.remote
     this.#remote.start(this.#app.routing, log, (...all) => services.sites.channels.accept(...all))
@@ -221,6 +225,7 @@ export class Control {
 
   #wakeAll(): void {
     this.#leaderLoops?.wake()
+    this.#machine?.wake()
     this.#maintenance?.wake()
     this.#remote?.wake()
     this.#sites?.wake()
@@ -250,6 +255,7 @@ export class Control {
    * daemon stops, the devices wait for the next start. Otherwise they are unmounted and removed.
    */
   async stop(reason: StopReason = 'daemon'): Promise<void> {
+    this.#machine?.stop()
     await this.#stopFloatingServices?.()
     if (reason !== 'daemon') await this.#unmountDevices()
     this.#leaderLoops?.stop()
@@ -362,7 +368,9 @@ export class Control {
     const digestMs = config['gossip.digest_interval']
     const health = () => this.#diskHealth?.readings() ?? []
     const parts = { gossip, cluster, peer: this.peer, clock, loops }
-    return new GossipFeed({ ...parts, digestMs, health, onView: () => this.#relay?.wake() })
+    const findings = () => this.#machine?.findings() ?? []
+    const onView = () => this.#relay?.wake()
+    return new GossipFeed({ ...parts, digestMs, health, findings, onView })
   }
 
   #onEvent(cluster: ClusterPort, event: DataEvent): void {

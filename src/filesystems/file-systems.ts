@@ -30,6 +30,8 @@ const requirements = {
   xfs: { package: 'xfsprogs', sizeBytesMin: 300 * 2 ** 20 },
 } satisfies Record<FileSystemType, object>
 
+/** A host with many containers has thousands of units and mounts. */
+const outputBytesMax = 2 ** 26
 const blkidFoundNothing = 2
 const findmntFoundNothing = 1
 /** A bit of the exit status. The lower ones mean that all errors were corrected. */
@@ -192,7 +194,7 @@ export async function run(
 ): Promise<string> {
   try {
     const env = { ...process.env, LC_ALL: 'C' }
-    const running = promisify(execFile)(tool, args, { env })
+    const running = promisify(execFile)(tool, args, { env, maxBuffer: outputBytesMax })
     // If the tool ends without reading, its exit status gives the reason.
     if (input) running.child.stdin?.on('error', () => undefined).end(input)
     return (await running).stdout

@@ -1,6 +1,6 @@
 // Maintains the lines that `shoal mount --persist` adds to /etc/fstab. They carry the option
 // `x-shoal`; all other lines are preserved byte for byte. With an fstab entry, systemd orders the
-// mount after the daemon and before the services that need it.
+// mount after the daemon and before the services that need it. `PersistentMounts` reads the entries.
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { readFile, realpath } from 'node:fs/promises'
@@ -17,6 +17,8 @@ const systemPath = '/etc/fstab'
 /** Precedes the ID of an entry's volume or snapshot. The entries of version 1.0 lack this option. */
 const idOption = `${markerOption}.id=`
 
+const onDemand = ['noauto', 'x-systemd.automount']
+
 /** The option that makes systemd mount after the daemon starts, and unmount before it stops. */
 export const networkOption = '_netdev'
 
@@ -28,6 +30,19 @@ export interface FstabEntry {
   dir: string
   type: string
   options: readonly string[]
+}
+
+/** One of Shoal's entries as it is read back. */
+export interface PersistentMount {
+  /** The volume's link. */
+  device: string
+  /** The ID of the volume or the snapshot; undefined in an entry of version 1.0. */
+  id: number | undefined
+  dir: string
+  /** The options without Shoal's own. */
+  options: string[]
+  /** The directories above `dir` at which any entry of the file is mounted at boot. */
+  parents: string[]
 }
 
 /** A file in the format of fstab(5). Directories are absolute and without symbolic links. */
@@ -42,6 +57,30 @@ export class Fstab {
   async volumeAt(dir: string): Promise<string | null> {
     const line = (await this.#lines()).find(one => isOursAt(one, dir))
     return line === undefined ? null : basename(fieldsOf(line)[0]!)
+  }
+
+  /** Returns Shoal's entries, except those that the operator has excluded from the boot. */
+  async persistentMounts(): Promise<PersistentMount[]> {
+    const atBoot = (await this.#lines())
+      .map(fieldsOf)
+      .map(([device = '', dir = '', , options = '']) => ({
+        device,
+        dir: dir.replace(/(.)\/+$/, '$1'),
+        options: options.split(','),
+      }))
+      .filter(({ dir, options }) => dir !== '' && !options.some(one => onDemand.includes(one)))
+    return atBoot
+      .filter(entry => entry.options.includes(markerOption))
+      .map(({ device, dir, options }) => {
+        const id = options.find(one => one.startsWith(idOption))?.slice(idOption.length)
+        return {
+          device,
+          id: id === undefined ? undefined : Number(id),
+          dir,
+          options: options.filter(one => !one.startsWith(markerOption)),
+          parents: atBoot.map(one => one.dir).filter(other => dir.startsWith(`${other}/`)),
+        }
+      })
   }
 
   /** @throws ShoalError `conflict` if the operator has an entry of their own for `dir`. */

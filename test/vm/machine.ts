@@ -38,7 +38,14 @@ export class Machine {
       `-device nvme,drive=${name},serial=${name}`,
     ])
     const sizes = { limitSeconds: 2_400, memoryMib: 3072, cpus: 1 }
-    const options = { ...sizes, devices, keptImage: this.#image('root'), isVerbose: true }
+    // With a paced clock, systemd's default timeouts suffice on a host of any speed.
+    const options = {
+      ...sizes,
+      isPaced: true,
+      devices,
+      keptImage: this.#image('root'),
+      isVerbose: true,
+    }
     runInGuest(script, { ...env, SHOAL_VM_FILES: this.dir }, { ...options, args: [trial] })
   }
 

@@ -57,30 +57,40 @@ export class Mounter implements VolumeMounter {
    */
   async mount(wanted: MountRequest): Promise<MountView> {
     const request = readOnlyIfSnapshot(wanted)
-    return withLock(checkMountable(request.volume), async () => {
-      const volume = await this.#describe(request.volume, request.id)
-      const dir = await canonicalDir(request.dir)
-      const before = await this.deviceOf(volume.name)
-      const mounted = await mountAt(dir)
-      if (before?.state === 'fenced') throw fencedError(volume.name, dir)
-      if (mounted) {
-        const existing = await describeExisting(request, mounted, before)
-        if (request.ownsAttachment || !(await hasStopped(mounted.device))) return existing
-      }
-      refuseUnusable(volume)
-      refuseShared(volume)
-      if (mounted && before) await unmountStopped(before, mounted)
-      try {
-        const view = await this.#attachAndMount(request, volume)
-        await clearPendingDetach(dir)
-        return view
-      } catch (thrown) {
-        // An attach that timed out may still have taken effect.
-        if (!before && !request.ownsAttachment)
-          await this.#detachUnused(volume.name).catch(error => this.#warn(error.message))
-        throw thrown
-      }
+    return withLock(checkMountable(request.volume), () => this.#mount(request))
+  }
+
+  /** Like `mount`, but does nothing unless `isWanted` is true once no other process works on the volume. */
+  async mountIf(isWanted: () => Promise<boolean>, wanted: MountRequest): Promise<void> {
+    const request = readOnlyIfSnapshot(wanted)
+    await withLock(checkMountable(request.volume), async () => {
+      if (await isWanted()) await this.#mount(request)
     })
+  }
+
+  async #mount(request: MountRequest): Promise<MountView> {
+    const volume = await this.#describe(request.volume, request.id)
+    const dir = await canonicalDir(request.dir)
+    const before = await this.deviceOf(volume.name)
+    const mounted = await mountAt(dir)
+    if (before?.state === 'fenced') throw fencedError(volume.name, dir)
+    if (mounted) {
+      const existing = await describeExisting(request, mounted, before)
+      if (request.ownsAttachment || !(await hasStopped(mounted.device))) return existing
+    }
+    refuseUnusable(volume)
+    refuseShared(volume)
+    if (mounted && before) await unmountStopped(before, mounted)
+    try {
+      const view = await this.#attachAndMount(request, volume)
+      await clearPendingDetach(dir)
+      return view
+    } catch (thrown) {
+      // An attach that timed out may still have taken effect.
+      if (!before && !request.ownsAttachment)
+        await this.#detachUnused(volume.name).catch(error => this.#warn(error.message))
+      throw thrown
+    }
   }
 
   /**

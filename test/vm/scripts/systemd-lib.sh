@@ -14,6 +14,7 @@ show_diagnostics() {
   show_daemon
   ls -lR /dev/shoal /dev/disk || true
   systemctl list-jobs || true
+  lsblk || true
 }
 
 # Turns the host's root file system into a machine that starts only what the test needs.
@@ -32,15 +33,12 @@ prepare_machine() {
     sysusers tmpfiles-setup update-utmp update-utmp-runlevel user-sessions; do
     ln -s /dev/null $units/systemd-$name.service
   done
-  find /lib/systemd/system-generators ! -type d ! -name '*fstab*' -delete
-  mkdir -p $units/service.d $units/systemd-udev-trigger.service.d $units/multi-user.target.wants \
+  find /lib/systemd/system-generators ! -type d ! -name '*fstab*' ! -name '*cryptsetup*' -delete
+  mkdir -p $units/systemd-udev-trigger.service.d $units/multi-user.target.wants \
     /etc/modprobe.d /var/lib/shoal
   printf '[Service]\nExecStart=\nExecStart=udevadm trigger --action=add --subsystem-match=block\n' \
     >$units/systemd-udev-trigger.service.d/disks.conf
   echo 'options nbd nbds_max=0' >/etc/modprobe.d/nbd.conf
-  # Under emulation, the daemon can take minutes to start.
-  printf '[Service]\nTimeoutSec=600\nWatchdogSec=0\n' >$units/service.d/slow.conf
-  printf '[Manager]\nDefaultDeviceTimeoutSec=900\n' >/etc/systemd/system.conf
   printf '[peer]\nname = "p1"\n[data]\nlease = "20s"\n' >/var/lib/shoal/shoal.toml
   printf '[Journal]\nStorage=volatile\nReadKMsg=no\nForwardToConsole=yes\nTTYPath=/dev/ttyS1\n' \
     >/etc/systemd/journald.conf

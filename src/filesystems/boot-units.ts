@@ -1,0 +1,103 @@
+// Starts the units that systemd gave up on during the boot, because a volume came later than its
+// timeout for devices. systemd never repeats such a job
+// (docs/decisions/0130-the-daemon-completes-the-boot.md).
+import { existsSync } from 'node:fs'
+import { basename } from 'node:path'
+import { run } from './file-systems.ts'
+
+const properties = [
+  ...['Id', 'Names', 'ActiveState', 'Job', 'Requires', 'BindsTo', 'Wants', 'SysFSPath', 'Where'],
+  ...['ConditionTimestampMonotonic', 'InactiveExitTimestampMonotonic'],
+]
+
+/** What systemd knows about a unit. */
+export interface Unit {
+  id: string
+  names: string[]
+  /** The units without which it does not start. */
+  requires: string[]
+  wants: string[]
+  /** The kernel's name of a device that is present, or the directory of a mount; otherwise empty. */
+  subject: string
+  /** Whether it is inactive, has no job, and was never started since the boot. */
+  isUntouched: boolean
+}
+
+/** Parses the output of `systemctl show` (org.freedesktop.systemd1(5)). */
+export function parseUnits(text: string): Unit[] {
+  return text
+    .split('\n\n')
+    .filter(block => block.trim() !== '')
+    .map(block => {
+      const field = (name: string) => new RegExp(`^${name}=(.*)$`, 'm').exec(block)?.[1] ?? ''
+      // A name with a backslash is quoted as in a shell.
+      const list = (name: string) =>
+        (field(name).match(/\S+/g) ?? []).map(word =>
+          word.startsWith('"') ? word.slice(1, -1).replace(/\\(.)/g, '$1') : word,
+        )
+      const times = [field('ConditionTimestampMonotonic'), field('InactiveExitTimestampMonotonic')]
+      const hasStarted = times.some(time => Number(time) > 0)
+      return {
+        id: field('Id'),
+        names: list('Names'),
+        requires: [...list('Requires'), ...list('BindsTo')],
+        wants: list('Wants'),
+        subject: basename(field('SysFSPath')) || field('Where'),
+        isUntouched: field('ActiveState') === 'inactive' && field('Job') === '' && !hasStarted,
+      }
+    })
+}
+
+/**
+ * Returns the units that `target` pulls in, that have never started, and that require one of `subjects`,
+ * directly or through others. A unit that the operator has stopped is thus left alone.
+ * @param subjects The kernel's names of devices, and mount points.
+ */
+export function abandonedUnits(
+  units: readonly Unit[],
+  target: string,
+  subjects: readonly string[],
+): string[] {
+  const byName = new Map(units.flatMap(unit => unit.names.map(name => [name, unit] as const)))
+  const named = (names: string[]) => names.flatMap(name => byName.get(name) ?? [])
+  // A set's iterator also visits what is added meanwhile.
+  const wanted = new Set(named([target]))
+  for (const unit of wanted)
+    for (const other of named([...unit.requires, ...unit.wants])) wanted.add(other)
+  const needs = units.flatMap(unit => named(unit.requires).map(needed => ({ unit, needed })))
+  const needsByNeeded = Map.groupBy(needs, one => one.needed)
+  const affected = new Set(units.filter(unit => subjects.includes(unit.subject)))
+  for (const needed of affected)
+    for (const { unit } of needsByNeeded.get(needed) ?? []) affected.add(unit)
+  return [...affected]
+    .filter(unit => wanted.has(unit) && unit.isUntouched && !unit.id.endsWith('.device'))
+    .map(unit => unit.id)
+}
+
+/** The service manager, as far as mounts concern it. */
+export interface Systemd {
+  /** Returns whether it is about to mount `dir` itself. */
+  isMounting(dir: string): Promise<boolean>
+  /** Queues the start of the `abandonedUnits` of `subjects`, and returns their names. */
+  resume(subjects: readonly string[]): Promise<string[]>
+}
+
+/** Returns systemd, or null if it does not run this machine. Its methods throw ShoalError `io`. */
+export function findSystemd(): Systemd | null {
+  if (!existsSync('/run/systemd/system')) return null
+  const systemctl = async (...args: string[]) => (await run('systemctl', args)).trim()
+  return {
+    async isMounting(dir) {
+      const unit = (await run('systemd-escape', ['--path', '--suffix=mount', dir])).trim()
+      return (await systemctl('show', '--property=Job', '--value', '--', unit)) !== ''
+    },
+    async resume(subjects) {
+      const shown = await systemctl('show', '--all', `--property=${properties.join()}`, '*')
+      const units = abandonedUnits(parseUnits(shown), await systemctl('get-default'), subjects)
+      // In this mode, a start never cancels another job, such as one of a shutdown.
+      if (units.length > 0)
+        await systemctl('start', '--no-block', '--job-mode=fail', '--', ...units)
+      return units
+    },
+  }
+}

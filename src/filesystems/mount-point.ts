@@ -1,0 +1,38 @@
+// Makes the empty directory beneath a persistent mount immutable (FS_IOC_SETFLAGS(2const)). A service
+// that starts while the volume is missing then fails, instead of writing to the host's own disk. The
+// flag binds root too, and is in force from the start of a boot.
+import { basename, dirname } from 'node:path'
+import { toShoalError } from '../common/errors.ts'
+import { makeDir } from '../common/os/make-dir.ts'
+import { run } from './file-systems.ts'
+
+/** Where a private mount namespace sees the parent of a mount point without the mounts below it. */
+const viewDir = '/run/shoal/uncovered'
+/** Sets or clears the flag, and prints the name of one file in the directory. */
+const script = `mount --no-mtab --bind "$1" ${viewDir} && cd ${viewDir} && chattr "$3" "./$2" &&
+  find "./$2" -mindepth 1 -print -quit`
+
+/**
+ * Seals the directory `dir`, whether or not a file system covers it. Idempotent.
+ * @returns Why programs can still write there while nothing is mounted, or null if they cannot.
+ */
+export async function sealMountPoint(dir: string): Promise<string | null> {
+  try {
+    if ((await setFlag(dir, '+i')) === '') return null
+    return `the directory beneath ${dir} is not empty, and its files are in use whenever the volume is not mounted`
+  } catch (thrown) {
+    const { message, why } = toShoalError(thrown)
+    return `programs can write into ${dir} whenever the volume is not mounted: ${why ?? message}`
+  }
+}
+
+/** Reverses `sealMountPoint`. It ignores failures, because the directory may never have been sealed. */
+export async function unsealMountPoint(dir: string): Promise<void> {
+  await setFlag(dir, '-i').catch(() => undefined)
+}
+
+async function setFlag(dir: string, flag: '+i' | '-i'): Promise<string> {
+  makeDir(viewDir)
+  const args = ['sh', '-c', script, 'sh', dirname(dir), basename(dir), flag]
+  return run('unshare', ['--mount', '--propagation', 'private', ...args])
+}
