@@ -11,6 +11,7 @@ import type { Disks } from '../disk/disks.ts'
 import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
 import type { ReadCache } from '../disk/read-cache.ts'
 import type { ScrubSchedule } from '../disk/scrub-schedule.ts'
+import type { WriteCacheWatch } from '../disk/write-cache.ts'
 import type { Capacity } from '../services/cluster/capacity/capacity.ts'
 import type { StatusView } from '../services/cluster/health/status.ts'
 import type { History } from '../services/cluster/history.ts'
@@ -91,6 +92,7 @@ export interface Services extends FloatingOperations {
   /** See `setClusterSettings`. */
   setSettings: (wanted: ClusterChanges) => Promise<ClusterState>
   disks: Disks
+  writeCaches: WriteCacheWatch
   diskHealth: DiskHealthMonitor
   policies: Policies
   projects: Projects

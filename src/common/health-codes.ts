@@ -122,6 +122,7 @@ export const healthCodes: readonly string[] = [
   'volume_key_lost',
   'voter_down',
   'voter_lost_log',
+  'write_cache_unflushed',
   'writes_blocked',
   'zone_down',
 ]

@@ -163,14 +163,7 @@ export class Control {
     this.#plugin = await startDockerPlugin({ ...this.#init, cluster, apiSocket: this.#apiSocket })
     await writeDataConfig(paths, dataConfig(config, paths, availableParallelism()))
     this.#feed = this.#feedGossip(cluster)
-    const local = {
-      cluster,
-      devices: services.devices,
-      peer: this.peer,
-      apiSocket: this.#apiSocket,
-    }
-    this.#stopFloatingServices = startFloatingServices({ ...this.#init, ...local })
-    this.#machine = new MachineWatch({ ...this.#init, ...local })
+    this.#startMounting(cluster, services)
     link.start()
     this.#remote = services.remote
     this.#remote.start(this.#app.routing, log, (...all) => services.sites.channels.accept(...all))
@@ -184,6 +177,13 @@ export class Control {
     this.#watches = [watchAddresses({ loops, addresses, onChange }), mounts.start(loops)]
     this.#watches.push(watchLowSpace(loops, cluster, this.peer), this.#followChanges())
     this.#watches.push(watchClients(loops, cluster, this.peer, services.handovers))
+  }
+
+  /** Starts the parts that mount volumes on this machine. */
+  #startMounting(cluster: ClusterPort, services: Services): void {
+    const local = { ...this.#init, devices: services.devices, apiSocket: this.#apiSocket }
+    this.#stopFloatingServices = startFloatingServices({ ...local, cluster, peer: this.peer })
+    this.#machine = new MachineWatch({ ...local, services })
   }
 
   /** The previous data process could write to its configuration, which determines its confinement. */

@@ -1,6 +1,7 @@
 // Looks after what this machine has built on its volumes. It restores the persistent mounts, starts the
 // units that have waited for a volume in vain, and collects the findings that only this peer can make.
 import { ApiClient } from '../api/client.ts'
+import type { Services } from '../api/services.ts'
 import type { Clock } from '../common/clock.ts'
 import type { Config } from '../common/config.ts'
 import { isOutage } from '../common/errors.ts'
@@ -16,6 +17,7 @@ import type { Devices, DeviceView } from '../ublk/devices.ts'
 
 const checkMs = 5_000
 const gapMs = 1_000
+const cacheCheckMs = 30_000
 /** systemd learns of a device only after udev has probed it, so each one is looked up repeatedly. */
 const resumeAfterMs = [0, 10_000, 60_000, 300_000]
 
@@ -23,17 +25,19 @@ const resumeAfterMs = [0, 10_000, 60_000, 300_000]
 export interface MachineWatchInit {
   config: Config
   devices: Devices
+  services: Pick<Services, 'writeCaches'>
   apiSocket: string
   clock: Clock
   log: Log
   loops: Loops
 }
 
-/** Owns the loop of the checks, and the age of each device and mount. */
+/** Owns the loops of the checks, and the age of each device and mount. */
 export class MachineWatch {
   readonly #init: MachineWatchInit
   readonly #mounts: PersistentMounts
   readonly #loop: Loop
+  readonly #others: Loop[]
   readonly #systemd = process.getuid?.() === 0 ? findSystemd() : null
   /** For each device and mount: when it was first seen, and how often its units were looked up. */
   #seen = new Map<string, { sinceMs: number; lookups: number }>()
@@ -53,6 +57,8 @@ export class MachineWatch {
     const pass = () => this.#pass()
     this.#loop = loops.create({ task: 'restore the mounts', pass, retryMs: checkMs, gapMs })
     this.#loop.wake()
+    const { writeCaches } = init.services
+    this.#others = [loops.repeat('check the write caches', cacheCheckMs, () => writeCaches.check())]
   }
 
   /** Checks soon. Call it after each change of the cluster state. */
@@ -62,12 +68,15 @@ export class MachineWatch {
 
   /** Call it before the volumes are unmounted. */
   stop(): void {
-    this.#loop.stop()
+    for (const loop of [this.#loop, ...this.#others]) loop.stop()
     this.#mounts.stop()
   }
 
   findings(): MachineFinding[] {
-    return [...this.#mounts.findings(), ...this.#init.devices.staleMappings.findings()]
+    const { devices, services } = this.#init
+    return [services.writeCaches, this.#mounts, devices.staleMappings].flatMap(one =>
+      one.findings(),
+    )
   }
 
   async #pass(): Promise<number> {

@@ -29,6 +29,8 @@ import { ReadCache } from '../../disk/read-cache.ts'
 import { assessRemoval } from '../../disk/removal.ts'
 import { ScrubSchedule } from '../../disk/scrub-schedule.ts'
 import { readSmart } from '../../disk/smartctl.ts'
+import { storagePaths } from '../../disk/storage-paths.ts'
+import { askDrive, WriteCacheWatch } from '../../disk/write-cache.ts'
 import { whileFrozen } from '../../filesystems/freeze.ts'
 import { Fstab } from '../../filesystems/fstab.ts'
 import { Capacity } from '../../services/cluster/capacity/capacity.ts'
@@ -112,6 +114,7 @@ import { Keys } from '../../state/keys.ts'
 import { Devices } from '../../ublk/devices.ts'
 import { loadDriver } from '../../ublk/drivers.ts'
 import { DeviceLinks } from '../../ublk/links.ts'
+import { DataProcess } from '../data-process/process.ts'
 import { diskListFault, diskListFindings } from '../directory/disk-list.ts'
 import type { Gossip } from '../gossip/port.ts'
 import type { PeerState } from '../peer-state.ts'
@@ -178,6 +181,7 @@ export function buildServices(init: ServicesInit): Services {
     keys: new Keys(cluster),
     networks: new Networks(cluster),
     ...diskServices(init, diskHealth),
+    ...hardwareServices(init),
     diskHealth,
     policies: new Policies(cluster, presenceOf),
     ...monitoringServices(init, capacity, usage, tasks),
@@ -211,6 +215,14 @@ export function buildServices(init: ServicesInit): Services {
     isReady: () => peer.isConnected,
     onChange: call => peer.onChange(call),
   }
+}
+
+/** Creates the services that examine the drives and the machine of this peer. */
+function hardwareServices({ cluster, paths }: ServicesInit) {
+  const dataPid = () => new DataProcess(paths).pid
+  const stored = () => storagePaths(cluster.data, dataPid(), paths.dir)
+  const writeCaches = new WriteCacheWatch({ paths: stored, ask: askDrive })
+  return { writeCaches }
 }
 
 function requireCluster(peer: PeerState): void {
