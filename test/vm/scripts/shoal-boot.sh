@@ -11,8 +11,8 @@ install_all() {
   cp "$SHOAL_ROOT/systemd/"*.service $units
   cp "$SHOAL_ROOT/systemd/"*.rules /etc/udev/rules.d/
   printf '[device]\nno_probe = "vm-*"\n' >>/var/lib/shoal/shoal.toml
-  # It fails without a mail address.
-  ln -s /dev/null $units/mdmonitor.service
+  # The real one fails without a mail address.
+  printf '[Service]\nExecStart=/bin/true\n' >$units/mdmonitor.service
   cat >$units/app.service <<'END'
 [Unit]
 RequiresMountsFor=/srv/kept
