@@ -1,6 +1,7 @@
 // Provides the programs that only long tests need, from Debian packages. `scripts/setup` leaves them
 // out, so that `npm test` does not pay for their download.
 import { execFileSync } from 'node:child_process'
+import { hash } from 'node:crypto'
 import {
   existsSync,
   mkdirSync,
@@ -58,7 +59,10 @@ export function unpackedTree(...packages: string[]): string {
  * dependencies. No script of theirs has run. A private configuration leaves this machine's apt alone.
  */
 export function unpackedSuite(suite: string, ...packages: string[]): string {
-  return unpack(`${suite}+${packages.join('+')}`, () => {
+  const list = packages.join('+')
+  // A long list would exceed the length of a file name.
+  const name = list.length > 100 ? hash('sha256', list).slice(0, 16) : list
+  return unpack(`${suite}+${name}`, () => {
     const options = privateApt(suite, 'deb')
     const install = ['install', '--simulate', '--no-install-recommends', ...packages]
     return [...options, ...aptGet([...options, ...install]).match(/(?<=^Inst )\S+/gm)!]
@@ -68,9 +72,9 @@ export function unpackedSuite(suite: string, ...packages: string[]): string {
 /** Extracts the upstream sources of a package of `suite` into the empty directory `dir`. */
 export function extractSource(suite: string, debianPackage: string, dir: string): void {
   const files = aptGet([...privateApt(suite, 'deb-src'), 'source', '--print-uris', debianPackage])
-  const [, uri, name, hash] = /^'(\S+)' (\S+\.orig\.tar\.\w+) \d+ (\S+)$/m.exec(files)!
+  const [, uri, name, digest] = /^'(\S+)' (\S+\.orig\.tar\.\w+) \d+ (\S+)$/m.exec(files)!
   const archive = join(dir, name!)
-  const download = ['-o', 'APT::Sandbox::User=root', 'download-file', uri!, archive, hash!]
+  const download = ['-o', 'APT::Sandbox::User=root', 'download-file', uri!, archive, digest!]
   execFileSync('/usr/lib/apt/apt-helper', download)
   execFileSync('tar', ['-xf', archive, '--strip-components=1'], { cwd: dir })
 }

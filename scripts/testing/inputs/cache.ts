@@ -40,7 +40,13 @@ export const noCache: Cache = { find: () => undefined, run: (_test, launch) => l
 export type Mode = 'reuse' | 'repeat' | 'journal'
 
 /** These settings only say where something is kept. All others change what a test does. */
-const locations = ['SHOAL_PYNFS', 'SHOAL_TEST_IMAGES', 'SHOAL_UPGRADE_BUILD_DIR']
+const locations = [
+  'SHOAL_OPENNEBULA',
+  'SHOAL_PROXMOX',
+  'SHOAL_PYNFS',
+  'SHOAL_TEST_IMAGES',
+  'SHOAL_UPGRADE_BUILD_DIR',
+]
 
 /**
  * Returns the cache for a run in the checkout `root` with the environment `env`. Call it before anything is

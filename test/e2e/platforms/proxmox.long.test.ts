@@ -1,11 +1,12 @@
 // Calls the packaged Proxmox VE plugin in the order in which Proxmox does, against a real cluster and QEMU.
-// Proxmox itself is not run, so this cannot find a wrong assumption about it.
+// It needs none of Proxmox's code, which test/e2e/manual/proxmox.long.test.ts runs.
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { packageRoot } from '../../../src/common/version.ts'
 import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
+import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import {
   buildCountingGuest,
@@ -96,6 +97,11 @@ test('a machine is created, migrated while it writes, and does not start twice',
   assert.ok((await countedSectors(target.disk, demo.dir, true)) > 10)
 })
 
+test('a disk that was left active moves to the node that needs it', async () => {
+  await activate('p1', 'vm-100-disk-0')
+  assert.equal(hosts.attached(), ['p1:pve-vm-100-disk-0'])
+})
+
 test('snapshots differ by case, and a rollback releases a disk that was left active', async () => {
   const [disk] = await call('p1', 'alloc_image', 101, 'raw', null, kib)
   const names = ['Before', 'before', '_Long'.repeat(12)]
@@ -166,6 +172,15 @@ test('an unreachable daemon is an error, and deletion leaves nothing', async () 
   for (const volname of [...(await listed()), 'vm-100-disk-0'])
     await call('p1', 'free_image', volname)
   assert.equal([await listed(), hosts.attached()], [[], []])
+})
+
+test('a node whose daemon does not reply keeps its disk while its lease is valid', async () => {
+  const [disk] = await call('p1', 'alloc_image', 106, 'raw', null, kib)
+  const body = { volume: `pve-${disk}`, kind: 'nbd' } as const
+  const { uri } = await apiOf(demo.peer('p3').server).call('export.create', { body })
+  process.kill(demo.peer('p3').pid!, 'SIGKILL')
+  assert.match(await failure(activate('p1', disk!)), 'on p3')
+  await qemuIo(uri, 'write 0 4k')
 })
 
 test.run()

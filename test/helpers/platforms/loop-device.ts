@@ -65,11 +65,13 @@ export class LoopDevice {
     await tool('perl', '-e', setLimit, this.path, String(sizeBytes))
   }
 
-  /** Whether the device is mounted, or opened exclusively. */
+  /** Whether the device is mounted, or open in any process. */
   async isBusy(): Promise<boolean> {
     const file = await open(this.path, constants.O_RDONLY | constants.O_EXCL).catch(() => null)
     await file?.close()
-    return file === null
+    // A process with another root directory has a longer path.
+    const search = `find /proc/[0-9]*/fd -lname '*${this.path}' 2>/dev/null || true`
+    return file === null || (await tool('sh', '-c', search)) !== ''
   }
 
   /** Removes the device. A process that still has it open gets I/O errors. */

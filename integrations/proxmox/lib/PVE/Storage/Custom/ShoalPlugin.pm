@@ -19,6 +19,7 @@ use parent qw(PVE::Storage::Plugin);
 my ($API_OLDEST, $API_NEWEST) = (10, 15);
 my $DEFAULT_SOCKET = '/var/lib/shoal/run/shoal.sock';
 my $POLL_TIMEOUT_S = 5;
+my $ASK_TIMEOUT_S = 20;
 my $PAGE_SIZE = 1000;
 my $ALIGN_BYTES = 4096;
 my $NAME_LENGTH_MAX = 63;
@@ -353,15 +354,31 @@ sub clone_image {
 
 # Activation.
 
+# Proxmox leaves a disk active after a resize, a full clone or an update of cloud-init, and an offline
+# migration does not deactivate it. So the other nodes release the disk unless they have it open. Each
+# runs that request itself, because one from here would fence a node whose daemon does not reply,
+# although its machine may be running.
+my sub ask_to_release {
+    my ($scfg, $volume, @peers) = @_;
+    my @request = (POST => url(volumes => $volume->{name}, 'release'), query => same_as($volume), body => {});
+    # After a failure, the attach names that node, or takes the disk over if its lease has expired.
+    eval { call($scfg, @request, peer => $_, timeout => $ASK_TIMEOUT_S) } for @peers;
+}
+
 # Only a live migration, which sets PVE_MIGRATED_FROM, may attach a disk beside the node that has it.
 sub activate_volume {
     my ($class, $storeid, $scfg, $volname, $snapname) = @_;
     my $source = source_of($scfg, $volname, $snapname);
     my %request = (volume => $source, transient => $TRUE, no_probe => $TRUE);
-    if ($ENV{PVE_MIGRATED_FROM} && $source !~ /@/) {
+    if ($source !~ /@/) {
+        my $volume = show($scfg, $source);
         my $self = call($scfg, GET => '/v1/cluster')->{peer};
-        my ($holder) = grep { $_->{peer} ne $self } @{ show($scfg, $source)->{attachments} };
-        $request{handover_from} = $holder->{peer} if $holder;
+        my @holders = grep { $_ ne $self } map { $_->{peer} } @{ $volume->{attachments} };
+        if ($ENV{PVE_MIGRATED_FROM}) {
+            $request{handover_from} = $holders[0] if @holders;
+        } elsif (!$volume->{shared} && @holders == @{ $volume->{attachments} }) {
+            ask_to_release($scfg, $volume, @holders);
+        }
     }
     call($scfg, POST => '/v1/devices', body => \%request);
     return 1;

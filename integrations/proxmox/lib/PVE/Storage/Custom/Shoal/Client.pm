@@ -24,12 +24,14 @@ sub escape {
 }
 
 # Returns the parsed reply, or dies with a message for the operator. The options are `body`, `query`,
-# `timeout` in seconds, and `accept`: the code of an error for which the result is undef instead.
+# `timeout` in seconds, `peer`: another peer that is to run the request, and `accept`: the code of an
+# error for which the result is undef instead.
 sub call {
     my ($self, $method, $path, %options) = @_;
     my $query = $options{query} // {};
     my $target = join('?', $path, join('&', map { "$_=" . escape($query->{$_}) } sort keys %$query));
     my $request = "$method $target HTTP/1.0\r\nHost: shoal\r\n";
+    $request .= "Shoal-Peer: $options{peer}\r\n" if $options{peer};
     my $body = $options{body} ? encode_json($options{body}) : '';
     $request .= "Content-Type: application/json\r\nContent-Length: " . length($body) . "\r\n" if $body;
 
