@@ -123,6 +123,7 @@ const manifest = getManifest(await cli.loadCommands(root, 'bundle'))
 writeFileSync(join(out, 'oclif.manifest.json'), JSON.stringify(manifest))
 await bundleForDaemon('src/cli/daemon-main.ts', 'daemon.cjs')
 await bundleForDaemon('src/placement/plan-worker.ts', 'plan-worker.cjs')
+await bundleForDaemon('src/filesystems/guest-guard.ts', 'guest-guard.cjs')
 // These come last, because they mark the bundles as complete.
 writeFileSync(join(out, 'daemon-inputs.json'), JSON.stringify(daemonInputs))
 writeFileSync(join(out, 'inputs.json'), JSON.stringify(inputs))

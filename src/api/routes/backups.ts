@@ -80,6 +80,9 @@ const BackupSchema = Type.Object({
   cluster: Nullable(Type.String({ description: 'the name of the cluster that has written it' })),
   cluster_id: Type.String({ description: "the first 8 digits of that cluster's ID" }),
   own: Type.Boolean({ description: 'whether this cluster has written it' }),
+  frozen: Type.Boolean({
+    description: 'its file systems were frozen; otherwise it is only known to be crash-consistent',
+  }),
   group_size: Nullable(
     Type.Integer({
       description: 'the volumes that were captured at this instant, under this name',
@@ -308,7 +311,9 @@ export const backupRoutes = {
         full: Flag('start new chains'),
         decrypt: Decrypt,
         limit: OrNull(Rate),
-        freeze: Flag('freeze the file systems meanwhile; they must be mounted on this peer'),
+        freeze: Flag(
+          'freeze the file systems meanwhile; they must be on this peer or in one of its guests',
+        ),
       }),
       reply: Type.Object({ snapshot: Type.String({ description: 'the name of each backup' }) }),
     },

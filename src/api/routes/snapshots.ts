@@ -108,7 +108,7 @@ export const snapshotRoutes = {
         keep_ms: OrNull(Milliseconds('delete them automatically after this time')),
         lock_ms: OrNull(Milliseconds('forbid their deletion for this time, with no override')),
         force: Type.Optional(Type.Boolean({ description: 'disregard the limits on their space' })),
-        freeze: Flag('freeze the file systems, which must be mounted on this peer'),
+        freeze: Flag('freeze the file systems, which must be on this peer or in one of its guests'),
         labels: Type.Optional(LabelsSchema),
         if_absent: IfAbsent,
       }),

@@ -86,6 +86,7 @@ export function backupColumns(isExact: boolean): Column<Reply<'backup.list'>[num
     { header: 'state', value: row => (row.pinned ? `${row.state},pinned` : row.state) },
     { header: 'verified', value: row => formatTime(row.verified_at) },
     { header: 'cluster', value: row => (row.own ? 'this' : (row.cluster ?? 'unknown')) },
+    { header: 'consistency', value: row => (row.frozen ? 'frozen' : 'crash'), isWide: true },
     { header: 'group', value: row => (row.group_size ? `of ${row.group_size}` : ''), isWide: true },
     { header: 'signed', value: row => (row.signed ? 'yes' : 'no'), isWide: true },
     { header: 'locked until', value: row => formatTime(row.locked_until), isWide: true },

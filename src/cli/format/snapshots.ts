@@ -49,6 +49,7 @@ export function formatSnapshot(snapshot: Snapshot): string {
     ['locked until', snapshot.locked_until],
     ['schedule', schedule_ms === null ? null : `every ${formatInterval(schedule_ms)}`],
     ['group', String(snapshot.group)],
+    ['consistency', snapshot.frozen ? 'frozen' : 'crash-consistent'],
     ['attached', snapshot.attached.map(({ peer, via }) => `${peer} (${via})`).join(', ')],
     ['clones', snapshot.clones.join(', ')],
     ...Object.entries(snapshot.labels).map(([key, value]) => ['label', `${key}=${value}`] as const),

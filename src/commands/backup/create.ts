@@ -31,7 +31,8 @@ export default class BackupCreate extends ShoalCommand {
       default: false,
     }),
     freeze: Flags.boolean({
-      description: 'freeze the file systems meanwhile; they must be mounted on this peer',
+      description:
+        'freeze the file systems meanwhile; they must be on this peer or in one of its guests',
       default: false,
     }),
     limit: limitFlag,

@@ -16,8 +16,9 @@ export default class NamedScheduleAdd extends ShoalCommand {
     'everything, and each further one keeps one per unit. The command replaces a schedule of ' +
     'the same name, and asks first if existing snapshots or backups would then be deleted early.\n\n' +
     'With --group, all volumes are captured at one instant, or none is. With --freeze, their ' +
-    'mounted file systems are flushed first. Where that is not possible, the snapshot is taken ' +
-    'without a freeze, and an event reports it.\n\n' +
+    'mounted file systems are flushed first. A virtual machine does that through its QEMU guest ' +
+    'agent, and its disks are captured at one instant. Where a freeze is not possible, the ' +
+    'snapshot is taken without one, and an event reports it.\n\n' +
     'A group, and backups that select by label or policy, include the volumes of a project only ' +
     'with --project, because its users choose their own labels.'
   static override examples = [
@@ -56,7 +57,10 @@ export default class NamedScheduleAdd extends ShoalCommand {
       helpValue: 'DURATIONS',
     }),
     group: Flags.boolean({ description: 'capture all volumes at one instant', default: false }),
-    freeze: Flags.boolean({ description: 'freeze their file systems meanwhile', default: false }),
+    freeze: Flags.boolean({
+      description: 'freeze their file systems meanwhile, also in virtual machines',
+      default: false,
+    }),
     'lock-for': Flags.string({
       description: 'lock each snapshot for this time, with no override',
       helpValue: 'DURATION',

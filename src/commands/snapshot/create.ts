@@ -13,7 +13,7 @@ export default class SnapshotCreate extends ShoalCommand {
     'the same instant, all or none.\n\n' +
     'Without --freeze, a snapshot holds what a power failure would have left. With it, the ' +
     'mounted file systems are flushed first, and their writes wait until the snapshot is taken. ' +
-    'They are thawed even if this command or the daemon is killed.'
+    'In a virtual machine, the QEMU guest agent does that. They are thawed even if this command or the daemon is killed.'
   static override examples = [
     '<%= config.bin %> snapshot create db0@before-upgrade --keep 7d',
     '<%= config.bin %> snapshot create data@nightly wal@nightly --lock-for 30d',
@@ -41,7 +41,8 @@ export default class SnapshotCreate extends ShoalCommand {
     }),
     force: Flags.boolean({ description: 'disregard the limits on the space of snapshots' }),
     freeze: Flags.boolean({
-      description: 'freeze the file systems meanwhile; they must be mounted on this peer',
+      description:
+        'freeze the file systems meanwhile; they must be on this peer or in one of its guests',
       default: false,
     }),
   }

@@ -33,6 +33,8 @@ import { storagePaths } from '../../disk/storage-paths.ts'
 import { askDrive, WriteCacheWatch } from '../../disk/write-cache.ts'
 import { whileFrozen } from '../../filesystems/freeze.ts'
 import { Fstab } from '../../filesystems/fstab.ts'
+import { whileGuestsFrozen } from '../../filesystems/guest-freeze.ts'
+import { findGuests } from '../../filesystems/guests.ts'
 import { Capacity } from '../../services/cluster/capacity/capacity.ts'
 import { type DiskSpaces, reportedSpace } from '../../services/cluster/capacity/disk-space.ts'
 import { eventsWithin, withNamedSubjects } from '../../services/cluster/event-subjects.ts'
@@ -101,6 +103,7 @@ import { Scrubs } from '../../services/volume/scrubs.ts'
 import { VolumeSearch } from '../../services/volume/search.ts'
 import { awaitFences } from '../../services/volume/sharing.ts'
 import { shrinkVolume } from '../../services/volume/shrink.ts'
+import { Freezer } from '../../services/volume/snapshots/freezer.ts'
 import { Schedules } from '../../services/volume/snapshots/schedules.ts'
 import { Snapshots } from '../../services/volume/snapshots/snapshots.ts'
 import { type ReadFreeSpace, SpaceLimiter } from '../../services/volume/space/limits.ts'
@@ -250,9 +253,13 @@ function spaceServices({ cluster, clock, peer }: ServicesInit, capacity: Capacit
   const snapshots = new Snapshots(cluster, {
     clock,
     random: systemRandom,
-    selfId: () => peer.peerId,
     refuseExcess: (state, volumes) => spaceLimits.refuseExcess(state, volumes),
-    whileFrozen,
+    freezer: new Freezer(cluster, {
+      selfId: () => peer.peerId,
+      findGuests,
+      whileGuestsFrozen,
+      whileFrozen,
+    }),
   })
   const spaceWatch = new SpaceWatch(cluster, clock, readFreeSpace)
   const projectMeter = new ProjectMeter(cluster, spaceWatch)

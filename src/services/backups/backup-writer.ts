@@ -19,6 +19,7 @@ import {
 } from '../../data/state.ts'
 import { type TransferExport, unwrap } from '../../native.ts'
 import { backupJobs, queuedBackupOf, queuedSnapshots } from '../../state/backup-queue.ts'
+import { Consistency } from '../../state/consistency.ts'
 import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
 import {
   backupJobId,
@@ -214,8 +215,10 @@ export class BackupWriter {
       id = planned.id
       await checkStored(archive, id, to, stored.parts)
       const previous = predecessorsOf(id, await archive.backups(id.volume))
+      const manifest = { ...manifestOf(state, job, planned, stored), previous }
+      if (await new Consistency(cluster).confirmed(volume.id, to.id)) manifest.frozen = true
       attempt.signal.throwIfAborted()
-      await archive.manifests.put({ ...manifestOf(state, job, planned, stored), previous })
+      await archive.manifests.put(manifest)
       if (id.sequence === 0) await this.#reportMissing(state, job, archive)
     }
     // A target that refuses deletions must still get backups.

@@ -96,6 +96,8 @@ export interface BackupView extends BackupId {
   own: boolean
   /** The number of volumes that were captured with it under the same name; null if it was alone. */
   group_size: number | null
+  /** Whether its file systems are known to have been frozen. */
+  frozen: boolean
   /** The IDs that its volume and its snapshot had in that cluster; null for a backup of release 1.0. */
   volume_id: number | null
   snapshot_id: number | null
@@ -363,6 +365,7 @@ export class Backups {
         cluster_id: writerOf(id.chain),
         own: id.chain.includes(ownTag),
         group_size: manifest?.group_size ?? null,
+        frozen: manifest?.frozen === true,
         volume_id: manifest?.volume_id ?? null,
         snapshot_id: manifest?.snapshot_id ?? null,
         lineage: entry.lineage,

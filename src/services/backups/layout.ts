@@ -55,6 +55,8 @@ export interface Manifest extends BackupId {
   retention?: RetentionRules[]
   /** Present if this many volumes were captured at one instant. Their backups have the same name. */
   group_size?: number
+  /** Present if the file systems on the volume were frozen. Absent before release 1.2. */
+  frozen?: true
   /** The IDs in its cluster, by which a restore recognizes a renamed volume and its latest name. */
   volume_id?: number
   snapshot_id?: number

@@ -119,11 +119,10 @@ function lastCaptureMs(
   return Math.max(...times.map(ms => ms ?? -Infinity))
 }
 
-/** Returns the running peer that has all devices of the volumes, if there is one. */
+/** Returns the running peer that has all devices and exports of the volumes, if there is one. */
 function soleHolder(state: ClusterState, volumes: readonly VolumeRecord[]): number | null {
   const [first, ...others] = volumes.flatMap(one => one.attachments)
-  if (!first || [first, ...others].some(one => one.via === 'export' || one.peer !== first.peer))
-    return null
+  if (!first || others.some(one => one.peer !== first.peer)) return null
   return state.peers.some(peer => peer.id === first.peer && peer.state !== 'down')
     ? first.peer
     : null

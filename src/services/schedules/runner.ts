@@ -91,15 +91,31 @@ export class ScheduleRunner {
     const delaysMs = this.#delaysOf(state, captures, wasRunning)
     const ready = captures.filter(({ key }, at) => delaysMs[at]! <= 0 && !wasRunning.has(key))
     const startedMs = clock.monotonicMs()
-    for (const capture of ready.slice(0, startsPerPassMax))
-      void loops.attempt('record the runs of a schedule', () =>
-        this.#attempt(state, capture, nowMs),
-      )
+    for (const batch of (await this.#byGuest(ready)).slice(0, startsPerPassMax)) {
+      const volumes = batch.flatMap(one => one.volumes)
+      const taken = this.#capture(state, { ...batch[0]!, volumes }, nowMs)
+      for (const capture of batch)
+        void loops.attempt('record the runs of a schedule', () =>
+          this.#attempt(capture, taken, nowMs),
+        )
+    }
     if (state.is_leader)
       for (const snapshots of deletions.slice(0, startsPerPassMax)) await this.#delete(snapshots)
     if (ready.length > startsPerPassMax) return 0
     const waitMs = delaysMs.filter(ms => ms > 0).reduce((a, b) => Math.min(a, b), nextMs - nowMs)
     return waitMs - (clock.monotonicMs() - startedMs)
+  }
+
+  /** Groups the captures that share one freeze: those of one schedule for the disks of one guest. */
+  async #byGuest(captures: Capture[]): Promise<Capture[][]> {
+    const { snapshots, selfId } = this.#context
+    const own = captures.filter(one => one.freezer === selfId() && !one.schedule.group)
+    const guests = await snapshots.guestsOf(own.flatMap(one => one.volumes))
+    const keyOf = (one: Capture) => {
+      const guest = own.includes(one) && guests.get(one.volumes[0]!.id)
+      return guest ? `${one.schedule.name}/guest-${guest}` : one.key
+    }
+    return [...Map.groupBy(captures, keyOf).values()]
   }
 
   /** Returns how long this peer must wait before it takes each capture, and forgets those that are done. */
@@ -125,12 +141,12 @@ export class ScheduleRunner {
     }
   }
 
-  async #attempt(state: ClusterState, capture: Capture, nowMs: number): Promise<void> {
+  async #attempt(capture: Capture, taken: Promise<void>, nowMs: number): Promise<void> {
     const { key, schedule, volumes } = capture
     const waiting = this.#waiting.get(key)!
     this.#running.add(key)
     try {
-      const error = await this.#capture(state, capture, nowMs).then(() => null, toShoalError)
+      const error = await taken.then(() => null, toShoalError)
       // Another snapshot of one of the volumes came first, and the next pass decides again.
       if (error?.data?.code === 'in_use' || this.#stop.signal.aborted) return
       // The backoff also applies if the record fails, because a group is then due again.

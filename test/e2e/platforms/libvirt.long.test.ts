@@ -13,6 +13,7 @@ import { apiOf, createVolume } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { installedProgram } from '../../helpers/debian.ts'
 import { buildCountingGuest, countedSectors } from '../../helpers/platforms/counting-guest.ts'
+import { ConfinedAgent } from '../../helpers/platforms/guest-agent.ts'
 import { LoopHosts } from '../../helpers/platforms/loop-hosts.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
 import { shoalPath } from '../../helpers/run-shoal.ts'
@@ -24,6 +25,7 @@ installedProgram('libvirt-clients', '/usr/bin/virsh')
 const test = suite('libvirt')
 const demo = new DemoCluster()
 const hosts = new LoopHosts(demo)
+const agent = new ConfinedAgent(demo.dir)
 const daemons: ChildProcess[] = []
 const sockets: Record<string, string> = {}
 const api = () => apiOf(demo.peer('p3').server)
@@ -119,6 +121,7 @@ before(test, async () => {
 
 test.after(async () => {
   for (const daemon of daemons) daemon.kill('SIGKILL')
+  await agent.stop()
   await hosts.close()
   await demo.down()
 })
@@ -238,6 +241,40 @@ test('a saved domain resumes although it cannot reconnect', async () => {
   assert.not.match(resumed, 'error_policy')
   assert.is(await usersOf('asleep'), 'asleep:p1')
   await virsh('p1', 'destroy', 'asleep')
+})
+
+test('a guest is frozen through libvirt, which holds the socket of its agent', async () => {
+  const image = join(demo.dir, 'scratch.img')
+  await tool('mkfs.ext4', '-q', image, '16M')
+  await agent.start(image)
+  // libvirt waits for the guest to open the port, unless it is a console. QEMU must leave the socket alone.
+  const emulator = join(demo.dir, 'emulator')
+  const wrapper = `#!/bin/bash
+    words=("\${@/virtserialport/virtconsole}")
+    exec qemu-system-x86_64 "\${words[@]/#socket,id=charchannel0*/null,id=charchannel0}"`
+  writeFileSync(emulator, wrapper, { mode: 0o755 })
+  const devices = `<emulator>${emulator}</emulator><channel type='unix'>
+    <source mode='connect' path='${agent.socket}'/><target type='virtio' name='org.qemu.guest_agent.0'/></channel>`
+  const path = join(demo.dir, 'agent.xml')
+  writeFileSync(path, domain('agent', 7).replace(/<disk.*<\/disk>/s, devices))
+  await virsh('p1', 'create', path)
+  const code = `
+    import { spawnSync } from 'node:child_process'
+    import { whileGuestsFrozen } from '${import.meta.resolve('../../../src/filesystems/guest-freeze.ts')}'
+    import { findGuests } from '${import.meta.resolve('../../../src/filesystems/guests.ts')}'
+    const guests = (await findGuests()).filter(one => one.agent)
+    const isFrozen = async () => spawnSync('fsfreeze', ['--freeze', '${agent.dir}']).status !== 0
+    const frozen = await whileGuestsFrozen(guests, new AbortController().signal, isFrozen)
+    console.log(guests.map(one => one.agent.domain).join(), frozen)`
+  const ns = `/proc/${daemons[0]!.pid}/ns`
+  const enter = [`--mount=${ns}/mnt`, `--pid=${ns}/pid_for_children`]
+  // The program finds the daemon at its usual place. The host's mounts are older than the agent's.
+  const line = `ln -s ${dirOf('p1')}/libvirt-sock /run/libvirt && mount -m $0 ${agent.dir} && exec "$@"`
+  const node = [process.execPath, '--input-type=module', '-e', code]
+  const freeze = tool('nsenter', ...enter, 'sh', '-c', line, await agent.device(), ...node)
+  assert.is(await freeze, '77777777-7777-7777-7777-777777777777 true\n')
+  assert.not(await agent.isFrozen())
+  await virsh('p1', 'destroy', 'agent')
 })
 
 const domainOnP1 = (uuid: string, volume: string) =>

@@ -260,7 +260,8 @@ test('the peer that has all devices freezes them, unless it is down', () => {
   assert.is(freezer(), 2)
   b.attachments = attachedOn(3)
   assert.is(freezer(), null)
-  b.attachments = attachedOn(2)
+  b.attachments = [{ ...attachedOn(2)[0]!, via: 'export' }]
+  assert.is(freezer(), 2)
   state.peers[1]!.state = 'down'
   assert.is(freezer(), null)
 })

@@ -42,6 +42,9 @@ export const SnapshotSchema = Type.Object({
   expires_at: Nullable(Type.String()),
   locked_until: Nullable(Type.String()),
   schedule_ms: Nullable(Type.Integer({ description: 'the interval of the schedule that took it' })),
+  frozen: Type.Boolean({
+    description: 'its file systems were frozen; otherwise it is only known to be crash-consistent',
+  }),
   clones: Type.Array(Type.String()),
   attached: Type.Array(Type.Object({ peer: Type.String(), via: Type.String() })),
   labels: LabelsSchema,

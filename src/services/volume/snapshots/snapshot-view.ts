@@ -3,6 +3,7 @@
 
 import type { Static } from 'typebox'
 import { type ClusterState, isActive, peerName, type VolumeRecord } from '../../../data/state.ts'
+import { wasFrozen } from '../../../state/consistency.ts'
 import { readersOf } from '../../../state/exports/readers.ts'
 import { fullName } from '../../../state/lookups.ts'
 import type { ScheduleSchema } from '../schemas.ts'
@@ -48,6 +49,7 @@ export function snapshotViews(
         expires_at: isoTime(snapshot.expires_ms),
         locked_until: isoTime(snapshot.locked_until_ms),
         schedule_ms: snapshot.schedule_ms,
+        frozen: wasFrozen(snapshot),
         labels: snapshot.labels,
         clones: (clones.get(snapshot.id) ?? []).map(cloneName),
         attached: readersOf(state, snapshot).map(({ attachments: [attachment] }) => ({

@@ -7,17 +7,13 @@ import {
   checkLabels,
   type LabelChanges,
   type Labels,
+  labelsMax,
 } from '../../../common/labels.ts'
 import { parseSnapshotName } from '../../../common/names.ts'
 import type { Random } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import {
-  type ClusterState,
-  hasData,
-  peerName,
-  snapshotsOf,
-  type VolumeRecord,
-} from '../../../data/state.ts'
+import { type ClusterState, hasData, snapshotsOf, type VolumeRecord } from '../../../data/state.ts'
+import { Consistency, consistencyLabel } from '../../../state/consistency.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
 import { readersOf, releaseReader } from '../../../state/exports/readers.ts'
 import { refuseIfReceiving } from '../../../state/exports/transfer-exports.ts'
@@ -33,6 +29,7 @@ import { type ListQuery, selectPage } from '../listing.ts'
 import { measureEach } from '../usage.ts'
 import { cutGroup, newIdentity } from './cut.ts'
 import { measureSpace } from './exclusive-space.ts'
+import type { Freezer } from './freezer.ts'
 import { refuseIfConverting, refuseLongLock, refuseRepeated, refuseUndeletable } from './guards.ts'
 import { type SnapshotView, snapshotViews } from './snapshot-view.ts'
 import { measureSnapshots, readIndexUsage, refuseFullIndex } from './space.ts'
@@ -64,12 +61,9 @@ export interface NewSnapshots {
 export interface SnapshotsInit {
   clock: Clock
   random: Random
-  /** Returns the ID of the local peer, or null while it belongs to no cluster. */
-  selfId: () => number | null
   /** @throws ShoalError `no_space` if the snapshots of one of the volumes hold too much. */
   refuseExcess: (state: ClusterState, volumes: readonly VolumeRecord[]) => Promise<void>
-  /** Runs `work` while the file systems on these local block devices are frozen. */
-  whileFrozen: <T>(devices: string[], signal: AbortSignal, work: () => Promise<T>) => Promise<T>
+  freezer: Pick<Freezer, 'run' | 'guestsOf'>
 }
 
 /** The snapshot service. Methods throw `not_found` for an unknown volume or snapshot. */
@@ -155,6 +149,11 @@ export class Snapshots {
     }
   }
 
+  /** Returns the process of the local virtual machine that uses each volume, by the ID of the volume. */
+  guestsOf(volumes: readonly VolumeRecord[]): Promise<Map<number, number>> {
+    return this.#init.freezer.guestsOf(volumes)
+  }
+
   /** Changes some labels of a snapshot. A null value removes the label. */
   async setLabels(name: string, changes: LabelChanges): Promise<SnapshotView> {
     const { volume, snapshot } = findSnapshot(await this.#cluster.state(), name)
@@ -194,7 +193,8 @@ export class Snapshots {
     refuseLongLock(state, wanted.lock_ms)
     const targets = wanted.snapshots.map(name => checkNewSnapshot(state, name))
     const volumes = [...new Set(targets.map(one => one.volume))]
-    const devices = wanted.freeze ? await this.#devicesToFreeze(state, volumes) : []
+    const isFrozen = wanted.freeze && volumes.some(one => one.attachments.length > 0)
+    const isLabelled = isFrozen && state.level >= 2 && Object.keys(labels).length < labelsMax
     const usages = await readIndexUsage(this.#cluster)
     for (const policy of new Set(volumes.map(one => one.policy)))
       refuseFullIndex(state, policy, usages)
@@ -203,17 +203,19 @@ export class Snapshots {
     const snapshots = targets.map(({ volume, name }) => ({
       volume: volume.id,
       name,
-      labels,
+      labels: isLabelled ? { ...labels, [consistencyLabel]: 'unconfirmed' } : labels,
       identity: newIdentity(this.#init.random),
     }))
-    const timeoutMs = devices.length > 0 ? frozenTimeoutMs : cutTimeoutMs
-    const group = await this.#init.whileFrozen(devices, signal, () =>
+    const timeoutMs = isFrozen ? frozenTimeoutMs : cutTimeoutMs
+    const cut = () =>
       cutGroup(
         this.#cluster,
         { type: 'begin_snapshots', snapshots, keep_ms, lock_ms, schedule_ms: null },
         { clock: this.#init.clock, timeoutMs, signal },
-      ),
-    )
+      )
+    const taken = isFrozen ? this.#init.freezer.run(state, volumes, signal, cut) : cut()
+    if (isLabelled) await new Consistency(this.#cluster).record(snapshots, taken)
+    const group = await taken
     const after = await this.#cluster.state()
     const owners = after.volumes.filter(one => one.tree.snapshots.some(s => s.group === group))
     const views = snapshotViews(after, owners).filter(one => one.group === group)
@@ -259,19 +261,6 @@ export class Snapshots {
     const ids = { volume: volume.id, snapshot: snapshot.id }
     await this.#cluster.propose({ type: 'rollback_volume', ...ids })
   }
-
-  /** Returns the local devices of the volumes. A detached volume has nothing to freeze. */
-  async #devicesToFreeze(state: ClusterState, volumes: VolumeRecord[]): Promise<string[]> {
-    const served = await this.#cluster.data.request('device.list', {})
-    const attached = volumes.filter(one => one.attachments.length > 0)
-    return attached.map(volume => {
-      const device = served.find(one => one.volume_id === volume.id && one.state !== 'fenced')
-      const { peer, via } = volume.attachments[0]!
-      const isLocal = volume.attachments.length === 1 && peer === this.#init.selfId()
-      if (isLocal && via !== 'export' && device?.path) return device.path
-      throw cannotFreeze(state, volume, attached, this.#init.selfId())
-    })
-  }
 }
 
 function checkNewSnapshot(state: ClusterState, fullName: string) {
@@ -283,29 +272,4 @@ function checkNewSnapshot(state: ClusterState, fullName: string) {
   throw new ShoalError('exists', `snapshot ${fullName} already exists`, {
     next: `choose another name, or inspect it: shoal snapshot show ${fullName}`,
   })
-}
-
-function cannotFreeze(
-  state: ClusterState,
-  { name, attachments: [attachment] }: VolumeRecord,
-  group: readonly VolumeRecord[],
-  self: number | null,
-): ShoalError {
-  const holder = peerName(state, attachment!.peer)
-  const refusal = (why: string, next: string) =>
-    new ShoalError('conflict', `cannot freeze ${name}`, { why, next, data: { holder } })
-  if (attachment!.via === 'export') {
-    return refusal(
-      `it is exported on ${holder}, so only its NBD client has access to the file system`,
-      'freeze it in the client, for example with the QEMU guest agent, and omit --freeze',
-    )
-  }
-  if (group.some(one => one.attachments.some(other => other.peer !== attachment!.peer))) {
-    return refusal(
-      'the volumes are attached on several peers, and only those of one peer can be frozen together',
-      'omit --freeze: the snapshots are still of one instant, as after a power failure',
-    )
-  }
-  if (attachment!.peer === self) return refusal('its device is not ready', 'shoal device list')
-  return refusal(`it is attached on ${holder}`, `run the command there, or add --peer ${holder}`)
 }

@@ -1,0 +1,144 @@
+// Freezes the file systems on volumes while their snapshots are taken, be they mounted on this peer or inside
+// one of its virtual machines (docs/decisions/0138-a-guest-is-frozen-through-its-own-process.md).
+import { ShoalError } from '../../../common/errors.ts'
+import type { ClusterPort } from '../../../data/cluster-port.ts'
+import { type ClusterState, peerName, type VolumeRecord } from '../../../data/state.ts'
+
+/** What `Freezer` needs to know of a virtual machine. */
+export interface GuestProcess {
+  pid: number
+  /** The paths of the devices that it has open. */
+  devices: string[]
+}
+
+/** Runs `work` while the file systems of some users of volumes are frozen. */
+type WhileFrozen<User> = <T>(
+  users: User[],
+  signal: AbortSignal,
+  work: () => Promise<T>,
+) => Promise<T>
+
+/** The access of `Freezer` to this machine. */
+export interface FreezerInit<Guest> {
+  /** Returns the ID of the local peer, or null while it belongs to no cluster. */
+  selfId: () => number | null
+  findGuests: () => Promise<Guest[]>
+  whileGuestsFrozen: WhileFrozen<Guest>
+  /** Takes the paths of block devices. */
+  whileFrozen: WhileFrozen<string>
+}
+
+/** The local users of one volume. It has a device only if no guest uses it. */
+interface Users<Guest> {
+  guests: Guest[]
+  device: string | null
+}
+
+/** Owns the order of this peer's freezes, because a file system cannot be frozen twice. */
+export class Freezer<Guest extends GuestProcess = GuestProcess> {
+  readonly #cluster: ClusterPort
+  readonly #init: FreezerInit<Guest>
+  /** The end of the last freeze that was requested, by the ID of a process or the path of a device. */
+  readonly #queues = new Map<number | string, Promise<unknown>>()
+  #search: Promise<Guest[]> | undefined
+
+  constructor(cluster: ClusterPort, init: FreezerInit<Guest>) {
+    this.#cluster = cluster
+    this.#init = init
+  }
+
+  /** Returns the ID of the process of the local guest that uses each volume, by the ID of the volume. */
+  async guestsOf(volumes: readonly VolumeRecord[]): Promise<Map<number, number>> {
+    const users = await this.#usersOf(volumes)
+    return new Map(
+      users.flatMap(({ guests: [guest] }, at) => (guest ? [[volumes[at]!.id, guest.pid]] : [])),
+    )
+  }
+
+  /**
+   * Runs `work` while the file systems on the volumes are frozen. A detached volume has nothing to freeze.
+   * @throws ShoalError `conflict` or `io` if one cannot be frozen from this peer, in which case `work` has
+   *   not run; `timeout` or `io` if one may have been thawed before `work` had finished.
+   */
+  async run<T>(
+    state: ClusterState,
+    volumes: readonly VolumeRecord[],
+    signal: AbortSignal,
+    work: () => Promise<T>,
+  ): Promise<T> {
+    const self = this.#init.selfId()
+    const attached = volumes.filter(one => one.attachments.length > 0)
+    const users = await this.#usersOf(attached)
+    for (const [at, volume] of attached.entries()) {
+      const isLocal = volume.attachments.every(one => one.peer === self)
+      const { guests, device } = users[at]!
+      if (!isLocal || (guests.length === 0 && device === null))
+        throw cannotFreeze(state, volume, attached, self)
+    }
+    const guests = [...new Set(users.flatMap(one => one.guests))]
+    const devices = users.flatMap(one => one.device ?? [])
+    // The guests come first, because they may keep images on a file system of this peer.
+    return this.#inTurn([...guests.map(one => one.pid), ...devices], () =>
+      this.#init.whileGuestsFrozen(guests, signal, () =>
+        this.#init.whileFrozen(devices, signal, work),
+      ),
+    )
+  }
+
+  async #usersOf(volumes: readonly VolumeRecord[]): Promise<Users<Guest>[]> {
+    if (volumes.length === 0) return []
+    // The snapshots that are due together share one search of all processes.
+    this.#search ??= this.#init.findGuests().finally(() => {
+      this.#search = undefined
+    })
+    const [all, served, clients] = await Promise.all([
+      this.#search,
+      this.#cluster.data.request('device.list', {}),
+      this.#cluster.data.request('client.list', {}),
+    ])
+    return volumes.map(({ id, attachments }) => {
+      const own = served.find(one => one.volume_id === id && one.state !== 'fenced')
+      const device = (attachments[0]?.via !== 'export' && own?.path) || null
+      const pids = clients.filter(one => one.volume_id === id && !one.is_fenced).map(one => one.pid)
+      const guests = all.filter(
+        one => pids.includes(one.pid) || (device !== null && one.devices.includes(device)),
+      )
+      return { guests, device: guests.length > 0 ? null : device }
+    })
+  }
+
+  /** Runs `work` after the earlier calls that share a key with it. */
+  #inTurn<T>(keys: (number | string)[], work: () => Promise<T>): Promise<T> {
+    const result = Promise.all(keys.map(key => this.#queues.get(key))).then(work)
+    const ended = Promise.allSettled([result]).then(() => {
+      for (const key of keys) if (this.#queues.get(key) === ended) this.#queues.delete(key)
+    })
+    for (const key of keys) this.#queues.set(key, ended)
+    return result
+  }
+}
+
+function cannotFreeze(
+  state: ClusterState,
+  { name, attachments: [attachment] }: VolumeRecord,
+  group: readonly VolumeRecord[],
+  self: number | null,
+): ShoalError {
+  const holder = peerName(state, attachment!.peer)
+  const refusal = (why: string, next: string) =>
+    new ShoalError('conflict', `cannot freeze ${name}`, { why, next, data: { holder } })
+  if (attachment!.via === 'export' && attachment!.peer === self) {
+    return refusal(
+      `it is exported on ${holder}, and its client is no QEMU machine on that peer`,
+      'freeze the file system in the client, and omit --freeze',
+    )
+  }
+  if (group.some(one => one.attachments.some(other => other.peer !== attachment!.peer))) {
+    return refusal(
+      'the volumes are attached on several peers, and only those of one peer can be frozen together',
+      'omit --freeze: the snapshots are still of one instant, as after a power failure',
+    )
+  }
+  if (attachment!.peer === self) return refusal('its device is not ready', 'shoal device list')
+  return refusal(`it is attached on ${holder}`, `run the command there, or add --peer ${holder}`)
+}

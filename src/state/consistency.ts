@@ -1,0 +1,61 @@
+// A label records whether the file systems on a snapshot's volume were frozen while it was taken. That is
+// certain only after the thaw, so the snapshot begins as `unconfirmed`, which its backup waits for.
+import { sleep } from '../common/clock.ts'
+import { proposeAll } from '../data/batches.ts'
+import type { ClusterPort } from '../data/cluster-port.ts'
+import type { SnapshotRecord } from '../data/state.ts'
+
+/** Its value is `frozen` or `unconfirmed`. */
+export const consistencyLabel = 'shoal.consistency'
+
+/** The peer that took a snapshot has died if it has not confirmed the freeze by then. */
+const confirmationMsMax = 60_000
+const pollMs = 50
+
+/** Returns whether a snapshot is known to be better than crash-consistent. */
+export function wasFrozen({ labels }: SnapshotRecord): boolean {
+  return labels[consistencyLabel] === 'frozen'
+}
+
+/** Confirms freezes, and waits for that. */
+export class Consistency {
+  readonly #cluster: ClusterPort
+
+  constructor(cluster: ClusterPort) {
+    this.#cluster = cluster
+  }
+
+  /**
+   * Waits for `frozen`, which succeeds only if the snapshots were taken during an unbroken freeze, and then
+   * labels those that exist.
+   */
+  async record(
+    snapshots: readonly { identity: string }[],
+    frozen: Promise<unknown>,
+  ): Promise<void> {
+    const [{ status }] = await Promise.allSettled([frozen])
+    const changes = { [consistencyLabel]: status === 'fulfilled' ? 'frozen' : null }
+    const identities = new Set(snapshots.map(one => one.identity))
+    const commands = (await this.#cluster.state()).volumes.flatMap(({ id: volume, tree }) =>
+      tree.snapshots
+        .filter(one => one.state === 'sealed' && identities.has(one.identity))
+        .map(({ id: snapshot }) => ({ type: 'set_labels', volume, snapshot, changes }) as const),
+    )
+    if (commands.length > 0) await proposeAll(this.#cluster, commands)
+  }
+
+  /** Like `wasFrozen` for the snapshot `id` of a volume, but waits for a confirmation that may still come. */
+  async confirmed(volume: number, id: number): Promise<boolean> {
+    for (let waitedMs = 0; ; waitedMs += pollMs) {
+      const { volumes, time_ms } = await this.#cluster.state()
+      const snapshot = volumes
+        .find(one => one.id === volume)
+        ?.tree.snapshots.find(one => one.id === id)
+      if (!snapshot) return false
+      const isOverdue = Math.max(waitedMs, time_ms - snapshot.created_ms) >= confirmationMsMax
+      if (snapshot.labels[consistencyLabel] !== 'unconfirmed' || isOverdue)
+        return wasFrozen(snapshot)
+      await sleep(pollMs)
+    }
+  }
+}
