@@ -125,6 +125,8 @@ export interface Services extends FloatingOperations {
   exports: Exports
   /** Returns the ID of this peer, and the processes that use its exports. */
   localClients: () => Promise<{ self: number | null; processes: ClientProcess[] }>
+  /** Describes the clients of this peer, whose ID is `self`, that may or may not reconnect. */
+  unverifiedClients: (self: number) => Promise<string[]>
   nbd: NbdExports
   iscsi: IscsiService
   tokens: ApiTokens

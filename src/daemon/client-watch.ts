@@ -3,7 +3,7 @@
 import type { Loop, Loops } from '../common/loop.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { Handovers } from '../services/volume/handovers.ts'
-import { publishClients } from '../services/volume/local-clients.ts'
+import { LocalClients } from '../services/volume/local-clients.ts'
 import { markTlsExports } from '../state/exports/awaited-addresses.ts'
 import type { PeerState } from './peer-state.ts'
 
@@ -20,7 +20,7 @@ export function watchClients(
     const self = peer.peerId
     if (self === null) return
     await loops.attempt('end the forgotten handovers', () => handovers.check())
-    await publishClients(cluster, self)
+    await new LocalClients(cluster).publish(self)
     // This covers the exports of an earlier release, and a creation that was interrupted.
     await markTlsExports(cluster, self)
   })

@@ -3,6 +3,7 @@
 import { json } from 'node:stream/consumers'
 import { type Static, Type } from 'typebox'
 import { peerName } from '../../data/state.ts'
+import { findPeer } from '../../services/cluster/membership/peers.ts'
 import { fencedClients } from '../../state/documents/flagged-clients.ts'
 import { findVolume } from '../../state/lookups.ts'
 import { endpoint, fillPath } from '../endpoints.ts'
@@ -48,27 +49,42 @@ export const clientRoutes = {
         fencedClients.get(state, `${peer}`)?.some(one => one.volume === id)
       const others = query.local ? [] : state.peers.filter(one => one.id !== self)
       const asked = others.filter(one => isConcerned(one.id))
+      const input = { params: { name }, query: { local: true } }
       const replies = await Promise.all(
         asked.map(peer =>
-          peer.state === 'down' ? null : ask({ services, caller }, peer.name, name),
+          peer.state === 'down'
+            ? null
+            : ask<{ clients: Client[] }>({ services, caller }, peer.name, 'volume.clients', input),
         ),
       )
       return {
-        clients: [...clients, ...replies.flatMap(reply => reply ?? [])],
+        clients: [...clients, ...replies.flatMap(reply => reply?.clients ?? [])],
         unreported: asked.filter((_, at) => replies[at] === null).map(one => one.name),
       }
     },
   ),
 }
 
+/** Describes the clients of a peer that may or may not reconnect after its restart. */
+export async function unverifiedClientsOf(calling: Calling, name: string): Promise<string[]> {
+  const { cluster, localClients, unverifiedClients } = calling.services
+  const peer = findPeer(await cluster.state(), name)
+  if (peer.state === 'down') return []
+  if (peer.id === (await localClients()).self) return unverifiedClients(peer.id)
+  const input = { params: { name: peer.name }, query: { restart: true } }
+  const reply = await ask<{ unverified?: string[] }>(calling, peer.name, 'peer.ok_to_stop', input)
+  return reply?.unverified ?? [`${peer.name} has not reported its clients`]
+}
+
 /** Returns null if the peer does not reply, or is too old to know the route. */
-async function ask(
+async function ask<T>(
   { services, caller }: Calling,
   peer: string,
-  name: string,
-): Promise<Client[] | null> {
-  const { method, path } = endpoint('volume.clients')
-  const url = fillPath(path, { params: { name }, query: { local: true } })
+  route: 'volume.clients' | 'peer.ok_to_stop',
+  input: Parameters<typeof fillPath>[1],
+): Promise<T | null> {
+  const { method, path } = endpoint(route)
+  const url = fillPath(path, input)
   const signal = AbortSignal.timeout(askTimeoutMs)
   try {
     const reply = await services.forwarder.send(peer, {
@@ -78,8 +94,8 @@ async function ask(
       caller,
       signal,
     })
-    const body = (await json(reply!)) as { clients: Client[] }
-    return reply!.statusCode === 200 ? body.clients : null
+    const body = (await json(reply!)) as T
+    return reply!.statusCode === 200 ? body : null
   } catch {
     return null
   }

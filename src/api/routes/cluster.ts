@@ -19,6 +19,7 @@ import type { PeerView } from '../../services/cluster/views.ts'
 import { networksOf } from '../../state/documents/networks.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
+import { unverifiedClientsOf } from './clients.ts'
 import { KeyText } from './keys.ts'
 import { NetworksSchema, networkChangeFields } from './networks.ts'
 import {
@@ -451,9 +452,19 @@ export const clusterRoutes = {
           }),
         ),
       }),
-      reply: Type.Object({ ok: Type.Boolean(), reasons: Type.Array(Type.String()) }),
+      reply: Type.Object({
+        ok: Type.Boolean(),
+        reasons: Type.Array(Type.String()),
+        unverified: Type.Array(Type.String(), {
+          description:
+            'for a restart, the clients that may or may not reconnect; they do not affect ok',
+        }),
+      }),
     },
-    ({ services, params, query }) => services.peers.okToStop(params.name, query.restart === true),
+    async ({ services, caller, params: { name }, query: { restart = false } }) => ({
+      ...(await services.peers.okToStop(name, restart)),
+      unverified: restart ? await unverifiedClientsOf({ services, caller }, name) : [],
+    }),
   ),
   'peer.remove': define(
     {

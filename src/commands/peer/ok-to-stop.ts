@@ -9,7 +9,8 @@ export default class PeerOkToStop extends ShoalCommand {
     'it lists the reasons and exits with status 5. A volume that is attached or exported on ' +
     'the peer is such a reason, unless --restart is given: during a restart of the daemon, ' +
     'block devices wait, and NBD and vhost-user clients must reconnect. A QEMU machine that was ' +
-    'started without the option for that is named. The migration of a ' +
+    'started without the option for that is a reason too, and a warning names each client that ' +
+    'cannot be judged, such as another program or a host on the network. The migration of a ' +
     'machine with a vhost-user disk is a reason in both cases.'
   static override examples = [
     '<%= config.bin %> peer ok-to-stop p2',
@@ -32,6 +33,10 @@ export default class PeerOkToStop extends ShoalCommand {
         ? `${args.peer} is safe to ${action}`
         : [`${args.peer} is not safe to ${action}:`, ...check.reasons].join('\n  '),
     )
+    // The daemon of an earlier release does not list them.
+    if (!flags.json)
+      for (const client of check.unverified ?? [])
+        this.note(`warning: ${client}; a client that does not reconnect gets I/O errors`)
     if (!check.ok) process.exitCode = exitCode.conflict
   }
 }

@@ -96,7 +96,7 @@ import { Exports } from '../../services/volume/exports.ts'
 import { Flattens } from '../../services/volume/flatten.ts'
 import { Handovers } from '../../services/volume/handovers.ts'
 import { iscsiService } from '../../services/volume/iscsi/service.ts'
-import { localClients, localFencedClients } from '../../services/volume/local-clients.ts'
+import { LocalClients } from '../../services/volume/local-clients.ts'
 import { NbdExports } from '../../services/volume/nbd-exports.ts'
 import { RecycleBin } from '../../services/volume/recycle-bin.ts'
 import { Scrubs } from '../../services/volume/scrubs.ts'
@@ -318,11 +318,12 @@ function attachmentServices(init: ServicesInit, forwarder: Forwarder) {
   })
   const nbd = new NbdExports(cluster, exports, selfId)
   const floating = floatingOperations(cluster, selfId, config['data.lease'])
-  const clients = async () => ({ self: selfId(), processes: await localClients(cluster) })
+  const clients = new LocalClients(cluster)
   return {
     devices,
     exports,
-    localClients: clients,
+    localClients: async () => ({ self: selfId(), processes: await clients.list() }),
+    unverifiedClients: (self: number) => clients.unverified(self),
     nbd,
     releases,
     handovers,
@@ -502,7 +503,7 @@ async function readStatus(
     cluster.data.request('cache.get', {}),
     movement.tasks(),
     readNetwork(cluster, peer),
-    localFencedClients(cluster),
+    new LocalClients(cluster).fenced(),
   ])
   const clients = fencedClientFindings(state, peer.peerId, fenced)
   const machines = machineFindings(state, facts.machines, id => peer.presenceOf(id))

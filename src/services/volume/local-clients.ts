@@ -10,37 +10,72 @@ import {
   fencedClients,
   fragileClients,
 } from '../../state/documents/flagged-clients.ts'
+import { tlsExports } from '../../state/exports/tls-exports.ts'
 import { isRestricted } from '../../state/grants.ts'
 
 /** The limit keeps the document of a peer small. */
 const publishedMax = 100
 const nameLengthMax = 100
 
-/** Returns the connected processes, and the fenced ones that keep trying. */
-export async function localClients(cluster: ClusterPort): Promise<ClientProcess[]> {
-  return describe(await cluster.data.request('client.list', {}))
-}
+/** The clients of this peer's exports. */
+export class LocalClients {
+  readonly #cluster: ClusterPort
 
-/** Returns only the fenced ones. */
-export async function localFencedClients(cluster: ClusterPort): Promise<ClientProcess[]> {
-  const fenced = (await cluster.data.request('client.list', {})).filter(one => one.is_fenced)
-  return describe(fenced.slice(0, publishedMax))
-}
+  constructor(cluster: ClusterPort) {
+    this.#cluster = cluster
+  }
 
-/** Updates the documents of the peer `self`. A restricted client may write none. */
-export async function publishClients(cluster: ClusterPort, self: number): Promise<void> {
-  // The request also has the data process forget the clients that have exited.
-  const [all, state] = await Promise.all([localClients(cluster), cluster.state()])
-  if (state.level < 2 || isRestricted(state, self)) return
-  const lines = await Promise.all(all.map(one => commandLineOf(one.pid)))
-  const lists = [
-    [fencedClients, all.filter(one => one.fenced)],
-    [fragileClients, all.filter((one, at) => !one.fenced && lacksReconnection(lines[at]!))],
-  ] as const
-  for (const [collection, clients] of lists) {
-    const listed = clients.slice(0, publishedMax)
-    if (isDeepStrictEqual(listed, collection.get(state, `${self}`) ?? [])) continue
-    await collection.update(cluster, `${self}`, () => (listed.length > 0 ? listed : undefined))
+  /** Returns the connected processes, and the fenced ones that keep trying. */
+  async list(): Promise<ClientProcess[]> {
+    return describe(await this.#cluster.data.request('client.list', {}))
+  }
+
+  /** Returns only the fenced ones. */
+  async fenced(): Promise<ClientProcess[]> {
+    const fenced = (await this.#cluster.data.request('client.list', {})).filter(
+      one => one.is_fenced,
+    )
+    return describe(fenced.slice(0, publishedMax))
+  }
+
+  /** Updates the documents of the peer `self`. A restricted client may write none. */
+  async publish(self: number): Promise<void> {
+    // The request also has the data process forget the clients that have exited.
+    const [all, state] = await Promise.all([this.list(), this.#cluster.state()])
+    if (state.level < 2 || isRestricted(state, self)) return
+    const lines = await Promise.all(all.map(one => commandLineOf(one.pid)))
+    const lists = [
+      [fencedClients, all.filter(one => one.fenced)],
+      [fragileClients, all.filter((one, at) => !one.fenced && lacksReconnection(lines[at]!))],
+    ] as const
+    for (const [collection, clients] of lists) {
+      const listed = clients.slice(0, publishedMax)
+      if (isDeepStrictEqual(listed, collection.get(state, `${self}`) ?? [])) continue
+      await collection.update(this.#cluster, `${self}`, () =>
+        listed.length > 0 ? listed : undefined,
+      )
+    }
+  }
+
+  /** Describes the clients of the peer `self` of which it is not known whether they wait for its restart. */
+  async unverified(self: number): Promise<string[]> {
+    const [all, state] = await Promise.all([this.list(), this.#cluster.state()])
+    const nameOf = (id: number) =>
+      [...state.volumes, ...state.readers].find(one => one.id === id)?.name ?? `volume ${id}`
+    const local = all.map(async ({ pid, name, volume, fenced }) => {
+      const line = await commandLineOf(pid)
+      const isKnown = fenced || lacksReconnection(line) || hasReconnection(line, nameOf(volume))
+      return isKnown ? [] : [`process ${pid} (${name}) uses ${nameOf(volume)}`]
+    })
+    const exports = tlsExports(state).filter(one => one.peer === self)
+    const remote = exports.map(async ({ volume }) => {
+      const { gateways } = await this.#cluster.data.request('iscsi.status', { volume })
+      return (gateways.find(one => one.peer === self)?.sessions ?? []).map(session => {
+        const host = state.iscsi.hosts.find(one => one.initiators.includes(session.initiator))
+        return `host ${host?.name ?? session.source} uses ${nameOf(volume)} over the network`
+      })
+    })
+    return [...new Set((await Promise.all([...local, ...remote])).flat())]
   }
 }
 
@@ -49,10 +84,24 @@ export async function publishClients(cluster: ClusterPort, self: number): Promis
  * wait for a restart. No protocol reveals that, so other programs and hot-plugged disks are not judged.
  */
 export function lacksReconnection(commandLine: string): boolean {
-  const [program, ...words] = commandLine.split('\0')
-  const disks = words.filter(word => /\/run\/(nbd\.sock|nbd\.d\/|vhost\.d\/)/.test(word))
-  const isMachine = /^(qemu-system-|qemu-kvm|kvm$)/.test(basename(program!))
-  return isMachine && disks.some(word => !/reconnect(-delay|-ms)?"?[=:] *[1-9]/.test(word))
+  const isMachine = /^(qemu-system-|qemu-kvm|kvm$)/.test(basename(commandLine.split('\0')[0]!))
+  return isMachine && !disksOf(commandLine).every(reconnects)
+}
+
+/** Returns whether a command line of any of QEMU's programs has a disk on `volume` that waits for a restart. */
+export function hasReconnection(commandLine: string, volume: string): boolean {
+  const namesVolume = (disk: string) =>
+    disk.split(/[^\w.@-]/).some(word => word === volume || word === `${volume}.sock`)
+  return disksOf(commandLine).some(disk => namesVolume(disk) && reconnects(disk))
+}
+
+function disksOf(commandLine: string): string[] {
+  const words = commandLine.split('\0').slice(1)
+  return words.filter(word => /\/run\/(nbd\.sock|nbd\.d\/|vhost\.d\/)/.test(word))
+}
+
+function reconnects(disk: string): boolean {
+  return /reconnect(-delay|-ms)?"?[=:] *[1-9]/.test(disk)
 }
 
 function commandLineOf(pid: number): Promise<string> {

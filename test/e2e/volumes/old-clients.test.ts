@@ -3,7 +3,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
-import { qemuIo } from '../../helpers/clients/qemu-io.ts'
+import { openClient, qemuIo } from '../../helpers/clients/qemu-io.ts'
 import { apiOf, createVolume } from '../../helpers/cluster/api.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
 import { QtestMachine } from '../../helpers/platforms/qtest-machine.ts'
@@ -130,6 +130,16 @@ test('the check before a restart names only the machine that would not reconnect
   await until('the objection', async () => (await named()).length > 0)
   assert.equal(await named(), [`process ${fragile.pid} (qemu-system-x86_64 for fragile) uses nbd`])
   await fragile.kill()
+  const [plain, patient] = await Promise.all(
+    [0, 600].map(s => openClient(commonUri('p2', 'nbd'), s)),
+  )
+  let unverified: string[] = []
+  await until('the reply of p2', async () => {
+    unverified = (await api('p1').call('peer.ok_to_stop', input)).unverified
+    return !unverified.includes('p2 has not reported its clients')
+  })
+  for (const client of [plain, patient]) client!.close()
+  assert.match(unverified.join('\n'), /^process \d+ \(qemu-io\) uses nbd$/)
   await until('the end of the objection', async () => (await named()).length === 0)
 })
 
