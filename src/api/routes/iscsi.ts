@@ -215,6 +215,7 @@ export const iscsiRoutes = {
         remove_peers: Names('the gateways to remove'),
         enabled: OrNull(Type.Boolean()),
         force: Flag('disable the export although initiators are logged in'),
+        reuse_name: ReuseName,
       }),
       reply: TargetSchema,
     },

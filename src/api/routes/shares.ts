@@ -298,6 +298,7 @@ export const shareRoutes = {
         hosts: Names('the hosts that may read and write'),
         remove_hosts: Names('the hosts that lose their access'),
         ...changeFields,
+        reuse_name: ReuseName,
       }),
       reply: NvmeSchema,
     },

@@ -33,6 +33,11 @@ export default class ExportSet extends ShoalCommand {
     }),
     enable: Flags.boolean({ description: 'serve the export again', exclusive: ['disable'] }),
     disable: Flags.boolean({ description: 'stop serving the export' }),
+    'reuse-name': Flags.boolean({
+      description:
+        'enable it although the volume has changed since its hosts were disconnected by force',
+      dependsOn: ['enable'],
+    }),
     force: Flags.boolean({
       description:
         'disable the export even if initiators are logged in, or remove the only working peer of an NVMe export',
@@ -59,7 +64,7 @@ export default class ExportSet extends ShoalCommand {
       const shown = await this.client(flags).call('nbd.set', { params: args, body: hosts })
       return this.print(flags.json, shown, () => formatNbdPaths(shown))
     }
-    const body = { ...lists, enabled, force: flags.force === true }
+    const body = { ...lists, enabled, force: flags.force === true, reuse_name: flags['reuse-name'] }
     if (serve_on !== null || (await isNvmeExport(this.client(flags), args.name))) {
       const changed = await setNvmeExport(this.client(flags), args.name, { ...body, serve_on })
       return this.print(flags.json, changed, () => formatNvmeExport(changed))

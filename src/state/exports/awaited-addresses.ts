@@ -11,6 +11,13 @@ import { tlsExports } from './tls-exports.ts'
 /** By volume ID, the listening addresses, IQNs and NQNs at which hosts may be waiting for it. */
 const awaited = new Collection<string[]>('awaited-addresses')
 
+/**
+ * By volume ID, the generation at which an iSCSI or NVMe export was disabled by force. Every attachment
+ * and every rollback raises it. It is `unknownGeneration` until the volume has been detached.
+ */
+const suspended = new Collection<number>('suspended-exports')
+const unknownGeneration = -1
+
 /** The flags of `shoal export create` that repeat a request. Those that are false, null or empty are omitted. */
 type Flags = Record<string, string | string[] | number | boolean | null>
 
@@ -45,6 +52,44 @@ export async function refuseIfAwaited(
     why: 'they were disconnected by force, and would overwrite newer data when they reconnect',
     next: `stop or disconnect those clients, and then: ${reuseCommand(volume.name, flags)}`,
   })
+}
+
+/** The part of `shoal export set` that disables or enables an export. */
+export interface ExportSwitch {
+  enabled: boolean | null
+  force: boolean
+  /** Enable it although its hosts may be waiting, and the volume has changed. */
+  reuse_name?: boolean | undefined
+}
+
+/**
+ * Runs `apply`, which changes an iSCSI or NVMe export, and returns once a disabled one is detached. The hosts
+ * of an export that was disabled by force resume their writes when it is enabled (rule C7).
+ * @throws ShoalError `conflict` if the volume may have changed meanwhile.
+ */
+export async function switchExport<T>(
+  cluster: ClusterPort,
+  { volume: id, is_enabled }: { volume: number; is_enabled: boolean },
+  { enabled, force, reuse_name }: ExportSwitch,
+  apply: () => Promise<T>,
+): Promise<T> {
+  const state = await cluster.state()
+  const { name, generation } = volumeWithId(state, id)!
+  const noted = suspended.get(state, `${id}`)
+  const note = (value?: number) => suspended.update(cluster, `${id}`, () => value, id)
+  if (enabled && !is_enabled && !reuse_name && (noted ?? generation) !== generation) {
+    throw new ShoalError('conflict', `${name} may have changed since its export was disabled`, {
+      why: 'its hosts were disconnected by force, and would overwrite newer data when they reconnect',
+      next: `stop or disconnect those hosts, and then: shoal export set ${name} --enable --reuse-name`,
+    })
+  }
+  const isSuspension = enabled === false && is_enabled && force && state.level >= 2
+  if (isSuspension) await note(unknownGeneration)
+  else if (is_enabled && noted !== undefined) await note()
+  const result = await apply()
+  if (isSuspension) await note(volumeWithId(await cluster.state(), id)?.generation)
+  else if (enabled && !is_enabled && noted !== undefined) await note()
+  return result
 }
 
 /** The request may have come from `shoal apply`, which has no such flag. */

@@ -124,6 +124,35 @@ test('the hosts that have lost an iSCSI or NVMe export do not find the next one 
   await creations.new!()
 })
 
+test('an export that was disabled by force is enabled only while its volume is unchanged', async () => {
+  await cluster.propose({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
+  await fixture.mutate(state => {
+    state.peers[1]!.state = 'down'
+  })
+  const target = { volume: 'old', hosts: [], read_only_hosts: [], peers: ['p2'], target: null }
+  await fixture.api.call('iscsi.create', { body: target })
+  const subsystem = { volume: 'new', hosts: [], peers: ['p1=10.0.0.1'], transports: ['tcp'] }
+  await serve(fixture.api.call('nvme.create', { body: { ...subsystem, port: null } as never }))
+  for (const [name, route] of [
+    ['old', 'iscsi.set'],
+    ['new', 'nvme.set'],
+  ] as const) {
+    const set = (body: object) =>
+      serve(fixture.api.call(route, { params: { name }, body } as never))
+    await set({ enabled: false, force: true })
+    await set({ enabled: true })
+    await set({ enabled: false, force: true })
+    // This is what an attachment or a rollback does.
+    await fixture.mutate(state => {
+      state.volumes.find(one => one.name === name)!.generation++
+    })
+    await set({ enabled: false, force: true })
+    const { next } = await failure(set({ enabled: true }), 'conflict')
+    assert.match(next!, `shoal export set ${name} --enable --reuse-name`)
+    await set({ enabled: true, reuse_name: true })
+  }
+})
+
 test('an address with TLS that moves to another peer is awaited there', async () => {
   const address = '10.0.0.50:10809'
   await fixture.mutate(state => {

@@ -11,7 +11,7 @@ import type {
   NvmeSettings,
   NvmeTransport,
 } from '../../../data/state.ts'
-import { refuseIfAwaited } from '../../../state/exports/awaited-addresses.ts'
+import { refuseIfAwaited, switchExport } from '../../../state/exports/awaited-addresses.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
 import { portalOf } from '../../../state/exports/iscsi.ts'
 import { serviceName, serviceOf } from '../../../state/exports/services.ts'
@@ -49,6 +49,7 @@ export interface NewNvmeExport {
 export interface NvmeChange extends CommonChange {
   hosts: string[]
   remove_hosts: string[]
+  reuse_name?: boolean | undefined
 }
 
 /** The service for NVMe exports. Methods that take a name throw `not_found` for an unknown one. */
@@ -120,7 +121,14 @@ export class NvmeExports {
       const hosts = [...new Set([...nvme.hosts, ...added])].filter(one => !removed.includes(one))
       return { ...nvme, hosts }
     }
-    return this.#view(await this.#lifecycle.change(found, change, ask, { candidate, adjust }), ask)
+    const { volume, settings } = found.service
+    const changed = await switchExport(
+      this.#lifecycle.cluster,
+      { volume, ...settings },
+      change,
+      () => this.#lifecycle.change(found, change, ask, { candidate, adjust }),
+    )
+    return this.#view(changed, ask)
   }
 
   /** Deletes an export, and keeps its volume. @throws As `Lifecycle.delete`. */

@@ -13,8 +13,10 @@ import {
 } from '../../../data/state.ts'
 import {
   clearAwaited,
+  type ExportSwitch,
   markAwaited,
   refuseIfAwaited,
+  switchExport,
 } from '../../../state/exports/awaited-addresses.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
 import { holdName, refuseIfHeld, reuseName } from '../../../state/exports/held-names.ts'
@@ -53,15 +55,12 @@ export interface NewTarget {
 }
 
 /** The parameters of `shoal export set`. */
-export interface TargetChange {
+export interface TargetChange extends ExportSwitch {
   hosts: string[]
   read_only_hosts: string[]
   remove_hosts: string[]
   add_peers: string[]
   remove_peers: string[]
-  enabled: boolean | null
-  /** Disable the target although initiators are logged in. */
-  force: boolean
 }
 
 /**
@@ -242,7 +241,9 @@ export async function setTarget(cluster: ClusterPort, name: string, change: Targ
   const revoke = change.remove_hosts.map(host => findHost(state, host).name)
   const { volume } = target
   const fields = { volume, add_peers, remove_peers, grant, revoke, is_enabled: change.enabled }
-  await cluster.propose({ type: 'update_target', ...fields })
+  await switchExport(cluster, target, change, () =>
+    cluster.propose({ type: 'update_target', ...fields }),
+  )
   const losesAccess = ({ host, read_only }: HostAccess) =>
     revoke.includes(host) || (!read_only && change.read_only_hosts.includes(host))
   if (target.access.some(losesAccess)) await sleep(revocationMs)
