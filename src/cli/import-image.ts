@@ -4,8 +4,9 @@
 
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { open } from 'node:fs/promises'
-import { resolve } from 'node:path'
+import { mkdtemp, open, readFile, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
 import { isatty } from 'node:tty'
 import { promisify } from 'node:util'
 import type { ApiClient } from '../api/client.ts'
@@ -107,6 +108,28 @@ async function refusePacked(path: string): Promise<void> {
   throw new ShoalError('bad_request', `${path} is a ${container} file, not a disk image`, {
     next: 'unpack it and import the image inside; to import these bytes as they are, add --format raw',
   })
+}
+
+/**
+ * Returns why an image may not work in a volume with blocks of 4096 bytes, or null. A partition table counts
+ * in sectors, and only a GPT reveals their size, by the place of its header.
+ */
+export async function sectorWarning({ path, format }: Image): Promise<string | null> {
+  const advice =
+    'a machine will not find its partitions or boot from it, unless you omit --block-size'
+  if (path === '-') return `if the image was made for sectors of 512 bytes, ${advice}`
+  const dir = await mkdtemp(join(tmpdir(), 'shoal-import-'))
+  try {
+    const copy = ['dd', '-f', format, 'bs=8192', 'count=1', `if=${path}`, `of=${dir}/start`]
+    await promisify(execFile)('qemu-img', copy)
+    const start = await readFile(join(dir, 'start'), 'latin1')
+    if (start.startsWith('EFI PART', 4096)) return 'only UEFI firmware boots from such a volume'
+    if (start.startsWith('EFI PART', 512)) return `the image is for sectors of 512 bytes: ${advice}`
+    const hasBootSector = start.startsWith('\x55\xaa', 510)
+    return hasBootSector ? `the image is probably for sectors of 512 bytes: ${advice}` : null
+  } finally {
+    await rm(dir, { recursive: true })
+  }
 }
 
 /**

@@ -7,6 +7,7 @@ import {
   importPipe,
   inspectImage,
   pipedImage,
+  sectorWarning,
 } from '../../cli/import-image.ts'
 import { encryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { unlessAbsent } from '../../cli/repeatable.ts'
@@ -76,6 +77,8 @@ export default class VolumeImport extends ShoalCommand {
     const image = isPipe
       ? pipedImage(flags.format, flags.size)
       : await inspectImage(args.image, flags.format, flags['follow-references'])
+    const warning = flags['block-size'] === '4096' ? await sectorWarning(image) : null
+    if (warning) this.note(`warning: ${warning}`)
     const to = flags.snapshot ?? 'import'
     const target = {
       volume: name,

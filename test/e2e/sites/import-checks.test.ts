@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { inspectImage } from '../../../src/cli/import-image.ts'
+import { inspectImage, sectorWarning } from '../../../src/cli/import-image.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { noise } from '../../helpers/cluster/site.ts'
 
@@ -40,6 +40,22 @@ test('a compressed file or an archive is a raw image only on request', async () 
     assert.match(await inspect(file), 'not a disk image')
     assert.is(await inspect(file, 'raw'), 'raw')
   }
+})
+
+test('a partition table for sectors of 512 bytes is recognized inside an image', async () => {
+  const warningFor = async (marks: Record<number, string>) => {
+    const bytes = Buffer.alloc(2 ** 20)
+    for (const [at, text] of Object.entries(marks)) bytes.write(text, Number(at), 'latin1')
+    const [plain, image] = [join(dir, 'disk.raw'), join(dir, 'disk.qcow2')]
+    writeFileSync(plain, bytes)
+    await tool('qemu-img', 'convert', '-f', 'raw', '-O', 'qcow2', plain, image)
+    return String(await sectorWarning(await inspectImage(image, undefined, false)))
+  }
+  const mbr = { 510: '\x55\xaa' }
+  assert.match(await warningFor(mbr), 'is probably for sectors of 512')
+  assert.match(await warningFor({ ...mbr, 512: 'EFI PART' }), 'is for sectors of 512')
+  assert.match(await warningFor({ ...mbr, 4096: 'EFI PART' }), 'only UEFI')
+  assert.is(await warningFor({}), 'null')
 })
 
 test('a URL is not taken for a relative path', async () => {
