@@ -14,6 +14,9 @@ import { reserve, unreservedOf } from './reservations.ts'
 import type { ClusterState } from './state.ts'
 import { applyDelta } from './state-delta.ts'
 
+/** How often a command plans the space of one volume. A snapshot or another command ends the earlier plan. */
+const plansMax = 8
+
 /** Default lifetime of the cached state. An older one is fetched again even without an event. */
 const defaultMaxAgeMs = 250
 /** How long `tryCatchUp` waits for the leader. */
@@ -138,17 +141,19 @@ export class ClusterPort {
   }
 
   async #reserveAndCommit(command: Command): Promise<Applied> {
-    const planned = new Set<number>()
+    const plans = new Map<number, number>()
     for (;;) {
       try {
         return (await this.commit(command)).applied
       } catch (thrown) {
         const unreserved = unreservedOf(thrown)
-        const isNew = unreserved !== null && !planned.has(unreserved.volume)
-        if (!isNew) return this.#withdraw(planned, thrown)
-        planned.add(unreserved.volume)
+        const count = unreserved ? (plans.get(unreserved.volume) ?? 0) : plansMax
+        if (!unreserved || count === plansMax) return this.#withdraw(plans.keys(), thrown)
+        plans.set(unreserved.volume, count + 1)
         const init = { clock: this.#clock, admission: this.#admission }
-        await reserve(this, init, unreserved).catch(error => this.#withdraw(planned, error))
+        await reserve(this, init, unreserved).catch(
+          error => unreservedOf(error) ?? this.#withdraw(plans.keys(), error),
+        )
       }
     }
   }
@@ -165,7 +170,7 @@ export class ClusterPort {
   }
 
   /** Withdraws the plans of a command that has failed, and rethrows. If that fails too, they lapse. */
-  async #withdraw(volumes: ReadonlySet<number>, thrown: unknown): Promise<never> {
+  async #withdraw(volumes: Iterable<number>, thrown: unknown): Promise<never> {
     const withdrawal = { type: 'plan_reservation', need: null, is_confirmed: false } as const
     for (const volume of volumes) await this.commit({ ...withdrawal, volume }).catch(() => null)
     throw thrown

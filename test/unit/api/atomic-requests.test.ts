@@ -107,6 +107,26 @@ for (const level of [1, 2, 3]) {
   })
 }
 
+for (const is_confirmed of [false, true]) {
+  test(`a volume becomes thick although a snapshot ends its ${is_confirmed ? 'confirmed' : 'new'} plan`, async () => {
+    const { data } = fixture
+    answerReservations(0)
+    const { id: volume } = await create()
+    const snapshots = [{ volume, name: 'scheduled', identity: 'ab'.repeat(16) }]
+    const times = { keep_ms: null, lock_ms: null, schedule_ms: null }
+    data.overrides.set('propose', ({ command }) => {
+      const outcome = data.apply(command as never)
+      if (data.state!.volumes[0]!.plan?.is_confirmed === is_confirmed) {
+        data.overrides.delete('propose')
+        assert.ok('applied' in data.apply({ type: 'begin_snapshots', snapshots, ...times }))
+      }
+      return { outcome, index: data.state!.index }
+    })
+    assert.ok((await set({ thick: true })).thick)
+    assert.is(data.state!.volumes[0]!.tree.snapshots.length, 1)
+  })
+}
+
 test('if_absent accepts equal settings, and changes no volume that exists', async () => {
   answerReservations(0)
   const { settings } = await create({ snapshot_space_max: '1G' })
