@@ -5,6 +5,8 @@ import { ShoalError } from './errors.ts'
 const hourMs = 3_600_000
 const dayMs = 24 * hourMs
 const weekMs = 7 * dayMs
+/** The period that stands for a month of the calendar in a retention. */
+export const monthMs = 30 * dayMs
 /** Every time zone changes its offset at a multiple of this time, and by a multiple of it. */
 const quarterHourMs = hourMs / 4
 /** The Unix epoch began on a Thursday. */
@@ -21,14 +23,16 @@ export interface Timing {
   time_zone: string
 }
 
+/** Returns the timing of a schedule that has only an interval. */
+export function timingInUtc(every_ms: number): Timing {
+  return { every_ms, at: null, time_zone: 'UTC' }
+}
+
 /** @throws ShoalError `usage` unless the zone exists, and the periods always begin at `at`. */
 export function checkTiming({ every_ms, at, time_zone }: Timing): void {
   const invalid = (message: string, next: string) => new ShoalError('usage', message, { next })
-  try {
-    formatterOf(time_zone)
-  } catch {
+  if (!isTimeZone(time_zone))
     throw invalid(`unknown time zone "${time_zone}"`, 'use a name such as Europe/Berlin or UTC')
-  }
   if (every_ms % 1_000 !== 0)
     throw invalid('the interval must be a whole number of seconds', 'for example --every 1h')
   if (at === null) return
@@ -49,6 +53,30 @@ export function checkTiming({ every_ms, at, time_zone }: Timing): void {
  */
 export function periodAt(timing: Timing, timeMs: number, periodMs = timing.every_ms): number {
   return Math.floor((timeMs + shiftMs(timing, timeMs, periodMs)) / periodMs)
+}
+
+/**
+ * Like `periodAt`, for a tier of a retention. A week begins on Monday unless `at` names another day, and
+ * `monthMs` is a month of the calendar. Days begin at the time of `at`.
+ */
+export function calendarPeriodAt(timing: Timing, timeMs: number, periodMs: number): number {
+  if (periodMs === timing.every_ms) return periodAt(timing, timeMs)
+  const [, weekday = 'mon', hours = '00', minutes = '00'] = atPattern.exec(timing.at ?? '') ?? []
+  const startingAt = (at: string) => ({ ...timing, at })
+  const time = `${hours}:${minutes}`
+  if (periodMs % weekMs === 0) return periodAt(startingAt(`${weekday} ${time}`), timeMs, periodMs)
+  if (periodMs !== monthMs) return periodAt(timing, timeMs, periodMs)
+  const day = new Date(periodAt(startingAt(time), timeMs, dayMs) * dayMs)
+  return day.getUTCFullYear() * 12 + day.getUTCMonth()
+}
+
+/** Returns whether the IANA database has a zone of this name. */
+export function isTimeZone(name: string): boolean {
+  try {
+    return name === 'UTC' || Boolean(formatterOf(name))
+  } catch {
+    return false
+  }
 }
 
 /** Returns when the period after that of `nowMs` begins. */
@@ -82,7 +110,7 @@ function formatterOf(timeZone: string): Intl.DateTimeFormat {
 }
 
 function zoneOffsetMs(zone: string, timeMs: number): number {
-  if (zone === 'UTC') return 0
+  if (zone === 'UTC' || Number.isNaN(timeMs)) return 0
   const key = `${zone} ${Math.floor(timeMs / quarterHourMs)}`
   if (offsets.size > cachedOffsetsMax) offsets.clear()
   if (!offsets.has(key)) {

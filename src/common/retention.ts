@@ -1,4 +1,6 @@
-// Parses the retention of a snapshot or backup schedule, such as `24h,7d,4w`, into retention tiers.
+// The retention of snapshots and backups (decision 0134). It parses a text such as `24h,7d,4w` into tiers,
+// and selects the copies that those keep.
+import { calendarPeriodAt, monthMs, type Timing } from './calendar.ts'
 import { formatInterval, parseDuration } from './duration.ts'
 import { ShoalError } from './errors.ts'
 
@@ -30,7 +32,7 @@ export function parseRetention(text: string, everyMs: number): Tier[] {
     if (spanMs < (spansMs[index - 1] ?? everyMs)) {
       const limit = index === 0 ? 'the interval' : parts[index - 1]![0]
       throw new ShoalError('usage', `the retention ${part![0]} is shorter than ${limit}`, {
-        ...(part![2] === 'm' && { why: 'm means minutes, and mo months of 30 days' }),
+        ...(part![2] === 'm' && { why: 'm means minutes, and mo months' }),
         next: 'list the times in ascending order, for example --every 1h --keep 24h,7d,4w',
       })
     }
@@ -40,7 +42,7 @@ export function parseRetention(text: string, everyMs: number): Tier[] {
 }
 
 function unitMs(unit: string): number {
-  return parseDuration(unit === 'mo' ? '30d' : `1${unit}`)
+  return unit === 'mo' ? monthMs : parseDuration(`1${unit}`)
 }
 
 /**
@@ -58,14 +60,69 @@ export function parseBackupRetention(
   const keep_ms = parseDuration(text)
   if (keep_ms >= everyMs) return { keep_ms, tiers: [] }
   throw new ShoalError('usage', `the retention ${text} is shorter than the interval`, {
-    next: 'use a longer one; m means minutes, and mo months of 30 days',
+    next: 'use a longer one; m means minutes, and mo months',
   })
 }
 
 /** Reverses `parseBackupRetention`, for display. */
 export function formatBackupRetention(rules: ReturnType<typeof parseBackupRetention>): string {
-  const tiers = rules.tiers.map(one => `${one.count} x ${formatInterval(one.period_ms)}`)
+  const tiers = rules.tiers.map(formatTier)
   return [formatInterval(rules.keep_ms), ...tiers].join(', ')
+}
+
+/** Formats a tier, as in `7 x 1d` or `12 x 1mo`. */
+export function formatTier({ period_ms, count }: Tier): string {
+  return `${count} x ${period_ms === monthMs ? '1mo' : formatInterval(period_ms)}`
+}
+
+/** Returns the retention of a volume's own backup schedule as tiers, of which the first keeps everything. */
+export function tiersOf(rules: {
+  every_ms: number
+  keep_ms: number
+  tiers?: [period_ms: number, count: number][] | null | undefined
+}): Tier[] {
+  const { every_ms, keep_ms, tiers } = rules
+  const further = (tiers ?? []).map(([period_ms, count]) => ({ period_ms, count }))
+  return [{ period_ms: every_ms, count: Math.ceil(keep_ms / every_ms) }, ...further]
+}
+
+/** Returns the time in ms that the longest tier covers. */
+export function spanMsOf(keep: readonly Tier[]): number {
+  return Math.max(...keep.map(one => one.period_ms * one.count))
+}
+
+/**
+ * Returns the copies in each of the periods that a tier keeps. `copies` are in the order in which they were
+ * taken. Only the periods that have one count, so neither a pause nor a wrong clock makes a copy expire.
+ * After a correction of the clock, a period can occur twice.
+ */
+export function periodsKept<T>(
+  copies: readonly T[],
+  timeOf: (copy: T) => number,
+  timing: Timing,
+  { period_ms, count }: Tier,
+): T[][] {
+  const periods: T[][] = []
+  let last = Number.NaN
+  for (const copy of copies) {
+    const period = calendarPeriodAt(timing, timeOf(copy), period_ms)
+    if (period === last) periods.at(-1)!.push(copy)
+    else periods.push([copy])
+    last = period
+  }
+  return periods.slice(-count)
+}
+
+/** Returns the snapshots that a retention keeps. A first tier of the interval keeps all of its periods. */
+export function keptSnapshots<T extends { created_ms: number }>(
+  snapshots: readonly T[],
+  retention: Timing & { keep: readonly Tier[] },
+): T[] {
+  return retention.keep.flatMap((tier, index) => {
+    const keepsAll = index === 0 && tier.period_ms === retention.every_ms
+    const periods = periodsKept(snapshots, one => one.created_ms, retention, tier)
+    return periods.flatMap(period => (keepsAll ? period : period[0]!))
+  })
 }
 
 /** Returns whether `next` might delete what `previous` keeps. */

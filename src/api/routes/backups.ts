@@ -48,7 +48,7 @@ const retentionFields = {
   volume: Name,
   target: Name,
   every_ms: Interval('the interval between two backups'),
-  keep_ms: Interval('every backup is kept at least this long'),
+  keep_ms: Interval('every backup of the intervals in this time is kept'),
   tiers: Type.Optional(Type.Array(Tier, { maxItems: 8, description: 'keep some backups longer' })),
   keep_min: Type.Optional(
     Type.Integer({
@@ -94,6 +94,10 @@ const BackupSchema = Type.Object({
     Type.String({ description: 'the same for a volume and for those that were restored from it' }),
   ),
   pinned: Type.Boolean(),
+  expired: Type.Boolean({
+    description:
+      'it has left the retention, and is stored only as a base of later ones or until its lock ends',
+  }),
   locked_until: Nullable(Type.String({ description: 'in an immutable target' })),
   verified_at: Nullable(
     Type.String({
@@ -241,14 +245,16 @@ export const backupRoutes = {
       needsVoter: true,
       summary: 'List the backups in a target, by volume and oldest first',
       params: Type.Object({ name: Name }),
-      query: Type.Object({ volume: Type.Optional(Name), ...firstRowsFields }),
+      query: Type.Object({
+        volume: Type.Optional(Name),
+        kept: Type.Optional(Type.Boolean({ description: 'omit the backups that have expired' })),
+        ...firstRowsFields,
+      }),
       reply: Type.Array(BackupSchema),
     },
     async ({ services, caller, params, query }) => {
-      const all = ownedBy(
-        caller,
-        await services.sites.backups.list(params.name, query.volume ?? null),
-      )
+      const stored = await services.sites.backups.list(params.name, query.volume ?? null)
+      const all = ownedBy(caller, stored).filter(one => !query.kept || !one.expired)
       // The newest backup of every volume comes first.
       const volumes = [...Map.groupBy(all, one => one.volume).values()]
       const ranks = new Map(volumes.flatMap(own => own.map((one, at) => [one, own.length - at])))
@@ -334,7 +340,7 @@ export const backupRoutes = {
         decrypt: Decrypt,
         full_every_ms: OrNull(
           Interval(
-            'the age at which a new chain starts; default: the longest retention, at most 30 days',
+            'the age at which a new chain starts; default: the longest retention, at most a year',
           ),
         ),
         limit: OrNull(Rate),

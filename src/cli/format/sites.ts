@@ -83,7 +83,11 @@ export function backupColumns(isExact: boolean): Column<Reply<'backup.list'>[num
     { header: 'kind', value: row => (row.sequence === 0 ? 'full' : 'incremental') },
     { header: 'size', value: row => formatSizeCell(row.size, isExact), align: 'right' },
     { header: 'stored', value: row => formatSizeCell(row.stored, isExact), align: 'right' },
-    { header: 'state', value: row => (row.pinned ? `${row.state},pinned` : row.state) },
+    {
+      header: 'state',
+      value: row =>
+        [row.state, row.pinned && 'pinned', row.expired && 'expired'].filter(Boolean).join(),
+    },
     { header: 'verified', value: row => formatTime(row.verified_at) },
     { header: 'cluster', value: row => (row.own ? 'this' : (row.cluster ?? 'unknown')) },
     { header: 'consistency', value: row => (row.frozen ? 'frozen' : 'crash'), isWide: true },

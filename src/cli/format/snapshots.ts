@@ -1,6 +1,7 @@
 // Formats snapshots and their schedules for the `shoal snapshot` commands and `volume show`.
 import type { Reply } from '../../api/contract.ts'
 import { formatInterval } from '../../common/duration.ts'
+import { formatTier } from '../../common/retention.ts'
 import type { Column } from '../../common/text/table.ts'
 import { formatSizeCell, renderFields } from './output.ts'
 
@@ -72,7 +73,7 @@ export function formatSchedule(schedule: Schedule): string {
 
 /** Describes retention tiers, as in `24 x 1h, 7 x 1d`. */
 export function formatRetention({ keep }: Pick<Schedule, 'keep'>): string {
-  return keep.map(({ count, period_ms }) => `${count} x ${formatInterval(period_ms)}`).join(', ')
+  return keep.map(formatTier).join(', ')
 }
 
 /** Formats an RFC 3339 time in whole seconds, or a dash. */

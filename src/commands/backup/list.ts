@@ -1,4 +1,4 @@
-import { Args } from '@oclif/core'
+import { Args, Flags } from '@oclif/core'
 import { listFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { renderList } from '../../cli/format/output.ts'
 import { backupColumns } from '../../cli/format/sites.ts'
@@ -15,7 +15,12 @@ export default class BackupList extends ShoalCommand {
   static override args = {
     where: Args.string({ description: 'TARGET or TARGET/VOLUME (default: all targets)' }),
   }
-  static override flags = listFlags
+  static override flags = {
+    ...listFlags,
+    all: Flags.boolean({
+      description: 'include expired backups that are still locked, or that later ones build on',
+    }),
+  }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(BackupList)
@@ -26,7 +31,8 @@ export default class BackupList extends ShoalCommand {
     const replies = await Promise.allSettled(
       names.map(name => api.call('backup.list', { params: { name }, query })),
     )
-    const all = replies.flatMap(one => (one.status === 'fulfilled' ? one.value : []))
+    const stored = replies.flatMap(one => (one.status === 'fulfilled' ? one.value : []))
+    const all = stored.filter(one => flags.all || !one.expired)
     const failure = replies.find(one => one.status === 'rejected')
     // One target that fails must not hide the backups in the others.
     if (failure && (all.length === 0 || flags.json)) throw failure.reason
@@ -34,6 +40,8 @@ export default class BackupList extends ShoalCommand {
     this.print(false, all, () =>
       renderList(all, backupColumns(options.isExact), one => one.name, options),
     )
+    if (all.length < stored.length && options.hasHeader && !flags.json)
+      this.note(`${stored.length - all.length} expired backups are still stored; --all lists them`)
     if (failure) throw failure.reason
   }
 }

@@ -47,9 +47,9 @@ export default class NamedScheduleAdd extends ShoalCommand {
       helpValue: 'TIME',
     }),
     'time-zone': Flags.string({
-      description: 'zone of --at, such as Europe/Berlin (default: that of this machine)',
+      description:
+        'zone of --at and of the days in --keep, such as Europe/Berlin (default: UTC, or with --at that of this machine)',
       helpValue: 'ZONE',
-      dependsOn: ['at'],
     }),
     keep: Flags.string({
       required: true,
@@ -72,7 +72,7 @@ export default class NamedScheduleAdd extends ShoalCommand {
       min: 1,
     }),
     'full-every': Flags.string({
-      description: 'age at which a new chain starts (default: the longest --keep, at most 30d)',
+      description: 'age at which a new chain starts (default: the longest --keep, at most 365d)',
       helpValue: 'DURATION',
     }),
     limit: limitFlag,

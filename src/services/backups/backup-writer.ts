@@ -45,7 +45,7 @@ import { newIdentity } from '../volume/snapshots/cut.ts'
 import { refuseIfConverting } from '../volume/snapshots/guards.ts'
 import { readIndexUsage, refuseFullIndex } from '../volume/snapshots/space.ts'
 import { chainOf } from '../volume/transfers/stream-ends.ts'
-import type { Archive, Link } from './archive.ts'
+import type { Archive } from './archive.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
 import { DamageLog, damagedIn } from './damage.ts'
 import { expireBackups, type NewBackup, protectBackups } from './expiry.ts'
@@ -67,7 +67,7 @@ import {
 import { originOfVolume } from './lineages.ts'
 import { missingBackup } from './missing.ts'
 import { mergeRanges, type Range } from './ranges.ts'
-import { jobScheduleOf, recordedRules } from './retention.ts'
+import { jobScheduleOf, mayGrow, recordedRules } from './retention.ts'
 import { checkReuse } from './reused-names.ts'
 import { settingsOf } from './settings.ts'
 import type { Targets } from './targets.ts'
@@ -76,8 +76,6 @@ const MiB = 2 ** 20
 const partBytes = { min: MiB, max: 32 * MiB }
 /** Under a limit, a part takes about this long, which bounds what a cut connection costs. */
 const partSeconds = 2
-/** Bounds the number of objects that a restore and each backup have to list. */
-const chainLengthMax = 1_000
 /** Bounds the list of a backup's changes to about 1 MiB. */
 const changedRangesMax = 50_000
 /** Bounds a manifest to about 100 MiB. That many parts hold up to 30 TiB. */
@@ -373,7 +371,9 @@ async function planBackup(
       [...(await archive.notesOf(last)).values()].flat().some(isDamageNote)
     const isLast = chain.links.at(-1)!.identity === from.identity
     const isTrusted = chain.links.every(one => one.isSigned === archive.objects.signer.hasKey)
-    if (!isDamaged && isLast && isTrusted && mayGrow(chain.links, job, schedulesIn(state)(job)))
+    const next = { nextMs: to.created_ms, gapMs: run.started_ms - job.base.started_ms }
+    const manifests = chain.links.map(one => one.manifest!)
+    if (!isDamaged && isLast && isTrusted && mayGrow(manifests, next, schedulesIn(state)(job)))
       return continuing(last, run, { volume, from, to })
   }
   const chain = nextChain(all.filter(isConfirmed), state.cluster_id, run)
@@ -385,25 +385,6 @@ async function planBackup(
 
 function continuing(last: Entry, run: BackupRun, span: Span) {
   return { id: { ...idOf(last), sequence: last.sequence + 1, snapshot: run.name }, span }
-}
-
-/** Returns whether a complete chain is small and young enough for the job's running backup. */
-function mayGrow(
-  links: readonly Link[],
-  { base, current }: BackupJobRecord,
-  schedules: readonly BackupSchedule[],
-): boolean {
-  const [full = 0, ...increments] = links.map(link => link.manifest!.stored_bytes)
-  const isLarge =
-    increments.reduce((sum, bytes) => sum + bytes, 0) > full || links.length >= chainLengthMax
-  // The intervals are added up, because the clock may have been set back between two backups.
-  const times = links.map(link => Date.parse(link.manifest!.taken_at))
-  const intervals = times.slice(1).map((ms, at) => ms - times[at]!)
-  const ageMs = [...intervals, current!.started_ms - base!.started_ms].reduce(
-    (sum, ms) => sum + Math.max(ms, 0),
-    0,
-  )
-  return !isLarge && schedules.every(one => ageMs < one.full_every_ms)
 }
 
 /**

@@ -62,6 +62,7 @@ import { damagedError, describeDamage, restoreStep } from './restorer.ts'
 import {
   defaultFullEveryMs,
   defaultKeepMin,
+  expiredBackups,
   type KeepReason,
   keptBackups,
   type RetentionRules,
@@ -104,6 +105,8 @@ export interface BackupView extends BackupId {
   /** The same for a volume and for those that were restored from it. */
   lineage: string | null
   pinned: boolean
+  /** It has left the retention, and is stored only as a base of later ones or until its lock ends. */
+  expired: boolean
   locked_until: string | null
   /** Every object that it needs has passed a verification at this time or later. */
   verified_at: string | null
@@ -121,7 +124,7 @@ export interface Retention {
 
 /** A schedule to set. */
 export interface NewSchedule extends Retention {
-  /** By default, the longest time of the retention, but at most 30 days. */
+  /** By default, the longest time of the retention, but at most a year. */
   full_every_ms: number | null
   limit: number | null
 }
@@ -347,7 +350,7 @@ export class Backups {
     const ownTag = clusterTag(state.cluster_id)
     const catalog = await knownCatalog(state, archive, volume && checkName('volume', volume))
     const all = catalog.filter(one => !one.isVoid)
-    const lockEnds = await archive.lockEnds(all)
+    const [lockEnds, expired] = [await archive.lockEnds(all), expiredBackups(all)]
     return all.map((entry, at) => {
       const { manifest, doubt, isIntact, isPinned, verifiedMs, restoredMs } = entry
       const id = idOf(entry)
@@ -370,6 +373,7 @@ export class Backups {
         snapshot_id: manifest?.snapshot_id ?? null,
         lineage: entry.lineage,
         pinned: isPinned,
+        expired: expired.has(entry),
         locked_until: isoTime(lockEnds[at]!),
         verified_at: isoTime(verifiedMs),
         tested_at: isoTime(restoredMs),

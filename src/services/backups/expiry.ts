@@ -4,7 +4,7 @@
 import { ShoalError } from '../../common/errors.ts'
 import { invariant } from '../../common/invariant.ts'
 import { mutant } from '../../common/mutants.ts'
-import { keepsLess } from '../../common/retention.ts'
+import { keepsLess, tiersOf } from '../../common/retention.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import {
   type BackupJobRecord,
@@ -22,7 +22,7 @@ import { type BackupId, clusterTag, isFrom } from './layout.ts'
 import { foreignChains, originOfVolume } from './lineages.ts'
 import { refusalIn } from './objects.ts'
 import { knownCatalog, Pins } from './pins.ts'
-import { expiredPositions, keptBackups, type RetentionRules, tiersOf } from './retention.ts'
+import { expiredPositions, keptBackups, type RetentionRules } from './retention.ts'
 
 /** A backup that has just been completed. Its volume may have been renamed since. */
 export interface NewBackup extends BackupId {

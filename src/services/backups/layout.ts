@@ -1,5 +1,6 @@
 // The names and the manifests of the objects in a backup target, and what follows from them
 // (docs/internals/formats/backup-target.md). These are pure functions.
+import { isTimeZone } from '../../common/calendar.ts'
 import { mutant } from '../../common/mutants.ts'
 import type { BackupSchedule } from '../../data/state.ts'
 import { timeStamp } from '../jobs/job.ts'
@@ -35,6 +36,9 @@ export interface RetentionRules
   extends Pick<BackupSchedule, 'every_ms' | 'keep_ms' | 'tiers' | 'keep_min'> {
   /** Absent for the volume's own schedule. */
   name?: string
+  /** As in `Timing`. A manifest has the zone since release 1.2; before, it was UTC. */
+  at?: string
+  time_zone?: string
 }
 
 /** The object that is written last, and makes a backup complete. Sizes are in bytes. */
@@ -120,9 +124,12 @@ export function backupsIn(entries: readonly ObjectEntry[]): BackupId[] {
   })
 }
 
-function isValidRetention({ every_ms, keep_ms, tiers }: RetentionRules): boolean {
+function isValidRetention(rules: RetentionRules): boolean {
+  const { every_ms, keep_ms, tiers, keep_min, at = '', time_zone = 'UTC' } = rules
   const arePairs = (tiers ?? []).every(tier => tier.length === 2)
-  return arePairs && [every_ms, keep_ms, ...(tiers ?? []).flat()].every(Number.isSafeInteger)
+  const numbers = [every_ms, keep_ms, keep_min ?? 1, ...(tiers ?? []).flat()]
+  const hasTiming = [at, time_zone].every(one => typeof one === 'string') && isTimeZone(time_zone)
+  return arePairs && hasTiming && numbers.every(Number.isSafeInteger)
 }
 
 function isValidPredecessor(one: Omit<BackupId, 'volume'>): boolean {

@@ -1,13 +1,14 @@
-// Decides which backups of one volume a schedule keeps. It never reads the present time: it counts the
+// Decides which backups of one volume a schedule keeps, and when a chain ends. It never reads the present time: it counts the
 // periods that have a backup, so neither a pause nor a wrong clock makes a backup expire.
 
 import { isDeepStrictEqual } from 'node:util'
+import { calendarPeriodAt, type Timing } from '../../common/calendar.ts'
 import { mutant } from '../../common/mutants.ts'
-import type { Tier } from '../../common/retention.ts'
+import { periodsKept, spanMsOf, tiersOf } from '../../common/retention.ts'
 import type { BackupSchedule } from '../../data/state.ts'
 import type { NamedSchedule } from '../schedule-rules/records.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
-import { type Position, type RetentionRules, timeIn } from './layout.ts'
+import { type Manifest, type Position, type RetentionRules, timeIn, writerOf } from './layout.ts'
 
 export type { RetentionRules }
 
@@ -23,19 +24,27 @@ export type KeepReason = (typeof keepReasons)[number]
 /** The number of intact backups that is kept, unless the schedule names another. */
 export const defaultKeepMin = 3
 
-const fullEveryMsMax = 30 * 86_400_000
+const fullEveryMsMax = 365 * 86_400_000
+/** Bounds the number of objects that a restore and each backup have to list. */
+const chainLengthMax = 1_000
+/** The increments of a chain may be this many times as large as its full backup (decision 0134). */
+const growthMax = 2
 
-/** Returns the default age at which a new chain starts: the longest retention, but at most 30 days. */
-export function defaultFullEveryMs({ keep_ms, tiers }: RetentionRules): number {
-  const spansMs = (tiers ?? []).map(([periodMs, count]) => periodMs * count)
-  return Math.min(Math.max(keep_ms, ...spansMs), fullEveryMsMax)
+/** A schedule as the job of one volume applies it. */
+export type JobSchedule = BackupSchedule & RetentionRules
+
+/** Returns the default age at which a new chain starts: the longest retention, but at most a year. */
+export function defaultFullEveryMs(rules: RetentionRules): number {
+  return Math.min(spanMsOf(tiersOf(rules)), fullEveryMsMax)
 }
 
 /** Returns what a named schedule means for the job of each of its volumes. */
-export function jobScheduleOf({ keep, ...named }: NamedSchedule): BackupSchedule & RetentionRules {
+export function jobScheduleOf({ keep, ...named }: NamedSchedule): JobSchedule {
   const rules: RetentionRules = {
     name: named.name,
     every_ms: named.every_ms,
+    ...(named.at !== null && { at: named.at }),
+    time_zone: named.time_zone,
     keep_ms: keep[0]!.period_ms * keep[0]!.count,
     tiers: keep.slice(1).map(one => [one.period_ms, one.count]),
     keep_min: named.keep_min,
@@ -44,20 +53,73 @@ export function jobScheduleOf({ keep, ...named }: NamedSchedule): BackupSchedule
   return { ...rules, full_every_ms, limit: named.limit }
 }
 
-/** Returns a retention as tiers, of which the first keeps everything. */
-export function tiersOf({ every_ms, keep_ms, tiers }: RetentionRules): Tier[] {
-  const further = (tiers ?? []).map(([period_ms, count]) => ({ period_ms, count }))
-  return [{ period_ms: every_ms, count: Math.ceil(keep_ms / every_ms) }, ...further]
-}
-
 /** Returns what a manifest records of the schedules under which its backup is taken. */
 export function recordedRules(schedules: readonly RetentionRules[]): RetentionRules[] {
-  return schedules.map(({ name, every_ms, keep_ms, tiers }) => ({
+  return schedules.map(({ name, every_ms, at, time_zone = 'UTC', keep_ms, tiers, keep_min }) => ({
     ...(name !== undefined && { name }),
     every_ms,
+    ...(at !== undefined && { at }),
+    time_zone,
     keep_ms,
     tiers: tiers ?? [],
+    ...(keep_min && { keep_min }),
   }))
+}
+
+/**
+ * Returns whether a complete chain is small and young enough for one more backup. That is taken at the time
+ * `nextMs`, and `gapMs` after the last one.
+ */
+export function mayGrow(
+  chain: readonly Pick<Manifest, 'stored_bytes' | 'taken_at'>[],
+  { nextMs, gapMs }: { nextMs: number; gapMs: number },
+  schedules: readonly JobSchedule[],
+): boolean {
+  const [full, ...increments] = chain.map(one => ({ ...one, timeMs: Date.parse(one.taken_at) }))
+  const bytesOf = (some: typeof increments) => some.reduce((sum, one) => sum + one.stored_bytes, 0)
+  if (bytesOf(increments) > growthMax * full!.stored_bytes || chain.length >= chainLengthMax)
+    return false
+  // The intervals are added up, because the clock may have been set back between two backups.
+  const intervals = increments.map((one, at) => one.timeMs - Date.parse(chain[at]!.taken_at))
+  const ageMs = [...intervals, gapMs].reduce((sum, ms) => sum + Math.max(ms, 0), 0)
+  return schedules.every(rules => {
+    const [periodMs] = rules.tiers?.at(-1) ?? []
+    if (ageMs >= rules.full_every_ms) return false
+    if (periodMs === undefined) return true
+    // The first backup of the last tier stays longest, and would keep the increments before it.
+    const periodOf = (timeMs: number) => calendarPeriodAt(timingOf(rules), timeMs, periodMs)
+    const last = periodOf((increments.at(-1) ?? full!).timeMs)
+    const kept = increments.filter(one => periodOf(one.timeMs) === last)
+    return periodOf(nextMs) === last || bytesOf(kept) <= full!.stored_bytes / 2
+  })
+}
+
+/**
+ * Returns the backups in a catalog that have left the retention which the newest manifest of their volume
+ * records. They are stored while a kept backup builds on them, or until their locks end.
+ */
+export function expiredBackups(catalog: readonly Entry[]): Set<Entry> {
+  const known = catalog.filter(one => one.manifest)
+  const seriesOf = (one: Entry) => `${writerOf(one.chain)}/${one.volume}/${one.lineage}`
+  // A restored volume takes over the series of its name, and a renamed one has several.
+  const owners = new Map(known.filter(isConfirmed).map(one => [seriesOf(one), one.manifest!]))
+  const histories = Map.groupBy(
+    known.toSorted(byPosition),
+    one => `${writerOf(one.chain)}/${owners.get(seriesOf(one))?.volume_id}`,
+  )
+  const hasCalendar = (one: Entry) => isConfirmed(one) && one.manifest!.retention?.[0]?.time_zone
+  const expired = [...histories.values()].flatMap(history => {
+    const earlier = history.slice(0, history.findLastIndex(hasCalendar) + 1)
+    const kept = keptBackups(earlier, earlier.at(-1)?.manifest?.retention ?? [])
+    return earlier.filter(one => one.isIntact && (kept.get(one) ?? 'base') === 'base')
+  })
+  return new Set(expired.filter(isConfirmed))
+}
+
+/** Orders the backups of one volume, under whichever names they are filed. */
+export function byPosition(one: Position, other: Position): number {
+  if (one.chain === other.chain) return one.sequence - other.sequence
+  return one.chain < other.chain ? -1 : 1
 }
 
 /** Returns the backups that any of the schedules keeps, each with its first reason. `all` are oldest first. */
@@ -173,30 +235,22 @@ function ageMs({ snapshot }: Entry, all: readonly Entry[]): number {
   return timeIn(all.at(-1)!.snapshot) - timeIn(snapshot)
 }
 
-/** The newest period is not counted, because it has only just begun. */
-function recent(entries: readonly Entry[], { every_ms, keep_ms }: RetentionRules): Entry[] {
-  return periodsOf(entries, every_ms)
-    .slice(-Math.ceil(keep_ms / every_ms) - 1)
-    .flat()
+function recent(entries: readonly Entry[], rules: RetentionRules): Entry[] {
+  return periodsKept(entries, timeOf, timingOf(rules), tiersOf(rules)[0]!).flat()
 }
 
 /** A backup of the volume alone must not displace that of its group, which the other members keep. */
-function firstOfTiers(entries: readonly Entry[], { tiers }: RetentionRules): Entry[] {
-  return (tiers ?? []).flatMap(([periodMs, count]) =>
-    periodsOf(entries, periodMs)
-      .slice(-count)
-      .flatMap(period => [period[0]!, period.find(one => one.manifest?.group_size) ?? period[0]!]),
-  )
+function firstOfTiers(entries: readonly Entry[], rules: RetentionRules): Entry[] {
+  return tiersOf(rules)
+    .slice(1)
+    .flatMap(tier => periodsKept(entries, timeOf, timingOf(rules), tier))
+    .flatMap(period => [period[0]!, period.find(one => one.manifest?.group_size) ?? period[0]!])
 }
 
-/** Groups consecutive backups by period. After a correction of the clock, a period can occur twice. */
-function periodsOf(entries: readonly Entry[], periodMs: number): Entry[][] {
-  const periodOf = (entry: Entry) => Math.floor(timeIn(entry.snapshot) / periodMs)
-  const periods: Entry[][] = []
-  for (const entry of entries) {
-    const last = periods.at(-1)
-    if (last && periodOf(last[0]!) === periodOf(entry)) last.push(entry)
-    else periods.push([entry])
-  }
-  return periods
+function timeOf({ snapshot }: Entry): number {
+  return timeIn(snapshot)
+}
+
+function timingOf({ every_ms, at, time_zone = 'UTC' }: RetentionRules): Timing {
+  return { every_ms, at: at ?? null, time_zone }
 }

@@ -2,6 +2,7 @@
 // the time. `ScheduleRunner` carries the plan out.
 import { nextPeriodMs, periodAt } from '../../common/calendar.ts'
 import { scheduleLabel } from '../../common/labels.ts'
+import { keptSnapshots } from '../../common/retention.ts'
 import type {
   BackupJobRecord,
   ClusterState,
@@ -139,11 +140,7 @@ export function surplusSnapshots(
   const isRetained = (one: SnapshotRecord) => one.state === 'sealed' && !queuedBackupOf(one)
   const own = volumes.map(volume => snapshotsBy(schedule, volume).filter(isRetained))
   const all = own.flat().sort((one, other) => one.id - other.id)
-  const kept = schedule.keep.flatMap(({ period_ms, count }, tier) => {
-    const periods = Map.groupBy(all, one => periodAt(schedule, one.created_ms, period_ms))
-    return [...periods.values()].slice(-count).flatMap(period => (tier === 0 ? period : period[0]!))
-  })
-  const keptGroups = new Set(kept.map(one => one.group))
+  const keptGroups = new Set(keptSnapshots(all, schedule).map(one => one.group))
   return own.map(snapshots => snapshots.slice(0, -1).filter(one => !keptGroups.has(one.group)))
 }
 

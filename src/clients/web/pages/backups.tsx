@@ -155,7 +155,8 @@ const backupColumns: Column<Backup>[] = [
 /** Lists the newest backups in the target `name` that match the search. */
 export function BackupTargetPage({ name }: { name: string }) {
   const search = useFirstRows()
-  const query = useQuery('backup.list', { params: { name }, query: search }, bucketRefreshMs)
+  const input = { params: { name }, query: { ...search, kept: true } }
+  const query = useQuery('backup.list', input, bucketRefreshMs)
   return (
     <>
       <BackLink page="backups" label="Backups" />
@@ -220,7 +221,7 @@ export function VolumeBackups({ volume }: { volume: string }) {
 }
 
 function NewestBackups({ volume, target }: { volume: string; target: string }) {
-  const input = { params: { name: target }, query: { volume, limit: newestShown } }
+  const input = { params: { name: target }, query: { volume, kept: true, limit: newestShown } }
   const query = useQuery('backup.list', input, bucketRefreshMs)
   return (
     <>

@@ -44,7 +44,7 @@ export default class BackupScheduleAdd extends ShoalCommand {
       default: false,
     }),
     'full-every': Flags.string({
-      description: 'age at which a new chain starts (default: the longest --keep, at most 30d)',
+      description: 'age at which a new chain starts (default: the longest --keep, at most 365d)',
       helpValue: 'DURATION',
     }),
     limit: limitFlag,

@@ -2,6 +2,8 @@
 // and the time. The leader's `SnapshotScheduler` proposes the result. A stale plan is harmless: the
 // cluster rejects a name that is taken, and the deletion of a locked or attached snapshot.
 
+import { timingInUtc } from '../../../common/calendar.ts'
+import { keptSnapshots } from '../../../common/retention.ts'
 import {
   type ClusterState,
   isActive,
@@ -113,12 +115,8 @@ function expiredSnapshots(volume: VolumeRecord, nowMs: number): SnapshotRecord[]
  */
 function surplusOf({ every_ms, keep }: ScheduleRecord, all: SnapshotRecord[]): SnapshotRecord[] {
   const own = all.filter(one => isOfOwnSchedule(one, every_ms))
-  const kept = new Set(
-    keep.flatMap(([periodMs, count]) => {
-      const periods = Map.groupBy(own, one => Math.floor(one.created_ms / periodMs))
-      return [...periods.values()].slice(-count).map(([first]) => first)
-    }),
-  )
+  const tiers = keep.map(([period_ms, count]) => ({ period_ms, count }))
+  const kept = new Set(keptSnapshots(own, { ...timingInUtc(every_ms), keep: tiers }))
   return own.slice(0, -1).filter(one => !kept.has(one))
 }
 
