@@ -89,6 +89,8 @@ export const healthCodes: readonly string[] = [
   'peer_silent',
   'placement_blocked',
   'project_full',
+  'protection_lost',
+  'protection_shortened',
   'ranges_lost',
   'rebalance_no_space',
   'rebuild_no_space',

@@ -4,6 +4,9 @@ import { calendarPeriodAt, monthMs, type Timing } from './calendar.ts'
 import { formatInterval, parseDuration } from './duration.ts'
 import { ShoalError } from './errors.ts'
 
+/** The number of intact backups that is kept at any age, unless the schedule names another. */
+export const defaultKeepMin = 3
+
 /** A tier of a retention: the first point of each of `count` periods is kept. */
 export interface Tier {
   period_ms: number

@@ -82,10 +82,15 @@ export class Collection<T> {
   }
 
   #find(state: ClusterState, name: string): DocumentRecord | undefined {
-    const wanted = this.#prefix + name
-    return documentsOf(state).find(({ key }) => key === wanted)
+    const documents = documentsOf(state)
+    if (indexes.get(documents)?.size !== documents.length)
+      indexes.set(documents, new Map(documents.map(one => [one.key, one])))
+    return indexes.get(documents)!.get(this.#prefix + name)
   }
 }
+
+/** Each volume can have documents, so a search for each volume would take quadratic time. */
+const indexes = new WeakMap<DocumentRecord[], Map<string, DocumentRecord>>()
 
 /**
  * Commits the writes that `decide` derives from the current state, all or none, and returns whether they

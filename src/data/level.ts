@@ -12,3 +12,9 @@ export function requireLevel2({ level }: { level: number }, what: string): void 
   if (level >= 2) return
   throw new ShoalError('unsupported', `${what} need cluster level 2`, { next: levelAdvice })
 }
+
+/** Like `requireLevel2`, for what release 1.1 would ignore. */
+export function requireLevel3({ level }: { level: number }, what: string): void {
+  if (level >= 3) return
+  throw new ShoalError('unsupported', `${what} need cluster level 3`, { next: levelAdvice })
+}

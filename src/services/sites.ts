@@ -18,6 +18,7 @@ import { Backups } from './backups/backups.ts'
 import { Restorer } from './backups/restorer.ts'
 import { Targets } from './backups/targets.ts'
 import { TestRestores } from './backups/test-restores.ts'
+import { TargetUpkeep } from './backups/upkeep.ts'
 import { Verifier } from './backups/verifier.ts'
 import { Channels } from './jobs/channels.ts'
 import { type SiteContext, whileOpen } from './jobs/job.ts'
@@ -28,6 +29,7 @@ import { Receiver } from './mirrors/receiver.ts'
 import { Remotes } from './mirrors/remotes.ts'
 import { Sender } from './mirrors/sender.ts'
 import { NamedSchedules } from './schedules/named-schedules.ts'
+import { Obligations } from './schedules/obligations.ts'
 import { ScheduleRunner } from './schedules/runner.ts'
 import { TieBreaker } from './tie-breaker/tie-breaker.ts'
 import { endedError } from './volume/transfers/sessions.ts'
@@ -43,6 +45,7 @@ export class SiteServices {
   readonly backups: Backups
   readonly verifier: Verifier
   readonly schedules: NamedSchedules
+  readonly obligations: Obligations
   readonly tieBreaker: TieBreaker
   readonly #context: SiteContext
   readonly #runner: JobRunner
@@ -59,6 +62,7 @@ export class SiteServices {
     this.verifier = new Verifier(context, this.targets, tests)
     this.backups = new Backups(context, this.targets, this.verifier, tests)
     this.schedules = new NamedSchedules(context.cluster)
+    this.obligations = new Obligations(context)
     this.tieBreaker = new TieBreaker(context)
     this.#scheduleRunner = new ScheduleRunner(context)
     const planners = [
@@ -66,6 +70,7 @@ export class SiteServices {
       new BackupWriter(context, this.targets),
       new Restorer(context, this.targets),
       this.verifier,
+      new TargetUpkeep(context, this.targets),
     ]
     this.#runner = new JobRunner(context, state => planners.flatMap(one => one.jobs(state)))
   }
@@ -120,6 +125,7 @@ export class SiteServices {
   start(log: Log, loops: Loops): void {
     this.#runner.start(log, loops)
     this.#scheduleRunner.start(loops)
+    this.obligations.start(loops)
     this.tieBreaker.start(loops)
   }
 
@@ -127,6 +133,7 @@ export class SiteServices {
   wake(): void {
     this.#runner.wake()
     this.#scheduleRunner.wake()
+    this.obligations.wake()
     this.tieBreaker.wake()
     // Without a data process, the streams have lost their exports anyway.
     this.receiver.interruptObsolete().catch(() => undefined)
@@ -135,6 +142,7 @@ export class SiteServices {
   stop(): void {
     this.#runner.stop()
     this.#scheduleRunner.stop()
+    this.obligations.stop()
     this.tieBreaker.stop()
     this.channels.stop()
   }

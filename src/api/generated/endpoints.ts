@@ -154,6 +154,7 @@ export const endpoints = {
   'named_schedule.list': 'GET /v1/named-schedules',
   'named_schedule.set': 'POST /v1/named-schedules',
   'named_schedule.remove': 'DELETE /v1/named-schedules/:name',
+  'named_schedule.release': 'POST /v1/coverage/release',
   'named_schedule.coverage': 'GET /v1/coverage',
   'volume.bench': 'POST /v1/volumes/:name/bench',
   'device.list': 'GET /v1/devices',

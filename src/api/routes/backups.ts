@@ -8,11 +8,11 @@ import { Ranges, TargetSchema, VerifySchema } from '../../services/backups/schem
 import { groupVolumesMax } from '../../services/schedule-rules/records.ts'
 import { withTenantRoom } from '../access/project-scope.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
-import { ownedBy } from '../access/scope.ts'
+import { ownedBy, requireInScope } from '../access/scope.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
 import { Certificates, Interval, jobFields, Rate } from './mirrors.ts'
-import { Decrypt, Flag, Name, Nullable, OrNull, Secret, Strict } from './schemas.ts'
+import { Decrypt, Flag, keepOwedFields, Name, Nullable, OrNull, Secret, Strict } from './schemas.ts'
 
 /** The default rate of a periodic verification, in bytes per second. */
 const verifyLimit = 50 * 2 ** 20
@@ -393,9 +393,12 @@ export const backupRoutes = {
       endpoint: 'DELETE /v1/backup-schedules/:volume/:target',
       summary: 'Remove a backup schedule, and keep its backups',
       params: Type.Object({ volume: Name, target: Name }),
+      query: Type.Object(keepOwedFields),
     },
-    async ({ services, params }) => {
+    async ({ services, caller, params, query }) => {
       await services.sites.backups.unschedule(params.volume, params.target)
+      if (caller.role === 'admin' && !query.keep_owed)
+        await services.sites.obligations.releaseOwn(params.volume, params.target)
       return null
     },
   ),
@@ -483,6 +486,11 @@ export const backupRoutes = {
     },
     async ({ services, body, caller }) => {
       if (body.with_settings) requireRole(caller, 'admin', 'restoring settings and schedules')
+      if (caller.prefix !== null) {
+        // The backup may be filed under a former name of the volume, in another project.
+        const { backup } = await services.sites.backups.restore({ ...body, dry_run: true })
+        requireInScope(caller, [backup.slice(body.target.length + 1)])
+      }
       const isInPlace = (body.rollback || isSnapshotName(body.name)) && !body.dry_run
       const existing = isInPlace ? [body.name.split('@')[0]!] : []
       return withTenantRoom({ services, caller }, existing, () =>

@@ -1,7 +1,7 @@
 // The API routes for named schedules. The handlers delegate to src/services/schedules.
 
 import { Type } from 'typebox'
-import { CoverageSchema } from '../../services/schedules/schemas.ts'
+import { CoverageSchema, ReleaseSchema } from '../../services/schedules/schemas.ts'
 import { define } from '../route.ts'
 import { Interval, Rate } from './mirrors.ts'
 import { Default, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
@@ -19,6 +19,12 @@ const scheduleFields = {
     [],
   ),
   policy: OrNull(Name),
+  only: Type.Optional(
+    Type.Array(Name, {
+      maxItems: 1_000,
+      description: 'select none but these volumes, which it follows through a rename',
+    }),
+  ),
   project: Type.Optional(
     Nullable(Type.String({ maxLength: 255, description: 'select only volumes of this project' })),
   ),
@@ -48,6 +54,12 @@ const scheduleFields = {
 
 const viewFields = {
   ...scheduleFields,
+  keep: Type.Array(Tier),
+  kind: Type.Optional(
+    Type.Enum(['own', 'mirror'], {
+      description: 'for the schedule of a single volume, or of a mirror; absent for a named one',
+    }),
+  ),
   volumes: Type.Array(Type.String(), { description: 'the volumes that it selects now' }),
   next_at: Type.String(),
 }
@@ -62,9 +74,14 @@ export const scheduleRoutes = {
     {
       endpoint: 'GET /v1/named-schedules',
       summary: 'List the schedules that select volumes by label or policy',
+      query: Type.Object({
+        all: Type.Optional(
+          Type.Boolean({ description: 'include those of single volumes and of mirrors' }),
+        ),
+      }),
       reply: Type.Array(Type.Object(viewFields)),
     },
-    ({ services }) => services.sites.schedules.list(),
+    ({ services, query }) => services.sites.schedules.list(query.all),
   ),
   'named_schedule.set': define(
     {
@@ -84,6 +101,21 @@ export const scheduleRoutes = {
       reply: Type.Object({ changed: Type.Boolean() }),
     },
     ({ services, params }) => services.sites.schedules.remove(params.name),
+  ),
+  'named_schedule.release': define(
+    {
+      endpoint: 'POST /v1/coverage/release',
+      summary: 'Confirm that volumes lose the protection which no schedule provides any more',
+      body: Type.Object({
+        volumes: Type.Array(Name, {
+          maxItems: 1_000,
+          description: 'also the last names of deleted volumes; if it is empty, all that exist',
+        }),
+        dry_run: Flag('only list what would be given up'),
+      }),
+      reply: Type.Object({ released: Type.Array(ReleaseSchema) }),
+    },
+    async ({ services, body }) => ({ released: await services.sites.obligations.release(body) }),
   ),
   'named_schedule.coverage': define(
     {

@@ -27,6 +27,16 @@ export function Flag(description?: string) {
 
 const Label = Type.String({ pattern: '^[a-z0-9][a-z0-9._-]{0,62}$' })
 
+/** The query of a route that removes a schedule of one volume. */
+export const keepOwedFields = {
+  keep_owed: Type.Optional(
+    Type.Boolean({
+      description:
+        'keep the volume owed these copies, with a warning; without it, the request of an admin confirms their loss',
+    }),
+  ),
+}
+
 /** The field of a new export or share that ends the hold on its name. */
 export const ReuseName = Type.Optional(
   Type.Boolean({

@@ -10,6 +10,7 @@ import {
   Encrypt,
   Flag,
   IfAbsent,
+  keepOwedFields,
   listQueryFields,
   Name,
   Nullable,
@@ -241,9 +242,17 @@ export const snapshotRoutes = {
       params: ByVolume,
       query: Type.Object({
         every_ms: Type.Optional(Milliseconds('the interval of the schedule; by default all')),
+        ...keepOwedFields,
       }),
       reply: Type.Array(ScheduleSchema),
     },
-    ({ services, params, query }) => services.schedules.remove(params.name, query.every_ms ?? null),
+    async ({ services, caller, params, query }) => {
+      const removed = await services.schedules.remove(params.name, query.every_ms ?? null)
+      if (caller.role === 'admin' && !query.keep_owed) {
+        const intervals = removed.map(one => one.every_ms)
+        await services.sites.obligations.releaseOwn(params.name, null, intervals)
+      }
+      return removed
+    },
   ),
 }

@@ -13,13 +13,15 @@ export function formatTiming({ every_ms, at, time_zone }: Schedule): string {
 }
 
 /** Says what a schedule takes, as in `group backups to offsite`. */
-export function formatAction({ group, freeze, target }: Schedule): string {
-  const what = target === null ? 'snapshots' : `backups to ${target}`
+export function formatAction({ kind, group, freeze, target }: Schedule): string {
+  const what =
+    target === null ? 'snapshots' : `${kind === 'mirror' ? 'points' : 'backups'} to ${target}`
   return `${freeze ? 'frozen ' : ''}${group ? 'group ' : ''}${what}`
 }
 
-function formatSelector({ labels, policy, project }: Schedule): string {
-  const parts = [project && `project ${project}`, ...labels, policy && `policy ${policy}`]
+function formatSelector({ only, labels, policy, project }: Schedule): string {
+  const listed = only && (abbreviate(only, 3) || 'none')
+  const parts = [listed, project && `project ${project}`, ...labels, policy && `policy ${policy}`]
   return parts.filter(Boolean).join(',') || 'all'
 }
 
@@ -36,7 +38,7 @@ export const namedScheduleColumns: Column<Schedule>[] = [
   { header: 'names', value: row => abbreviate(row.volumes), isWide: true },
 ]
 
-/** The columns of `schedule status`. */
+/** The columns of `schedule list --volumes`. */
 export const coverageColumns: Column<Reply<'named_schedule.coverage'>[number]>[] = [
   { header: 'volume', value: row => row.volume },
   { header: 'state', value: row => row.state },

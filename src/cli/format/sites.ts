@@ -66,6 +66,7 @@ export const targetColumns: Column<Reply<'backup_target.add'>>[] = [
   { header: 'endpoint', value: row => row.endpoint ?? '' },
   { header: 'encrypted', value: row => (row.encrypted ? 'yes' : 'no') },
   { header: 'mode', value: formatTargetMode },
+  { header: 'locked until', value: row => formatTime(row.locked_until) },
   { header: 'region', value: row => row.region ?? '', isWide: true },
 ]
 

@@ -2,19 +2,23 @@ import { Args, Flags } from '@oclif/core'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { formatAction, formatTiming } from '../../cli/format/schedules.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
+import { setOwnSchedule } from '../../cli/own-schedule.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { limitFlag, parseLimit } from '../../cli/parse/site-flags.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { describeShortening, parseRetention } from '../../common/retention.ts'
 
-export default class NamedScheduleAdd extends ShoalCommand {
-  static override summary = 'Take snapshots or backups of all volumes with a label or policy'
+export default class ScheduleAdd extends ShoalCommand {
+  static override summary = 'Take snapshots or backups periodically'
   static override description =
     'The schedule takes snapshots, or with --to backups. It captures each volume as soon as it ' +
     'matches, and then at the start of each interval. The first duration of --keep keeps ' +
-    'everything, and each further one keeps one per unit. The command replaces a schedule of ' +
-    'the same name, and asks first if existing snapshots or backups would then be deleted early.\n\n' +
+    'everything, and each further one the first of each day, week or month. The command replaces ' +
+    'a schedule of the same name, and asks first if existing snapshots or backups would then be ' +
+    'deleted early. That takes effect after 7 days.\n\n' +
+    "Without a name, the schedule is one volume's own. That works at every cluster level and with " +
+    'a token that has a prefix, but only in UTC and without --at, --group and --freeze.\n\n' +
     'With --group, all volumes are captured at one instant, or none is. With --freeze, their ' +
     'mounted file systems are flushed first. A virtual machine does that through its QEMU guest ' +
     'agent, and its disks are captured at one instant. Where a freeze is not possible, the ' +
@@ -22,11 +26,12 @@ export default class NamedScheduleAdd extends ShoalCommand {
     'A group, and backups that select by label or policy, include the volumes of a project only ' +
     'with --project, because its users choose their own labels.'
   static override examples = [
+    '<%= config.bin %> schedule add --volume db0 --every 1h --keep 24h,7d,4w',
     '<%= config.bin %> schedule add hourly --label tier=gold --every 1h --keep 24h,7d',
     '<%= config.bin %> schedule add nightly --all --to offsite --every 1d --at 02:30 --keep 7d,4w,12mo',
     '<%= config.bin %> schedule add shop --label app=shop --group --freeze --to offsite --every 6h --keep 7d',
   ]
-  static override args = { name: Args.string({ required: true, description: 'schedule name' }) }
+  static override args = { name: Args.string({ description: 'schedule name' }) }
   static override flags = {
     ...confirmFlags,
     label: Flags.string({
@@ -40,7 +45,16 @@ export default class NamedScheduleAdd extends ShoalCommand {
       description: 'select only volumes of this project',
       helpValue: 'NAME',
     }),
-    all: Flags.boolean({ description: 'select every volume', exclusive: ['label', 'policy'] }),
+    volume: Flags.string({
+      description: 'select this volume, also after a rename; may be repeated',
+      helpValue: 'NAME',
+      multiple: true,
+      multipleNonGreedy: true,
+    }),
+    all: Flags.boolean({
+      description: 'select every volume',
+      exclusive: ['label', 'policy', 'volume'],
+    }),
     every: Flags.string({ required: true, description: 'interval', helpValue: 'DURATION' }),
     at: Flags.string({
       description: 'time of day at which an interval starts, such as 02:30 or "sun 02:30"',
@@ -85,16 +99,16 @@ export default class NamedScheduleAdd extends ShoalCommand {
   }
 
   async run(): Promise<void> {
-    const { args, flags } = await this.parse(NamedScheduleAdd)
-    if (!flags.all && (flags.label ?? flags.policy ?? flags.project) === undefined)
+    const { args, flags } = await this.parse(ScheduleAdd)
+    if (!flags.all && (flags.label ?? flags.policy ?? flags.project ?? flags.volume) === undefined)
       throw new ShoalError('usage', 'no volumes are selected', {
-        next: 'add --label, --policy, --project or --all',
+        next: 'add --volume, --label, --policy, --project or --all',
       })
     const toMs = (text?: string) => (text === undefined ? null : parsePositiveDuration(text))
     const every_ms = parsePositiveDuration(flags.every)
     const ownZone = () => new Intl.DateTimeFormat().resolvedOptions().timeZone
     const body = {
-      name: args.name,
+      ...(flags.volume && { only: flags.volume }),
       labels: flags.label ?? [],
       policy: flags.policy ?? null,
       ...(flags.project && { project: flags.project }),
@@ -112,12 +126,15 @@ export default class NamedScheduleAdd extends ShoalCommand {
       decrypt: flags.decrypt,
     }
     const [api, isDryRun] = [this.client(flags), flags['dry-run']]
+    const { name } = args
     const send = (dry_run: boolean) =>
-      api.call('named_schedule.set', { body: { ...body, dry_run } })
+      name === undefined
+        ? setOwnSchedule(api, body, dry_run)
+        : api.call('named_schedule.set', { body: { ...body, name, dry_run } })
     const plan = await send(true)
     const risk = describeShortening(plan.shortens)
     if (risk && isDryRun) this.note(`needs a confirmation: this would ${risk}`)
-    else if (risk) await this.confirmDestructive(risk, args.name, flags)
+    else if (risk) await this.confirmDestructive(risk, name ?? plan.volumes[0]!, flags)
     const set = isDryRun ? plan : await send(false)
     const volumes = abbreviate(set.volumes, isDryRun ? Infinity : 5) || 'no volume yet'
     const text = `${formatAction(set)} every ${formatTiming(set)}, of ${volumes}`

@@ -40,7 +40,6 @@ import {
   withSnapshot,
 } from '../jobs/job.ts'
 import { explainLostData } from '../jobs/lost-data.ts'
-import { backupSchedulesIn } from '../schedule-rules/records.ts'
 import { newIdentity } from '../volume/snapshots/cut.ts'
 import { refuseIfConverting } from '../volume/snapshots/guards.ts'
 import { readIndexUsage, refuseFullIndex } from '../volume/snapshots/space.ts'
@@ -48,7 +47,14 @@ import { chainOf } from '../volume/transfers/stream-ends.ts'
 import type { Archive } from './archive.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
 import { DamageLog, damagedIn } from './damage.ts'
-import { expireBackups, type NewBackup, protectBackups } from './expiry.ts'
+import {
+  expireBackups,
+  type NewBackup,
+  protectBackups,
+  retentionOf,
+  schedulesIn,
+} from './expiry.ts'
+import { formerBackups } from './history.ts'
 import {
   type BackupId,
   backupName,
@@ -67,7 +73,7 @@ import {
 import { originOfVolume } from './lineages.ts'
 import { missingBackup } from './missing.ts'
 import { mergeRanges, type Range } from './ranges.ts'
-import { jobScheduleOf, mayGrow, recordedRules } from './retention.ts'
+import { mayGrow, type RetentionRules } from './retention.ts'
 import { checkReuse } from './reused-names.ts'
 import { settingsOf } from './settings.ts'
 import type { Targets } from './targets.ts'
@@ -107,12 +113,6 @@ export function isSuspended(
 ): boolean {
   if (reserved.has(job.volume)) return true
   return hasUnacceptedGaps(state, job.volume) && backupDueMs(state, { ...job, schedule: null }) > 0
-}
-
-/** Returns a function that lists the schedules of a job: its own, and the named ones that select it. */
-export function schedulesIn(state: ClusterState): (job: BackupJobRecord) => BackupSchedule[] {
-  const namedOf = backupSchedulesIn(state)
-  return job => [...(job.schedule ? [job.schedule] : []), ...namedOf(job).map(jobScheduleOf)]
 }
 
 function limitOf(schedules: readonly BackupSchedule[]): number | null {
@@ -222,8 +222,12 @@ export class BackupWriter {
     // A target that refuses deletions must still get backups.
     await archive.notes.removeReceipts(id).catch(() => undefined)
     const newest = { ...idOf(id), of: volumeById(state, job.volume) }
-    await protectBackups(cluster, archive, newest, schedules)
-    await this.#expire(schedules, archive, newest)
+    // The schedules may have changed during the upload.
+    const now = await cluster.state()
+    const current = now.sites.backups.find(one => backupJobId(one) === backupJobId(job)) ?? job
+    await protectBackups(cluster, archive, newest, retentionOf(now, current))
+    if (schedulesIn(now)(current).length > 0)
+      await this.#expire(retentionOf(now, current), archive, newest)
     // The backup is complete, and the next one repeats a check that has failed.
     await checkReuse(cluster, archive, { id: job.volume, name: id.volume }).catch(() => undefined)
     await cluster.propose(backupStep(job, { step: 'finish', identity: run.identity }))
@@ -281,11 +285,10 @@ export class BackupWriter {
   }
 
   /** A failure is only reported, because a target that refuses deletions must still get backups. */
-  async #expire(schedules: BackupSchedule[], archive: Archive, newest: NewBackup): Promise<void> {
-    if (schedules.length === 0) return
+  async #expire(rules: RetentionRules[], archive: Archive, newest: NewBackup): Promise<void> {
     const { cluster } = this.#context
     try {
-      await expireBackups(cluster, archive, newest, schedules)
+      await expireBackups(cluster, archive, newest, rules)
     } catch (thrown) {
       const message = `old backups of ${newest.volume} in ${archive.name} were not deleted: ${toShoalError(thrown).message}`
       await cluster.propose({
@@ -306,7 +309,7 @@ function manifestOf(
   { stored_bytes, data_bytes, parts, changes_sha256 }: Stored,
 ): Manifest {
   const groupSize = queuedBackupOf(to)?.groupSize ?? 1
-  const retention = recordedRules(schedulesIn(state)(job))
+  const retention = schedulesIn(state)(job).length > 0 ? retentionOf(state, job) : []
   return {
     format: 1,
     ...id,
@@ -376,7 +379,8 @@ async function planBackup(
     if (!isDamaged && isLast && isTrusted && mayGrow(manifests, next, schedulesIn(state)(job)))
       return continuing(last, run, { volume, from, to })
   }
-  const chain = nextChain(all.filter(isConfirmed), state.cluster_id, run)
+  const former = await formerBackups(state, archive, volume)
+  const chain = nextChain([...former, ...all].filter(isConfirmed), state.cluster_id, run)
   return {
     id: { volume: volume.name, chain, sequence: 0, snapshot: run.name },
     span: { volume, from: null, to },

@@ -5,6 +5,7 @@ import { nextPeriodMs } from '../../common/calendar.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { checkName, checkNewVolumeName, isSnapshotName } from '../../common/names.ts'
 import { systemRandom } from '../../common/random.ts'
+import { defaultKeepMin } from '../../common/retention.ts'
 import { proposeAll } from '../../data/batches.ts'
 import type { BackupStep, CommandOf } from '../../data/command.ts'
 import { requireLevel2 } from '../../data/level.ts'
@@ -19,7 +20,7 @@ import type {
   VerifySchedule,
   VolumeRecord,
 } from '../../data/state.ts'
-import { isEncrypted, policyName } from '../../data/state.ts'
+import { isActive, isEncrypted, policyName } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
 import { backupJobs, queuedSnapshots, queueLabels } from '../../state/backup-queue.ts'
 import { newKey, plaintextError } from '../../state/keys.ts'
@@ -41,8 +42,9 @@ import type { Archive, Chain } from './archive.ts'
 import { backupDueMs, backupStep, isSuspended } from './backup-writer.ts'
 import type { Entry } from './catalog.ts'
 import { DamageLog } from './damage.ts'
-import { refuseUnrecordedEnd, writtenBackups } from './expiry.ts'
+import { refuseUnrecordedEnd, schedulesIn } from './expiry.ts'
 import { FindingLog } from './findings.ts'
+import { FormerChains, formerBackups, writtenBackups } from './history.ts'
 import { planInPlace } from './in-place.ts'
 import {
   type BackupId,
@@ -60,8 +62,8 @@ import type { Range } from './ranges.ts'
 import { refuseOversized } from './restore-space.ts'
 import { damagedError, describeDamage, restoreStep } from './restorer.ts'
 import {
+  byPosition,
   defaultFullEveryMs,
-  defaultKeepMin,
   expiredBackups,
   type KeepReason,
   keptBackups,
@@ -343,13 +345,15 @@ export class Backups {
     return { cancelled: 'backup' }
   }
 
-  /** Lists the backups in a target, by volume and oldest first. It reads none of their data. */
+  /** Lists the backups in a target, by volume and oldest first. Those of one volume include its former names. */
   async list(target: string, volume: string | null): Promise<BackupView[]> {
     const archive = await this.#targets.open(target)
     const state = await this.#context.cluster.state()
     const ownTag = clusterTag(state.cluster_id)
     const catalog = await knownCatalog(state, archive, volume && checkName('volume', volume))
-    const all = catalog.filter(one => !one.isVoid)
+    const former = volume === null ? [] : await this.#formerOf(archive, volume)
+    const all = [...former, ...catalog].filter(one => !one.isVoid)
+    if (former.length > 0) all.sort(byPosition)
     const [lockEnds, expired] = [await archive.lockEnds(all), expiredBackups(all)]
     return all.map((entry, at) => {
       const { manifest, doubt, isIntact, isPinned, verifiedMs, restoredMs } = entry
@@ -421,10 +425,27 @@ export class Backups {
         : [select(selector, all)]
     refuseInUse(await cluster.state(), selector)
     for (const start of starts) await refuseKept(archive, start, all)
-    if (!isDryRun) for (const start of starts) await archive.deleteFrom(start)
+    const deleted = all.filter(id => starts.some(one => isFrom(id, one)))
+    if (!isDryRun) {
+      await this.#replaceNewest(target, deleted)
+      for (const start of starts) await new FormerChains(cluster, archive).deleteFrom(start)
+    }
     await log.forgetDeleted()
     if (!isDryRun) await new FindingLog(cluster, target).recheck(archive, volume)
-    return all.filter(id => starts.some(one => isFrom(id, one))).map(id => fullName(target, id))
+    return deleted.map(id => fullName(target, id))
+  }
+
+  /** A job with a schedule forgets its last backup if that is `deleted`, and so takes another at once. */
+  async #replaceNewest(target: string, deleted: readonly Entry[]): Promise<void> {
+    const { cluster } = this.#context
+    const state = await cluster.state()
+    const identities = new Set(deleted.map(one => one.manifest?.identity ?? ''))
+    for (const job of state.level >= 2 ? state.sites.backups : []) {
+      const isLast = job.target === target && job.base && identities.has(job.base.identity)
+      const isScheduled = isLast && schedulesIn(state)(job).length > 0
+      if (isScheduled && isActive(volumeById(state, job.volume)))
+        await cluster.propose(backupStep(job, { step: 'release' }))
+    }
   }
 
   /**
@@ -540,8 +561,17 @@ export class Backups {
 
   async #find(selector: BackupSelector): Promise<{ archive: Archive; all: Entry[]; id: Entry }> {
     const archive = await this.#targets.open(selector.target)
-    const all = await archive.catalog(checkName('volume', selector.volume))
+    const named = await archive.catalog(checkName('volume', selector.volume))
+    const isMeant = (one: Entry) =>
+      !one.isVoid && (selector.snapshot ?? one.snapshot) === one.snapshot
+    const all = named.some(isMeant) ? named : await this.#formerOf(archive, selector.volume)
     return { archive, all, id: select(selector, all) }
+  }
+
+  async #formerOf(archive: Archive, name: string): Promise<Entry[]> {
+    const state = await this.#context.cluster.state()
+    const volume = volumeNamed(state, name)
+    return volume ? formerBackups(state, archive, volume) : []
   }
 
   async #change(name: string, target: string, step: BackupStep): Promise<BackupJobView> {
@@ -631,7 +661,7 @@ async function refuseKept(archive: Archive, start: Position, all: Entry[]): Prom
     const message = `these backups of ${start.volume} are locked until ${isoTime(endMs)}`
     throw new ShoalError('refused', message, {
       why: `backup target ${archive.name} is immutable`,
-      next: 'wait until then; each new backup extends the locks of its chain, and of those that a schedule keeps',
+      next: `wait until then; the locks are extended while a schedule keeps the backups or they are owed, which ends with: shoal schedule release ${start.volume}`,
     })
   }
   const pinned = all.find(one => isFrom(one, start) && one.isPinned)

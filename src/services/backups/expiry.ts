@@ -12,40 +12,42 @@ import {
   isActive,
   type VolumeRecord,
 } from '../../data/state.ts'
-import { volumeNamed } from '../../data/state-delta.ts'
 import { volumeById } from '../../state/sites.ts'
+import { backupTerms } from '../schedule-rules/obligations.ts'
 import { backupSchedulesIn } from '../schedule-rules/records.ts'
 import type { Archive } from './archive.ts'
 import type { Entry } from './catalog.ts'
 import { DamageLog } from './damage.ts'
+import { FormerChains, writtenBackups } from './history.ts'
 import { type BackupId, clusterTag, isFrom } from './layout.ts'
-import { foreignChains, originOfVolume } from './lineages.ts'
 import { refusalIn } from './objects.ts'
-import { knownCatalog, Pins } from './pins.ts'
-import { expiredPositions, keptBackups, type RetentionRules } from './retention.ts'
+import { Pins } from './pins.ts'
+import {
+  expiredPositions,
+  type JobSchedule,
+  jobScheduleOf,
+  keptBackups,
+  type RetentionRules,
+  recordedRules,
+  rulesOfTerm,
+} from './retention.ts'
 
 /** A backup that has just been completed. Its volume may have been renamed since. */
 export interface NewBackup extends BackupId {
   of: VolumeRecord
 }
 
-/**
- * Returns the backups under a name that this cluster has written. Retention applies to those that are `own`:
- * the `others` are of an earlier volume of that name.
- */
-export async function writtenBackups(
-  state: ClusterState,
-  archive: Archive,
-  name: string,
-  volume = volumeNamed(state, name),
-): Promise<{ own: Entry[]; others: Entry[] }> {
-  const catalog = await knownCatalog(state, archive, name)
-  const all = catalog.filter(one => one.chain.includes(clusterTag(state.cluster_id)))
-  const foreign = volume ? foreignChains(all, originOfVolume(state, volume)) : new Set()
-  // A backup of release 1.0 gets its lineage from the next one, which may not exist yet.
-  const isOwn = ({ chain }: Entry) =>
-    !foreign.has(chain) || all.every(one => one.manifest?.volume_id === undefined)
-  return { own: all.filter(isOwn), others: all.filter(one => !isOwn(one)) }
+/** Returns the schedules of a job: its own, and the named ones that select it. */
+export function schedulesIn(state: ClusterState): (job: BackupJobRecord) => JobSchedule[] {
+  const namedOf = backupSchedulesIn(state)
+  return job => [...(job.schedule ? [job.schedule] : []), ...namedOf(job).map(jobScheduleOf)]
+}
+
+/** Returns the rules that keep the backups of a job: those that its volume is still owed, and its schedules. */
+export function retentionOf(state: ClusterState, job: BackupJobRecord): RetentionRules[] {
+  const owed = backupTerms(state, job.volume, job.target).map(rulesOfTerm)
+  const all = recordedRules([...owed, ...schedulesIn(state)(job)])
+  return [...new Map(all.map(one => [JSON.stringify(one), one])).values()]
 }
 
 /**
@@ -100,6 +102,7 @@ export async function expireBackups(
       chain < newest.chain &&
       others.every(one => one.chain !== chain),
   )
+  const former = new FormerChains(cluster, archive)
   let count = 0
   const refusals: unknown[] = []
   for (const start of expiredPositions(volume, chains, own, schedules)) {
@@ -108,7 +111,7 @@ export async function expireBackups(
     invariant(!isFrom(newest, start), 'retention keeps the backup that has just been completed')
     if ((await archive.lockedUntil(start)) !== null) continue
     try {
-      await archive.deleteFrom(start)
+      await former.deleteFrom(start)
       count += own.filter(one => isFrom(one, start)).length
     } catch (thrown) {
       // An object that an intruder has locked must not keep the other chains.
@@ -131,26 +134,31 @@ async function reportExpiry(cluster: ClusterPort, archive: Archive, volume: stri
 }
 
 /**
- * In an immutable target, extends the locks of `newest`, of the pinned backups and of those that `schedules`
- * keep, each with all that it builds on.
+ * Records the chains of a volume under its former names. In an immutable target, it extends the locks of
+ * `newest`, of the pinned backups and of those that `rules` keep.
  */
 export async function protectBackups(
   cluster: ClusterPort,
   archive: Archive,
   newest: NewBackup,
-  schedules: readonly RetentionRules[],
+  rules: readonly RetentionRules[],
 ): Promise<void> {
-  if (mutant('LocksNotExtended')) return
-  if (!archive.bucket.locks) return
   const state = await cluster.state()
   const { own, others } = await writtenBackups(state, archive, newest.volume, newest.of)
-  const kept = keptBackups(own, schedules)
-  const needed = own.filter(one => !one.isVoid && (kept.has(one) || isFrom(one, newest)))
+  const former = own.filter(one => one.volume !== newest.volume)
+  await new FormerChains(cluster, archive).record(newest.of, former)
+  if (!archive.bucket.locks) return
+  const kept = keptBackups(own, rules)
+  const needed = own.filter(one => kept.has(one) || isFrom(one, newest))
+  await extendLocks(archive, [...needed, ...others.filter(one => one.isPinned)])
+}
+
+/** Extends the locks of backups, which are in order, and of all that they build on. A refusal stops no other. */
+export async function extendLocks(archive: Archive, backups: readonly Entry[]): Promise<void> {
+  if (mutant('LocksNotExtended')) return
+  const present = backups.filter(one => !one.isVoid)
   const refusals: unknown[] = []
-  for (const members of Map.groupBy(
-    [...needed, ...others.filter(one => one.isPinned)],
-    one => one.chain,
-  ).values())
+  for (const members of Map.groupBy(present, one => `${one.volume}/${one.chain}`).values())
     await archive.extendLocks(members.at(-1)!).catch(thrown => refusals.push(refusalIn(thrown)))
   if (refusals.length > 0) throw refusals[0]
 }

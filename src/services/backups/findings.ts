@@ -6,9 +6,11 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import { transact } from '../../data/documents.ts'
 import {
   backupPins,
+  formerChains,
   reusedNames,
   type TargetFindings,
   targetFindings,
+  upkeeps,
 } from '../../state/documents/backup-records.ts'
 import type { Archive } from './archive.ts'
 import type { ObjectEntry } from './bucket.ts'
@@ -79,7 +81,8 @@ export class FindingLog implements Reporter {
   async forget(): Promise<void> {
     await transact(this.#cluster, state => [
       targetFindings.write(state, this.#target, undefined),
-      ...[backupPins, reusedNames].flatMap(collection =>
+      upkeeps.write(state, this.#target, undefined),
+      ...[backupPins, reusedNames, formerChains].flatMap(collection =>
         [...collection.all(state).keys()]
           .filter(name => name.startsWith(`${this.#target}/`))
           .map(name => collection.write(state, name, undefined)),

@@ -1,9 +1,9 @@
 // Tells the backups of a volume from those of an earlier volume of its name (decision 0119). A volume begins
 // a lineage, unless it continues that of the backup from which it was restored.
-import { isSameHistory, newLineage, type Origin } from '../../common/lineage.ts'
+import { isSameHistory, type Origin } from '../../common/lineage.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, VolumeRecord } from '../../data/state.ts'
-import { inheritedLineages } from '../../state/documents/backup-records.ts'
+import { inheritedLineages, lineageOf } from '../../state/documents/backup-records.ts'
 import type { Archive } from './archive.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
 import { type BackupId, writerOf } from './layout.ts'
@@ -13,9 +13,7 @@ export function originOfVolume(
   state: ClusterState,
   { id }: VolumeRecord,
 ): Origin & { lineage: string } {
-  const cluster_id = state.cluster_id.slice(0, 8)
-  const lineage = inheritedLineages.get(state, String(id)) ?? newLineage(cluster_id, id)
-  return { lineage, cluster_id, volume_id: id }
+  return { lineage: lineageOf(state, id), cluster_id: state.cluster_id.slice(0, 8), volume_id: id }
 }
 
 /** Returns what a backup states. */

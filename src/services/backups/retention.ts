@@ -4,8 +4,9 @@
 import { isDeepStrictEqual } from 'node:util'
 import { calendarPeriodAt, type Timing } from '../../common/calendar.ts'
 import { mutant } from '../../common/mutants.ts'
-import { periodsKept, spanMsOf, tiersOf } from '../../common/retention.ts'
+import { defaultKeepMin, periodsKept, spanMsOf, tiersOf } from '../../common/retention.ts'
 import type { BackupSchedule } from '../../data/state.ts'
+import type { Term } from '../schedule-rules/obligations.ts'
 import type { NamedSchedule } from '../schedule-rules/records.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
 import { type Manifest, type Position, type RetentionRules, timeIn, writerOf } from './layout.ts'
@@ -20,9 +21,6 @@ export const keepReasons = ['pinned', 'recent', 'tier', 'minimum', 'other', 'bas
 
 /** One of `keepReasons`. */
 export type KeepReason = (typeof keepReasons)[number]
-
-/** The number of intact backups that is kept, unless the schedule names another. */
-export const defaultKeepMin = 3
 
 const fullEveryMsMax = 365 * 86_400_000
 /** Bounds the number of objects that a restore and each backup have to list. */
@@ -39,18 +37,24 @@ export function defaultFullEveryMs(rules: RetentionRules): number {
 }
 
 /** Returns what a named schedule means for the job of each of its volumes. */
-export function jobScheduleOf({ keep, ...named }: NamedSchedule): JobSchedule {
-  const rules: RetentionRules = {
-    name: named.name,
-    every_ms: named.every_ms,
-    ...(named.at !== null && { at: named.at }),
-    time_zone: named.time_zone,
-    keep_ms: keep[0]!.period_ms * keep[0]!.count,
-    tiers: keep.slice(1).map(one => [one.period_ms, one.count]),
-    keep_min: named.keep_min,
-  }
+export function jobScheduleOf(named: NamedSchedule): JobSchedule {
+  const rules = rulesOfTerm({ ...named, schedule: named.name })
   const full_every_ms = named.full_every_ms ?? defaultFullEveryMs(rules)
   return { ...rules, full_every_ms, limit: named.limit }
+}
+
+/** Returns the retention that a term of an obligation asks for. */
+export function rulesOfTerm(term: Omit<Term, 'state'>): RetentionRules {
+  const { schedule, every_ms, at, time_zone, keep, keep_min } = term
+  return {
+    ...(schedule !== null && { name: schedule }),
+    every_ms,
+    ...(at !== null && { at }),
+    time_zone,
+    keep_ms: keep[0]!.period_ms * keep[0]!.count,
+    tiers: keep.slice(1).map(one => [one.period_ms, one.count]),
+    keep_min,
+  }
 }
 
 /** Returns what a manifest records of the schedules under which its backup is taken. */
@@ -166,7 +170,7 @@ function viewsOf(all: readonly Entry[]): (readonly Entry[])[] {
 
 /**
  * Returns the position in each of `chains` from which its backups are deleted. A chain that has no backup
- * in `all` is an abandoned attempt, and is deleted whole.
+ * in `all` is an abandoned attempt under the name `volume`, and is deleted whole.
  */
 export function expiredPositions(
   volume: string,
@@ -181,7 +185,7 @@ export function expiredPositions(
       members.splice(kept.get(members[0]!) === 'base' ? 0 : Infinity)
     const sequence = (members.findLast(one => kept.has(one))?.sequence ?? -1) + 1
     const hasExpired = sequence === 0 || members.some(one => one.sequence >= sequence)
-    return hasExpired ? [{ volume, chain, sequence }] : []
+    return hasExpired ? [{ volume: members[0]?.volume ?? volume, chain, sequence }] : []
   })
 }
 

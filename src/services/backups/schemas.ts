@@ -12,6 +12,11 @@ export const TargetSchema = Type.Object({
   region: Nullable(Type.String()),
   encrypted: Type.Boolean(),
   lock_ms: Nullable(Type.Integer({ description: 'for how long its backups are immutable' })),
+  locked_until: Nullable(
+    Type.String({
+      description: 'all backups that are owed or pinned are locked until at least then',
+    }),
+  ),
   as_of: Nullable(Type.String({ description: 'the time at which it shows its bucket' })),
 })
 

@@ -3,7 +3,7 @@
 import { isIP } from 'node:net'
 import { normalize } from 'node:path'
 import type { Static } from 'typebox'
-import { systemClock } from '../../common/clock.ts'
+import { type Clock, systemClock } from '../../common/clock.ts'
 import { formatInterval } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
@@ -15,9 +15,11 @@ import {
   isEncrypted,
 } from '../../data/state.ts'
 import { backupJobs, queuedSnapshots } from '../../state/backup-queue.ts'
+import { upkeeps } from '../../state/documents/backup-records.ts'
 import { urlOf, volumeById } from '../../state/sites.ts'
 import { checkCertificates } from '../credentials/certificates.ts'
 import type { SiteContext } from '../jobs/job.ts'
+import { lockInForceMs } from '../schedule-rules/obligations.ts'
 import { namedSchedules } from '../schedule-rules/records.ts'
 import { refuseLongLock } from '../volume/snapshots/guards.ts'
 import { parseAgeKey } from './age-key.ts'
@@ -71,7 +73,7 @@ interface TargetSecrets {
 export class Targets {
   readonly #context: SiteContext
   /** The view of the bucket of each target that has been opened. It is replaced when the target is. */
-  readonly #buckets = new Map<string, { sealed: string; bucket: Bucket }>()
+  readonly #buckets = new Map<string, { version: string; bucket: Bucket }>()
 
   constructor(context: SiteContext) {
     this.#context = context
@@ -114,7 +116,7 @@ export class Targets {
     }
     const target = { name, place, is_encrypted: own.key !== null, sealed: '', ...versioning }
     if (replaced) refuseUnfitReplacement(state, replaced, target)
-    const bucket = viewOf(await connect(place, own), target)
+    const bucket = viewOf(await connect(place, own), target, this.#context.clock)
     if (bucket instanceof LockedBucket) await bucket.prove()
     await checkContent(new Archive(name, bucket, keyOf(own)), wanted)
     await secrets.store(own, sealed =>
@@ -124,7 +126,7 @@ export class Targets {
     // A peer of release 1.1 leaves the documents of a target that it removes.
     const isSame = replaced && urlOf(replaced.place) === urlOf(place)
     if (!isSame) await new FindingLog(cluster, name).forget()
-    return targetView(target)
+    return targetView(await cluster.state(), target)
   }
 
   async #reportShorterLock(
@@ -145,7 +147,8 @@ export class Targets {
   }
 
   async list(): Promise<TargetView[]> {
-    return (await this.#context.cluster.state()).sites.targets.map(targetView)
+    const state = await this.#context.cluster.state()
+    return state.sites.targets.map(one => targetView(state, one))
   }
 
   /** Forgets a target, and leaves its objects. @throws ShoalError `not_found`; `busy`. */
@@ -159,12 +162,17 @@ export class Targets {
 
   /** @throws ShoalError `not_found`; the errors of `Marker.check`. */
   async open(name: string): Promise<Archive> {
-    const target = findTarget(await this.#context.cluster.state(), name)
+    const state = await this.#context.cluster.state()
+    const record = findTarget(state, name)
+    const target = { ...record, lock_ms: lockInForceMs(state, record) }
     const { place, sealed } = target
+    const version = `${target.lock_ms} ${sealed}`
     const renewal = `shoal backup target add ${name} ${urlOf(place)} --replace`
     const own = await this.#context.secrets.open<TargetSecrets>(sealed, renewal)
-    if (this.#buckets.get(name)?.sealed !== sealed)
-      this.#buckets.set(name, { sealed, bucket: viewOf(await connect(place, own), target) })
+    if (this.#buckets.get(name)?.version !== version) {
+      const bucket = viewOf(await connect(place, own), target, this.#context.clock)
+      this.#buckets.set(name, { version, bucket })
+    }
     const findings = new FindingLog(this.#context.cluster, name)
     const archive = new Archive(name, this.#buckets.get(name)!.bucket, keyOf(own), findings)
     // An empty directory is probably not mounted, whereas an empty bucket has only lost its objects.
@@ -210,8 +218,8 @@ export function refuseUnfit(
 ): void {
   if (typeof as_of_ms === 'number') throw pastError(as_of_ms)
   if (!lock_ms || everyMs === null || everyMs < lock_ms) return
-  throw new ShoalError('refused', `the locks of ${name} would end between two backups`, {
-    why: `they last ${formatInterval(lock_ms)}, and only a backup extends them`,
+  throw new ShoalError('refused', `the locks of ${name} would be shorter than the interval`, {
+    why: `they last ${formatInterval(lock_ms)}, so they would end before a missing backup is reported`,
     next: 'use a shorter --every, or add the target again with --replace and a longer --immutable-for',
   })
 }
@@ -261,9 +269,9 @@ async function connect(place: BackupPlace, { s3 }: TargetSecrets): Promise<Bucke
 }
 
 /** Only the record of a bucket has a lock or a time. */
-function viewOf(bucket: Bucket, { lock_ms, as_of_ms }: BackupTargetRecord): Bucket {
+function viewOf(bucket: Bucket, { lock_ms, as_of_ms }: BackupTargetRecord, clock: Clock): Bucket {
   if (typeof as_of_ms === 'number') return new PastBucket(bucket as S3Bucket, as_of_ms)
-  return lock_ms ? new LockedBucket(bucket as S3Bucket, lock_ms) : bucket
+  return lock_ms ? new LockedBucket(bucket as S3Bucket, lock_ms, clock) : bucket
 }
 
 function parseVersioning(
@@ -366,13 +374,9 @@ function endpointOf(place: BackupPlace): string | null {
   return place.type === 's3' ? place.endpoint : null
 }
 
-function targetView({
-  name,
-  place,
-  is_encrypted,
-  lock_ms,
-  as_of_ms,
-}: BackupTargetRecord): TargetView {
+function targetView(state: ClusterState, target: BackupTargetRecord): TargetView {
+  const { name, place, is_encrypted, lock_ms, as_of_ms } = target
+  const locks = lockInForceMs(state, target) && upkeeps.get(state, name)?.locks
   return {
     name,
     url: urlOf(place),
@@ -380,6 +384,7 @@ function targetView({
     region: place.type === 's3' ? place.region : null,
     encrypted: is_encrypted,
     lock_ms: lock_ms ?? null,
+    locked_until: locks ? new Date(locks.until_ms).toISOString() : null,
     as_of: typeof as_of_ms === 'number' ? new Date(as_of_ms).toISOString() : null,
   }
 }

@@ -5,13 +5,14 @@ import type { Static } from 'typebox'
 import { sleep } from '../../common/clock.ts'
 import type { Command, VerifyStep } from '../../data/command.ts'
 import type { ClusterState, VerifyJobRecord, VerifySchedule } from '../../data/state.ts'
-import { verifyDueMs, verifyJobId } from '../../state/sites.ts'
+import { verifyDueMs, verifyJobId, volumeById } from '../../state/sites.ts'
 import { type Attempt, type Job, type SiteContext, timeStamp, whileTicking } from '../jobs/job.ts'
 import type { Archive, Link } from './archive.ts'
-import { schedulesIn } from './backup-writer.ts'
 import { isConfirmed } from './catalog.ts'
 import { DamageLog } from './damage.ts'
+import { schedulesIn } from './expiry.ts'
 import { FindingLog } from './findings.ts'
+import { FormerChains } from './history.ts'
 import { type BackupId, fullName, type Part, type Position, partPrefix } from './layout.ts'
 import { refuseMissing } from './missing.ts'
 import { clip, mergeRanges, type Range } from './ranges.ts'
@@ -119,6 +120,8 @@ export class Verifier {
     const jobs = state.sites.backups.filter(
       one => one.target === job.target && schedulesOf(one).length > 0,
     )
+    for (const { volume } of jobs)
+      await new FormerChains(cluster, archive).check(volumeById(state, volume))
     await refuseMissing(state, jobs, archive)
     attempt.signal.throwIfAborted()
     await cluster.propose(verifyStep(job.target, { step: 'finish' }))

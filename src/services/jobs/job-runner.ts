@@ -20,7 +20,7 @@ const mirrorBackoff = new Backoff(1_000, 30_000)
 const backupBackoff = new Backoff(1_000, 300_000)
 const reportMs = 3_000
 /** The limits for each destination, so that one which hangs delays no other. */
-const runningMax = { mirror: 16, backup: 4, restore: 4, verify: 1 }
+const runningMax = { mirror: 16, backup: 4, restore: 4, verify: 1, upkeep: 1 }
 /** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
 const stateAgeMsMax = 10_000
 /** The cluster state accepts 1,024 bytes, and a character has at most three. */
@@ -147,7 +147,7 @@ export class JobRunner {
     let recorded = job.status
     const record = async (status: JobStatus) => {
       if (stop.signal.aborted || JSON.stringify(status) === JSON.stringify(recorded)) return
-      await this.#cluster.propose(job.report(status))
+      await this.#cluster.propose(await job.report(status))
       recorded = status
     }
     const recordProgress = async () => {

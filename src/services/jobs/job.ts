@@ -17,7 +17,7 @@ import type { Sessions } from '../volume/transfers/sessions.ts'
 /** Work that the cluster state asks for. An attempt may be interrupted and repeated at any point. */
 export interface Job {
   id: string
-  kind: 'mirror' | 'backup' | 'restore' | 'verify'
+  kind: 'mirror' | 'backup' | 'restore' | 'verify' | 'upkeep'
   /** The target or the cluster on which it may hang. Each has its own limit of running jobs. */
   destination: string
   /** The ID of its volume, if it has only one. */
@@ -28,7 +28,7 @@ export interface Job {
   version: string
   status: JobStatus
   /** Returns the command that records a status. */
-  report: (status: JobStatus) => Command
+  report: (status: JobStatus) => Command | Promise<Command>
   run: (attempt: Attempt) => Promise<void>
 }
 

@@ -10,22 +10,32 @@ import {
 } from '../../data/state.ts'
 import { pendingConversionOf } from '../../state/documents/pending-conversions.ts'
 import { hasMissedTwo, isMirrorLate, snapshotWith } from '../../state/sites.ts'
-import { isOfOwnSchedule } from './own-schedules.ts'
+import { copiesOf, obligationsAt, type Term } from './obligations.ts'
+import { ownSchedulesIn, type Schedule, snapshotsOfSchedule } from './own-schedules.ts'
 import {
   type NamedSchedule,
   namedSchedules,
   obstacleOf,
   protectableVolumes,
   scheduleProgress,
-  snapshotsBy,
   unitsOf,
 } from './records.ts'
 
 /** A scheduled snapshot that is still pending at this age waits for a head that cannot take it. */
 const stalledMs = 60_000
 
-/** The states of a protection, worst first. One that is `pending` has not had its first success. */
-export const coverageStates = ['unprotected', 'failing', 'overdue', 'pending', 'ok'] as const
+/**
+ * The states of a protection, worst first. One that is `lost` is owed, but has no schedule. One that is
+ * `pending` has not had its first success.
+ */
+export const coverageStates = [
+  'lost',
+  'unprotected',
+  'failing',
+  'overdue',
+  'pending',
+  'ok',
+] as const
 
 /** One of `coverageStates`. */
 export type CoverageState = (typeof coverageStates)[number]
@@ -33,12 +43,12 @@ export type CoverageState = (typeof coverageStates)[number]
 /** One schedule or mirror of a volume. */
 export interface Protection {
   kind: 'snapshot' | 'backup' | 'mirror'
-  /** The name of a named schedule, or else a description such as `every 1h`. */
+  /** The name of its schedule, or `mirror NAME`. */
   name: string
   state: CoverageState
   /** Explains `failing` and `overdue`, and a `pending` that has to wait. */
   why: string | null
-  /** Whether the failure is that of a job, which has its own finding. */
+  /** Whether a job fails or is late, which has its own finding. */
   isJobFailure?: boolean
 }
 
@@ -54,14 +64,25 @@ export interface Coverage {
 }
 
 type Verdict = Pick<Protection, 'state' | 'why' | 'isJobFailure'>
+type Judge = (schedule: Schedule, volume: VolumeRecord) => Verdict
 
 /** Returns the coverage of every volume, except for those that a mirror or a restore is writing. */
-export function coverageOf(state: ClusterState, nowMs: number): Coverage[] {
+export function coverageOf(
+  state: ClusterState,
+  nowMs: number,
+  owed = obligationsAt(state, nowMs),
+): Coverage[] {
   const jobsOf = Map.groupBy(state.sites.backups, job => job.volume)
+  const termsOf = ({ id }: VolumeRecord) => owed.get(id)?.terms ?? []
+  const verdictOf: Judge = (schedule, volume) =>
+    scheduleVerdict(schedule, volume, {
+      jobs: jobsOf.get(volume.id),
+      terms: termsOf(volume),
+      nowMs,
+    })
+  const ownOf = ownSchedulesIn(state)
   const named = Map.groupBy(
-    [...namedSchedules.all(state).values()].flatMap(one =>
-      namedProtections(state, one, jobsOf, nowMs),
-    ),
+    [...namedSchedules.all(state).values()].flatMap(one => namedProtections(state, one, verdictOf)),
     one => one.volume,
   )
   const mirrors = mirrorProtections(state, nowMs)
@@ -69,7 +90,8 @@ export function coverageOf(state: ClusterState, nowMs: number): Coverage[] {
     const jobs = jobsOf.get(volume.id) ?? []
     const protections = [
       ...(named.get(volume) ?? []).map(one => one.protection),
-      ...ownProtections(volume, jobs, nowMs),
+      ...ownOf(volume).map(one => protectionOf(one, verdictOf(one, volume))),
+      ...termsOf(volume).flatMap(term => lostProtection(volume, term)),
       ...(mirrors.has(volume.id) ? [mirrors.get(volume.id)!] : []),
     ]
     const backupTimes = jobs.flatMap(job => backupTimeMs(volume, job) ?? [])
@@ -95,25 +117,17 @@ export function backupTimeMs(
 function namedProtections(
   state: ClusterState,
   schedule: NamedSchedule,
-  jobsOf: Map<number, BackupJobRecord[]>,
-  nowMs: number,
+  verdictOf: Judge,
 ): { volume: VolumeRecord; protection: Protection }[] {
-  const { name, target, every_ms } = schedule
-  const failures = scheduleProgress.get(state, name)?.failures ?? []
-  const kind = target === null ? 'snapshot' : 'backup'
-  const verdictOf = (volume: VolumeRecord) => {
-    const own = snapshotsBy(schedule, volume)
-    if (target === null) return stallOf(own, nowMs) ?? snapshotVerdict(own, every_ms, nowMs)
-    const job = jobsOf.get(volume.id)?.find(one => one.target === target)
-    return stallOf(own, nowMs) ?? backupVerdict(volume, job, every_ms, nowMs)
-  }
+  const failures = scheduleProgress.get(state, schedule.name)?.failures ?? []
   return unitsOf(state, schedule).flatMap(volumes => {
     const failure = failures.find(one => one.volume === (schedule.group ? null : volumes[0]!.id))
     const why = obstacleOf(state, schedule, volumes) ?? failure?.message
     const converting = volumes.find(one => one.conversion || pendingConversionOf(state, one))
     return volumes.map(volume => {
-      const verdict: Verdict = why === undefined ? verdictOf(volume) : { state: 'failing', why }
-      return { volume, protection: { kind, name, ...explainedBy(converting, verdict) } }
+      const verdict: Verdict =
+        why === undefined ? verdictOf(schedule, volume) : { state: 'failing', why }
+      return { volume, protection: protectionOf(schedule, explainedBy(converting, verdict)) }
     })
   })
 }
@@ -124,23 +138,21 @@ function explainedBy(converting: VolumeRecord | undefined, verdict: Verdict): Ve
   return { ...verdict, why: `it waits while the policy or key of ${converting.name} changes` }
 }
 
-function ownProtections(
-  volume: VolumeRecord,
-  jobs: BackupJobRecord[],
-  nowMs: number,
-): Protection[] {
-  const snapshots = volume.schedules.map(({ every_ms }): Protection => {
-    const own = volume.tree.snapshots.filter(one => isOfOwnSchedule(one, every_ms))
-    const verdict = stallOf(own, nowMs) ?? snapshotVerdict(own, every_ms, nowMs)
-    return { kind: 'snapshot', name: `every ${formatInterval(every_ms)}`, ...verdict }
-  })
-  const backups = jobs.flatMap((job): Protection[] => {
-    if (!job.schedule) return []
-    const { every_ms } = job.schedule
-    const name = `every ${formatInterval(every_ms)} to ${job.target}`
-    return [{ kind: 'backup', name, ...backupVerdict(volume, job, every_ms, nowMs) }]
-  })
-  return [...snapshots, ...backups]
+function protectionOf(
+  { name, target }: Pick<Schedule, 'name' | 'target'>,
+  verdict: Verdict,
+): Protection {
+  return { kind: target === null ? 'snapshot' : 'backup', name, ...verdict }
+}
+
+function lostProtection(volume: VolumeRecord, term: Term): Protection[] {
+  if (term.state !== 'lost') return []
+  const { schedule, target } = term
+  const every = formatInterval(term.every_ms)
+  const name =
+    schedule ?? (target === null ? `${volume.name}@${every}` : `${target}/${volume.name}`)
+  const why = `it is owed ${copiesOf(term)} every ${every}, which no schedule takes`
+  return [protectionOf({ name, target }, { state: 'lost', why })]
 }
 
 function mirrorProtections(state: ClusterState, nowMs: number): Map<number, Protection> {
@@ -163,29 +175,30 @@ function stallOf(own: readonly SnapshotRecord[], nowMs: number): Verdict | null 
   return { state: 'failing', why: 'the snapshot waits for a volume that cannot serve I/O' }
 }
 
-function snapshotVerdict(own: readonly SnapshotRecord[], everyMs: number, nowMs: number): Verdict {
-  const lastMs = own.findLast(one => one.state === 'sealed')?.created_ms ?? null
-  return verdictByAge('snapshot', lastMs, everyMs, nowMs)
-}
-
-function backupVerdict(
+/** Compares the newest copy with the interval. Without one, the time since that was first owed counts. */
+function scheduleVerdict(
+  schedule: Schedule,
   volume: VolumeRecord,
-  job: BackupJobRecord | undefined,
-  everyMs: number,
-  nowMs: number,
+  { jobs, terms, nowMs }: { jobs: BackupJobRecord[] | undefined; terms: Term[]; nowMs: number },
 ): Verdict {
-  const error = job?.status.error
-  if (error) return { state: 'failing', why: error.message, isJobFailure: true }
-  return verdictByAge('backup', backupTimeMs(volume, job), everyMs, nowMs)
-}
-
-function verdictByAge(
-  what: string,
-  lastMs: number | null,
-  everyMs: number,
-  nowMs: number,
-): Verdict {
-  if (lastMs === null) return { state: 'pending', why: null }
-  if (!hasMissedTwo(nowMs - lastMs, everyMs)) return { state: 'ok', why: null }
-  return { state: 'overdue', why: `the newest ${what} is ${formatDuration(nowMs - lastMs)} old` }
+  const { target, every_ms } = schedule
+  const own = snapshotsOfSchedule(schedule, volume)
+  const job = jobs?.find(one => one.target === target)
+  const stall = stallOf(own, nowMs)
+  if (stall) return stall
+  if (job?.status.error)
+    return { state: 'failing', why: job.status.error.message, isJobFailure: true }
+  const [what, lastMs] =
+    target === null
+      ? ['snapshot', own.findLast(one => one.state === 'sealed')?.created_ms ?? null]
+      : ['backup', backupTimeMs(volume, job)]
+  const pendingMs = terms.find(one => one.target === target && one.pending_ms)?.pending_ms
+  const ageMs = nowMs - (lastMs ?? pendingMs ?? nowMs)
+  if (!hasMissedTwo(ageMs, every_ms))
+    return { state: lastMs === null ? 'pending' : 'ok', why: null }
+  if (lastMs === null)
+    return { state: 'overdue', why: `it has waited ${formatDuration(ageMs)} for a ${what}` }
+  const why = `the newest ${what} is ${formatDuration(ageMs)} old`
+  const isJobLate = Boolean(job?.base && hasMissedTwo(nowMs - job.base.started_ms, every_ms))
+  return { state: 'overdue', why, ...(isJobLate && { isJobFailure: true }) }
 }

@@ -9,6 +9,8 @@ export interface Reach {
   project?: string | null
   labels: readonly string[]
   policy: string | null
+  /** The volumes that an admin has listed, which no tenant can join. */
+  volume_ids?: readonly number[]
   group: boolean
   /** Null if it takes only snapshots. */
   target: string | null
@@ -18,7 +20,7 @@ export interface Reach {
 export function reaches(state: ClusterState, schedule: Reach, name: string): boolean {
   // An upgrade must not end the protection of any volume. `projectFindings` reports such a schedule.
   if (schedule.project === undefined) return true
-  if (schedule.project === null && !isExclusive(schedule)) return true
+  if (schedule.project === null && (schedule.volume_ids || !isExclusive(schedule))) return true
   return (projectLookup(state)(name)?.name ?? null) === schedule.project
 }
 

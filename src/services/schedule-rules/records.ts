@@ -27,6 +27,8 @@ export interface NamedSchedule extends Timing {
   labels: string[]
   /** The name of the policy that a volume must have. */
   policy: string | null
+  /** The IDs of which a volume must have one. It needs level 3, because release 1.1 would select all. */
+  volume_ids?: number[]
   /** See `Reach`. */
   project?: string | null
   /** The first tier keeps everything, and each further one the first of each of its periods. */
@@ -70,6 +72,7 @@ export function selects(
   schedule: NamedSchedule,
   volume: VolumeRecord,
 ): boolean {
+  if (schedule.volume_ids?.includes(volume.id) === false) return false
   const hasPolicy = schedule.policy === null || schedule.policy === policyName(state, volume.policy)
   const matches = hasPolicy && matchesLabels(volume.labels, schedule.labels)
   return matches && reaches(state, schedule, volume.name)

@@ -1,9 +1,9 @@
 // Finds the volumes whose snapshots or backups a change of a named schedule would delete early, as a pure
 // function of the cluster state. The commands have such a change confirmed.
-import { keepsLess, tiersOf } from '../../common/retention.ts'
+import { defaultKeepMin, keepsLess, tiersOf } from '../../common/retention.ts'
 import type { BackupSchedule, ClusterState, VolumeRecord } from '../../data/state.ts'
 import { volumeById } from '../../state/sites.ts'
-import { defaultKeepMin, jobScheduleOf } from '../backups/retention.ts'
+import { jobScheduleOf } from '../backups/retention.ts'
 import {
   backupSchedulesIn,
   type NamedSchedule,

@@ -2,16 +2,19 @@
 // `ScheduleRunner` takes the snapshots.
 
 import type { Static } from 'typebox'
-import { checkTiming, nextPeriodMs } from '../../common/calendar.ts'
+import { checkTiming, nextPeriodMs, type Timing, timingInUtc } from '../../common/calendar.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { transact } from '../../data/documents.ts'
-import { requireLevel2 } from '../../data/level.ts'
-import type { ClusterState } from '../../data/state.ts'
+import { requireLevel2, requireLevel3 } from '../../data/level.ts'
+import { type ClusterState, isActive } from '../../data/state.ts'
 import { findProject } from '../../state/documents/projects.ts'
+import { findVolume } from '../../state/lookups.ts'
+import { volumeById } from '../../state/sites.ts'
 import { findTarget, refuseUnfit } from '../backups/targets.ts'
 import { coverageOf, coverageStates } from '../schedule-rules/coverage.ts'
+import { ownSchedulesIn } from '../schedule-rules/own-schedules.ts'
 import {
   type NamedSchedule,
   namedSchedules,
@@ -30,8 +33,15 @@ import type { CoverageSchema } from './schemas.ts'
 const nameLengthMax = 40
 const schedulesMax = 256
 
+/** A schedule as the operator states it. With `only`, it selects none but the volumes of these names. */
+export interface NewSchedule extends Omit<NamedSchedule, 'volume_ids'> {
+  only?: string[]
+}
+
 /** A schedule with the volumes that it selects now. */
-export interface NamedScheduleView extends NamedSchedule {
+export interface NamedScheduleView extends NewSchedule {
+  /** Set for the schedule of a single volume, or of a mirror. */
+  kind?: 'own' | 'mirror'
   volumes: string[]
   next_at: string
 }
@@ -54,9 +64,11 @@ export class NamedSchedules {
     this.#cluster = cluster
   }
 
-  async list(): Promise<NamedScheduleView[]> {
+  /** Lists the named schedules. `withAll` adds those of single volumes, and of the mirrors that send. */
+  async list(withAll = false): Promise<NamedScheduleView[]> {
     const [state, nowMs] = await Promise.all([this.#cluster.state(), this.#cluster.nowMs()])
-    return [...namedSchedules.all(state).values()].map(one => viewOf(state, one, nowMs))
+    const named = [...namedSchedules.all(state).values()].map(one => viewOf(state, one, nowMs))
+    return withAll ? [...named, ...ownViews(state, nowMs), ...mirrorViews(state, nowMs)] : named
   }
 
   /**
@@ -64,10 +76,10 @@ export class NamedSchedules {
    * @throws ShoalError `usage`; `not_found` for its target, policy or project; `unsupported` at level 1; `refused` if it
    *   could not capture the volumes that it selects now.
    */
-  async set(wanted: NamedSchedule, isDryRun: boolean): Promise<NamedScheduleView & ScheduleChange> {
+  async set(wanted: NewSchedule, isDryRun: boolean): Promise<NamedScheduleView & ScheduleChange> {
     const state = await this.#cluster.state()
     const old = namedSchedules.get(state, wanted.name)
-    const schedule = normalized(withProject(wanted, old))
+    const schedule = normalized(withProject(withIds(state, wanted), old))
     const changed = JSON.stringify(old) !== JSON.stringify(schedule)
     if (changed) checkSchedule(state, schedule)
     const shortens = changed ? shortenedVolumes(state, schedule) : []
@@ -114,12 +126,50 @@ export class NamedSchedules {
 }
 
 function viewOf(state: ClusterState, schedule: NamedSchedule, nowMs: number): NamedScheduleView {
+  const { volume_ids: ids, ...fields } = schedule
+  const listed = ids && state.volumes.filter(one => isActive(one) && ids.includes(one.id))
   return {
-    ...schedule,
+    ...fields,
+    ...(listed && { only: listed.map(one => one.name) }),
     project: schedule.project ?? null,
     volumes: selectedVolumes(state, schedule).map(one => one.name),
-    next_at: new Date(nextPeriodMs(schedule, nowMs)).toISOString(),
+    next_at: nextAt(schedule, nowMs),
   }
+}
+
+function nextAt(timing: Timing, nowMs: number): string {
+  return new Date(nextPeriodMs(timing, nowMs)).toISOString()
+}
+
+function ownViews(state: ClusterState, nowMs: number): NamedScheduleView[] {
+  const ownOf = ownSchedulesIn(state)
+  return state.volumes.filter(isActive).flatMap(volume =>
+    ownOf(volume).map(({ isOwn: _, volume_ids: __, ...fields }) => {
+      const names = { only: [volume.name], volumes: [volume.name] }
+      return { ...fields, kind: 'own', ...names, next_at: nextAt(fields, nowMs) }
+    }),
+  )
+}
+
+/** The `target` of a mirror is the other cluster, which decides how long it keeps the points. */
+function mirrorViews(state: ClusterState, nowMs: number): NamedScheduleView[] {
+  const sending = state.sites.mirrors.filter(one => one.state.role === 'primary')
+  return sending.map(({ name, partner_name, volumes: ids, settings: { every_ms, limit } }) => {
+    const [volumes, timing] = [ids.map(id => volumeById(state, id).name), timingInUtc(every_ms)]
+    return {
+      ...{ name, kind: 'mirror', labels: [], policy: null, only: volumes, volumes, ...timing },
+      ...{ keep: [], group: ids.length > 1, freeze: false, lock_ms: null, target: partner_name },
+      ...{ keep_min: null, full_every_ms: null, limit, decrypt: false },
+      next_at: nextAt(timing, nowMs),
+    }
+  })
+}
+
+function withIds(state: ClusterState, { only, ...fields }: NewSchedule): NamedSchedule {
+  if (!only) return fields
+  requireLevel3(state, 'named schedules of listed volumes')
+  const ids = new Set(only.map(name => findVolume(state, name).id))
+  return { ...fields, volume_ids: [...ids].sort((one, other) => one - other) }
 }
 
 /** A schedule of release 1.1 keeps its reach when a script replaces it, unless that names a project. */

@@ -15,6 +15,7 @@ import { isTransferExport } from '../../state/exports/transfer-exports.ts'
 import { isLocked } from '../../state/locks.ts'
 import { backupJobId } from '../../state/sites.ts'
 import { backupTimeMs } from '../schedule-rules/coverage.ts'
+import { snapshotTerms, type Term } from '../schedule-rules/obligations.ts'
 import {
   type NamedSchedule,
   namedSchedules,
@@ -76,7 +77,7 @@ export function planSchedules(state: ClusterState, nowMs: number): SchedulePlan 
       if (state.clock.suspended_ms !== null) continue
       const surplus =
         target === null
-          ? surplusSnapshots(schedule, volumes)
+          ? surplusSnapshots(schedule, volumes, owedBy(state, schedule, volumes))
           : volumes.map(volume => supersededSnapshots(state, schedule, jobOf(volume)))
       const deletion = surplus.flatMap((own, at) =>
         own.filter(mayDelete).map((one): [number, number] => [volumes[at]!.id, one.id]),
@@ -86,6 +87,16 @@ export function planSchedules(state: ClusterState, nowMs: number): SchedulePlan 
     plan.nextMs = Math.min(plan.nextMs, nextPeriodMs(schedule, nowMs))
   }
   return plan
+}
+
+/** Returns the distinct terms that a schedule of snapshots has given these volumes. */
+export function owedBy(
+  state: ClusterState,
+  { name, every_ms, target }: NamedSchedule,
+  volumes: readonly VolumeRecord[],
+): Term[] {
+  const all = target === null ? snapshotTerms(state, { schedule: name, every_ms }, volumes) : []
+  return [...new Map(all.map(one => [JSON.stringify(one), one])).values()]
 }
 
 /** Only the current period counts, so an outage causes no burst. A time in the future was wrong. */
@@ -130,17 +141,19 @@ function soleHolder(state: ClusterState, volumes: readonly VolumeRecord[]): numb
 }
 
 /**
- * Returns the snapshots of each volume that no tier keeps. A group is kept or deleted as a whole, and
- * periods without a snapshot do not count.
+ * Returns the snapshots of each volume that neither the schedule nor the terms `owed` keep. A group is kept
+ * or deleted as a whole, and periods without a snapshot do not count.
  */
 export function surplusSnapshots(
   schedule: NamedSchedule,
   volumes: readonly VolumeRecord[],
+  owed: readonly Term[] = [],
 ): SnapshotRecord[][] {
   const isRetained = (one: SnapshotRecord) => one.state === 'sealed' && !queuedBackupOf(one)
   const own = volumes.map(volume => snapshotsBy(schedule, volume).filter(isRetained))
   const all = own.flat().sort((one, other) => one.id - other.id)
-  const keptGroups = new Set(keptSnapshots(all, schedule).map(one => one.group))
+  const kept = [schedule, ...owed].flatMap(retention => keptSnapshots(all, retention))
+  const keptGroups = new Set(kept.map(one => one.group))
   return own.map(snapshots => snapshots.slice(0, -1).filter(one => !keptGroups.has(one.group)))
 }
 

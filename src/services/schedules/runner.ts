@@ -20,7 +20,7 @@ import {
 } from '../schedule-rules/records.ts'
 import { newIdentity } from '../volume/snapshots/cut.ts'
 import { readIndexUsage, refuseFullIndex } from '../volume/snapshots/space.ts'
-import { type Capture, planSchedules } from './plan.ts'
+import { type Capture, owedBy, planSchedules } from './plan.ts'
 
 const passGapMs = { min: 500, max: 60_000 }
 /** Spreads the work of many volumes that are due at the same time. */
@@ -180,7 +180,8 @@ export class ScheduleRunner {
     if (schedule.target === null)
       for (const volume of volumes) refuseScheduledSnapshot(state, volume)
     // A limit that was lowered later shortens the locks, but must not stop the schedule.
-    const lock_ms = Math.min(schedule.lock_ms ?? 0, longestLockMs(state, volumes)) || null
+    const locksMs = [schedule, ...owedBy(state, schedule, volumes)].map(one => one.lock_ms ?? 0)
+    const lock_ms = Math.min(Math.max(...locksMs), longestLockMs(state, volumes)) || null
     const freeze = schedule.freeze && volumes.some(one => one.attachments.length > 0)
     if (!schedule.group && !freeze) {
       // It stays pending while the head is down, and holds no resources here meanwhile.

@@ -1,6 +1,8 @@
 // The documents in which the cluster keeps what it knows about backups, and cannot leave to their target.
 // An intruder can write there (decision 0118).
+import { newLineage } from '../../common/lineage.ts'
 import { Collection } from '../../data/documents.ts'
+import type { ClusterState, JobError } from '../../data/state.ts'
 
 /** What the readers of a target have found. Each list has only the first few. */
 export interface TargetFindings {
@@ -23,3 +25,25 @@ export const inheritedLineages = new Collection<string>('backup-lineage')
 
 /** The ID of the volume whose newest backup a restore would refuse as a new one, by `TARGET/VOLUME`. */
 export const reusedNames = new Collection<number>('backup-reused-name')
+
+/** The last backup of each chain that a volume has under its former names, by `TARGET/VOLUME_ID`. */
+export const formerChains = new Collection<
+  { volume: string; chain: string; sequence: number; snapshot: string }[]
+>('backup-former-chains')
+
+/** What the upkeep of a target has done (src/services/backups/upkeep.ts). */
+export interface Upkeep {
+  /** Every backup that is kept is locked until this wall-clock time, for a lock of `lock_ms`. */
+  locks?: { until_ms: number; lock_ms: number }
+  /** The cluster time at which the newest backup had started when the configuration was saved. */
+  saved_ms?: number
+  error?: JobError
+}
+
+/** By the name of the target. */
+export const upkeeps = new Collection<Upkeep>('backup-upkeep')
+
+/** Returns the lineage that the next backup of the volume with this ID will state. */
+export function lineageOf(state: ClusterState, id: number): string {
+  return inheritedLineages.get(state, String(id)) ?? newLineage(state.cluster_id.slice(0, 8), id)
+}

@@ -4,10 +4,12 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import type { ClusterState } from '../../../src/data/state.ts'
 import { type BackupObject, native, unwrap } from '../../../src/native.ts'
 import { parseAgeKey } from '../../../src/services/backups/age-key.ts'
 import { before } from '../../helpers/before.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
+import { askData } from '../../helpers/cluster/data-socket.ts'
 import { noise, Site } from '../../helpers/cluster/site.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { goldenImage, goldenKey, goldenTargets } from '../../helpers/fixtures/golden-backups.ts'
@@ -306,6 +308,69 @@ test('retention deletes no good backup for forged notes, names and keys, or for 
     taken.map(one => [one, 'ok']),
   )
   await removeTarget('kept')
+})
+
+const rename = (name: string, to: string) =>
+  site.api.call('volume.rename', { params: { name }, body: { name: to } })
+
+test('the locks are extended after a rename, a deletion and a shorter setting', async () => {
+  await addTarget('owed', 'owed', { lock_ms: 200 * dayMs })
+  const image = await createFilled('first', 9)
+  const rules = { every_ms: 100 * dayMs, keep_ms: 900 * dayMs, full_every_ms: null, limit: null }
+  await site.api.call('backup.schedule', { body: { volume: 'first', target: 'owed', ...rules } })
+  await settle(() => jobOf('first'))
+  await until('the obligation', async () => {
+    const { documents } = await askData<ClusterState>(site.peer('p1').dir, 'state.get')
+    return documents.some(one => one.body.includes('s3://bucket/owed'))
+  })
+  const objects = s3.find('^owed/(data|manifests)/')
+  const untilLocked = async (days: number) => {
+    await addTarget('owed', 'owed', { lock_ms: days * dayMs })
+    const endMs = Date.now() + (days - 1) * dayMs
+    await until('the upkeep', async () => {
+      const target = (await site.api.call('backup_target.list')).find(one => one.name === 'owed')
+      return Date.parse(target!.locked_until ?? '') > endMs
+    })
+    assert.ok(objects.every(one => one.lock!.endMs > endMs))
+  }
+  await rename('first', 'second')
+  await untilLocked(260)
+  await assertRestores(image, 'owed', 'second')
+  await site.api.call('volume.delete', { params: { name: 'second' } })
+  await untilLocked(340)
+  await addTarget('owed', 'owed', { lock_ms: null })
+  const body = { target: 'owed', volume: 'first', snapshot: null, dry_run: false }
+  assert.match(
+    (await failure(site.api.call('backup.delete', { body }), 'refused')).message,
+    'locked',
+  )
+})
+
+test('the backups under a former name are listed and expire, and their loss is reported', async () => {
+  await addTarget('moved', 'moved', {})
+  await createFilled('early', 10)
+  const taken = [await backUp('early', 'moved'), await backUp('early', 'moved', true)]
+  await rename('early', 'late')
+  taken.push(await backUp('late', 'moved'))
+  const listed = async () =>
+    await site.api.call('backup.list', { params: { name: 'moved' }, query: { volume: 'late' } })
+  assert.equal(
+    (await listed()).map(one => one.snapshot),
+    taken,
+  )
+  const rules = { every_ms: 1_000, keep_ms: 1_000, full_every_ms: dayMs, limit: null }
+  await site.api.call('backup.schedule', { body: { volume: 'late', target: 'moved', ...rules } })
+  await until('the expiry', async () => (await listed())[0]!.snapshot !== taken[0])
+  await site.api.call('backup.unschedule', { params: { volume: 'late', target: 'moved' } })
+  await settle(() => jobOf('late'))
+  assert.equal(await findingsOf('moved'), [])
+  await rename('late', 'last')
+  await backUp('last', 'moved')
+  s3.remove(s3.find('^moved/manifests/late/'))
+  await backUp('last', 'moved')
+  assert.equal(await findingsOf('moved'), ['backup_missing'])
+  await verify('moved', 'last')
+  assert.equal(await findingsOf('moved'), [])
 })
 
 test('a chain that disappears is reported, unless Shoal has deleted it', async () => {

@@ -267,7 +267,7 @@ test('the peer that has all devices freezes them, unless it is down', () => {
 })
 
 test('late, stalled and failed snapshots are warnings', () => {
-  const { a, b, store, settle, statesAt, codesAt } = world()
+  const { state, a, b, store, settle, statesAt, codesAt } = world()
   settle(0)
   assert.equal([codesAt(2), codesAt(2.1)], [[], ['snapshot_late']])
   settle(3)
@@ -277,7 +277,7 @@ test('late, stalled and failed snapshots are warnings', () => {
   store('schedule-progress/s', { failures: [{ volume: b.id, message: 'no room' }] })
   assert.equal(statesAt(3.1), ['unprotected', 'failing', 'unprotected'])
   b.labels = {}
-  assert.equal(codesAt(3.1), [])
+  assert.match(scheduleFindings(state, startMs)[0]!.message, 'selects no volume')
 })
 
 test('a new key deletes no snapshot that a group backup or a lost block needs', () => {

@@ -1,7 +1,7 @@
 // The section `[[schedule]]` of a cluster file: the schedules that select volumes by label or policy.
 import { defaults } from '../../../common/defaults.ts'
 import { ShoalError } from '../../../common/errors.ts'
-import { describeShortening, keepsLess } from '../../../common/retention.ts'
+import { defaultKeepMin, describeShortening, keepsLess } from '../../../common/retention.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, type Entry, required, type Step } from '../kind.ts'
 
@@ -9,6 +9,7 @@ const fields = {
   name: is.name('schedule'),
   labels: is.set(is.text),
   policy: is.orNone(is.text, 'any'),
+  volumes: is.orNone(is.set(is.text), 'any'),
   project: is.orNone(is.name('project')),
   every: is.duration,
   at: is.orNone(is.textual(text => text.toLowerCase(), String)),
@@ -24,8 +25,6 @@ const fields = {
   decrypt: is.flag,
 }
 
-/** The number of intact backups that a schedule keeps by default. */
-const keepMinDefault = 3
 const undecidedCodes = ['not_found', 'refused', 'conflict', 'denied']
 
 /** The kind. */
@@ -41,25 +40,31 @@ export const namedSchedules = defineKind({
         ...{ name, policy, at, time_zone, keep, group, freeze, target, keep_min, limit },
         labels: one.labels.toSorted(),
         project: one.project ?? null,
+        volumes: one.only?.toSorted(),
         every: one.every_ms,
         lock_for: one.lock_ms,
         full_every: one.full_every_ms,
         decrypt: one.decrypt,
       }
     }),
-  references: ({ policy, target, project }) => [
+  // A schedule without a list has no such key, so that its dump fits a cluster at level 2.
+  adjust: ({ volumes }, current) => ({
+    volumes: current.volumes ? volumes : (volumes ?? undefined),
+  }),
+  references: ({ policy, target, project, volumes }) => [
+    ...(volumes ?? []).map((name): [string, string] => ['volume', name]),
     ['project', project ?? undefined],
     ['policy', policy === defaults.policyName ? undefined : (policy ?? undefined)],
     ['backup_target', target ?? undefined],
   ],
   create: (wanted, context) => {
     // A schedule that selects every volume must say so, with an empty list.
-    if (!wanted.policy && !wanted.project) required(wanted.labels, 'labels')
+    if (!wanted.policy && !wanted.project && !wanted.volumes) required(wanted.labels, 'labels')
     return setSchedule(wanted, context)
   },
   change: async (current, changes, context) => {
     const next = { ...current, ...changes }
-    const hasLowerMin = (next.keep_min ?? keepMinDefault) < (current.keep_min ?? keepMinDefault)
+    const hasLowerMin = (next.keep_min ?? defaultKeepMin) < (current.keep_min ?? defaultKeepMin)
     const isShorter = hasLowerMin || keepsLess(current.keep!, next.keep!)
     const step = await setSchedule(next, context)
     return isShorter ? { ...step, risk: `shorten the retention of schedule ${current.name}` } : step
@@ -76,6 +81,7 @@ async function setSchedule(wanted: Entry<typeof fields, 'name'>, { api }: Contex
   const body = {
     ...{ name, labels, policy, at, time_zone, group, freeze, target, keep_min, limit, decrypt },
     ...(wanted.project && { project: wanted.project }),
+    ...(wanted.volumes && { only: wanted.volumes }),
     every_ms: required(wanted.every, 'every'),
     keep: required(wanted.keep, 'keep'),
     lock_ms: wanted.lock_for ?? null,

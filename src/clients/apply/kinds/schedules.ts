@@ -4,6 +4,9 @@ import { keepsLess } from '../../../common/retention.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, type Entry, required } from '../kind.ts'
 
+/** A file that lacks an entry by mistake must not end the protection of a volume without a warning. */
+const keepOwed = { keep_owed: true }
+
 const snapshotFields = {
   volume: is.text,
   every: is.duration,
@@ -35,7 +38,10 @@ export const snapshotSchedules = defineKind({
   }),
   remove: ({ volume, every }, { api }) => ({
     run: () =>
-      api.call('schedule.remove', { params: { name: volume }, query: { every_ms: every } }),
+      api.call('schedule.remove', {
+        params: { name: volume },
+        query: { every_ms: every, ...keepOwed },
+      }),
   }),
 })
 
@@ -95,7 +101,7 @@ export const backupSchedules = defineKind({
     }
   },
   remove: ({ volume, target }, { api }) => ({
-    run: () => api.call('backup.unschedule', { params: { volume, target } }),
+    run: () => api.call('backup.unschedule', { params: { volume, target }, query: keepOwed }),
   }),
 })
 

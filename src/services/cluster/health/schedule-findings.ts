@@ -1,38 +1,70 @@
-// Health findings about schedules that cannot take their snapshots. The failures and delays of the backups
-// themselves are in `site-findings.ts`.
+// Health findings that compare what the volumes are owed with their schedules and their copies. The failures
+// and delays of the backup jobs themselves are in `site-findings.ts`.
 
 import type { ClusterState } from '../../../data/state.ts'
 import { coverageOf } from '../../schedule-rules/coverage.ts'
-import { namedSchedules } from '../../schedule-rules/records.ts'
+import { copiesOf, type Obligation, obligationsAt } from '../../schedule-rules/obligations.ts'
+import { type NamedSchedule, namedSchedules, selects } from '../../schedule-rules/records.ts'
 import type { Finding } from './status.ts'
 
 /** Returns the findings at the cluster time `nowMs`. All volumes share one for each code. */
 export function scheduleFindings(state: ClusterState, nowMs: number): Finding[] {
-  const all = coverageOf(state, nowMs).flatMap(({ volume, protections }) =>
-    protections.map(one => ({ ...one, volume: volume.name })),
+  const owed = obligationsAt(state, nowMs)
+  const all = coverageOf(state, nowMs, owed).flatMap(({ volume, protections }) =>
+    protections.filter(one => !one.isJobFailure).map(one => ({ ...one, volume: volume.name })),
   )
-  const describe = ([first, ...others]: typeof all) =>
-    `the schedule "${first!.name}" of ${first!.volume} is ${first!.state}: ${first!.why}` +
-    (others.length > 0 ? `; and ${others.length} more` : '')
-  const failing = all.filter(one => one.state === 'failing' && !one.isJobFailure)
-  const late = all.filter(one => one.state === 'overdue' && one.kind === 'snapshot')
-  const next = 'shoal schedule status --problems'
-  const findings = missingPolicyFindings(state)
-  if (failing.length > 0)
-    findings.push({ health: 'warn', code: 'schedule_failed', message: describe(failing), next })
-  if (late.length > 0)
-    findings.push({ health: 'warn', code: 'snapshot_late', message: describe(late), next })
-  return findings
+  const problems = 'shoal schedule list --volumes --problems'
+  const finding = (code: string, [first, ...others]: typeof all, next = problems): Finding[] => {
+    if (!first) return []
+    const message = `the schedule "${first.name}" of ${first.volume} is ${first.state}: ${first.why}`
+    return [{ health: 'warn', code, message: message + andMore(others), next }]
+  }
+  const inState = (wanted: string) => all.filter(one => one.state === wanted)
+  const late = (kind: string) => inState('overdue').filter(one => one.kind === kind)
+  const lost = inState('lost')
+  const release = `give it its label or its schedule back; or, to accept the loss: shoal schedule release ${lost[0]?.volume}`
+  return [
+    ...finding('protection_lost', lost, release),
+    ...shorteningFindings(owed),
+    ...[...namedSchedules.all(state).values()].flatMap(one => selectorFindings(state, one)),
+    ...finding('schedule_failed', inState('failing')),
+    ...finding('snapshot_late', late('snapshot')),
+    ...finding('backup_late', late('backup')),
+  ]
+}
+
+function andMore(others: readonly unknown[]): string {
+  return others.length > 0 ? `; and ${others.length} more` : ''
+}
+
+function shorteningFindings(owed: Map<number, Obligation>): Finding[] {
+  const all = [...owed.values()].flatMap(({ names, terms }) =>
+    terms.filter(one => one.state === 'shortened').map(term => ({ name: names.at(-1)!, term })),
+  )
+  const [first, ...others] = all.sort((one, other) => one.term.until_ms! - other.term.until_ms!)
+  if (!first) return []
+  const { name, term } = first
+  const time = new Date(term.until_ms!).toISOString().replace(/\.\d+Z$/, 'Z')
+  const message = `from ${time} on, the ${copiesOf(term)} of ${name} are kept or locked for a shorter time`
+  const accept =
+    term.lock_ms === null
+      ? `to apply it now: shoal schedule release ${name}`
+      : 'otherwise wait, because a lock protects them'
+  const next = `if that is not intended, check "shoal history" and set the earlier values again; ${accept}`
+  return [
+    { health: 'warn', code: 'protection_shortened', message: message + andMore(others), next },
+  ]
 }
 
 /** Such a schedule selects no volume, so the protection of none shows it. */
-function missingPolicyFindings(state: ClusterState): Finding[] {
-  return [...namedSchedules.all(state).values()]
-    .filter(({ policy }) => policy !== null && !state.policies.some(one => one.name === policy))
-    .map(({ name, policy }) => ({
-      health: 'warn',
-      code: 'schedule_failed',
-      message: `the schedule "${name}" selects policy ${policy}, which does not exist`,
-      next: `add it again with another --policy, or remove it: shoal schedule remove ${name}`,
-    }))
+function selectorFindings(state: ClusterState, schedule: NamedSchedule): Finding[] {
+  const { name, policy, labels } = schedule
+  const lacksPolicy = policy !== null && !state.policies.some(one => one.name === policy)
+  // A schedule of all volumes, or of a policy, cannot be misspelled.
+  const isEmpty = labels.length > 0 && !state.volumes.some(one => selects(state, schedule, one))
+  if (!lacksPolicy && !isEmpty) return []
+  const what = lacksPolicy ? `policy ${policy}, which does not exist` : 'no volume'
+  const message = `the schedule "${name}" selects ${what}`
+  const next = `correct its selector or the labels of the volumes, or remove it: shoal schedule remove ${name}`
+  return [{ health: 'warn', code: 'schedule_failed', message, next }]
 }

@@ -4,12 +4,13 @@ import { formatDuration } from '../../../common/duration.ts'
 import { mutant } from '../../../common/mutants.ts'
 import type {
   BackupJobRecord,
+  BackupTargetRecord,
   ClusterState,
   MirrorRecord,
   RestoreJobRecord,
   VerifyJobRecord,
 } from '../../../data/state.ts'
-import { reusedNames, targetFindings } from '../../../state/documents/backup-records.ts'
+import { reusedNames, targetFindings, upkeeps } from '../../../state/documents/backup-records.ts'
 import {
   isBackupLate,
   isMirrorLate,
@@ -17,14 +18,17 @@ import {
   mirrorLagMs,
   volumeById,
 } from '../../../state/sites.ts'
+import { lockInForceMs } from '../../schedule-rules/obligations.ts'
 import { backupSchedulesIn, type NamedSchedule } from '../../schedule-rules/records.ts'
 import type { Finding } from './status.ts'
 
 /** One outage of a site affects all of its jobs, which must not crowd out the other findings. */
 const findingsPerCodeMax = 3
+/** The runner of the jobs looks for due ones at least this often. */
+const upkeepGraceMs = 60_000
 
-/** Returns the findings at the cluster time `nowMs`. */
-export function siteFindings(state: ClusterState, nowMs: number): Finding[] {
+/** Returns the findings at the cluster time `nowMs`. Locks end by the wall clocks, which are `offsetMs` ahead. */
+export function siteFindings(state: ClusterState, nowMs: number, offsetMs = 0): Finding[] {
   const { mirrors, backups, restores } = state.sites
   const namedOf = backupSchedulesIn(state)
   const all = [
@@ -33,6 +37,7 @@ export function siteFindings(state: ClusterState, nowMs: number): Finding[] {
     ...damageFindings(state),
     ...[...reusedNames.all(state).keys()].map(reuseNotice),
     ...state.sites.targets.flatMap(({ name }) => readerFindings(state, name)),
+    ...state.sites.targets.flatMap(target => upkeepFinding(state, target, nowMs + offsetMs) ?? []),
     ...state.sites.verifications.flatMap(job => verifyFinding(job, nowMs) ?? []),
     ...restores.flatMap(job => restoreFinding(state, job) ?? []),
   ]
@@ -148,6 +153,26 @@ function readerFindings(state: ClusterState, target: string): Finding[] {
     message: `backup target ${target} has objects that Shoal has not written, such as ${example}`,
     next: `replace its credentials; then continue in a new target, or delete those objects and run: shoal backup verify ${target}`,
   })
+}
+
+/** The job extends the locks after a quarter of their length, and is late after half of it. */
+function upkeepFinding(
+  state: ClusterState,
+  target: BackupTargetRecord,
+  wallMs: number,
+): Finding | undefined {
+  const { locks, error } = upkeeps.get(state, target.name) ?? {}
+  const isLate = locks && locks.until_ms - wallMs + upkeepGraceMs < locks.lock_ms / 2
+  const isLocked = (error || isLate) && locks && lockInForceMs(state, target) !== null
+  const end = isLocked && `its locks end at ${new Date(locks.until_ms).toISOString()}`
+  if (!error && !end) return undefined
+  const what = error ? `is retrying: ${error.message}` : 'is late'
+  return {
+    health: 'warn',
+    code: error ? 'backup_failed' : 'backup_late',
+    message: [`the upkeep of backup target ${target.name} ${what}`, end || []].flat().join('; '),
+    next: error?.next ?? 'check that the voters can reach it: shoal backup status',
+  }
 }
 
 function verifyFinding(job: VerifyJobRecord, nowMs: number): Finding | undefined {

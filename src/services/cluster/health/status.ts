@@ -247,7 +247,7 @@ export function clusterStatus(reported: StatusInput): StatusView {
     ...noSpaceFindings(input.movement),
     ...snapshotSpaceFindings(state),
     ...pausedTaskFindings(state),
-    ...siteFindings(state, input.time?.time_ms ?? state.time_ms),
+    ...siteFindings(state, input.time?.time_ms ?? state.time_ms, input.time?.offset_ms ?? 0),
     ...scheduleFindings(state, input.time?.time_ms ?? state.time_ms),
     ...accessFindings(state),
     ...keyFindings(state, input.time?.time_ms ?? state.time_ms),

@@ -17,6 +17,7 @@ import { isLocked } from '../../../state/locks.ts'
 import { hasKeptSnapshots } from '../../../state/lookups.ts'
 import { heldSnapshots, reservedVolumes } from '../../../state/sites.ts'
 import { longestLockMs } from '../../cluster/projects/records.ts'
+import { snapshotTerms, type Term } from '../../schedule-rules/obligations.ts'
 import { isOfOwnSchedule, scheduledPrefix } from '../../schedule-rules/own-schedules.ts'
 
 /** A group of this age is overdue. No request waits for one that long. */
@@ -60,7 +61,7 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
       if (pending.schedule_ms !== null) plan.overdue.push({ volume, group: pending.group })
       else if (!plan.abort.includes(pending.group)) plan.abort.push(pending.group)
     }
-    const expired = state.clock.suspended_ms === null ? expiredSnapshots(volume, nowMs) : []
+    const expired = state.clock.suspended_ms === null ? expiredSnapshots(state, volume, nowMs) : []
     const snapshots = expired.filter(
       one =>
         !isLocked(one, nowMs) && !attached.has(one.id) && !held.has(`${volume.id}/${one.identity}`),
@@ -80,7 +81,8 @@ function dueSnapshots(
   volume: VolumeRecord,
   nowMs: number,
 ): Housekeeping['take'] {
-  return volume.schedules.flatMap(({ every_ms, lock_ms }) => {
+  return volume.schedules.flatMap(schedule => {
+    const { every_ms } = schedule
     const startMs = nowMs - (nowMs % every_ms)
     const [first, end] = [startMs, startMs + every_ms].map(ms => scheduledName(every_ms, ms))
     const named = volume.tree.snapshots.filter(({ name }) => name >= first! && name < end!)
@@ -89,10 +91,16 @@ function dueSnapshots(
     // After the time was set back, snapshots from before then have the names of the coming intervals.
     const isMisnamed = (one: SnapshotRecord) => state.clock.steps > 0 && one.created_ms < startMs
     if (named.some(one => one.name === name || !isMisnamed(one))) return []
+    const locksMs = [schedule, ...owedBy(state, volume, schedule)].map(one => one.lock_ms ?? 0)
     // A limit that was lowered later shortens the locks, but must not stop the schedule.
-    const lockMs = lock_ms === null ? 0 : Math.min(lock_ms, longestLockMs(state, [volume]))
+    const lockMs =
+      Math.max(...locksMs) && Math.min(Math.max(...locksMs), longestLockMs(state, [volume]))
     return [{ volume, name, every_ms, lock_ms: lockMs > 0 ? lockMs : null }]
   })
+}
+
+function owedBy(state: ClusterState, volume: VolumeRecord, { every_ms }: ScheduleRecord): Term[] {
+  return snapshotTerms(state, { schedule: null, every_ms }, [volume])
 }
 
 /** Returns a name with the time in UTC, as in `auto-1h-20300131-140000`. Names sort by time. */
@@ -101,11 +109,17 @@ function scheduledName(everyMs: number, timeMs: number): string {
   return `${scheduledPrefix(everyMs)}${time.replace(/[-:]/g, '').replace('T', '-')}`
 }
 
-function expiredSnapshots(volume: VolumeRecord, nowMs: number): SnapshotRecord[] {
+function expiredSnapshots(
+  state: ClusterState,
+  volume: VolumeRecord,
+  nowMs: number,
+): SnapshotRecord[] {
   const all = snapshotsOf(volume)
   return [
     ...all.filter(one => one.expires_ms !== null && one.expires_ms <= nowMs),
-    ...volume.schedules.flatMap(schedule => surplusOf(schedule, all)),
+    ...volume.schedules.flatMap(schedule =>
+      surplusOf(schedule, owedBy(state, volume, schedule), all),
+    ),
   ]
 }
 
@@ -113,10 +127,15 @@ function expiredSnapshots(volume: VolumeRecord, nowMs: number): SnapshotRecord[]
  * Returns the snapshots of a schedule that no tier keeps. Periods without a snapshot do not count, so
  * an outage does not age the existing ones out. The newest is always kept.
  */
-function surplusOf({ every_ms, keep }: ScheduleRecord, all: SnapshotRecord[]): SnapshotRecord[] {
+function surplusOf(
+  { every_ms, keep }: ScheduleRecord,
+  owed: Term[],
+  all: SnapshotRecord[],
+): SnapshotRecord[] {
   const own = all.filter(one => isOfOwnSchedule(one, every_ms))
   const tiers = keep.map(([period_ms, count]) => ({ period_ms, count }))
-  const kept = new Set(keptSnapshots(own, { ...timingInUtc(every_ms), keep: tiers }))
+  const retentions = [{ ...timingInUtc(every_ms), keep: tiers }, ...owed]
+  const kept = new Set(retentions.flatMap(one => keptSnapshots(own, one)))
   return own.slice(0, -1).filter(one => !kept.has(one))
 }
 

@@ -1,0 +1,85 @@
+// Implements `shoal schedule add` without a name, which sets a schedule in the records of one volume. Its routes
+// work at every cluster level, and for a token with a prefix.
+import { isDeepStrictEqual } from 'node:util'
+import type { ApiClient } from '../api/client.ts'
+import type { Reply } from '../api/contract.ts'
+import { nextPeriodMs } from '../common/calendar.ts'
+import { systemClock } from '../common/clock.ts'
+import { formatInterval } from '../common/duration.ts'
+import { ShoalError } from '../common/errors.ts'
+import { defaultKeepMin, keepsLess, tiersOf } from '../common/retention.ts'
+
+type Result = Reply<'named_schedule.set'>
+type Wanted = Omit<Result, 'name' | 'kind' | 'volumes' | 'next_at' | 'changed' | 'shortens'>
+
+/**
+ * Adds or replaces the schedule, and answers like the route for a named one.
+ * @throws ShoalError `usage` for what only a named schedule can have.
+ */
+export async function setOwnSchedule(
+  api: ApiClient,
+  wanted: Wanted,
+  isDryRun: boolean,
+): Promise<Result> {
+  const volume = checkOwn(wanted)
+  const { target, every_ms } = wanted
+  const set = target === null ? setSnapshots : setBackups
+  const { changed, isShorter } = await set(api, volume, wanted, isDryRun)
+  return {
+    ...wanted,
+    name: target === null ? `${volume}@${formatInterval(every_ms)}` : `${target}/${volume}`,
+    kind: 'own',
+    volumes: [volume],
+    next_at: new Date(nextPeriodMs(wanted, systemClock.nowMs())).toISOString(),
+    changed,
+    shortens: isShorter ? [volume] : [],
+  }
+}
+
+/** Returns the name of the volume. */
+function checkOwn(wanted: Wanted): string {
+  const { only = [], labels, policy, project, at, time_zone, group, freeze, target } = wanted
+  const isPlain = labels.length === 0 && (policy ?? project ?? at) === null && time_zone === 'UTC'
+  if (only.length !== 1 || !isPlain || group || freeze) {
+    throw new ShoalError('usage', 'this schedule needs a name', {
+      why: 'one without a name has a single --volume, and no other selector, time, group or freeze',
+      next: 'put a name after "schedule add"',
+    })
+  }
+  const { lock_ms, keep_min, full_every_ms, limit, decrypt } = wanted
+  const isForBackups = decrypt || (keep_min ?? full_every_ms ?? limit) !== null
+  if (target === null ? !isForBackups : lock_ms === null) return only[0]!
+  throw new ShoalError('usage', 'some of the flags do not fit this kind of schedule', {
+    next: 'use --lock-for without --to, and --keep-min, --full-every, --limit and --decrypt with it',
+  })
+}
+
+async function setSnapshots(api: ApiClient, volume: string, wanted: Wanted, isDryRun: boolean) {
+  const { every_ms, keep, lock_ms } = wanted
+  const all = await api.call('schedule.list', { query: { volume } })
+  const old = all.find(one => one.every_ms === every_ms)
+  const body = { every_ms, keep, lock_ms, replace: true }
+  if (!isDryRun) await api.call('schedule.add', { params: { name: volume }, body })
+  return {
+    changed: !isDeepStrictEqual([old?.keep, old?.lock_ms], [keep, lock_ms]),
+    isShorter: keepsLess(old?.keep ?? [], keep),
+  }
+}
+
+async function setBackups(api: ApiClient, volume: string, wanted: Wanted, isDryRun: boolean) {
+  const { every_ms, keep, keep_min, full_every_ms, limit, decrypt } = wanted
+  const [target, [first, ...tiers]] = [wanted.target!, keep]
+  const { backups } = await api.call('backup.status')
+  const old = backups.find(one => one.volume === volume && one.target === target)?.schedule
+  const keep_ms = first!.period_ms * first!.count
+  const retention = { every_ms, keep_ms, tiers, ...(keep_min !== null && { keep_min }) }
+  const body = { volume, target, ...retention, full_every_ms, limit, decrypt }
+  const next = isDryRun
+    ? { ...old, ...retention, limit }
+    : (await api.call('backup.schedule', { body })).schedule
+  const oldTiers = old ? [tiersOf({ ...old, tiers: null })[0]!, ...old.tiers] : []
+  return {
+    changed: !isDeepStrictEqual(old, next),
+    isShorter: keepsLess(oldTiers, keep) || (keep_min ?? defaultKeepMin) < (old?.keep_min ?? 0),
+  }
+}

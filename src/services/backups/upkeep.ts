@@ -1,0 +1,110 @@
+// The job that looks after one target between its backups (decisions 0133 and 0135). It extends the locks of the
+// backups that are owed or pinned, also for deleted volumes, and saves the configuration of the cluster.
+import { type BackupTargetRecord, type ClusterState, isActive } from '../../data/state.ts'
+import { type Upkeep, upkeeps } from '../../state/documents/backup-records.ts'
+import { volumeWithId } from '../../state/lookups.ts'
+import type { Job, SiteContext } from '../jobs/job.ts'
+import { lockInForceMs, obligations } from '../schedule-rules/obligations.ts'
+import type { Archive } from './archive.ts'
+import type { Entry } from './catalog.ts'
+import { extendLocks } from './expiry.ts'
+import { backupsUnder, writtenBackups } from './history.ts'
+import { knownCatalog } from './pins.ts'
+import { keptBackups, rulesOfTerm } from './retention.ts'
+import type { Targets } from './targets.ts'
+
+/** The locks are extended when less than this share of their length is left. */
+const leftShareMin = 0.75
+
+/** Plans and runs the upkeep of the targets. It needs cluster level 3. */
+export class TargetUpkeep {
+  readonly #context: SiteContext
+  readonly #targets: Targets
+
+  constructor(context: SiteContext, targets: Targets) {
+    this.#context = context
+    this.#targets = targets
+  }
+
+  /** Locks end by the wall clock, which also runs while the cluster is down, so only due jobs are listed. */
+  jobs(state: ClusterState): Job[] {
+    if (state.level < 3) return []
+    return state.sites.targets.flatMap(target => {
+      const { name, sealed } = target
+      const lockMs = this.#dueLockMs(state, target)
+      const error = upkeeps.get(state, name)?.error ?? null
+      if (lockMs === null && error === null) return []
+      return {
+        id: `upkeep-${name}`,
+        kind: 'upkeep',
+        destination: name,
+        dueMs: 0,
+        version: sealed,
+        status: { progress: null, error },
+        report: async status => this.#patch(await this.#context.cluster.state(), target, status),
+        run: async ({ signal }) => {
+          if (lockMs !== null) await this.#extend(target, lockMs, signal)
+        },
+      }
+    })
+  }
+
+  /** Returns the length of the target's lock if that has to be extended now, and otherwise null. */
+  #dueLockMs(state: ClusterState, target: BackupTargetRecord): number | null {
+    const lockMs = lockInForceMs(state, target)
+    const { locks } = upkeeps.get(state, target.name) ?? {}
+    if (lockMs === null || locks?.lock_ms !== lockMs) return lockMs
+    return locks.until_ms - this.#context.clock.nowMs() < lockMs * leftShareMin ? lockMs : null
+  }
+
+  async #extend(target: BackupTargetRecord, lock_ms: number, signal: AbortSignal): Promise<void> {
+    const { cluster } = this.#context
+    const archive = await this.#targets.open(target.name)
+    const until_ms = archive.bucket.locks?.nextEndMs()
+    if (until_ms === undefined) return
+    const state = await cluster.state()
+    const needed = await owedBackups(state, archive, signal)
+    const pinned = (await knownCatalog(state, archive, null)).filter(one => one.isPinned)
+    await extendLocks(
+      archive,
+      [...needed, ...pinned].sort((one, other) => one.sequence - other.sequence),
+    )
+    signal.throwIfAborted()
+    await cluster.propose(
+      this.#patch(await cluster.state(), target, { locks: { until_ms, lock_ms } }),
+    )
+  }
+
+  /** A target that has been replaced or removed meanwhile gets none of the fields. */
+  #patch(
+    state: ClusterState,
+    { name, sealed }: BackupTargetRecord,
+    { locks, saved_ms, error }: { [K in keyof Upkeep]?: Upkeep[K] | null },
+  ) {
+    const isSame = state.sites.targets.some(one => one.name === name && one.sealed === sealed)
+    const given = Object.entries({ locks, saved_ms, error }).filter(([, one]) => one !== undefined)
+    return upkeeps.patch(state, name, isSame ? Object.fromEntries(given) : {})
+  }
+}
+
+/** Returns the backups in a target that the terms of their volumes keep. */
+async function owedBackups(
+  state: ClusterState,
+  archive: Archive,
+  signal: AbortSignal,
+): Promise<Entry[]> {
+  const kept: Entry[][] = []
+  for (const [key, { names, lineage, terms }] of obligations.all(state)) {
+    const rules = terms.filter(one => one.target === archive.name).map(rulesOfTerm)
+    if (rules.length === 0) continue
+    signal.throwIfAborted()
+    const volume = volumeWithId(state, Number(key))
+    const origin = { lineage, cluster_id: state.cluster_id.slice(0, 8), volume_id: Number(key) }
+    const own =
+      volume && isActive(volume)
+        ? (await writtenBackups(state, archive, volume.name)).own
+        : await backupsUnder(state, archive, names, origin)
+    kept.push([...keptBackups(own, rules).keys()])
+  }
+  return kept.flat()
+}

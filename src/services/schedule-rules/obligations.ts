@@ -1,0 +1,233 @@
+// What the cluster owes each volume (decision 0133). A schedule only says what happens now. The terms that it
+// has given a volume are stored, and outlive a change of labels, names or schedules. These are pure functions;
+// `Obligations` stores their results.
+import type { Timing } from '../../common/calendar.ts'
+import { defaultKeepMin, keepsLess, spanMsOf, type Tier } from '../../common/retention.ts'
+import { Collection } from '../../data/documents.ts'
+import {
+  type BackupTargetRecord,
+  type ClusterState,
+  isActive,
+  type VolumeRecord,
+} from '../../data/state.ts'
+import { lineageOf } from '../../state/documents/backup-records.ts'
+import { formerNames } from '../../state/documents/former-names.ts'
+import { backupJobId, urlOf } from '../../state/sites.ts'
+import { allSchedulesIn, type Schedule, snapshotsOfSchedule } from './own-schedules.ts'
+import { protectableVolumes } from './records.ts'
+
+/** A shorter retention or lock takes effect after this time, so that an operator can react to its alert. */
+export const shorteningDelayMs = 7 * 86_400_000
+/** They keep an obligation within the size of a document. The oldest entries stay. */
+const [namesMax, heldTermsMax] = [256, 32]
+
+/** A copy at each interval, with a retention and a lock. Times are in ms of cluster time. */
+export interface Term extends Timing {
+  /**
+   * - `current`: a schedule provides it.
+   * - `lost`: no schedule takes such copies that often. It stays until an admin releases it.
+   * - `shortened`: it applies to the copies until `until_ms`, although their schedule asks for less.
+   * - `deleted`: its volume is gone, and its backups stay locked until `until_ms`.
+   */
+  state: 'current' | 'lost' | 'shortened' | 'deleted'
+  /** The name of its schedule, or null for one of the volume's own. */
+  schedule: string | null
+  /** Null for snapshots. */
+  target: string | null
+  keep: Tier[]
+  keep_min: number | null
+  /** The lock of each snapshot, or that of the target. */
+  lock_ms: number | null
+  /** The address of a target with a lock. */
+  url?: string
+  /** Since when a current term has had no copy. */
+  pending_ms?: number
+  until_ms?: number
+  is_released?: true
+}
+
+/** What one volume is owed. It outlives the volume while its backups have to stay locked. */
+export interface Obligation {
+  /** The names under which it may have backups. The last is its latest. */
+  names: string[]
+  lineage: string
+  /** The number of corrections of the cluster time. After another, the times of its terms start again. */
+  steps: number
+  terms: Term[]
+  /** The IDs of the volumes that have taken over one of its names, and with it its terms. */
+  heirs?: number[]
+}
+
+/** By the ID of the volume. They need cluster level 3. */
+export const obligations = new Collection<Obligation>('obligation')
+
+/** Returns the obligations by volume ID, as they are at `nowMs`. The stored ones follow within seconds. */
+export function obligationsAt(state: ClusterState, nowMs: number): Map<number, Obligation> {
+  if (state.level < 3) return new Map()
+  const stored = [...obligations.all(state)].map(([id, one]) => [Number(id), one] as const)
+  const all = new Map(stored.map(([id, one]) => [id, afterSteps(state, one)]))
+  const volumes = new Map(state.volumes.map(one => [one.id, one]))
+  const holders = Map.groupBy(
+    stored.flatMap(([id, { names }]) => names.map(name => ({ id, name }))),
+    one => one.name,
+  )
+  const time = { nowMs, mayExpire: state.clock.suspended_ms === null }
+  const [protectable, termsOf] = [new Set(protectableVolumes(state)), currentTermsIn(state, nowMs)]
+  for (const [id, one] of all) {
+    const volume = volumes.get(id)
+    if (!volume || !protectable.has(volume))
+      all.set(id, { ...one, terms: restingTerms(one.terms, volume !== undefined, time) })
+  }
+  for (const volume of protectable) {
+    const [old, lineage] = [all.get(volume.id), lineageOf(state, volume.id)]
+    const earlier = [...(old?.terms ?? [])]
+    for (const { id } of holders.get(volume.name) ?? []) {
+      const [other, owner] = [all.get(id)!, volumes.get(id)]
+      // The name of a deleted volume may be reused for anything, unless it was restored from its backups.
+      const isSuccessor = (owner && isActive(owner)) || other.lineage === lineage
+      if (id === volume.id || !isSuccessor || other.heirs?.includes(volume.id)) continue
+      earlier.push(...other.terms.filter(one => !one.is_released))
+      all.set(id, { ...other, heirs: [...(other.heirs ?? []), volume.id].slice(-namesMax) })
+    }
+    const terms = nextTerms(earlier, termsOf(volume, old?.terms ?? []), time)
+    const names = [...formerNamesOf(state, volume.id, volume.name), volume.name]
+    all.set(volume.id, { ...old, names, lineage, steps: state.clock.steps, terms })
+  }
+  return new Map([...all].filter(([, one]) => one.terms.length > 0))
+}
+
+/** Returns the names other than `name` under which the volume with this ID may have backups. */
+export function formerNamesOf(state: ClusterState, id: number, name: string): string[] {
+  const owed = obligations.get(state, String(id))?.names ?? []
+  const all = new Set([...owed, ...(formerNames.get(state, String(id)) ?? [])])
+  return [...all].filter(one => one !== name).slice(0, namesMax)
+}
+
+/** Returns the stored terms of a volume for its backups in a target. They apply beside its schedules. */
+export function backupTerms(state: ClusterState, volume: number, target: string): Term[] {
+  return obligations.get(state, String(volume))?.terms.filter(one => one.target === target) ?? []
+}
+
+/** Returns the stored terms that a schedule of snapshots has given these volumes. They apply beside it. */
+export function snapshotTerms(
+  state: ClusterState,
+  schedule: Pick<Term, 'schedule' | 'every_ms'>,
+  volumes: readonly VolumeRecord[],
+): Term[] {
+  const all = volumes.flatMap(({ id }) => obligations.get(state, String(id))?.terms ?? [])
+  return all.filter(one => one.target === null && isSameSchedule(one, schedule))
+}
+
+/** Returns for how long a target locks its backups: as it says, or longer while that is owed. */
+export function lockInForceMs(state: ClusterState, target: BackupTargetRecord): number | null {
+  if (typeof target.as_of_ms === 'number') return null
+  const url = urlOf(target.place)
+  const terms = [...obligations.all(state).values()].flatMap(one => one.terms)
+  const owed = terms.filter(one => one.target === target.name && one.url === url)
+  return owed.reduce((max, one) => Math.max(max, one.lock_ms!), target.lock_ms ?? 0) || null
+}
+
+/**
+ * Returns what is left of a term that an admin gives up. An admin could as well delete copies without a lock,
+ * so only a term with a lock waits for the delay.
+ */
+export function released(term: Term, nowMs: number): Term | null {
+  if (term.lock_ms === null) return null
+  const until_ms = Math.min(term.until_ms ?? Infinity, nowMs + shorteningDelayMs)
+  return { ...term, state: 'shortened', until_ms, is_released: true }
+}
+
+/** Describes the copies of a term, as in `backups to offsite`. */
+export function copiesOf({ target }: Term): string {
+  return target === null ? 'snapshots' : `backups to ${target}`
+}
+
+interface Time {
+  nowMs: number
+  mayExpire: boolean
+}
+
+function afterSteps({ clock: { steps } }: ClusterState, obligation: Obligation): Obligation {
+  if (obligation.steps === steps) return obligation
+  const terms = obligation.terms.map(({ pending_ms: _, until_ms: __, ...term }) => term)
+  return { ...obligation, steps, terms }
+}
+
+/** Returns a function that lists the terms which the schedules give a volume, whose terms were `old`. */
+function currentTermsIn(state: ClusterState, nowMs: number) {
+  const schedulesOf = allSchedulesIn(state)
+  const backedUp = new Set(state.sites.backups.filter(job => job.base).map(backupJobId))
+  const hasCopy = (schedule: Schedule, volume: VolumeRecord) =>
+    schedule.target === null
+      ? snapshotsOfSchedule(schedule, volume).some(one => one.state === 'sealed')
+      : backedUp.has(backupJobId({ volume: volume.id, target: schedule.target }))
+  return (volume: VolumeRecord, old: readonly Term[]): Term[] =>
+    schedulesOf(volume).map(one => {
+      const { target, every_ms, at, time_zone, keep, keep_min } = one
+      const record = state.sites.targets.find(({ name }) => name === target)
+      const term: Term = {
+        ...{ state: 'current', schedule: one.isOwn ? null : one.name, target },
+        ...{ every_ms, at, time_zone, keep, keep_min, lock_ms: record?.lock_ms ?? one.lock_ms },
+        ...(record?.lock_ms && { url: urlOf(record.place) }),
+      }
+      if (hasCopy(one, volume)) return term
+      const waiting = old.find(other => other.target === target && other.pending_ms !== undefined)
+      return { ...term, pending_ms: waiting?.pending_ms ?? nowMs }
+    })
+}
+
+/** Returns the current terms, and those of `earlier` that ask for more. */
+function nextTerms(earlier: readonly Term[], current: readonly Term[], time: Time): Term[] {
+  const held = new Map<string, Term>()
+  for (const { state, pending_ms: _, until_ms, ...term } of earlier) {
+    const others = current.filter(one => one.target === term.target)
+    const isTaken = others.some(one => one.every_ms <= term.every_ms)
+    const key = JSON.stringify(term)
+    if (held.has(key) || (isTaken && isKept(term, others))) continue
+    if (!isTaken && !term.is_released) held.set(key, { state: 'lost', ...term })
+    else {
+      const endMs = (state === 'shortened' && until_ms) || time.nowMs + shorteningDelayMs
+      const next: Term = { state: 'shortened', ...term, until_ms: endMs }
+      if (!hasEnded(next, time)) held.set(key, next)
+    }
+  }
+  return [...[...held.values()].slice(0, heldTermsMax), ...current]
+}
+
+/** Returns whether `others` keep and lock the copies for at least as long as `term`. */
+function isKept(term: Omit<Term, 'state'>, others: readonly Term[]): boolean {
+  // Any schedule can keep a backup, but a snapshot depends on the one that has taken it.
+  const same = others.filter(one => term.target === null && isSameSchedule(one, term))
+  const keepers = same.length > 0 ? same : others
+  const tiers = keepers.flatMap(one => one.keep)
+  const keepMinOf = ({ keep_min }: Pick<Term, 'keep_min'>) => keep_min ?? defaultKeepMin
+  const locksAsLong = (one: Term) => (one.lock_ms ?? 0) >= term.lock_ms! && one.url === term.url
+  return (
+    !keepsLess(term.keep, tiers) &&
+    keepers.some(one => keepMinOf(one) >= keepMinOf(term)) &&
+    (term.lock_ms === null || keepers.some(locksAsLong))
+  )
+}
+
+/** The terms of a volume rest in the recycle bin, or while a job writes it. Only locks outlive the volume. */
+function restingTerms(terms: readonly Term[], exists: boolean, time: Time): Term[] {
+  const next = terms.flatMap(({ pending_ms: _, ...term }): Term | [] => {
+    if (!exists && term.url === undefined) return []
+    if (term.state === 'shortened')
+      return { ...term, until_ms: term.until_ms ?? time.nowMs + shorteningDelayMs }
+    if (exists) return term
+    const until_ms = term.until_ms ?? time.nowMs + spanMsOf(term.keep)
+    return { ...term, state: 'deleted', until_ms }
+  })
+  return next.filter(one => !hasEnded(one, time))
+}
+
+function hasEnded({ until_ms = Infinity }: Term, { nowMs, mayExpire }: Time): boolean {
+  return mayExpire && until_ms <= nowMs
+}
+
+/** The own snapshot schedules of a volume are told apart by their intervals. */
+function isSameSchedule(one: Term, other: Pick<Term, 'schedule' | 'every_ms'>): boolean {
+  const isNamed = one.schedule !== null
+  return one.schedule === other.schedule && (isNamed || one.every_ms === other.every_ms)
+}
