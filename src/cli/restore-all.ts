@@ -31,6 +31,8 @@ export interface VolumeRestore {
   error: string | null
   /** What the operator should know about the choice of the backup. */
   warning?: string
+  /** It ends only together with the other rollbacks of its group. */
+  is_joint?: true
 }
 
 /**
@@ -88,6 +90,39 @@ export async function startGroupRestore(
     throw new ShoalError('conflict', message, { next: chooseOne(writers) })
   }
   const members = chooseGroup(backups, selector, options.skip_damaged)
+  const all =
+    (await rollBackTogether(api, members, options)) ?? (await startEach(api, members, options))
+  const later = selector.snapshot === null ? laterThanGroup(backups, members) : undefined
+  const warning = later && `${later.name} is newer, but belongs to no complete and intact group`
+  all[0] = warned(all[0]!, warning)
+  return all
+}
+
+/** Starts a rollback that the cluster completes for all members or for none. Below level 3 it returns null. */
+async function rollBackTogether(
+  api: ApiClient,
+  backups: readonly Backup[],
+  { rollback, suffix, encrypt, skip_damaged, policy, with_settings }: RestoreOptions,
+): Promise<VolumeRestore[] | null> {
+  // The route for one volume explains why a rollback takes no settings.
+  if (!rollback || policy !== null || with_settings) return null
+  const members = backups.map(({ volume }) => ({ volume, name: volume + suffix }))
+  const { target, snapshot } = backups[0]!
+  const body = { target, snapshot, members, encrypt, skip_damaged }
+  try {
+    const started = await api.call('backup.roll_back_group', { body })
+    return started.map(one => ({ ...rowOf(one), is_joint: true }))
+  } catch (thrown) {
+    if (toShoalError(thrown).code === 'unsupported') return null
+    throw thrown
+  }
+}
+
+async function startEach(
+  api: ApiClient,
+  members: readonly Backup[],
+  options: RestoreOptions,
+): Promise<VolumeRestore[]> {
   for (const member of members) await start(api, member, true, { ...options, dry_run: true })
   const all: VolumeRestore[] = []
   try {
@@ -106,9 +141,6 @@ export async function startGroupRestore(
       next: `correct that and repeat the command; or undo it: ${undoCommands(done)}`,
     })
   }
-  const later = selector.snapshot === null ? laterThanGroup(backups, members) : undefined
-  const warning = later && `${later.name} is newer, but belongs to no complete and intact group`
-  all[0] = warned(all[0]!, warning)
   return all
 }
 
@@ -116,6 +148,16 @@ export async function startGroupRestore(
 export function groupRollbackError(all: readonly VolumeRestore[]): ShoalError | null {
   const failed = all.filter(one => one.state === 'failed').map(one => one.volume)
   const done = all.filter(one => one.state === 'restored' || one.state === 'incomplete')
+  if (all.some(one => one.is_joint && one.state === 'running')) {
+    return new ShoalError(
+      'io',
+      'the rollback of the group waits, and none of its volumes can be used',
+      {
+        why: `the restore of ${failed.join(', ')} has failed`,
+        next: `correct the cause, and it continues; or undo it for all: shoal backup cancel ${failed[0]}`,
+      },
+    )
+  }
   if (failed.length === 0 || done.length === 0) return null
   const cancels = failed.map(volume => `shoal backup cancel ${volume}`).join('; ')
   return new ShoalError('io', mixedGroupText, {
@@ -152,7 +194,8 @@ async function start(
   return rowOf(await api.call('backup.restore', { body }))
 }
 
-function rowOf(restore: Reply<'backup.restore'>): VolumeRestore {
+/** Returns the row for a restore that the cluster lists. */
+export function rowOf(restore: Reply<'backup.restore'>): VolumeRestore {
   const { volume, snapshot, backup, state, error, warning } = restore
   const row = {
     volume,
@@ -198,7 +241,7 @@ function exists(api: ApiClient, name: string): Promise<boolean> {
  * They include those whose manifest is damaged, so that no older backup passes for the newest.
  * @throws ShoalError `not_found`; `conflict` if several clusters have had that name.
  */
-function writtenBy(backups: Backup[], cluster: string): Backup[] {
+export function writtenBy(backups: Backup[], cluster: string): Backup[] {
   const writers = writersOf(backups)
   const found = [...writers].filter(([id, name]) => id === cluster || name === cluster)
   if (found.length === 1) return backups.filter(one => one.cluster_id === found[0]![0])
@@ -209,14 +252,15 @@ function writtenBy(backups: Backup[], cluster: string): Backup[] {
 }
 
 /** Returns the name of each cluster by the start of its ID. It is null if no manifest states it. */
-function writersOf(backups: Backup[]): Map<string, string | null> {
+export function writersOf(backups: Backup[]): Map<string, string | null> {
   const writers = new Map<string, string | null>()
   for (const { cluster_id, cluster } of backups)
     writers.set(cluster_id, cluster ?? writers.get(cluster_id) ?? null)
   return writers
 }
 
-function chooseOne(writers: Map<string, string | null>): string {
+/** Returns the advice to name one of these clusters. */
+export function chooseOne(writers: Map<string, string | null>): string {
   const choices = [...writers].map(([id, name]) => (name === null ? id : `${id} (${name})`))
   return `add --from-cluster with one of ${choices.join(', ')}`
 }
@@ -234,7 +278,8 @@ export async function followRestores(
     const jobs = new Map((await api.call('backup.status')).restores.map(job => [job.volume, job]))
     const running = own.filter(one => jobs.get(one.volume)?.state === 'running')
     bar?.update(own.length - running.length, own.length)
-    if (running.length > 0) continue
+    const isHeld = own.some(one => one.is_joint && jobs.get(one.volume)?.state === 'failed')
+    if (running.length > 0 && !isHeld) continue
     const all: VolumeRestore[] = []
     for (const one of started) {
       const job = jobs.get(one.volume)

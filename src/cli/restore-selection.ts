@@ -192,3 +192,53 @@ function latestByVolumeId(backups: readonly Backup[]): Map<string, Backup> {
   )
   return new Map(ordered.map(one => [volumeKey(one), one]))
 }
+
+/** A volume of a saved configuration. */
+export type SavedVolume = Reply<'backup_target.configuration'>['volumes'][number]
+
+/**
+ * Returns the backup from which each volume of the cluster `writer` is rebuilt, by its name. That is its newest
+ * intact one under any name, or that of the last complete group if the loss has interrupted a later one.
+ */
+export function chooseForCluster(
+  all: readonly Backup[],
+  writer: string,
+  volumes: readonly SavedVolume[],
+): Map<string, { backup: Backup; warning?: string }> {
+  const confirmed = all.filter(one => one.state !== 'unconfirmed')
+  const groups = new Groups(confirmed)
+  const [byId, byName] = [
+    Map.groupBy(confirmed, volumeKey),
+    Map.groupBy(confirmed, one => one.volume),
+  ]
+  const backupsOf = ({ name, id, lineage }: SavedVolume) => {
+    const own = byId.get(`${writer}/${id}`)?.toSorted((a, b) => a.snapshot_id! - b.snapshot_id!)
+    // The volume was restored and has no backup of its own yet, or only those of release 1.0.
+    const isEarlier = (one: Backup) =>
+      one.lineage === lineage || (one.cluster_id === writer && one.volume_id === null)
+    return own ?? byName.get(name)?.filter(isEarlier) ?? []
+  }
+  const histories = new Map(volumes.map(one => [one.name, backupsOf(one)]))
+  const isIntact = (one: Backup) => one.state === 'ok'
+  const isWhole = (one: Backup) => groups.isComplete(one) && groups.membersOf(one).every(isIntact)
+  const fallbacks = new Set(
+    [...histories.values()].flatMap(own => {
+      const isTorn = own.at(-1)?.group_size && !isWhole(own.at(-1)!)
+      const last = isTorn ? own.findLast(isWhole) : undefined
+      return last ? groups.membersOf(last) : []
+    }),
+  )
+  return new Map(
+    [...histories].flatMap(([name, own]) => {
+      const backup = own.findLast(one => fallbacks.has(one)) ?? own.findLast(isIntact) ?? own.at(-1)
+      if (!backup) return []
+      const hasLeftGroup = !isWhole(backup) && own.some(one => one.group_size)
+      const warning =
+        backup !== own.at(-1)
+          ? `${own.at(-1)!.name} is newer, but is damaged or belongs to no complete group`
+          : hasLeftGroup &&
+            `${backup.name} is not of one instant with the other volumes of its group`
+      return [[name, { backup, ...(warning && { warning }) }] as const]
+    }),
+  )
+}

@@ -32,6 +32,7 @@ import { listen } from './api/listener.ts'
 import { buildServices } from './api/services.ts'
 import { findGroup, setAccess } from './api/socket-access.ts'
 import { watchClients } from './client-watch.ts'
+import { dumpCluster } from './cluster-dump.ts'
 import { dataConfig, writeDataConfig } from './data-process/config.ts'
 import { DataLink, type DataRunner } from './data-process/link.ts'
 import { DiskListRepair } from './directory/disk-list-repair.ts'
@@ -142,6 +143,7 @@ export class Control {
     const cluster = new ClusterPort(link, { clock, random, admission: projectAdmission })
     const mounts = new StoppedMounts(cluster)
     const services = buildServices({
+      dumpCluster: () => dumpCluster(this.#apiSocket),
       ...this.#init,
       findings: () => mounts.findings(),
       machineFindings: () => this.#machine?.findings() ?? [],

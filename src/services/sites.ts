@@ -15,6 +15,7 @@ import {
 import { runnerOf } from '../state/sites.ts'
 import { BackupWriter } from './backups/backup-writer.ts'
 import { Backups } from './backups/backups.ts'
+import { GroupRollbacks } from './backups/group-rollbacks.ts'
 import { Restorer } from './backups/restorer.ts'
 import { Targets } from './backups/targets.ts'
 import { TestRestores } from './backups/test-restores.ts'
@@ -44,6 +45,8 @@ export class SiteServices {
   readonly targets: Targets
   readonly backups: Backups
   readonly verifier: Verifier
+  readonly upkeep: TargetUpkeep
+  readonly groupRollbacks: GroupRollbacks
   readonly schedules: NamedSchedules
   readonly obligations: Obligations
   readonly tieBreaker: TieBreaker
@@ -61,6 +64,8 @@ export class SiteServices {
     const tests = new TestRestores(context, this.targets)
     this.verifier = new Verifier(context, this.targets, tests)
     this.backups = new Backups(context, this.targets, this.verifier, tests)
+    this.upkeep = new TargetUpkeep(context, this.targets)
+    this.groupRollbacks = new GroupRollbacks(context, this.targets, this.backups)
     this.schedules = new NamedSchedules(context.cluster)
     this.obligations = new Obligations(context)
     this.tieBreaker = new TieBreaker(context)
@@ -70,7 +75,7 @@ export class SiteServices {
       new BackupWriter(context, this.targets),
       new Restorer(context, this.targets),
       this.verifier,
-      new TargetUpkeep(context, this.targets),
+      this.upkeep,
     ]
     this.#runner = new JobRunner(context, state => planners.flatMap(one => one.jobs(state)))
   }

@@ -107,6 +107,8 @@ const allowedImports: Record<string, readonly string[]> = {
 
 /** Additional imports that are allowed for single files. */
 const exceptions: Record<string, readonly string[]> = {
+  'src/daemon/cluster-dump.ts': ['clients/apply'],
+  'src/cli/restore-cluster.ts': ['clients/apply'],
   'src/cli/daemon-main.ts': ['daemon'],
   'src/cli/host-certificates.ts': ['services/remote-api/x509'],
   'src/cli/erase-disk.ts': ['native'],

@@ -45,6 +45,7 @@ const subjects: Partial<Record<EndpointName, Subjects>> = {
   'volume.list': none,
   'volume.list_deleted': none,
   'task.list': none,
+  'named_schedule.list': none,
   'device.list': none,
   'export.list': none,
   'snapshot.list': inQuery,

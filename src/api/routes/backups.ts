@@ -4,7 +4,12 @@ import { Type } from 'typebox'
 import { isSnapshotName } from '../../common/names.ts'
 import { requireRole } from '../../common/roles.ts'
 import { keepReasons } from '../../services/backups/retention.ts'
-import { Ranges, TargetSchema, VerifySchema } from '../../services/backups/schemas.ts'
+import {
+  ConfigurationSchema,
+  Ranges,
+  TargetSchema,
+  VerifySchema,
+} from '../../services/backups/schemas.ts'
 import { groupVolumesMax } from '../../services/schedule-rules/records.ts'
 import { withTenantRoom } from '../access/project-scope.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
@@ -239,6 +244,20 @@ export const backupRoutes = {
       return null
     },
   ),
+  'backup_target.configuration': define(
+    {
+      endpoint: 'GET /v1/backup-targets/:name/configurations/:cluster',
+      role: 'admin',
+      needsVoter: true,
+      summary: 'Read the newest configuration that a cluster has saved in a target',
+      params: Type.Object({
+        name: Name,
+        cluster: Type.String({ pattern: '^[0-9a-f]{8}$', description: 'the start of its ID' }),
+      }),
+      reply: ConfigurationSchema,
+    },
+    ({ services, params }) => services.sites.upkeep.configuration(params.name, params.cluster),
+  ),
   'backup.list': define(
     {
       endpoint: 'GET /v1/backup-targets/:name/backups',
@@ -454,6 +473,27 @@ export const backupRoutes = {
     async ({ services, body }) => ({
       deleted: await services.sites.backups.delete(body, body.dry_run),
     }),
+  ),
+  'backup.roll_back_group': define(
+    {
+      endpoint: 'POST /v1/backups/group-rollback',
+      role: 'operator',
+      needsVoter: true,
+      summary: 'Start to roll detached volumes back to their backups of one instant, all or none',
+      body: Type.Object({
+        target: Name,
+        snapshot: Name,
+        members: Type.Array(Strict({ volume: Name, name: Name }), {
+          minItems: 1,
+          maxItems: groupVolumesMax,
+          description: 'for each, the volume of the backup, and the name of the one that gets it',
+        }),
+        encrypt: Type.Optional(Type.Boolean({ description: 'false accepts unencrypted volumes' })),
+        skip_damaged: Flag('restore what is left of damaged backups'),
+      }),
+      reply: Type.Array(RestoreSchema),
+    },
+    ({ services, body }) => services.sites.groupRollbacks.start(body),
   ),
   'backup.restore': define(
     {

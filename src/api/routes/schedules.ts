@@ -2,6 +2,7 @@
 
 import { Type } from 'typebox'
 import { CoverageSchema, ReleaseSchema } from '../../services/schedules/schemas.ts'
+import { isInScope } from '../access/scope.ts'
 import { define } from '../route.ts'
 import { Interval, Rate } from './mirrors.ts'
 import { Default, Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
@@ -81,7 +82,11 @@ export const scheduleRoutes = {
       }),
       reply: Type.Array(Type.Object(viewFields)),
     },
-    ({ services, query }) => services.sites.schedules.list(query.all),
+    async ({ services, caller, query }) => {
+      const all = await services.sites.schedules.list(query.all)
+      if (caller.prefix === null) return all
+      return all.filter(one => one.kind === 'own' && isInScope(caller, one.volumes[0]!))
+    },
   ),
   'named_schedule.set': define(
     {

@@ -5,7 +5,7 @@ export default class BackupCancel extends ShoalCommand {
   static override summary = 'Abandon the running backup or restore of a volume'
   static override description =
     'A cancelled restore deletes its incomplete volume, or gives an existing one its content ' +
-    'back. For a restore that has skipped damaged ranges, the command only dismisses the ' +
+    'back, with the other volumes of a group rollback. For a restore that has skipped damaged ranges, the command only dismisses the ' +
     'warning. A schedule stays, and starts its backup again.'
   static override examples = ['<%= config.bin %> backup cancel db0']
   static override args = { volume: Args.string({ required: true, description: 'volume name' }) }

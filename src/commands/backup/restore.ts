@@ -1,7 +1,8 @@
 import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import type { Contract } from '../../api/contract.ts'
-import { ShoalCommand } from '../../cli/base-command.ts'
+import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
+import type { ConfirmValues } from '../../cli/confirm.ts'
 import { followJob } from '../../cli/follow-job.ts'
 import { formatRanges } from '../../cli/format/sites.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
@@ -11,6 +12,7 @@ import {
   followRestores,
   groupRollbackError,
   hasSucceeded,
+  type RestoreOptions,
   startGroupRestore,
   startRestores,
   type VolumeRestore,
@@ -30,8 +32,12 @@ export default class BackupRestore extends ShoalCommand {
     'With --all, the newest backup of every volume in a target is restored under its own name. ' +
     'Volumes that exist are left alone, so repeating the command continues it. With --group, all ' +
     'volumes that were backed up at one instant with the named one are restored, by default ' +
-    'from the newest backup that the target has of all of them.'
+    'from the newest backup that the target has of all of them.\n\n' +
+    'With --cluster, a new cluster gets the configuration that a lost one has saved in the target, ' +
+    'then its volumes, and then their schedules and exports. The command waits, and can be ' +
+    'repeated to continue. It lists the objects that it has skipped, such as those with a secret.'
   static override examples = [
+    '<%= config.bin %> backup restore offsite --cluster --dry-run',
     '<%= config.bin %> backup restore offsite/db0 db0-restored --wait',
     '<%= config.bin %> backup restore offsite/db0@backup-20300131-020000-3fa8 db0-january',
     '<%= config.bin %> backup restore offsite/db0 db0 --rollback --wait',
@@ -43,12 +49,22 @@ export default class BackupRestore extends ShoalCommand {
     backup: Args.string({
       required: true,
       description:
-        'TARGET/VOLUME for its newest backup, TARGET/VOLUME@SNAPSHOT, or TARGET with --all',
+        'TARGET/VOLUME for its newest backup, TARGET/VOLUME@SNAPSHOT, or TARGET with --all or --cluster',
     }),
     name: Args.string({ description: 'name of the volume, or VOLUME@NAME for a new snapshot' }),
   }
   static override flags = {
     all: Flags.boolean({ description: 'restore every volume of the target', default: false }),
+    cluster: Flags.boolean({
+      description: 'rebuild a lost cluster: its configuration, volumes, schedules and exports',
+      exclusive: ['group', 'rollback', 'suffix'],
+    }),
+    'dry-run': Flags.boolean({
+      char: 'n',
+      description: 'with --cluster, show what would be restored and how old it is',
+      dependsOn: ['cluster'],
+    }),
+    ...confirmFlags,
     group: Flags.boolean({
       description: 'restore every volume of the group backup',
       exclusive: ['all'],
@@ -62,7 +78,7 @@ export default class BackupRestore extends ShoalCommand {
       helpValue: 'TEXT',
     }),
     'from-cluster': Flags.string({
-      description: 'with --all or --group, use only the backups of this cluster',
+      description: 'with --all, --group or --cluster, use only the backups of this cluster',
       helpValue: 'NAME|ID',
     }),
     'with-settings': Flags.boolean({
@@ -102,6 +118,8 @@ export default class BackupRestore extends ShoalCommand {
     }
     const cluster = flags['from-cluster'] ?? null
     const forEach = { ...options, suffix: flags.suffix ?? '' }
+    if (flags.cluster && name === undefined && !args.backup.includes('/'))
+      return this.#rebuild(api, { target: args.backup, cluster }, options, flags)
     if (flags.all && name === undefined && !args.backup.includes('/')) {
       const started = await startRestores(api, args.backup, cluster, forEach)
       return this.#report(api, args.backup, started, flags)
@@ -110,16 +128,52 @@ export default class BackupRestore extends ShoalCommand {
       const started = await startGroupRestore(api, parseBackupName(args.backup), cluster, forEach)
       return this.#report(api, args.backup, started, flags)
     }
-    if (flags.all || flags.group || (cluster ?? flags.suffix) !== undefined || name === undefined) {
+    if (
+      flags.all ||
+      flags.group ||
+      flags.cluster ||
+      (cluster ?? flags.suffix) !== undefined ||
+      name === undefined
+    ) {
       throw new ShoalError(
         'usage',
-        'name a backup and a new volume, a backup and --group, or a target and --all',
+        'name a backup and a new volume, a backup and --group, or a target and --all or --cluster',
         {
           next: 'shoal backup restore TARGET/VOLUME NEW, or: shoal backup restore TARGET --all',
         },
       )
     }
     return this.#restoreOne(api, { ...parseBackupName(args.backup), name, ...options }, flags)
+  }
+
+  async #rebuild(
+    api: ApiClient,
+    { target, cluster }: { target: string; cluster: string | null },
+    options: Pick<RestoreOptions, 'policy' | 'encrypt' | 'skip_damaged'>,
+    flags: ConfirmValues & { json: boolean; 'dry-run'?: boolean },
+  ): Promise<void> {
+    const { ClusterRestore, formatRebuild } = await import('../../cli/restore-cluster.ts')
+    const isDryRun = flags['dry-run'] === true
+    const restore = await ClusterRestore.open(api, target, cluster)
+    if (!restore.saved.signed && !isDryRun) {
+      const action = `trust a configuration that any writer of ${target} can forge, because it has no key`
+      await this.confirmDestructive(action, target, flags)
+    }
+    const report = await restore.run(options, isDryRun, flags.json ? null : `restore of ${target}`)
+    for (const { warning } of report.volumes) if (warning) this.note(`warning: ${warning}`)
+    this.print(flags.json, report, () => formatRebuild(report))
+    if (isDryRun) return this.note('dry run: nothing was changed')
+    if (report.objects.some(one => one.state === 'skipped'))
+      this.note('warning: add the skipped objects that you need, and then repeat this command')
+    const failed = report.volumes.filter(one => one.backup && one.state !== 'restored')
+    if (failed.length === 0) return
+    throw new ShoalError(
+      'io',
+      `${failed.length} of ${report.volumes.length} volumes are not back`,
+      {
+        next: 'correct the causes, and repeat this command',
+      },
+    )
   }
 
   async #restoreOne(

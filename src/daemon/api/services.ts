@@ -145,6 +145,8 @@ export interface ServicesInit {
   findings?: () => Finding[]
   /** Returns the problems of this machine, which the other peers report too. */
   machineFindings?: () => MachineFinding[]
+  /** See `SiteContext`. */
+  dumpCluster?: () => Promise<object>
   /** See `ClusterStopInit`. */
   stopDaemon: () => void
   /** How mirrors reach another cluster. By default, they use TLS. */
@@ -288,6 +290,7 @@ function transferServices(
     snapshots,
     sessions: transfers.sessions,
     availableBytes,
+    dumpCluster: init.dumpCluster,
   }
   const shrink: Services['shrink'] = request => shrinkVolume({ cluster, transfers }, request)
   const sites = new SiteServices(context, address => dialPartner(address, init.connect))

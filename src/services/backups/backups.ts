@@ -60,7 +60,7 @@ import {
 import { knownCatalog, Pins } from './pins.ts'
 import type { Range } from './ranges.ts'
 import { refuseOversized } from './restore-space.ts'
-import { damagedError, describeDamage, restoreStep } from './restorer.ts'
+import { damagedError, describeDamage, jointRestores, restoreStep } from './restorer.ts'
 import {
   byPosition,
   defaultFullEveryMs,
@@ -315,7 +315,7 @@ export class Backups {
     }
   }
 
-  /** Abandons the restore of a volume, or else its running backups. Returns what it has ended. */
+  /** Abandons the restore of a volume with those of its group, or else its running backups. Returns what it has ended. */
   async cancel(
     name: string,
   ): Promise<{ cancelled: 'restore' | 'restore_in_place' | 'notice' | 'backup' }> {
@@ -324,7 +324,11 @@ export class Backups {
     const { id } = findJobOwner(state, name)
     const restore = state.sites.restores.find(one => one.volume === id)
     if (restore) {
-      await cluster.propose(restoreStep(id, { step: 'cancel' }))
+      const joint = jointRestores(state, restore)
+      await proposeAll(
+        cluster,
+        joint.map(one => restoreStep(one.volume, { step: 'cancel' })),
+      )
       if (restore.is_done) return { cancelled: 'notice' }
       return { cancelled: restore.in_place ? 'restore_in_place' : 'restore' }
     }

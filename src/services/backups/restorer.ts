@@ -6,6 +6,7 @@ import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { invariant } from '../../common/invariant.ts'
 import { mutant } from '../../common/mutants.ts'
 import { formatSize } from '../../common/units.ts'
+import { proposeAll } from '../../data/batches.ts'
 import type { Command, RestoreStep } from '../../data/command.ts'
 import type { ClusterState, PlannedSnapshot, RestoreJobRecord } from '../../data/state.ts'
 import { type BackupObject, native, unwrap } from '../../native.ts'
@@ -58,6 +59,18 @@ export function describeDamage({ links }: Chain): string {
   return `${manifest.snapshot} lacks the objects for ${formatSize(gaps[0]![1])} at byte ${gaps[0]![0]}`
 }
 
+/** Returns the restores that end or are cancelled together with `job`, including itself. */
+export function jointRestores({ sites }: ClusterState, job: RestoreJobRecord): RestoreJobRecord[] {
+  if (!job.in_place || job.is_done) return [job]
+  const { name } = job.in_place.saved
+  return sites.restores.filter(one => !one.is_done && one.in_place?.saved.name === name)
+}
+
+/** A member of a group whose volume is complete moves its position beyond its chain, and waits. */
+function isApplied({ position, source }: RestoreJobRecord): boolean {
+  return position[0] > source.sequence
+}
+
 /** Plans and runs the restores. */
 export class Restorer {
   readonly #context: SiteContext
@@ -68,9 +81,14 @@ export class Restorer {
     this.#targets = targets
   }
 
-  jobs({ sites }: ClusterState): Job[] {
+  jobs(state: ClusterState): Job[] {
+    const { sites } = state
+    const endsGroup = (job: RestoreJobRecord) => {
+      const members = jointRestores(state, job)
+      return members[0] === job && members.every(isApplied)
+    }
     return sites.restores
-      .filter(job => !job.is_done)
+      .filter(job => !job.is_done && (!isApplied(job) || endsGroup(job)))
       .map(job => ({
         id: restoreJobId(job),
         kind: 'restore',
@@ -80,8 +98,28 @@ export class Restorer {
         version: sites.targets.find(one => one.name === job.source.target)?.sealed ?? '',
         status: job.status,
         report: status => restoreStep(job.volume, { step: 'report', status }),
-        run: attempt => this.#run(job, attempt),
+        run: attempt =>
+          isApplied(job)
+            ? this.#endGroup(jointRestores(state, job), attempt)
+            : this.#run(job, attempt),
       }))
+  }
+
+  /** Releases all volumes of a group in one batch. Only the newest attempt may end a restore. */
+  async #endGroup(members: readonly RestoreJobRecord[], { signal }: Attempt): Promise<void> {
+    const { cluster, sessions } = this.#context
+    const archive = await this.#targets.open(members[0]!.source.target)
+    await sessions.run(signal, async transfer => {
+      const opened = jobExport(this.#context, transfer)
+      for (const { volume, source } of members) {
+        await cluster.propose(restoreStep(volume, { step: 'open', export: opened }))
+        await inheritLineage(cluster, archive, source, volume)
+      }
+      const ends = members.map(({ volume, position, missing }) =>
+        restoreStep(volume, { step: 'advance', transfer, position, missing, is_done: true }),
+      )
+      await proposeAll(cluster, ends)
+    })
   }
 
   /** A test restore that cannot succeed gives its space back at once. */
@@ -167,6 +205,10 @@ export class Restorer {
         () => advance(false),
         () => applyChain({ archive, chain, damage }, job, target, attempt),
       )
+      if (jointRestores(state, job).length > 1) {
+        job.position = [source.sequence + 1, 0]
+        return void (await advance(false))
+      }
       if (in_place?.result) {
         // The next attempt must know the missing ranges of a snapshot that exists.
         await advance(false)

@@ -31,3 +31,17 @@ export const VerifySchema = Type.Object({
   base_listed: Type.Boolean({ description: 'whether all objects that it builds on exist' }),
   damaged: Ranges,
 })
+
+/** A saved configuration, as the API returns it. */
+export const ConfigurationSchema = Type.Object({
+  cluster: Type.String(),
+  saved_at: Type.String({ description: 'it was the same at each later backup' }),
+  signed: Type.Boolean(),
+  volumes: Type.Array(
+    Type.Object({ name: Type.String(), id: Type.Integer(), lineage: Type.String() }),
+  ),
+  document: Type.String({ description: 'a file for shoal apply, in JSON and without secrets' }),
+  present: Type.Array(Type.Object({ name: Type.String(), lineage: Type.String() }), {
+    description: 'the volumes of this cluster that have one of those names',
+  }),
+})

@@ -1,12 +1,14 @@
 // The job that looks after one target between its backups (decisions 0133 and 0135). It extends the locks of the
 // backups that are owed or pinned, also for deleted volumes, and saves the configuration of the cluster.
+import { ShoalError } from '../../common/errors.ts'
 import { type BackupTargetRecord, type ClusterState, isActive } from '../../data/state.ts'
-import { type Upkeep, upkeeps } from '../../state/documents/backup-records.ts'
+import { lineageOf, type Upkeep, upkeeps } from '../../state/documents/backup-records.ts'
 import { volumeWithId } from '../../state/lookups.ts'
 import type { Job, SiteContext } from '../jobs/job.ts'
 import { lockInForceMs, obligations } from '../schedule-rules/obligations.ts'
 import type { Archive } from './archive.ts'
 import type { Entry } from './catalog.ts'
+import { Configurations } from './configurations.ts'
 import { extendLocks } from './expiry.ts'
 import { backupsUnder, writtenBackups } from './history.ts'
 import { knownCatalog } from './pins.ts'
@@ -15,6 +17,8 @@ import type { Targets } from './targets.ts'
 
 /** The locks are extended when less than this share of their length is left. */
 const leftShareMin = 0.75
+/** The configuration is saved after a round of backups, but waits at most this long for its end. */
+const roundMsMax = 3_600_000
 
 /** Plans and runs the upkeep of the targets. It needs cluster level 3. */
 export class TargetUpkeep {
@@ -32,8 +36,9 @@ export class TargetUpkeep {
     return state.sites.targets.flatMap(target => {
       const { name, sealed } = target
       const lockMs = this.#dueLockMs(state, target)
+      const savedMs = this.#dueSaveMs(state, target)
       const error = upkeeps.get(state, name)?.error ?? null
-      if (lockMs === null && error === null) return []
+      if ((lockMs ?? savedMs ?? error) === null) return []
       return {
         id: `upkeep-${name}`,
         kind: 'upkeep',
@@ -44,6 +49,7 @@ export class TargetUpkeep {
         report: async status => this.#patch(await this.#context.cluster.state(), target, status),
         run: async ({ signal }) => {
           if (lockMs !== null) await this.#extend(target, lockMs, signal)
+          if (savedMs !== null) await this.#save(target, savedMs)
         },
       }
     })
@@ -57,12 +63,61 @@ export class TargetUpkeep {
     return locks.until_ms - this.#context.clock.nowMs() < lockMs * leftShareMin ? lockMs : null
   }
 
+  /** Returns the start of the newest backup if the configuration has to be saved now, and otherwise null. */
+  #dueSaveMs(state: ClusterState, { name, as_of_ms }: BackupTargetRecord): number | null {
+    if (!this.#context.dumpCluster || typeof as_of_ms === 'number') return null
+    const jobs = state.sites.backups.filter(job => job.target === name)
+    const newestMs = jobs.reduce((max, job) => Math.max(max, job.base?.started_ms ?? 0), 0)
+    const savedMs = upkeeps.get(state, name)?.saved_ms ?? 0
+    const isBusy = jobs.some(job => job.current) && Math.abs(newestMs - savedMs) < roundMsMax
+    return newestMs === 0 || newestMs === savedMs || isBusy ? null : newestMs
+  }
+
+  async #save(target: BackupTargetRecord, saved_ms: number): Promise<void> {
+    const { cluster, dumpCluster } = this.#context
+    const archive = await this.#targets.open(target.name)
+    const document = JSON.stringify(await dumpCluster!())
+    const state = await cluster.state()
+    const volumes = state.volumes
+      .filter(isActive)
+      .map(({ name, id }) => ({ name, id, lineage: lineageOf(state, id) }))
+    const configuration = { cluster: state.name, volumes, document }
+    await ownConfigurations(state, archive).save(configuration, await cluster.nowMs())
+    await cluster.propose(this.#patch(await cluster.state(), target, { saved_ms }))
+  }
+
+  /**
+   * Returns the newest configuration of the cluster `writer` in a target. `present` has the lineages of
+   * the volumes of this cluster that have one of the saved names.
+   * @throws ShoalError `not_found`.
+   */
+  async configuration(target: string, writer: string) {
+    const archive = await this.#targets.open(target)
+    const saved = await new Configurations(archive.objects, writer).newest()
+    if (!saved) {
+      throw new ShoalError('not_found', `${target} has no configuration of cluster ${writer}`, {
+        why: 'a cluster saves it after its backups, from cluster level 3 on',
+        next: `restore only the volumes: shoal backup restore ${target} --all --with-settings --wait`,
+      })
+    }
+    const state = await this.#context.cluster.state()
+    const lineages = new Map(
+      state.volumes.filter(isActive).map(one => [one.name, lineageOf(state, one.id)]),
+    )
+    const present = saved.volumes
+      .filter(one => lineages.has(one.name))
+      .map(({ name }) => ({ name, lineage: lineages.get(name)! }))
+    const { cluster, saved_at, volumes, document } = saved
+    return { cluster, saved_at, signed: archive.objects.signer.hasKey, volumes, document, present }
+  }
+
   async #extend(target: BackupTargetRecord, lock_ms: number, signal: AbortSignal): Promise<void> {
     const { cluster } = this.#context
     const archive = await this.#targets.open(target.name)
     const until_ms = archive.bucket.locks?.nextEndMs()
     if (until_ms === undefined) return
     const state = await cluster.state()
+    await ownConfigurations(state, archive).extendLock(until_ms)
     const needed = await owedBackups(state, archive, signal)
     const pinned = (await knownCatalog(state, archive, null)).filter(one => one.isPinned)
     await extendLocks(
@@ -85,6 +140,10 @@ export class TargetUpkeep {
     const given = Object.entries({ locks, saved_ms, error }).filter(([, one]) => one !== undefined)
     return upkeeps.patch(state, name, isSame ? Object.fromEntries(given) : {})
   }
+}
+
+function ownConfigurations(state: ClusterState, { objects }: Archive): Configurations {
+  return new Configurations(objects, state.cluster_id.slice(0, 8))
 }
 
 /** Returns the backups in a target that the terms of their volumes keep. */

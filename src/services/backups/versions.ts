@@ -211,7 +211,7 @@ function entryOf({ key, bytes, id, isDeleteMarker }: Version): ObjectEntry {
 }
 
 function isLocked(key: string): boolean {
-  return /^(data|manifests)\//.test(key)
+  return /^(data|manifests|config)\//.test(key)
 }
 
 function lockHeaders(endMs: number): Record<string, string> {

@@ -52,6 +52,8 @@ export interface SiteContext {
   /** The path of this peer's NBD socket. */
   socketPath: string
   selfId: () => number | null
+  /** Returns the configuration of the cluster as a document for `shoal apply`. Without it, none is saved. */
+  dumpCluster?: (() => Promise<object>) | undefined
   /** Returns the bytes that can be written to a policy, or null if that is unknown. */
   availableBytes: (policy: string) => Promise<number | null>
 }

@@ -223,6 +223,7 @@ test('neither a shorter schedule nor the end of a longer one deletes backups una
   const kept = manifests()
   const body = '--label team --to nas --every 1s --keep 1s --keep-min 1 --full-every 1s'
   assert.is(await outcome(`schedule add short ${body} --confirm short`), true)
+  assert.is(await outcome('schedule release db0 --confirm db0'), true)
   await until('a newer backup has expired', async () =>
     /retention has deleted \d+ of the \d+ backups of db0/.test((await shoal('event list')).stdout),
   )

@@ -86,6 +86,7 @@ test('the first backup after a pause deletes nothing, and retention reports what
   )
   const body = { volume: 'paused', target: 'nas', ...rules, every_ms: 1_000 }
   await site.api.call('backup.schedule', { body })
+  await site.run('schedule release paused --confirm paused')
   await until('the expiry', async () =>
     (await site.api.call('event.list')).some(one => one.code === 'backups_expired'),
   )

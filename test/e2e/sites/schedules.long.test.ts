@@ -22,6 +22,8 @@ const hasEvent = async (code: string) =>
 const codes = async () => (await site.api.call('status.show')).reasons.map(one => one.code)
 const stateOf = async (name: string) =>
   (await site.api.call('named_schedule.coverage')).find(one => one.volume === name)!.state
+const releaseAll = () =>
+  site.api.call('named_schedule.release', { body: { volumes: [], dry_run: false } })
 const untilIdle = () =>
   until('the backups', async () =>
     (await site.api.call('backup.status')).backups.every(one => one.state === 'idle'),
@@ -47,6 +49,8 @@ test('adding and removing a schedule can be repeated, and mistakes are refused',
   await until('the snapshots', async () => (await stateOf('other')) === 'ok')
   assert.match(await site.run('schedule remove night'), 'removed')
   assert.match(await site.run('schedule remove night'), 'nothing was changed')
+  assert.match(await site.run('schedule list --problems'), /other +lost/)
+  await releaseAll()
   assert.match(await site.run('schedule status --problems'), /other +unprotected/)
   assert.match((await site.snapshotsOf('other')).join(), /^night-\d{8}-\d{6}$/)
 })
@@ -67,6 +71,7 @@ test('group snapshots are thinned out, and are taken although a volume cannot be
   const [first] = await own('data')
   await until('the expiry', async () => !(await own('data')).includes(first!))
   await site.run('schedule remove often')
+  await releaseAll()
   await until('equal snapshots', async () => `${await own('data')}` === `${await own('wal')}`)
   assert.ok((await own('wal')).length >= 2)
 })

@@ -172,8 +172,15 @@ async function abuseToken(rig: ImmutableRig): Promise<void> {
   )
   await old.run(rig.addTarget('vault', 'locked/site', '--replace --immutable-for none'))
   assert.ok((await old.api.call('event.list')).some(one => one.code === 'backup_lock_reduced'))
-  await intruder.call('backup.delete', everything)
-  assert.equal(await list(old, 'vault'), [])
+  await intruder.call('named_schedule.release', { body: { volumes: ['db0'], dry_run: false } })
+  await failure(intruder.call('backup.delete', everything), 'refused')
+  const { reasons } = await old.api.call('status.show')
+  assert.ok(reasons.some(one => one.code === 'protection_shortened' && one.health === 'warn'))
+  // Under another name, the bucket is no longer known to be immutable.
+  await intruder.call('backup_target.remove', { params: { name: 'vault' } })
+  await old.run(rig.addTarget('open', 'locked/site', '--immutable-for none'))
+  await intruder.call('backup.delete', { body: { ...everything.body, target: 'open' } })
+  assert.equal(await list(old, 'open'), [])
   await old.down()
 }
 
@@ -184,7 +191,7 @@ async function abuseCredentials(store: ObjectStore): Promise<void> {
   for (const [at, { key, id }] of (await store.versions('locked')).entries()) {
     if (!key.startsWith('site/')) continue
     await store.curl(`locked/${key}?versionId=${id}`, '-X', 'DELETE', ...bypass)
-    if (!/\/(data|manifests)\//.test(key)) continue
+    if (!/\/(data|manifests|config)\//.test(key)) continue
     await overwrite(key, 'encrypted by the intruder')
     if (at % 2 === 0) await store.curl(`locked/${key}`, '-X', 'DELETE')
   }

@@ -29,7 +29,8 @@ const adminOnly = [
 /** What a token of a project may use that names no volume. */
 const unnamed = `token.whoami sign_in.end version.show peer.list peer.show policy.list policy.show
   capacity.show project.list volume.list volume.list_deleted task.list device.list export.list
-  event.list history.list backup.status transfer.hold transfer.end channel.wait`.split(/\s+/)
+  event.list history.list backup.status transfer.hold transfer.end channel.wait
+  named_schedule.list`.split(/\s+/)
 
 /** What the operator of a project may use, although other operators may not. */
 const byProject = /^(transfer\.|channel\.wait)/
@@ -260,6 +261,7 @@ test("a project's operator follows its own schedules, and a flatten from a forei
     const text = JSON.stringify(await p1.clientWith(tokenOf('viewer-of-lab')).call(list))
     assert.equal([text.includes('lab-vm'), text.includes('other-')], [true, false], list)
   }
+  assert.is((await asTenant('schedule list -o name')).stdout, 'lab-vm@1h\n')
 })
 
 test('only the token of a sign-in can revoke itself', async () => {

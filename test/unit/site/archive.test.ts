@@ -1,7 +1,7 @@
 // Tests a target in a real directory: its key without the marker, the marks of release 1.0, and a file
 // system that hangs.
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { copyFileSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -10,6 +10,7 @@ import { parseAgeKey } from '../../../src/services/backups/age-key.ts'
 import { Archive } from '../../../src/services/backups/archive.ts'
 import { DirectoryBucket, Extensions, type Locks } from '../../../src/services/backups/bucket.ts'
 import type { Entry } from '../../../src/services/backups/catalog.ts'
+import { Configurations } from '../../../src/services/backups/configurations.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { goldenKey, unpackGoldenTarget } from '../../helpers/fixtures/golden-backups.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
@@ -107,6 +108,22 @@ test('a call that hangs times out, and no other starts until it has returned', a
   await failure(archive.backups(null), 'unavailable')
   writeFileSync(marker, '')
   await until('the end of the call', async () => (await archive.backups(null)).length === 0)
+})
+
+test('the newest signed configuration counts, and neither a forgery nor a copy of an older one', async () => {
+  const { objects } = open(rightKey)
+  const configurations = new Configurations(objects, 'c')
+  for (const document of ['first', 'second', 'second'])
+    await configurations.save({ cluster: 'prod', volumes: [], document }, 0)
+  const saved = (await configurations.newest())!
+  const pathOf = (sequence: number) => join(dir, `config/c/00000000${sequence}.json.age`)
+  copyFileSync(pathOf(0), pathOf(2))
+  const forged = JSON.stringify({ ...saved, sequence: 3, document: 'forged' })
+  await objects.putText('config/c/000000003.json', forged)
+  assert.equal(
+    [saved.sequence, saved.document, await configurations.newest()],
+    [1, 'second', saved],
+  )
 })
 
 test.run()

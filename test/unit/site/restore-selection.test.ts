@@ -4,6 +4,7 @@ import * as assert from 'uvu/assert'
 import {
   type Backup,
   chooseAll,
+  chooseForCluster,
   chooseGroup,
   laterThanGroup,
 } from '../../../src/cli/restore-selection.ts'
@@ -138,6 +139,27 @@ test('a volume that returns from the recycle bin keeps its name when its earlier
   // The IDs of two clusters have no order.
   const rebuilt = backups('a@3', { volume_id: 5, cluster_id: 'rebuilt' })
   assert.equal(chosen([...empty, ...rebuilt]), ['failed'])
+})
+
+test('a rebuild takes the last complete group, follows a rename, and passes over a deleted volume', () => {
+  const all = [
+    ...backups('a@1 b@1 a@2', { group_size: 2 }),
+    ...backups('c@3 d@4 e@5'),
+    ...backups('c@6', { state: 'damaged' }),
+  ]
+  const volumes = [
+    ...[...'abc'].map(name => ({ name, id: name.charCodeAt(0), lineage: '' })),
+    { name: 'renamed', id: 'd'.charCodeAt(0), lineage: '' },
+    { name: 'e', id: 900, lineage: 'c-900' },
+  ]
+  const found = () =>
+    [...chooseForCluster(all, 'c', volumes)].map(([name, { backup, warning }]) =>
+      [name, backup.name, warning?.split(' ')[0] ?? []].flat().join(' '),
+    )
+  assert.equal(found(), ['a a@1 a@2', 'b b@1', 'c c@3 c@6', 'renamed d@4'])
+  // It was restored from the deleted volume, and has no backup of its own.
+  volumes.at(-1)!.lineage = `c-${'e'.charCodeAt(0)}`
+  assert.is(found().at(-1), 'e e@5')
 })
 
 test.run()

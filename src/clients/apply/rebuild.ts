@@ -1,0 +1,100 @@
+// Creates the objects of a saved configuration in a new cluster (decision 0135). Unlike `shoal apply`, it changes
+// no existing object, creates no volume, and continues after an entry that fails, such as one without its secret.
+import type { ApiClient } from '../../api/client.ts'
+import { ShoalError, toShoalError } from '../../common/errors.ts'
+import type { Table } from './fields.ts'
+import { type Inventory, nameOf, parseFile } from './file.ts'
+import { isSingle, type Kind } from './kind.ts'
+import { kinds } from './kinds/index.ts'
+import { Planner, readInventory } from './plan.ts'
+
+/** What has become of one entry. `why` explains one that was `skipped`. */
+export interface Rebuilt {
+  kind: string
+  name: string
+  state: 'created' | 'exists' | 'planned' | 'skipped'
+  why: string | null
+}
+
+/** These settings describe the machines of the lost cluster. */
+const localKeys = ['networks', 'fallback_networks', 'preferred_zone']
+const volumeKind = kinds.find(kind => kind.section === 'volume')!
+
+/** The configuration of one rebuild. */
+export class Rebuild {
+  readonly #api: ApiClient
+  readonly #saved: Inventory
+  readonly #isDryRun: boolean
+  /** The objects that exist, or would after a dry run. */
+  #current: Inventory = new Map()
+
+  /** @throws ShoalError `usage` if `document` is no cluster file. */
+  constructor(api: ApiClient, document: string, isDryRun: boolean) {
+    this.#api = api
+    this.#saved = parseFile(document)
+    this.#isDryRun = isDryRun
+  }
+
+  /** Creates what the volumes need, such as their policies and projects. */
+  async beforeVolumes(): Promise<Rebuilt[]> {
+    this.#current = await readInventory(this.#api)
+    return this.#createAll(kinds.filter(precedesVolumes), true)
+  }
+
+  /**
+   * Creates the schedules, exports and shares of the volumes that are `back`. A schedule of a group waits until
+   * the restore `isComplete`, because it would capture only a part of its volumes.
+   */
+  async afterVolumes(back: ReadonlySet<string>, isComplete: boolean): Promise<Rebuilt[]> {
+    if (!this.#isDryRun) this.#current = await readInventory(this.#api)
+    const volumes = this.#saved.get(volumeKind)!.filter(one => back.has(one.name as string))
+    this.#current.set(volumeKind, volumes)
+    const later = kinds.filter(kind => kind !== volumeKind && !precedesVolumes(kind))
+    return this.#createAll(later, isComplete)
+  }
+
+  async #createAll(selected: readonly Kind[], hasAllVolumes: boolean): Promise<Rebuilt[]> {
+    const rows: Rebuilt[] = []
+    for (const kind of selected) {
+      const existing = new Set(this.#current.get(kind)!.map(one => nameOf(kind, one)))
+      // The settings of a cluster that has volumes may have been chosen since.
+      if (isSingle(kind) && this.#current.get(volumeKind)!.length === 0) existing.clear()
+      for (const entry of this.#saved.get(kind)!) {
+        const row = { kind: kind.section, name: nameOf(kind, entry), why: null }
+        if (existing.has(row.name)) rows.push({ ...row, state: 'exists' })
+        else if (kind.section === 'backup_target')
+          rows.push({ ...row, state: 'skipped', why: 'it needs its credentials and its key' })
+        else if (entry.group === true && !hasAllVolumes)
+          rows.push({ ...row, state: 'skipped', why: 'not all volumes are back' })
+        else rows.push({ ...row, ...(await this.#create(kind, entry)) })
+      }
+    }
+    return rows
+  }
+
+  async #create(kind: Kind, saved: Table): Promise<Pick<Rebuilt, 'state' | 'why'>> {
+    const isLocal = (key: string) => isSingle(kind) && localKeys.includes(key)
+    const entry = Object.fromEntries(Object.entries(saved).filter(([key]) => !isLocal(key)))
+    const wanted = new Map(kinds.map(one => [one, one === kind ? [entry] : []]))
+    const access = { api: this.#api, readFile: refuseFile }
+    try {
+      const changes = await new Planner({ wanted, current: this.#current }, [], access).plan()
+      if (!this.#isDryRun) for (const change of changes) await change.run()
+    } catch (thrown) {
+      const { message, why } = toShoalError(thrown)
+      return { state: 'skipped', why: why ? `${message}: ${why}` : message }
+    }
+    if (!isSingle(kind)) this.#current.get(kind)!.push(entry)
+    return { state: this.#isDryRun ? 'planned' : 'created', why: null }
+  }
+}
+
+/** A verification would compete with the restores for the target. */
+function precedesVolumes(kind: Kind): boolean {
+  return kinds.indexOf(kind) < kinds.indexOf(volumeKind) && kind.section !== 'backup_verification'
+}
+
+/** A dump names no file, and a forged one must not send a file of this machine anywhere. */
+function refuseFile(path: string): never {
+  throw new ShoalError('refused', `a saved configuration must not name the file ${path}`)
+}
