@@ -10,7 +10,7 @@ export default class ScheduleRelease extends ShoalCommand {
     'warns while no schedule takes them. A shorter retention applies only after 7 days. This ' +
     'command ends both at once. For copies with a lock, the 7 days remain.\n\n' +
     'The locks on the backups of a deleted volume are extended for the length of its retention, ' +
-    'unless you release it by its last name.'
+    'unless you release it by its last name, or as NAME~ID if another volume has that now.'
   static override examples = [
     '<%= config.bin %> schedule release db0 --confirm db0',
     '<%= config.bin %> schedule release --all --dry-run',

@@ -12,6 +12,7 @@ import {
 } from '../../data/state.ts'
 import { lineageOf } from '../../state/documents/backup-records.ts'
 import { formerNames } from '../../state/documents/former-names.ts'
+import { volumeWithId } from '../../state/lookups.ts'
 import { backupJobId, urlOf } from '../../state/sites.ts'
 import { allSchedulesIn, type Schedule, snapshotsOfSchedule } from './own-schedules.ts'
 import { protectableVolumes } from './records.ts'
@@ -135,6 +136,12 @@ export function released(term: Term, nowMs: number): Term | null {
   if (term.lock_ms === null) return null
   const until_ms = Math.min(term.until_ms ?? Infinity, nowMs + shorteningDelayMs)
   return { ...term, state: 'shortened', until_ms, is_released: true }
+}
+
+/** Returns the name of an obligation's volume. A deleted one is `NAME~ID`, as in the recycle bin. */
+export function volumeNameOf(state: ClusterState, id: number, { names }: Obligation): string {
+  const volume = volumeWithId(state, id)
+  return volume && isActive(volume) ? volume.name : `${names.at(-1)}~${id}`
 }
 
 /** Describes the copies of a term, as in `backups to offsite`. */

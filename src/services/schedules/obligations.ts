@@ -8,7 +8,7 @@ import { revise } from '../../data/batches.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Command, DocumentWrite } from '../../data/command.ts'
 import { writeCommands } from '../../data/documents.ts'
-import type { ClusterState } from '../../data/state.ts'
+import { type ClusterState, isActive } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
 import { volumeWithId } from '../../state/lookups.ts'
 import {
@@ -18,6 +18,7 @@ import {
   obligationsAt,
   released,
   type Term,
+  volumeNameOf,
 } from '../schedule-rules/obligations.ts'
 import type { ReleaseSchema } from './schemas.ts'
 
@@ -88,7 +89,7 @@ export class Obligations {
     const owed = obligationsAt(state, await this.#timeOf(state))
     const ids = volumes.length > 0 ? volumes.flatMap(name => idsOf(state, owed, name)) : null
     const open = [...owed].filter(([, one]) => one.terms.some(term => term.state !== 'current'))
-    const wanted = ids ?? open.map(([id]) => id).filter(id => volumeWithId(state, id))
+    const wanted = ids ?? open.map(([id]) => id).filter(id => state.volumes.some(one => one.id === id && isActive(one)))
     const views: ReleaseView[] = []
     for (let at = 0; at < wanted.length && state.level >= 3; at += writesPerCommandMax) {
       let some: ReleaseView[] = []
@@ -132,11 +133,12 @@ function changesOf(state: ClusterState, next: Map<number, Obligation>): Document
     .map(id => obligations.write(state, String(id), next.get(id)))
 }
 
-/** A name stands for its volume, and for the deleted ones that had it last. */
+/** A deleted volume is found as `NAME~ID`, and by its last name unless another volume has that now. */
 function idsOf(state: ClusterState, owed: Map<number, Obligation>, name: string): number[] {
-  const ids = [...owed].filter(([, one]) => one.names.at(-1) === name).map(([id]) => id)
-  const all = new Set([...ids, ...[volumeNamed(state, name)?.id ?? []].flat()])
-  if (all.size > 0) return [...all]
+  const volume = volumeNamed(state, name)
+  if (volume) return [volume.id]
+  const deleted = [...owed].filter(([id, one]) => [one.names.at(-1), volumeNameOf(state, id, one)].includes(name))
+  if (deleted.length > 0) return deleted.map(([id]) => id)
   throw new ShoalError('not_found', `${name} is no volume, and is owed nothing`, {
     next: 'shoal schedule list --volumes --problems',
   })
@@ -159,7 +161,7 @@ function planRelease(
       if (!isOpen || !isSelected(term)) return term
       const left = released(term, nowMs)
       views.push({
-        volume: old!.names.at(-1)!,
+        volume: volumeNameOf(state, id, old!),
         copies: `${copiesOf(term)} every ${formatInterval(term.every_ms)}`,
         until: left && new Date(left.until_ms!).toISOString(),
       })

@@ -175,7 +175,7 @@ async function abuseToken(rig: ImmutableRig): Promise<void> {
   await intruder.call('named_schedule.release', { body: { volumes: ['db0'], dry_run: false } })
   await failure(intruder.call('backup.delete', everything), 'refused')
   const { reasons } = await old.api.call('status.show')
-  assert.ok(reasons.some(one => one.code === 'protection_shortened' && one.health === 'warn'))
+  assert.ok(reasons.some(one => one.code === 'protection_shortened' && one.severity === 'warn'))
   // Under another name, the bucket is no longer known to be immutable.
   await intruder.call('backup_target.remove', { params: { name: 'vault' } })
   await old.run(rig.addTarget('open', 'locked/site', '--immutable-for none'))

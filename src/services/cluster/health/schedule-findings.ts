@@ -3,7 +3,7 @@
 
 import type { ClusterState } from '../../../data/state.ts'
 import { coverageOf } from '../../schedule-rules/coverage.ts'
-import { copiesOf, type Obligation, obligationsAt } from '../../schedule-rules/obligations.ts'
+import { copiesOf, type Obligation, obligationsAt, volumeNameOf } from '../../schedule-rules/obligations.ts'
 import { type NamedSchedule, namedSchedules, selects } from '../../schedule-rules/records.ts'
 import type { Finding } from './status.ts'
 
@@ -25,7 +25,7 @@ export function scheduleFindings(state: ClusterState, nowMs: number): Finding[] 
   const release = `give it its label or its schedule back; or, to accept the loss: shoal schedule release ${lost[0]?.volume}`
   return [
     ...finding('protection_lost', lost, release),
-    ...shorteningFindings(owed),
+    ...shorteningFindings(state, owed),
     ...[...namedSchedules.all(state).values()].flatMap(one => selectorFindings(state, one)),
     ...finding('schedule_failed', inState('failing')),
     ...finding('snapshot_late', late('snapshot')),
@@ -37,9 +37,9 @@ function andMore(others: readonly unknown[]): string {
   return others.length > 0 ? `; and ${others.length} more` : ''
 }
 
-function shorteningFindings(owed: Map<number, Obligation>): Finding[] {
-  const all = [...owed.values()].flatMap(({ names, terms }) =>
-    terms.filter(one => one.state === 'shortened').map(term => ({ name: names.at(-1)!, term })),
+function shorteningFindings(state: ClusterState, owed: Map<number, Obligation>): Finding[] {
+  const all = [...owed].flatMap(([id, obligation]) =>
+    obligation.terms.filter(one => one.state === 'shortened').map(term => ({ name: volumeNameOf(state, id, obligation), term })),
   )
   const [first, ...others] = all.sort((one, other) => one.term.until_ms! - other.term.until_ms!)
   if (!first) return []
