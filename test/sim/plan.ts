@@ -38,7 +38,7 @@ const shares: Record<Feature, number> = {
   faults: 0.8,
   clocks: 0.3,
   hostile: 0.3,
-  careless: 0,
+  careless: 0.3,
   tenant: 0.15,
 }
 

@@ -2,6 +2,7 @@
 // 0118). Neither the order of the versions nor their dates can make it prefer a forged one.
 import { createHash } from 'node:crypto'
 import type { ShoalError } from '../../common/errors.ts'
+import { mutant } from '../../common/mutants.ts'
 import type { ObjectEntry } from './bucket.ts'
 import { type BackupId, backupsIn, type Manifest, manifestKey, parseManifest } from './layout.ts'
 import { inParallel, type Objects, refusalIn } from './objects.ts'
@@ -88,6 +89,7 @@ export class Manifests {
       const valid: Valid[] = []
       const refused: ObjectEntry[] = []
       let refusal: ShoalError | null = null
+      if (mutant('FirstVersionOnly')) byKey.get(manifestKey(id))!.splice(1)
       for (const entry of byKey.get(manifestKey(id))!) {
         try {
           const result = await check(entry, id)

@@ -2,6 +2,7 @@
 // explains a wrong key. The backups decide wherever it differs from the expected text.
 import { createHash } from 'node:crypto'
 import { ShoalError } from '../../common/errors.ts'
+import { mutant } from '../../common/mutants.ts'
 import { native } from '../../native.ts'
 import { backupsIn } from './layout.ts'
 import type { Manifests } from './manifests.ts'
@@ -40,14 +41,15 @@ export class Marker {
     const format = Number(/^\{\s*"format": ?(\d+)[,}]/.exec(found ?? '')?.[1] ?? 1)
     // Without a key and without versions, an intruder could as well delete the backups.
     const isTrusted = signer.hasKey ? signer.check(found ?? '') === 'signed' : !bucket.keepsVersions
-    if (format > 1 && isTrusted) throw this.#newerError(format)
+    if (mutant('MarkerTrusted')) this.#refuseNewer(format)
+    if (isTrusted) this.#refuseNewer(format)
     if (await this.#manifests.hasValid()) {
       if (found !== null) await this.#objects.reject([{ key: markerKey, bytes: found.length }])
       // The credentials may only permit reading.
       if (found === null || (mayCreate && format <= 1)) await this.#write().catch(() => undefined)
       return
     }
-    if (format > 1) throw this.#newerError(format)
+    this.#refuseNewer(format)
     const manifests = await bucket.list('manifests/')
     if (found !== null || backupsIn(manifests).length > 0)
       throw this.#wrongKeyError(
@@ -82,9 +84,10 @@ export class Marker {
     return this.#objects.bucket.put(markerKey, object, object.setText(this.#expected))
   }
 
-  #newerError(format: number): ShoalError {
+  #refuseNewer(format: number): void {
+    if (format <= 1) return
     const message = `backup target ${this.#name} needs a newer version of Shoal`
-    return new ShoalError('unsupported', message, {
+    throw new ShoalError('unsupported', message, {
       why: `it has the format ${format}, and this version supports only format 1`,
       next: 'upgrade this cluster, or choose another prefix',
     })

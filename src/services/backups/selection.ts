@@ -68,6 +68,7 @@ export function refuseUncertainNewest(
     const why = 'several clusters have backed up a volume of this name'
     throw choiceError(selector, 'is from another cluster', why)
   }
+  if (mutant('NewestOfAnyVolume')) return
   const displaced = displacedIn(catalog)
   if (!displaced) return
   const why = `the last backup of the earlier volume is ${fullName(selector.target, displaced)}`

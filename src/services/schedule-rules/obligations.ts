@@ -2,6 +2,7 @@
 // has given a volume are stored, and outlive a change of labels, names or schedules. These are pure functions;
 // `Obligations` stores their results.
 import type { Timing } from '../../common/calendar.ts'
+import { mutant } from '../../common/mutants.ts'
 import { defaultKeepMin, keepsLess, spanMsOf, type Tier } from '../../common/retention.ts'
 import { Collection } from '../../data/documents.ts'
 import {
@@ -99,6 +100,7 @@ export function obligationsAt(state: ClusterState, nowMs: number): Map<number, O
 
 /** Returns the names other than `name` under which the volume with this ID may have backups. */
 export function formerNamesOf(state: ClusterState, id: number, name: string): string[] {
+  if (mutant('FormerNamesForgotten')) return []
   const owed = obligations.get(state, String(id))?.names ?? []
   const all = new Set([...owed, ...(formerNames.get(state, String(id)) ?? [])])
   return [...all].filter(one => one !== name).slice(0, namesMax)
@@ -190,6 +192,7 @@ function nextTerms(earlier: readonly Term[], current: readonly Term[], time: Tim
     const others = current.filter(one => one.target === term.target)
     const isTaken = others.some(one => one.every_ms <= term.every_ms)
     const key = JSON.stringify(term)
+    if (mutant(isTaken ? 'ShortensAtOnce' : 'LostTermsForgotten')) continue
     if (held.has(key) || (isTaken && isKept(term, others))) continue
     if (!isTaken && !term.is_released) held.set(key, { state: 'lost', ...term })
     else {

@@ -1,5 +1,6 @@
 // The operator who does what a finding says. The steps are recognized in the text of the finding, so a
 // finding that names no step, or one that does not help, stays until the run fails.
+import { shorteningDelayMs } from '../../../src/services/schedule-rules/obligations.ts'
 import type { Cluster } from '../world/cluster.ts'
 import type { Remedy, Stage, Workload } from './stage.ts'
 
@@ -30,7 +31,15 @@ function commonRemedies(stage: Stage): Remedy[] {
   }
   const renew = (cluster: Cluster, name: string) =>
     stage.call(cluster, 'token.renew', { params: { name }, body: {} })
+  const awaitDelay = async () => {
+    stage.world.skip(shorteningDelayMs)
+    await stage.world.settle()
+  }
+  const unschedule = (cluster: Cluster, name: string) =>
+    stage.call(cluster, 'named_schedule.remove', { params: { name } })
   return [
+    [/wait, because a lock protects them/, awaitDelay],
+    [/or remove it: shoal schedule remove ([\w-]+)/, unschedule],
     [/shoal cluster time --(?:accept|correct)/, stepTime],
     [/shoal token renew ([\w-]+)/, renew],
   ]

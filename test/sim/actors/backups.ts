@@ -1,7 +1,7 @@
 // The operator of backups: one target, and schedules of single volumes or one named schedule. It records
 // what each acknowledged request promises. A request that weakens a promise counts unless it is refused.
 import { isActive, type VolumeRecord } from '../../../src/data/state.ts'
-import { BackupChecker, type BackupPromises, type Retention } from '../checks/backups.ts'
+import { BackupChecker, type BackupPromises, type Delayed, type Retention } from '../checks/backups.ts'
 import type { StoredBackup } from '../checks/stored-backups.ts'
 import { SimBucket } from '../world/bucket.ts'
 import type { Cluster } from '../world/cluster.ts'
@@ -15,6 +15,8 @@ const labels = { protect: 'yes' }
 const lowLimit = 2 ** 19
 /** A longer retention binds a backup that is running after this time. */
 const graceMs = 60_000
+/** The guide promises that a shorter retention waits this long. */
+const delayMs = 7 * 86_400_000
 
 /** The workload `backups`. */
 export class Backups implements Workload, BackupPromises {
@@ -22,6 +24,8 @@ export class Backups implements Workload, BackupPromises {
   readonly isLocked: boolean
   readonly owed = new Map<number, number>()
   readonly retentions = new Map<number, Retention[]>()
+  readonly delayed: Delayed[] = []
+  readonly deleted = new Map<number, number>()
   readonly pins = new Set<string>()
   verification: BackupPromises['verification'] = null
   readonly #stage: Stage
@@ -34,6 +38,10 @@ export class Backups implements Workload, BackupPromises {
   readonly #volumes: number[] = []
   /** Each deletion covers the rest of a chain, as far as that existed when the request ended. */
   readonly #deletions: { from: StoredBackup; endMs: number }[] = []
+  /** The retention of each volume when the status was last OK. The cluster has recorded it by then. */
+  readonly #settled = new Map<number, Retention>()
+  /** The names that a new volume has taken over, unless that has been rolled back since. */
+  readonly #reused = new Set<string>()
   #names = 0
 
   constructor(stage: Stage) {
@@ -87,10 +95,11 @@ export class Backups implements Workload, BackupPromises {
     const ofBackup = (one: StoredBackup) => [
       () => this.#pin(one),
       () => this.#delete(one),
-      () =>
-        this.#call('backup.restore', {
-          body: { ...selectorOf(one), name: volume?.name ?? 'db', rollback: true },
-        }),
+      () => {
+        const name = volume?.name ?? 'db'
+        this.#reused.delete(name)
+        return this.#call('backup.restore', { body: { ...selectorOf(one), name, rollback: true } })
+      },
     ]
     return [
       () => this.#verifyPeriodically(),
@@ -104,17 +113,21 @@ export class Backups implements Workload, BackupPromises {
     const params = { name }
     const rename = () =>
       this.#call('volume.rename', { params, body: { name: this.#newName('db') } })
-    const reuseName = async () => {
-      if ((await rename()).outcome === 'done')
-        await this.#stage.createVolume(this.#cluster, name, labels)
+    const reuse = async () => {
+      if (await this.#stage.createVolume(this.#cluster, name, labels)) this.#reused.add(name)
     }
+    const reuseName = async () => (await rename()).outcome === 'done' && reuse()
     const deleteAndReuse = async () => {
+      const endMs = this.#stage.world.nowMs + (this.#settled.get(id)?.keepMs ?? 0)
+      if (this.owed.has(id)) this.deleted.set(id, endMs)
       await this.#weaken([id], () => this.#call('volume.delete', { params }))
-      await this.#stage.createVolume(this.#cluster, name, labels)
+      await reuse()
     }
     const dropLabel = () =>
       this.#call('volume.label', { params, body: { labels: { protect: null } } })
-    return [rename, reuseName, deleteAndReuse, dropLabel]
+    const prune = () =>
+      this.#call('backup.unschedule', { params: { volume: name, target }, query: { keep_owed: true } })
+    return [rename, reuseName, deleteAndReuse, this.#isNamed ? dropLabel : prune]
   }
 
   remedies(): Remedy[] {
@@ -146,6 +159,7 @@ export class Backups implements Workload, BackupPromises {
       ],
       [/take a new backup.*? vault\/([\w-]+)/, backUp],
       [/shoal backup create ([\w-]+)/, backUp],
+      [/shoal schedule release ([\w~-]+)/, (_, name) => this.#release(name)],
       [/delete those that "shoal backup list vault\/([\w-]+)"/, deleteDamaged],
       [/shoal backup verify vault(?:\/([\w-]+))?/, verify],
     ]
@@ -153,12 +167,18 @@ export class Backups implements Workload, BackupPromises {
 
   checkPromises(): void {
     this.#checker.checkPromises()
+    const { nowMs } = this.#stage.world
+    for (const id of this.owed.keys()) {
+      const retention = this.retentions.get(id)?.findLast(one => one.sinceMs <= nowMs)
+      if (retention) this.#settled.set(id, retention)
+    }
   }
 
   /** Restores a backup of which the bucket has every object, whatever else the bucket has. */
   async drill(): Promise<void> {
     const { world, dice } = this.#stage
     for (const { name } of this.#active()) await this.#restoreNewest(name, true)
+    for (const name of this.#reused) await this.#restoreReused(name)
     const backup = dice.pick(this.#checker.stored.all.filter(one => one.isIntact))
     if (!backup) return
     const answer = await this.#call('backup.restore', {
@@ -208,10 +228,13 @@ export class Backups implements Workload, BackupPromises {
     }
     const group = dice.chance(0.5)
     const covered = this.#isNamed ? this.#active().filter(one => one.labels.protect) : [volume]
-    // The first of the periods that a named schedule keeps has only just begun.
-    const wanted = { keepMs: (this.#isNamed ? count - 1 : count) * every_ms, keepMin: keep_min }
+    // The newest of the periods that a schedule keeps has only just begun.
+    const wanted = { keepMs: (count - 1) * every_ms, keepMin: keep_min }
     const isFirst = !this.retentions.has(volume.id)
     for (const id of this.#isNamed ? this.#volumes : [volume.id]) {
+      const settled = this.#settled.get(id)
+      if (settled) this.delayed.push({ ...settled, volume: id, untilMs: world.nowMs + delayMs })
+      this.#settled.delete(id)
       const all = this.retentions.get(id) ?? []
       const { keepMs, keepMin } = all.findLast(one => one.sinceMs <= world.nowMs) ?? wanted
       const least = {
@@ -236,10 +259,38 @@ export class Backups implements Workload, BackupPromises {
     }
   }
 
-  #unschedule({ id, name }: VolumeRecord): Promise<void> {
-    const removeNamed = () => this.#call('named_schedule.remove', { params: { name: 'all' } })
-    const removeOwn = () => this.#call('backup.unschedule', { params: { volume: name, target } })
-    return this.#isNamed ? this.#weaken(this.#volumes, removeNamed) : this.#weaken([id], removeOwn)
+  /** Only the removal of a volume's own schedule confirms that it is owed nothing. */
+  async #unschedule({ id, name }: VolumeRecord): Promise<void> {
+    if (this.#isNamed) await this.#call('named_schedule.remove', { params: { name: 'all' } })
+    else {
+      this.#endDelays(id)
+      await this.#weaken([id], () => this.#call('backup.unschedule', { params: { volume: name, target } }))
+    }
+  }
+
+  /** Confirms the loss of what no schedule provides. */
+  async #release(name: string): Promise<void> {
+    const { volumes, documents, sites } = this.#cluster.state
+    const volume = volumes.find(one => one.name === name)
+    const isScheduled = this.#isNamed
+      ? volume?.labels.protect && documents.some(one => one.key === 'schedule/all')
+      : sites.backups.some(job => job.volume === volume?.id && job.schedule)
+    if (volume) this.#endDelays(volume.id)
+    await this.#weaken(volume && !isScheduled ? [volume.id] : [], () =>
+      this.#call('named_schedule.release', { body: { volumes: [name] } }),
+    )
+  }
+
+  /** Not even an admin can end the delay for locked backups. */
+  #endDelays(volume: number): void {
+    this.#settled.delete(volume)
+    for (const one of this.isLocked ? [] : this.delayed) if (one.volume === volume) one.untilMs = 0
+  }
+
+  async #restoreReused(volume: string): Promise<void> {
+    const body = { target, volume, name: this.#newName('restored'), dry_run: true }
+    const { reply } = await this.#call('backup.restore', { body })
+    if (reply) this.#checker.checkHistory(reply.backup, volume)
   }
 
   /** Sends a request after which `volumes` are owed no backups, unless it is refused. */

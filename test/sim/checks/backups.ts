@@ -14,6 +14,12 @@ export interface Retention {
   sinceMs: number
 }
 
+/** A retention that has been replaced, and still applies until the true time `untilMs`. */
+export interface Delayed extends Retention {
+  volume: number
+  untilMs: number
+}
+
 /** What the operator has asked for, and the cluster has acknowledged. Volumes are named by their IDs. */
 export interface BackupPromises {
   readonly everyMs: number
@@ -23,6 +29,9 @@ export interface BackupPromises {
   readonly owed: ReadonlyMap<number, number>
   /** The retentions of each volume, oldest first. The last that has begun applies. */
   readonly retentions: ReadonlyMap<number, readonly Retention[]>
+  readonly delayed: readonly Delayed[]
+  /** The true time until which the backups of each deleted volume stay locked. */
+  readonly deleted: ReadonlyMap<number, number>
   /** The names of the pinned backups. */
   readonly pins: ReadonlySet<string>
   /** The interval of the verification and the true time of its start, if there is one. */
@@ -83,10 +92,19 @@ export class BackupChecker {
     )
   }
 
-  /** Checks the promises, while the status is OK. */
+  /** Checks that a restore of "the newest" has not passed from an earlier volume of `name` to a new one. */
+  checkHistory(chosen: string, name: string): void {
+    const filed = this.stored.all.filter(one => one.manifest.volume === name)
+    const found = filed.find(one => chosen.endsWith(`@${one.capture.name}`))
+    const earlier = filed.find(one => one.isIntact && found && one.capture.volume < found.capture.volume)
+    if (earlier)
+      this.#referee.fail('name-reused', `${chosen} is of a new volume, and displaces ${describe(earlier)}`)
+  }
+
+  /** Checks that no obligation is broken, while the status is OK. */
   checkPromises(): void {
     const { nowMs } = this.#referee
-    const { owed, everyMs, isLocked } = this.#promises
+    const { owed, deleted, everyMs } = this.#promises
     const fromMs = nowMs - deadlineMs(everyMs)
     for (const [volume, sinceMs] of owed) {
       const own = this.stored.all.filter(one => one.capture.volume === volume)
@@ -98,13 +116,20 @@ export class BackupChecker {
           : 'does not exist'
         this.#referee.fail('backup-owed', `the last intact backup of volume ${volume} ${age}`)
       }
-      const lockedFromMs = Math.max(sinceMs, this.#retentionOf(volume)?.sinceMs ?? Infinity)
-      const kept = own.filter(one => one.isIntact && one.capture.takenMs >= lockedFromMs)
-      for (const backup of isLocked ? kept : []) {
-        const reason = this.stored.lockEndMs(backup) <= nowMs && this.#reasonToKeep(backup)
-        if (reason)
-          this.#referee.fail('backup-unlocked', `${describe(backup)} is not locked, but ${reason}`)
-      }
+      this.#checkLocks(volume, sinceMs)
+    }
+    for (const [volume, untilMs] of deleted) if (nowMs < untilMs) this.#checkLocks(volume, 0)
+  }
+
+  #checkLocks(volume: number, sinceMs: number): void {
+    if (!this.#promises.isLocked) return
+    const fromMs = Math.max(sinceMs, this.#retentionOf(volume)?.sinceMs ?? Infinity)
+    const own = this.stored.all.filter(one => one.capture.volume === volume && one.isIntact)
+    for (const backup of own.filter(one => one.capture.takenMs >= fromMs)) {
+      const isOpen = this.stored.lockEndMs(backup) <= this.#referee.nowMs
+      const reason = isOpen && this.#reasonToKeep(backup)
+      if (reason)
+        this.#referee.fail('backup-unlocked', `${describe(backup)} is not locked, but ${reason}`)
     }
   }
 
@@ -129,10 +154,15 @@ export class BackupChecker {
   }
 
   #reasonToKeep(backup: StoredBackup): string | null {
-    const { volume, name, takenMs, order } = backup.capture
-    const retention = this.#retentionOf(volume)
+    const { volume, name } = backup.capture
     if (this.#promises.pins.has(name)) return 'it is pinned'
-    if (!retention || this.#promises.isReleased(backup)) return null
+    if (this.#promises.isReleased(backup)) return null
+    const isInForce = (one: Delayed) => one.volume === volume && this.#referee.nowMs < one.untilMs
+    const all = [this.#retentionOf(volume) ?? [], this.#promises.delayed.filter(isInForce)].flat()
+    return all.map(one => this.#keepsFor(one, backup)).find(Boolean) ?? null
+  }
+
+  #keepsFor(retention: Retention, { capture: { volume, takenMs, order } }: StoredBackup): string | null {
     // A newer backup with damage that the cluster cannot know of counts as one.
     const newer = this.stored.all.filter(
       one => one.capture.volume === volume && one.capture.order > order,
