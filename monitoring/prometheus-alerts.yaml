@@ -111,7 +111,7 @@ groups:
           severity: critical
         annotations:
           summary: Both sides of mirror {{ $labels.mirror }} are primaries.
-          description: Run "shoal mirror resync {{ $labels.mirror }}" on the side whose changes are to be set aside.
+          description: Run "shoal mirror demote --force {{ $labels.mirror }}" on the side whose changes are to be set aside.
 
       - alert: ShoalMirrorLate
         expr: max by (mirror) (shoal_mirror_late) == 1
@@ -120,7 +120,7 @@ groups:
           severity: warning
         annotations:
           summary: Mirror {{ $labels.mirror }} has missed two intervals.
-          description: Run "shoal mirror show {{ $labels.mirror }}" at the primary.
+          description: Run "shoal mirror list {{ $labels.mirror }}" at the primary.
 
       - alert: ShoalBackupFailing
         expr: max by (volume, target) (shoal_backup_failing + shoal_backup_late) > 0

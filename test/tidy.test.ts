@@ -373,6 +373,20 @@ tidy('every command that a message suggests is valid', async () => {
   assert.is(invalidCommands({ path: 'x.ts', text, lines: [] }, commands).length, wrong.length)
 })
 
+tidy(
+  'the help lists at most 30 commands for snapshots, schedules, backups and mirrors',
+  async () => {
+    const { commands } = await loadCommands(root, 'source')
+    const listed = commands.filter(
+      one => !one.hidden && /^(snapshot|schedule|backup|mirror|remote):/.test(one.id),
+    )
+    assert.ok(
+      listed.length <= 30,
+      `${listed.length} commands: merge some, and hide the older names`,
+    )
+  },
+)
+
 tidy('every command that creates or deletes an object can be repeated', async () => {
   const { commands } = await loadCommands(root, 'source')
   // A repetition of these changes nothing anyway, or is meant to create another object.

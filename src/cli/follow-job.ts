@@ -52,7 +52,7 @@ export function followMirror(
     const mirror = await api.call('mirror.show', { params: { name } })
     if (!mirror.paused || isDone(mirror) || mirror.role === 'yielding') return mirror
     throw new ShoalError('conflict', `mirror ${name} was paused`, {
-      next: `shoal mirror resume ${name}`,
+      next: `shoal mirror set ${name} --no-pause`,
     })
   }
   return followJob(isQuiet ? null : `mirror ${name}`, read, isDone)

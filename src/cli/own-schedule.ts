@@ -8,31 +8,78 @@ import { systemClock } from '../common/clock.ts'
 import { formatInterval } from '../common/duration.ts'
 import { ShoalError } from '../common/errors.ts'
 import { defaultKeepMin, keepsLess, tiersOf } from '../common/retention.ts'
+import { renderTable } from '../common/text/table.ts'
 
 type Result = Reply<'named_schedule.set'>
 type Wanted = Omit<Result, 'name' | 'kind' | 'volumes' | 'next_at' | 'changed' | 'shortens'>
 
-/**
- * Adds or replaces the schedule, and answers like the route for a named one.
- * @throws ShoalError `usage` for what only a named schedule can have.
- */
-export async function setOwnSchedule(
-  api: ApiClient,
-  wanted: Wanted,
-  isDryRun: boolean,
-): Promise<Result> {
-  const volume = checkOwn(wanted)
-  const { target, every_ms } = wanted
-  const set = target === null ? setSnapshots : setBackups
-  const { changed, isShorter } = await set(api, volume, wanted, isDryRun)
-  return {
-    ...wanted,
-    name: target === null ? `${volume}@${formatInterval(every_ms)}` : `${target}/${volume}`,
-    kind: 'own',
-    volumes: [volume],
-    next_at: new Date(nextPeriodMs(wanted, systemClock.nowMs())).toISOString(),
-    changed,
-    shortens: isShorter ? [volume] : [],
+/** The schedule that one volume is to get. */
+export class OwnSchedule {
+  readonly #api: ApiClient
+  readonly #wanted: Wanted
+  readonly #volume: string
+
+  /** @throws ShoalError `usage` for what only a named schedule can have. */
+  constructor(api: ApiClient, wanted: Wanted) {
+    this.#api = api
+    this.#wanted = wanted
+    this.#volume = checkOwn(wanted)
+  }
+
+  /** Adds or replaces the schedule, and answers like the route for a named one. */
+  async set(isDryRun: boolean): Promise<Result> {
+    const [wanted, volume] = [this.#wanted, this.#volume]
+    const { target, every_ms } = wanted
+    const { changed, isShorter } = await (target === null
+      ? this.#setSnapshots(isDryRun)
+      : this.#setBackups(target, isDryRun))
+    return {
+      ...wanted,
+      name: target === null ? `${volume}@${formatInterval(every_ms)}` : `${target}/${volume}`,
+      kind: 'own',
+      volumes: [volume],
+      next_at: new Date(nextPeriodMs(wanted, systemClock.nowMs())).toISOString(),
+      changed,
+      shortens: isShorter ? [volume] : [],
+    }
+  }
+
+  /** Returns a table that says why the schedule would keep each of the volume's backups in `target`. */
+  async preview(target: string): Promise<string> {
+    const body = { volume: this.#volume, target, ...retentionOf(this.#wanted) }
+    return renderTable(await this.#api.call('backup.preview_retention', { body }), [
+      { header: 'name', value: row => row.name },
+      { header: 'action', value: row => (row.kept_as ? 'keep' : 'delete') },
+      { header: 'reason', value: row => row.kept_as ?? '' },
+    ])
+  }
+
+  async #setSnapshots(isDryRun: boolean) {
+    const [{ every_ms, keep, lock_ms }, volume] = [this.#wanted, this.#volume]
+    const all = await this.#api.call('schedule.list', { query: { volume } })
+    const old = all.find(one => one.every_ms === every_ms)
+    const body = { every_ms, keep, lock_ms, replace: true }
+    if (!isDryRun) await this.#api.call('schedule.add', { params: { name: volume }, body })
+    return {
+      changed: !isDeepStrictEqual([old?.keep, old?.lock_ms], [keep, lock_ms]),
+      isShorter: keepsLess(old?.keep ?? [], keep),
+    }
+  }
+
+  async #setBackups(target: string, isDryRun: boolean) {
+    const { keep, keep_min, full_every_ms, limit, decrypt } = this.#wanted
+    const [volume, retention] = [this.#volume, retentionOf(this.#wanted)]
+    const { backups } = await this.#api.call('backup.status')
+    const old = backups.find(one => one.volume === volume && one.target === target)?.schedule
+    const body = { volume, target, ...retention, full_every_ms, limit, decrypt }
+    const next = isDryRun
+      ? { ...old, ...retention, limit }
+      : (await this.#api.call('backup.schedule', { body })).schedule
+    const oldTiers = old ? [tiersOf({ ...old, tiers: null })[0]!, ...old.tiers] : []
+    return {
+      changed: !isDeepStrictEqual(old, next),
+      isShorter: keepsLess(oldTiers, keep) || (keep_min ?? defaultKeepMin) < (old?.keep_min ?? 0),
+    }
   }
 }
 
@@ -54,32 +101,7 @@ function checkOwn(wanted: Wanted): string {
   })
 }
 
-async function setSnapshots(api: ApiClient, volume: string, wanted: Wanted, isDryRun: boolean) {
-  const { every_ms, keep, lock_ms } = wanted
-  const all = await api.call('schedule.list', { query: { volume } })
-  const old = all.find(one => one.every_ms === every_ms)
-  const body = { every_ms, keep, lock_ms, replace: true }
-  if (!isDryRun) await api.call('schedule.add', { params: { name: volume }, body })
-  return {
-    changed: !isDeepStrictEqual([old?.keep, old?.lock_ms], [keep, lock_ms]),
-    isShorter: keepsLess(old?.keep ?? [], keep),
-  }
-}
-
-async function setBackups(api: ApiClient, volume: string, wanted: Wanted, isDryRun: boolean) {
-  const { every_ms, keep, keep_min, full_every_ms, limit, decrypt } = wanted
-  const [target, [first, ...tiers]] = [wanted.target!, keep]
-  const { backups } = await api.call('backup.status')
-  const old = backups.find(one => one.volume === volume && one.target === target)?.schedule
+function retentionOf({ every_ms, keep: [first, ...tiers], keep_min }: Wanted) {
   const keep_ms = first!.period_ms * first!.count
-  const retention = { every_ms, keep_ms, tiers, ...(keep_min !== null && { keep_min }) }
-  const body = { volume, target, ...retention, full_every_ms, limit, decrypt }
-  const next = isDryRun
-    ? { ...old, ...retention, limit }
-    : (await api.call('backup.schedule', { body })).schedule
-  const oldTiers = old ? [tiersOf({ ...old, tiers: null })[0]!, ...old.tiers] : []
-  return {
-    changed: !isDeepStrictEqual(old, next),
-    isShorter: keepsLess(oldTiers, keep) || (keep_min ?? defaultKeepMin) < (old?.keep_min ?? 0),
-  }
+  return { every_ms, keep_ms, tiers, ...(keep_min !== null && { keep_min }) }
 }

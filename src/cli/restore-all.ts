@@ -98,7 +98,10 @@ export async function startGroupRestore(
   return all
 }
 
-/** Starts a rollback that the cluster completes for all members or for none. Below level 3 it returns null. */
+/**
+ * Starts a rollback that the cluster completes for all members or for none. Below level 3 it returns
+ * null.
+ */
 async function rollBackTogether(
   api: ApiClient,
   backups: readonly Backup[],
@@ -178,7 +181,7 @@ async function listBackups(
   const backups = await api.call('backup.list', { params: { name: target } })
   if (backups.length > 0) return cluster === null ? backups : writtenBy(backups, cluster)
   throw new ShoalError('not_found', `${target} has no backups`, {
-    next: 'check its address: shoal backup target list',
+    next: 'check its address: shoal backup status',
   })
 }
 

@@ -324,10 +324,10 @@ function reservedHint({ what, name, by, by_name }: Rejection & { code: 'reserved
   if (by === 'restore')
     return `wait for the restore, or abandon it: shoal backup cancel ${name.split('@')[0]}`
   if (by === 'mirror' && what === 'volume')
-    return `use a clone of one of its snapshots, or see what the mirror allows: shoal mirror show ${by_name}`
+    return `use a clone of one of its snapshots, or see what the mirror allows: shoal mirror list ${by_name}`
   if (by === 'mirror') return 'it is the base of the next transfer, and is released after that one'
   if (what === 'snapshot')
-    return 'it is the base of the next backup, and is released after that one, or when its schedule is removed: shoal backup schedule list'
+    return 'it is the base of the next backup, and is released after that one, or when its schedule is removed: shoal schedule list'
   return 'remove its schedules, and wait for its backups and restores: shoal backup status'
 }
 

@@ -1,5 +1,6 @@
-// Creates the objects of a saved configuration in a new cluster (decision 0135). Unlike `shoal apply`, it changes
-// no existing object, creates no volume, and continues after an entry that fails, such as one without its secret.
+// Creates the objects of a saved configuration in a new cluster (decision 0135). Unlike `shoal apply`, it
+// changes no existing object, creates no volume, and continues after an entry that fails, such as one
+// without its secret.
 import type { ApiClient } from '../../api/client.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Table } from './fields.ts'

@@ -3,17 +3,26 @@ import {
   backupJobColumns,
   formatRanges,
   restoreColumns,
+  targetColumns,
   verifyColumns,
 } from '../../cli/format/sites.ts'
+import { toShoalError } from '../../common/errors.ts'
 import { renderTable } from '../../common/text/table.ts'
 
 export default class BackupStatus extends ShoalCommand {
-  static override summary = 'Show the backup jobs, restores and verifications, with their errors'
+  static override summary =
+    'Show the targets with the end of their locks, and the jobs with their errors'
   static override examples = ['<%= config.bin %> backup status']
 
   async run(): Promise<void> {
     const { flags } = await this.parse(BackupStatus)
-    const status = await this.client(flags).call('backup.status')
+    const api = this.client(flags)
+    const status = await api.call('backup.status')
+    // A token with a prefix may not list the targets.
+    const targets = await api.call('backup_target.list').catch(thrown => {
+      if (toShoalError(thrown).code === 'denied') return []
+      throw thrown
+    })
     const { backups, restores, verifications } = status
     const checks = verifications.map(one => ({ ...one, volume: one.target }))
     const errors = [...backups, ...restores, ...checks].flatMap(({ volume, error }) =>
@@ -23,11 +32,12 @@ export default class BackupStatus extends ShoalCommand {
       .filter(one => one.missing.length > 0)
       .map(one => `${one.volume} lacks ${formatRanges(one.missing)}`)
     const parts = [
+      targets.length > 0 ? renderTable(targets, targetColumns) : '',
       renderTable(backups, backupJobColumns),
       restores.length > 0 ? renderTable(restores, restoreColumns) : '',
       verifications.length > 0 ? renderTable(verifications, verifyColumns) : '',
       [...errors, ...gaps].join('\n'),
     ]
-    this.print(flags.json, status, () => parts.filter(Boolean).join('\n\n'))
+    this.print(flags.json, { ...status, targets }, () => parts.filter(Boolean).join('\n\n'))
   }
 }

@@ -71,6 +71,6 @@ export default class MirrorCreate extends ShoalCommand {
       () => `${changed ? 'created' : 'found'} mirror ${name}`,
     )
     if (changed && !flags.wait && !flags.json)
-      this.note(`the first copy has started: shoal mirror show ${name}`)
+      this.note(`the first copy has started: shoal mirror list ${name}`)
   }
 }

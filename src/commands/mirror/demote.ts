@@ -1,7 +1,8 @@
 import { Flags } from '@oclif/core'
-import { ShoalCommand } from '../../cli/base-command.ts'
+import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { followMirror } from '../../cli/follow-job.ts'
 import { mirrorArgs } from '../../cli/parse/site-flags.ts'
+import { yieldMirror } from '../../cli/yield-mirror.ts'
 
 export default class MirrorDemote extends ShoalCommand {
   static override summary = 'Hand the volumes over to the other cluster'
@@ -9,10 +10,20 @@ export default class MirrorDemote extends ShoalCommand {
     'This is the first step of a planned switch-over, which loses nothing. The volumes must ' +
     'be detached, and cannot be attached here afterwards. The command sends a last recovery ' +
     'point and waits until it has arrived. Then run "shoal mirror promote" at the other ' +
-    'cluster.'
-  static override examples = ['<%= config.bin %> mirror demote shop']
+    'cluster.\n\n' +
+    'After a forced promotion, use --force on the side whose changes are to be set aside. What was ' +
+    'written here since the last common point is kept in snapshots named diverged-TIME, which never ' +
+    'expire. This side then becomes the secondary, and receives only the differences.'
+  static override examples = [
+    '<%= config.bin %> mirror demote shop',
+    '<%= config.bin %> mirror demote shop --force --confirm shop',
+  ]
   static override args = mirrorArgs
   static override flags = {
+    ...confirmFlags,
+    force: Flags.boolean({
+      description: 'yield to the other primary, without sending the changes',
+    }),
     'no-wait': Flags.boolean({
       description: 'return before the last point has arrived',
       default: false,
@@ -22,6 +33,11 @@ export default class MirrorDemote extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(MirrorDemote)
     const api = this.client(flags)
+    if (flags.force) {
+      const { mirror, note } = await yieldMirror(api, args.name, flags)
+      this.print(flags.json, mirror, () => `mirror ${args.name} is now ${mirror.role}`)
+      return flags.json ? undefined : this.note(note)
+    }
     const begun = await api.call('mirror.demote', { params: args })
     const mirror = flags['no-wait']
       ? begun

@@ -2,6 +2,8 @@ import { ShoalCommand } from '../../cli/base-command.ts'
 import { mirrorArgs } from '../../cli/parse/site-flags.ts'
 
 export default class MirrorPause extends ShoalCommand {
+  /** `shoal mirror set --pause` has replaced it. It stays for existing scripts. */
+  static override hidden = true
   static override summary = 'Stop sending or receiving'
   static override description =
     'A transfer that is running is interrupted, and resumes later. Either side can pause a ' +

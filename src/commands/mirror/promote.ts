@@ -11,7 +11,7 @@ export default class MirrorPromote extends ShoalCommand {
     'for the other one.\n\n' +
     'Without --force, the other side must have been demoted. With --force, its later writes ' +
     'are missing here, and it may still accept more: stop its clients if you can. Neither ' +
-    'side then overwrites the other until one of them runs "shoal mirror resync".'
+    'side then overwrites the other until one of them runs "shoal mirror demote --force".'
   static override examples = [
     '<%= config.bin %> mirror promote shop',
     '<%= config.bin %> mirror promote shop --force --confirm shop',

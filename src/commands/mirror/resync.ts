@@ -1,8 +1,10 @@
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
-import { followMirror } from '../../cli/follow-job.ts'
 import { mirrorArgs } from '../../cli/parse/site-flags.ts'
+import { yieldMirror } from '../../cli/yield-mirror.ts'
 
 export default class MirrorResync extends ShoalCommand {
+  /** `shoal mirror demote --force` has replaced it. It stays for existing scripts. */
+  static override hidden = true
   static override summary = 'Let this side yield to the other primary'
   static override description =
     'Use it after a forced promotion, on the side whose changes are to be set aside. The ' +
@@ -15,21 +17,8 @@ export default class MirrorResync extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(MirrorResync)
-    const api = this.client(flags)
-    const { name } = args
-    const { state, partner } = await api.call('mirror.show', { params: args })
-    if (state === 'diverged')
-      await this.confirmDestructive(
-        `set aside the changes of mirror ${name} in this cluster, and follow cluster ${partner}`,
-        name,
-        flags,
-      )
-    await api.call('mirror.resync', { params: args })
-    const mirror = await followMirror(api, name, flags.json, one => one.role !== 'yielding')
-    this.print(flags.json, mirror, () => `mirror ${name} is now ${mirror.role}`)
-    if (!flags.json)
-      this.note(
-        `any diverged data is in the snapshots named diverged-TIME: shoal snapshot list ${mirror.volumes[0]}`,
-      )
+    const { mirror, note } = await yieldMirror(this.client(flags), args.name, flags)
+    this.print(flags.json, mirror, () => `mirror ${args.name} is now ${mirror.role}`)
+    if (!flags.json) this.note(note)
   }
 }

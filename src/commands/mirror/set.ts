@@ -3,10 +3,11 @@ import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatMirror } from '../../cli/format/sites.ts'
 import { mirrorArgs, parseLimit } from '../../cli/parse/site-flags.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
+import { ShoalError } from '../../common/errors.ts'
 import { parseRetention } from '../../common/retention.ts'
 
 export default class MirrorSet extends ShoalCommand {
-  static override summary = 'Change the settings of this side of a mirror'
+  static override summary = 'Change the settings of this side of a mirror, or pause it'
   static override description =
     'A secondary uses --every to judge whether it is late, so change it on both sides. --keep ' +
     'applies to the points that this side receives from now on: its shortest duration keeps ' +
@@ -30,8 +31,13 @@ export default class MirrorSet extends ShoalCommand {
       description: 'comma-separated retention times, in the units s, m, h, d and w',
       helpValue: 'DURATIONS',
     }),
+    pause: Flags.boolean({
+      description:
+        'stop sending or receiving; a running transfer resumes later, and the mirror becomes late',
+      allowNo: true,
+    }),
     'auto-yield': Flags.boolean({
-      description: 'yield to a newer primary without shoal mirror resync',
+      description: 'yield to a newer primary without shoal mirror demote --force',
       allowNo: true,
     }),
   }
@@ -49,7 +55,16 @@ export default class MirrorSet extends ShoalCommand {
       ...(flags.keep !== undefined && { keep: parseRetention(flags.keep, every_ms) }),
       ...(flags['auto-yield'] !== undefined && { auto_yield: flags['auto-yield'] }),
     }
-    const mirror = await api.call('mirror.set', { params: args, body })
+    const isSetting =
+      (flags.every ?? flags.limit ?? flags.keep ?? flags['auto-yield']) !== undefined
+    if (isSetting && flags.pause !== undefined)
+      throw new ShoalError('usage', 'a pause cannot be combined with other changes', {
+        next: 'run the command once for each',
+      })
+    const mirror =
+      flags.pause === undefined
+        ? await api.call('mirror.set', { params: args, body })
+        : await api.call(flags.pause ? 'mirror.pause' : 'mirror.resume', { params: args })
     this.print(flags.json, mirror, () => formatMirror(mirror))
   }
 }

@@ -3,6 +3,8 @@ import { formatMirror } from '../../cli/format/sites.ts'
 import { mirrorArgs } from '../../cli/parse/site-flags.ts'
 
 export default class MirrorShow extends ShoalCommand {
+  /** `shoal mirror list NAME` has replaced it. It stays for existing scripts. */
+  static override hidden = true
   static override summary = 'Show a mirror, with its lag, its progress and its last error'
   static override examples = ['<%= config.bin %> mirror show shop']
   static override args = mirrorArgs

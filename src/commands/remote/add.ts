@@ -2,6 +2,7 @@ import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
 import { readFlagFile, serverUrl } from '../../cli/server-address.ts'
+import { ShoalError } from '../../common/errors.ts'
 
 export default class RemoteAdd extends ShoalCommand {
   static override summary = 'Add another cluster to which mirrors can send'
@@ -9,7 +10,9 @@ export default class RemoteAdd extends ShoalCommand {
     'The token comes from "shoal token create NAME --role mirror" at the other cluster, and ' +
     'the certificate from "shoal cluster ca". Both are checked now. The token is stored in ' +
     'encrypted form, and is never shown. Give the addresses of several peers, so that a ' +
-    'mirror survives the loss of one.'
+    'mirror survives the loss of one.\n\n' +
+    'With only --replace and --remote-ca-file, the remote keeps its addresses and its token. Use ' +
+    'that before and after the other cluster finishes a rotation of its authority.'
   static override examples = [
     '<%= config.bin %> remote add site-b --url https://b1:8440 --url https://b2:8440 --remote-token-file b.token --remote-ca-file b.pem',
   ]
@@ -19,14 +22,12 @@ export default class RemoteAdd extends ShoalCommand {
   static override flags = {
     ...ifAbsentFlag,
     url: Flags.string({
-      required: true,
       multiple: true,
       multipleNonGreedy: true,
       description: 'remote API of one of its peers; may be repeated',
       helpValue: 'https://HOST:PORT',
     }),
     'remote-token-file': Flags.string({
-      required: true,
       description: 'file with a token of the other cluster',
       helpValue: 'PATH',
     }),
@@ -44,10 +45,21 @@ export default class RemoteAdd extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(RemoteAdd)
     const caFile = flags['remote-ca-file']
+    const tokenFile = flags['remote-token-file']
+    if (flags.replace && caFile !== undefined && (flags.url ?? tokenFile) === undefined) {
+      const input = { params: args, body: { ca: readFlagFile('--remote-ca-file', caFile) } }
+      const remote = await this.client(flags).call('remote.set', input)
+      const text = `changed the certificates of remote ${remote.name}`
+      return this.print(flags.json, { ...remote, changed: true }, () => text)
+    }
+    if (flags.url === undefined || tokenFile === undefined)
+      throw new ShoalError('usage', 'a remote needs --url and --remote-token-file', {
+        next: 'add --help for usage',
+      })
     const body = {
       name: args.name,
       urls: flags.url.map(serverUrl),
-      token: readFlagFile('--remote-token-file', flags['remote-token-file']).trim(),
+      token: readFlagFile('--remote-token-file', tokenFile).trim(),
       ca: caFile === undefined ? null : readFlagFile('--remote-ca-file', caFile),
       replace: flags.replace,
     }

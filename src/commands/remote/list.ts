@@ -3,6 +3,8 @@ import { renderList } from '../../cli/format/output.ts'
 import { remoteColumns } from '../../cli/format/sites.ts'
 
 export default class RemoteList extends ShoalCommand {
+  /** `shoal mirror list --remotes` has replaced it. It stays for existing scripts. */
+  static override hidden = true
   static override summary = 'List the remotes'
   static override examples = ['<%= config.bin %> remote list']
   static override flags = listFlags

@@ -3,6 +3,8 @@ import { ShoalCommand } from '../../cli/base-command.ts'
 import { readFlagFile } from '../../cli/server-address.ts'
 
 export default class RemoteSet extends ShoalCommand {
+  /** `shoal remote add --replace` has replaced it. It stays for existing scripts. */
+  static override hidden = true
   static override summary = 'Change the certificates with which a remote is verified'
   static override description =
     'Use it before and after the other cluster finishes a rotation of its authority. The remote keeps ' +

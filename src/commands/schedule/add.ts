@@ -2,7 +2,7 @@ import { Args, Flags } from '@oclif/core'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { formatAction, formatTiming } from '../../cli/format/schedules.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
-import { setOwnSchedule } from '../../cli/own-schedule.ts'
+import { OwnSchedule } from '../../cli/own-schedule.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { limitFlag, parseLimit } from '../../cli/parse/site-flags.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
@@ -129,7 +129,7 @@ export default class ScheduleAdd extends ShoalCommand {
     const { name } = args
     const send = (dry_run: boolean) =>
       name === undefined
-        ? setOwnSchedule(api, body, dry_run)
+        ? new OwnSchedule(api, body).set(dry_run)
         : api.call('named_schedule.set', { body: { ...body, name, dry_run } })
     const plan = await send(true)
     const risk = describeShortening(plan.shortens)
@@ -143,6 +143,8 @@ export default class ScheduleAdd extends ShoalCommand {
       set,
       () => `schedule ${set.name}${set.changed ? '' : ' is unchanged'}: ${text}`,
     )
+    if (isDryRun && name === undefined && set.target !== null && !flags.json)
+      this.log(await new OwnSchedule(api, body).preview(set.target))
     if (isDryRun) this.note('dry run: nothing was changed')
   }
 }

@@ -30,7 +30,7 @@ export default class ScheduleRelease extends ShoalCommand {
     const [api, volumes] = [this.client(flags), argv as string[]]
     if (volumes.length > 0 === Boolean(flags.all))
       throw new ShoalError('usage', 'name either volumes or --all', {
-        next: 'shoal schedule list --volumes --problems',
+        next: 'shoal schedule list --problems',
       })
     const send = (dry_run: boolean) =>
       api.call('named_schedule.release', { body: { volumes, dry_run } })

@@ -27,7 +27,7 @@ export default class ScheduleRemove extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ScheduleRemove)
     const [api, { name }] = [this.client(flags), args]
-    const result = await remove(api, name)
+    const result = await this.#remove(api, name)
     this.print(flags.json, result, () =>
       result.changed ? `removed schedule ${name}` : `there is no schedule ${name}`,
     )
@@ -39,16 +39,16 @@ export default class ScheduleRemove extends ShoalCommand {
       `warning: no schedule takes what is owed to ${volumes}; to accept that: shoal schedule release --all`,
     )
   }
-}
 
-async function remove(api: ApiClient, name: string): Promise<{ changed: boolean }> {
-  const [, first, separator, second] = /^(.+)([@/])(.+)$/.exec(name) ?? []
-  if (separator === undefined) return api.call('named_schedule.remove', { params: { name } })
-  if (separator === '/')
-    await api.call('backup.unschedule', { params: { target: first!, volume: second! } })
-  else {
-    const query = { every_ms: parsePositiveDuration(second!) }
-    await api.call('schedule.remove', { params: { name: first! }, query })
+  async #remove(api: ApiClient, name: string): Promise<{ changed: boolean }> {
+    const [, first, separator, second] = /^(.+)([@/])(.+)$/.exec(name) ?? []
+    if (separator === undefined) return api.call('named_schedule.remove', { params: { name } })
+    if (separator === '/')
+      await api.call('backup.unschedule', { params: { target: first!, volume: second! } })
+    else {
+      const query = { every_ms: parsePositiveDuration(second!) }
+      await api.call('schedule.remove', { params: { name: first! }, query })
+    }
+    return { changed: true }
   }
-  return { changed: true }
 }

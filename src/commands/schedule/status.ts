@@ -4,6 +4,8 @@ import { renderList } from '../../cli/format/output.ts'
 import { coverageColumns } from '../../cli/format/schedules.ts'
 
 export default class NamedScheduleStatus extends ShoalCommand {
+  /** `shoal schedule list --volumes` has replaced it. It stays for existing scripts. */
+  static override hidden = true
   static override summary = 'Show which volumes are protected, unprotected or overdue'
   static override description =
     'The list covers named schedules, the schedules of single volumes, and mirrors. A volume ' +

@@ -1,8 +1,9 @@
-import { Args } from '@oclif/core'
+import { Args, Flags } from '@oclif/core'
 import type { Reply } from '../../api/contract.ts'
 import { listFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { formatSizeCell } from '../../cli/format/output.ts'
 import { formatTransfer, parseBase } from '../../cli/transfer.ts'
+import { ShoalError } from '../../common/errors.ts'
 import { parseSnapshotName } from '../../common/names.ts'
 
 type Range = Reply<'snapshot.diff'>['ranges'][number]
@@ -11,20 +12,44 @@ type Range = Reply<'snapshot.diff'>['ranges'][number]
 const columnWidth = String(2 ** 46).length
 
 export default class SnapshotDiff extends ShoalCommand {
-  static override summary = 'List the ranges that changed between two snapshots'
+  static override summary = 'Compare snapshots by their changed ranges, or by a digest'
   static override description =
     'A range has the type "data" if it was written, and "zero" if it was discarded or zeroed. ' +
     'The list comes from the index, with a granularity of 4 KiB, and no data is read. It may ' +
-    'include blocks that were rewritten with the same content.'
-  static override examples = ['<%= config.bin %> snapshot diff db0@monday db0@tuesday']
+    'include blocks that were rewritten with the same content.\n\n' +
+    'With --digest, the peer reads all data of one snapshot. Two snapshots have the same digest if ' +
+    'they read the same, in any cluster and under any policy. Zeros are skipped, so a copy in a ' +
+    'larger volume has the digest of its source.'
+  static override examples = [
+    '<%= config.bin %> snapshot diff db0@monday db0@tuesday',
+    '<%= config.bin %> snapshot diff db0@monday --digest',
+  ]
   static override args = {
     from: Args.string({ required: true, description: 'earlier snapshot, as VOLUME@NAME' }),
-    to: Args.string({ required: true, description: 'later snapshot of the same volume' }),
+    to: Args.string({ description: 'later snapshot of the same volume' }),
   }
-  static override flags = { 'no-headers': listFlags['no-headers'], parsable: listFlags.parsable }
+  static override flags = {
+    'no-headers': listFlags['no-headers'],
+    parsable: listFlags.parsable,
+    digest: Flags.boolean({ description: 'print a digest of the content of one snapshot' }),
+    raw: Flags.boolean({
+      description:
+        'print what sha256sum prints for the raw image, which is slower if that is sparse',
+      dependsOn: ['digest'],
+    }),
+  }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(SnapshotDiff)
+    if (Boolean(flags.digest) === (args.to !== undefined))
+      throw new ShoalError('usage', 'name either two snapshots, or one and --digest', {
+        next: 'shoal snapshot diff VOLUME@EARLIER VOLUME@LATER',
+      })
+    if (args.to === undefined) {
+      const input = { params: { name: args.from }, query: { raw: flags.raw === true } }
+      const found = await this.client(flags).call('snapshot.digest', input)
+      return this.print(flags.json, found, () => `${found.digest}  ${found.name}`)
+    }
     const { volume, snapshot: from } = parseSnapshotName(args.from)
     const to = parseBase(volume, args.to)
     const api = this.client(flags)

@@ -2,6 +2,8 @@ import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 
 export default class SnapshotDigest extends ShoalCommand {
+  /** `shoal snapshot diff --digest` has replaced it. It stays for existing scripts. */
+  static override hidden = true
   static override summary = 'Print a digest of the content of a snapshot'
   static override description =
     'Two snapshots have the same digest if they read the same, in any cluster and under any ' +

@@ -5,6 +5,8 @@ import { snapshotSettings } from '../../cli/observed.ts'
 import { parseLabelChanges, removeLabelFlag } from '../../cli/parse/driver-flags.ts'
 
 export default class SnapshotLabel extends ShoalCommand {
+  /** `shoal volume label VOLUME@NAME` has replaced it. It stays for existing scripts. */
+  static override hidden = true
   static override summary = 'Set or remove labels of a snapshot'
   static override description =
     'Labels that are not named stay unchanged. Volume drivers find their snapshots by labels, so leave theirs alone.'

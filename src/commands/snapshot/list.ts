@@ -1,10 +1,11 @@
 import { Args, Flags } from '@oclif/core'
 import { listFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { renderList } from '../../cli/format/output.ts'
-import { snapshotColumns } from '../../cli/format/snapshots.ts'
+import { formatSnapshot, snapshotColumns } from '../../cli/format/snapshots.ts'
+import { isSnapshotName } from '../../common/names.ts'
 
 export default class SnapshotList extends ShoalCommand {
-  static override summary = 'List snapshots'
+  static override summary = 'List snapshots, or show one'
   static override description =
     'WRITTEN is the data that was written between the previous snapshot and this one. FREES is ' +
     'the data that only this snapshot holds, and that its deletion would free. Deleting several ' +
@@ -13,9 +14,10 @@ export default class SnapshotList extends ShoalCommand {
   static override examples = [
     '<%= config.bin %> snapshot list',
     '<%= config.bin %> snapshot list db0 -o name',
+    '<%= config.bin %> snapshot list db0@before-upgrade',
   ]
   static override args = {
-    volume: Args.string({ description: 'list only the snapshots of this volume' }),
+    volume: Args.string({ description: 'list only those of this volume, or show VOLUME@NAME' }),
   }
   static override flags = {
     ...listFlags,
@@ -30,6 +32,10 @@ export default class SnapshotList extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(SnapshotList)
+    if (args.volume !== undefined && isSnapshotName(args.volume)) {
+      const one = await this.client(flags).call('snapshot.show', { params: { name: args.volume } })
+      return this.print(flags.json || flags.output === 'json', one, () => formatSnapshot(one))
+    }
     const query = {
       ...(args.volume !== undefined && { volume: args.volume }),
       ...(flags.all && { all: true }),

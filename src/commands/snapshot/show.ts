@@ -3,6 +3,8 @@ import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatSnapshot } from '../../cli/format/snapshots.ts'
 
 export default class SnapshotShow extends ShoalCommand {
+  /** `shoal snapshot list VOLUME@NAME` has replaced it. It stays for existing scripts. */
+  static override hidden = true
   static override summary = 'Show a snapshot'
   static override examples = ['<%= config.bin %> snapshot show db0@before-upgrade']
   static override args = { snapshot: Args.string({ required: true, description: 'VOLUME@NAME' }) }

@@ -1,11 +1,13 @@
 import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
-import { observedVolume } from '../../cli/observed.ts'
+import { formatSnapshot } from '../../cli/format/snapshots.ts'
+import { observedVolume, snapshotSettings } from '../../cli/observed.ts'
 import { parseLabelChanges, removeLabelFlag } from '../../cli/parse/driver-flags.ts'
+import { isSnapshotName } from '../../common/names.ts'
 
 export default class VolumeLabel extends ShoalCommand {
-  static override summary = 'Set or remove labels of a volume'
+  static override summary = 'Set or remove labels of a volume or a snapshot'
   static override description =
     'Labels that are not named stay unchanged. Volume drivers find their volumes by labels, so leave theirs alone.'
   static override examples = [
@@ -14,18 +16,26 @@ export default class VolumeLabel extends ShoalCommand {
   ]
   static override strict = false
   static override args = {
-    name: Args.string({ required: true, description: 'volume name' }),
+    name: Args.string({
+      required: true,
+      description: 'volume name, or VOLUME@NAME for a snapshot',
+    }),
     label: Args.string({ description: 'KEY=VALUE; may be repeated' }),
   }
   static override flags = removeLabelFlag
 
   async run(): Promise<void> {
     const { args, argv, flags } = await this.parse(VolumeLabel)
-    await this.observe(() => observedVolume(this.client(flags), args.name))
-    const volume = await this.client(flags).call('volume.label', {
-      params: { name: args.name },
-      body: { labels: parseLabelChanges(argv.slice(1) as string[], flags.remove) },
-    })
+    const api = this.client(flags)
+    const labels = parseLabelChanges(argv.slice(1) as string[], flags.remove)
+    const input = { params: { name: args.name }, body: { labels } }
+    if (isSnapshotName(args.name)) {
+      await this.observe(() => snapshotSettings(api, [args.name]))
+      const snapshot = await api.call('snapshot.label', input)
+      return this.print(flags.json, snapshot, () => formatSnapshot(snapshot))
+    }
+    await this.observe(() => observedVolume(api, args.name))
+    const volume = await api.call('volume.label', input)
     this.print(flags.json, volume, () => formatVolume(volume))
   }
 }

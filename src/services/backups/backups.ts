@@ -294,7 +294,7 @@ export class Backups {
     const job = state.sites.backups.find(one => one.volume === id && one.target === target)
     if (!job?.schedule) {
       throw new ShoalError('not_found', `${name} has no backup schedule for ${target}`, {
-        next: 'list the schedules: shoal backup schedule list',
+        next: 'list the schedules: shoal schedule list',
       })
     }
     await refuseUnrecordedEnd(state, job, () => this.#targets.open(target))
@@ -315,7 +315,10 @@ export class Backups {
     }
   }
 
-  /** Abandons the restore of a volume with those of its group, or else its running backups. Returns what it has ended. */
+  /**
+   * Abandons the restore of a volume with those of its group, or else its running backups. Returns what
+   * it has ended.
+   */
   async cancel(
     name: string,
   ): Promise<{ cancelled: 'restore' | 'restore_in_place' | 'notice' | 'backup' }> {
@@ -349,7 +352,10 @@ export class Backups {
     return { cancelled: 'backup' }
   }
 
-  /** Lists the backups in a target, by volume and oldest first. Those of one volume include its former names. */
+  /**
+   * Lists the backups in a target, by volume and oldest first. Those of one volume include its former
+   * names.
+   */
   async list(target: string, volume: string | null): Promise<BackupView[]> {
     const archive = await this.#targets.open(target)
     const state = await this.#context.cluster.state()

@@ -43,7 +43,10 @@ export function schedulesIn(state: ClusterState): (job: BackupJobRecord) => JobS
   return job => [...(job.schedule ? [job.schedule] : []), ...namedOf(job).map(jobScheduleOf)]
 }
 
-/** Returns the rules that keep the backups of a job: those that its volume is still owed, and its schedules. */
+/**
+ * Returns the rules that keep the backups of a job: those that its volume is still owed, and its
+ * schedules.
+ */
 export function retentionOf(state: ClusterState, job: BackupJobRecord): RetentionRules[] {
   const owed = backupTerms(state, job.volume, job.target).map(rulesOfTerm)
   const all = recordedRules([...owed, ...schedulesIn(state)(job)])
@@ -153,7 +156,10 @@ export async function protectBackups(
   await extendLocks(archive, [...needed, ...others.filter(one => one.isPinned)])
 }
 
-/** Extends the locks of backups, which are in order, and of all that they build on. A refusal stops no other. */
+/**
+ * Extends the locks of backups, which are in order, and of all that they build on. A refusal stops no
+ * other.
+ */
 export async function extendLocks(archive: Archive, backups: readonly Entry[]): Promise<void> {
   if (mutant('LocksNotExtended')) return
   const present = backups.filter(one => !one.isVoid)

@@ -1,5 +1,6 @@
-// Finds the backups of a volume under all of its names (decisions 0119 and 0133), and notices when those under
-// a former name disappear. No later manifest lists them, so the cluster keeps the ends of their chains.
+// Finds the backups of a volume under all of its names (decisions 0119 and 0133), and notices when those
+// under a former name disappear. No later manifest lists them, so the cluster keeps the ends of their
+// chains.
 import { isSameHistory, type Origin } from '../../common/lineage.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { transact } from '../../data/documents.ts'
@@ -19,8 +20,9 @@ import { byPosition } from './retention.ts'
 const chainsMax = 256
 
 /**
- * Returns the backups of a volume that this cluster has written, in order. Retention applies to those that are
- * `own`: the `others` are of an earlier volume of the name. `name` is its name, or was when a backup began.
+ * Returns the backups of a volume that this cluster has written, in order. Retention applies to those
+ * that are `own`: the `others` are of an earlier volume of the name. `name` is its name, or was when a
+ * backup began.
  */
 export async function writtenBackups(
   state: ClusterState,

@@ -1,5 +1,5 @@
-// Decides which backups of one volume a schedule keeps, and when a chain ends. It never reads the present time: it counts the
-// periods that have a backup, so neither a pause nor a wrong clock makes a backup expire.
+// Decides which backups of one volume a schedule keeps, and when a chain ends. It never reads the present
+// time: it counts the periods that have a backup, so neither a pause nor a wrong clock makes one expire.
 
 import { isDeepStrictEqual } from 'node:util'
 import { calendarPeriodAt, type Timing } from '../../common/calendar.ts'

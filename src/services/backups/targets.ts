@@ -250,7 +250,7 @@ function refuseDroppingKey(state: ClusterState, name: string): void {
   const message = `${exposed.name} is encrypted, but its next backups in ${name} would not be`
   throw new ShoalError('refused', message, {
     why: 'the target has a key, and its replacement has none',
-    next: `add --key-file, or first end those backups: shoal backup schedule remove ${exposed.name} --to ${name}`,
+    next: `add --key-file, or first end those backups: shoal schedule remove ${name}/${exposed.name}`,
   })
 }
 
@@ -259,7 +259,7 @@ export function findTarget({ sites }: ClusterState, name: string): BackupTargetR
   const target = sites.targets.find(one => one.name === name)
   if (target) return target
   throw new ShoalError('not_found', `backup target ${name} does not exist`, {
-    next: 'list the targets: shoal backup target list',
+    next: 'list the targets: shoal backup status',
   })
 }
 

@@ -1,5 +1,6 @@
-// The job that looks after one target between its backups (decisions 0133 and 0135). It extends the locks of the
-// backups that are owed or pinned, also for deleted volumes, and saves the configuration of the cluster.
+// The job that looks after one target between its backups (decisions 0133 and 0135). It extends the locks
+// of the backups that are owed or pinned, also for deleted volumes, and saves the configuration of the
+// cluster.
 import { ShoalError } from '../../common/errors.ts'
 import { type BackupTargetRecord, type ClusterState, isActive } from '../../data/state.ts'
 import { lineageOf, type Upkeep, upkeeps } from '../../state/documents/backup-records.ts'

@@ -164,7 +164,7 @@ export class Mirrors {
     refusePaused(mirror)
     if (mirror.state.is_diverged) {
       throw new ShoalError('conflict', `cluster ${mirror.partner_name} is a primary too`, {
-        next: `to let this side yield: shoal mirror resync ${name}`,
+        next: `to let this side yield: shoal mirror demote ${name} --force`,
       })
     }
     for (const id of mirror.volumes) refuseIfAttached(state, volumeById(state, id))
@@ -238,7 +238,7 @@ export class Mirrors {
 function refusePaused({ name, settings }: MirrorRecord): void {
   if (!settings.is_paused) return
   throw new ShoalError('conflict', `mirror ${name} is paused`, {
-    next: `shoal mirror resume ${name}`,
+    next: `shoal mirror set ${name} --no-pause`,
   })
 }
 

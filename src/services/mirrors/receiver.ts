@@ -168,7 +168,7 @@ export class Receiver {
     const mirror = findByKey(state, key)
     if (!mirror.settings.is_paused) return { state, mirror }
     throw new ShoalError('busy', `the mirror is paused at cluster ${state.name}`, {
-      next: `there: shoal mirror resume ${mirror.name}`,
+      next: `there: shoal mirror set ${mirror.name} --no-pause`,
     })
   }
 

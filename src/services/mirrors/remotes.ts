@@ -158,7 +158,7 @@ function explainFailure(name: string, { status, message, why }: ShoalError): Sho
   }
   return new ShoalError('refused', `the credentials for remote ${name} do not work`, {
     why: why ? `${message}: ${why}` : message,
-    next: `at the other cluster, save the output of "shoal cluster ca" and of "shoal token create NAME --role mirror"; then here: ${renewal(name)}; if only its CA has changed: shoal remote set ${name} --remote-ca-file FILE`,
+    next: `at the other cluster, save the output of "shoal cluster ca" and of "shoal token create NAME --role mirror"; then here: ${renewal(name)}; if only its CA has changed: shoal remote add ${name} --replace --remote-ca-file FILE`,
   })
 }
 
@@ -179,7 +179,7 @@ export function findRemote({ sites }: ClusterState, name: string): RemoteRecord 
   const remote = sites.remotes.find(one => one.name === name)
   if (remote) return remote
   throw new ShoalError('not_found', `remote ${name} does not exist`, {
-    next: 'list the remotes: shoal remote list',
+    next: 'list the remotes: shoal mirror list --remotes',
   })
 }
 

@@ -112,7 +112,7 @@ export class Sender {
       return
     if (report.summary.role !== 'secondary') {
       throw new ShoalError('busy', 'the other side is still saving its diverged data', {
-        next: `if this lasts, look there: shoal mirror show ${mirror.name}`,
+        next: `if this lasts, look there: shoal mirror list ${mirror.name}`,
       })
     }
     if (!mirror.state.current) await this.#cut(mirror, pointName, attempt.signal)
@@ -221,7 +221,7 @@ export class Sender {
     if (isCandidate && (await this.#isUnwritten(mirror, base.id, signal)))
       return this.#yield(mirror, signal)
     throw new ShoalError('conflict', `cluster ${mirror.partner_name} is a primary too`, {
-      next: `on the side whose changes are to be set aside: shoal mirror resync ${mirror.name}`,
+      next: `on the side whose changes are to be set aside: shoal mirror demote ${mirror.name} --force`,
     })
   }
 

@@ -1,5 +1,5 @@
 // Determines how each volume is protected by schedules and mirrors, and whether that works, as a pure
-// function of the cluster state. `shoal schedule status`, the health findings and the metrics share it.
+// function of the cluster state. `shoal schedule list --volumes`, the health findings and the metrics share it.
 import { formatDuration, formatInterval } from '../../common/duration.ts'
 import {
   type BackupJobRecord,

@@ -1,6 +1,6 @@
-// What the cluster owes each volume (decision 0133). A schedule only says what happens now. The terms that it
-// has given a volume are stored, and outlive a change of labels, names or schedules. These are pure functions;
-// `Obligations` stores their results.
+// What the cluster owes each volume (decision 0133). A schedule only says what happens now. The terms
+// that it has given a volume are stored, and outlive a change of labels, names or schedules. These are
+// pure functions; `Obligations` stores their results.
 import type { Timing } from '../../common/calendar.ts'
 import { mutant } from '../../common/mutants.ts'
 import { defaultKeepMin, keepsLess, spanMsOf, type Tier } from '../../common/retention.ts'

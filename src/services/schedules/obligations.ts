@@ -89,7 +89,9 @@ export class Obligations {
     const owed = obligationsAt(state, await this.#timeOf(state))
     const ids = volumes.length > 0 ? volumes.flatMap(name => idsOf(state, owed, name)) : null
     const open = [...owed].filter(([, one]) => one.terms.some(term => term.state !== 'current'))
-    const wanted = ids ?? open.map(([id]) => id).filter(id => state.volumes.some(one => one.id === id && isActive(one)))
+    const wanted =
+      ids ??
+      open.map(([id]) => id).filter(id => state.volumes.some(one => one.id === id && isActive(one)))
     const views: ReleaseView[] = []
     for (let at = 0; at < wanted.length && state.level >= 3; at += writesPerCommandMax) {
       let some: ReleaseView[] = []
@@ -137,10 +139,12 @@ function changesOf(state: ClusterState, next: Map<number, Obligation>): Document
 function idsOf(state: ClusterState, owed: Map<number, Obligation>, name: string): number[] {
   const volume = volumeNamed(state, name)
   if (volume) return [volume.id]
-  const deleted = [...owed].filter(([id, one]) => [one.names.at(-1), volumeNameOf(state, id, one)].includes(name))
+  const deleted = [...owed].filter(([id, one]) =>
+    [one.names.at(-1), volumeNameOf(state, id, one)].includes(name),
+  )
   if (deleted.length > 0) return deleted.map(([id]) => id)
   throw new ShoalError('not_found', `${name} is no volume, and is owed nothing`, {
-    next: 'shoal schedule list --volumes --problems',
+    next: 'shoal schedule list --problems',
   })
 }
 

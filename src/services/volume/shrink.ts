@@ -68,5 +68,5 @@ function removalOf(state: ClusterState, volume: VolumeRecord, snapshot: Snapshot
     one => one.volume === volume.id && one.schedule && one.base?.identity === snapshot.identity,
   )
   if (!job) return remove
-  return `shoal backup schedule remove ${volume.name} --to ${job.target}; ${remove}; add the schedule again after the resize`
+  return `shoal schedule remove ${job.target}/${volume.name}; ${remove}; add the schedule again after the resize`
 }

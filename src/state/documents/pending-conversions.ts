@@ -48,7 +48,7 @@ export function snapshotObstacle(
   const mirror = state.sites.mirrors.find(one => one.volumes.includes(volume.id))
   if (mirror && (mirror.state.role !== 'primary' || mirror.state.is_diverged)) {
     const why = `it is not the only primary of mirror ${mirror.name}`
-    return { why, next: `switch over first: shoal mirror show ${mirror.name}` }
+    return { why, next: `switch over first: shoal mirror list ${mirror.name}` }
   }
   if (reservedVolumes(state).has(volume.id))
     return { why: 'it is being restored', next: 'wait for that: shoal backup status' }
@@ -76,7 +76,7 @@ export function snapshotObstacle(
     if (isLocked(snapshot, expiryTimeMs(state, nowMs)))
       return {
         why: `${name} is locked`,
-        next: `wait until the lock ends: shoal snapshot show ${name}`,
+        next: `wait until the lock ends: shoal snapshot list ${name}`,
       }
     if (state.volumes.some(one => one.parent?.snapshot === snapshot.id))
       return {
@@ -87,7 +87,7 @@ export function snapshotObstacle(
     if (readersOf(state, snapshot).some(reader => !isRead(reader.id)))
       return {
         why: `${name} is attached or exported`,
-        next: `release it: shoal snapshot show ${name}`,
+        next: `release it: shoal snapshot list ${name}`,
       }
   }
   return null

@@ -105,6 +105,11 @@ test('repeating the command completes the cluster', async () => {
   for (const [name, image] of Object.entries(images)) await fresh.assertContent(name, image)
   await until('the next group', async () => (await list(fresh)).filter(one => one.own).length === 2)
   await fresh.run('schedule remove shop')
+  const [snapshot] = await fresh.snapshotsOf('data')
+  await fresh.run(`volume label data@${snapshot} team=web`)
+  assert.match(await fresh.run(`snapshot list data@${snapshot}`), 'team=web')
+  assert.match(await fresh.run(`snapshot diff data@${snapshot} --digest`), /^[0-9a-f]{64} /)
+  await fresh.run('schedule remove solo@1d')
 })
 
 test('a group is rolled back entirely or not at all', async () => {

@@ -245,7 +245,7 @@ test('a schedule is removed while its volume is in the recycle bin', async () =>
     (await a.api.call('backup.status')).backups.filter(one => one.schedule).map(one => one.volume)
   const scheduleAndDelete = async () => {
     await createVolume(a.api, 'gone', MiB)
-    await a.run('backup schedule add gone --to nas --every 365d --keep 730d')
+    await a.run('schedule add --volume gone --to nas --every 365d --keep 730d')
     await a.backUp('gone', 'nas')
     await a.api.call('volume.delete', { params: { name: 'gone' } })
   }
@@ -308,7 +308,7 @@ test('a primary yields to the report of a promotion only after --auto-yield', as
   const isDecided = (one: { role: string; error: unknown }) => one.role !== 'primary' || one.error
   const { role, error } = await b.untilMirror('m', 'the reaction of the old primary', isDecided)
   assert.is(role, 'primary')
-  assert.match(error!.next!, 'shoal mirror resync m')
+  assert.match(error!.next!, 'shoal mirror demote m --force')
   await b.run('mirror set m --auto-yield')
   await b.untilMirror('m', 'the old primary to yield', one => one.role === 'secondary')
   const entries = await b.api.call('history.list', { query: { match: 'mirror.auto_yield' } })

@@ -1,7 +1,12 @@
 // The operator of backups: one target, and schedules of single volumes or one named schedule. It records
 // what each acknowledged request promises. A request that weakens a promise counts unless it is refused.
 import { isActive, type VolumeRecord } from '../../../src/data/state.ts'
-import { BackupChecker, type BackupPromises, type Delayed, type Retention } from '../checks/backups.ts'
+import {
+  BackupChecker,
+  type BackupPromises,
+  type Delayed,
+  type Retention,
+} from '../checks/backups.ts'
 import type { StoredBackup } from '../checks/stored-backups.ts'
 import { SimBucket } from '../world/bucket.ts'
 import type { Cluster } from '../world/cluster.ts'
@@ -126,7 +131,10 @@ export class Backups implements Workload, BackupPromises {
     const dropLabel = () =>
       this.#call('volume.label', { params, body: { labels: { protect: null } } })
     const prune = () =>
-      this.#call('backup.unschedule', { params: { volume: name, target }, query: { keep_owed: true } })
+      this.#call('backup.unschedule', {
+        params: { volume: name, target },
+        query: { keep_owed: true },
+      })
     return [rename, reuseName, deleteAndReuse, this.#isNamed ? dropLabel : prune]
   }
 
@@ -264,7 +272,9 @@ export class Backups implements Workload, BackupPromises {
     if (this.#isNamed) await this.#call('named_schedule.remove', { params: { name: 'all' } })
     else {
       this.#endDelays(id)
-      await this.#weaken([id], () => this.#call('backup.unschedule', { params: { volume: name, target } }))
+      await this.#weaken([id], () =>
+        this.#call('backup.unschedule', { params: { volume: name, target } }),
+      )
     }
   }
 

@@ -76,8 +76,8 @@ export class Mirrors implements Workload {
       stage.call(there ? this.#otherThan(side) : side, 'mirror.resume', { params })
     return [
       [/shoal remote add/, side => this.#addRemote(side)],
-      [/shoal mirror resync/, resync],
-      [/(there: )?shoal mirror resume/, resume],
+      [/shoal mirror demote \S+ --force/, resync],
+      [/(there: )?shoal mirror set \S+ --no-pause/, resume],
     ]
   }
 

@@ -96,9 +96,14 @@ export class BackupChecker {
   checkHistory(chosen: string, name: string): void {
     const filed = this.stored.all.filter(one => one.manifest.volume === name)
     const found = filed.find(one => chosen.endsWith(`@${one.capture.name}`))
-    const earlier = filed.find(one => one.isIntact && found && one.capture.volume < found.capture.volume)
+    const earlier = filed.find(
+      one => one.isIntact && found && one.capture.volume < found.capture.volume,
+    )
     if (earlier)
-      this.#referee.fail('name-reused', `${chosen} is of a new volume, and displaces ${describe(earlier)}`)
+      this.#referee.fail(
+        'name-reused',
+        `${chosen} is of a new volume, and displaces ${describe(earlier)}`,
+      )
   }
 
   /** Checks that no obligation is broken, while the status is OK. */
@@ -162,7 +167,10 @@ export class BackupChecker {
     return all.map(one => this.#keepsFor(one, backup)).find(Boolean) ?? null
   }
 
-  #keepsFor(retention: Retention, { capture: { volume, takenMs, order } }: StoredBackup): string | null {
+  #keepsFor(
+    retention: Retention,
+    { capture: { volume, takenMs, order } }: StoredBackup,
+  ): string | null {
     // A newer backup with damage that the cluster cannot know of counts as one.
     const newer = this.stored.all.filter(
       one => one.capture.volume === volume && one.capture.order > order,

@@ -293,7 +293,7 @@ test("a snapshot of the target's own schedule does not pass for a received one",
   await create(['a@s'])
   const keep = [{ period_ms: every_ms, count: 3 }]
   await call('schedule.add', { ...named('a'), body: { every_ms, keep } })
-  assert.match((await refusal()).next!, 'schedule remove a --every 1h')
+  assert.match((await refusal()).next!, 'schedule remove a@1h')
   const times = { keep_ms: null, lock_ms: null, schedule_ms: every_ms }
   fixture.data.apply({
     type: 'begin_snapshots',

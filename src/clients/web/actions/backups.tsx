@@ -108,7 +108,7 @@ export function createBackup(targets: string[], volume?: string): Action {
   }
 }
 
-/** `shoal backup schedule add`. `targets` must not be empty. */
+/** `shoal schedule add`. `targets` must not be empty. */
 export function scheduleBackups(targets: string[], volume?: string): Action {
   return {
     label: 'Add schedule',
@@ -122,7 +122,7 @@ export function scheduleBackups(targets: string[], volume?: string): Action {
       limitField,
     ],
     command: form =>
-      `shoal backup schedule add ${form.word('volume')}${form.flags({ to: 'target', every: 'every_ms', keep: 'keep_ms', limit: 'limit' })}`,
+      `shoal schedule add --volume ${form.word('volume')}${form.flags({ to: 'target', every: 'every_ms', keep: 'keep_ms', limit: 'limit' })}`,
     run: async (client, form) => {
       const every_ms = form.parse('every_ms', parsePositiveDuration)
       const body = {
@@ -138,14 +138,14 @@ export function scheduleBackups(targets: string[], volume?: string): Action {
   }
 }
 
-/** `shoal backup schedule remove` */
+/** `shoal schedule remove` */
 export function unscheduleBackups({ volume, target }: Reply<'backup.schedule'>): Action {
   return {
     label: 'Remove schedule',
     title: `Stop backing ${volume} up to ${target}`,
     role: 'admin',
     description: 'Its backups are kept. They expire only while another schedule uses this target.',
-    command: () => `shoal backup schedule remove ${volume} --to ${target}`,
+    command: () => `shoal schedule remove ${target}/${volume}`,
     run: async client => {
       await client.call('backup.unschedule', { params: { volume, target } })
       return `Removed the schedule of ${volume}`

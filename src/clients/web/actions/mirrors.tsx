@@ -143,7 +143,10 @@ function step({ name }: Mirror, verb: keyof typeof steps): Action {
   return {
     ...action,
     title: `${action.label} mirror ${name}`,
-    command: () => `shoal mirror ${verb} ${name}`,
+    command: () =>
+      verb === 'pause' || verb === 'resume'
+        ? `shoal mirror set ${name} ${verb === 'pause' ? '--pause' : '--no-pause'}`
+        : `shoal mirror ${verb} ${name}`,
     run: async client => {
       await client.call(`mirror.${verb}`, { params: { name } })
       return `${notice} mirror ${name}`
@@ -209,7 +212,7 @@ function resync({ name, partner }: Mirror): Action {
     description:
       'The volumes must be detached. What was written here since the last common point is set aside in snapshots named diverged-TIME.',
     confirm: () => name,
-    command: () => `shoal mirror resync ${name}`,
+    command: () => `shoal mirror demote ${name} --force`,
     run: async client => {
       await client.call('mirror.resync', { params: { name } })
       return `Mirror ${name} is yielding to cluster ${partner}`

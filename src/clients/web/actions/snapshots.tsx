@@ -123,7 +123,7 @@ export function deleteSnapshot({ id, name, clone_count }: Snapshot): Action {
   }
 }
 
-/** `shoal snapshot schedule add` */
+/** `shoal schedule add` */
 export function addSchedule(name: string): Action {
   const hint =
     '24h,7d,4w keeps all of the last 24 hours, one a day for 7 days, and one a week for 4 weeks.'
@@ -137,7 +137,7 @@ export function addSchedule(name: string): Action {
       lockField,
     ],
     command: form =>
-      `shoal snapshot schedule add ${name} --every ${form.word('every_ms')} --keep ${form.word('keep')}${form.flags({ 'lock-for': 'lock_ms' })}`,
+      `shoal schedule add --volume ${name} --every ${form.word('every_ms')} --keep ${form.word('keep')}${form.flags({ 'lock-for': 'lock_ms' })}`,
     run: async (client, form) => {
       const every_ms = form.parse('every_ms', parsePositiveDuration)
       const keep = form.parse('keep', text => parseRetention(text, every_ms))
@@ -148,7 +148,7 @@ export function addSchedule(name: string): Action {
   }
 }
 
-/** `shoal snapshot schedule remove` */
+/** `shoal schedule remove` */
 export function removeSchedule({ volume: name, every_ms }: Reply<'schedule.add'>): Action {
   return {
     label: 'Remove',
@@ -156,7 +156,7 @@ export function removeSchedule({ volume: name, every_ms }: Reply<'schedule.add'>
     submitLabel: 'Remove schedule',
     role: 'operator',
     description: 'The snapshots that the schedule has taken remain.',
-    command: () => `shoal snapshot schedule remove ${name} --every ${formatInterval(every_ms)}`,
+    command: () => `shoal schedule remove ${name}@${formatInterval(every_ms)}`,
     run: async client => {
       await client.call('schedule.remove', { params: { name }, query: { every_ms } })
       return `Removed the schedule of ${name}`

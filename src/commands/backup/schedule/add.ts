@@ -8,6 +8,8 @@ import { formatBackupRetention, parseBackupRetention } from '../../../common/ret
 import { renderTable } from '../../../common/text/table.ts'
 
 export default class BackupScheduleAdd extends ShoalCommand {
+  /** `shoal schedule add --volume` has replaced it. It stays for existing scripts. */
+  static override hidden = true
   static override summary = 'Back a volume up periodically'
   static override description =
     'The first backup starts now, and then one at the start of each interval, in UTC. Backups ' +

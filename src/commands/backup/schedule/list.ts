@@ -3,6 +3,8 @@ import { renderList } from '../../../cli/format/output.ts'
 import { backupJobColumns } from '../../../cli/format/sites.ts'
 
 export default class BackupScheduleList extends ShoalCommand {
+  /** `shoal schedule list` has replaced it. It stays for existing scripts. */
+  static override hidden = true
   static override summary = 'List the backup schedules'
   static override examples = ['<%= config.bin %> backup schedule list']
   static override flags = listFlags

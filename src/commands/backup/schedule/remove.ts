@@ -4,6 +4,8 @@ import { targetFlag } from '../../../cli/parse/site-flags.ts'
 import { ifExistsFlag } from '../../../cli/repeatable.ts'
 
 export default class BackupScheduleRemove extends ShoalCommand {
+  /** `shoal schedule remove` has replaced it. It stays for existing scripts. */
+  static override hidden = true
   static override summary = 'Remove a backup schedule'
   static override description =
     'Its backups are kept. If a named schedule backs the volume up to the same target, they expire ' +

@@ -3,6 +3,8 @@ import { renderList } from '../../../cli/format/output.ts'
 import { targetColumns } from '../../../cli/format/sites.ts'
 
 export default class BackupTargetList extends ShoalCommand {
+  /** `shoal backup status` has replaced it. It stays for existing scripts. */
+  static override hidden = true
   static override summary = 'List the backup targets'
   static override examples = ['<%= config.bin %> backup target list']
   static override flags = listFlags

@@ -6,6 +6,8 @@ import { parsePositiveDuration } from '../../../common/duration.ts'
 import { parseRetention } from '../../../common/retention.ts'
 
 export default class ScheduleAdd extends ShoalCommand {
+  /** `shoal schedule add --volume` has replaced it. It stays for existing scripts. */
+  static override hidden = true
   static override summary = 'Take snapshots of a volume periodically'
   static override description =
     'The cluster takes the first snapshot now, and then one at the start of each interval, in ' +

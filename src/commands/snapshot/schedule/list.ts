@@ -4,6 +4,8 @@ import { renderList } from '../../../cli/format/output.ts'
 import { scheduleColumns } from '../../../cli/format/snapshots.ts'
 
 export default class ScheduleList extends ShoalCommand {
+  /** `shoal schedule list` has replaced it. It stays for existing scripts. */
+  static override hidden = true
   static override summary = 'List snapshot schedules'
   static override description =
     'In the column KEEP, 7 x 1d means the first snapshot of each of the last 7 days that have one.'

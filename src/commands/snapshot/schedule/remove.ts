@@ -5,6 +5,8 @@ import { ifExistsFlag } from '../../../cli/repeatable.ts'
 import { parsePositiveDuration } from '../../../common/duration.ts'
 
 export default class ScheduleRemove extends ShoalCommand {
+  /** `shoal schedule remove` has replaced it. It stays for existing scripts. */
+  static override hidden = true
   static override summary = 'Remove snapshot schedules of a volume'
   static override description =
     'The snapshots that a schedule has taken stay until you delete them, or until a new schedule ' +

@@ -3,7 +3,12 @@
 
 import type { ClusterState } from '../../../data/state.ts'
 import { coverageOf } from '../../schedule-rules/coverage.ts'
-import { copiesOf, type Obligation, obligationsAt, volumeNameOf } from '../../schedule-rules/obligations.ts'
+import {
+  copiesOf,
+  type Obligation,
+  obligationsAt,
+  volumeNameOf,
+} from '../../schedule-rules/obligations.ts'
 import { type NamedSchedule, namedSchedules, selects } from '../../schedule-rules/records.ts'
 import type { Finding } from './status.ts'
 
@@ -13,8 +18,12 @@ export function scheduleFindings(state: ClusterState, nowMs: number): Finding[] 
   const all = coverageOf(state, nowMs, owed).flatMap(({ volume, protections }) =>
     protections.filter(one => !one.isJobFailure).map(one => ({ ...one, volume: volume.name })),
   )
-  const problems = 'shoal schedule list --volumes --problems'
-  const finding = (code: string, [first, ...others]: typeof all, next = problems): Finding[] => {
+  const problems = 'shoal schedule list --problems'
+  const finding = (
+    { code }: { code: string },
+    [first, ...others]: typeof all,
+    next = problems,
+  ): Finding[] => {
     if (!first) return []
     const message = `the schedule "${first.name}" of ${first.volume} is ${first.state}: ${first.why}`
     return [{ health: 'warn', code, message: message + andMore(others), next }]
@@ -24,12 +33,12 @@ export function scheduleFindings(state: ClusterState, nowMs: number): Finding[] 
   const lost = inState('lost')
   const release = `give it its label or its schedule back; or, to accept the loss: shoal schedule release ${lost[0]?.volume}`
   return [
-    ...finding('protection_lost', lost, release),
+    ...finding({ code: 'protection_lost' }, lost, release),
     ...shorteningFindings(state, owed),
     ...[...namedSchedules.all(state).values()].flatMap(one => selectorFindings(state, one)),
-    ...finding('schedule_failed', inState('failing')),
-    ...finding('snapshot_late', late('snapshot')),
-    ...finding('backup_late', late('backup')),
+    ...finding({ code: 'schedule_failed' }, inState('failing')),
+    ...finding({ code: 'snapshot_late' }, late('snapshot')),
+    ...finding({ code: 'backup_late' }, late('backup')),
   ]
 }
 
@@ -39,7 +48,9 @@ function andMore(others: readonly unknown[]): string {
 
 function shorteningFindings(state: ClusterState, owed: Map<number, Obligation>): Finding[] {
   const all = [...owed].flatMap(([id, obligation]) =>
-    obligation.terms.filter(one => one.state === 'shortened').map(term => ({ name: volumeNameOf(state, id, obligation), term })),
+    obligation.terms
+      .filter(one => one.state === 'shortened')
+      .map(term => ({ name: volumeNameOf(state, id, obligation), term })),
   )
   const [first, ...others] = all.sort((one, other) => one.term.until_ms! - other.term.until_ms!)
   if (!first) return []

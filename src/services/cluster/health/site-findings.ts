@@ -57,16 +57,16 @@ function mirrorFinding(
   const { name, state, status, settings } = mirror
   if (state.is_diverged) {
     const message = `both sides of mirror ${name} are primaries, and nothing is copied`
-    const next = `on the side whose changes are to be set aside: shoal mirror resync ${name}`
+    const next = `on the side whose changes are to be set aside: shoal mirror demote ${name} --force`
     return { health: 'error', code: 'mirror_diverged', message, next }
   }
-  const show = `shoal mirror show ${name}`
+  const show = `shoal mirror list ${name}`
   if (isMirrorLate(cluster, mirror, nowMs)) {
     const why = settings.is_paused ? 'it is paused' : status.error?.message
     const message = `mirror ${name} is ${formatDuration(mirrorLagMs(cluster, mirror, nowMs)!)} behind${why ? `: ${why}` : ''}`
     const advice =
       state.role === 'secondary' ? `at cluster ${mirror.partner_name}: ${show}` : status.error?.next
-    const next = settings.is_paused ? `shoal mirror resume ${name}` : (advice ?? show)
+    const next = settings.is_paused ? `shoal mirror set ${name} --no-pause` : (advice ?? show)
     return { health: 'warn', code: 'mirror_late', message, next }
   }
   if (!status.error || settings.is_paused) return undefined

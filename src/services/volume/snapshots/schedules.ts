@@ -70,7 +70,7 @@ export class Schedules {
       if (removed.length > 0) return volume.schedules.filter(one => !isRemoved(one))
       const which = everyMs === null ? '' : ` for every ${formatInterval(everyMs)}`
       throw new ShoalError('not_found', `${name} has no schedule${which}`, {
-        next: 'list the schedules: shoal snapshot schedule list',
+        next: 'list the schedules: shoal schedule list',
       })
     })
     return removed
@@ -96,7 +96,7 @@ export function checkSchedules(all: ScheduleRecord[]): ScheduleRecord[] {
   if (all.some(one => one.every_ms < 1_000 || one.every_ms % 1_000 !== 0))
     throw invalid('the interval must be a whole number of seconds', 'for example --every 1h')
   if (all.length > schedulesMax) {
-    const next = 'remove one of them: shoal snapshot schedule list'
+    const next = 'remove one of them: shoal schedule list'
     throw invalid(`a volume has at most ${schedulesMax} schedules`, next)
   }
   const retained = all.reduce((sum, one) => sum + countRetained(one), 0)

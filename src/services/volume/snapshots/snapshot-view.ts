@@ -9,7 +9,7 @@ import { fullName } from '../../../state/lookups.ts'
 import type { ScheduleSchema } from '../schemas.ts'
 import type { SnapshotSchema } from './schemas.ts'
 
-/** The output of `shoal snapshot show`. Sizes are bytes, and times are in ISO 8601. */
+/** The output of `shoal snapshot list`. Sizes are bytes, and times are in ISO 8601. */
 export type SnapshotView = Static<typeof SnapshotSchema>
 
 /** Keeps the first snapshot of each of the latest `count` periods that have one. */

@@ -270,6 +270,6 @@ function checkNewSnapshot(state: ClusterState, fullName: string) {
   refuseIfConverting(state, volume)
   if (!snapshotsOf(volume).some(one => one.name === name)) return { volume, name }
   throw new ShoalError('exists', `snapshot ${fullName} already exists`, {
-    next: `choose another name, or inspect it: shoal snapshot show ${fullName}`,
+    next: `choose another name, or inspect it: shoal snapshot list ${fullName}`,
   })
 }

@@ -142,7 +142,7 @@ function refuseScheduledName(volume: VolumeRecord, to: string): void {
   if (schedule) {
     throw new ShoalError('conflict', `a schedule of ${name} also takes a snapshot named ${to}`, {
       why,
-      next: `shoal snapshot schedule remove ${name} --every ${formatInterval(schedule.every_ms)}`,
+      next: `shoal schedule remove ${name}@${formatInterval(schedule.every_ms)}`,
     })
   }
   if (!snapshotsOf(volume).some(one => one.name === to && one.schedule_ms !== null)) return
