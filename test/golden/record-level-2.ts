@@ -50,7 +50,8 @@ async function useProject(demo: ModelledCluster, run: RunCommand): Promise<void>
 
   await demo.create('web-db', 8, '--policy three --encrypt --label tier=gold')
   await demo.put('web-db', 2, noise(2, blockBytes))
-  await run(`schedule add gold --label tier=gold --group --every ${century} --keep ${century}`)
+  const selector = '--label tier=gold --project web --group'
+  await run(`schedule add gold ${selector} --every ${century} --keep ${century}`)
   await until('the first snapshot', async () => (await demo.snapshotsOf('web-db')).length > 0)
   await unexport(demo, 'web-db')
 }
