@@ -2,7 +2,7 @@ import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatLimits } from '../../cli/format/tasks.ts'
 import { ShoalError } from '../../common/errors.ts'
-import { formatSize, parseSize } from '../../common/units.ts'
+import { parseMoveRate } from '../../common/move-rate.ts'
 
 const limit = { min: 1, max: 65_536 }
 
@@ -42,6 +42,7 @@ export default class TaskSet extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(TaskSet)
+    const parseRate = (text?: string) => (text === undefined ? null : parseMoveRate(text))
     const body = {
       per_disk: flags['per-disk'] ?? null,
       per_peer: flags['per-peer'] ?? null,
@@ -56,17 +57,4 @@ export default class TaskSet extends ShoalCommand {
     const limits = await this.client(flags).call('task.set', { params: { id: args.id }, body })
     this.print(flags.json, limits, () => formatLimits(limits))
   }
-}
-
-/** In bytes per second. At a lower rate, copying a single chunk would take seconds. */
-const rateMin = 2 ** 20
-
-function parseRate(text: string | undefined): number | null {
-  if (text === undefined) return null
-  if (text === 'none') return 0
-  const rate = parseSize(text)
-  if (rate >= rateMin) return rate
-  throw new ShoalError('usage', `a rate of ${text} per second is too low`, {
-    next: `use at least ${formatSize(rateMin)}, or none for no limit; to stop moves: shoal task pause rebalance`,
-  })
 }

@@ -131,6 +131,21 @@ test('the settings of the cluster are one table, and a shorter retention is a ri
   assert.match(await refusal('[[cluster]]'), 'cluster: expected one table')
 })
 
+test('the limits of the rebalance and the tie-breaker are tables too', async () => {
+  await apply('[rebalance]\nper_disk = 3\ndisk_rate = "50MiB"')
+  const limits = await fixture.api.call('task.limits', { params: { id: 'rebalance' } })
+  assert.equal([limits.per_disk, limits.disk_rate], [3, 50 * 2 ** 20])
+  assert.match(await refusal('[rebalance]\npeer_rate = "1KiB"'), 'too low')
+  await apply('[rebalance]\ndisk_rate = "none"')
+
+  const tieBreaker = (url: string) => `[tie_breaker]\nurl = "${url}"`
+  assert.equal(await risks(tieBreaker('operator')), [])
+  await apply(tieBreaker('operator'))
+  assert.match(formatToml(toDocument(await readInventory(fixture.api))), tieBreaker('operator'))
+  assert.match((await risks(tieBreaker('none')))[0]!, 'stop the cluster')
+  await apply(tieBreaker('none'))
+})
+
 test('a change of the secret part of a URL is found', async () => {
   const target = '[[alert_target]]\nname = "chat"\nurl = "https://chat.example.com/OTHER"'
   assert.equal(await apply(target), ['change alert_target chat'])

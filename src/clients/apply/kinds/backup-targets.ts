@@ -1,23 +1,14 @@
 // The sections `[[backup_target]]` and `[[backup_verification]]` of a cluster file.
-import { parseCredentials } from '../../../common/s3-credentials.ts'
+import { bucketKeys, bucketRequest } from '../bucket-keys.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, type Entry, required } from '../kind.ts'
 
-const url = is.textual(text => text.replace(/\/+$/, ''), String)
-
 const fields = {
   name: is.name('target'),
-  url,
-  endpoint: url,
-  region: is.text,
+  ...bucketKeys,
   encrypt: is.flag,
   immutable_for: is.orNone(is.duration),
   key_file: is.writeOnly(is.text),
-  credentials_file: is.writeOnly(is.text),
-  peer_credentials: is.writeOnly(is.flag),
-  endpoint_ca_file: is.writeOnly(is.text),
-  proxy: is.writeOnly(is.text),
-  virtual_hosted: is.writeOnly(is.flag),
 }
 
 /** The kind `[[backup_target]]`. It omits the targets that show the past of a bucket, which serve one restore. */
@@ -54,21 +45,12 @@ export const backupTargets = defineKind({
   }),
 })
 
-function requestOf(target: Entry<typeof fields, 'name'>, { readFile }: Context) {
-  const { name, peer_credentials, proxy, virtual_hosted } = target
-  const read = (path: string | undefined) => (path === undefined ? null : readFile(path))
-  const place = required(target.url, 'url')
-  const hasCredentials = place.startsWith('s3:') && !peer_credentials
+function requestOf(target: Entry<typeof fields, 'name'>, context: Context) {
+  const keyFile = target.encrypt ? required(target.key_file, 'key_file') : target.key_file
   return {
-    ...{ name, peer_credentials, proxy, virtual_hosted },
-    url: place,
-    endpoint: target.endpoint ?? null,
-    region: target.region ?? null,
-    ca: read(target.endpoint_ca_file),
-    ...(hasCredentials
-      ? parseCredentials(read(target.credentials_file), process.env)
-      : { access_key_id: null, secret_access_key: null }),
-    key: read(target.encrypt ? required(target.key_file, 'key_file') : target.key_file),
+    name: target.name,
+    ...bucketRequest(target, context),
+    key: keyFile === undefined ? null : context.readFile(keyFile),
     lock_ms: target.immutable_for,
   }
 }

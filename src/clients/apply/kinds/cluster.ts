@@ -1,7 +1,11 @@
-// The section `[cluster]` of a cluster file, which has the settings of `shoal cluster set`.
+// The sections of a cluster file that exist once: `[cluster]` has the settings of `shoal cluster set`,
+// `[rebalance]` those of `shoal task set`, and `[tie_breaker]` those of `shoal cluster tie-breaker`.
 import { formatDailyWindow, parseDailyWindow } from '../../../common/daily-window.ts'
 import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
+import { parseMoveRate } from '../../../common/move-rate.ts'
+import { formatExactSize } from '../../../common/units.ts'
+import { bucketKeys, bucketRequest } from '../bucket-keys.ts'
 import * as is from '../fields.ts'
 import { defineKind } from '../kind.ts'
 
@@ -23,7 +27,7 @@ function refuseOtherCluster(): never {
   throw new ShoalError('usage', 'a file can neither create nor delete the cluster')
 }
 
-/** The kind. */
+/** The kind `[cluster]`. */
 export const cluster = defineKind({
   section: 'cluster',
   fields,
@@ -64,6 +68,49 @@ export const cluster = defineKind({
         ? `purge deleted volumes sooner than after ${formatInterval(current.volume_retention!)}`
         : undefined,
       run: () => api.call('cluster.set', { body }),
+    }
+  },
+  remove: refuseOtherCluster,
+})
+
+const copies = is.count(65_536)
+const rate = is.textual(parseMoveRate, bytes => (bytes === 0 ? 'none' : formatExactSize(bytes)))
+const rebalanceTask = { id: 'rebalance' }
+
+/** The kind `[rebalance]`. */
+export const rebalance = defineKind({
+  section: 'rebalance',
+  fields: { per_disk: copies, per_peer: copies, total: copies, disk_rate: rate, peer_rate: rate },
+  id: [] as never[],
+  read: async api => {
+    const { paused: _, ...limits } = await api.call('task.limits', { params: rebalanceTask })
+    return [limits]
+  },
+  create: refuseOtherCluster,
+  change: (_, changes, { api }) => {
+    const body = { per_disk: null, per_peer: null, total: null, ...changes }
+    return { run: () => api.call('task.set', { params: rebalanceTask, body }) }
+  },
+  remove: refuseOtherCluster,
+})
+
+/** The kind `[tie_breaker]`. */
+export const tieBreaker = defineKind({
+  section: 'tie_breaker',
+  fields: { ...bucketKeys, region: is.writeOnly(is.text) },
+  id: [] as never[],
+  read: async api => {
+    const { url, endpoint } = await api.call('tie_breaker.show')
+    return [{ url, endpoint: endpoint ?? undefined }]
+  },
+  create: refuseOtherCluster,
+  change: (current, _, context, wanted) => {
+    const body = bucketRequest(wanted, context)
+    const isAutomatic = (url = 'none') => !['none', 'operator'].includes(url)
+    const isWeaker = body.url === 'none' || (isAutomatic(current.url) && !isAutomatic(body.url))
+    return {
+      risk: isWeaker ? 'let the loss of one of two peers stop the cluster' : undefined,
+      run: () => context.api.call('tie_breaker.set', { body }),
     }
   },
   remove: refuseOtherCluster,

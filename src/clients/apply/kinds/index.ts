@@ -3,7 +3,7 @@
 import type { Kind } from '../kind.ts'
 import { alertTargets } from './alert-targets.ts'
 import { backupTargets, verifications } from './backup-targets.ts'
-import { cluster } from './cluster.ts'
+import { cluster, rebalance, tieBreaker } from './cluster.ts'
 import { iscsiExports, nbdExports, nvmeExports, portals } from './exports.ts'
 import { hosts } from './hosts.ts'
 import { mirrors, remotes } from './mirrors.ts'
@@ -17,6 +17,7 @@ import { volumes } from './volumes.ts'
 /** Each kind comes after those that it refers to. */
 export const kinds: readonly Kind[] = [
   cluster,
+  rebalance,
   alertTargets,
   policies,
   hosts,
@@ -35,4 +36,5 @@ export const kinds: readonly Kind[] = [
   shares,
   shareUsers,
   mirrors,
+  tieBreaker,
 ]
