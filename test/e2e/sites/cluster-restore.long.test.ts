@@ -71,7 +71,7 @@ test('a cluster saves its configuration after its backups', async () => {
 
 test('a dry run shows the volumes with their ages, and changes nothing', async () => {
   const plan = await fresh.run('backup restore nas --cluster --dry-run')
-  assert.match(plan, /\nsolo +nas\/early@\S+ +\d\w+ +1 MiB +planned/)
+  assert.match(plan, /\nsolo +nas\/early@\S+ +\d\w+ +1MiB +planned/)
   assert.match(plan, /\nscratch .* no backup/)
   assert.match(plan, /\nschedule +shop +planned/)
   assert.not.match(plan, 'nas/deleted')
