@@ -6,6 +6,7 @@ import { ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Table } from './fields.ts'
 import { type Inventory, nameOf, parseFile } from './file.ts'
 import { isSingle, type Kind } from './kind.ts'
+import { tieBreaker } from './kinds/cluster.ts'
 import { kinds } from './kinds/index.ts'
 import { Planner, readInventory } from './plan.ts'
 
@@ -50,7 +51,10 @@ export class Rebuild {
     if (!this.#isDryRun) this.#current = await readInventory(this.#api)
     const volumes = this.#saved.get(volumeKind)!.filter(one => back.has(one.name as string))
     this.#current.set(volumeKind, volumes)
-    const later = kinds.filter(kind => kind !== volumeKind && !precedesVolumes(kind))
+    // The tie-breaker belongs to the peers of the lost cluster.
+    const later = kinds.filter(
+      kind => kind !== volumeKind && kind !== tieBreaker && !precedesVolumes(kind),
+    )
     return this.#createAll(later, isComplete)
   }
 
