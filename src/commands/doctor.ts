@@ -9,12 +9,13 @@ import { runIscsiHostChecks } from '../services/doctor/iscsi-host.ts'
 type Checks = Reply<'doctor.show'>['checks']
 
 export default class Doctor extends ShoalCommand {
-  static override summary = 'Check the machine, configuration and cluster for potential problems'
+  static override summary =
+    'Check this machine, its configuration and its links for potential problems'
   static override description =
-    'Checks the kernel, memory, clock, files and settings of this peer, and the policies of ' +
-    'its cluster. It tries to start a data process, to write to the peer directory and to connect to ' +
+    'Checks the kernel, memory, clock, files and settings of this peer. ' +
+    'It tries to start a data process, to write to the peer directory and to connect to ' +
     'the other peers, and leaves nothing changed. If no daemon is running, only the machine is checked, ' +
-    'which is useful before installation. For current failures, see shoal status.'
+    'which is useful before installation. For current failures, and those that the cluster would survive, see shoal status.'
   static override examples = ['<%= config.bin %> doctor', '<%= config.bin %> doctor --exit-code']
   static override flags = {
     all: Flags.boolean({ char: 'a', description: 'also show checks that passed', default: false }),
