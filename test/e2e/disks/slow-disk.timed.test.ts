@@ -53,7 +53,9 @@ test('status names a slow disk, and halving its weight halves its share', async 
   await fio({ uri: demo.uri, rw: 'randwrite', more })
   const slowOnes = (status: StatusResult) =>
     status.reasons.filter(one => one.code === 'disk_slower_than_class')
-  const status = await demo.waitFor('a warning', one => slowOnes(one).length > 0, restMs)
+  // The advice is to keep the disk while it is being resynced.
+  const isReported = (one: StatusResult) => slowOnes(one).length > 0 && one.volumes.degraded === 0
+  const status = await demo.waitFor('a warning', isReported, restMs)
   const half = Math.floor(found.weight / 2)
   const [reason, ...others] = slowOnes(status)
   assert.equal(others, [])

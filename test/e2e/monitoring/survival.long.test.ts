@@ -1,6 +1,6 @@
 // Compares what the status says would be survived with what happens. In each layout of the guide, every
-// disk, peer, zone and link, and the tie-breaker, fails in turn. `SHOAL_LAYOUTS` is a regular expression
-// that selects layouts by their name.
+// disk, peer, zone and link, and the tie-breaker, fails in turn. The regular expressions
+// `SHOAL_LAYOUTS` and `SHOAL_FAULTS` select layouts by their name, and faults as they are printed.
 import { mkdirSync, readFileSync, renameSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
@@ -50,6 +50,8 @@ const layouts: Record<string, Layout> = {
 
 /** A failover takes up to 10 s, so a cluster that has not continued after this time is blocked. */
 const watchMs = 25_000
+/** The status of every peer is too costly to fetch ten times per second. */
+const pollMs = 500
 const diskBytes = 96 * 2 ** 20
 /** One block is written in each extent, and so in several PGs. */
 const probedBlocks = [0, 1, 2, 3, 4, 5].map(extent => extent * 1024)
@@ -71,6 +73,7 @@ class Site {
   readonly #layout: Layout
   readonly #net: NetCluster
   readonly #disks = new Map<number, { peer: string; file: FaultyDisk }>()
+  readonly #files: FaultyDisk[] = []
   readonly #share: string
   /** The text of the blocks that were last written to all volumes. */
   #marker = ''
@@ -100,13 +103,17 @@ class Site {
 
   async up(): Promise<void> {
     const { disks, policy, tieBreaker, dead } = this.#layout
-    await this.#net.up()
-    for (const [at, peer] of disks.entries()) {
-      const path = join(this.#net.peer(peer).dir, `faulty${at}`)
+    // A peer has a mount namespace of its own, and may not see what is mounted after its start.
+    for (const at of disks.keys()) {
+      const path = join(this.#net.dir, `disk${at}`)
       writeFileSync(path, '', { mode: 0o600 })
       truncateSync(path, diskBytes)
-      const file = await FaultyDisk.over(path)
-      const body = { path, size: null, class: 'ssd', wipe: false } as const
+      this.#files.push(await FaultyDisk.over(path))
+    }
+    await this.#net.up()
+    for (const [at, peer] of disks.entries()) {
+      const file = this.#files[at]!
+      const body = { path: file.path, size: null, class: 'ssd', wipe: false } as const
       const { id } = await retry(hangGuardMs, () => this.#api(peer).call('disk.add', { body }))
       this.#disks.set(id, { peer, file })
     }
@@ -122,9 +129,9 @@ class Site {
   }
 
   async down(): Promise<void> {
-    for (const { file } of this.#disks.values()) file.resume()
+    for (const file of this.#files) file.resume()
     await Promise.all(this.#net.names.map(name => this.#net.kill(name)))
-    for (const { file } of this.#disks.values()) await file.end()
+    for (const file of this.#files) await file.end()
     await this.#net.down()
   }
 
@@ -180,6 +187,7 @@ class Site {
   async #untilIncidents(codes: string[], peers: string[]) {
     let answer: Reply<'status.show'>['survival']
     await until(`the incidents [${codes}], and one answer`, async () => {
+      await sleep(pollMs)
       const all = await Promise.all(peers.map(name => this.#api(name).call('status.show')))
       answer = all[0]!.survival
       for (const { reasons, survival, tasks } of all) {
@@ -218,9 +226,19 @@ class Site {
       })
     while (attempts.length > 0 && isWatching()) await sleep(100)
     const outcome = hasContinued ? 'continues' : this.#hasData(fault) ? 'blocks' : 'loses_data'
+    if (hasContinued && fault.kind === 'disk') await this.#untilEvicted(Number(fault.name))
     await fault.repair()
     await Promise.all(attempts)
     return outcome
+  }
+
+  /** Shows that a disk has really failed: a write could complete only after its eviction. */
+  #untilEvicted(disk: number): Promise<void> {
+    const params = { name: this.#servers[0]! }
+    return until(`the eviction of disk ${disk}`, async () => {
+      const { groups } = await this.#api().call('volume.layout', { params })
+      return groups.some(group => group.disks.includes(disk) && !group.in_sync.includes(disk))
+    })
   }
 
   /** Whether a disk that has not failed holds the last data that was acknowledged before the fault. */
@@ -263,12 +281,14 @@ for (const [title, layout] of Object.entries(layouts).filter(([name]) => selecte
     try {
       await site.up()
       for (const fault of site.faults()) {
+        const label = `${title}, ${fault.kind} ${fault.name}`
+        if (!new RegExp(process.env.SHOAL_FAULTS ?? '').test(label)) continue
         const answer = (await site.settle()).find(one => one.fault === fault.kind)
         assert.ok(answer, `the status has no answer for a ${fault.kind}`)
         const said = answer.critical.find(one => one.name === fault.name)?.outcome ?? 'continues'
         const seen = await site.suffer(fault, said === 'continues' ? hangGuardMs : watchMs)
-        console.log(`      ${title}, ${fault.kind} ${fault.name}: ${seen}`)
-        assert.is(seen, said, `${fault.kind} ${fault.name}`)
+        console.log(`      ${label}: ${seen}`)
+        assert.is(seen, said, label)
       }
       await site.settle()
     } finally {

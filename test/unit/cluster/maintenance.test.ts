@@ -66,6 +66,10 @@ test('the window is guarded, shown everywhere, and ends by itself', async () => 
     })
     assert.is((await api.call('peer.show', { params: { name: 'p2' } })).out_of_sync, 1)
     assert.match((await failure(start('p3'), 'refused')).why!, 'fewer than 2 replicas in sync')
+    const degraded = readExposition(await services.metrics())
+    assert.is(degraded.get('shoal_survives{fault="peer"}'), 0)
+    assert.is(degraded.get('shoal_survives{fault="link"}'), 1)
+    assert.is(degraded.get('shoal_health_consequence{code="margin_lost"}'), 1)
   } finally {
     await close()
   }

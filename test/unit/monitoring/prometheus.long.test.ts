@@ -78,6 +78,15 @@ const scenarios: Record<string, Scenario> = {
     },
     firing: { '30m': [] },
   },
+  'an error and a warning that follow from another finding': {
+    series: {
+      ...problem('io_waits', 'error'),
+      ...problem('degraded', 'warn'),
+      ...onPeers('shoal_health_consequence', 'code="io_waits"', '1x60'),
+      ...onPeers('shoal_health_consequence', 'code="degraded"', '1x60'),
+    },
+    firing: { '30m': [] },
+  },
   'lost blocks': {
     series: {
       ...problem('blocks_lost', 'warn'),
