@@ -1,11 +1,13 @@
 //! The Node-API addon of the control process and the CLI. It exports a few
-//! plain functions and the classes [`Transfer`], [`BackupObject`], [`Rescue`] and [`Eraser`].
+//! plain functions and the classes [`Transfer`], [`BackupObject`], [`Rescue`], [`Eraser`] and
+//! [`Workload`].
 //! `src/native.ts` is its only importer.
 
 #![warn(missing_docs)]
 
 mod backup_object;
 mod eraser;
+mod qualify;
 mod rescue;
 mod transfer;
 
@@ -13,6 +15,7 @@ pub use backup_object::{BackupObject, HttpConnections, PartBuffer};
 pub use eraser::Eraser;
 use napi::bindgen_prelude::{Error, Result};
 use napi_derive::napi;
+pub use qualify::{Workload, take_census};
 pub use rescue::Rescue;
 use shoal_system::{devices, process};
 pub use transfer::Transfer;

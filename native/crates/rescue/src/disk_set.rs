@@ -61,12 +61,16 @@ impl DiskSet {
     /// # Errors
     /// If a key is malformed, or the disks yield no cluster state or an ambiguous one.
     pub fn open(input: &Input) -> Result<Self, ControlError> {
+        let keys = input.keys.iter().map(parse_key).collect::<Result<_, _>>()?;
+        Self::open_with(input, Keyring::in_memory(keys))
+    }
+
+    /// Like [`Self::open`], with `keys` instead of those of the input.
+    pub fn open_with(input: &Input, keys: Keyring) -> Result<Self, ControlError> {
         let failed =
             |error: &dyn ToString| ControlError::new(ErrorCode::Internal, error.to_string());
         erasure::self_test().map_err(|error| failed(&error))?;
         shoal_keys::self_test().map_err(|error| failed(&error))?;
-        let keys = input.keys.iter().map(parse_key).collect::<Result<_, _>>()?;
-        let keys = Keyring::in_memory(keys);
         let mut others = Others::default();
         let (found, mut logs) = open_paths(input, &keys, &mut others);
         let cluster = choose_cluster(&found, input.cluster.as_deref());
