@@ -1,7 +1,7 @@
 // Reads every definition of a virtual machine's disk from the operator's guide, boots a guest from each with
 // the libvirt and QEMU of Debian sid, and restarts the peer. Only the volume and the network address are
 // replaced. A block device needs a kernel driver, so test/vm restarts the peer under those.
-import { type ChildProcess, spawn } from 'node:child_process'
+import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -85,7 +85,10 @@ async function define(name: string, block: string): Promise<string> {
   const none = `<devices><controller type='usb' model='none'/><memballoon model='none'/>`
   const domain = `<domain type='qemu'><name>${name}</name><memory unit='MiB'>16</memory>
     <os><type arch='x86_64' machine='pc'>hvm</type></os>${parts.replace('<devices>', none)}</domain>`
-  writeFileSync(join(demo.dir, `domains/${name}.xml`), domain)
+  // In a container, libvirt may be unable to raise the limit on locked memory, and then refuses the domain.
+  const mayLock = spawnSync('sh', ['-c', 'ulimit -l unlimited']).status === 0
+  const usable = mayLock ? domain : domain.replace('<locked/>', '')
+  writeFileSync(join(demo.dir, `domains/${name}.xml`), usable)
   return `create /domains/${name}.xml`
 }
 
@@ -122,7 +125,8 @@ test('a guest boots from every definition', async () => {
   // This one shows that the test can tell the difference.
   const nbd = exports.find(block => block.includes("protocol='nbd'"))!
   lines.push(await define('fragile', nbd.replace(/<reconnect .*/, '')))
-  await onHost(`virsh -c 'qemu:///embed?root=/embed' '${lines.join('; ')}; list' >&2`)
+  const output = await onHost(`virsh -c 'qemu:///embed?root=/embed' '${lines.join('; ')}' 2>&1`)
+  assert.is(output.match(/ created from /g)?.length, lines.length, output)
   const [host, port] = cluster.address.split(':')
   const command = commands[0]!
     .replace('...', '-nodefaults -display none -m 16 -daemonize')
