@@ -126,6 +126,7 @@ export const healthCodes: readonly string[] = [
   'voter_lost_log',
   'write_cache_unflushed',
   'writes_blocked',
+  'writes_waiting',
   'zone_down',
 ]
 

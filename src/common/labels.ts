@@ -15,6 +15,9 @@ export const engineNameLabel = 'docker.name'
 /** The label that records the source of a clone which was created with `if_absent`. */
 export const cloneSourceLabel = 'shoal.source'
 
+/** The label that holds the serial number of a volume's disk in a guest on vhost-user. */
+export const serialLabel = 'virtio.serial'
+
 /** The label of a snapshot that a named schedule has taken. Its value is the schedule's name. */
 export const scheduleLabel = 'shoal.schedule'
 

@@ -38,7 +38,10 @@ import { findGuests } from '../../filesystems/guests.ts'
 import { Capacity } from '../../services/cluster/capacity/capacity.ts'
 import { type DiskSpaces, reportedSpace } from '../../services/cluster/capacity/disk-space.ts'
 import { eventsWithin, withNamedSubjects } from '../../services/cluster/event-subjects.ts'
-import { fencedClientFindings } from '../../services/cluster/health/client-findings.ts'
+import {
+  fencedClientFindings,
+  waitingClientFindings,
+} from '../../services/cluster/health/client-findings.ts'
 import { clientStatus } from '../../services/cluster/health/client-status.ts'
 import { type Fullness, fullnessOf } from '../../services/cluster/health/disk-findings.ts'
 import { machineFindings } from '../../services/cluster/health/machine-findings.ts'
@@ -498,7 +501,7 @@ async function readStatus(
   handovers: Handovers,
   facts: ReturnType<typeof localFacts>,
 ) {
-  const [state, time, data, local, cache, moving, network, fenced] = await Promise.all([
+  const [state, time, data, local, cache, moving, network, flagged] = await Promise.all([
     cluster.state(),
     cluster.time(),
     cluster.data.request('status.get', { elsewhere: true }),
@@ -506,9 +509,12 @@ async function readStatus(
     cluster.data.request('cache.get', {}),
     movement.tasks(),
     readNetwork(cluster, peer),
-    new LocalClients(cluster).fenced(),
+    new LocalClients(cluster).flagged(),
   ])
-  const clients = fencedClientFindings(state, peer.peerId, fenced)
+  const clients = [
+    ...fencedClientFindings(state, peer.peerId, flagged.fenced),
+    ...waitingClientFindings(state, peer.peerId, flagged.waiting),
+  ]
   const machines = machineFindings(state, facts.machines, id => peer.presenceOf(id))
   const own = {
     ...facts,

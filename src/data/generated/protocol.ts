@@ -818,6 +818,8 @@ export type LocalClient = {
   pid: number
   /** Whether the process is refused, because the export that it had opened has ended. */
   is_fenced: boolean
+  /** Whether it has writes that are held until the pool has space. */
+  waits_for_space: boolean
 }
 
 /** A disk of this peer and the status of its store. */

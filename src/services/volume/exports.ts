@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { poll } from '../../common/clock.ts'
 import { coalesce } from '../../common/coalesce.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { labelsMax, serialLabel } from '../../common/labels.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { requireLevel2 } from '../../data/level.ts'
 import type { CreateExportParams, TlsExportParams } from '../../data/protocol.ts'
@@ -38,6 +39,7 @@ import {
   refuseIfReceiving,
   transferAdvice,
 } from '../../state/exports/transfer-exports.ts'
+import { isClientView } from '../../state/grants.ts'
 import { deleteTarget } from './iscsi/targets.ts'
 import { nbdUri } from './nbd-uri.ts'
 import { type ExportView, exportView, nvmeExportViews, targetAsExport } from './volume-view.ts'
@@ -154,6 +156,7 @@ export class Exports {
     if (socket !== this.#init.socketPath) await this.#share(socket)
 
     const identity = { id: created.export_id, volume: volumeName, peer: peerName(state, self) }
+    if (isVhost) await this.#keepSerial(state, volume)
     if (isVhost) return { ...identity, kind: 'vhost-user', uri: socket }
     return {
       ...identity,
@@ -161,6 +164,15 @@ export class Exports {
       uri: nbdUri(canonicalName(state, servedBy(volume)), created.socket),
       ...holdOf(await this.#cluster.state(), volume.id),
     }
+  }
+
+  /** The default serial number contains the volume's ID. A restore changes that, but keeps the labels. */
+  async #keepSerial(state: ClusterState, { id, labels, reader }: VolumeRecord): Promise<void> {
+    const mayLabel =
+      reader === null && !isClientView(state) && Object.keys(labels).length < labelsMax
+    if (!mayLabel || serialLabel in labels) return
+    const changes = { [serialLabel]: `shoal-${id}` }
+    await this.#cluster.propose({ type: 'set_labels', volume: id, snapshot: null, changes })
   }
 
   /** The export waits for the volume's previous head to stop, for example that of a flatten. */

@@ -1,5 +1,5 @@
-// Lists the processes that use this peer's exports, and publishes the fenced and the fragile ones for
-// the other peers. The data process decides which are fenced (docs/internals/clients.md).
+// Lists the processes that use this peer's exports, and publishes the fenced, fragile and waiting ones
+// for the other peers. The data process decides which are fenced (docs/internals/clients.md).
 import { readFile } from 'node:fs/promises'
 import { basename } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
@@ -7,8 +7,10 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { LocalClient } from '../../data/protocol.ts'
 import {
   type ClientProcess,
+  type FlaggedClients,
   fencedClients,
   fragileClients,
+  waitingClients,
 } from '../../state/documents/flagged-clients.ts'
 import { tlsExports } from '../../state/exports/tls-exports.ts'
 import { isRestricted } from '../../state/grants.ts'
@@ -30,12 +32,12 @@ export class LocalClients {
     return describe(await this.#cluster.data.request('client.list', {}))
   }
 
-  /** Returns only the fenced ones. */
-  async fenced(): Promise<ClientProcess[]> {
-    const fenced = (await this.#cluster.data.request('client.list', {})).filter(
-      one => one.is_fenced,
-    )
-    return describe(fenced.slice(0, publishedMax))
+  /** Returns only the fenced ones, and those that wait for space. */
+  async flagged(): Promise<FlaggedClients> {
+    const all = await this.#cluster.data.request('client.list', {})
+    const those = (flag: 'is_fenced' | 'waits_for_space') =>
+      describe(all.filter(one => one[flag]).slice(0, publishedMax))
+    return { fenced: await those('is_fenced'), waiting: await those('waits_for_space') }
   }
 
   /** Updates the documents of the peer `self`. A restricted client may write none. */
@@ -44,8 +46,10 @@ export class LocalClients {
     const [all, state] = await Promise.all([this.list(), this.#cluster.state()])
     if (state.level < 2 || isRestricted(state, self)) return
     const lines = await Promise.all(all.map(one => commandLineOf(one.pid)))
+    const { fenced, waiting } = await this.flagged()
     const lists = [
-      [fencedClients, all.filter(one => one.fenced)],
+      [fencedClients, fenced],
+      [waitingClients, waiting],
       [fragileClients, all.filter((one, at) => !one.fenced && lacksReconnection(lines[at]!))],
     ] as const
     for (const [collection, clients] of lists) {

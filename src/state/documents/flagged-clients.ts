@@ -1,6 +1,6 @@
 // The documents in which each peer lists the processes that it refuses, because the export that they had
-// opened has ended (docs/internals/clients.md), and the machines that would not survive its restart. They
-// let every peer report those.
+// opened has ended (docs/internals/clients.md), the machines that would not survive its restart, and those that
+// wait for space. They let every peer report those.
 import { Collection } from '../../data/documents.ts'
 
 /** A process that uses a volume through a Unix socket of its peer. */
@@ -15,8 +15,17 @@ export interface ClientProcess {
   fenced: boolean
 }
 
+/** The clients of one peer that the status reports. */
+export interface FlaggedClients {
+  fenced: ClientProcess[]
+  waiting: ClientProcess[]
+}
+
 /** The fenced processes that keep trying, by the ID of their peer. */
 export const fencedClients = new Collection<ClientProcess[]>('fenced-clients')
 
 /** The virtual machines that were started without reconnection, by the ID of their peer. */
 export const fragileClients = new Collection<ClientProcess[]>('fragile-clients')
+
+/** The virtual machines whose writes are held until the pool has space, by the ID of their peer. */
+export const waitingClients = new Collection<ClientProcess[]>('waiting-clients')

@@ -107,13 +107,26 @@ export class QtestMachine {
   }
 
   /** Starts to fill the first block with `byte`. */
-  async submit(byte: number): Promise<void> {
-    await this.#send('writel', memory.header, 1)
+  submit(byte: number): Promise<void> {
+    return this.#start('write', byte)
+  }
+
+  /** Returns the serial number of the disk. */
+  async serial(): Promise<string> {
+    await this.#start('identify', 0)
+    await this.completion()
+    const bytes: number[] = []
+    for (let at = 0; at < 20; at++) bytes.push(await this.#send('readb', memory.data + at))
+    return String.fromCharCode(...bytes.filter(Boolean))
+  }
+
+  async #start(kind: 'write' | 'identify', byte: number): Promise<void> {
+    await this.#send('writel', memory.header, kind === 'write' ? 1 : 8)
     await this.#send('writeb', memory.status, pending)
     await this.#send('memset', memory.data, blockBytes, byte)
     const chain = [
       [memory.header, 16, 0x1_0001],
-      [memory.data, blockBytes, 0x2_0001],
+      [memory.data, blockBytes, kind === 'write' ? 0x2_0001 : 0x2_0003],
       [memory.status, 1, 2],
     ] as const
     for (const [at, [address, length, flagsAndNext]] of chain.entries()) {

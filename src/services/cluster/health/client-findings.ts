@@ -1,10 +1,18 @@
 // Reports the processes that keep trying to use a volume, although the export that they had opened has
-// ended. Each peer knows its own, and reads those of the others from the cluster state.
+// ended, and the machines that wait for space. Each peer knows its own, and reads those of the others from
+// the cluster state.
 
 import type { ClusterState } from '../../../data/state.ts'
-import { type ClientProcess, fencedClients } from '../../../state/documents/flagged-clients.ts'
+import {
+  type ClientProcess,
+  fencedClients,
+  waitingClients,
+} from '../../../state/documents/flagged-clients.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
+import { makeRoomAdvice } from './space-findings.ts'
 import type { Finding } from './status.ts'
+
+const namedMax = 20
 
 /**
  * Returns one finding for each fenced process. `own` are those of the peer `self`. The last report of
@@ -31,4 +39,25 @@ export function fencedClientFindings(
       }
     })
   })
+}
+
+/** Returns one finding that names all volumes whose guests wait. The parameters are as above. */
+export function waitingClientFindings(
+  state: ClusterState,
+  self: number | null,
+  own: readonly ClientProcess[],
+): Finding[] {
+  const others = state.peers.filter(peer => peer.id !== self && peer.state !== 'down')
+  const all = [...own, ...others.flatMap(peer => waitingClients.get(state, `${peer.id}`) ?? [])]
+  const names = [...new Set(all.flatMap(one => volumeWithId(state, one.volume)?.name ?? []))].sort()
+  if (names.length === 0) return []
+  const more = names.length > namedMax ? ` and ${names.length - namedMax} more` : ''
+  return [
+    {
+      health: 'error',
+      code: 'writes_waiting',
+      message: `virtual machines are stalled until there is space for their writes to ${names.slice(0, namedMax).join(', ')}${more}`,
+      next: `${makeRoomAdvice}; to fail a machine's I/O instead: shoal export delete VOLUME --force`,
+    },
+  ]
 }

@@ -76,6 +76,7 @@ const spaceCodes: ReadonlySet<string> = new Set([
   'rebuild_no_space',
   'rebalance_no_space',
   'no_rebuild_headroom',
+  'writes_waiting',
 ])
 
 /** Points the findings about space to the recycle bin, which the cluster never empties early. */

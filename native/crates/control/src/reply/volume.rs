@@ -42,6 +42,8 @@ pub struct LocalClient {
     pub pid: u32,
     /// Whether the process is refused, because the export that it had opened has ended.
     pub is_fenced: bool,
+    /// Whether it has writes that are held until the pool has space.
+    pub waits_for_space: bool,
 }
 
 /// A device or an export of this peer.

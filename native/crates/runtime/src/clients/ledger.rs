@@ -52,6 +52,8 @@ pub struct Activity {
     pub connections: u32,
     /// When its client was last refused because of it, in monotonic milliseconds.
     pub refused_at_ms: Option<u64>,
+    /// Whether its connection has writes that are held until the pool has space.
+    pub waits_for_space: bool,
 }
 
 /// The tickets of one peer.
@@ -109,11 +111,17 @@ impl Ledger {
         self.tickets.entry(ticket).or_default().connections += 1;
     }
 
+    pub fn set_waiting(&mut self, ticket: Ticket, waits_for_space: bool) {
+        let activity = self.tickets.get_mut(&ticket).expect("a connection keeps its ticket");
+        activity.waits_for_space = waits_for_space;
+    }
+
     /// Ends a connection, and returns whether its ticket is to be deleted. Only a client that
     /// `has_departed` gives its ticket up (rule C3).
     pub fn disconnect(&mut self, ticket: Ticket, has_departed: bool) -> bool {
         let activity = self.tickets.get_mut(&ticket).expect("a connection keeps its ticket");
         activity.connections -= 1;
+        activity.waits_for_space = false;
         mutant!(BreakReturnsTicket => let has_departed = true);
         has_departed && self.forget(ticket)
     }

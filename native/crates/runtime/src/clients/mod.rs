@@ -147,6 +147,11 @@ impl Pass {
         self.has_departed = true;
     }
 
+    /// Records for the report whether the connection has writes that wait for space.
+    pub fn set_waiting(&self, waits_for_space: bool) {
+        self.clients.lock().set_waiting(self.ticket, waits_for_space);
+    }
+
     /// Binds the client to an export that has ended, because it has turned out to come from one.
     pub fn revoke(&mut self) {
         let ended = Ticket { export: UNKNOWN_EXPORT, ..self.ticket };

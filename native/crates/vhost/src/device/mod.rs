@@ -2,7 +2,7 @@
 
 mod control;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::os::fd::OwnedFd;
 
 use shoal_types::buffer::BufferPool;
@@ -36,7 +36,7 @@ pub enum Output {
 /// The result of [`Device::step`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Perform the work, and pass the key to `complete`, `fail` or `retry`.
+    /// Perform the work, and pass the key to `complete`, `fail`, `retry` or `hold`.
     Start(usize, Work),
     /// A request needed no work, or a queue was empty.
     Continue,
@@ -77,6 +77,10 @@ pub struct Device {
     open: Slab<OpenRequest>,
     /// The open requests whose next piece has not been started.
     ready: VecDeque<usize>,
+    /// The open requests whose current piece has found no space, including those that are being repeated.
+    refused: BTreeSet<usize>,
+    /// Those of them that wait for their turn.
+    held: VecDeque<usize>,
     bytes_in_flight: u64,
     outputs: VecDeque<Output>,
 }
@@ -96,6 +100,8 @@ impl Device {
             stopping: None,
             open: Slab::new(),
             ready: VecDeque::new(),
+            refused: BTreeSet::new(),
+            held: VecDeque::new(),
             bytes_in_flight: 0,
             outputs: VecDeque::new(),
         }
@@ -178,6 +184,10 @@ impl Device {
         key: usize,
         parts: impl Iterator<Item = Part<'a>>,
     ) -> Result<()> {
+        if self.refused.remove(&key) {
+            // There is space again.
+            self.ready.append(&mut self.held);
+        }
         let request = &mut self.open[key].request;
         self.bytes_in_flight -= request.piece_bytes();
         if request.advance(parts, &self.shared.guest)? {
@@ -202,6 +212,24 @@ impl Device {
         self.ready.push_back(key);
     }
 
+    /// Keeps the request of started work open, because it has found no space (rule V12). It takes no memory
+    /// meanwhile, so reads and discards continue.
+    pub fn hold(&mut self, key: usize) {
+        self.bytes_in_flight -= self.open[key].request.piece_bytes();
+        self.refused.insert(key);
+        self.held.push_back(key);
+    }
+
+    /// Returns whether a request has found no space, and has not succeeded since.
+    pub fn waits_for_space(&self) -> bool {
+        !self.refused.is_empty()
+    }
+
+    /// Makes [`Self::step`] repeat the request that was held longest. If it succeeds, the others follow.
+    pub fn probe_for_space(&mut self) {
+        self.ready.extend(self.held.pop_front());
+    }
+
     /// Fails the open requests and all later ones (rule V6). The keys of started work become invalid.
     ///
     /// # Errors
@@ -209,6 +237,7 @@ impl Device {
     pub fn fence(&mut self) -> Result<()> {
         self.is_fenced = true;
         self.ready.clear();
+        self.held.clear();
         self.bytes_in_flight = 0;
         let keys: Vec<usize> = self.open.iter().map(|(key, _)| key).collect();
         keys.into_iter().try_for_each(|key| self.finish(key, Status::IoError))
@@ -216,6 +245,7 @@ impl Device {
 
     fn finish(&mut self, key: usize, status: Status) -> Result<()> {
         let OpenRequest { queue, head, request } = self.open.remove(key);
+        self.refused.remove(&key);
         let written = request.finish(status, &self.shared.guest)?;
         if !self.completed.contains(&queue) {
             self.completed.push(queue);

@@ -15,17 +15,20 @@ const REFUSAL_LISTED_MS: u64 = 60_000;
 /// Returns one line for each process, volume and protocol.
 pub fn list(context: &Context) -> Vec<LocalClient> {
     let now_ms = clock::now_ms();
-    let mut listed: BTreeMap<Client, bool> = BTreeMap::new();
-    for (ticket, Activity { connections, refused_at_ms }) in context.clients.sweep() {
+    let mut listed: BTreeMap<Client, (bool, bool)> = BTreeMap::new();
+    for (ticket, activity) in context.clients.sweep() {
+        let Activity { connections, refused_at_ms, waits_for_space } = activity;
         let was_refused = refused_at_ms.is_some_and(|at_ms| now_ms < at_ms + REFUSAL_LISTED_MS);
         // Unlike an NBD client, a virtual machine stays connected when it is fenced.
         let is_machine = connections > 0 && ticket.client.protocol == Protocol::VhostUser;
         let is_fenced = was_refused || (is_machine && has_ended(context, ticket));
         if is_fenced || connections > 0 {
-            *listed.entry(ticket.client).or_default() |= is_fenced;
+            let (any_is_fenced, any_waits) = listed.entry(ticket.client).or_default();
+            *any_is_fenced |= is_fenced;
+            *any_waits |= waits_for_space;
         }
     }
-    let line = |(Client { process, volume, protocol }, is_fenced)| LocalClient {
+    let line = |(Client { process, volume, protocol }, (is_fenced, waits_for_space))| LocalClient {
         volume_id: volume,
         kind: match protocol {
             Protocol::Nbd => ExportKind::Nbd,
@@ -33,6 +36,7 @@ pub fn list(context: &Context) -> Vec<LocalClient> {
         },
         pid: process.pid,
         is_fenced,
+        waits_for_space,
     };
     listed.into_iter().map(line).collect()
 }

@@ -20,6 +20,9 @@ use crate::threads::io::IoMessage;
 use crate::threads::io::fronts::{FrontMessage, vhost};
 use crate::threads::io::volumes::PortKey;
 
+/// This label of a volume replaces the serial number of its disk. A restore keeps labels, but not IDs.
+const SERIAL_LABEL: &str = "virtio.serial";
+
 /// Returns whether `path` is a place for the socket of a vhost-user export.
 pub fn is_valid(context: &Context, path: &Path) -> bool {
     socket_file::is_in(socket_file::VHOST_DIR, &context.config.nbd_socket, path)
@@ -30,6 +33,7 @@ struct Wanted {
     id: u64,
     path: PathBuf,
     disk: Disk,
+    is_snapshot: bool,
 }
 
 struct Served {
@@ -44,8 +48,9 @@ impl Served {
     }
 
     fn start(&self, context: &Context, volume: VolumeId, port: PortKey) {
-        let Wanted { id, disk, .. } = &self.export;
-        self.send(context, vhost::serve(*id, volume, port, disk.clone(), self.listener.clone()));
+        let Wanted { id, ref disk, is_snapshot, .. } = self.export;
+        let listener = self.listener.clone();
+        self.send(context, vhost::serve(id, volume, port, disk.clone(), listener, is_snapshot));
     }
 }
 
@@ -135,14 +140,16 @@ fn wanted_exports(context: &Context, state: &ClusterState) -> BTreeMap<VolumeId,
             && let Some(held) = volume.attachment_of(export.peer)
             && let Some(claim) = state.volumes().nbd_claim(export.volume)
         {
+            let serial = volume.labels.get(SERIAL_LABEL).cloned();
             let disk = Disk {
                 attachment: Attachment { volume: volume.id.0, generation: held.generation },
                 size_bytes: volume.size_bytes,
                 block_bytes: volume.block_size,
                 is_read_only: exports::is_read_only(state, volume, export.peer),
-                serial: format!("shoal-{}", claim.owner),
+                serial: serial.unwrap_or_else(|| format!("shoal-{}", claim.owner)),
             };
-            wanted.entry(volume.id).or_insert(Wanted { id: export.id, path: path.into(), disk });
+            let (path, is_snapshot) = (path.into(), volume.reader.is_some());
+            wanted.entry(volume.id).or_insert(Wanted { id: export.id, path, disk, is_snapshot });
         }
     }
     wanted

@@ -13,8 +13,8 @@ use shoal_engine::shared::{ForwarderId, Roster, SharedEvent, SharedTiming, Share
 use shoal_nbd::{BlockSizes, Export};
 use shoal_types::buffer::BufferPool;
 use shoal_types::{
-    BLOCK_BYTES, DiskId, HeadEpoch, LayerId, LineageId, PeerId, PgEpoch, PgId, PgView, PolicyId,
-    Reply, Request, Version, VolumeId,
+    BLOCK_BYTES, Body, DiskId, HeadEpoch, LayerId, LineageId, PeerId, PgEpoch, PgId, PgView,
+    PolicyId, Refusal, Reply, Request, Version, VolumeId,
 };
 use shoal_wire::identity::SecretKey;
 use shoal_wire::stream::{Endpoint, StreamLimits};
@@ -103,6 +103,12 @@ pub struct Rig {
     last_key: u64,
     /// The blocks of each write that has reached the store.
     pub writes: Vec<Range<u64>>,
+    /// The data of the last of those.
+    pub written: Vec<u8>,
+    /// The space that the store reports in its acknowledgements.
+    pub free_blocks: u32,
+    /// Whether the store refuses writes for lack of space.
+    pub is_full: bool,
     /// The acknowledgements that the store is holding back, if it does.
     held: Option<Vec<LocalReply>>,
     /// The ring commands for which this kernel has no driver. A test completes them in its place.
@@ -124,6 +130,9 @@ impl Rig {
             head_epoch: HeadEpoch::ZERO,
             last_key: 0,
             writes: Vec::new(),
+            written: Vec::new(),
+            free_blocks: 1 << 20,
+            is_full: false,
             held: None,
             driver_commands: Vec::new(),
         };
@@ -360,9 +369,13 @@ impl Rig {
                     newest: Version::ZERO,
                     more: false,
                 },
+                Request::Write(_) if self.is_full => Reply::Refused(Refusal::NoSpace),
                 Request::Write(write) => {
                     self.writes.push(write.block..write.block + u64::from(write.body.blocks()));
-                    let free_blocks = 1 << 20;
+                    if let Body::Data { data, .. } = &write.body {
+                        self.written = data.to_vec();
+                    }
+                    let free_blocks = self.free_blocks;
                     Reply::Written { version: write.version, pg_epoch: write.pg_epoch, free_blocks }
                 }
                 // Reads stay in flight, and no test waits for a watermark.
@@ -408,6 +421,12 @@ impl Rig {
             messages.into_iter().for_each(|message| thread.on_message(message));
         }
         has_events
+    }
+
+    /// Advances the clock of the volume's thread, and runs.
+    pub fn advance(&mut self, duration_us: u64) {
+        self.threads[HOME].context.now_us += duration_us;
+        self.run();
     }
 
     /// Runs the event loops until they are idle. It never waits, because all input is already in the

@@ -49,6 +49,8 @@ pub struct Client {
     channel: Option<OwnedFd>,
     calls: BTreeMap<u8, Call>,
     awaits_turn: bool,
+    /// Whether the pass says that the device waits for space.
+    is_reported_waiting: bool,
     /// Binds the client's process to the export, unless that process is unknown.
     pub pass: Option<Pass>,
     /// The queues that are running. It is `None` until the first has started.
@@ -67,6 +69,7 @@ impl Client {
             channel,
             calls,
             awaits_turn: false,
+            is_reported_waiting: false,
             pass,
             running,
         }
@@ -144,6 +147,10 @@ impl Client {
     /// Sends the interrupts and the replies that are due.
     pub fn flush(&mut self, waits: &mut Waits, io: &mut FrontIo) -> Result<(), End> {
         self.device.flush()?;
+        let waits_for_space = self.device.waits_for_space();
+        if std::mem::replace(&mut self.is_reported_waiting, waits_for_space) != waits_for_space {
+            self.pass.iter().for_each(|pass| pass.set_waiting(waits_for_space));
+        }
         while let Some(output) = self.device.next_output() {
             match output {
                 Output::Reply(bytes, fd) => {

@@ -10,6 +10,8 @@ use crate::threads::io::volumes::PortKey;
 /// A guest can stop its queues at will, so the limits are lifted only for this long in each interval.
 const LIFT_US: u64 = 2_000_000;
 const LIFT_INTERVAL_US: u64 = 60_000_000;
+/// The most machines that read one snapshot on one peer (rule V3).
+const READERS_MAX: usize = 256;
 
 pub struct Export {
     pub id: u64,
@@ -19,16 +21,39 @@ pub struct Export {
     pub port: PortKey,
     /// Whether the port accepts requests. Otherwise they are parked.
     pub is_open: bool,
-    /// The key of the only client, which is never fenced.
-    pub client: Option<usize>,
+    /// The keys of the clients, which are never fenced.
+    pub clients: Vec<usize>,
+    pub clients_max: usize,
     /// The violation that was logged last. A client that reconnects repeats it every second.
     pub logged: Option<Violation>,
     lifted_us: Option<u64>,
 }
 
 impl Export {
-    pub fn new(id: u64, listener: Arc<OwnedFd>, disk: Disk, port: PortKey, is_open: bool) -> Self {
-        Self { id, listener, disk, port, is_open, client: None, logged: None, lifted_us: None }
+    /// Returns an export without clients, whose requests are parked.
+    pub fn new(
+        id: u64,
+        listener: Arc<OwnedFd>,
+        disk: Disk,
+        port: PortKey,
+        is_snapshot: bool,
+    ) -> Self {
+        Self {
+            id,
+            listener,
+            disk,
+            port,
+            is_open: false,
+            clients: Vec::new(),
+            clients_max: if is_snapshot { READERS_MAX } else { 1 },
+            logged: None,
+            lifted_us: None,
+        }
+    }
+
+    /// Removes a client, and returns whether it was one of this export.
+    pub fn remove_client(&mut self, key: usize) -> bool {
+        self.clients.extract_if(.., |client| *client == key).count() > 0
     }
 
     /// Returns whether the volume's limits may be lifted for a queue that is draining (rule V8).

@@ -7,6 +7,7 @@
 
 mod client;
 mod export;
+mod merge;
 mod socket;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ use tracing::warn;
 
 use client::{Client, End};
 use export::Export;
+use merge::{Merged, Merger};
 use waits::{Awaited, ClientEvent, Waits};
 
 use super::{FrontEnd, FrontIo, FrontMessage, FrontParts, VolumeChange, discard};
@@ -37,6 +39,8 @@ use crate::threads::io::volumes::{Completed, PortKey, VolumeMessage};
 /// The most steps of one client in one iteration of the event loop.
 const STEPS_PER_TURN_MAX: usize = 128;
 const ACCEPT_BACKOFF_US: u64 = 100_000;
+/// A client that waits for space repeats one request in this time (rule V12).
+const SPACE_PROBE_US: u64 = 250_000;
 
 pub(super) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
     Box::new(VhostFront {
@@ -50,24 +54,29 @@ pub(super) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
         orphans: BTreeMap::new(),
         waits: Waits::default(),
         backoffs: BTreeMap::new(),
+        space_probe_us: None,
         is_stopped: false,
     })
 }
 
 /// Returns the message that makes the thread of `port` serve the export `id` on a listening socket.
+/// Only that of a snapshot has more than one client.
 pub fn serve(
     id: u64,
     volume: VolumeId,
     port: PortKey,
     disk: Disk,
     listener: Arc<OwnedFd>,
+    is_snapshot: bool,
 ) -> FrontMessage {
     FrontMessage::new(move |front: &mut VhostFront, io| {
         front.withdraw(volume);
         socket::set_nonblocking(&listener);
         front.waits.start(Awaited::Connection(volume), listener.clone(), io);
         let is_open = io.ports.volume(port).is_some();
-        front.exports.insert(volume, Export::new(id, listener, disk, port, is_open));
+        let mut export = Export::new(id, listener, disk, port, is_snapshot);
+        export.is_open = is_open;
+        front.exports.insert(volume, export);
     })
 }
 
@@ -85,7 +94,7 @@ pub fn withdraw(volume: VolumeId) -> FrontMessage {
 /// and resubmits its requests there.
 pub fn hand_over(volume: VolumeId) -> FrontMessage {
     FrontMessage::new(move |front: &mut VhostFront, _| {
-        if let Some(key) = front.exports.get(&volume).and_then(|export| export.client) {
+        for key in front.clients_of(volume) {
             front.close(key, End::Closed);
         }
         front.withdraw(volume);
@@ -96,6 +105,8 @@ pub fn hand_over(volume: VolumeId) -> FrontMessage {
 struct PendingOp {
     /// The keys of its client and of its request, unless that client has gone or was fenced.
     requester: Option<(usize, usize)>,
+    /// The keys of the further requests that were merged into it.
+    others: Vec<usize>,
     volume: VolumeId,
     port: PortKey,
     description: Completed,
@@ -107,7 +118,7 @@ struct VhostFront {
     thread: Sender<IoMessage>,
     processes: Arc<LocalClients>,
     exports: BTreeMap<VolumeId, Export>,
-    /// The clients of the exports, and at most one fenced client per volume.
+    /// The clients of the exports, and for each volume at most as many fenced ones as its export had.
     clients: Slab<Client>,
     /// The clients that the next flush has to visit.
     touched: Vec<usize>,
@@ -118,6 +129,8 @@ struct VhostFront {
     waits: Waits,
     /// When each listener that has failed accepts again.
     backoffs: BTreeMap<VolumeId, u64>,
+    /// When the clients that wait for space try again.
+    space_probe_us: Option<u64>,
     is_stopped: bool,
 }
 
@@ -137,25 +150,33 @@ impl FrontEnd for VhostFront {
         }
     }
 
-    fn on_result(&mut self, key: u64, result: OpResult, _io: &mut FrontIo) -> Option<Completed> {
-        let PendingOp { requester, volume, port, description } = self.ops.remove(key as usize);
+    fn on_result(&mut self, key: u64, result: OpResult, io: &mut FrontIo) -> Option<Completed> {
+        let op = self.ops.remove(key as usize);
+        let PendingOp { requester, others, volume, port, description } = op;
         let Some((client, request)) = requester else {
             self.forget_orphan(volume);
             return None;
         };
         let device = &mut self.clients[client].device;
+        let mut requests = std::iter::once(request).chain(others);
         let done = match result {
             Ok(ClientReply::Read(segments)) => device.complete(request, segments.iter().map(part)),
             Ok(ClientReply::Written | ClientReply::Flushed) => {
-                device.complete(request, std::iter::empty())
+                requests.try_for_each(|one| device.complete(one, std::iter::empty()))
+            }
+            Err(ClientError::NoSpace) => {
+                requests.for_each(|one| device.hold(one));
+                self.space_probe_us.get_or_insert(io.now_us + SPACE_PROBE_US);
+                self.touch(client);
+                return None;
             }
             Err(ClientError::Closed) => {
-                device.retry(request);
+                requests.for_each(|one| device.retry(one));
                 self.touch(client);
                 self.park(port);
                 return None;
             }
-            Err(_) => device.fail(request),
+            Err(_) => requests.try_for_each(|one| device.fail(one)),
         };
         self.settle(client, done.map_err(End::from));
         Some(description)
@@ -167,7 +188,7 @@ impl FrontEnd for VhostFront {
                 if let Some(export) = self.exports.get_mut(&volume) {
                     export.port = port;
                     export.is_open = true;
-                    self.touch_client_of(volume);
+                    self.touch_clients_of(volume);
                 }
             }
             VolumeChange::Grown { port, size_bytes } => {
@@ -186,6 +207,7 @@ impl FrontEnd for VhostFront {
     }
 
     fn flush(&mut self, io: &mut FrontIo) -> Option<u64> {
+        self.probe_for_space(io.now_us);
         while let Some(key) = self.touched.pop() {
             match self.clients[key].flush(&mut self.waits, io) {
                 Ok(()) => self.schedule(key, io),
@@ -201,7 +223,7 @@ impl FrontEnd for VhostFront {
             );
         }
         self.waits.flush(io);
-        self.backoffs.values().copied().min()
+        self.backoffs.values().copied().chain(self.space_probe_us).min()
     }
 
     /// The connections end with the process. Their open requests stay recorded for the next one.
@@ -211,11 +233,11 @@ impl FrontEnd for VhostFront {
     }
 
     fn is_used(&self, _port: PortKey, volume: VolumeId) -> bool {
-        self.exports.get(&volume).is_some_and(|export| export.client.is_some())
+        self.exports.get(&volume).is_some_and(|export| !export.clients.is_empty())
     }
 
     fn clients(&self, port: PortKey) -> u32 {
-        self.volume_of(port).is_some_and(|volume| self.is_used(port, volume)).into()
+        self.volume_of(port).map_or(0, |volume| self.exports[&volume].clients.len() as u32)
     }
 
     fn machines(&self, port: PortKey) -> u32 {
@@ -230,25 +252,47 @@ impl VhostFront {
         if !self.may_start(key) {
             return Ok(());
         }
-        let Client { volume, ref mut device, .. } = self.clients[key];
-        let port = self.exports.get(&volume).map(|export| export.port);
+        let mut merger = Merger::default();
         for _ in 0..STEPS_PER_TURN_MAX {
-            let (request, work) = match device.step(&self.pool)? {
+            let (request, work) = match self.clients[key].device.step(&self.pool)? {
                 Step::Start(request, work) => (request, work),
                 Step::Continue => continue,
                 Step::Idle => break,
             };
-            let Some(op) = client_op(work) else {
-                device.complete(request, std::iter::empty())?;
-                continue;
-            };
-            let (port, range) = (port.expect("a fenced device starts no work"), op.range());
-            let description =
-                Completed { kind: op.kind(), offset: range.start, length: range.end - range.start };
-            let pending = PendingOp { requester: Some((key, request)), volume, port, description };
-            io.submit(port, self.ops.insert(pending) as u64, op);
+            for merged in merger.push(request, work, &self.pool).into_iter().flatten() {
+                self.submit(key, merged, io)?;
+            }
         }
+        merger.take(&self.pool).map_or(Ok(()), |merged| self.submit(key, merged, io))
+    }
+
+    fn submit(&mut self, key: usize, merged: Merged, io: &mut FrontIo) -> Result<(), End> {
+        let Merged { request, others, work } = merged;
+        let Client { volume, ref mut device, .. } = self.clients[key];
+        let Some(op) = client_op(work) else {
+            return Ok(device.complete(request, std::iter::empty())?);
+        };
+        let port = self.exports.get(&volume).expect("a fenced device starts no work").port;
+        let range = op.range();
+        let description =
+            Completed { kind: op.kind(), offset: range.start, length: range.end - range.start };
+        let requester = Some((key, request));
+        let pending = PendingOp { requester, others, volume, port, description };
+        io.submit(port, self.ops.insert(pending) as u64, op);
         Ok(())
+    }
+
+    /// Has each client that waits for space repeat one request, if that is due.
+    fn probe_for_space(&mut self, now_us: u64) {
+        if self.space_probe_us.take_if(|due_us| *due_us <= now_us).is_none() {
+            return;
+        }
+        let waiting = self.clients.iter().filter(|(_, client)| client.device.waits_for_space());
+        for key in Vec::from_iter(waiting.map(|(key, _)| key)) {
+            self.clients[key].device.probe_for_space();
+            self.touch(key);
+            self.space_probe_us = Some(now_us + SPACE_PROBE_US);
+        }
     }
 
     /// A fenced client needs no port, because its requests fail.
@@ -282,7 +326,7 @@ impl VhostFront {
         let Client { volume, ref device, .. } = self.clients[key];
         if device.is_fenced()
             && let Some(export) = self.exports.get_mut(&volume)
-            && export.client.take_if(|client| *client == key).is_some()
+            && export.remove_client(key)
         {
             warn!(volume = volume.0, "fenced a vhost-user client of an earlier attachment");
             self.clients[key].pass.iter_mut().for_each(Pass::revoke);
@@ -296,8 +340,12 @@ impl VhostFront {
         }
     }
 
-    fn touch_client_of(&mut self, volume: VolumeId) {
-        if let Some(key) = self.exports.get(&volume).and_then(|export| export.client) {
+    fn clients_of(&self, volume: VolumeId) -> Vec<usize> {
+        self.exports.get(&volume).map(|export| export.clients.clone()).unwrap_or_default()
+    }
+
+    fn touch_clients_of(&mut self, volume: VolumeId) {
+        for key in self.clients_of(volume) {
             self.touch(key);
         }
     }
@@ -312,10 +360,11 @@ impl VhostFront {
         self.park(port);
         let lost = self.ops.iter().filter(|(_, op)| op.port == port);
         for key in Vec::from_iter(lost.map(|(key, _)| key)) {
-            let PendingOp { requester, volume, .. } = self.ops.remove(key);
+            let PendingOp { requester, others, volume, .. } = self.ops.remove(key);
             match requester {
                 Some((client, request)) => {
-                    self.clients[client].device.retry(request);
+                    let device = &mut self.clients[client].device;
+                    std::iter::once(request).chain(others).for_each(|one| device.retry(one));
                     self.touch(client);
                 }
                 None => self.forget_orphan(volume),
@@ -336,7 +385,7 @@ impl VhostFront {
         *count -= 1;
         if *count == 0 {
             self.orphans.remove(&volume);
-            self.touch_client_of(volume);
+            self.touch_clients_of(volume);
         }
     }
 }
@@ -356,12 +405,14 @@ impl VhostFront {
         self.waits.start(Awaited::Connection(volume), listener, io);
     }
 
-    /// An export has one client (rule V3). A second one is disconnected at once. The process of an
+    /// A client beyond the limit of the export is disconnected at once (rule V3). The process of an
     /// earlier export is fenced from its first message on, and takes no part in that (rule V6).
     fn admit(&mut self, volume: VolumeId, socket: Arc<OwnedFd>, io: &mut FrontIo) {
-        let Export { id, client: previous, .. } = self.exports[&volume];
-        if let Some(previous) = previous.filter(|key| self.clients[*key].has_hung_up()) {
-            self.close(previous, End::Closed);
+        let id = self.exports[&volume].id;
+        for previous in self.clients_of(volume) {
+            if self.clients[previous].has_hung_up() {
+                self.close(previous, End::Closed);
+            }
         }
         let Ok(process) = self.processes.identify(socket.as_fd()) else { return };
         let owner = process.map(|process| clients::Client {
@@ -371,7 +422,7 @@ impl VhostFront {
         });
         let export = self.exports.get_mut(&volume).expect("only an export has a listener");
         let is_acceptable = |owner| self.processes.check(owner, &[id]).is_ok();
-        if export.client.is_some() && owner.is_none_or(is_acceptable) {
+        if export.clients.len() >= export.clients_max && owner.is_none_or(is_acceptable) {
             return;
         }
         let (pass, is_fenced) = match owner.map(|owner| self.processes.admit(owner, id, &[id])) {
@@ -388,7 +439,7 @@ impl VhostFront {
             self.clients[key].device.fence().expect("a new device has no requests");
             self.close_fenced_except(key, volume);
         } else {
-            export.client = Some(key);
+            export.clients.push(key);
         }
         self.waits.start(Awaited::Client(key, ClientEvent::Message), socket, io);
     }
@@ -402,7 +453,7 @@ impl VhostFront {
         self.orphan_ops_of(key);
         // The export of a fenced client may have ended.
         let Some(export) = self.exports.get_mut(&volume) else { return };
-        export.client.take_if(|client| *client == key);
+        export.remove_client(key);
         if let End::Violation(violation) = end
             && export.logged.replace(violation) != Some(violation)
         {
@@ -414,8 +465,9 @@ impl VhostFront {
         // A takeover may have ended the export before the supervisor's message.
         let Some(export) = self.exports.get_mut(&volume) else { return };
         change(&mut export.disk);
-        if let Some(key) = export.client {
-            self.clients[key].device.set_disk(export.disk.clone());
+        let disk = export.disk.clone();
+        for key in self.clients_of(volume) {
+            self.clients[key].device.set_disk(disk.clone());
             self.touch(key);
         }
     }
@@ -425,8 +477,8 @@ impl VhostFront {
         let Some(export) = self.exports.remove(&volume) else { return };
         self.backoffs.remove(&volume);
         self.waits.abandon(|awaited| awaited == Awaited::Connection(volume));
-        if let Some(key) = export.client {
-            self.close_fenced_except(key, volume);
+        export.clients.iter().for_each(|key| self.close_fenced_except(*key, volume));
+        for key in export.clients {
             self.orphan_ops_of(key);
             let fenced = self.clients[key].device.fence();
             self.settle(key, fenced.map_err(End::from));

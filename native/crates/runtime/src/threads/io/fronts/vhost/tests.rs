@@ -21,15 +21,16 @@ use crate::threads::io::tests::suite::{Outcome, TestClient, front_end_suite};
 
 /// Exports the rig's volume under an attachment, and returns the address of the socket.
 fn export(rig: &mut Rig, generation: u64) -> SocketAddr {
-    export_as(rig, 1, generation)
+    export_as(rig, 1, generation, false)
 }
 
-/// Like [`export`], with the ID of the export.
-fn export_as(rig: &mut Rig, id: u64, generation: u64) -> SocketAddr {
+/// Like [`export`], with the ID and the kind of the export.
+fn export_as(rig: &mut Rig, id: u64, generation: u64, is_snapshot: bool) -> SocketAddr {
     let (listener, address) = listener();
     let attachment = Attachment { volume: VOLUME.0, generation };
     let disk = Disk { attachment, ..disk(VOLUME_BLOCKS * BLOCK) };
-    rig.send(IoMessage::Front(serve(id, VOLUME, rig.port, disk, Arc::new(listener.into()))));
+    let listener = Arc::new(listener.into());
+    rig.send(IoMessage::Front(serve(id, VOLUME, rig.port, disk, listener, is_snapshot)));
     address
 }
 
@@ -168,6 +169,112 @@ fn a_second_client_is_refused() {
 }
 
 #[test]
+fn a_snapshot_has_several_clients_which_all_stay_connected_when_it_is_withdrawn() {
+    let mut rig = Rig::new(Route::Head);
+    let address = export_as(&mut rig, 1, 1, true);
+    let [first, rest @ ..] = [(); 3].map(|()| Machine::start(&mut rig, &address, Guest::default()));
+    assert_eq!(rig.report().clients, 3);
+    drop(first);
+    rig.run();
+    assert_eq!(rig.report().clients, 2);
+    rig.send(IoMessage::Front(withdraw(VOLUME)));
+    for mut machine in rest {
+        machine.guest.submit(0, READ, 0, &[(DATA, BLOCK as u32)]);
+        machine.kick.write(1).unwrap();
+        rig.run();
+        assert_eq!(machine.guest.take_used(), Some((0, 1)));
+    }
+}
+
+fn is_reported_waiting(rig: &mut Rig) -> bool {
+    let tickets = rig.front::<VhostFront>().processes.sweep();
+    tickets.iter().any(|(_, activity)| activity.waits_for_space)
+}
+
+/// Returns a machine with three writes that have found no space.
+fn waiting_for_space(route: Route) -> (Rig, Machine) {
+    let (mut rig, _, mut machine) = started(route);
+    // The head then asks this store first, and has no write to undo.
+    rig.free_blocks = 0;
+    machine.submit(0, 7);
+    rig.run();
+    assert_eq!(machine.outcome(&mut rig), Outcome::Done);
+    rig.writes.clear();
+    rig.is_full = true;
+    (0..3).for_each(|request| machine.submit(3 * request, request.into()));
+    (0..3).for_each(|_| rig.advance(SPACE_PROBE_US));
+    assert_eq!((machine.guest.take_used(), is_reported_waiting(&mut rig)), (None, true));
+    (rig, machine)
+}
+
+#[test]
+fn writes_wait_until_there_is_space() {
+    for route in [Route::Head, Route::Forwarder] {
+        let (mut rig, mut machine) = waiting_for_space(route);
+        rig.is_full = false;
+        rig.advance(SPACE_PROBE_US);
+        let statuses = [(); 3].map(|()| machine.guest.take_used().map(|(_, status)| status));
+        assert_eq!((statuses, rig.writes.len()), ([Some(0); 3], 3));
+        assert!(!is_reported_waiting(&mut rig));
+    }
+}
+
+#[test]
+fn writes_that_wait_for_space_fail_when_the_export_ends() {
+    let (mut rig, mut machine) = waiting_for_space(Route::Head);
+    rig.send(IoMessage::Front(withdraw(VOLUME)));
+    rig.is_full = false;
+    rig.advance(SPACE_PROBE_US);
+    let statuses = [(); 3].map(|()| machine.guest.take_used().map(|(_, status)| status));
+    assert_eq!((statuses, rig.writes.len()), ([Some(1); 3], 0));
+    assert!(!is_reported_waiting(&mut rig));
+}
+
+#[test]
+fn consecutive_writes_within_a_block_become_one() {
+    let (mut rig, _, mut machine) = started(Route::Head);
+    let quarter = BLOCK / 4;
+    let data = Vec::from_iter((0..BLOCK).map(|at| (at / quarter) as u8 + 1));
+    machine.guest.write(DATA, &data);
+    for at in 0..4 {
+        let buffer = (DATA + at * quarter, quarter as u32);
+        machine.guest.submit(3 * at as u16, WRITE, 2 * BLOCK + at * quarter, &[buffer]);
+    }
+    machine.kick.write(1).unwrap();
+    rig.run();
+    // The rig's store answers no read, so a partial write would not complete.
+    assert_eq!([(); 4].map(|()| machine.guest.take_used()), [0, 3, 6, 9].map(|at| Some((at, 0))));
+    assert_eq!((rig.writes.len(), rig.writes[0].clone(), rig.written), (1, 2..3, data));
+}
+
+#[test]
+fn merging_changes_neither_the_data_nor_the_order_of_writes() {
+    let pool = BufferPool::new(1 << 20);
+    let mut rng = shoal_types::rng::SeededRng::new(1);
+    let (mut expected, mut actual) = (vec![0; 4 * BLOCK as usize], vec![0; 4 * BLOCK as usize]);
+    let (mut merger, mut submitted, mut sector) = (Merger::default(), Vec::new(), 0);
+    for request in 0..2_000 {
+        sector = if sector >= 20 || rng.below(4) == 0 { rng.below(20) } else { sector };
+        let sectors = [1, 1, 2, 3, 8, 9][rng.below(6) as usize];
+        let (offset, data) = (sector * 512, vec![request as u8; sectors * 512]);
+        expected[offset as usize..][..data.len()].copy_from_slice(&data);
+        sector += sectors as u64;
+        let work = Work::Write { offset, data: data.into() };
+        let ready = merger.push(request, work, &pool);
+        let is_checked = request % 10 == 9;
+        let rest = if is_checked { merger.take(&pool) } else { None };
+        for Merged { request, others, work } in ready.into_iter().flatten().chain(rest) {
+            let Work::Write { offset, data } = work else { unreachable!() };
+            actual[offset as usize..][..data.len()].copy_from_slice(&data);
+            submitted.push([vec![request], others].concat());
+        }
+        assert!(!is_checked || actual == expected, "after request {request}");
+    }
+    assert_eq!(submitted.concat(), Vec::from_iter(0..2_000));
+    assert!(submitted.len() < 1_800, "some writes are merged");
+}
+
+#[test]
 fn a_resubmitted_write_waits_for_that_of_the_previous_connection() {
     let (mut rig, address, mut first) = started(Route::Head);
     rig.hold_writes();
@@ -207,7 +314,7 @@ fn a_process_gets_a_later_export_only_if_it_has_removed_its_disk() {
         }
         drop(old);
         rig.run();
-        let address = export_as(&mut rig, 2, 3);
+        let address = export_as(&mut rig, 2, 3, false);
         // After a reset, a guest has no in-flight region.
         let mut machine = Machine::start(&mut rig, &address, Guest::default());
         machine.submit(0, 2);
