@@ -166,7 +166,8 @@ async function importsImages(): Promise<void> {
 async function migrates(system: string): Promise<void> {
   const [vm, volume] = [new Machine(7, { SOURCE: 'one-1' }, 'p1'), 'one-1-vm-7-0']
   for (const _attempt of [1, 2]) await vm.tm('clone', 'front:one-1', vm.on('p1'))
-  const source = new CountingGuest(demo.dir, vm.link)
+  // Some system datastores clear the destination's directory, which here is also that of the source.
+  const source = new CountingGuest(demo.dir, readlinkSync(vm.link))
   await source.keepsWriting()
   await vm.migration(system, 'premigrate', 'p1', 'p2')
   await vm.migration(system, 'failmigrate', 'p1', 'p2')
