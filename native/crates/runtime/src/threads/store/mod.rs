@@ -5,6 +5,7 @@
 mod compression;
 mod direct_reads;
 mod discards;
+mod disk_commands;
 mod disk_health;
 mod duty_cycle;
 mod held_writes;
@@ -12,11 +13,14 @@ mod join_clock;
 mod latency;
 mod lost_blocks;
 mod mean_queue;
+mod measurements;
 mod message;
+mod network;
 mod open;
 mod resync_source_throttle;
 mod resync_throttle;
 mod resync_window;
+mod resyncs;
 mod routes;
 mod row_sample;
 mod scrubs;
@@ -28,47 +32,39 @@ mod verification;
 mod write_ahead;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
-use bytes::Bytes;
 use shoal_engine::member::{Member, MemberEvent, MemberOutput, ReplyTo};
 use shoal_engine::scheduler::Scheduler;
 use shoal_meta::local::WriteAhead;
 use shoal_meta::state::DISK_CHECK_ID_MIN;
-use shoal_store::{BadBlock, Budget, Device, DiskIo, GrowError, IoKind, Output, Store};
+use shoal_store::{BadBlock, GrowError, Output, Store};
 use shoal_types::buffer::BufferPool;
-use shoal_types::{DiskId, PgId, PgView, Reply, Request, StoreOp};
-use tracing::warn;
+use shoal_types::{DiskId, PgView, Reply, Request};
 
 use compression::Compression;
 pub(crate) use direct_reads::DirectReads;
-use discards::Discards;
-use disk_health::DeviceHealth;
-use held_writes::HeldWrites;
-use join_clock::JoinClock;
+use disk_commands::DiskCommands;
+use disk_health::DiskHealth;
 pub(crate) use join_clock::RunningJoin;
-use latency::Latency;
 use lost_blocks::LostBlockWatcher;
-use mean_queue::MeanQueue;
+use measurements::Measurements;
 pub(crate) use message::{StateToSave, StoreMessage, StoreNotice, StoreReport};
+use network::Network;
 pub use open::{RING_ENTRIES, begin, format, recover};
-use resync_source_throttle::SourceThrottle;
+use resync_throttle::PendingRequest;
 pub(crate) use resync_throttle::{PeerThrottle, PolicyWidth, ThrottleSettings};
-use resync_throttle::{PendingRequest, ResyncThrottle};
+use resyncs::Resyncs;
 use routes::{Route, Routes};
 pub(crate) use row_sample::RowSample;
-use row_sample::RowSampler;
 use scrubs::Scrubs;
 pub(crate) use scrubs::{ScrubRequest, ScrubResult, ScrubTiming, scrub_interval_ms};
-use slow_ssd_detector::SlowSsdDetector;
-use stack_counts::StackCounter;
 pub(crate) use stack_counts::StackQuery;
-use verification::VerificationTimers;
 
-use crate::disk::{DiskFile, port};
-use crate::net::{ConnEvent, LinkEvent, Links, LocalReply, LocalRequest, PeerConns};
+use crate::disk::DiskFile;
+use crate::net::{ConnEvent, Links, LocalReply, LocalRequest};
 use crate::os::clock;
 use crate::ring::Tag;
 use crate::ring::{BusyPoll, Completion, Mailbox, Reactor};
@@ -82,48 +78,29 @@ pub(crate) type NoticeSink = Arc<dyn Fn(DiskId, StoreNotice) + Send + Sync>;
 /// The state of one store thread.
 pub(crate) struct StoreThread {
     disk: DiskId,
-    file: Arc<DiskFile>,
-    pool: BufferPool,
     store: Box<Store>,
     member: Member,
     reactor: Reactor<Tag>,
     inbox: Mailbox<StoreMessage>,
-    conns: PeerConns,
-    links: Links,
+    commands: DiskCommands,
+    health: DiskHealth,
+    network: Network,
     routes: Routes,
     scheduler: Scheduler,
     write_ahead: WriteAhead,
     direct_reads: DirectReads,
     busy_poll: BusyPoll,
     notices: NoticeSink,
-    position: Arc<AtomicU64>,
-    fence_reported: bool,
     scrubs: Scrubs,
     lost: LostBlockWatcher,
-    rows: RowSampler,
-    stacks: StackCounter,
-    /// The health of the disk and of its log device, indexed by [`Device`].
-    devices: [DeviceHealth; 2],
-    is_rotating: bool,
-    discards: Discards,
+    resyncs: Resyncs,
+    measurements: Measurements,
     compression: Compression,
-    /// When the damaged PGs were last reported.
-    damage_reported_us: u64,
-    held: HeldWrites,
-    latency: Latency,
-    queue: MeanQueue,
-    throttle: ResyncThrottle,
-    source_throttle: SourceThrottle,
-    slow_ssd: Option<SlowSsdDetector>,
-    join_clock: JoinClock,
-    verification: VerificationTimers,
     /// Receives the result of the growth in progress.
     growing: Option<SyncSender<Result<(), GrowError>>>,
     stopping: Option<SyncSender<()>>,
     /// The start of the current event-loop iteration.
     now_us: u64,
-    conn_events: Vec<ConnEvent>,
-    link_events: Vec<LinkEvent>,
     member_events: Vec<MemberEvent>,
     member_outputs: Vec<MemberOutput>,
 }
@@ -153,44 +130,27 @@ impl StoreThread {
     pub fn new(parts: StoreParts) -> Self {
         Self {
             disk: parts.disk,
-            file: parts.file,
-            pool: parts.pool,
             store: parts.store,
             member: parts.member,
             reactor: parts.reactor,
             inbox: parts.inbox,
-            conns: PeerConns::new(),
-            links: parts.links,
+            commands: DiskCommands::new(parts.file, parts.pool),
+            health: DiskHealth::default(),
+            network: Network::new(parts.links),
             routes: Routes::default(),
             scheduler: Scheduler::default(),
             write_ahead: WriteAhead::default(),
             direct_reads: parts.direct_reads,
             busy_poll: BusyPoll::new(parts.poll_us),
             notices: parts.notices,
-            position: parts.position,
-            fence_reported: false,
             scrubs: Scrubs::default(),
             lost: LostBlockWatcher::default(),
-            rows: RowSampler::default(),
-            stacks: StackCounter::default(),
-            devices: Default::default(),
-            is_rotating: false,
-            discards: Discards::default(),
+            resyncs: Resyncs::new(parts.disk, parts.peer_throttle),
+            measurements: Measurements::new(parts.disk, parts.position),
             compression: Compression::default(),
-            damage_reported_us: 0,
-            held: HeldWrites::default(),
-            latency: Latency::default(),
-            queue: MeanQueue::default(),
-            throttle: ResyncThrottle::new(parts.disk, parts.peer_throttle),
-            source_throttle: SourceThrottle::default(),
-            slow_ssd: None,
-            join_clock: JoinClock::default(),
-            verification: VerificationTimers::default(),
             growing: None,
             stopping: None,
             now_us: clock::now_us(),
-            conn_events: Vec::new(),
-            link_events: Vec::new(),
             member_events: Vec::new(),
             member_outputs: Vec::new(),
         }
@@ -207,10 +167,10 @@ impl StoreThread {
             if self.is_finished() {
                 return;
             }
-            self.verification.set_comparing(self.member.is_comparing(), self.now_us);
+            self.resyncs.verification.set_comparing(self.member.is_comparing(), self.now_us);
             let timeout = self.timeout();
             let sleep = || self.busy_poll.wait(&mut self.reactor, &self.inbox, timeout, &mut done);
-            let state = (&self.member, &mut *self.store, &self.file);
+            let state = (&self.member, &mut *self.store, &self.commands.file);
             self.direct_reads.lend(state, self.now_us, sleep).expect("io_uring failed");
             self.now_us = clock::now_us();
             for Completion { tag, result } in done.drain(..) {
@@ -227,11 +187,11 @@ impl StoreThread {
     fn is_finished(&mut self) -> bool {
         let Some(answer) = &self.stopping else { return false };
         // Held writes are abandoned, as in a crash.
-        if !(self.store.is_idle() || self.store.is_fenced() || !self.held.is_empty()) {
+        if !(self.store.is_idle() || self.store.is_fenced() || self.commands.has_held_writes()) {
             return false;
         }
         if self.reactor.in_flight() > 0 {
-            self.conns.close_all();
+            self.network.conns.close_all();
             return false;
         }
         let _ = answer.send(());
@@ -239,56 +199,35 @@ impl StoreThread {
     }
 
     fn timeout(&self) -> Option<Duration> {
-        let store_us = self.store.next_deadline().map(|ms| ms * 1_000);
-        let others = self
-            .links
-            .next_deadline_us()
-            .into_iter()
-            .chain(self.conns.next_deadline_us())
-            .chain(self.scrubs.wake_us())
-            .chain(self.devices.iter().filter_map(DeviceHealth::due_us))
-            .chain(self.verification.due_us())
-            .chain(self.held.due_us())
-            .chain(self.scheduler.due_us())
-            .chain(self.throttle.due_us(self.member.copying_bytes()))
-            .chain(self.source_throttle.due_us())
-            .chain(self.discards.due_us(self.now_us))
-            .chain(self.damage_due_us());
-        let due_us = store_us.into_iter().chain(others).min()?;
+        let deadlines = [
+            self.store.next_deadline().map(|ms| ms * 1_000),
+            self.network.due_us(),
+            self.scrubs.wake_us(),
+            self.health.due_us(&self.store),
+            self.commands.due_us(self.now_us),
+            self.scheduler.due_us(),
+            self.resyncs.due_us(&self.member),
+        ];
+        let due_us = deadlines.into_iter().flatten().min()?;
         Some(Duration::from_micros(due_us.saturating_sub(self.now_us).max(1)))
     }
 
     fn tick(&mut self) {
         self.store.tick(self.now_us / 1_000);
-        self.conns.tick(self.now_us, &mut self.conn_events);
-        self.links.tick(self.now_us, &mut self.conns, &mut self.reactor, &mut self.link_events);
-        self.check_disk();
-        self.report_damage();
-        if let Some(id) = self.discards.take_finished() {
-            self.store.on_io(id, Ok(None));
-            self.set_budget(self.store.budget());
-        }
+        self.network.tick(self.now_us, &mut self.reactor);
+        self.health.tick(&self.store, self.now_us, |notice| (self.notices)(self.disk, notice));
+        self.tick_commands();
         self.tick_verification();
-        for write in self.held.take_due(self.now_us) {
-            if self.stopping.is_none() && !self.store.is_fenced() {
-                self.submit_io(write, self.now_us);
-            }
-        }
-    }
-
-    fn set_budget(&mut self, budget: Budget) {
-        let discard_rate = self.discards.rate(&self.file, self.is_rotating);
-        self.store.set_budget(Budget { discard_rate, ..budget });
     }
 
     fn tick_verification(&mut self) {
-        if let Some(replicas) = self.verification.take_report(self.now_us) {
+        if let Some(replicas) = self.resyncs.verification.take_report(self.now_us) {
             self.notify(StoreNotice::ResyncNeeded(replicas));
         }
-        if self.verification.take_retry(self.now_us) {
+        if self.resyncs.verification.take_retry(self.now_us) {
             // I/O waits for these disks, so it must not sit out the backoff of a late starter.
             for disk in self.member.awaited_disks() {
-                self.links.reset_backoff(self.now_us, disk);
+                self.network.reset_backoff(disk, self.now_us);
             }
             self.member_events.push(MemberEvent::RetryComparisons);
         }
@@ -299,45 +238,12 @@ impl StoreThread {
             Tag::Timed(op, device, issued_us) => {
                 self.on_disk_completion(op, device, issued_us, result)
             }
-            Tag::PeerRecv(conn) => self.conns.on_recv(conn, result, &mut self.conn_events),
-            Tag::PeerSend(conn) => self.conns.on_send(conn, result),
+            Tag::PeerRecv(conn) => self.network.on_received(conn, result),
+            Tag::PeerSend(conn) => self.network.conns.on_send(conn, result),
             Tag::Disk(_) | Tag::DirectRead(_) | Tag::Cache(_) | Tag::Front(_) => {
                 unreachable!("a store thread has only timed disk commands and peer connections")
             }
         }
-    }
-
-    fn on_disk_completion(
-        &mut self,
-        op: port::DiskOp,
-        device: Device,
-        issued_us: u64,
-        result: i32,
-    ) {
-        self.record_completion(&op, device, issued_us);
-        if !op.has_succeeded(result) {
-            self.fence_if_shrunk(device);
-        }
-        let slow_disk = &mut self.devices[device as usize].slow;
-        if !self.store.is_fenced()
-            && let Some(write) = port::write_to_repeat(&self.file, &op, result)
-        {
-            slow_disk.on_completed(write.id.0, self.now_us);
-            if self.held.is_empty() {
-                // A negative result is an errno; otherwise it is the length of a short write.
-                warn!(disk = %self.disk, result, "a write was incomplete and will be repeated");
-            }
-            if self.held.hold(write, self.now_us) {
-                self.notify(StoreNotice::BackingFull(true));
-            }
-            return;
-        }
-        let (id, result) = port::finish(op, result);
-        slow_disk.on_completed(id.0, self.now_us);
-        if self.held.on_completed(id) {
-            self.notify(StoreNotice::BackingFull(false));
-        }
-        self.store.on_io(id, result);
     }
 
     fn take_messages(&mut self) {
@@ -361,15 +267,6 @@ impl StoreThread {
         self.notify(StoreNotice::Contents(self.member.contents()));
     }
 
-    fn count_rows(&mut self, request: RowSample) {
-        let list = self.rows.add(request);
-        self.sample_rows(list);
-    }
-
-    fn count_stacks(&mut self, query: Arc<StackQuery>, pgs: Vec<PgId>) {
-        self.stacks.add(query, pgs, (self.disk, &self.store), self.now_us);
-    }
-
     fn stop(&mut self, answer: SyncSender<()>) {
         self.store.close();
         self.stopping = Some(answer);
@@ -382,7 +279,7 @@ impl StoreThread {
                 self.on_request(to, request);
             }
             StoreMessage::Accepted(established) => {
-                self.conns.adopt(*established, &mut self.reactor, &mut self.conn_events);
+                self.network.adopt(*established, &mut self.reactor);
             }
             StoreMessage::Admit(pgs) => {
                 let admit = |(pg, epoch)| MemberEvent::Admit { pg, epoch };
@@ -392,7 +289,7 @@ impl StoreThread {
                 let worthless = |pg| MemberEvent::MarkUnfit { pg };
                 self.member_events.extend(pgs.into_iter().map(worthless));
             }
-            StoreMessage::Throttle(settings) => self.throttle.set(settings),
+            StoreMessage::Throttle(settings) => self.resyncs.set_limits(settings),
             StoreMessage::Class(class) => self.set_class(class),
             StoreMessage::Budget(budget) => self.set_budget(budget),
             StoreMessage::Reservations(all) => self.store.set_reservations(&all),
@@ -428,27 +325,29 @@ impl StoreThread {
             }
             StoreMessage::ListContents => self.list_contents(),
             StoreMessage::Link(message) => {
-                let Self { now_us, conns, reactor, link_events, .. } = self;
-                self.links.on_message(*now_us, message, conns, reactor, link_events);
+                self.network.on_message(message, self.now_us, &mut self.reactor);
             }
             StoreMessage::Fence => self.fence(),
-            StoreMessage::MembersChanged => self.conns.close_revoked(),
+            StoreMessage::MembersChanged => self.network.conns.close_revoked(),
             StoreMessage::Report { layers, answer } => _ = answer.send(self.report(&layers)),
-            StoreMessage::CountRows(request) => self.count_rows(request),
-            StoreMessage::CountStacks(query, pgs) => self.count_stacks(query, pgs),
+            StoreMessage::CountRows(request) => {
+                self.measurements.count_rows(request, &mut self.store)
+            }
+            StoreMessage::CountStacks(query, pgs) => {
+                self.measurements.count_stacks(query, pgs, &self.store, self.now_us);
+            }
             StoreMessage::Stop(answer) => self.stop(answer),
         }
     }
 
     fn on_views(&mut self, views: Vec<PgView>) {
-        self.join_clock.note(self.disk, &views, clock::now_ms());
-        self.throttle.note(&views);
+        self.resyncs.on_views(&views);
         self.member_events.extend(views.into_iter().map(MemberEvent::View));
     }
 
     fn fence(&mut self) {
         // The supervisor knows the reason, so no notice follows.
-        self.fence_reported = true;
+        self.health.on_fenced();
         self.member_events.push(MemberEvent::StoreFenced);
         self.store.fence();
     }
@@ -466,7 +365,7 @@ impl StoreThread {
         loop {
             self.send_resync_requests();
             self.take_conn_events();
-            self.take_link_events();
+            self.member_events.extend(self.network.take_link_events());
             self.serve_resync_reads();
             self.release_saved();
             self.serve_scheduled();
@@ -477,10 +376,9 @@ impl StoreThread {
                 if self.write_ahead.begin_round() {
                     self.notify(StoreNotice::StateWanted);
                 }
-                self.links.flush();
                 self.routes.flush_local(self.disk);
-                self.conns.flush(&mut self.reactor, &mut self.conn_events);
-                if self.conn_events.is_empty() {
+                self.network.flush(&mut self.reactor);
+                if self.network.conn_events.is_empty() {
                     return;
                 }
             }
@@ -488,9 +386,9 @@ impl StoreThread {
     }
 
     fn take_conn_events(&mut self) {
-        let mut events = std::mem::take(&mut self.conn_events);
+        let mut events = std::mem::take(&mut self.network.conn_events);
         for event in events.drain(..) {
-            match self.links.on_conn(self.now_us, event, &mut self.link_events) {
+            match self.network.on_conn_event(event, self.now_us) {
                 Some(ConnEvent::Request { conn, wire_id, request }) => {
                     let flow = request.volume().map_or(0, |volume| volume.0);
                     let to = self.routes.insert(Route::Remote { conn, wire_id, flow });
@@ -506,7 +404,7 @@ impl StoreThread {
                 | None => {}
             }
         }
-        self.conn_events = events;
+        self.network.conn_events = events;
     }
 
     fn on_request(&mut self, to: ReplyTo, request: Request) {
@@ -518,7 +416,7 @@ impl StoreThread {
     fn schedule(&mut self, to: ReplyTo, request: Request) {
         if resync_throttle::copied_bytes(&request) > 0 {
             self.direct_reads.on_resync_read(self.now_us);
-            return self.source_throttle.push(to, request);
+            return self.resyncs.push_read(to, request);
         }
         let is_client_io =
             request.is_read() || matches!(request, Request::Write(_) | Request::WriteShard(_));
@@ -526,7 +424,7 @@ impl StoreThread {
             self.note_client(request.is_read());
             self.routes.mark_client_io(to);
             self.busy_poll.on_started(self.now_us);
-            self.queue.on_request(self.now_us);
+            self.measurements.queue.on_request(self.now_us);
         }
         if let Some(request) = self.scheduler.submit(to, request, self.now_us) {
             self.member_events.push(MemberEvent::Request { to, request });
@@ -543,30 +441,14 @@ impl StoreThread {
     /// Makes resyncs and scrubs yield to a client's request.
     fn note_client(&mut self, is_read: bool) {
         self.scrubs.note_client(self.now_us);
-        if self.throttle.note_client(self.now_us) {
-            self.source_throttle.note_client(self.now_us);
-            if is_read {
-                self.source_throttle.note_reader(self.now_us);
-            }
-        }
+        self.resyncs.note_client(is_read, self.now_us);
     }
 
     /// Passes other members' resync reads to the member, as far as the source throttle allows.
     fn serve_resync_reads(&mut self) {
-        while let Some((to, request)) = self.source_throttle.pop(self.now_us) {
+        while let Some((to, request)) = self.resyncs.pop_read(self.now_us) {
             self.member_events.push(MemberEvent::Request { to, request });
         }
-    }
-
-    fn take_link_events(&mut self) {
-        let event = |event| match event {
-            LinkEvent::Reply { disk, request_id, reply, .. } => {
-                MemberEvent::RemoteReply { disk, request_id, reply }
-            }
-            LinkEvent::Connected { disk } => MemberEvent::Connected { disk },
-            LinkEvent::Disconnected { disk } => MemberEvent::Disconnected { disk },
-        };
-        self.member_events.extend(self.link_events.drain(..).map(event));
     }
 
     fn run_member(&mut self) {
@@ -603,7 +485,7 @@ impl StoreThread {
             }
             MemberOutput::Reply { to, reply } => self.answer(to, reply),
             MemberOutput::RemoteRequest { disk, request_id, request } => {
-                self.throttle.push(PendingRequest { disk, request_id, request });
+                self.resyncs.push_request(PendingRequest { disk, request_id, request });
             }
             MemberOutput::JoinDone { pg, join_at, source } => {
                 self.notify(StoreNotice::JoinDone { pg, join_at, source });
@@ -611,7 +493,7 @@ impl StoreThread {
             MemberOutput::JoinFailed { pg, join_at, reason } => {
                 self.notify(StoreNotice::JoinFailed { pg, join_at, reason });
             }
-            MemberOutput::ResyncNeeded(replica) => self.verification.push(replica, self.now_us),
+            MemberOutput::ResyncNeeded(replica) => self.resyncs.on_unverified(replica, self.now_us),
             MemberOutput::RepairEnded { pg, layer, block, outcome } => {
                 self.scrubs.repair_ended(BadBlock { pg, layer, block }, outcome);
             }
@@ -631,18 +513,16 @@ impl StoreThread {
 
     /// Sends the member's requests to other stores, as far as the resync throttle allows.
     fn send_resync_requests(&mut self) {
-        let next = |own: &mut Self| own.throttle.pop(own.now_us, own.member.copying_bytes());
-        while let Some(PendingRequest { disk, request_id, request }) = next(self) {
-            let (conns, events) = (&mut self.conns, &mut self.link_events);
-            self.links.send(disk, 0, request_id, request, conns, events);
+        while let Some(request) = self.resyncs.pop_request(&self.member, self.now_us) {
+            self.network.send(request);
         }
     }
 
     fn answer(&mut self, to: ReplyTo, reply: Reply) {
-        let Some(reply) = self.source_throttle.on_completed(to, reply, self.now_us) else { return };
+        let Some(reply) = self.resyncs.on_reply(to, reply, self.now_us) else { return };
         if self.routes.is_client_io(to) {
             self.busy_poll.on_finished(self.now_us);
-            self.queue.on_reply(self.now_us);
+            self.measurements.queue.on_reply(self.now_us);
             self.scheduler.on_completed(to, self.now_us);
         }
         match self.routes.take(to) {
@@ -650,7 +530,7 @@ impl StoreThread {
                 self.routes.queue_local(port, LocalReply { owner, request_id, reply });
             }
             Route::Remote { conn, wire_id, flow } => {
-                self.conns.send_reply(conn, self.disk, flow, wire_id, reply);
+                self.network.conns.send_reply(conn, self.disk, flow, wire_id, reply);
             }
             Route::Closed => {}
         }
@@ -659,12 +539,9 @@ impl StoreThread {
     /// Drains the store's outputs. Returns whether there was any progress.
     fn run_store(&mut self) -> bool {
         let mut moved = self.run_scrubs();
-        if self.stacks.step(self.disk, &mut self.store, self.now_us) {
+        if self.measurements.step(&mut self.store, self.now_us) {
             self.reactor.stay_awake();
         }
-        let position = self.store.log_position();
-        debug_assert!(position >= self.position.load(Ordering::Relaxed), "the log only grows");
-        self.position.store(position, Ordering::Relaxed);
         while let Some(output) = self.store.poll() {
             moved |= output != Output::More;
             match output {
@@ -684,8 +561,7 @@ impl StoreThread {
                     self.on_lost_read(&result);
                 }
                 Output::Done { token: row_sample::TOKEN, result } => {
-                    let list = self.rows.on_listed(result);
-                    self.sample_rows(list);
+                    self.measurements.on_rows_listed(result, &mut self.store);
                 }
                 Output::Done { token, result } => {
                     self.member_events.push(MemberEvent::Store { token, result });
@@ -696,42 +572,11 @@ impl StoreThread {
             let _ =
                 answer.send(if self.store.is_fenced() { Err(GrowError::Fenced) } else { Ok(()) });
         }
-        if self.store.is_fenced() && !self.fence_reported {
-            self.fence_reported = true;
+        if self.store.is_fenced() && self.health.on_fenced() {
             self.member_events.push(MemberEvent::StoreFenced);
             self.notify(StoreNotice::Fenced);
         }
         moved
-    }
-
-    fn sample_rows(&mut self, list: Option<StoreOp>) {
-        if let Some(op) = list {
-            self.store.submit(row_sample::TOKEN, op);
-        }
-    }
-
-    fn start_io(&mut self, io: DiskIo) {
-        if let IoKind::Discard { offset, len } = io.kind {
-            if !self.discards.start(&self.file, io.id, offset, len) {
-                self.store.on_io(io.id, Ok(None));
-            }
-            return;
-        }
-        let now_us = clock::now_us();
-        self.devices[io.kind.device() as usize].slow.on_submitted(&io, now_us);
-        self.submit_io(io, now_us);
-    }
-
-    fn submit_io(&mut self, io: DiskIo, now_us: u64) {
-        let device = io.kind.device();
-        match port::prepare(&self.file, &self.pool, io) {
-            Ok((entry, op)) => {
-                self.devices[device as usize].stall.on_submitted(now_us);
-                // SAFETY: the tag owns the buffers.
-                let _key = unsafe { self.reactor.push(entry, Tag::Timed(op, device, now_us)) };
-            }
-            Err((id, result)) => self.store.on_io(id, result.map(|none: Option<Bytes>| none)),
-        }
     }
 
     fn notify(&self, notice: StoreNotice) {
@@ -741,15 +586,15 @@ impl StoreThread {
     fn report(&self, layers: &[shoal_types::LayerId]) -> StoreReport {
         StoreReport {
             stats: self.store.stats(),
-            latency: self.latency.medians(clock::now_us()),
-            mean_queue: self.queue.get(self.now_us),
+            latency: self.measurements.latency.medians(clock::now_us()),
+            mean_queue: self.measurements.queue.get(self.now_us),
             free_blocks: self.store.free_blocks_soft(),
             usage: self.store.layer_usages(layers),
             savings: layers.iter().map(|layer| self.store.layer_savings(*layer)).collect(),
             packed: self.compression.finished(&self.store),
-            joins: self.join_clock.running(self.member.progress(), clock::now_ms()),
+            joins: self.resyncs.running(&self.member),
             scrub: self.scrubs.progress(clock::now_us()),
-            connections: self.conns.len(),
+            connections: self.network.conns.len(),
         }
     }
 }

@@ -372,7 +372,7 @@ impl StoreThread {
             if !self.scrubs.queue.is_empty() {
                 let stored_bytes = self.store.stats().blocks_stored * BLOCK_BYTES as u64;
                 let open_ms = self.scrubs.timing.open_ms;
-                let open_ms = open_ms.unwrap_or(scrub_interval_ms(self.is_rotating));
+                let open_ms = open_ms.unwrap_or(scrub_interval_ms(self.health.is_rotating()));
                 self.scrubs.start_next(self.now_us, background_rate(stored_bytes, open_ms));
             }
         }
