@@ -1,5 +1,6 @@
 // Runs the recurring background work of the control process. A `Loop` owns the timer of one task.
-// `Loops` creates them, and owns their failures, which it logs and `shoal status` reports.
+// `Loops` creates them, and owns their failures, which it logs and `shoal status` reports. Work that
+// hangs is abandoned, and then counts as failed.
 import type { Clock } from './clock.ts'
 import { isOutage, ShoalError, toShoalError } from './errors.ts'
 import type { Log } from './log.ts'
@@ -29,6 +30,17 @@ interface Streak {
   isReported: boolean
 }
 
+/** Work that has not ended. */
+interface Attempt {
+  task: string
+  /** How often the watchdog has seen it. Unlike time, this does not advance in a paused process. */
+  checks: number
+  abandon: (error: ShoalError) => void
+}
+
+const watchdogMs = 30_000
+/** Work is abandoned after this many checks. Every request that it may await has a shorter timeout. */
+const checksMax = 10
 /** A refusal usually means that another peer was faster, so it counts only if it lasts this long. */
 const refusalGraceMs = 60_000
 /** A failure that is not repeated within this time belongs to work that is no longer needed. */
@@ -39,6 +51,9 @@ export class Loops {
   readonly #clock: Clock
   readonly #log: Log
   readonly #streaks = new Map<string, Streak>()
+  readonly #attempts = new Set<Attempt>()
+  /** The number of abandoned attempts of each task that still have not ended. */
+  readonly #abandoned = new Map<string, number>()
 
   constructor(clock: Clock, log: Log) {
     this.#clock = clock
@@ -63,12 +78,30 @@ export class Loops {
   }
 
   /**
+   * Starts the watchdog. A promise cannot be cancelled, so each abandoned attempt that still hangs
+   * doubles the time limit of its task, and they cannot pile up.
+   */
+  watch(): Loop {
+    return this.repeat('watch the background tasks', watchdogMs, () => {
+      for (const attempt of this.#attempts) {
+        // A task that is still being retried has not recovered.
+        const streak = this.#streaks.get(attempt.task)
+        if (streak) streak.lastMs = this.#clock.monotonicMs()
+        const limit = checksMax * 2 ** (this.#abandoned.get(attempt.task) ?? 0)
+        if (++attempt.checks <= limit) continue
+        const message = `it has not finished within ${(limit * watchdogMs) / 60_000} minutes`
+        attempt.abandon(new ShoalError('internal', `${message}, and is started again`))
+      }
+    })
+  }
+
+  /**
    * Runs `work`, and records whether `task` succeeds. A pass uses it for work that it does not await.
-   * @returns The result of `work`, or undefined if that has thrown.
+   * @returns The result of `work`, or undefined if that has thrown or was abandoned.
    */
   async attempt<T>(task: string, work: () => Promise<T> | T): Promise<T | undefined> {
     try {
-      const result = await work()
+      const result = await this.#watched(task, work())
       if (this.#streaks.get(task)?.isReported) this.#log.info({ task }, 'a failed task works again')
       this.#streaks.delete(task)
       return result
@@ -84,6 +117,25 @@ export class Loops {
     return [...this.#streaks]
       .filter(([, streak]) => streak.isReported)
       .map(([task, { message }]) => ({ task, message }))
+  }
+
+  #watched<T>(task: string, work: Promise<T> | T): Promise<T> | T {
+    if (!(work instanceof Promise)) return work
+    const count = (change: number) => {
+      const left = (this.#abandoned.get(task) ?? 0) + change
+      if (left > 0) this.#abandoned.set(task, left)
+      else this.#abandoned.delete(task)
+    }
+    return new Promise<T>((resolve, reject) => {
+      const abandon = (error: ShoalError) => {
+        this.#attempts.delete(attempt)
+        count(1)
+        reject(error)
+      }
+      const attempt = { task, checks: 0, abandon }
+      this.#attempts.add(attempt)
+      void work.then(resolve, reject).then(() => this.#attempts.delete(attempt) || count(-1))
+    })
   }
 
   #recordFailure(task: string, err: unknown): void {
@@ -109,7 +161,10 @@ export class Loops {
   }
 }
 
-/** Owns the timer of one task. Its passes never overlap, and it continues after an exception. */
+/**
+ * Owns the timer of one task, and continues after an exception. Its passes do not overlap, unless one
+ * that was abandoned resumes.
+ */
 export class Loop {
   readonly #clock: Clock
   readonly #loops: Loops

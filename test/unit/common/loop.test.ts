@@ -110,4 +110,28 @@ test('a backoff doubles up to its limit', () => {
   assert.equal(delays, [0, 100, 200, 400, 800, 1_000, 1_000])
 })
 
+test('a pass that hangs is reported and started again, less often while it keeps hanging', async () => {
+  const { clock, loops, loop, starts, next } = scene()
+  const minutes = async (count: number) => {
+    for (let step = 0; step < 2 * count; step++) await clock.pass(30_000)
+  }
+  loops.watch()
+  const hung = Promise.withResolvers<number>()
+  next.pass = () => hung.promise
+  loop.wake()
+  await minutes(5)
+  assert.equal([starts.length, loops.failures()], [1, []])
+  await minutes(2)
+  const message = 'it has not finished within 5 minutes, and is started again'
+  assert.equal([starts.length, loops.failures()], [2, [{ task: 'work', message }]])
+  await minutes(28)
+  assert.equal([starts.length, loops.failures().length], [3, 1], 'the report does not expire')
+  next.pass = () => Infinity
+  await minutes(5)
+  assert.equal([starts.length, loops.failures()], [4, []])
+  hung.reject(new Error('too late'))
+  await minutes(1)
+  assert.equal([starts.length, loops.failures()], [4, []], 'an abandoned pass has no effect')
+})
+
 test.run()
