@@ -44,6 +44,7 @@ export const healthCodes: readonly string[] = [
   'disk_worn',
   'disks_unreported',
   'docker_name_ambiguous',
+  'drive_hung',
   'drive_removed',
   'expiry_suspended',
   'file_system_stopped',

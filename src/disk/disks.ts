@@ -12,6 +12,7 @@ import { checkDiskSize } from '../common/disk-size.ts'
 import { type ErrorCode, ShoalError, toShoalError } from '../common/errors.ts'
 import { logLabelOf } from '../common/log-labels.ts'
 import { findOverlap, layersOf } from '../common/os/device-stack.ts'
+import { statDisk } from '../common/os/unresponsive.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
@@ -37,8 +38,8 @@ import { assessRemoval, type MaxReplicasQuery, type RemoveCheck, safeToRemove } 
 import type { DiskSchema } from './schemas.ts'
 import { requireZone } from './zone-check.ts'
 
-/** States of a local store that is not serving. Its disk may have reappeared under another path. */
-const notServingStates = ['opening', 'failed', 'fenced']
+/** States in which a local store may be closed. Its disk may have reappeared under another path. */
+const notServingStates = ['opening', 'failed', 'fenced', 'stalled']
 
 /**
  * The errors after which a disk is certain not to be added. After others it may still be, and after
@@ -143,7 +144,7 @@ export class Disks {
    */
   async checkNew(path: string, size: number | null): Promise<null> {
     requireAbsolute(path)
-    const stats = await stat(path).catch(() => undefined)
+    const stats = await statDisk(path)
     if (stats && !stats.isFile() && !stats.isBlockDevice()) throw notADisk(path, stats)
     if (!stats && size === null) throw noSuchDisk(path)
     await this.#checkBacking(path)
@@ -159,7 +160,7 @@ export class Disks {
    */
   async checkUnneeded(path: string, size: number | null): Promise<DiskProbe | null> {
     await this.#refuseOwnDisk(path)
-    const stats = await stat(path).catch(() => undefined)
+    const stats = await statDisk(path)
     if (stats && !stats.isFile() && !stats.isBlockDevice()) throw notADisk(path, stats)
     if (!stats && size === null) throw noSuchDisk(path)
     await this.#checkBacking(path)
@@ -188,7 +189,7 @@ export class Disks {
     // That override is also for a disk of this peer that stays closed.
     if (!wanted.existing || !wanted.allow_data_loss) await this.#refuseOwnDisk(wanted.path)
     requireZone(await this.#cluster.state(0), this.#init.selfId())
-    const stats = await stat(wanted.path).catch(() => undefined)
+    const stats = await statDisk(wanted.path)
     if (stats && !stats.isFile() && !stats.isBlockDevice()) throw notADisk(wanted.path, stats)
     await this.#checkBacking(wanted.path)
     if (wanted.log !== undefined) await this.#checkLog(wanted.log, wanted.path)
@@ -243,8 +244,7 @@ export class Disks {
 
   /** The path of a disk that does not serve may hang, or may lead to its replacement by now. */
   async #checkBacking(path: string): Promise<void> {
-    const skipped = [...notServingStates, 'stalled']
-    const serving = (await this.#local()).filter(disk => !skipped.includes(disk.state))
+    const serving = (await this.#local()).filter(disk => !notServingStates.includes(disk.state))
     const disks = serving.map(async one => {
       return { id: one.disk_id, path: one.path, layers: await layersOf(one.path) }
     })
@@ -261,7 +261,7 @@ export class Disks {
   /** The data process checks the log device's size, and any contents that are not of this cluster. */
   async #checkLog(log: string, disk: string): Promise<void> {
     requireAbsolute(log)
-    const stats = await stat(log).catch(() => undefined)
+    const stats = await statDisk(log)
     const next = 'choose a partition of an SSD: shoal disk scan'
     if (!stats) throw new ShoalError('not_found', `the log device ${log} does not exist`, { next })
     if (!stats.isFile() && !stats.isBlockDevice()) throw notADisk(log, stats)
@@ -637,7 +637,7 @@ function noSuchDisk(path: string): ShoalError {
 }
 
 async function classOfPath(path: string): Promise<DiskClass> {
-  const stats = await stat(path).catch(() => undefined)
+  const stats = await statDisk(path)
   if (!stats?.isBlockDevice()) return 'ssd'
   return classOfLayers(await layersOf(path), await listBlockDevices().catch(() => []))
 }

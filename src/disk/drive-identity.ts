@@ -1,8 +1,7 @@
 // Finds the model and serial number of the drive under a disk, through partitions, device-mapper
 // targets and file systems. `DiskHealthMonitor` records them in the cluster state.
-import { execFile } from 'node:child_process'
 import { readFile, stat } from 'node:fs/promises'
-import { promisify } from 'node:util'
+import { responds, runBounded } from '../common/os/unresponsive.ts'
 
 /** What is printed on a drive's label. The values of several drives are joined with commas. */
 export interface DriveIdentity {
@@ -10,17 +9,18 @@ export interface DriveIdentity {
   serial: string
 }
 
-const run = promisify(execFile)
-const timeout = 30_000
+const timeoutMs = 30_000
 const textLengthMax = 255
 
 /** Returns the identity of the drives that hold `path`, or null if it cannot be determined. */
 export async function identifyDrive(path: string): Promise<DriveIdentity | null> {
+  if (!(await responds(path))) return null
   try {
     const stats = await stat(path, { bigint: true })
     const device = await deviceName(stats.isBlockDevice() ? stats.rdev : stats.dev)
     const args = ['--json', '--list', '--inverse', '-o', 'TYPE,MODEL,SERIAL', `/dev/${device}`]
-    return parseDriveIdentity((await run('lsblk', args, { timeout })).stdout)
+    const ending = await runBounded('lsblk', args, timeoutMs)
+    return typeof ending === 'string' ? null : parseDriveIdentity(ending.stdout)
   } catch {
     // A file on tmpfs, ZFS or in a container has no visible block device.
     return null

@@ -1,17 +1,16 @@
 // Lists the host's block devices by running `lsblk`, and determines the class of each and whether
 // it is in use. `Disks` uses this for `shoal disk scan` and when adding a disk.
 
-import { execFile } from 'node:child_process'
-import { promisify } from 'node:util'
 import type { Static } from 'typebox'
 import { ShoalError } from '../common/errors.ts'
 import type { Layer } from '../common/os/device-stack.ts'
+import { runBounded } from '../common/os/unresponsive.ts'
 import type { DiskClass } from '../data/state.ts'
 import type { BlockDeviceSchema } from './schemas.ts'
 
-const run = promisify(execFile)
 const columns = 'PATH,SIZE,TYPE,ROTA,TRAN,MODEL,SERIAL,FSTYPE,MOUNTPOINTS,RO'
-const outputBytesMax = 8 * 1024 * 1024
+/** Without the database of udev, `lsblk` reads the devices, and waits for one that hangs. */
+const timeoutMs = 20_000
 
 /** A disk or partition of the host. `size` is in bytes. */
 export type BlockDevice = Static<typeof BlockDeviceSchema>
@@ -32,20 +31,21 @@ interface RawDevice {
 
 /**
  * Returns the host's disks and partitions.
- * @throws ShoalError `unsupported` if `lsblk` is missing or fails.
+ * @throws ShoalError `unsupported` if `lsblk` is missing, fails or hangs.
  */
 export async function listBlockDevices(): Promise<BlockDevice[]> {
-  try {
-    const args = ['--json', '--bytes', '--tree', '-o', columns]
-    const { stdout } = await run('lsblk', args, { maxBuffer: outputBytesMax })
-    return parseLsblk(stdout)
-  } catch (thrown) {
-    if (thrown instanceof ShoalError) throw thrown
-    throw new ShoalError('unsupported', 'cannot list the disks of this machine', {
-      why: thrown instanceof Error ? thrown.message.split('\n')[0]! : String(thrown),
-      next: 'install lsblk (Debian: util-linux), or give the path: shoal disk add PATH',
-    })
-  }
+  const ending = await runBounded(
+    'lsblk',
+    ['--json', '--bytes', '--tree', '-o', columns],
+    timeoutMs,
+  )
+  if (typeof ending !== 'string' && ending.status === 0) return parseLsblk(ending.stdout)
+  const causes = { missing: 'lsblk is not installed', hung: 'a device does not respond' }
+  const remedy = ending === 'hung' ? 'check the kernel log' : 'install lsblk (Debian: util-linux)'
+  throw new ShoalError('unsupported', 'cannot list the disks of this machine', {
+    why: typeof ending === 'string' ? causes[ending] : ending.stderr.split('\n')[0]!,
+    next: `${remedy}, or give the path: shoal disk add PATH`,
+  })
 }
 
 /**

@@ -1,10 +1,10 @@
 // Reads the SMART data of a drive by running `smartctl --json` (smartmontools 7.0 or later), and
 // reduces the NVMe, ATA and SCSI forms to one. `DiskHealthMonitor` calls it.
-import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { realpath, stat } from 'node:fs/promises'
+import { realpath } from 'node:fs/promises'
 import { basename, dirname } from 'node:path'
 import { type DiskHealth, unknownHealth } from '../common/disk-health.ts'
+import { runBounded, statDisk } from '../common/os/unresponsive.ts'
 
 /** The result of one attempt. `asleep` means that the drive was left in standby and not read. */
 export type SmartReading = { health: DiskHealth; whyUnknown: string | null } | 'asleep'
@@ -69,26 +69,22 @@ const ataErrors = /^(Reallocated_Sector_Ct|Current_Pending_Sector|Reported_Uncor
 
 /**
  * Reads the drive that holds the disk at `path`. It never fails: without data the health is
- * unknown. It does not settle while smartctl is stuck in the kernel on a hung drive.
+ * unknown.
  */
 export async function readSmart(path: string): Promise<SmartReading> {
   const drive = await findDrive(path).catch(() => null)
   if (drive === null) return unknown('it is not a block device')
   // Debian installs smartctl in a directory that is not in the PATH of all users.
   const env = { ...process.env, PATH: `${process.env.PATH}:/usr/sbin`, LC_ALL: 'C' }
-  const limits = { env, timeout: timeoutMs, killSignal: 'SIGKILL' } as const
-  return new Promise(resolve => {
-    // The exit status is a bit mask that is also nonzero for a drive that has logged an error.
-    execFile('smartctl', [...options, drive], limits, (error, stdout) => {
-      if (error?.code === 'ENOENT') resolve(unknown('smartctl is not installed (smartmontools)'))
-      else resolve(error?.killed ? unknown('smartctl timed out') : parseSmart(stdout))
-    })
-  })
+  const ending = await runBounded('smartctl', [...options, drive], timeoutMs, env)
+  if (ending === 'missing') return unknown('smartctl is not installed (smartmontools)')
+  // The exit status is a bit mask that is also nonzero for a drive that has logged an error.
+  return ending === 'hung' ? unknown('smartctl timed out') : parseSmart(ending.stdout)
 }
 
 /** Returns the device node of the whole drive, or null if `path` is not a block device. */
 async function findDrive(path: string): Promise<string | null> {
-  if (!(await stat(path)).isBlockDevice()) return null
+  if (!(await statDisk(path))?.isBlockDevice()) return null
   const device = await realpath(path)
   const entry = `/sys/class/block/${basename(device)}`
   if (!existsSync(`${entry}/partition`)) return device

@@ -3,6 +3,7 @@
 // storage that is in use under another name, and `shoal doctor` to find sparse files.
 import { readdir, readFile, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
+import { responds } from './unresponsive.ts'
 
 const sectorBytes = 512
 /** Guards against a cycle, which a stale path of a backing file could form. */
@@ -31,7 +32,7 @@ const somewhere: Range = { ...whole, isShared: true }
 
 /**
  * Returns `path` and the layers beneath it, from the top down. For a file that does not exist yet,
- * these are the layers of its directory. Layers that cannot be identified are left out.
+ * these are the layers of its directory. Layers that cannot be identified, or hang, are left out.
  */
 export function layersOf(path: string, sysfs = '/sys'): Promise<Layer[]> {
   return new StackWalk(sysfs).path(path, whole, 0)
@@ -52,7 +53,7 @@ class StackWalk {
   }
 
   async path(path: string, range: Range, depth: number): Promise<Layer[]> {
-    if (depth > depthMax) return []
+    if (depth > depthMax || !(await responds(path))) return []
     const found = await stat(path, { bigint: true }).catch(() => null)
     if (!found) return depth === 0 ? this.path(dirname(path), range, 1) : []
     if (found.isBlockDevice()) return this.#device(this.#dirOf(found.rdev), range, depth)

@@ -2,9 +2,9 @@
 // and passes them to the pure check functions. The daemon calls `runDoctor`; the CLI calls
 // `runMachineChecks` if no daemon responds.
 
-import { statSync } from 'node:fs'
 import { type ShoalError, toShoalError } from '../../common/errors.ts'
 import { layersOf } from '../../common/os/device-stack.ts'
+import { statDisk } from '../../common/os/unresponsive.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { isRestricted } from '../../state/grants.ts'
 import { tryLinks, tryMachine } from './attempts.ts'
@@ -94,8 +94,10 @@ async function runClusterChecks(
   if (isRestricted(state, self)) return [checkHealth(status)]
   const files = new Map<number, number>()
   const exposedFiles: string[] = []
-  for (const disk of disks) {
-    const file = statSync(disk.path, { throwIfNoEntry: false })
+  // The status reports a disk that hangs.
+  const responsive = disks.filter(disk => disk.state !== 'stalled')
+  for (const disk of responsive) {
+    const file = await statDisk(disk.path).catch(() => undefined)
     if (!file?.isFile()) continue
     files.set(disk.disk_id, file.dev)
     if ((file.mode & 0o077) !== 0) exposedFiles.push(disk.path)
@@ -107,7 +109,7 @@ async function runClusterChecks(
     exposedFiles,
     failedLinks,
     narrowPaths,
-    layers: (await Promise.all(disks.map(disk => layersOf(disk.path)))).flat(),
+    layers: (await Promise.all(responsive.map(disk => layersOf(disk.path)))).flat(),
     hypervisor: machine.hypervisor,
     memoryBytes: data.budget.bytes ?? 0,
     memoryWantedBytes: data.budget.wanted_bytes ?? 0,

@@ -145,6 +145,9 @@ status('warns about a disk that is in but not open, with the cause', () => {
     state.disks[1]!.state = 'down'
   }
   assert.not.match(`${codes(reported('failed'), down)}`, 'disk_not_open', 'reported only as down')
+  const hung = 'drive_hung: a drive of disk 2 (/srv/disk2) on p2 hangs, or has only just resumed'
+  assert.equal(codes(reported('stalled')), [hung])
+  assert.ok(codes(reported('stalled'), down).includes(hung))
 })
 
 status('reports a full disk on any peer, and distinguishes data from tables', () => {

@@ -38,6 +38,7 @@ const causeCodes = [
   'peer_cut_off',
   'peer_excluded',
   'drive_removed',
+  'drive_hung',
   'disk_backing_full',
   'disk_missing',
   'disk_down',

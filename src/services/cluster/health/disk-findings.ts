@@ -174,7 +174,8 @@ export function closedStoreFindings(
     const isExpected = disk.state === 'in' || disk.state === 'draining'
     const storeState = storeStates.get(disk.id) ?? (disk.peer === self ? 'missing' : 'open')
     if (storeState === 'no_space') return [backingFullFinding(state, disk)]
-    if (!isExpected || serving.has(storeState)) return []
+    // A stalled disk has the finding `drive_hung`.
+    if (!isExpected || serving.has(storeState) || storeState === 'stalled') return []
     return [
       {
         health: 'warn' as const,

@@ -60,6 +60,7 @@ import {
   outgrownBackupFindings,
   slowDiskFindings,
 } from './disk-findings.ts'
+import { hungDriveFindings, removedDriveFindings } from './drive-findings.ts'
 import { failureDomainFindings } from './failure-domain-violations.ts'
 import { iscsiFindings } from './iscsi-findings.ts'
 import { labelFindings } from './label-findings.ts'
@@ -83,7 +84,6 @@ import { type DiskQueues, overloadFindings } from './overload.ts'
 import { projectFindings } from './project-findings.ts'
 import { rebuildForecast } from './rebuild-forecast.ts'
 import { singleReplicaFindings } from './redundancy-findings.ts'
-import { removedDriveFindings } from './removed-drives.ts'
 import { replacementAdvice, replacementFindings } from './replacement-findings.ts'
 import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
@@ -318,6 +318,7 @@ function allDiskFindings(input: StatusInput, capacities: readonly DiskCapacity[]
     ...missingDiskFindings(state),
     ...unreportedDiskFindings(state),
     ...removedDriveFindings(state, input.removedDrives ?? new Set()),
+    ...hungDriveFindings(state, input.storeStates),
     ...diskFindings(state),
     ...reportedDiskFindings(input),
     ...nearlyFullFindings(state, capacities, input.fullness),
