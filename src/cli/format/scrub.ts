@@ -81,15 +81,31 @@ export function formatDamage(damage: Reply<'volume.damage'>, scrub: Scrub | null
     lines.push(`bytes ${offset}..${offset + length}: given up (${formatSize(length)})`)
   if (bytes > 0)
     lines.push(`${formatSize(bytes)} were given up in all, and fail to read until overwritten`)
+  // The cluster records a lost block under the volume that owns its layer.
+  const hasFoundLosses = scrub?.is_done === true && totalOf(scrub, 'lost') > 0
+  if (lines.length === 0 && hasFoundLosses)
+    lines.push(
+      'no damage is recorded for this volume itself: the blocks that its last scrub found lost have ' +
+        'been rewritten, or belong to the snapshot from which it was cloned (see shoal status)',
+    )
   if (lines.length === 0) lines.push('no known damage')
   return [...lines, formatLastScrub(scrub)].join('\n')
 }
 
 function formatLastScrub(scrub: Scrub | null): string {
   if (!scrub) return 'no scrub on record: shoal volume scrub VOLUME --wait verifies all replicas'
-  if (scrub.is_done)
-    return `all replicas were verified by scrub ${scrub.id}, started ${scrub.asked_at}`
-  return `scrub ${scrub.id}, started ${scrub.asked_at}, is not complete`
+  const name = `scrub ${scrub.id}, started ${scrub.asked_at},`
+  if (!scrub.is_done) return `${name} is not complete`
+  const read = formatSize(totalOf(scrub, 'blocks') * blockBytes)
+  const unrepaired = totalOf(scrub, 'lost') + totalOf(scrub, 'postponed')
+  const found =
+    unrepaired > 0 ? `, and could not repair ${formatSize(unrepaired * blockBytes)} of that` : ''
+  return `${name} read ${read} of the replicas that were in sync${found}`
+}
+
+/** Adds up a count of blocks over all replicas. */
+function totalOf(scrub: Scrub, count: 'blocks' | 'lost' | 'postponed'): number {
+  return scrub.disks.reduce((sum, { result }) => sum + (result?.[count] ?? 0), 0)
 }
 
 function formatResult(result: Result): string {

@@ -4,6 +4,7 @@
 import type { Static } from 'typebox'
 import { downDisks } from '../../data/presence.ts'
 import { type ClusterState, peerName, pgsOf, type VolumeRecord } from '../../data/state.ts'
+import { ancestorsOf } from '../cluster/health/lost-blocks.ts'
 import type { RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
 import type { DiskScrubSchema, ScrubSchema } from './schemas.ts'
 
@@ -31,8 +32,11 @@ export function scrubOf(
   if (!request) return null
   // A disk that joins after the scrub is complete owes no result.
   const members = request.is_complete ? [] : pgsOf(state, volume.policy).flatMap(pg => pg.in_sync)
+  const inherited = inheritedPolicies(state, volume).flatMap(policy => pgsOf(state, policy))
+  // The cluster waits only for the volume's own policy, but every disk of that time runs the scrub.
+  const others = inherited.flatMap(pg => pg.in_sync).filter(disk => disk <= request.newest_disk)
   const results = new Map(request.results.map(({ disk, result }) => [disk, result]))
-  const all = [...new Set([...members, ...results.keys()])].sort((a, b) => a - b)
+  const all = [...new Set([...members, ...others, ...results.keys()])].sort((a, b) => a - b)
   const away = downDisks(state)
   const disks = all.map(disk => ({
     disk,
@@ -42,7 +46,16 @@ export function scrubOf(
     is_away: away.has(disk),
   }))
   const asked_at = new Date(request.requested_ms).toISOString()
-  return { id: request.id, asked_at, is_done: request.is_complete, disks }
+  const is_done = request.is_complete && others.every(disk => results.has(disk))
+  return { id: request.id, asked_at, is_done, disks }
+}
+
+/** Returns the policies, other than its own, that hold layers which `volume` reads. */
+export function inheritedPolicies(state: ClusterState, volume: VolumeRecord): number[] {
+  const policies = new Set(ancestorsOf(state, volume).map(ancestor => ancestor.policy))
+  const { conversion } = volume
+  if (conversion && conversion.phase !== 'draining') policies.add(conversion.policy)
+  return [...policies].filter(policy => policy !== volume.policy)
 }
 
 function progressOf(running: readonly RunningScrub[], disk: number, order: number) {

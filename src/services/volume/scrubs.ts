@@ -11,7 +11,7 @@ import { type Damage, damageOf } from '../cluster/health/lost-blocks.ts'
 import { type LostRanges, lostRangesOf } from '../cluster/health/lost-ranges.ts'
 import { isScrubPaused, type RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
 import type { CheckSchema } from './schemas.ts'
-import { type ScrubView, scrubOf } from './scrub-view.ts'
+import { inheritedPolicies, type ScrubView, scrubOf } from './scrub-view.ts'
 
 /** The state of a disk check. `done` and `total` are bytes. */
 export type CheckView = Static<typeof CheckSchema>
@@ -30,7 +30,9 @@ export class Scrubs {
   /** Requests a scrub of the named volume, and returns without waiting for it. */
   async start(name: string): Promise<ScrubView> {
     const state = await this.#cluster.state()
-    const members = pgsOf(state, findIntactVolume(state, name).policy).flatMap(pg => pg.in_sync)
+    const volume = findIntactVolume(state, name)
+    const policies = [volume.policy, ...inheritedPolicies(state, volume)]
+    const members = policies.flatMap(policy => pgsOf(state, policy)).flatMap(pg => pg.in_sync)
     refusePaused(state, new Set(members))
     const { scrub } = await this.#cluster.data.request('volume.scrub', { volume: name })
     this.#cluster.invalidate()

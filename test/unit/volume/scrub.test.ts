@@ -10,8 +10,15 @@ import {
 import { poll } from '../../../src/common/clock.ts'
 import type { BlockRange, Command } from '../../../src/data/command.ts'
 import type { ClusterState, ScrubResult } from '../../../src/data/state.ts'
+import { scrubOf } from '../../../src/services/volume/scrub-view.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
-import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import {
+  addDisk,
+  makePg,
+  makePolicy,
+  makeVolume,
+  threePeers,
+} from '../../helpers/fixtures/cluster-fixture.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 const scrub = suite<{ fixture: ApiFixture; state: ClusterState }>('scrub')
@@ -85,6 +92,25 @@ scrub('is done when every in-sync disk has reported', async context => {
   })
 })
 
+scrub(
+  'the scrub of a clone waits for the disks of the policy that it inherits from',
+  ({ state }) => {
+    const [parent, clone] = [makeVolume(8, 'image', 2), makeVolume(9, 'clone')]
+    clone.parent = { volume: parent.id, snapshot: 1, is_flattening: false }
+    const other = addDisk(state, 1)
+    state.volumes.push(parent, clone)
+    state.policies.push({ ...makePolicy(2, 'images', 1), pgs: [makePg(0, [other])] })
+    const request = { id: 5, volume: 9, requested_ms: 0, newest_disk: other, is_complete: true }
+    const isDone = (disks: number[]) => {
+      const result = { blocks: 1, bad: 0, repaired: 0, lost: 0, postponed: 0, metadata: 0 }
+      const results = disks.map(disk => ({ scrub: 5, disk, result, is_superseded: false }))
+      const scrubs = [{ ...request, results }]
+      return scrubOf({ ...state, scrubs }, clone, { id: 5, running: [] })!.is_done
+    }
+    assert.equal([isDone([1, 2, 3]), isDone([1, 2, 3, other])], [false, true])
+  },
+)
+
 scrub('shows the progress of local and remote disks', async context => {
   const { api, peer, data } = context.fixture
   const { id, disks } = await api.call('volume.scrub', { params })
@@ -133,8 +159,9 @@ scrub('shows unlisted lost blocks and the time of the last scrub', () => {
   assert.equal(formatDamage(named, done).split('\n'), [
     'bytes 8192..20480: no good replica (12KiB)',
     'one disk found 8KiB more lost data than a scrub can list: overwrite the listed ranges and scrub again to see the rest',
-    'all replicas were verified by scrub 4, started then',
+    'scrub 4, started then, read 36KiB of the replicas that were in sync, and could not repair 20KiB of that',
   ])
+  assert.match(formatDamage(none, done), /^no damage is recorded for this volume itself/)
   assert.match(formatDamage(none, null), /^no known damage\nno scrub on record/)
   assert.match(
     formatDamage(none, { ...done, is_done: false, disks: [] }),

@@ -41,6 +41,12 @@ export function damageOf(state: ClusterState, volume: VolumeRecord): Damage {
   return { ranges: mergeRanges(damage.ranges), unnamed_bytes: damage.unlisted_blocks * blockBytes }
 }
 
+/** Returns the volumes whose snapshots a clone reads, including deleted ones, the nearest first. */
+export function ancestorsOf(state: ClusterState, { parent }: VolumeRecord): VolumeRecord[] {
+  const found = parent && state.volumes.find(one => one.id === parent.volume)
+  return found ? [found, ...ancestorsOf(state, found)] : []
+}
+
 /** Returns one `blocks_lost` warning for each volume that has lost blocks. */
 export function lostBlockFindings(state: ClusterState): Finding[] {
   const damaged = new Set(state.damage.map(damage => damage.volume))
