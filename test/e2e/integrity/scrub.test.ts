@@ -9,6 +9,7 @@ import { flipBits } from '../../helpers/faults/disk-corruption.ts'
 
 const test = suite('scrub')
 const demo = new ScrubbedCluster()
+const filledBlocks = (24 * 2 ** 20) / 4096
 
 before(test, async () => {
   await demo.up()
@@ -57,6 +58,12 @@ test('blocks that are corrupt on every replica are reported as lost until overwr
   await demo.json('p1', 'volume', 'scrub', volume, '--wait')
   assert.equal((await demo.json<Damage>('p1', 'volume', 'show', volume, '--damage')).ranges, [])
   await demo.readBack()
+})
+
+test('the scrub of a clone reads the blocks that it inherits', async () => {
+  await demo.json('p1', 'volume', 'clone', 'demo', 'clone')
+  const found = await demo.scrubVolume('p2', 'clone')
+  assert.equal([found.blocks, found.bad], [filledBlocks, 0])
 })
 
 /** Corrupts so many cells that some blocks are hit on all replicas. */

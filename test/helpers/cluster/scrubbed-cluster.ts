@@ -36,8 +36,8 @@ export class ScrubbedCluster extends DemoCluster {
   }
 
   /** Scrubs the volume on all disks, and returns the result of `peer`. */
-  async scrubVolume(peer: string): Promise<ScrubResult> {
-    const found = await this.json<Scrub>('p1', 'volume', 'scrub', 'demo', '--wait')
+  async scrubVolume(peer: string, volume = 'demo'): Promise<ScrubResult> {
+    const found = await this.json<Scrub>('p1', 'volume', 'scrub', volume, '--wait')
     assert.ok(found.is_done && found.disks.every(disk => disk.result !== null))
     return found.disks.find(disk => disk.peer === peer)!.result!
   }

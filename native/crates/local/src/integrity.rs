@@ -3,15 +3,33 @@
 
 use std::collections::BTreeSet;
 
-use shoal_state::{BlockRange, ClusterState};
+use shoal_state::{BlockRange, ClusterState, Volume};
 use shoal_types::erasure::row_at;
 use shoal_types::{DiskId, LayerId, PgId, VolumeId, placement_hash};
 
 /// Returns the ID and the layers of each volume scrub that `disk` has yet to run, oldest first.
 pub fn pending_scrubs(state: &ClusterState, disk: DiskId) -> Vec<(u64, BTreeSet<LayerId>)> {
     let pending = state.integrity().scrubs.iter().filter(|scrub| scrub.is_pending_on(disk));
-    let layers = |volume| state.volumes()[volume].tree.live().collect();
-    pending.map(|scrub| (scrub.id, layers(&scrub.volume))).collect()
+    pending
+        .map(|scrub| (scrub.id, scrubbed_layers(state, &state.volumes()[&scrub.volume])))
+        .collect()
+}
+
+/// Returns every layer that the volume or one of its snapshots reads: its own, the old one during a change of
+/// its policy or key, and those that it inherits as a clone.
+fn scrubbed_layers(state: &ClusterState, volume: &Volume) -> BTreeSet<LayerId> {
+    let mut layers: BTreeSet<_> = volume.layers_in_use().map(|(layer, _)| layer).collect();
+    for parent in state.volumes().ancestors(volume) {
+        let tree = state.volumes().get(&parent.volume).map(|ancestor| &ancestor.tree);
+        // The head of such a volume does not start either; see `chain_of`.
+        let Some((tree, snapshot)) = tree.zip(tree.and_then(|tree| tree.snapshot(parent.snapshot)))
+        else {
+            continue;
+        };
+        let chain = tree.chain(snapshot.layer);
+        layers.extend(tree.live().filter(|layer| chain.contains(*layer)));
+    }
+    layers
 }
 
 /// Returns the block of the volume that `disk` stores at `address` in `pg`, or `None` if that is parity.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use shoal_meta::local;
-use shoal_meta::state::{BlockRange, Command, Severity};
+use shoal_meta::state::{BlockRange, Command, Conversion, Severity, Volume};
 use shoal_store::BadBlock;
 use shoal_types::{DiskId, LayerId, VolumeId};
 
@@ -166,7 +166,10 @@ impl LostBlocks {
     fn volume_of(&self, layer: LayerId) -> Option<VolumeId> {
         let owner = self.context.meta.read(|state| {
             let mut volumes = state.volumes().values();
-            volumes.find(|v| !v.is_tombstone() && v.tree.layer(layer).is_some()).map(|v| v.id)
+            let is_old =
+                |one: &Volume| one.conversion.and_then(Conversion::old_layer) == Some(layer);
+            let has_layer = |one: &Volume| one.tree.layer(layer).is_some() || is_old(one);
+            volumes.find(|one| !one.is_tombstone() && has_layer(one)).map(|one| one.id)
         });
         owner.flatten()
     }
