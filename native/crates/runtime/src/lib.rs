@@ -21,6 +21,7 @@ pub mod ring;
 mod run;
 mod supervisor;
 pub mod threads;
+mod warnings;
 
 pub use allocator::set_memory_release;
 pub use confinement::check as check_confinement;

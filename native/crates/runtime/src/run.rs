@@ -31,6 +31,7 @@ use crate::threads::io::fronts::nbd::{self, ExportDirectory};
 use crate::threads::io::volumes::{SharedLinks, VolumeParts};
 use crate::threads::io::{self as io_thread, IoMessage, IoParts, IoThread};
 use crate::threads::meta as meta_thread;
+use crate::warnings::Warnings;
 use crate::{confinement, process};
 
 /// The buffer pool may keep this fraction of the memory budget idle. That is about what the dirty
@@ -170,6 +171,8 @@ fn start_io_threads(context: &mut Context) -> io::Result<()> {
     let mailboxes = (0..count).map(|_| mailbox()).collect::<io::Result<Vec<_>>>()?;
     let senders: Vec<Sender<IoMessage>> =
         mailboxes.iter().map(|(sender, _)| sender.clone()).collect();
+    let events = context.events.clone();
+    let warnings = Warnings::new(move |warning| events.post(Event::Warning(warning)));
     let mut clocks = Vec::new();
     for (index, (sender, inbox)) in mailboxes.into_iter().enumerate() {
         let port: ReplyPort = Arc::new(move |message: LinkMessage| {
@@ -182,6 +185,7 @@ fn start_io_threads(context: &mut Context) -> io::Result<()> {
             exports: context.exports.clone(),
             clients: context.clients.clone(),
             targets: context.targets.clone(),
+            warnings: warnings.clone(),
             pool: context.pool.clone(),
         };
         let volumes = VolumeParts {
@@ -192,6 +196,7 @@ fn start_io_threads(context: &mut Context) -> io::Result<()> {
                 io_thread: index,
                 count: context.config.link_threads.into(),
                 counters: context.link_threads.clone(),
+                warnings: warnings.clone(),
             },
             shared_links: SharedLinks::new(index, senders.clone()),
             notices: Arc::new(move |notice| events.post(Event::Head(notice))),

@@ -25,6 +25,7 @@ use crate::threads::io::IoMessage;
 use crate::threads::io::fronts::iscsi::TargetDirectory;
 use crate::threads::io::fronts::nbd::ExportDirectory;
 use crate::threads::meta::{MetaError, MetaHandle};
+use crate::warnings::Warning;
 
 /// The result of a proposal. The outer error means that the outcome is unknown, and the inner one
 /// that the state machine rejected the command.
@@ -168,6 +169,19 @@ impl Context {
     /// cluster's event log.
     pub fn record_event(&self, severity: Severity, code: &str, message: String, subject: String) {
         self.propose_best_effort(self.publish_event(severity, code, message, subject));
+    }
+
+    /// Records another thread's warning as an event, with the name of its subject.
+    pub fn record_warning(&self, Warning { code, volume, message }: Warning) {
+        let peer = self.peer_id().unwrap_or_default();
+        let (kind, id) = volume.map_or(("peer", peer.0), |volume| ("volume", volume.0));
+        let name = self.meta.read(|state| match volume {
+            Some(volume) => Some(state.volumes().get(&volume)?.name.clone()),
+            None => Some(state.peers().get(&peer)?.name.clone()),
+        });
+        let name = name.flatten().unwrap_or_else(|| id.to_string());
+        let message = format!("{kind} {name}: {message}");
+        self.record_event(Severity::Warn, code, message, format!("{kind} {id}"));
     }
 
     /// Like [`Self::record_event`], with a disk as the subject.

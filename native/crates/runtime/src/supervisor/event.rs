@@ -31,6 +31,7 @@ pub enum Event {
     Meta(MetaNotice),
     Head(HeadNotice),
     Store(DiskId, StoreNotice),
+    Warning(crate::warnings::Warning),
     /// The read barrier of [`super::StartupSync`] completed.
     StartupBarrier {
         succeeded: bool,

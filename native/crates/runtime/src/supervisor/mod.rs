@@ -173,6 +173,7 @@ impl Supervisor {
             Event::Meta(notice) => self.on_meta_notice(notice),
             Event::Head(notice) => self.on_head_notice(notice),
             Event::Store(disk, notice) => self.on_store_notice(disk, notice),
+            Event::Warning(warning) => self.context.record_warning(warning),
             Event::StartupBarrier { succeeded } => self.on_startup_barrier(succeeded),
             Event::Disk(event) => self.disks.handle(event, &mut self.startup, &mut self.integrity),
             Event::Resync(event) => self.resyncs.handle(event),

@@ -27,6 +27,8 @@ pub(super) struct Handle {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Starting,
+    /// It has not answered in time, so the others no longer wait for it. It is used once it answers.
+    Late,
     Running,
     Failed,
 }
@@ -60,11 +62,20 @@ impl Handle {
         self.silent_windows = None;
     }
 
-    /// Checks a thread that has connections. Call it once per window.
+    /// Checks a thread that is starting or has connections. Call it once per window. Returns true if its
+    /// start has just become overdue.
     ///
     /// # Panics
     /// If the thread has hung. Its connections cannot be taken from it, whereas a new process recovers.
-    pub fn watch(&mut self) {
+    pub fn watch(&mut self) -> bool {
+        if self.state == State::Starting {
+            let windows = self.silent_windows.get_or_insert(0);
+            *windows += 1;
+            if *windows >= HUNG_WINDOWS {
+                self.state = State::Late;
+            }
+            return self.state == State::Late;
+        }
         match &mut self.silent_windows {
             _ if self.loans == 0 => {}
             Some(windows) => {
@@ -76,6 +87,7 @@ impl Handle {
                 self.push(Order::Ping);
             }
         }
+        false
     }
 
     pub fn is_stalled(&self) -> bool {

@@ -30,9 +30,12 @@ use super::paths::Origin;
 use super::{ConnEvent, Established, LocalRequest, PeerConns};
 use crate::metrics::Exposition;
 use crate::ring::{Reactor, Tag};
+use crate::warnings::Warnings;
 
-/// The link threads end after this long without a high load. One that failed to start is then tried again.
+/// The link threads end after this long without a high load.
 const LINGER_US: u64 = 60_000_000;
+/// Under a high load, a thread that failed to start is tried again at this interval.
+const RETRY_US: u64 = 60_000_000;
 
 /// The link threads that one I/O thread may start. The default is none.
 #[derive(Default)]
@@ -41,6 +44,7 @@ pub struct LinkThreadSettings {
     pub io_thread: usize,
     pub count: usize,
     pub counters: Arc<LinkThreadCounters>,
+    pub warnings: Warnings,
 }
 
 /// The totals of all link threads of the process.
@@ -97,6 +101,8 @@ pub struct LendingConns {
     uncounted: u64,
     /// When the link threads were last needed.
     needed_us: u64,
+    /// When the threads that failed to start are tried again.
+    retry_us: Option<u64>,
 }
 
 impl LendingConns {
@@ -116,6 +122,7 @@ impl LendingConns {
             closed: Vec::new(),
             uncounted: 0,
             needed_us: 0,
+            retry_us: None,
         }
     }
 
@@ -142,19 +149,42 @@ impl LendingConns {
         &mut self.threads.as_mut().expect("the threads outlive their loans")[index]
     }
 
+    /// Starts the threads that are missing, or have failed to start.
     fn start_threads(&mut self) {
-        let mut threads = Vec::new();
+        self.retry_us = None;
+        let threads = self.threads.get_or_insert_default();
         for index in 0..self.settings.count {
+            if threads.get(index).is_some_and(|thread| thread.state != State::Failed) {
+                continue;
+            }
             let name = format!("link-{}-{index}", self.settings.io_thread);
             match Handle::start(name, index, self.port.clone()) {
+                Ok(thread) if index < threads.len() => threads[index] = thread,
                 Ok(thread) => threads.push(thread),
-                Err(error) => {
-                    warn!(%error, "failed to start a link thread");
-                    break;
-                }
+                Err(error) => return self.report_failed_start(&error),
             }
         }
-        self.threads = Some(threads);
+    }
+
+    fn report_failed_start(&self, cause: &dyn std::fmt::Display) {
+        warn!(%cause, "failed to start a link thread");
+        let message = format!("a link thread has not started, so busy volumes are slower: {cause}");
+        self.settings.warnings.send("link_thread_failed", None, message);
+    }
+
+    /// Watches the threads, and retries those that failed to start. Call it once per window.
+    fn watch_threads(&mut self, now_us: u64) {
+        let threads = self.threads.iter_mut().flatten();
+        if threads.map(Handle::watch).filter(|is_late| *is_late).count() > 0 {
+            self.report_failed_start(&"it does not respond");
+        }
+        let started = self.threads().iter().filter(|thread| thread.state != State::Failed).count();
+        if started < self.settings.count
+            && now_us >= *self.retry_us.get_or_insert(now_us + RETRY_US)
+            && self.load.is_high()
+        {
+            self.start_threads();
+        }
     }
 
     fn is_starting(&self) -> bool {
@@ -202,10 +232,10 @@ impl LendingConns {
                 Report::Event(event) => self.on_event(event, events),
                 Report::Returned(key, conn) => self.on_returned(key, *conn),
                 // The answer to a last ping may arrive after the threads were dropped.
-                Report::Alive if update.thread >= self.threads().len() => {}
+                Report::Alive | Report::Failed(_) if update.thread >= self.threads().len() => {}
                 Report::Alive => self.thread(update.thread).on_alive(),
                 Report::Failed(error) => {
-                    warn!(%error, "failed to start a link thread");
+                    self.report_failed_start(&error);
                     self.thread(update.thread).state = State::Failed;
                 }
             }
@@ -278,8 +308,10 @@ impl LendingConns {
         } else if now_us >= self.needed_us + LINGER_US {
             self.threads = None;
         }
+        if self.threads.is_some() {
+            self.watch_threads(now_us);
+        }
         let Some(threads) = &mut self.threads else { return };
-        threads.iter_mut().for_each(Handle::watch);
         if !self.load.is_high() {
             for (key, loan) in self.loans.iter_mut().filter(|(_, loan)| loan.held.is_none()) {
                 loan.held = Some(Vec::new());

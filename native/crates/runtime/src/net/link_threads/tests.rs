@@ -282,6 +282,27 @@ fn the_io_thread_does_the_work_of_a_thread_that_failed_to_start() {
 }
 
 #[test]
+fn a_thread_that_does_not_start_is_reported_and_started_again() {
+    let mut rig = Rig::new(1);
+    let (warnings, delivered) = Warnings::collected();
+    rig.conns.settings.warnings = warnings;
+    rig.conns.threads = Some(vec![Handle::new(mailbox().unwrap().0)]);
+    (0..400).for_each(|_| rig.end_window());
+    assert!(!rig.conns.is_starting(), "other threads no longer wait for it");
+    assert_eq!(delivered.try_recv().unwrap().code, "link_thread_failed");
+
+    let reports = vec![Report::Failed(std::io::ErrorKind::OutOfMemory.into())];
+    rig.conns.on_update(LinkThreadUpdate { thread: 0, reports }, &mut Vec::new());
+    rig.read_on_both(16, 64);
+    rig.end_window();
+    assert_eq!(rig.conns.threads()[0].state, State::Failed, "a backoff comes first");
+    rig.now_us += RETRY_US;
+    rig.end_window();
+    rig.lend();
+    rig.drain();
+}
+
+#[test]
 #[should_panic(expected = "a link thread has hung")]
 fn a_hung_thread_excuses_its_disks_and_then_ends_the_process() {
     let mut rig = with_absent_thread(Report::Alive);

@@ -52,6 +52,7 @@ pub struct FrontParts {
     pub exports: Arc<nbd::ExportDirectory>,
     pub clients: Arc<LocalClients>,
     pub targets: Arc<iscsi::TargetDirectory>,
+    pub warnings: crate::warnings::Warnings,
     pub pool: BufferPool,
 }
 

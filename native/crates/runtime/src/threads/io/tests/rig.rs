@@ -33,6 +33,7 @@ use crate::threads::io::volumes::{
     VolumeMessage, VolumeParts,
 };
 use crate::threads::io::{IoMessage, IoParts, IoThread, PortReport};
+use crate::warnings::{Warning, Warnings};
 
 pub const VOLUME: VolumeId = VolumeId(1);
 /// The initial size of the volume.
@@ -92,6 +93,8 @@ impl LocalStore for StoreQueue {
 
 pub struct Rig {
     threads: Vec<IoThread>,
+    /// What the threads have reported for the operator.
+    pub warnings: std::sync::mpsc::Receiver<Warning>,
     exports: Arc<ExportDirectory>,
     metrics: Arc<VolumeMetrics>,
     store: Arc<StoreQueue>,
@@ -119,8 +122,10 @@ impl Rig {
     /// Returns a rig whose volume is exported and has an active head.
     pub fn new(route: Route) -> Self {
         let exports = Arc::new(ExportDirectory::default());
+        let (sender, warnings) = Warnings::collected();
         let mut rig = Self {
-            threads: threads(&exports),
+            threads: threads(&exports, &sender),
+            warnings,
             exports,
             metrics: Arc::default(),
             store: Arc::default(),
@@ -444,7 +449,7 @@ impl Rig {
     }
 }
 
-fn threads(exports: &Arc<ExportDirectory>) -> Vec<IoThread> {
+fn threads(exports: &Arc<ExportDirectory>, warnings: &Warnings) -> Vec<IoThread> {
     let pool = BufferPool::new(16 << 20);
     let keys = MemberKeys::new([]);
     let identity = SecretKey::generate().unwrap();
@@ -459,6 +464,7 @@ fn threads(exports: &Arc<ExportDirectory>) -> Vec<IoThread> {
             fronts: FrontParts {
                 clients: Arc::default(),
                 targets: Arc::default(),
+                warnings: warnings.clone(),
                 thread: index,
                 threads: senders.clone(),
                 exports: exports.clone(),

@@ -35,6 +35,7 @@ impl Host {
                 exports: Arc::default(),
                 clients: Arc::default(),
                 targets: Arc::default(),
+                warnings: Default::default(),
                 pool: BufferPool::new(1 << 20),
             },
             inbox,

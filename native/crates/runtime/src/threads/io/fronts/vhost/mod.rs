@@ -47,6 +47,7 @@ pub(super) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
         pool: parts.pool.clone(),
         thread: parts.threads[parts.thread].clone(),
         processes: parts.clients.clone(),
+        warnings: parts.warnings.clone(),
         exports: BTreeMap::new(),
         clients: Slab::new(),
         touched: Vec::new(),
@@ -117,6 +118,7 @@ struct VhostFront {
     /// This thread's own inbox.
     thread: Sender<IoMessage>,
     processes: Arc<LocalClients>,
+    warnings: crate::warnings::Warnings,
     exports: BTreeMap<VolumeId, Export>,
     /// The clients of the exports, and for each volume at most as many fenced ones as its export had.
     clients: Slab<Client>,
@@ -458,6 +460,10 @@ impl VhostFront {
             && export.logged.replace(violation) != Some(violation)
         {
             warn!(volume = volume.0, %violation, "disconnected a vhost-user client");
+            let message = format!(
+                "its vhost-user client was disconnected, and may connect again: {violation}"
+            );
+            self.warnings.send("vhost_violation", Some(volume), message);
         }
     }
 

@@ -370,6 +370,7 @@ fn a_hostile_client_loses_only_its_own_connection() {
         hostile.kick.write(1).unwrap();
         rig.release_writes();
         assert!(!hostile.is_connected(&mut rig));
+        assert_eq!(rig.warnings.try_recv().unwrap().code, "vhost_violation");
         let mut next = Machine::start(&mut rig, &address, Guest::default());
         next.submit(0, 2);
         rig.run();
