@@ -63,7 +63,8 @@ async function start(prefix: string[] = []) {
   const domains = { rack: 'r', zone: 'z' }
   await client.request('cluster.init', { name: 'c', peer_name: 'p', addresses, domains })
   const pid = child.pid!
-  const broker = Number(fs.readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8'))
+  const children = fs.readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')
+  const [broker = 0, cleanup = 0] = children.trim().split(' ').map(Number)
   /** Kills a process, and returns the log once both have closed it. */
   const kill = async (victim: number) => {
     client.close()
@@ -71,7 +72,7 @@ async function start(prefix: string[] = []) {
     await exited
     return log
   }
-  return { client, pid, broker, kill }
+  return { client, pid, broker, cleanup, kill }
 }
 
 test('every forbidden operation fails, and a refused system call is logged', () => {
@@ -99,7 +100,7 @@ test('a kernel without Landlock or seccomp runs the process, and the check names
 })
 
 test('a serving process is confined in every thread, and needs a grant for a new file', async () => {
-  const { client, pid, broker, kill } = await start()
+  const { client, pid, broker, cleanup, kill } = await start()
   let log: string
   try {
     const path = join(dir, 'disk')
@@ -116,10 +117,10 @@ test('a serving process is confined in every thread, and needs a grant for a new
 
     // SYS_ADMIN, IPC_LOCK, NET_BIND_SERVICE and DAC_READ_SEARCH.
     const kept = (1n << 21n) | (1n << 14n) | (1n << 10n) | (1n << 2n)
-    for (const thread of fs.readdirSync(`/proc/${pid}/task`)) {
-      const status = await fs.promises
-        .readFile(`/proc/${pid}/task/${thread}/status`, 'utf8')
-        .catch(() => '')
+    assert.is(fs.readFileSync(`/proc/${cleanup}/comm`, 'utf8'), 'shoal-cleanup\n')
+    // The cleanup process shares the memory, so it counts as a thread.
+    for (const thread of [...fs.readdirSync(`/proc/${pid}/task`), cleanup]) {
+      const status = await fs.promises.readFile(`/proc/${thread}/status`, 'utf8').catch(() => '')
       // A short-lived thread may have ended.
       if (status === '') continue
       assert.match(status, /NoNewPrivs:\t1\nSeccomp:\t2\n/)
@@ -129,12 +130,13 @@ test('a serving process is confined in every thread, and needs a grant for a new
     log = await kill(pid)
   }
   assert.not.match(log, /refused a system call|confinement/)
-  assert.ok(await poll(hangGuardMs, 20, () => !identifyProcess(broker) || undefined))
+  for (const child of [broker, cleanup])
+    assert.ok(await poll(hangGuardMs, 20, () => !identifyProcess(child) || undefined))
 })
 
 test('the process shuts down if its broker is killed, so that both are restarted', async () => {
   const { broker, kill } = await start()
-  assert.match(await kill(broker), /ERROR the broker has exited/)
+  assert.match(await kill(broker), /ERROR the broker or the cleanup process has exited/)
 })
 
 test.run()

@@ -35,14 +35,14 @@ export async function measureMemory(demo: DemoCluster, seconds: number) {
 
 /**
  * Private memory is the anonymous part, which the kernel can neither share nor read again from a file.
- * A data process counts with its broker.
+ * A data process counts with its broker, its first child. The cleanup process has no memory of its own.
  */
 function sizeOf(pid: number, hasBroker = false): { resident: number; private: number } {
   const text = readFileSync(`/proc/${pid}/smaps_rollup`, 'utf8')
   const mib = (name: string) =>
     Number(new RegExp(`^${name}: +(\\d+) kB`, 'm').exec(text)![1]) / 1024
   const child = hasBroker && readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').trim()
-  const broker = child ? sizeOf(Number(child)) : { resident: 0, private: 0 }
+  const broker = child ? sizeOf(Number.parseInt(child, 10)) : { resident: 0, private: 0 }
   return { resident: mib('Rss') + broker.resident, private: mib('Anonymous') + broker.private }
 }
 

@@ -1,9 +1,12 @@
 //! The composition root of the data process. [`run`] starts the metadata thread, the listener, the
 //! I/O threads and the control server, and then runs the supervisor on the calling thread.
 
+use std::fs::File;
 use std::io::{self, Write};
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::thread;
+use std::time::Duration;
 
 use shoal_control::DataConfig;
 use shoal_types::buffer::BufferPool;
@@ -32,11 +35,15 @@ use crate::threads::io::volumes::{SharedLinks, VolumeParts};
 use crate::threads::io::{self as io_thread, IoMessage, IoParts, IoThread};
 use crate::threads::meta as meta_thread;
 use crate::warnings::Warnings;
-use crate::{confinement, process};
+use crate::{cleanup, confinement, process};
 
 /// The buffer pool may keep this fraction of the memory budget idle. That is about what the dirty
 /// blocks of all stores take, whose buffers return to the pool at each fold.
 const POOL_DIVISOR: u64 = 4;
+
+/// How often, and at what interval, a process tries to lock its peer's directory.
+const LOCK_ATTEMPTS: u32 = 100;
+const LOCK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The exit code if io_uring is missing or forbidden: `EX_UNAVAILABLE` of sysexits(3). `shoal doctor`
 /// selects its advice by it (`src/services/doctor/attempts.ts`).
@@ -65,9 +72,10 @@ pub fn run(config: &str) -> io::Result<i32> {
     }
     if confinement::is_wanted() {
         confinement::confine(&config)?;
+    } else {
+        cleanup::start(&|| {});
     }
-    let lock =
-        process::lock_directory(&config.dir).map_err(cannot("lock", config.dir.display()))?;
+    let lock = lock_when_free(&config.dir).map_err(cannot("lock", config.dir.display()))?;
     let _lock = lock.ok_or_else(|| {
         let dir = config.dir.display();
         io::Error::other(format!("another data process serves {dir}"))
@@ -79,6 +87,18 @@ pub fn run(config: &str) -> io::Result<i32> {
     let server = ControlServer::start(&context.config.control_socket, on_call)?;
     assert!(context.server.set(server).is_ok(), "the control server is set once");
     Ok(Supervisor::new(context).run(&queue))
+}
+
+/// Locks the peer's directory, which the cleanup of the previous process may be about to release.
+#[allow(clippy::disallowed_methods, reason = "a wait for the lock itself would have no time limit")]
+fn lock_when_free(dir: &Path) -> io::Result<Option<File>> {
+    for _ in 0..LOCK_ATTEMPTS {
+        if let Some(lock) = process::lock_directory(dir)? {
+            return Ok(Some(lock));
+        }
+        thread::sleep(LOCK_INTERVAL);
+    }
+    Ok(None)
 }
 
 /// Makes a panic abort the process. A missing thread would leave requests unanswered, whereas a

@@ -24,6 +24,9 @@ const FILE_MODE: u32 = 0o600;
 /// Only the owner may access the files that the data process creates.
 const UMASK: libc::mode_t = 0o077;
 
+/// The name of the child that shares the descriptors of the data process, in order to close them when it ends.
+pub const CLEANUP_NAME: &std::ffi::CStr = c"shoal-cleanup";
+
 /// Starts the data process in a new session and returns its PID. `env` is its whole environment,
 /// and its output is appended to `log_path`.
 ///

@@ -25,7 +25,8 @@ pub fn is_wanted() -> bool {
     std::env::var_os(SETTING_VARIABLE).is_none_or(|value| value != "false")
 }
 
-/// Confines this process, which must have one thread. A layer that the kernel lacks is logged and omitted.
+/// Confines this process, which must have one thread, and starts its cleanup process. A layer that the kernel
+/// lacks is logged and omitted.
 ///
 /// # Errors
 /// If the broker cannot be started.
@@ -35,7 +36,11 @@ pub fn confine(config: &DataConfig) -> io::Result<()> {
     let layers = [
         ("landlock", files::restrict(config)),
         ("capabilities", capabilities::keep_only(&needed_capabilities(config))),
-        ("seccomp", system_calls::restrict()),
+        ("seccomp", {
+            // It shares this process's memory, so it must have no privilege that this process lacks.
+            crate::cleanup::start(&system_calls::restrict_silently);
+            system_calls::restrict()
+        }),
     ];
     for (layer, result) in layers {
         if let Err(error) = result {

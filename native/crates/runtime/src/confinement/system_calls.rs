@@ -34,7 +34,7 @@ const ALLOWED: &[c_long] = &[
     // Threads and signals.
     SYS_capget, SYS_capset, SYS_exit, SYS_exit_group, SYS_futex, SYS_restart_syscall, SYS_rseq,
     SYS_rt_sigaction, SYS_rt_sigprocmask, SYS_rt_sigreturn, SYS_rt_sigtimedwait, SYS_sched_getaffinity,
-    SYS_sched_yield, SYS_set_robust_list, SYS_sigaltstack,
+    SYS_sched_yield, SYS_set_robust_list, SYS_set_tid_address, SYS_sigaltstack,
     // Time and facts.
     SYS_clock_getres, SYS_clock_gettime, SYS_clock_nanosleep, SYS_getegid, SYS_geteuid, SYS_getgid,
     SYS_getpid, SYS_getrandom, SYS_getrusage, SYS_gettid, SYS_gettimeofday, SYS_getuid, SYS_nanosleep,
@@ -87,6 +87,16 @@ pub fn restrict() -> io::Result<()> {
             install(&refusing, SECCOMP_FILTER_FLAG_LOG).map(drop)
         }
     }
+}
+
+/// Installs the same limits without reports, for the cleanup process. A kernel that refuses them also
+/// refuses those of [`restrict`], which logs that.
+pub fn restrict_silently() {
+    let Ok(mut allowed) = allowed_calls() else { return };
+    allowed.remove(&SYS_clone3);
+    // SAFETY: this prctl takes no pointers.
+    unsafe { prctl(PR_SET_NO_NEW_PRIVS, 1_u64, 0_u64, 0_u64, 0_u64) };
+    _ = compile(allowed, REFUSE, SeccompAction::Allow).and_then(|filter| install(&filter, 0));
 }
 
 fn allowed_calls() -> Result<Rules, BackendError> {

@@ -1,6 +1,7 @@
 //! Turns SIGTERM into a `shutdown` request, which releases the heads and the lease. A service manager
 //! may signal all processes of a peer at once, so the control process cannot be relied on to send it.
-//! The death of the broker, which is the only child, has the same effect: a restart brings a new one.
+//! The death of a child, which is the broker or the cleanup process, has the same effect: a restart brings
+//! a new one.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -53,7 +54,7 @@ impl Termination {
                 }
                 // A process that is not confined runs `partx` itself.
                 if crate::broker::is_used() {
-                    break tracing::error!("the broker has exited; shutting down");
+                    break tracing::error!("the broker or the cleanup process has exited; shutting down");
                 }
             }
             let params = json!({ "deadline_ms": SHUTDOWN_TIMEOUT_MS });

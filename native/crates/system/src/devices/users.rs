@@ -92,7 +92,14 @@ fn numbers(disk: &Path) -> Vec<(u32, u32)> {
 fn processes(disk: &Disk, own: u32) -> Vec<String> {
     let others = all_processes().filter(|process| !process.ends_with(own.to_string()));
     let users = others.filter(|process| entries(&process.join("fd")).iter().any(|fd| disk.is(fd)));
-    users.map(|process| describe(&process)).collect()
+    users.filter(|process| !is_cleanup_of(process, own)).map(|process| describe(&process)).collect()
+}
+
+/// The cleanup process of `own` has the same descriptors.
+fn is_cleanup_of(process: &Path, own: u32) -> bool {
+    let status = fs::read_to_string(process.join("status")).unwrap_or_default();
+    let name = crate::process::CLEANUP_NAME.to_string_lossy();
+    status.starts_with(&format!("Name:\t{name}\n")) && status.contains(&format!("\nPPid:\t{own}\n"))
 }
 
 fn loop_devices(class: &Path, disk: &Disk) -> Vec<String> {
