@@ -180,6 +180,12 @@ for (const fault of ['read', 'write', 'hang'] as const) {
         reasons.some(one => one.message.includes(cause)),
       )
       await qemuIo(uri, write(2), read(2))
+      if (fault === 'hang') {
+        disk.resume()
+        const isBack = async () => (await demo.cache('p1')).state === 'active' || undefined
+        assert.ok(await poll(hangGuardMs, 500, isBack), 'the cache is opened again')
+        await warm(uri, read(2))
+      }
       await shoal('cache', 'remove')
     } finally {
       await disk.end()

@@ -1,5 +1,5 @@
 //! The life cycle of this peer's read cache (docs/internals/read-cache.md). [`ReadCache`] adds, opens and
-//! removes its device, lends it to the I/O threads, and withdraws it after an error.
+//! removes its device, lends it to the I/O threads, and after an error withdraws it and later opens it again, empty.
 //!
 //! A device is labelled before `cache.json` lists it, and a listed device is written only if it still has
 //! that label. Worker threads do everything that blocks.
@@ -18,8 +18,8 @@ use shoal_meta::hex::Hex;
 use shoal_meta::state::{DiskClass, Severity};
 use shoal_offline::describe;
 use shoal_store::Probe;
-use shoal_types::BLOCK_BYTES;
 use shoal_types::buffer::AlignedBuf;
+use shoal_types::{BLOCK_BYTES, Backoff};
 use tracing::{error, warn};
 
 use super::media::{self, cannot};
@@ -27,7 +27,7 @@ use super::store_entry::Medium;
 use super::{DiskEvent, Stores};
 use crate::disk::{DiskFile, cache_label, probe_disk};
 use crate::metrics::Exposition;
-use crate::os::random;
+use crate::os::{clock, random};
 use crate::supervisor::errors::{io_error, no_cluster};
 use crate::supervisor::peer_files::CacheFile;
 use crate::supervisor::{Context, Event, EventSender, Followup};
@@ -40,6 +40,10 @@ const MEMORY_SHARE: u64 = 16;
 /// How long the I/O threads may take to finish their commands on a withdrawn device.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The delay before a device that has failed is opened again.
+const RETRY_MS: Backoff = Backoff { first: 30_000, max: 3_600_000 };
+/// A device that takes longer to open counts as failed until it responds.
+const OPEN_MS_MAX: u64 = 30_000;
 const THREAD_NAME: &str = "read-cache";
 
 /// An open device and its figures.
@@ -51,7 +55,7 @@ pub struct Opened {
 
 /// The results of the worker threads.
 pub enum CacheEvent {
-    /// The device of `cache.json` was opened at the start.
+    /// The device of `cache.json` was opened, at the start or after a failure.
     Opened { file: CacheFile, result: Result<Opened, ControlError> },
     /// A new device was labelled and opened.
     Added { file: CacheFile, result: Result<Opened, ControlError>, to: Responder<LocalCache> },
@@ -74,11 +78,15 @@ pub struct ReadCache {
     context: Rc<Context>,
     listed: Option<(CacheFile, Stage)>,
     is_adding: bool,
+    /// When a worker began to open the listed device, until it has finished.
+    opening_since_ms: Option<u64>,
+    /// The number of recent failures, and the time of the last.
+    failures: (u32, u64),
 }
 
 impl ReadCache {
     pub(super) fn new(context: Rc<Context>) -> Self {
-        Self { context, listed: None, is_adding: false }
+        Self { context, listed: None, is_adding: false, opening_since_ms: None, failures: (0, 0) }
     }
 
     /// Begins to open the listed device when the process starts.
@@ -92,6 +100,11 @@ impl ReadCache {
             }
         };
         self.listed = Some((file.clone(), Stage::Opening));
+        self.begin_opening(file);
+    }
+
+    fn begin_opening(&mut self, file: CacheFile) {
+        self.opening_since_ms = Some(clock::now_ms());
         let memory = self.context.machine_memory;
         self.context
             .spawn(THREAD_NAME, move || CacheEvent::Opened { result: open(&file, memory), file });
@@ -135,12 +148,24 @@ impl ReadCache {
     pub(super) fn handle(&mut self, event: CacheEvent) {
         match event {
             CacheEvent::Opened { file, result } => {
-                // The cache may have been removed meanwhile.
-                if self.listed.as_ref().is_some_and(|(listed, _)| *listed == file) {
-                    match result {
-                        Ok(opened) => self.activate(file, opened),
-                        Err(error) => self.disable(file, error.message),
+                self.opening_since_ms = None;
+                match (&self.listed, result) {
+                    // The cache has been removed or replaced meanwhile, or is being replaced.
+                    (listed, result)
+                        if self.is_adding || listed.as_ref().is_none_or(|l| l.0 != file) =>
+                    {
+                        self.context.spawn(THREAD_NAME, move || {
+                            drop(result);
+                            Followup::None
+                        });
                     }
+                    (_, Ok(opened)) => self.activate(file, opened),
+                    // The event and the status keep the first cause.
+                    (Some((_, Stage::Failed { .. })), Err(error)) => {
+                        warn!(error = error.message, "failed to reopen the read cache");
+                        self.count_failure();
+                    }
+                    (_, Err(error)) => self.disable(file, error.message),
                 }
             }
             CacheEvent::Added { file, result, to } => {
@@ -160,13 +185,32 @@ impl ReadCache {
         self.listed = Some((file, Stage::Active(opened)));
     }
 
-    /// Withdraws a device that an I/O thread has disabled.
+    /// Withdraws a device that an I/O thread has disabled, and opens it again after a backoff.
     pub(super) fn tick(&mut self) {
-        if let Some((file, Stage::Active(opened))) = &self.listed
-            && let Some(reason) = opened.device.failure()
-        {
-            self.disable(file.clone(), reason.to_owned());
+        let Some((file, stage)) = &self.listed else { return };
+        let (now_ms, (failures, failed_ms)) = (clock::now_ms(), self.failures);
+        match (stage, self.opening_since_ms) {
+            (Stage::Active(opened), _) => {
+                if let Some(reason) = opened.device.failure() {
+                    self.disable(file.clone(), reason.to_owned());
+                }
+            }
+            (Stage::Opening, Some(since_ms)) if now_ms >= since_ms + OPEN_MS_MAX => {
+                self.disable(file.clone(), "it does not respond".to_owned());
+            }
+            (Stage::Failed { .. }, None)
+                if !self.is_adding && now_ms >= failed_ms + RETRY_MS.delay(failures - 1) =>
+            {
+                self.begin_opening(file.clone());
+            }
+            _ => {}
         }
+    }
+
+    fn count_failure(&mut self) {
+        let (now_ms, (failures, failed_ms)) = (clock::now_ms(), self.failures);
+        let is_recent = now_ms < failed_ms + RETRY_MS.delay(failures) + RETRY_MS.max;
+        self.failures = (if is_recent { failures + 1 } else { 1 }, now_ms);
     }
 
     fn disable(&mut self, file: CacheFile, reason: String) {
@@ -176,6 +220,7 @@ impl ReadCache {
             let subject = format!("peer {}", peer.0);
             self.context.record_event(Severity::Warn, "cache_failed", message, subject);
         }
+        self.count_failure();
         self.close();
         self.listed = Some((file, Stage::Failed { reason }));
     }
