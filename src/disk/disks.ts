@@ -180,14 +180,17 @@ export class Disks {
   }
 
   /**
-   * Formats a local block device or file and adds it to the cluster.
+   * Formats a local block device or file and adds it to the cluster. At the path of a disk that does
+   * not open, it repeats the attempt with `existing`, and otherwise rebuilds the disk on a blank drive.
    * @throws ShoalError `bad_request` or `not_found` for an unusable path or size; `exists` if it is
    *   already a disk of this peer; `refused` if it holds data, overlaps a disk or lies on a
    *   volume, or if this peer needs a zone; `busy` if it is in use.
    */
   async add(wanted: NewDisk): Promise<DiskView> {
-    // That override is also for a disk of this peer that stays closed.
-    if (!wanted.existing || !wanted.allow_data_loss) await this.#refuseOwnDisk(wanted.path)
+    const own = (await this.#local()).find(disk => disk.path === wanted.path)
+    if (own && notServingStates.includes(own.state) && isPlain(wanted))
+      return this.#reopen(own, wanted)
+    await this.#refuseOwnDisk(wanted.path)
     requireZone(await this.#cluster.state(0), this.#init.selfId())
     const stats = await statDisk(wanted.path)
     if (stats && !stats.isFile() && !stats.isBlockDevice()) throw notADisk(wanted.path, stats)
@@ -225,6 +228,25 @@ export class Disks {
       await this.#cluster.propose({ type: 'set_disk_labels', disk: added.disk_id, labels })
     this.#cluster.invalidate()
     return this.show(added.disk_id)
+  }
+
+  /** The data process formats nothing but a blank drive, and only without `existing`. */
+  async #reopen({ disk_id: id, path }: LocalDisk, wanted: NewDisk): Promise<DiskView> {
+    const existing = wanted.existing === true
+    if (!existing) await this.#checkBacking(path)
+    const { class: diskClass } = findDisk(await this.#cluster.state(), id)
+    const consent = wanted.allow_data_loss && { allow_data_loss: true }
+    const request = { path, size: null, class: diskClass, wipe: false, existing, ...consent }
+    await this.#cluster.data.request('disk.add', request).catch(thrown => {
+      const { code, message } = toShoalError(thrown)
+      if (code === 'io') throw doesNotOpen(id, message)
+      if (code !== 'exists') throw thrown
+      throw new ShoalError('exists', `${path} is already a disk of this peer`, {
+        next: `shoal disk show ${id}; to open it again now: shoal disk add ${shellQuote(path)} --existing`,
+      })
+    })
+    this.#cluster.invalidate()
+    return this.show(id)
   }
 
   /**
@@ -312,12 +334,8 @@ export class Disks {
       ...(allow_data_loss && { allow_data_loss }),
     })
     const added = await adding.catch(thrown => {
-      if (known && thrown instanceof ShoalError && thrown.code === 'io') {
-        throw new ShoalError('io', `disk ${known.id} does not open on this peer`, {
-          why: thrown.message,
-          next: `shoal disk show ${known.id}`,
-        })
-      }
+      if (known && thrown instanceof ShoalError && thrown.code === 'io')
+        throw doesNotOpen(known.id, thrown.message)
       if (!(thrown instanceof ShoalError) || thrown.data?.code !== 'in_use') throw thrown
       throw new ShoalError('busy', thrown.message, {
         why: 'a disk can be adopted only while it or its peer is down; this may be a copy of it',
@@ -521,7 +539,7 @@ function diskView(known: ViewContext, disk: DiskRecord): DiskView {
     reserve: disk.reserve_bytes,
     fill_factor: disk.fill_factor / 1024,
     state: stateOf(disk, here),
-    reason: here ? localReason(here) : unlisted(known.whyUnlisted(disk.peer)),
+    reason: here ? (here.reason ?? null) : unlisted(known.whyUnlisted(disk.peer)),
     write_us: (here ? here.stats.write_us : writes.get(disk.id)) || null,
     scrubbed_at: scrubbedMs === null ? null : new Date(scrubbedMs).toISOString(),
     groups,
@@ -531,9 +549,16 @@ function diskView(known: ViewContext, disk: DiskRecord): DiskView {
   }
 }
 
-function localReason({ state, reason }: LocalDisk): string | null {
-  if (state !== 'fenced') return reason ?? null
-  return `${reason}; once the cause is repaired, restart the daemon, or else replace the disk`
+/** A disk keeps its class, its log device and its encryption when it is opened again or rebuilt. */
+function isPlain({ size, class: diskClass, log, encrypt, wipe }: NewDisk): boolean {
+  return size === null && diskClass === null && log === undefined && !encrypt && !wipe
+}
+
+function doesNotOpen(id: number, why: string): ShoalError {
+  return new ShoalError('io', `disk ${id} does not open on this peer`, {
+    why,
+    next: `shoal disk show ${id}`,
+  })
 }
 
 function unlisted(why: string | null): string | null {

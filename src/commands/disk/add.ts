@@ -49,7 +49,7 @@ export default class DiskAdd extends ChangeCommand {
     wipe: Flags.boolean({ description: 'destroy any existing contents', default: false }),
     existing: Flags.boolean({
       description:
-        'keep the data on the disk: it comes from a peer that is down, or its path has changed',
+        'keep the data on the disk: it comes from a peer that is down, its path has changed, or it has failed and is to be tried again now',
       default: false,
       exclusive: ['wipe', 'size', 'log', 'class', 'encrypt', 'dry-run'],
     }),

@@ -1,9 +1,11 @@
 // Flips bits on the disks of a cluster. Scrubs and client reads must detect the corrupt blocks and
 // repair them from other replicas, and must report the blocks that have no good replica.
+import { statSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Damage } from '../../../src/services/cluster/health/lost-blocks.ts'
 import { before } from '../../helpers/before.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { ScrubbedCluster } from '../../helpers/cluster/scrubbed-cluster.ts'
 import { flipBits } from '../../helpers/faults/disk-corruption.ts'
 
@@ -58,6 +60,15 @@ test('blocks that are corrupt on every replica are reported as lost until overwr
   await demo.json('p1', 'volume', 'scrub', volume, '--wait')
   assert.equal((await demo.json<Damage>('p1', 'volume', 'show', volume, '--damage')).ranges, [])
   await demo.readBack()
+})
+
+test('a disk that is erased while it serves is noticed and rebuilt', async () => {
+  const { path } = await demo.diskOf('p3')
+  await tool('fallocate', '--punch-hole', '--length', `${statSync(path).size}`, path)
+  await demo.waitForEvent('store_rebuilt')
+  await demo.waitHealthy()
+  const found = await demo.scrubVolume('p3')
+  assert.equal([found.blocks, found.bad], [filledBlocks, 0])
 })
 
 test('the scrub of a clone reads the blocks that it inherits', async () => {

@@ -15,7 +15,7 @@ export function removedDriveFindings(state: ClusterState, removed: ReadonlySet<n
         health: 'warn',
         code: 'drive_removed',
         message: `a drive of disk ${disk.id} (${disk.path}) on ${peer} was removed or has died`,
-        next: `reconnect it and restart the daemon on ${peer}; if it is permanently lost: ${writeOff}`,
+        next: `reconnect it on ${peer}, and the disk returns by itself; if it is permanently lost: ${writeOff}`,
         about: [`disk ${disk.id}`],
       }
     })

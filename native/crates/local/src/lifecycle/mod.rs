@@ -6,6 +6,7 @@ mod departure;
 mod lost_store;
 mod purges;
 mod registration;
+mod reopening;
 mod resyncs;
 mod unsaved_layers;
 
@@ -16,6 +17,7 @@ pub use registration::{
     FoundStore, Refusal, Registration, RegistrationInput, RegistrationStep, Restrictions,
     StateOnDisk,
 };
+pub use reopening::{Obstacle, Reopening};
 pub use resyncs::{Resync, ResyncAction, ResyncInput, ResyncRequest, Resyncs};
 
 #[cfg(test)]

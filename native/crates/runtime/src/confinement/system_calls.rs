@@ -21,7 +21,7 @@ const ALLOWED: &[c_long] = &[
     // Descriptors and files.
     SYS_close, SYS_dup, SYS_dup3, SYS_eventfd2, SYS_faccessat, SYS_faccessat2, SYS_fallocate, SYS_fcntl,
     SYS_fdatasync, SYS_flock, SYS_fstat, SYS_fstatfs, SYS_fsync, SYS_ftruncate, SYS_getcwd, SYS_getdents64,
-    SYS_io_uring_enter, SYS_io_uring_setup,
+    SYS_fadvise64, SYS_io_uring_enter, SYS_io_uring_setup,
     SYS_linkat, SYS_lseek, SYS_mkdirat, SYS_newfstatat, SYS_openat, SYS_pipe2, SYS_ppoll,
     SYS_pread64, SYS_preadv, SYS_preadv2, SYS_pselect6, SYS_pwrite64, SYS_pwritev, SYS_pwritev2, SYS_read,
     SYS_readlinkat, SYS_readv, SYS_renameat2, SYS_statfs, SYS_statx, SYS_unlinkat, SYS_write,
@@ -52,8 +52,8 @@ const ALLOWED_OLDER: &[c_long] = &[
 #[cfg(target_arch = "aarch64")]
 const ALLOWED_OLDER: &[c_long] = &[38];
 
-/// `BLKDISCARD` and `BLKGETSIZE64` of linux/fs.h.
-const BLOCK_IOCTLS: [u32; 2] = [0x1277, 0x8008_1272];
+/// `BLKDISCARD`, `BLKGETSIZE64` and `BLKGETDISKSEQ` of linux/fs.h.
+const BLOCK_IOCTLS: [u32; 3] = [0x1277, 0x8008_1272, 0x8008_1280];
 /// Stands for `SECCOMP_RET_USER_NOTIF`, which the library lacks, until the filter is compiled.
 const NOTIFY: SeccompAction = SeccompAction::Trace(0);
 const REFUSE: SeccompAction = SeccompAction::Errno(ENOSYS as u32);

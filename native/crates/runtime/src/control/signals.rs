@@ -54,7 +54,9 @@ impl Termination {
                 }
                 // A process that is not confined runs `partx` itself.
                 if crate::broker::is_used() {
-                    break tracing::error!("the broker or the cleanup process has exited; shutting down");
+                    break tracing::error!(
+                        "the broker or the cleanup process has exited; shutting down"
+                    );
                 }
             }
             let params = json!({ "deadline_ms": SHUTDOWN_TIMEOUT_MS });

@@ -55,8 +55,8 @@ use tracing::warn;
 
 pub use context::Context;
 use devices::Devices;
+use disks::{Cause, Disks, Resyncs};
 pub use disks::{DEFAULT_MEMORY_BYTES, StoreDirectory};
-use disks::{Disks, Resyncs};
 use event::Followup;
 pub use event::{Event, EventSender, event_channel};
 use gateways::Gateways;
@@ -474,19 +474,12 @@ impl Supervisor {
             StoreNotice::Failing { read_errors, bad_blocks } => {
                 self.integrity.on_disk_failing(disk, read_errors, bad_blocks);
             }
-            StoreNotice::Fenced => self.on_store_fenced(disk, "a log write or sync failed"),
-            StoreNotice::Shrunk(shrinkage) => {
-                self.integrity.cancel_checks(disk);
-                self.disks.on_shrunk(disk, shrinkage);
+            StoreNotice::Fenced(fault) => {
+                self.disks.on_fenced(disk, Cause::Fault(fault), &mut self.integrity);
             }
-            StoreNotice::Lost { error } => {
-                self.on_store_fenced(disk, &format!("the store cannot continue: {error:?}"));
+            StoreNotice::Shrunk(shrinkage) => {
+                self.disks.on_fenced(disk, Cause::Shrunk(shrinkage), &mut self.integrity);
             }
         }
-    }
-
-    fn on_store_fenced(&mut self, disk: DiskId, reason: &str) {
-        self.integrity.cancel_checks(disk);
-        self.disks.on_fenced(disk, reason);
     }
 }

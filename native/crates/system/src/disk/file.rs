@@ -3,7 +3,7 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
@@ -28,6 +28,13 @@ pub enum DiskKind {
     Raw,
     /// A regular file.
     File,
+}
+
+/// Identifies a block device until the next boot. A drive that is connected again gets another ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeviceId {
+    number: u64,
+    sequence: u64,
 }
 
 /// A device that has become smaller than its store.
@@ -170,6 +177,34 @@ impl DiskFile {
         // SAFETY: the ioctl reads two u64.
         let status = unsafe { libc::ioctl(self.fd(), BLKDISCARD, &[offset, len]) };
         if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    }
+
+    /// Returns the identity of a block device, or `None` for a file.
+    pub fn device_id(&self) -> Option<DeviceId> {
+        /// `_IOR(0x12, 128, __u64)`, linux/fs.h.
+        const BLKGETDISKSEQ: libc::c_ulong = 0x8008_1280;
+        let mut sequence = 0_u64;
+        // SAFETY: the ioctl writes one u64.
+        let is_known = self.kind == DiskKind::Raw
+            && unsafe { libc::ioctl(self.fd(), BLKGETDISKSEQ, &mut sequence) } == 0;
+        is_known.then(|| Some(DeviceId { number: self.file.metadata().ok()?.rdev(), sequence }))?
+    }
+
+    /// Makes later reads come from the medium, also of the log device. After a failed write-back, the page
+    /// cache keeps data that the medium lacks, and considers it clean. Blocks.
+    ///
+    /// # Errors
+    /// The error of a system call.
+    pub fn drop_cached(&self) -> io::Result<()> {
+        if !self.direct {
+            self.file.sync_data()?;
+            // SAFETY: posix_fadvise takes no pointers.
+            match unsafe { libc::posix_fadvise(self.fd(), 0, 0, libc::POSIX_FADV_DONTNEED) } {
+                0 => {}
+                errno => return Err(io::Error::from_raw_os_error(errno)),
+            }
+        }
+        self.log.as_ref().map_or(Ok(()), |log| log.drop_cached())
     }
 
     /// Returns the descriptor for io_uring submissions. It is valid as long as `self`.

@@ -8,6 +8,6 @@ pub mod port;
 mod prepare;
 
 pub use access::open_for_confined;
-pub use file::{DiskFile, DiskKind, Shrinkage};
+pub use file::{DeviceId, DiskFile, DiskKind, Shrinkage};
 pub use prepare::{allocate_file, missing_space, prepare_file, probe_disk};
 pub use shoal_store::DiskCipher;

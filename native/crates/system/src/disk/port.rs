@@ -35,6 +35,12 @@ pub enum DiskOp {
 }
 
 impl DiskOp {
+    /// Returns the ID that the store gave the command.
+    pub fn id(&self) -> IoId {
+        let (Self::Read { id, .. } | Self::Write { id, .. } | Self::Sync { id }) = self;
+        *id
+    }
+
     /// Returns whether a completion with `result` means that the whole command has succeeded.
     pub fn has_succeeded(&self, result: i32) -> bool {
         match self {

@@ -5,33 +5,20 @@
 //! A replaced disk may reappear next to its replacement, with the same identity. The one whose log
 //! reaches the recorded position has the newest data, and the other one is left unchanged.
 
-use std::collections::HashMap;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::channel;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
-use std::time::Duration;
 
 use shoal_meta::state::ClusterState;
-use shoal_store::{Budget, Identity, Probe};
+use shoal_store::{Budget, Identity};
 use shoal_types::DiskId;
 use shoal_types::cipher::Cipher;
 
 use super::DiskEvent;
-use super::store_entry::Retry;
+use super::outage::Symptom;
+use super::signatures::{self, BlockDevice, Content, block_devices};
 use super::store_startup::{OpenError, recover};
-use crate::disk::{DiskFile, probe_disk};
 use crate::ring::mailbox;
 
-const BLOCK_DEVICES: &str = "/sys/class/block";
-/// The name prefixes of devices that are never read. Reading one of Shoal's own volumes could wait
-/// for the very store that is being located. The others have stable names or are built on other
-/// devices.
-const SKIPPED: &[&str] = &["ublkb", "nbd", "zram", "ram", "loop", "dm-", "md", "sr", "fd"];
-/// A device that does not respond within this time is assumed to hold no store.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest interval between two checks for added or removed block devices.
 const HOTPLUG_POLL_MS: u64 = 2_000;
 
@@ -39,6 +26,8 @@ const HOTPLUG_POLL_MS: u64 = 2_000;
 /// that could not be read.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum DiscoveryError {
+    #[error("{} does not respond", .0.display())]
+    Hung(PathBuf),
     #[error(
         "its store is on {}: disconnect the one that is a copy{}",
         join_paths(.paths),
@@ -51,6 +40,12 @@ pub(super) enum DiscoveryError {
         join_errors(.unreadable)
     )]
     AllOutdated { paths: Vec<PathBuf>, unreadable: Vec<String> },
+}
+
+impl DiscoveryError {
+    pub fn symptom(&self) -> Symptom {
+        if matches!(self, Self::Hung(_)) { Symptom::Hung } else { Symptom::Other }
+    }
 }
 
 fn join_paths(paths: &[PathBuf]) -> String {
@@ -70,17 +65,20 @@ pub(super) struct DiskSearch {
     pub last_path: PathBuf,
     /// The paths of all of this peer's disks. Disks that are files are found only through these.
     pub known_paths: Vec<PathBuf>,
-    pub cache: ScanCache,
 }
 
 impl DiskSearch {
     /// Returns the path of the store. If it is found nowhere, this is the last path, so that the
-    /// attempt to open it reports what is wrong.
+    /// attempt to open it reports what is wrong, unless that would hang.
     pub fn locate(&self) -> Result<PathBuf, DiscoveryError> {
-        if holds(&self.last_path, &self.identity) {
+        let at_last_path = signatures::content_of(&self.last_path);
+        if self.is_own(at_last_path) {
             return Ok(self.last_path.clone());
         }
         match &self.find_all()[..] {
+            [] if at_last_path == Content::Hung => {
+                Err(DiscoveryError::Hung(self.last_path.clone()))
+            }
             [] => Ok(self.last_path.clone()),
             [path] => Ok(path.clone()),
             paths => {
@@ -98,9 +96,14 @@ impl DiskSearch {
     }
 
     fn find_all(&self) -> Vec<PathBuf> {
-        let mut paths = self.cache.paths_of(&self.identity, &self.known_paths);
-        paths.retain(|path| holds(path, &self.identity));
+        let mut paths = signatures::scan(&self.known_paths, false, |found| self.is_own(found));
+        paths.retain(|path| self.is_own(signatures::content_of(path)));
+        paths.sort();
         paths
+    }
+
+    fn is_own(&self, content: Content) -> bool {
+        matches!(content, Content::Store(found) if is_same_store(&found, &self.identity))
     }
 }
 
@@ -120,7 +123,7 @@ impl Duplicates {
         match self.newest() {
             Ok(path) => DiskEvent::DuplicatesResolved { disk, path },
             Err(error) => {
-                DiskEvent::Lost { disk, reason: error.to_string(), retry: Retry::AfterHotplug }
+                DiskEvent::Lost { disk, reason: error.to_string(), symptom: error.symptom() }
             }
         }
     }
@@ -146,77 +149,10 @@ impl Duplicates {
 
 fn log_end(path: &Path, store: &Identity, cipher: Option<Cipher>) -> Result<u64, OpenError> {
     let failed =
-        |error: io::Error| OpenError::Failed { reason: error.to_string(), retry: Retry::Soon };
+        |error: io::Error| OpenError::Failed { reason: error.to_string(), symptom: Symptom::Other };
     let (_sender, inbox) = mailbox::<()>().map_err(failed)?;
     let recovered = recover(path, store, cipher, Budget::default(), inbox.wake_fd())?;
     Ok(recovered.found.log_position())
-}
-
-/// The superblocks of this machine's disks, shared by all searches.
-#[derive(Clone, Default)]
-pub(super) struct ScanCache(Arc<Mutex<Scan>>);
-
-#[derive(Default)]
-struct Scan {
-    paths: Vec<PathBuf>,
-    found: Vec<(PathBuf, Identity)>,
-}
-
-impl ScanCache {
-    /// The disks are read again only if the set of paths has changed.
-    fn paths_of(&self, store: &Identity, known_paths: &[PathBuf]) -> Vec<PathBuf> {
-        let mut scan = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut paths: Vec<PathBuf> = known_paths.iter().cloned().chain(block_devices()).collect();
-        paths.sort();
-        paths.dedup();
-        if scan.paths != paths {
-            *scan = Scan { found: read_identities(&paths, store_on), paths };
-        }
-        let matches = scan.found.iter().filter(|(_, found)| is_same_store(found, store));
-        matches.map(|(path, _)| path.clone()).collect()
-    }
-}
-
-fn store_on(found: Probe) -> Option<Identity> {
-    if let Probe::Shoal(store) = found { Some(store.identity) } else { None }
-}
-
-/// Returns the disks in whose contents `select` finds an identity. Each is read on its own thread, so
-/// that a stalled disk does not delay the others.
-pub(super) fn read_identities(
-    paths: &[PathBuf],
-    select: fn(Probe) -> Option<Identity>,
-) -> Vec<(PathBuf, Identity)> {
-    let (sender, results) = channel();
-    for path in paths.iter().cloned() {
-        let sender = sender.clone();
-        thread::spawn(move || {
-            if let (Ok(device), Ok(Some(identity))) = (device_id(&path), probe(&path).map(select)) {
-                // The scan may have timed out.
-                let _ = sender.send((device, path, identity));
-            }
-        });
-    }
-    drop(sender);
-    // Several paths may lead to the same disk.
-    let mut found = HashMap::new();
-    while let Ok((device, path, identity)) = results.recv_timeout(PROBE_TIMEOUT) {
-        found.entry(device).or_insert((path, identity));
-    }
-    found.into_values().collect()
-}
-
-fn device_id(path: &Path) -> io::Result<(u64, u64)> {
-    let node = std::fs::metadata(path)?;
-    Ok(if node.rdev() == 0 { (node.dev(), node.ino()) } else { (node.rdev(), 0) })
-}
-
-pub(super) fn probe(path: &Path) -> io::Result<Probe> {
-    probe_disk(&DiskFile::open_read_only(path)?)
-}
-
-fn holds(path: &Path, store: &Identity) -> bool {
-    matches!(probe(path), Ok(Probe::Shoal(found)) if is_same_store(&found.identity, store))
 }
 
 /// Compares two identities. The incarnation is ignored: it only records when a store was formatted.
@@ -236,45 +172,24 @@ pub(super) fn identity_of(state: &ClusterState, disk: DiskId) -> Option<Identity
     })
 }
 
-/// Lists the disks and partitions that no other block device is built on.
-pub(super) fn block_devices() -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(BLOCK_DEVICES).into_iter().flatten().flatten();
-    let has_no_holders = |device: &Path| {
-        std::fs::read_dir(device.join("holders")).is_ok_and(|mut holders| holders.next().is_none())
-    };
-    let mut devices: Vec<PathBuf> = entries
-        .filter(|entry| has_no_holders(&entry.path()))
-        .filter_map(|entry| entry.file_name().into_string().ok())
-        .filter(|name| !SKIPPED.iter().any(|prefix| name.starts_with(prefix)))
-        // sysfs writes a slash in a device name as `!`.
-        .map(|name| Path::new("/dev").join(name.replace('!', "/")))
-        .collect();
-    devices.sort();
-    devices
-}
-
 /// Detects that block devices were added or removed.
 pub(super) struct HotplugWatch {
-    devices: Vec<PathBuf>,
+    devices: Vec<BlockDevice>,
     polled_ms: u64,
-    changed_ms: u64,
 }
 
 impl HotplugWatch {
     pub fn new() -> Self {
-        Self { devices: block_devices(), polled_ms: 0, changed_ms: 0 }
+        Self { devices: block_devices(), polled_ms: 0 }
     }
 
-    /// Returns when a change was last seen, in milliseconds on the boot clock, or 0 if never.
-    pub fn poll(&mut self, now_ms: u64) -> u64 {
-        if now_ms >= self.polled_ms + HOTPLUG_POLL_MS {
-            self.polled_ms = now_ms;
-            let before = std::mem::replace(&mut self.devices, block_devices());
-            if before != self.devices {
-                self.changed_ms = now_ms;
-            }
+    /// Returns whether the devices have changed since the last time that it did.
+    pub fn poll(&mut self, now_ms: u64) -> bool {
+        if now_ms < self.polled_ms + HOTPLUG_POLL_MS {
+            return false;
         }
-        self.changed_ms
+        self.polled_ms = now_ms;
+        std::mem::replace(&mut self.devices, block_devices()) != self.devices
     }
 }
 
@@ -304,15 +219,8 @@ mod tests {
 
     fn find(disk: u64, path: &Path, listed: &[&PathBuf]) -> Result<PathBuf, DiscoveryError> {
         let known_paths = listed.iter().map(|path| path.to_path_buf()).collect();
-        let cache = ScanCache::default();
-        DiskSearch {
-            identity: store(disk),
-            cipher: None,
-            last_path: path.to_owned(),
-            known_paths,
-            cache,
-        }
-        .locate()
+        DiskSearch { identity: store(disk), cipher: None, last_path: path.to_owned(), known_paths }
+            .locate()
     }
 
     #[test]

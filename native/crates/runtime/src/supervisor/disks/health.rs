@@ -5,16 +5,14 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use shoal_control::Event as ControlEvent;
-use shoal_control::event::StoreChange;
 use shoal_control::reply::StoreStatus;
 use shoal_engine::head::ReportReason;
 use shoal_meta::local;
 use shoal_meta::state::{ClusterState, Severity};
 use shoal_types::DiskId;
 
+use super::outage::Cause;
 use super::{DiskEvent, Stores};
-use crate::disk::Shrinkage;
 use crate::os::clock;
 use crate::supervisor::Context;
 
@@ -61,7 +59,7 @@ impl HealthMonitor {
 
     /// The disk is evicted wherever other replicas serve. It keeps serving reads of the rest.
     pub fn on_backing_full(&mut self, disk: DiskId, is_full: bool, stores: &mut Stores) {
-        let Some(entry) = stores.get_mut(disk) else { return };
+        let Some(entry) = stores.get_mut(disk).filter(|entry| !entry.is_fenced()) else { return };
         entry.set_backing_full(is_full);
         self.context.broadcast_store_state(disk, entry.status());
         if is_full {
@@ -72,27 +70,14 @@ impl HealthMonitor {
         self.reconcile(stores);
     }
 
-    /// The store's thread and the periodic check may both find the same shrinkage.
-    pub fn on_shrunk(&mut self, disk: DiskId, shrinkage: Shrinkage, stores: &mut Stores) {
-        if stores.get_mut(disk).is_some_and(|entry| entry.set_shrunk(shrinkage)) {
-            self.on_fenced(disk, &shrinkage.to_string(), stores);
+    pub fn on_fenced(&mut self, disk: DiskId, cause: Cause, stores: &mut Stores) {
+        if !stores.close_fenced(disk, cause) {
+            return;
         }
-    }
-
-    pub fn on_fenced(&mut self, disk: DiskId, reason: &str, stores: &mut Stores) {
-        if let Some(entry) = stores.get_mut(disk) {
-            entry.set_fenced(reason);
-        }
-        let change = StoreChange {
-            disk_id: disk,
-            state: StoreStatus::Fenced,
-            reason: Some(reason.to_string()),
-        };
-        self.context.broadcast(&ControlEvent::StoreChanged(change));
-        let message = format!("{disk} is out: {reason}; check the disk and any log device it has");
-        self.context.record_disk_event(disk, Severity::Error, "store_fenced", message);
         self.context.meta.report(disk, ReportReason::StoreFenced);
         self.set_down(disk, true);
+        let message = format!("{disk} is out until its store can be reopened: {cause}");
+        self.context.record_disk_event(disk, Severity::Error, "store_fenced", message);
     }
 
     /// Suspends the slow disks that the leader has evicted, and resumes those whose backoff ended.

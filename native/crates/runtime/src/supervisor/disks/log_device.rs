@@ -4,24 +4,16 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use shoal_control::{ControlError, ErrorCode};
 use shoal_store::layout::{CELL_BYTES, Layout};
 use shoal_store::{Identity, Probe, Superblock};
 
-use super::discovery::{block_devices, is_same_store, probe, read_identities};
+use super::discovery::is_same_store;
 use super::media::{cannot, refusal};
+use super::outage::Symptom;
+use super::signatures::{self, Content};
 use crate::disk::{DiskFile, probe_disk};
-
-/// The block devices at the last scan, and the labels on them. A store whose log device is missing
-/// is retried every few seconds, which must not read all disks each time.
-static LAST_SCAN: Mutex<Scan> = Mutex::new(Scan { paths: Vec::new(), labels: Vec::new() });
-
-struct Scan {
-    paths: Vec<PathBuf>,
-    labels: Vec<(PathBuf, Identity)>,
-}
 
 /// Why the log device of a store could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -34,6 +26,18 @@ pub(super) enum LogError {
     Missing(PathBuf),
     #[error("cannot open its log device {}: {error}", path.display())]
     Open { path: PathBuf, error: io::Error },
+    #[error("its log device {} does not respond", .0.display())]
+    Hung(PathBuf),
+}
+
+impl LogError {
+    pub fn symptom(&self) -> Symptom {
+        match self {
+            Self::Missing(_) => Symptom::LogMissing,
+            Self::Open { .. } => Symptom::Other,
+            Self::Hung(_) => Symptom::Hung,
+        }
+    }
 }
 
 /// Returns the path of the log device that the store on `disk` was formatted with; `None` if it has
@@ -44,27 +48,32 @@ pub(super) fn locate(disk: &DiskFile, path: &Path) -> Result<Option<PathBuf>, Lo
     if store.layout.pages.is_none() {
         return Ok(None);
     }
-    let is_own = |path: &PathBuf| matches!(probe(path), Ok(Probe::Log(owner)) if is_same_store(&owner, &store.identity));
     let copies = [0, disk.size - CELL_BYTES].map(|offset| disk.read_cell(offset).ok());
     let hints: Vec<_> = copies.iter().flatten().filter_map(|c| Superblock::log_path(c)).collect();
     let moved = hints.iter().filter_map(|hint| Some(path.with_file_name(hint.file_name()?)));
-    let moved = moved.filter(|sibling| sibling.is_file());
-    let hinted = hints.iter().cloned().chain(moved).find(is_own);
-    let found = hinted.or_else(|| scan(&store.identity, false).filter(is_own));
-    found.map(Some).ok_or_else(|| LogError::Missing(hints.into_iter().next().unwrap_or_default()))
+    let mut hung = None;
+    let mut is_own = |path: &PathBuf| {
+        let content = signatures::content_of(path);
+        if content == Content::Hung {
+            hung.get_or_insert_with(|| path.clone());
+        }
+        is_log_of(&store.identity, content)
+    };
+    let hinted = hints.iter().cloned().chain(moved.filter(|one| one.is_file())).find(&mut is_own);
+    match (hinted.or_else(|| scan(&store.identity, false).filter(is_own)), hung) {
+        (Some(found), _) => Ok(Some(found)),
+        (None, Some(hung)) => Err(LogError::Hung(hung)),
+        (None, None) => Err(LogError::Missing(hints.into_iter().next().unwrap_or_default())),
+    }
 }
 
-/// Searches the block devices for the log device of a store. Without `is_fresh`, they are read only
-/// if one was added or removed since the last search.
+fn is_log_of(store: &Identity, content: Content) -> bool {
+    matches!(content, Content::Log(owner) if is_same_store(&owner, store))
+}
+
+/// Searches the block devices for the log device of a store. Without `is_fresh`, only new ones are read.
 pub(super) fn scan(store: &Identity, is_fresh: bool) -> Option<PathBuf> {
-    let mut last = LAST_SCAN.lock().unwrap_or_else(PoisonError::into_inner);
-    let paths = block_devices();
-    if is_fresh || last.paths != paths {
-        let owner = |found| if let Probe::Log(owner) = found { Some(owner) } else { None };
-        let labels = read_identities(&paths, owner);
-        *last = Scan { paths, labels };
-    }
-    last.labels.iter().find(|(_, owner)| is_same_store(owner, store)).map(|(path, _)| path.clone())
+    signatures::scan(&[], is_fresh, |content| is_log_of(store, content)).pop()
 }
 
 /// Opens the log device at `path` exclusively, as that of `disk`.

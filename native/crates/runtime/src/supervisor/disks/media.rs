@@ -372,7 +372,7 @@ mod tests {
         let file = std::sync::Arc::new(DiskFile::open_read_only(&path).unwrap());
         let weak = std::sync::Arc::downgrade(&file);
         let sizes = Default::default();
-        let running = [Medium { identity: store(1), file: weak, sizes }];
+        let running = [Medium { identity: store(1), file: weak, device: None, sizes }];
         let refusal = |path| inspect(path, &running).err().map(|error| error.code);
         assert_eq!(refusal(&copy), Some(ErrorCode::Refused), "it cannot be distinguished yet");
         format(&path, None, store(1), None, 5_000).unwrap();

@@ -12,12 +12,14 @@ mod log_device;
 mod media;
 mod medium_watch;
 mod memory;
+mod outage;
 mod provisioning;
 mod purges;
 mod read_cache;
 mod resizing;
 mod resyncs;
 pub mod rollback_detection;
+mod signatures;
 mod state_backup;
 mod store_entry;
 mod store_startup;
@@ -39,25 +41,25 @@ use tracing::{error, info};
 
 use discovery::HotplugWatch;
 use health::HealthMonitor;
-use medium_watch::{MediumCheck, MediumFault, MediumWatch};
+use medium_watch::{MediumWatch, SizeCheck};
 pub use memory::DEFAULT_MEMORY_BYTES;
+pub use outage::Cause;
+use outage::Symptom;
 use provisioning::{ProvisionEvent, Provisioner};
 use purges::Purger;
 use read_cache::{CacheEvent, ReadCache};
 use resizing::{Resize, Resizes};
 pub use resyncs::Resyncs;
 use state_backup::StateBackup;
+use store_entry::Medium;
 pub use store_entry::StoreEntry;
-use store_entry::{Retry, StoreState};
 use store_startup::OpenedStore;
 pub use stores::{StoreDirectory, Stores};
 
 use super::Context;
 use super::context::ProposalResult;
 use super::startup_sync::StartupSync;
-use crate::disk::Shrinkage;
 use crate::os::clock;
-use crate::threads::store::StoreMessage;
 
 /// The messages from store threads, worker threads and consensus to [`Disks`].
 pub enum DiskEvent {
@@ -72,8 +74,10 @@ pub enum DiskEvent {
     Lost {
         disk: DiskId,
         reason: String,
-        retry: Retry,
+        symptom: Symptom,
     },
+    /// The thread of the store on this medium has ended.
+    Closed(Medium),
     /// The disk was found under another path.
     Moved {
         disk: DiskId,
@@ -118,7 +122,7 @@ pub enum DiskEvent {
     },
     /// The read barrier for the stores that wait for a state has ended, with success or not.
     StateConfirmed(bool),
-    MediumChecked(MediumCheck),
+    SizeChecked(SizeCheck),
     ResizeEnded(Box<Resize>),
     PurgeReported(PurgeReport),
     Provision(ProvisionEvent),
@@ -129,6 +133,8 @@ pub enum DiskEvent {
 pub trait StoreObserver {
     /// A store was opened. It remembers nothing that was sent to an earlier store of its disk.
     fn on_store_opened(&mut self, disk: DiskId);
+    /// A store has failed, and is being closed.
+    fn on_store_fenced(&mut self, disk: DiskId);
     /// A newly opened store has received its views and can take work.
     fn on_store_ready(&mut self, stores: &Stores);
 }
@@ -201,7 +207,8 @@ impl Disks {
                 self.report_size(disk, size_bytes);
             }
             DiskEvent::OpenFailed { disk, reason } => self.stores.on_failed(disk, reason),
-            DiskEvent::Lost { disk, reason, retry } => self.stores.on_lost(disk, reason, retry),
+            DiskEvent::Lost { disk, reason, symptom } => self.stores.on_lost(disk, reason, symptom),
+            DiskEvent::Closed(medium) => self.stores.on_closed(&medium),
             DiskEvent::Moved { disk, path } => self.stores.on_moved(disk, path),
             DiskEvent::DuplicatesResolved { disk, path } => {
                 info!(%disk, path = %path.display(), "using the newest of several duplicate disks");
@@ -223,7 +230,7 @@ impl Disks {
                 self.health.on_proposed(disk, succeeded, &self.stores);
             }
             DiskEvent::StateConfirmed(is_ok) => self.backup.on_confirmed(is_ok, &self.stores),
-            DiskEvent::MediumChecked(check) => self.on_medium_checked(&check),
+            DiskEvent::SizeChecked(check) => self.on_size_checked(&check, observer),
             DiskEvent::ResizeEnded(resize) => {
                 if let Some((disk, size_bytes)) = self.resizes.finish(*resize, &mut self.stores) {
                     self.report_size(disk, size_bytes);
@@ -269,6 +276,7 @@ impl Disks {
         observer: &mut impl StoreObserver,
     ) {
         let disk = opened.disk;
+        let was_fenced = self.stores.get(disk).is_some_and(StoreEntry::is_fenced);
         self.stores.watch_log(disk, opened.uuid, opened.log_position);
         if !self.stores.publish(disk, opened.serving) {
             return;
@@ -286,6 +294,10 @@ impl Disks {
             observer.on_store_ready(&self.stores);
         }
         self.health.set_down(disk, false);
+        if was_fenced {
+            let message = format!("{disk} is back: its store was recovered from the drive");
+            self.context.record_disk_event(disk, Severity::Info, "store_reopened", message);
+        }
         self.stores.report_path(disk);
         self.context.broadcast_store_state(disk, StoreStatus::Open);
         self.provisioner.complete_additions(&mut self.stores, startup);
@@ -317,32 +329,18 @@ impl Disks {
         }
     }
 
-    fn on_medium_checked(&mut self, check: &MediumCheck) {
-        let Some(fault) = self.watch.finish(check, &mut self.stores) else { return };
-        self.stores.send(check.disk, StoreMessage::Fence);
-        match fault {
-            MediumFault::Shrunk(shrinkage) => self.on_shrunk(check.disk, shrinkage),
-            MediumFault::Reformatted => {
-                self.on_fenced(
-                    check.disk,
-                    "it was formatted through another path or by another host",
-                );
-            }
+    fn on_size_checked(&mut self, check: &SizeCheck, observer: &mut impl StoreObserver) {
+        if let Some(shrinkage) = self.watch.finish(check, &mut self.stores) {
+            self.on_fenced(check.medium.identity.disk, Cause::Shrunk(shrinkage), observer);
         }
     }
 
-    /// Retries the stores that failed permanently if a block device has appeared or disappeared
-    /// since their last attempt began.
-    fn retry_after_hotplug(&mut self) {
-        if self.stores.iter().all(|(_, entry)| entry.is_open()) {
-            return;
+    /// Lets the stores that do not open look for their disks at once if the block devices have changed.
+    fn watch_hotplug(&mut self) {
+        let is_any_closed = self.stores.iter().any(|(_, entry)| entry.sender().is_none());
+        if is_any_closed && self.hotplug.poll(clock::now_ms()) {
+            self.stores.iter_mut().for_each(|(_, entry)| entry.reopening_mut().on_hotplug());
         }
-        let changed_ms = self.hotplug.poll(clock::now_ms());
-        let is_due = |entry: &StoreEntry| {
-            matches!(entry.state(), StoreState::Failed { retry_at_ms: None, .. })
-                && entry.attempt_started_ms() < changed_ms
-        };
-        self.stores.select(is_due).into_iter().for_each(|disk| self.stores.start(disk));
     }
 
     // Reconciliation with the cluster state.
@@ -394,9 +392,9 @@ impl Disks {
 
     /// Retries failed stores and reports the lost ones.
     pub fn tick_stores(&mut self, startup: &mut StartupSync) {
+        self.watch_hotplug();
         self.stores.retry_failed();
         self.provisioner.complete_additions(&mut self.stores, startup);
-        self.retry_after_hotplug();
         if startup.poll() {
             failed_stores::report(&self.context, &mut self.stores, &mut self.health);
         }
@@ -511,13 +509,9 @@ impl Disks {
         self.health.on_slow(disk, limit_ms, is_severe, &mut self.stores);
     }
 
-    /// The store has been fenced, because one of its devices was removed or has shrunk.
-    pub fn on_shrunk(&mut self, disk: DiskId, shrinkage: Shrinkage) {
-        self.health.on_shrunk(disk, shrinkage, &mut self.stores);
-    }
-
-    /// The store has failed permanently.
-    pub fn on_fenced(&mut self, disk: DiskId, reason: &str) {
-        self.health.on_fenced(disk, reason, &mut self.stores);
+    /// The store has failed. It is closed, and later reopened from its disk.
+    pub fn on_fenced(&mut self, disk: DiskId, cause: Cause, observer: &mut impl StoreObserver) {
+        observer.on_store_fenced(disk);
+        self.health.on_fenced(disk, cause, &mut self.stores);
     }
 }

@@ -27,7 +27,6 @@ use shoal_types::{DiskId, PeerId};
 use tracing::{error, info, warn};
 
 use super::discovery::identity_of;
-use super::store_entry::StoreState;
 use super::{DiskEvent, StoreEntry, Stores, media};
 use crate::supervisor::context::ProposalResult;
 use crate::supervisor::errors::{applied, internal_error, io_error, no_cluster};
@@ -196,11 +195,10 @@ impl Provisioner {
         stores: &mut Stores,
     ) {
         let Some(peer) = self.context.peer_id() else { return responder.answer(Err(no_cluster())) };
-        if request.existing
-            && request.allow_data_loss
-            && let Some(disk) = closed_disk_at(&request.path, stores)
+        if let Some(disk) = closed_disk_at(&request.path, stores)
+            && (request.existing || stores.get(disk).is_some_and(StoreEntry::is_blank))
         {
-            return self.open_with_data_loss(disk, responder, stores);
+            return self.reopen_on_request(disk, &request, responder, stores);
         }
         // A listed disk holds one of this peer's stores, even if that store is not open.
         let is_listed = match self.context.files.disks() {
@@ -436,10 +434,11 @@ impl Provisioner {
         if let Err(error) = self.context.files.add_disk(disk, &found.path) {
             return responder.answer(Err(io_error(error)));
         }
-        if is_absent {
-            stores.close_in_background(disk);
-        }
         let reply = reply::AddedDisk { disk_id: disk, store_uuid: store, size };
+        if is_absent && stores.get(disk).is_some() {
+            stores.on_moved(disk, found.path);
+            return retry_and_reply(reply, responder, stores);
+        }
         self.open_and_reply(
             Addition { path: found.path, log: None, key: None, responder },
             disk,
@@ -448,10 +447,12 @@ impl Provisioner {
         );
     }
 
-    /// Repeats the opening of a listed disk, and replies with the result.
-    fn open_with_data_loss(
+    /// Repeats the opening of a listed disk, and replies with the result. A request for a new disk is the
+    /// operator's consent to format the blank one at its path.
+    fn reopen_on_request(
         &self,
         disk: DiskId,
+        request: &params::AddDiskParams,
         responder: Responder<reply::AddedDisk>,
         stores: &mut Stores,
     ) {
@@ -459,13 +460,14 @@ impl Provisioner {
         let (Some(record), Some(entry)) = (record.flatten(), stores.get_mut(disk)) else {
             return responder.answer(Err(ControlError::not_found("the disk has been removed")));
         };
-        self.allow_data_loss(disk, record.store);
+        if !request.existing {
+            entry.allow_format();
+        } else if request.allow_data_loss {
+            self.allow_data_loss(disk, record.store);
+        }
         let reply =
             reply::AddedDisk { disk_id: disk, store_uuid: record.store, size: record.size_bytes };
-        entry.set_add_request(responder, reply);
-        if entry.has_failed() {
-            stores.start(disk);
-        }
+        retry_and_reply(reply, responder, stores);
     }
 
     /// Ignores a store of another cluster, whose disk ID means nothing here.
@@ -501,10 +503,12 @@ impl Provisioner {
         stores: &mut Stores,
     ) {
         let path = stores.get(disk).map(|entry| entry.path().to_owned());
+        let is_hung = stores.get(disk).is_some_and(StoreEntry::is_hung);
         let stopped = stores.begin_close(disk);
         self.context.spawn(THREAD_NAME, move || {
             let stopped = stopped.map(|stopped| stopped.recv_timeout(CLOSE_TIMEOUT));
             let result = match (stopped, path.zip(identity)) {
+                _ if is_hung => Err(unresponsive()),
                 (Some(Err(RecvTimeoutError::Timeout)), _) => Err(unresponsive()),
                 (_, Some((path, identity))) => media::erase_store(&path, &identity),
                 (_, None) => Ok(()),
@@ -545,7 +549,7 @@ impl Provisioner {
                 continue;
             }
             info!(%disk, path = %line.path.display(), "a disk was removed from the cluster");
-            stores.close(&[disk]);
+            stores.close_in_background(disk);
             if let Err(error) = self.context.files.remove_disk(disk) {
                 warn!(%disk, %error, "failed to unlist a removed disk");
             }
@@ -576,5 +580,17 @@ fn unresponsive() -> ControlError {
 
 fn closed_disk_at(path: &Path, stores: &Stores) -> Option<DiskId> {
     let (disk, entry) = stores.iter().find(|(_, entry)| entry.path() == path)?;
-    matches!(entry.state(), StoreState::Opening | StoreState::Failed { .. }).then_some(disk)
+    entry.sender().is_none().then_some(disk)
+}
+
+/// Opens a store that does not serve without the rest of its backoff. The reply is sent once it serves.
+fn retry_and_reply(reply: reply::AddedDisk, to: Responder<reply::AddedDisk>, stores: &mut Stores) {
+    let entry = stores.get_mut(reply.disk_id).expect("the caller has found the store");
+    entry.reopening_mut().hurry();
+    if entry.is_stuck_closing() {
+        let message = "the drive has not completed the last commands of its failed store";
+        return to.answer(Err(ControlError::new(ErrorCode::Io, message)));
+    }
+    entry.set_add_request(to, reply);
+    stores.retry_failed();
 }

@@ -6,18 +6,19 @@ use std::sync::Weak;
 
 use shoal_control::reply::StoreStatus;
 use shoal_control::{ControlError, ErrorCode, Responder, reply};
-use shoal_meta::local::{LossTracker, StoreUpdate, StoreViewTracker};
+use shoal_meta::local::{LossTracker, Reopening, StoreUpdate, StoreViewTracker};
 use shoal_meta::state::ClusterState;
 use shoal_store::{Identity, RecoveryStats};
 use shoal_types::{Backoff, DiskId, PgEpoch, PgId, PgView};
 
-use crate::disk::{DiskFile, Shrinkage};
+use super::outage::{BlankRule, Cause, Outage, Symptom};
+use crate::disk::{DeviceId, DiskFile};
 use crate::os::clock;
 use crate::ring::Sender;
 use crate::threads::store::StoreMessage;
 
-/// The delay before a store that failed to open is tried again.
-const RETRY_MS: u64 = 2_000;
+/// The disk of a fenced store counts as hung if its last commands take longer than this.
+const CLOSING_MS_MAX: u64 = 10_000;
 /// The backoff after a first stall. It doubles with each further stall, up to the maximum.
 const BACKOFF_MS: Backoff = Backoff { first: 3_000, max: 300_000 };
 /// The backoff is reset after this long without a stall.
@@ -25,15 +26,12 @@ const BACKOFF_RESET_MS: u64 = 3_600_000;
 /// How long a store thread's report of high latency stays valid.
 const SLOW_REPORT_TTL_MS: u64 = 2_000;
 
-pub enum StoreState {
+enum StoreState {
     /// The store is being recovered or registered with the cluster.
     Opening,
     Open,
-    /// The store could not be opened. `retry_at_ms` is `None` if another attempt is pointless.
-    Failed {
-        reason: String,
-        retry_at_ms: Option<u64>,
-    },
+    /// The store was fenced or could not be opened, and waits for the next attempt.
+    Failed,
     /// The disk has stalled. The end of its backoff is set once it responds again.
     Stalled {
         resume_at_ms: Option<u64>,
@@ -42,18 +40,6 @@ pub enum StoreState {
     Slow {
         resume_at_ms: u64,
     },
-    /// The store is permanently out of service, for example because a write has failed.
-    Fenced {
-        reason: String,
-    },
-}
-
-/// When to try again to open a store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Retry {
-    Soon,
-    /// Only after the set of block devices has changed.
-    AfterHotplug,
 }
 
 /// The open disk of a running store, for worker threads. Its path may lead elsewhere by now.
@@ -62,6 +48,8 @@ pub struct Medium {
     pub identity: Identity,
     /// Only the store's thread keeps the disk open and locked.
     pub file: Weak<DiskFile>,
+    /// `None` for a file.
+    pub device: Option<DeviceId>,
     pub sizes: MediumSizes,
 }
 
@@ -111,7 +99,8 @@ pub struct StoreEntry {
     slow_report: Option<(u64, u64)>,
     /// Writes wait for space in the storage beneath the disk.
     is_backing_full: bool,
-    shrinkage: Option<Shrinkage>,
+    outage: Outage,
+    reopening: Reopening,
     loss: LossTracker,
     /// The disk is being added, and no data is placed on it until its store has served.
     is_new: bool,
@@ -135,7 +124,8 @@ impl StoreEntry {
             last_stall_ms: 0,
             slow_report: None,
             is_backing_full: false,
-            shrinkage: None,
+            outage: Outage::default(),
+            reopening: Reopening::default(),
             loss: LossTracker::default(),
             is_new,
             add_request: None,
@@ -146,10 +136,6 @@ impl StoreEntry {
         &self.path
     }
 
-    pub(super) fn state(&self) -> &StoreState {
-        &self.state
-    }
-
     /// Returns the mailbox of the store's thread, if that thread is running.
     pub fn sender(&self) -> Option<&Sender<StoreMessage>> {
         self.sender.as_ref()
@@ -157,19 +143,12 @@ impl StoreEntry {
 
     /// Returns the disk of a store that is running and not fenced.
     pub(super) fn medium(&self) -> Option<&Medium> {
-        let is_running = self.sender.is_some() && !self.has_failed();
-        if is_running { self.medium.as_ref() } else { None }
-    }
-
-    /// Returns the disk whose size is to be checked. That includes the one of a fenced store, because the
-    /// requests of a drive that is being removed may fail before its size changes.
-    pub(super) fn watched_medium(&self) -> Option<&Medium> {
-        if self.sender.is_some() && self.shrinkage.is_none() { self.medium.as_ref() } else { None }
+        self.sender.as_ref().and(self.medium.as_ref())
     }
 
     /// Returns whether the drive or the log device was removed while the store was running.
     pub fn is_drive_removed(&self) -> bool {
-        self.shrinkage.is_some_and(|shrinkage| shrinkage.is_removal())
+        self.outage.is_drive_removed()
     }
 
     pub(super) fn sizes_mut(&mut self) -> Option<&mut MediumSizes> {
@@ -193,6 +172,11 @@ impl StoreEntry {
     }
 
     pub fn is_opening(&self) -> bool {
+        self.is_attempting() && self.outage.symptom() != Some(Symptom::Hung)
+    }
+
+    /// Returns whether an attempt to open the store is in progress, also of a hung disk.
+    pub(super) fn is_attempting(&self) -> bool {
         matches!(self.state, StoreState::Opening)
     }
 
@@ -204,28 +188,57 @@ impl StoreEntry {
     /// Returns whether the store is out of service. Its disk may then reappear under another path,
     /// because the kernel reserves the old name while the device is held open.
     pub fn has_failed(&self) -> bool {
-        matches!(self.state, StoreState::Failed { .. } | StoreState::Fenced { .. })
+        matches!(self.state, StoreState::Failed) || self.outage.is_fenced()
     }
 
-    /// Returns why the store could not be opened, or was fenced.
-    pub fn failure_reason(&self) -> Option<&str> {
-        match &self.state {
-            StoreState::Failed { reason, .. } | StoreState::Fenced { reason } => Some(reason),
-            _ => None,
+    /// Returns whether the store has failed while it served, and has not served since.
+    pub fn is_fenced(&self) -> bool {
+        self.outage.is_fenced()
+    }
+
+    /// Returns whether the store is closed or closing, and its disk does not respond.
+    pub(super) fn is_hung(&self) -> bool {
+        self.is_stuck_closing() || self.outage.symptom() == Some(Symptom::Hung)
+    }
+
+    pub(super) fn is_stuck_closing(&self) -> bool {
+        let since_ms = self.reopening.closing_since_ms();
+        since_ms.is_some_and(|since_ms| clock::now_ms() >= since_ms + CLOSING_MS_MAX)
+    }
+
+    /// Returns whether the last attempt has found a blank disk, and has left it unchanged.
+    pub(super) fn is_blank(&self) -> bool {
+        self.outage.symptom() == Some(Symptom::Blank)
+    }
+
+    /// Returns why the store does not serve, if that is due to a fault.
+    pub fn failure_reason(&self) -> Option<String> {
+        if let StoreState::Stalled { resume_at_ms } = self.state {
+            let now = if resume_at_ms.is_some() { "responds again" } else { "does not respond" };
+            return Some(format!("its drive {now}; the disk returns after a backoff"));
         }
+        let reason = self.outage.describe()?;
+        Some(match self.reopening.remaining_ms(clock::now_ms()) {
+            _ if self.is_stuck_closing() => format!("{reason}; its last commands do not complete"),
+            Some(ms) if self.is_fenced() => {
+                format!("{reason}; next attempt in {} s", ms.div_ceil(1000))
+            }
+            _ => reason,
+        })
     }
 
-    /// Returns the state for `disk.list`.
+    /// Returns the state for `disk.list`. The attempts to reopen a fenced or hung disk do not change it.
     pub fn status(&self) -> StoreStatus {
         match self.state {
+            _ if self.is_hung() => StoreStatus::Stalled,
+            _ if self.is_fenced() => StoreStatus::Fenced,
             StoreState::Opening => StoreStatus::Opening,
             StoreState::Open if self.is_backing_full => StoreStatus::NoSpace,
             StoreState::Open if !self.is_fit => StoreStatus::Unfit,
             StoreState::Open => StoreStatus::Open,
-            StoreState::Failed { .. } => StoreStatus::Failed,
+            StoreState::Failed => StoreStatus::Failed,
             StoreState::Stalled { .. } => StoreStatus::Stalled,
             StoreState::Slow { .. } => StoreStatus::Slow,
-            StoreState::Fenced { .. } => StoreStatus::Fenced,
         }
     }
 
@@ -245,21 +258,64 @@ impl StoreEntry {
         self.state = StoreState::Open;
         self.sender = Some(serving.sender);
         self.medium = Some(serving.medium);
-        self.shrinkage = None;
+        self.outage = Outage::default();
+        self.reopening.on_opened(clock::now_ms());
+        self.is_backing_full = false;
         self.figures = Some(serving.figures);
         self.is_fit = serving.is_fit;
         self.loss.on_opened();
         self.sent_views = StoreViewTracker::at_start(&serving.pgs);
     }
 
-    /// Records a failure to open the store, and fails the `disk.add` request that waits for it.
-    pub(super) fn set_failed(&mut self, reason: String, retry: Retry) {
-        let retry_at_ms = (retry == Retry::Soon).then(|| clock::now_ms() + RETRY_MS);
-        if let Some((responder, _)) = self.add_request.take() {
-            responder.answer(Err(ControlError::new(ErrorCode::Io, reason.clone())));
+    /// Records a failure to open the store. It fails the `disk.add` request that waits for the store, unless
+    /// that came during the attempt.
+    pub(super) fn set_failed(&mut self, reason: String, symptom: Symptom) {
+        self.reopening.on_attempt_failed(symptom.obstacle(), clock::now_ms());
+        if !self.reopening.is_urgent() {
+            self.outage.may_format = false;
+            if let Some((responder, _)) = self.add_request.take() {
+                responder.answer(Err(ControlError::new(ErrorCode::Io, reason.clone())));
+            }
         }
-        self.state = StoreState::Failed { reason, retry_at_ms };
-        self.sender = None;
+        self.outage.on_attempt_failed(symptom, reason);
+        self.state = StoreState::Failed;
+    }
+
+    /// Records the failure of the serving store, and returns the mailbox of its thread. Returns `None` if the
+    /// store is not serving, for example because two threads have found the same fault.
+    pub(super) fn set_fenced(&mut self, cause: Cause) -> Option<Sender<StoreMessage>> {
+        if !self.reopening.on_failed(clock::now_ms()) {
+            return None;
+        }
+        self.outage = Outage::caused_by(cause);
+        self.state = StoreState::Failed;
+        self.sender.take()
+    }
+
+    /// The thread of the store on `medium` has ended. Returns whether that is this entry's fenced store.
+    pub(super) fn on_closed(&mut self, medium: &Medium) -> bool {
+        let is_own = self.medium.as_ref().is_some_and(|own| own.file.ptr_eq(&medium.file));
+        let was_closing = is_own && self.reopening.closing_since_ms().is_some();
+        if was_closing {
+            self.reopening.on_closed();
+        }
+        was_closing
+    }
+
+    pub(super) fn reopening_mut(&mut self) -> &mut Reopening {
+        &mut self.reopening
+    }
+
+    /// Lets the next attempt format the blank disk at the store's path.
+    pub(super) fn allow_format(&mut self) {
+        self.outage.may_format = true;
+    }
+
+    pub(super) fn blank_rule(&self) -> BlankRule {
+        match self.outage.blank_rule(self.medium.as_ref().and_then(|medium| medium.device)) {
+            BlankRule::Own(None) if self.is_new => BlankRule::Unfinished,
+            rule => rule,
+        }
     }
 
     /// Returns whether the store has been running since an incarnation before `incarnation`.
@@ -290,7 +346,10 @@ impl StoreEntry {
         responder: Responder<reply::AddedDisk>,
         reply: reply::AddedDisk,
     ) {
-        self.add_request = Some((responder, reply));
+        if let Some((earlier, _)) = self.add_request.replace((responder, reply)) {
+            let message = "a later request for this disk has replaced this one";
+            earlier.answer(Err(ControlError::new(ErrorCode::Busy, message)));
+        }
     }
 
     pub(super) fn finish_adding(&mut self) {
@@ -334,25 +393,14 @@ impl StoreEntry {
     /// Returns whether the cluster state should have the disk down, or `None` if that is undecided.
     pub(super) fn should_be_down(&self) -> Option<bool> {
         match self.state {
-            StoreState::Opening | StoreState::Failed { .. } => None,
+            StoreState::Opening | StoreState::Failed => self.is_fenced().then_some(true),
             StoreState::Open => Some(false),
-            StoreState::Stalled { .. } | StoreState::Slow { .. } | StoreState::Fenced { .. } => {
-                Some(true)
-            }
+            StoreState::Stalled { .. } | StoreState::Slow { .. } => Some(true),
         }
     }
 
     pub(super) fn set_backing_full(&mut self, is_full: bool) {
         self.is_backing_full = is_full;
-    }
-
-    pub(super) fn set_fenced(&mut self, reason: &str) {
-        self.state = StoreState::Fenced { reason: reason.to_owned() };
-    }
-
-    /// Returns whether this is the first shrinkage of the store.
-    pub(super) fn set_shrunk(&mut self, shrinkage: Shrinkage) -> bool {
-        self.shrinkage.replace(shrinkage).is_none()
     }
 
     /// Records a stall and returns the backoff, or `None` if the store is not in service. A fenced
@@ -428,6 +476,7 @@ mod tests {
     fn a_fenced_disk_stays_out_when_a_hung_request_completes() {
         let mut entry = StoreEntry::new(Path::new("disk"), false);
         entry.state = StoreState::Open;
+        entry.reopening.on_opened(0);
         assert_eq!(entry.on_stalled(1), Some(BACKOFF_MS.first));
         entry.on_responsive(2);
         assert_eq!(
@@ -437,10 +486,10 @@ mod tests {
         );
         assert!(matches!(entry.state, StoreState::Stalled { resume_at_ms: None }));
 
-        entry.set_fenced("a write failed");
+        entry.set_fenced(Cause::Fault(crate::threads::store::StoreFault::Metadata));
         assert_eq!(entry.on_stalled(4), None);
         entry.on_responsive(5);
-        assert!(matches!(entry.state, StoreState::Fenced { .. }));
+        assert!(!entry.resume_if_due(u64::MAX) && entry.status() == StoreStatus::Fenced);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::sync_channel;
 
-use shoal_engine::member::{Member, MemberConfig};
+use shoal_engine::member::{Member, MemberConfig, Recovered};
 use shoal_meta::hex::Hex;
 use shoal_meta::local::{
     DeletedVolumes, FoundStore, Refusal, Registration, RegistrationInput as Input,
@@ -18,8 +18,10 @@ use shoal_meta::local::{
 };
 use shoal_meta::state::{Command, Outcome};
 use shoal_offline::{disk_backup, member_state};
+use shoal_store::layout::{CELL_BYTES, Layout};
 use shoal_store::{
     Budget, Identity, MapOrder, Params, Probe, RecoveredStore, RecoveryError, RecoveryStats, Store,
+    probe,
 };
 use shoal_types::buffer::BufferPool;
 use shoal_types::cipher::Cipher;
@@ -28,10 +30,11 @@ use shoal_types::{DiskId, LayerId, PeerId};
 use super::DiskEvent;
 use super::discovery::{DiskSearch, identity_of};
 use super::failed_stores::Prober;
+use super::outage::{BlankRule, Symptom};
 use super::rollback_detection::LogMarks;
-use super::store_entry::{Medium, MediumSizes, Retry, Serving};
+use super::store_entry::{Medium, MediumSizes, Serving};
 use super::{log_device, media};
-use crate::disk::{DiskCipher, DiskFile, probe_disk};
+use crate::disk::{DeviceId, DiskCipher, DiskFile, DiskKind, probe_disk};
 use crate::net::{AddressBook, Dialer, LinkMessage, Links, ReplyPort};
 use crate::os::clock;
 use crate::ring::Tag;
@@ -39,7 +42,8 @@ use crate::ring::{Mailbox, Reactor, Sender, mailbox};
 use crate::supervisor::{Event, EventSender, Keyring, LossConsents};
 use crate::threads::meta::{MetaHandle, MetaMessage};
 use crate::threads::store::{
-    self as store_thread, DirectReads, PeerThrottle, StoreMessage, StoreParts, StoreThread,
+    self as store_thread, DirectReads, MediumCheck, PeerThrottle, StoreMessage, StoreParts,
+    StoreThread,
 };
 
 /// For this long after boot, the kernel may still be detecting disks. Until then, a blank disk at a
@@ -55,6 +59,7 @@ pub(super) struct StoreStartup {
     pub meta: MetaHandle,
     pub prober: Prober,
     pub budget: Budget,
+    pub blank_rule: BlankRule,
     pub keys: Arc<Keyring>,
     pub log_marks: LogMarks,
     pub loss_consents: LossConsents,
@@ -86,6 +91,7 @@ pub struct OpenedStore {
 pub(super) struct UnregisteredStore {
     file: DiskFile,
     pub found: RecoveredStore,
+    layout: Layout,
     figures: RecoveryStats,
     reactor: Reactor<Tag>,
 }
@@ -93,10 +99,10 @@ pub(super) struct UnregisteredStore {
 impl UnregisteredStore {
     /// Makes the first write. An error describes why the disk cannot be written.
     fn begin(self) -> Result<BegunStore, String> {
-        let Self { file, found, figures, mut reactor } = self;
+        let Self { file, found, layout, figures, mut reactor } = self;
         let begun = store_thread::begin(&file, found, &mut reactor).map_err(|e| e.to_string())?;
         let store = begun.map_err(|error| error.to_string())?;
-        Ok(BegunStore { file, store, figures, reactor })
+        Ok(BegunStore { file, store, layout, figures, reactor })
     }
 }
 
@@ -104,6 +110,7 @@ impl UnregisteredStore {
 struct BegunStore {
     file: DiskFile,
     store: Box<Store>,
+    layout: Layout,
     figures: RecoveryStats,
     reactor: Reactor<Tag>,
 }
@@ -113,10 +120,13 @@ struct BegunStore {
 pub enum OpenError {
     /// The disk is inaccessible, or holds something other than this store.
     #[error("{reason}")]
-    Failed { reason: String, retry: Retry },
-    /// The store's metadata is corrupt or missing, so nothing on the disk can be trusted.
+    Failed { reason: String, symptom: Symptom },
+    /// The store's metadata is corrupt, so nothing on the disk can be trusted.
     #[error("{reason}")]
     Damaged { reason: String },
+    /// The disk was erased or replaced, or its formatting was interrupted.
+    #[error("{reason}")]
+    Blank { reason: String, device: Option<DeviceId>, may_be_replacement: bool },
 }
 
 impl StoreStartup {
@@ -125,7 +135,7 @@ impl StoreStartup {
         let disk = self.disk;
         let path = match search.locate() {
             Ok(path) => path,
-            Err(error) => return self.report_lost(error.to_string(), Retry::AfterHotplug),
+            Err(error) => return self.report_lost(error.to_string(), error.symptom()),
         };
         if path != search.last_path {
             self.events.post(DiskEvent::Moved { disk, path: path.clone() });
@@ -140,10 +150,32 @@ impl StoreStartup {
         let recovered = match recover(&path, store, cipher, self.budget, inbox.wake_fd()) {
             Ok(recovered) => Ok(recovered),
             Err(OpenError::Damaged { reason }) => Err(reason),
-            Err(OpenError::Failed { reason, retry }) => return self.report_lost(reason, retry),
+            Err(OpenError::Failed { reason, symptom }) => return self.report_lost(reason, symptom),
+            Err(OpenError::Blank { reason, device, may_be_replacement }) => {
+                match self.keeps_blank(device, may_be_replacement) {
+                    None => Err(reason),
+                    Some(Symptom::Blank) => {
+                        return self.report_lost(describe_blank(&path), Symptom::Blank);
+                    }
+                    Some(symptom) => return self.report_lost(reason, symptom),
+                }
+            }
         };
         if let Some((begun, restrictions)) = self.register(search, &path, recovered) {
             self.serve(begun, restrictions, sender, inbox);
+        }
+    }
+
+    /// Returns why a blank disk is left unchanged, or `None` if it counts as the store's damaged disk.
+    fn keeps_blank(&self, device: Option<DeviceId>, may_be_replacement: bool) -> Option<Symptom> {
+        match self.blank_rule {
+            BlankRule::Any => None,
+            BlankRule::Own(own) if own.is_some() && own == device => None,
+            BlankRule::Own(_) if may_be_replacement => Some(Symptom::Blank),
+            BlankRule::Own(_) | BlankRule::Unfinished => {
+                (clock::now_ms() < DISK_DETECTION_MS).then_some(Symptom::Undecided)
+            }
+            BlankRule::Never => Some(Symptom::Blank),
         }
     }
 
@@ -242,7 +274,7 @@ impl StoreStartup {
                     Ok(one) => Input::Begun(begun.insert(one).store.log_position()),
                     Err(error) => {
                         let reason = format!("{}: {error}", path.display());
-                        break DiskEvent::Lost { disk, reason, retry: Retry::AfterHotplug };
+                        break DiskEvent::Lost { disk, reason, symptom: Symptom::Other };
                     }
                 },
                 Step::Serve(restrictions) => return Some((begun.expect("it began"), restrictions)),
@@ -257,7 +289,7 @@ impl StoreStartup {
                     Refusal::Damaged | Refusal::Newer(_) | Refusal::UnsavedChanges,
                     reason,
                 ) => {
-                    break DiskEvent::Lost { disk, reason, retry: Retry::Soon };
+                    break DiskEvent::Lost { disk, reason, symptom: Symptom::Undecided };
                 }
                 Step::Refuse(Refusal::LastReplica, reason) => {
                     break DiskEvent::LastReplicaDamaged { disk, reason };
@@ -289,7 +321,7 @@ impl StoreStartup {
             Ok(()) => DiskEvent::Reformatted { disk, reason },
             Err(error) => {
                 let reason = format!("{reason}; {}", error.message);
-                DiskEvent::Lost { disk, reason, retry: Retry::Soon }
+                DiskEvent::Lost { disk, reason, symptom: Symptom::Other }
             }
         }
     }
@@ -301,7 +333,7 @@ impl StoreStartup {
         sender: Sender<StoreMessage>,
         inbox: Mailbox<StoreMessage>,
     ) {
-        let BegunStore { file, store, figures, reactor } = begun;
+        let BegunStore { file, store, layout, figures, reactor } = begun;
         let Restrictions { is_fit, unfit_pgs } = restrictions;
         let disk = self.disk;
         let state = member_state(&store, unfit_pgs);
@@ -314,12 +346,13 @@ impl StoreStartup {
         let store_max = store.device_bytes_max();
         let log = store.stats().log_device_bytes;
         let sizes = MediumSizes { store: size_bytes, store_max, device: file.size, log };
-        let medium = Medium { identity: *store.identity(), file: Arc::downgrade(&file), sizes };
+        let (identity, device) = (*store.identity(), file.device_id());
+        let medium = Medium { identity, file: Arc::downgrade(&file), device, sizes };
+        let closed = DiskEvent::Closed(medium.clone());
         let direct_reads = DirectReads::default();
         let opened = OpenedStore {
             disk,
-
-            uuid: store.identity().store_uuid,
+            uuid: identity.store_uuid,
             size_bytes,
             log_position: position.clone(),
             serving: Serving {
@@ -331,10 +364,7 @@ impl StoreStartup {
                 pgs,
             },
             deleted_layers,
-            contents: DeletedVolumes::on_disk(
-                state.heads.iter().map(|(volume, _)| *volume),
-                state.layers.iter().map(|(_, layer)| *layer),
-            ),
+            contents: contents_of(&state),
         };
 
         for (other, store) in self.local_stores {
@@ -347,6 +377,7 @@ impl StoreStartup {
             disk,
             file,
             pool: self.pool,
+            check: MediumCheck::new(identity, layout, clock::now_us()),
             store,
             member: Member::new(member_config(disk), state),
             reactor,
@@ -360,15 +391,28 @@ impl StoreStartup {
         });
         self.events.post(DiskEvent::Opened(Box::new(opened)));
         thread.run();
+        self.events.post(closed);
     }
 
     fn report_failed(&self, reason: impl Display) {
         self.events.post(DiskEvent::OpenFailed { disk: self.disk, reason: reason.to_string() });
     }
 
-    fn report_lost(&self, reason: String, retry: Retry) {
-        self.events.post(DiskEvent::Lost { disk: self.disk, reason, retry });
+    fn report_lost(&self, reason: String, symptom: Symptom) {
+        self.events.post(DiskEvent::Lost { disk: self.disk, reason, symptom });
     }
+}
+
+fn contents_of(state: &Recovered) -> DeletedVolumes {
+    let volumes = state.heads.iter().map(|(volume, _)| *volume);
+    DeletedVolumes::on_disk(volumes, state.layers.iter().map(|(_, layer)| *layer))
+}
+
+fn describe_blank(path: &Path) -> String {
+    let path = path.display();
+    format!(
+        "{path} is blank, and is left unchanged: to rebuild the disk on it, run 'shoal disk add {path}'"
+    )
 }
 
 /// Beyond the PGs whose epochs it has, the member serves only where the cluster admits it.
@@ -389,19 +433,34 @@ pub(super) fn recover(
     budget: Budget,
     wake_fd: RawFd,
 ) -> Result<UnregisteredStore, OpenError> {
-    let transient = |error: &dyn Display| OpenError::Failed {
+    let failed = |error: &dyn Display, symptom| OpenError::Failed {
         reason: format!("{}: {error}", path.display()),
-        retry: Retry::Soon,
+        symptom,
     };
-    let mut file = DiskFile::open_when_free(path).map_err(|error| transient(&error))?;
-    if let Some(log) = log_device::locate(&file, path).map_err(|error| transient(&error))? {
+    let transient = |error: &dyn Display| failed(error, Symptom::Other);
+    let unread = || transient(&"its superblocks could not be read at first");
+    let mut file = DiskFile::open_when_free(path).map_err(|error| match error.raw_os_error() {
+        Some(libc::ENOENT | libc::ENXIO | libc::ENODEV | libc::ENOMEDIUM) => {
+            failed(&error, Symptom::DriveMissing)
+        }
+        _ => transient(&error),
+    })?;
+    if file.kind == DiskKind::Raw && file.size == 0 {
+        return Err(failed(&"its size is 0", Symptom::DriveMissing));
+    }
+    let log = log_device::locate(&file, path).map_err(|error| failed(&error, error.symptom()))?;
+    if let Some(log) = log {
         log_device::attach(&mut file, &log).map_err(|error| transient(&error))?;
     }
+    file.drop_cached().map_err(|error| transient(&error))?;
+    let layout = read_layout(&file);
     if let Some(cipher) = cipher {
-        let layout = match probe_disk(&file).map_err(|error| transient(&error))? {
-            Probe::Shoal(found) => Some(found.layout),
-            _ => None,
-        };
+        // Without the layout, the cipher would make an intact store look damaged.
+        if layout.is_none()
+            && matches!(probe_disk(&file).map_err(|e| transient(&e))?, Probe::Shoal(_))
+        {
+            return Err(unread());
+        }
         file.cipher = Some(Arc::new(DiskCipher::new(cipher, store.store_uuid, layout.as_ref())));
     }
     let mut reactor =
@@ -416,29 +475,31 @@ pub(super) fn recover(
     };
     let recovered =
         store_thread::recover(&file, params, &mut reactor).map_err(|error| transient(&error))?;
-    let (found, figures) = recovered.map_err(|error| {
-        let reason = format!("{}: {error}", path.display());
-        match error {
-            RecoveryError::Damaged { .. } => OpenError::Damaged { reason },
-            // The disk was wiped, or its formatting was interrupted. A disk with any other content
-            // is never reformatted.
-            RecoveryError::NoStore if is_blank(&file) => {
-                if clock::now_ms() < DISK_DETECTION_MS {
-                    OpenError::Failed { reason, retry: Retry::Soon }
-                } else {
-                    OpenError::Damaged { reason }
-                }
-            }
-            // An unresponsive disk may come back.
-            RecoveryError::Io(_) | RecoveryError::LogMissing => {
-                OpenError::Failed { reason, retry: Retry::Soon }
-            }
-            _ => OpenError::Failed { reason, retry: Retry::AfterHotplug },
-        }
-    })?;
-    Ok(UnregisteredStore { file, found, figures, reactor })
+    let (found, figures) = recovered.map_err(|error| open_error(&error, &file, path))?;
+    let layout = layout.ok_or_else(unread)?;
+    Ok(UnregisteredStore { file, found, layout, figures, reactor })
 }
 
-fn is_blank(file: &DiskFile) -> bool {
-    probe_disk(file).is_ok_and(|found| matches!(found, Probe::Empty | Probe::Unfinished))
+/// A store survives a read error at one end of its disk, so the ends are read separately.
+fn read_layout(file: &DiskFile) -> Option<Layout> {
+    let ends = [0, file.size.saturating_sub(CELL_BYTES)];
+    let [first, last] = ends.map(|offset| file.read_cell(offset).unwrap_or_default());
+    if let Probe::Shoal(found) = probe(&first, &last) { Some(found.layout) } else { None }
+}
+
+fn open_error(error: &RecoveryError, file: &DiskFile, path: &Path) -> OpenError {
+    let reason = format!("{}: {error}", path.display());
+    match error {
+        RecoveryError::Damaged { .. } => OpenError::Damaged { reason },
+        RecoveryError::LogMissing => OpenError::Failed { reason, symptom: Symptom::LogMissing },
+        RecoveryError::NoStore => match probe_disk(file) {
+            Ok(found @ (Probe::Empty | Probe::Unfinished)) => {
+                let may_be_replacement = file.kind == DiskKind::Raw && found == Probe::Empty;
+                OpenError::Blank { reason, device: file.device_id(), may_be_replacement }
+            }
+            // A disk with any other content is never reformatted.
+            _ => OpenError::Failed { reason, symptom: Symptom::Other },
+        },
+        _ => OpenError::Failed { reason, symptom: Symptom::Other },
+    }
 }

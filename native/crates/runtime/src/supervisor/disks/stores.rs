@@ -21,11 +21,12 @@ use shoal_types::cipher::Cipher;
 use shoal_types::{DiskId, PgView};
 use tracing::{info, warn};
 
-use super::discovery::{DiskSearch, ScanCache, identity_of};
+use super::discovery::{DiskSearch, identity_of};
 use super::failed_stores::Prober;
 use super::memory;
+use super::outage::{Cause, Symptom};
 use super::rollback_detection::LogMarkWriter;
-use super::store_entry::{Medium, MediumSizes, Retry, Serving, StoreEntry, StoreState};
+use super::store_entry::{Medium, MediumSizes, Serving, StoreEntry};
 use super::store_startup::StoreStartup;
 use crate::net::{LinkMessage, StorePort};
 use crate::os::clock;
@@ -67,7 +68,6 @@ pub struct Stores {
     context: Rc<Context>,
     entries: HashMap<DiskId, StoreEntry>,
     log_marks: LogMarkWriter,
-    scan_cache: ScanCache,
     /// The resync limits that the stores have received.
     resync_limits: ThrottleSettings,
     compression: shoal_meta::local::CompressionTracker,
@@ -81,7 +81,6 @@ impl Stores {
             context,
             entries: HashMap::new(),
             log_marks: LogMarkWriter::default(),
-            scan_cache: ScanCache::default(),
             resync_limits: ThrottleSettings::default(),
             compression: Default::default(),
             peer_throttle: PeerThrottle::default(),
@@ -158,9 +157,12 @@ impl Stores {
     /// Starts the thread that opens the store and then runs it.
     pub(super) fn start(&mut self, disk: DiskId) {
         let incarnation = self.context.meta.read(|state| state.incarnation());
-        let Some((incarnation, peer)) = incarnation.zip(self.context.peer_id()) else { return };
+        let Some((incarnation, peer)) = incarnation.zip(self.context.peer_id()) else {
+            return self.on_failed(disk, "this peer is in no cluster".to_owned());
+        };
         let Some(entry) = self.get_mut(disk) else { return };
         entry.begin_opening(incarnation);
+        let blank_rule = entry.blank_rule();
         if let Err(missing) = self.cipher_of(disk) {
             return self.on_failed(disk, format!("it is encrypted, and {missing}"));
         }
@@ -173,6 +175,7 @@ impl Stores {
             peer,
             prober: Prober::new(&self.context),
             budget: self.budgets()[&disk],
+            blank_rule,
             keys: self.context.keys.clone(),
             log_marks: self.context.files.log_marks(),
             loss_consents: self.context.loss_consents.clone(),
@@ -203,9 +206,8 @@ impl Stores {
         // If two files have swapped their names, `disks.json` may contain only one of the paths.
         let listed = self.context.files.disks().unwrap_or_default();
         let known_paths = listed.into_iter().map(|line| line.path).chain(registered).collect();
-        let cache = self.scan_cache.clone();
         let cipher = self.cipher_of(disk).ok()?;
-        Some(DiskSearch { identity: identity?, cipher, last_path, known_paths, cache })
+        Some(DiskSearch { identity: identity?, cipher, last_path, known_paths })
     }
 
     /// Returns the cipher of the disk's store, or `None` if it is not encrypted.
@@ -225,12 +227,12 @@ impl Stores {
 
     /// Records a failure that does not show that the disk's data is lost, and schedules a retry.
     pub(super) fn on_failed(&mut self, disk: DiskId, reason: String) {
-        self.fail(disk, reason, Retry::Soon);
+        self.fail(disk, reason, Symptom::Undecided);
     }
 
     /// Records that the disk's data is inaccessible, which is then reported to the cluster.
-    pub(super) fn on_lost(&mut self, disk: DiskId, reason: String, retry: Retry) {
-        self.fail(disk, reason, retry);
+    pub(super) fn on_lost(&mut self, disk: DiskId, reason: String, symptom: Symptom) {
+        self.fail(disk, reason, symptom);
         if let Some(entry) = self.get_mut(disk) {
             entry.loss_mut().on_lost();
         }
@@ -242,7 +244,7 @@ impl Stores {
             let message = format!("{disk} cannot be opened, and is left unchanged: {reason}");
             self.context.record_disk_event(disk, Severity::Error, "store_damaged", message);
         }
-        self.on_lost(disk, reason, Retry::Soon);
+        self.on_lost(disk, reason, Symptom::Undecided);
     }
 
     pub(super) fn on_reformatted(&mut self, disk: DiskId, reason: &str) {
@@ -259,24 +261,29 @@ impl Stores {
         }
     }
 
-    fn fail(&mut self, disk: DiskId, reason: String, retry: Retry) {
-        let Some(entry) = self.get_mut(disk) else { return };
-        let change = StoreChange {
-            disk_id: disk,
-            state: StoreStatus::Failed,
-            reason: Some(reason.to_string()),
-        };
-        entry.set_failed(reason, retry);
+    fn fail(&mut self, disk: DiskId, reason: String, symptom: Symptom) {
+        let Some(entry) = self.get_mut(disk).filter(|entry| entry.is_attempting()) else { return };
+        entry.set_failed(reason, symptom);
+        self.broadcast_failure(disk);
+    }
+
+    fn broadcast_failure(&self, disk: DiskId) {
+        let Some(entry) = self.get(disk) else { return };
+        let change =
+            StoreChange { disk_id: disk, state: entry.status(), reason: entry.failure_reason() };
         self.context.broadcast(&ControlEvent::StoreChanged(change));
     }
 
+    /// Begins the attempts that are due.
     pub(super) fn retry_failed(&mut self) {
         let now_ms = clock::now_ms();
-        let is_due = |entry: &StoreEntry| match entry.state() {
-            StoreState::Failed { retry_at_ms: Some(at_ms), .. } => *at_ms <= now_ms,
-            _ => false,
-        };
-        self.select(is_due).into_iter().for_each(|disk| self.start(disk));
+        let due = self.context.meta.read(|state| {
+            let is_due = |(disk, entry): (&DiskId, &mut StoreEntry)| {
+                entry.reopening_mut().take_due(state, *disk, now_ms).then_some(*disk)
+            };
+            self.entries.iter_mut().filter_map(is_due).collect::<Vec<_>>()
+        });
+        due.into_iter().flatten().for_each(|disk| self.start(disk));
     }
 
     /// Makes an opened store reachable for all threads and configures it. If the disk's entry was closed
@@ -319,6 +326,28 @@ impl Stores {
     }
 
     // Closing.
+
+    /// Closes a store that has failed, which releases its disk for the next attempt and its name for a
+    /// drive that returns. Returns `false` if it was not serving.
+    pub(super) fn close_fenced(&mut self, disk: DiskId, cause: Cause) -> bool {
+        let Some(sender) = self.get_mut(disk).and_then(|entry| entry.set_fenced(cause)) else {
+            return false;
+        };
+        self.context.open_stores.remove(disk);
+        self.send_local_link(disk, None);
+        sender.send_all([StoreMessage::Fence, StoreMessage::Stop(sync_channel(1).0)]);
+        // The mark has the end of the durable log, below which the next store must not recover.
+        self.end_log_mark(disk);
+        self.broadcast_failure(disk);
+        true
+    }
+
+    /// The thread of a store has ended, and the kernel has completed all of its commands.
+    pub(super) fn on_closed(&mut self, medium: &Medium) {
+        if self.get_mut(medium.identity.disk).is_some_and(|entry| entry.on_closed(medium)) {
+            self.retry_failed();
+        }
+    }
 
     /// Removes the store's entry and stops its thread, which first completes the I/O in flight.
     /// The returned channel signals the end of the thread. The caller ends the log mark.
@@ -481,10 +510,7 @@ impl Stores {
     /// Reports the log positions to the cluster during a shutdown. A rollback is then detected
     /// even if the peer's directory is rolled back together with its disks.
     pub fn announce_log_positions(&self) {
-        let is_trusted = |entry: &StoreEntry| {
-            entry.is_fit()
-                && !matches!(entry.state(), StoreState::Fenced { .. } | StoreState::Opening)
-        };
+        let is_trusted = |entry: &StoreEntry| entry.is_fit() && entry.sender().is_some();
         for (disk, uuid, position) in self.log_marks.positions() {
             if self.get(disk).is_some_and(is_trusted) {
                 let command =

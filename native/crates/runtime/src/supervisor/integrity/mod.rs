@@ -60,6 +60,11 @@ impl StoreObserver for Integrity {
         self.lost.on_store_opened(disk);
     }
 
+    /// Ends the disk's checks without a result. A caller that waits for one requests another check.
+    fn on_store_fenced(&mut self, disk: DiskId) {
+        self.scrubs.cancel_checks(disk);
+    }
+
     fn on_store_ready(&mut self, stores: &Stores) {
         self.reconcile(stores);
     }
@@ -135,7 +140,7 @@ impl Integrity {
         disk: DiskId,
         stores: &Stores,
     ) -> Result<reply::StartedScrub, ControlError> {
-        if !stores.get(disk).is_some_and(|entry| entry.sender().is_some() && !entry.has_failed()) {
+        if stores.get(disk).is_none_or(|entry| entry.sender().is_none()) {
             let message = format!("disk {} has no open store on this peer", disk.0);
             return Err(ControlError::not_found(message));
         }
@@ -167,11 +172,6 @@ impl Integrity {
     pub fn pending_checks(&self, disk: DiskId) -> Vec<u64> {
         let unrecorded = self.reports.pending_results(disk).filter(|id| scrubs::is_check(*id));
         self.scrubs.running_checks(disk).chain(unrecorded).collect()
-    }
-
-    /// Ends the disk's checks without a result. A caller that waits for one requests another check.
-    pub fn cancel_checks(&mut self, disk: DiskId) {
-        self.scrubs.cancel_checks(disk);
     }
 
     /// Persists the progress of a scrub of the whole disk. `None` means that it has finished.

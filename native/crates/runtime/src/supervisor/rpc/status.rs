@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::mpsc::sync_channel;
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
 use shoal_control::reply;
@@ -15,6 +15,7 @@ use shoal_types::{DiskId, LayerId, PolicyId, VolumeId};
 
 use crate::metrics::Exposition;
 use crate::os::clock;
+use crate::ring::Sender;
 use crate::supervisor::Context;
 use crate::supervisor::disks::{Disks, StoreEntry, Stores};
 use crate::supervisor::integrity::Integrity;
@@ -23,7 +24,7 @@ use crate::threads::io::PortReport;
 use crate::threads::io::volumes::PortKey;
 use crate::threads::store::{RowSample, RunningJoin, StackQuery, StoreMessage, StoreReport};
 
-/// A store that does not reply in this time is left out, so that it cannot block the supervisor.
+/// The stores that have not replied within this time are left out, so that they cannot block the supervisor.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// By disk: the bytes of a volume before compression, and the state of its compression.
@@ -52,13 +53,14 @@ impl<'a> Reporter<'a> {
 
     /// Builds the reply to `disk.list`.
     pub fn disk_list(&self) -> Vec<reply::LocalDisk> {
+        let mut reports = self.query_stores(&[]);
         let line = |(disk, entry): (DiskId, &StoreEntry)| {
-            let report = query_store(entry, &[]);
+            let report = reports.remove(&disk);
             reply::LocalDisk {
                 disk_id: disk,
                 path: entry.path().to_owned(),
                 state: entry.status(),
-                reason: entry.failure_reason().map(str::to_owned),
+                reason: entry.failure_reason(),
                 enlarged_size: entry.enlarged_bytes(),
                 backup_outgrown: self.disks.is_backup_outgrown(disk).then_some(true),
                 drive_removed: entry.is_drive_removed().then_some(true),
@@ -75,15 +77,15 @@ impl<'a> Reporter<'a> {
     /// Returns what each local disk stores of the volume.
     pub fn volume_usage(&self, volume: VolumeId) -> VolumeOnDisks {
         let Some(layers) = self.layers_of(volume) else { return BTreeMap::new() };
-        let usage = |(disk, entry): (DiskId, &StoreEntry)| {
-            let StoreReport { usage, savings, packed, .. } = query_store(entry, &layers)?;
+        let usage = |(disk, report)| {
+            let StoreReport { usage, savings, packed, .. } = report;
             let compression = reply::DiskCompression {
                 saved_bytes: savings.iter().sum::<i64>() * 4096,
                 finished_requests: packed.get(&volume).copied().unwrap_or(0),
             };
-            Some((disk, (usage.iter().map(|(_, blocks)| blocks * 4096).sum(), compression)))
+            (disk, (usage.iter().map(|(_, blocks)| blocks * 4096).sum(), compression))
         };
-        self.stores.iter().filter_map(usage).collect()
+        self.query_stores(&layers).into_iter().map(usage).collect()
     }
 
     /// Counts the rows that the local replicas of a volume would occupy under `policy`. The disks work
@@ -102,13 +104,10 @@ impl<'a> Reporter<'a> {
                 layout,
                 answer,
             }));
-            Some(count)
+            Some((disk, count))
         };
         let counts: Vec<_> = self.stores.iter().filter_map(start).collect();
-        let started_us = clock::now_us();
-        let left =
-            || REPORT_TIMEOUT.saturating_sub(Duration::from_micros(clock::now_us() - started_us));
-        counts.into_iter().filter_map(|count| count.recv_timeout(left()).ok()).sum()
+        receive_in_time(counts).map(|(_, count)| count).sum()
     }
 
     /// Starts to count the blocks of `stacks` on the local disks. `done` receives the sum, on the thread
@@ -143,8 +142,8 @@ impl<'a> Reporter<'a> {
     pub fn store_usage(&self, volume: Option<VolumeId>) -> BTreeMap<DiskId, reply::StoreUsage> {
         let layers = volume.map_or(Some(Vec::new()), |volume| self.layers_of(volume));
         let Some(layers) = layers else { return BTreeMap::new() };
-        let usage = |(disk, entry): (DiskId, &StoreEntry)| {
-            let StoreReport { usage, stats, .. } = query_store(entry, &layers)?;
+        let usage = |(disk, report)| {
+            let StoreReport { usage, stats, .. } = report;
             let used = usage.into_iter().filter(|(_, blocks)| *blocks > 0);
             let layer_bytes = used.map(|(layer, blocks)| (layer, blocks * 4096)).collect();
             let (root_bytes, root_bytes_max) = (stats.root_bytes, stats.root_bytes_max);
@@ -156,9 +155,9 @@ impl<'a> Reporter<'a> {
                 overcommitted_bytes: stats.cells_overcommitted * 4096,
                 reservations_index: self.disks.reservations_index(),
             };
-            Some((disk, usage))
+            (disk, usage)
         };
-        self.stores.iter().filter_map(usage).collect()
+        self.query_stores(&layers).into_iter().map(usage).collect()
     }
 
     /// Returns the bytes that each local store holds under each policy.
@@ -169,16 +168,16 @@ impl<'a> Reporter<'a> {
         });
         let Some(policies) = policies else { return BTreeMap::new() };
         let layers: Vec<LayerId> = policies.keys().copied().collect();
-        let usage = |(disk, entry): (DiskId, &StoreEntry)| {
-            let StoreReport { usage, savings, .. } = query_store(entry, &layers)?;
+        let usage = |(disk, report)| {
+            let StoreReport { usage, savings, .. } = report;
             let (mut bytes, mut saved) = (BTreeMap::new(), BTreeMap::new());
             for ((layer, blocks), cells) in usage.into_iter().zip(savings) {
                 *bytes.entry(policies[&layer]).or_default() += blocks * 4096;
                 *saved.entry(policies[&layer]).or_default() += cells * 4096;
             }
-            Some((disk, (bytes, saved)))
+            (disk, (bytes, saved))
         };
-        self.stores.iter().filter_map(usage).collect()
+        self.query_stores(&layers).into_iter().map(usage).collect()
     }
 
     /// Returns one status line per head that serves clients.
@@ -215,11 +214,10 @@ impl<'a> Reporter<'a> {
 
     /// Returns the joining members on this peer's disks.
     pub fn running_joins(&self) -> Vec<(DiskId, RunningJoin)> {
-        let joins_of = |(disk, entry): (DiskId, &StoreEntry)| {
-            let joins = query_store(entry, &[]).map(|report| report.joins);
-            joins.into_iter().flatten().map(move |join| (disk, join))
+        let joins_of = |(disk, report): (DiskId, StoreReport)| {
+            report.joins.into_iter().map(move |join| (disk, join))
         };
-        self.stores.iter().flat_map(joins_of).collect()
+        self.query_stores(&[]).into_iter().flat_map(joins_of).collect()
     }
 
     /// Builds this peer's part of the reply to `status.get`.
@@ -243,9 +241,8 @@ impl<'a> Reporter<'a> {
             let in_flight = u64::from(ops_pending(&report.status));
             Some(self.heads.metrics(entry)?.counters(&entry.name, in_flight))
         });
-        let disks = self.stores.iter().filter_map(|(disk, entry)| {
-            query_store(entry, &[]).map(|report| disk_counters(disk, &report))
-        });
+        let reports = self.query_stores(&[]);
+        let disks = reports.iter().map(|(disk, report)| disk_counters(*disk, report));
         reply::IoCounters { volumes: volumes.collect(), disks: disks.collect() }
     }
 
@@ -263,11 +260,13 @@ impl<'a> Reporter<'a> {
                 head_metrics(&mut out, &entry.name, &report, self.context.io_thread_of(volume));
             }
         }
+        for (disk, report) in self.query_stores(&[]) {
+            store_metrics(&mut out, disk, &report);
+            compression_metrics(&mut out, disk, &report.stats);
+        }
         for (disk, entry) in self.stores.iter() {
-            if let Some(report) = query_store(entry, &[]) {
-                store_metrics(&mut out, disk, &report);
-                compression_metrics(&mut out, disk, &report.stats);
-            }
+            let (help, labels) = ("1 if the store has failed.", format!("disk=\"{}\"", disk.0));
+            out.add("shoal_store_fenced", help, &labels, u64::from(entry.is_fenced()));
         }
         self.disks.cache().render_metrics(&mut out);
         super::network::render_metrics(self.context, &mut out);
@@ -283,13 +282,24 @@ impl<'a> Reporter<'a> {
         let session = |(peer, state, left_ms)| reply::PeerSession { peer, state, left_ms };
         Some(self.context.meta.sessions()?.into_iter().map(session).collect())
     }
+
+    /// Returns the reports of the running stores, with the usage of `layers`. They share one timeout.
+    fn query_stores(&self, layers: &[LayerId]) -> BTreeMap<DiskId, StoreReport> {
+        let ask = |(disk, store): (DiskId, &Sender<StoreMessage>)| {
+            let (answer, report) = sync_channel(1);
+            store.send(StoreMessage::Report { layers: layers.to_vec(), answer });
+            (disk, report)
+        };
+        receive_in_time(self.stores.running().map(ask).collect()).collect()
+    }
 }
 
-/// Returns `None` if the store is not running or times out. The report has the usage of `layers`.
-fn query_store(entry: &StoreEntry, layers: &[LayerId]) -> Option<StoreReport> {
-    let (answer, report) = sync_channel(1);
-    entry.sender()?.send(StoreMessage::Report { layers: layers.to_vec(), answer });
-    report.recv_timeout(REPORT_TIMEOUT).ok()
+fn receive_in_time<T>(pending: Vec<(DiskId, Receiver<T>)>) -> impl Iterator<Item = (DiskId, T)> {
+    let started_us = clock::now_us();
+    pending.into_iter().filter_map(move |(disk, answer)| {
+        let waited = Duration::from_micros(clock::now_us() - started_us);
+        Some((disk, answer.recv_timeout(REPORT_TIMEOUT.saturating_sub(waited)).ok()?))
+    })
 }
 
 pub(super) fn join_progress(disk: DiskId, join: &RunningJoin) -> reply::JoinProgress {
@@ -498,7 +508,6 @@ fn store_metrics(out: &mut Exposition, disk: DiskId, report: &StoreReport) {
             "Writes refused for lack of space.",
             stats.refused_no_space,
         ),
-        ("shoal_store_fenced", "1 if a write error fenced the store.", stats.fenced.into()),
         ("shoal_store_resyncs", "Resyncs in progress.", report.joins.len() as u64),
         ("shoal_store_connections", "Connections of other peers.", report.connections as u64),
     ];

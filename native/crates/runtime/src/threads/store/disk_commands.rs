@@ -4,18 +4,23 @@
 use std::sync::Arc;
 
 use shoal_meta::state::DiskClass;
-use shoal_store::{Budget, Device, DiskIo, IoKind};
+use shoal_store::layout::CELL_BYTES;
+use shoal_store::{Budget, Device, DiskIo, IoError, IoId, IoKind};
 use shoal_types::buffer::BufferPool;
 use tracing::warn;
 
 use super::direct_reads::FAST_READ_US;
 use super::discards::Discards;
 use super::held_writes::HeldWrites;
+use super::medium_check::{MediumCheck, StoreFault, Verdict};
 use super::{StoreNotice, StoreThread};
 use crate::disk::port::{self, DiskOp};
 use crate::disk::{DiskFile, DiskKind};
 use crate::os::clock;
 use crate::ring::Tag;
+
+/// The ID of the reads of the [`MediumCheck`]. The store's IDs never reach it.
+const CHECK_ID: IoId = IoId(u64::MAX);
 
 pub(super) struct DiskCommands {
     pub file: Arc<DiskFile>,
@@ -23,11 +28,27 @@ pub(super) struct DiskCommands {
     pool: BufferPool,
     discards: Discards,
     held: HeldWrites,
+    check: MediumCheck,
+    /// The failed reads whose results wait for the check. If a drive has dropped out, they say nothing about its
+    /// blocks, and the writes in its cache may be lost although a later sync succeeds.
+    failed_reads: Vec<(IoId, IoError)>,
+    /// The first write or sync that has failed.
+    failed_write: Option<StoreFault>,
 }
 
 impl DiskCommands {
-    pub fn new(file: Arc<DiskFile>, pool: BufferPool) -> Self {
-        Self { file, pool, discards: Discards::default(), held: HeldWrites::default() }
+    pub fn new(file: Arc<DiskFile>, pool: BufferPool, check: MediumCheck) -> Self {
+        let (discards, held, failed_reads, failed_write) = Default::default();
+        Self { file, pool, discards, held, check, failed_reads, failed_write }
+    }
+
+    /// Returns why the store has fenced itself.
+    pub fn fault(&self) -> StoreFault {
+        self.failed_write.unwrap_or(StoreFault::Metadata)
+    }
+
+    pub fn is_discarding(&self) -> bool {
+        self.discards.is_running()
     }
 
     /// Returns whether writes wait for space in the storage beneath the disk.
@@ -36,8 +57,9 @@ impl DiskCommands {
     }
 
     /// Returns when to call [`StoreThread::tick_commands`] next.
-    pub fn due_us(&self, now_us: u64) -> Option<u64> {
-        self.held.due_us().into_iter().chain(self.discards.due_us(now_us)).min()
+    pub fn due_us(&self, now_us: u64, is_in_service: bool) -> Option<u64> {
+        let check_us = if is_in_service { self.check.due_us() } else { None };
+        [self.held.due_us(), self.discards.due_us(now_us), check_us].into_iter().flatten().min()
     }
 }
 
@@ -62,6 +84,7 @@ impl StoreThread {
         }
         let now_us = clock::now_us();
         self.health.on_issued(&io, now_us);
+        self.commands.check.on_issued(&io);
         self.submit_io(io, now_us);
     }
 
@@ -77,16 +100,55 @@ impl StoreThread {
         }
     }
 
-    /// Completes a discard that has ended, and repeats the held writes that are due.
+    /// Completes a discard that has ended, and starts the held writes and the check that are due.
     pub(super) fn tick_commands(&mut self) {
         if let Some(id) = self.commands.discards.take_finished() {
             self.store.on_io(id, Ok(None));
             self.set_budget(self.store.budget());
         }
         for write in self.commands.held.take_due(self.now_us) {
-            if self.stopping.is_none() && !self.store.is_fenced() {
+            if self.is_in_service() {
                 self.submit_io(write, self.now_us);
             }
+        }
+        self.commands.check.note_read_failures(self.store.read_failures(), self.now_us);
+        if self.is_in_service() && self.commands.check.due_us().is_some_and(|at| at <= self.now_us)
+        {
+            self.begin_check();
+        }
+    }
+
+    fn begin_check(&mut self) {
+        if let Some(offset) = self.commands.check.begin(self.now_us) {
+            self.read_for_check(offset);
+        }
+    }
+
+    fn read_for_check(&mut self, offset: u64) {
+        let kind = IoKind::Read { offset, len: CELL_BYTES };
+        self.submit_io(DiskIo { id: CHECK_ID, kind }, clock::now_us());
+    }
+
+    fn on_check_read(&mut self, mut op: DiskOp, device: Device, result: i32) {
+        let notify = |notice| (self.notices)(self.disk, notice);
+        self.health.on_responded(device, self.now_us, notify);
+        if let DiskOp::Read { cipher, .. } = &mut op {
+            *cipher = None;
+        }
+        let (_, cell) = port::finish(op, result);
+        let cell = cell.map(|cell| cell.expect("a read returns bytes"));
+        let cell = cell.as_deref().map_err(|error| error.code);
+        match self.commands.check.on_read(cell, self.store.device_bytes()) {
+            _ if self.store.is_fenced() => {}
+            Verdict::Read(offset) => return self.read_for_check(offset),
+            Verdict::Passed => {}
+            Verdict::Failed(fault) => {
+                self.fence();
+                self.notify(StoreNotice::Fenced(fault));
+            }
+        }
+        for (id, error) in std::mem::take(&mut self.commands.failed_reads) {
+            self.store.on_io(id, Err(error));
         }
     }
 
@@ -97,10 +159,15 @@ impl StoreThread {
         issued_us: u64,
         result: i32,
     ) {
-        self.record_completion(&op, device, issued_us);
-        if !op.has_succeeded(result) {
+        if op.has_succeeded(result) {
+            self.commands.check.on_succeeded(&op);
+        } else {
             self.fence_if_shrunk(device);
         }
+        if op.id() == CHECK_ID {
+            return self.on_check_read(op, device, result);
+        }
+        self.record_completion(&op, device, issued_us);
         if !self.store.is_fenced()
             && let Some(write) = port::write_to_repeat(&self.commands.file, &op, result)
         {
@@ -113,7 +180,18 @@ impl StoreThread {
             }
             return;
         }
+        let is_read = matches!(op, DiskOp::Read { .. });
         let (id, result) = port::finish(op, result);
+        match result {
+            Err(error) if is_read && self.is_in_service() => {
+                self.commands.failed_reads.push((id, error));
+                return self.begin_check();
+            }
+            Err(error) if !is_read => {
+                self.commands.failed_write.get_or_insert(StoreFault::Write(device, error.code));
+            }
+            _ => {}
+        }
         if self.commands.held.on_completed(id) {
             self.notify(StoreNotice::BackingFull(false));
         }

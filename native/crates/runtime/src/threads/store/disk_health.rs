@@ -79,16 +79,20 @@ impl DiskHealth {
         now_us: u64,
         notify: impl Fn(StoreNotice),
     ) {
-        let (DiskOp::Read { id, .. } | DiskOp::Write { id, .. } | DiskOp::Sync { id }) = op;
-        self.devices[device as usize].slow.on_completed(id.0, now_us);
-        let has_resumed = self.devices[device as usize].stall.on_completed(now_us);
-        if has_resumed && !self.devices.iter().any(|device| device.stall.is_stalled()) {
-            notify(StoreNotice::Resumed);
-        }
+        self.devices[device as usize].slow.on_completed(op.id().0, now_us);
+        self.on_responded(device, now_us, &notify);
         let slow_ssd = self.slow_ssd.as_mut();
         if let Some(limit_us) = slow_ssd.and_then(|disk| disk.on_completed(op, issued_us, now_us)) {
             // The SSD detector has already accounted for resync load.
             notify(StoreNotice::Slow { limit_ms: limit_us / 1_000, is_severe: true });
+        }
+    }
+
+    /// The kernel has completed a command whose latency is not measured.
+    pub fn on_responded(&mut self, device: Device, now_us: u64, notify: impl Fn(StoreNotice)) {
+        let has_resumed = self.devices[device as usize].stall.on_completed(now_us);
+        if has_resumed && !self.devices.iter().any(|device| device.stall.is_stalled()) {
+            notify(StoreNotice::Resumed);
         }
     }
 

@@ -11,10 +11,11 @@ use shoal_meta::local::{CompressedVolumes, SavedState};
 use shoal_meta::state::DiskClass;
 use shoal_store::{BadBlock, Budget, GrowError, MapOrder, MapRefused, Stats};
 use shoal_types::split::PgMapping;
-use shoal_types::{DiskId, LayerId, PgEpoch, PgId, PgView, Reservation, StoreError, VolumeId};
+use shoal_types::{DiskId, LayerId, PgEpoch, PgId, PgView, Reservation, VolumeId};
 
 use super::join_clock::RunningJoin;
 use super::latency::Medians;
+use super::medium_check::StoreFault;
 use super::resync_throttle::ThrottleSettings;
 use super::row_sample::RowSample;
 use super::scrubs::{ScrubProgress, ScrubRequest, ScrubResult, ScrubTiming};
@@ -81,7 +82,7 @@ pub enum StoreMessage {
     ListContents,
     /// A message for the links through which this store reads from other stores.
     Link(LinkMessage),
-    /// Stops all writes permanently, because the disk now belongs to another store.
+    /// Stops all writes permanently, because the supervisor has found a fault.
     Fence,
     /// Closes the connections to peers that have left the cluster.
     MembersChanged,
@@ -185,10 +186,8 @@ pub enum StoreNotice {
     },
     /// Writes have begun, or ceased, to wait for space in the storage beneath the disk.
     BackingFull(bool),
-    /// A log write or sync failed, so the store is permanently fenced.
-    Fenced,
-    /// A command failed because its device has shrunk, so the store is permanently fenced.
+    /// The store is fenced, and has to be closed.
+    Fenced(StoreFault),
+    /// A command failed because its device has shrunk, so the store is fenced.
     Shrunk(Shrinkage),
-    /// The member found that the store can no longer be trusted.
-    Lost { error: StoreError },
 }

@@ -14,6 +14,7 @@ mod latency;
 mod lost_blocks;
 mod mean_queue;
 mod measurements;
+mod medium_check;
 mod message;
 mod network;
 mod open;
@@ -51,6 +52,7 @@ use disk_health::DiskHealth;
 pub(crate) use join_clock::RunningJoin;
 use lost_blocks::LostBlockWatcher;
 use measurements::Measurements;
+pub(crate) use medium_check::{MediumCheck, StoreFault};
 pub(crate) use message::{StateToSave, StoreMessage, StoreNotice, StoreReport};
 use network::Network;
 pub use open::{RING_ENTRIES, begin, format, recover};
@@ -111,6 +113,7 @@ pub(crate) struct StoreParts {
     pub file: Arc<DiskFile>,
     /// The buffers for disk reads.
     pub pool: BufferPool,
+    pub check: MediumCheck,
     pub store: Box<Store>,
     pub member: Member,
     pub reactor: Reactor<Tag>,
@@ -134,7 +137,7 @@ impl StoreThread {
             member: parts.member,
             reactor: parts.reactor,
             inbox: parts.inbox,
-            commands: DiskCommands::new(parts.file, parts.pool),
+            commands: DiskCommands::new(parts.file, parts.pool, parts.check),
             health: DiskHealth::default(),
             network: Network::new(parts.links),
             routes: Routes::default(),
@@ -190,12 +193,16 @@ impl StoreThread {
         if !(self.store.is_idle() || self.store.is_fenced() || self.commands.has_held_writes()) {
             return false;
         }
-        if self.reactor.in_flight() > 0 {
+        if self.reactor.in_flight() > 0 || self.commands.is_discarding() {
             self.network.conns.close_all();
             return false;
         }
         let _ = answer.send(());
         true
+    }
+
+    fn is_in_service(&self) -> bool {
+        self.stopping.is_none() && !self.store.is_fenced()
     }
 
     fn timeout(&self) -> Option<Duration> {
@@ -204,7 +211,7 @@ impl StoreThread {
             self.network.due_us(),
             self.scrubs.wake_us(),
             self.health.due_us(&self.store),
-            self.commands.due_us(self.now_us),
+            self.commands.due_us(self.now_us, self.is_in_service()),
             self.scheduler.due_us(),
             self.resyncs.due_us(&self.member),
         ];
@@ -346,7 +353,7 @@ impl StoreThread {
     }
 
     fn fence(&mut self) {
-        // The supervisor knows the reason, so no notice follows.
+        // The supervisor knows the reason, or receives it from the caller.
         self.health.on_fenced();
         self.member_events.push(MemberEvent::StoreFenced);
         self.store.fence();
@@ -507,7 +514,8 @@ impl StoreThread {
             MemberOutput::PgEmptied { pg, epoch } => {
                 self.notify(StoreNotice::PgEmptied { pg, epoch })
             }
-            MemberOutput::StoreLost { error } => self.notify(StoreNotice::Lost { error }),
+            // The store has fenced itself, which `run_store` reports with its cause.
+            MemberOutput::StoreLost { .. } => debug_assert!(self.store.is_fenced()),
         }
     }
 
@@ -574,7 +582,7 @@ impl StoreThread {
         }
         if self.store.is_fenced() && self.health.on_fenced() {
             self.member_events.push(MemberEvent::StoreFenced);
-            self.notify(StoreNotice::Fenced);
+            self.notify(StoreNotice::Fenced(self.commands.fault()));
         }
         moved
     }

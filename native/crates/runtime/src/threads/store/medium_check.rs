@@ -1,0 +1,304 @@
+//! Verifies that the devices of a running store still hold it. Locks keep out only this host's programs,
+//! and a drive can be erased, formatted or restored beneath an open descriptor.
+//!
+//! [`MediumCheck`] only chooses cells and judges them. The store thread reads them on its ring, one at a time,
+//! so that it also notices when an idle disk hangs.
+
+use std::io;
+
+use shoal_store::layout::{CELL_BYTES, LOG_DEVICE_OFFSET, Layout};
+use shoal_store::{Device, DiskIo, Identity, IoKind, Probe, probe};
+use shoal_types::checksum::crc32c;
+
+use crate::disk::port::DiskOp;
+
+/// The interval between two checks.
+const INTERVAL_US: u64 = 10_000_000;
+/// The delay of a check after the store has found a corrupt block.
+const SUSPICION_US: u64 = 100_000;
+/// This many of the newest writes to the logs are read back.
+const SAMPLES: usize = 3;
+/// One write that differs is ordinary corruption, which the checksums of the store handle.
+const DIFFERENCES_MAX: usize = 1;
+
+/// Why a store is fenced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StoreFault {
+    #[error("a write to its {} failed: {}", name(*.0), io::Error::from_raw_os_error(*.1))]
+    Write(Device, i32),
+    #[error("its {} cannot be read: {}", name(*.0), io::Error::from_raw_os_error(*.1))]
+    Unreadable(Device, i32),
+    #[error("its {} was erased or overwritten", name(*.0))]
+    Erased(Device),
+    #[error("it was formatted through another path or by another host")]
+    Formatted,
+    #[error("its recent writes have vanished from the drive")]
+    RolledBack,
+    #[error("its store found its own metadata unreadable, inconsistent or full")]
+    Metadata,
+}
+
+fn name(device: Device) -> &'static str {
+    match device {
+        Device::Data => "drive",
+        Device::Log => "log device",
+    }
+}
+
+/// The start of a write that has completed, as the medium must return it.
+#[derive(Clone, Copy)]
+struct Sample {
+    offset: u64,
+    bytes: usize,
+    crc: u32,
+}
+
+/// The read that is in flight.
+#[derive(Clone, Copy)]
+enum Step {
+    /// The superblock or the label at the start of a device.
+    First(Device),
+    /// Its copy at the end, because the first is bad. One bad copy is left to the scrub, which rewrites it.
+    Last(Device),
+    Sample {
+        index: usize,
+        differences: usize,
+    },
+}
+
+/// What the store thread does next.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// Reads the cell at this offset, without decrypting it.
+    Read(u64),
+    Passed,
+    Failed(StoreFault),
+}
+
+pub(crate) struct MediumCheck {
+    identity: Identity,
+    /// A growth moves neither the logs nor anything on the log device.
+    layout: Layout,
+    due_us: u64,
+    step: Option<Step>,
+    /// The newest writes, and those as of the last check. Only the latter precede a rollback for certain.
+    newest: [Option<Sample>; SAMPLES],
+    earlier: [Option<Sample>; SAMPLES],
+    /// The store's counts of read errors and corrupt blocks, as last seen.
+    read_failures: (u64, u64),
+}
+
+impl MediumCheck {
+    pub fn new(identity: Identity, layout: Layout, now_us: u64) -> Self {
+        let (newest, earlier, read_failures) = Default::default();
+        let due_us = now_us + INTERVAL_US;
+        Self { identity, layout, due_us, step: None, newest, earlier, read_failures }
+    }
+
+    /// Forgets the samples that a command of the store overwrites.
+    pub(super) fn on_issued(&mut self, io: &DiskIo) {
+        let IoKind::Write { offset, bufs, .. } = &io.kind else { return };
+        let range = *offset..offset + bufs.iter().map(|buf| buf.len() as u64).sum::<u64>();
+        for sample in self.newest.iter_mut().chain(&mut self.earlier) {
+            sample.take_if(|sample| range.contains(&sample.offset));
+        }
+    }
+
+    /// Records a command that has succeeded.
+    pub(super) fn on_succeeded(&mut self, op: &DiskOp) {
+        if let DiskOp::Write { offset, bufs, ciphertext, durable: true, .. } = op {
+            self.on_written(*offset, ciphertext.as_ref().unwrap_or(&bufs[0]));
+        }
+    }
+
+    fn on_written(&mut self, offset: u64, stored: &[u8]) {
+        let logs = [self.layout.data_log, self.layout.meta_log];
+        if logs.iter().any(|log| log.contains(offset / CELL_BYTES)) {
+            let bytes = stored.len().min(CELL_BYTES as usize);
+            self.newest.rotate_right(1);
+            self.newest[0] = Some(Sample { offset, bytes, crc: crc32c(&stored[..bytes]) });
+        }
+    }
+
+    /// Brings the next check forward if the store has failed to read more blocks. Otherwise an erased disk
+    /// would count as a failing one, and be drained.
+    pub(super) fn note_read_failures(&mut self, counts: (u64, u64), now_us: u64) {
+        if std::mem::replace(&mut self.read_failures, counts) != counts {
+            self.due_us = self.due_us.min(now_us + SUSPICION_US);
+        }
+    }
+
+    /// Returns when the next check is due, unless one is running.
+    pub(super) fn due_us(&self) -> Option<u64> {
+        self.step.is_none().then_some(self.due_us)
+    }
+
+    /// Begins a check unless one is running, and returns the offset of its first read.
+    pub(super) fn begin(&mut self, now_us: u64) -> Option<u64> {
+        self.due_us()?;
+        self.due_us = now_us + INTERVAL_US;
+        self.step = Some(Step::First(Device::Data));
+        Some(0)
+    }
+
+    /// Judges the result of the last read: the cell, or an errno. `device_bytes` is the size of the store.
+    ///
+    /// # Panics
+    /// If no check is running.
+    pub(super) fn on_read(&mut self, cell: Result<&[u8], i32>, device_bytes: u64) -> Verdict {
+        let step = self.step.take().expect("a check is running");
+        let (Step::First(device) | Step::Last(device)) = step else {
+            return self.on_sample(step, cell);
+        };
+        let is_own = |found: &Identity| {
+            let key = |store: &Identity| (store.cluster_id, store.disk, store.store_uuid);
+            key(found) == key(&self.identity)
+        };
+        match (cell.map(|cell| probe(cell, &[])), device) {
+            (Ok(Probe::Shoal(found)), Device::Data) if is_own(&found.identity) => {}
+            (Ok(Probe::Log(owner)), Device::Log) if is_own(&owner) => {}
+            (Ok(Probe::Shoal(_) | Probe::Log(_) | Probe::Unfinished), _) => {
+                return Verdict::Failed(StoreFault::Formatted);
+            }
+            _ if matches!(step, Step::First(_)) => {
+                let offset = match (device, self.layout.pages) {
+                    (Device::Log, Some(pages)) => pages.end() * CELL_BYTES,
+                    _ => device_bytes - CELL_BYTES,
+                };
+                return self.read(Step::Last(device), offset);
+            }
+            (Ok(_), _) => return Verdict::Failed(StoreFault::Erased(device)),
+            (Err(errno), _) => return Verdict::Failed(StoreFault::Unreadable(device, errno)),
+        }
+        if device == Device::Data && self.layout.pages.is_some() {
+            return self.read(Step::First(Device::Log), LOG_DEVICE_OFFSET);
+        }
+        self.read_sample(0, 0)
+    }
+
+    fn on_sample(&mut self, step: Step, cell: Result<&[u8], i32>) -> Verdict {
+        let Step::Sample { index, differences } = step else { unreachable!("a sample was read") };
+        // The store may have overwritten the cell during the read.
+        let has_changed = self.earlier[index]
+            .zip(cell.ok())
+            .is_some_and(|(sample, cell)| crc32c(&cell[..sample.bytes]) != sample.crc);
+        self.read_sample(index + 1, differences + usize::from(has_changed))
+    }
+
+    fn read_sample(&mut self, first: usize, differences: usize) -> Verdict {
+        if differences > DIFFERENCES_MAX {
+            return Verdict::Failed(StoreFault::RolledBack);
+        }
+        match (first..SAMPLES).find_map(|index| Some((index, self.earlier[index]?))) {
+            Some((index, sample)) => self.read(Step::Sample { index, differences }, sample.offset),
+            None => {
+                self.earlier = self.newest;
+                Verdict::Passed
+            }
+        }
+    }
+
+    fn read(&mut self, step: Step, offset: u64) -> Verdict {
+        self.step = Some(step);
+        Verdict::Read(offset)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_store::{FormatParams, IoId, LogDevice};
+    use shoal_types::DiskId;
+
+    use super::*;
+    use crate::disk::DiskFile;
+
+    const CELL: usize = CELL_BYTES as usize;
+    const BYTES: usize = 16 << 20;
+
+    /// The contents of a formatted disk and of its log device.
+    #[derive(Clone)]
+    struct Media([Vec<u8>; 2]);
+
+    fn format(name: &str, disk: u64, has_log: bool) -> (MediumCheck, Media) {
+        let paths = ["data", "log"].map(|kind| {
+            let file = format!("shoal-check-{name}-{disk}-{kind}-{}", std::process::id());
+            let path = std::env::temp_dir().join(file);
+            std::fs::File::create(&path).unwrap().set_len(BYTES as u64).unwrap();
+            path
+        });
+        let mut file = DiskFile::open(&paths[0]).unwrap();
+        file.log = has_log.then(|| Box::new(DiskFile::open(&paths[1]).unwrap()));
+        let identity = Identity {
+            cluster_id: [1; 16],
+            disk: DiskId(disk),
+            store_uuid: [2; 16],
+            incarnation: 1,
+        };
+        let log = has_log.then(|| LogDevice { bytes: file.size, path: paths[1].clone() });
+        let params =
+            FormatParams { identity, device_bytes: file.size, previous_log_position: 0, log };
+        let check = MediumCheck::new(identity, params.layout().unwrap(), 0);
+        super::super::format(&file, params).unwrap().unwrap();
+        let media = Media(paths.each_ref().map(|path| std::fs::read(path).unwrap()));
+        paths.iter().for_each(|path| std::fs::remove_file(path).unwrap());
+        (check, media)
+    }
+
+    impl Media {
+        fn cell(&mut self, offset: u64) -> &mut [u8] {
+            let (device, position) = Device::locate(offset);
+            &mut self.0[device as usize][position as usize..][..CELL]
+        }
+
+        /// Writes cell `index` of the data log, as the store would.
+        fn append(&mut self, check: &mut MediumCheck, index: u64, byte: u8) -> u64 {
+            let offset = check.layout.data_log.offset() + index * CELL_BYTES;
+            let kind = IoKind::Write { offset, bufs: vec![vec![byte; CELL].into()], durable: true };
+            check.on_issued(&DiskIo { id: IoId(1), kind });
+            self.cell(offset).fill(byte);
+            check.on_written(offset, &[byte; CELL]);
+            offset
+        }
+
+        fn check(&mut self, check: &mut MediumCheck) -> Verdict {
+            let mut verdict = Verdict::Read(check.begin(0).unwrap());
+            while let Verdict::Read(offset) = verdict {
+                verdict = check.on_read(Ok(self.cell(offset)), BYTES as u64);
+            }
+            verdict
+        }
+    }
+
+    #[test]
+    fn a_device_must_keep_one_of_its_two_signatures() {
+        let (mut check, intact) = format("ends", 1, true);
+        for (device, first) in [(Device::Data, 0), (Device::Log, LOG_DEVICE_OFFSET)] {
+            let mut media = intact.clone();
+            media.cell(first).fill(0);
+            assert_eq!(media.check(&mut check), Verdict::Passed);
+            media.0[device as usize].fill(0);
+            assert_eq!(media.check(&mut check), Verdict::Failed(StoreFault::Erased(device)));
+        }
+        let (_, mut other) = format("ends", 2, false);
+        assert_eq!(other.check(&mut check), Verdict::Failed(StoreFault::Formatted));
+        check.begin(0);
+        assert!(matches!(check.on_read(Err(libc::EIO), BYTES as u64), Verdict::Read(_)));
+        let fault = StoreFault::Unreadable(Device::Data, libc::EIO);
+        assert_eq!(check.on_read(Err(libc::EIO), BYTES as u64), Verdict::Failed(fault));
+    }
+
+    #[test]
+    fn a_rollback_is_noticed_although_writes_continue_and_one_corrupt_cell_is_not_one() {
+        let (mut check, mut media) = format("rollback", 1, false);
+        let mut image = media.clone();
+        // The log wraps around between two checks.
+        for byte in 1..=3 {
+            (0..3).for_each(|index| _ = media.append(&mut check, index, byte));
+            assert_eq!(media.check(&mut check), Verdict::Passed);
+        }
+        media.cell(check.layout.data_log.offset())[9] ^= 1;
+        assert_eq!(media.check(&mut check), Verdict::Passed);
+        (3..9).for_each(|index| _ = image.append(&mut check, index, 4));
+        assert_eq!(image.check(&mut check), Verdict::Failed(StoreFault::RolledBack));
+    }
+}
