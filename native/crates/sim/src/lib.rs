@@ -10,6 +10,7 @@
 
 #![warn(missing_docs)]
 
+mod atlas;
 mod checks;
 mod cluster;
 mod context;
@@ -18,6 +19,8 @@ mod exemptions;
 mod faults;
 mod features;
 mod history;
+mod key_files;
+mod observer;
 mod operator;
 mod oracle;
 mod plan;
@@ -99,7 +102,11 @@ pub fn run(features: Features, seed: u64, verbose: bool) -> Outcome {
             hash: cx.trace.hash(),
             events: cx.trace.events(),
             simulated_us: cx.now_us,
-            counts: Counts { packed_bytes, ..cx.counts.clone() },
+            counts: Counts {
+                packed_bytes,
+                exemptions: cx.verdict.exemptions(),
+                ..cx.counts.clone()
+            },
             failure: cx.failure().cloned(),
             cover: BTreeMap::new(),
         }

@@ -32,7 +32,7 @@ impl Trace {
     }
 
     /// Prints a remark in verbose mode. It does not affect the hash.
-    pub fn note(&mut self, now_us: u64, text: impl FnOnce() -> String) {
+    pub fn note(&self, now_us: u64, text: impl FnOnce() -> String) {
         if self.verbose {
             print_line(now_us, &text());
         }

@@ -39,7 +39,7 @@ impl Grants {
     }
 
     /// Checks that no head is granted to an attachment after it was fenced.
-    pub fn check_grant(&mut self, grant: Grant, cx: &mut Context) {
+    pub fn check_grant(&mut self, grant: Grant, cx: &Context) {
         let Grant { volume, head_epoch, granted_to, generation } = grant;
         let before = self.attached.insert(volume, (head_epoch, generation));
         let (Some(before), Some(granted_to)) = (before, granted_to) else { return };
@@ -59,7 +59,7 @@ impl Grants {
         volume: VolumeId,
         generation: u64,
         head_epoch: HeadEpoch,
-        cx: &mut Context,
+        cx: &Context,
     ) {
         // The attachments of a shared volume take turns.
         if cx.plan.shared.is_some() {

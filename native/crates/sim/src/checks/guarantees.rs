@@ -146,13 +146,7 @@ impl Guarantees {
     }
 
     /// Determines the at-risk PGs of a recovery, given the survivor's records.
-    pub fn assess_recovery(
-        &mut self,
-        known: &[PgRecord],
-        recoveries: u32,
-        now: u64,
-        cx: &mut Context,
-    ) {
+    pub fn assess_recovery(&mut self, known: &[PgRecord], recoveries: u32, now: u64, cx: &Context) {
         let volumes: BTreeSet<VolumeId> = cx.committed.volumes.keys().copied().collect();
         let records = &cx.committed.records;
         self.recoveries = recoveries;
@@ -162,13 +156,13 @@ impl Guarantees {
         cx.note(|| format!("PGs at risk: {:?}, {:?}", self.unresolved, self.losses));
     }
 
-    /// Records that a recovery has left an erasure-coded PG blocked, as it must in two cases.
+    /// Returns whether a recovery has left an erasure-coded PG blocked, as it must in two cases.
     ///
     /// - A member that has lost its data may have held a shard of the newest writes (rule 32).
     /// - The PG has continued from k shards, of which one turns out to be stale (rule 34).
-    pub fn note_shards_in_doubt(&self, record: &PgRecord, cx: &mut Context) {
+    pub fn has_shards_in_doubt(&self, record: &PgRecord, cx: &Context) -> bool {
         if record.layout.is_none() || record.is_served_by(|_| true) {
-            return;
+            return false;
         }
         let blocks = |state: &ClusterState| {
             state.inventory().blocked.values().any(|pgs| pgs.contains(&record.pg))
@@ -177,15 +171,12 @@ impl Guarantees {
         let is_at_risk = self.ever_at_risk.contains(&record.pg);
         let has_lost_member =
             record.members.iter().any(|member| member.full && !record.is_in_sync(member.disk));
-        let stays_blocked = if is_undecided { has_lost_member } else { is_at_risk };
-        if stays_blocked {
-            cx.beyond_redundancy.insert(record.pg, Exemption::ShardsInDoubt);
-        }
+        if is_undecided { has_lost_member } else { is_at_risk }
     }
 
     /// Detects that a head serves under a lost voter that has returned and has found a quorum. Two
     /// clusters then serve the volume, which is why the operator must keep lost voters off.
-    pub fn note_serving(&mut self, volume: VolumeId, head_epoch: HeadEpoch, cx: &mut Context) {
+    pub fn note_serving(&mut self, volume: VolumeId, head_epoch: HeadEpoch, cx: &Context) {
         let leads_old = |peer: &Node| {
             let is_old = |state: &ClusterState| state.incarnation() <= self.recoveries;
             peer.is_leader() && peer.state().is_some_and(is_old)
@@ -246,23 +237,21 @@ pub fn recoveries_before(volume: VolumeId, head_epoch: HeadEpoch) -> u32 {
     (volume.0 / ID_JUMP) as u32 + head_epoch.0 / RECOVERY_JUMP
 }
 
-/// Records that a recovery has blocked a replicated PG because its last in-sync member crashed
+/// Returns whether a recovery has blocked a replicated PG because its last in-sync member crashed
 /// before it had recorded the end of its resync. A later resync would look the same (rule 32).
-pub fn note_partial_last_replica(record: &PgRecord, cx: &mut Context) {
+pub fn has_partial_last_replica(record: &PgRecord, cx: &Context) -> bool {
     if record.layout.is_some() || record.is_served_by(|_| true) {
-        return;
+        return false;
     }
     let is_partial = |state: &ClusterState| {
         let of = |disk: &DiskId| state.inventory().replica_state(*disk, record.pg);
         record.in_sync.iter().map(of).all(|replica| replica == ReplicaState::Partial)
     };
-    if cx.newest(is_partial) == Some(true) {
-        cx.beyond_redundancy.insert(record.pg, Exemption::LastReplicaPartial);
-    }
+    cx.newest(is_partial) == Some(true)
 }
 
 /// Checks that the recovery reuses no PG epoch, including those that the survivor never saw.
-pub fn check_epochs_are_new(recovered: &ClusterState, cx: &mut Context) {
+pub fn check_epochs_are_new(recovered: &ClusterState, cx: &Context) {
     let mut records = cx.committed.records.iter();
     let again =
         records.find(|(pg, old)| recovered.pg(**pg).is_some_and(|new| new.epoch <= old.epoch));

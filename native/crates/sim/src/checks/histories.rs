@@ -233,7 +233,7 @@ impl Histories {
     }
 
     /// Checks every history. It relaxes a check only as far as that history needs, and records it.
-    pub fn check_linearizable(&self, guarantees: &Guarantees, cx: &mut Context) {
+    pub fn check_linearizable(&self, guarantees: &Guarantees, cx: &Context) {
         for (&(timeline, sector), register) in &self.registers {
             if is_linearizable(register) {
                 continue;

@@ -15,7 +15,7 @@ const SUB_REQUESTS_PER_PG: u32 = 32;
 const SUB_REQUESTS_PER_SWEEP: u32 = 200;
 
 /// Checks that the work in flight at the heads is bounded. This must hold under any faults.
-pub fn check_bounds(cx: &mut Context) {
+pub fn check_bounds(cx: &Context) {
     let pg_count = cx.committed.pg_counts.values().copied().fold(cx.plan.pg_count, u32::max);
     for head in cx.heads.values() {
         let status = head.head.status();
@@ -28,9 +28,8 @@ pub fn check_bounds(cx: &mut Context) {
     }
 }
 
-/// Checks that the idle cluster has no requests or resyncs, no data or metadata of deleted
-/// volumes, and no leaked cells or log space.
-pub fn check_nothing_leaks(cx: &mut Context) {
+/// Checks that the heads of the idle cluster have no requests.
+pub fn check_idle_heads(cx: &Context) {
     for head in cx.heads.values() {
         let status = head.head.status();
         // On a full disk, a flatten may retry forever.
@@ -39,10 +38,13 @@ pub fn check_nothing_leaks(cx: &mut Context) {
             return cx.fail(format!("an idle head has requests in flight: {status:?}"));
         }
     }
-    for id in cx.disks.keys().copied().collect::<Vec<_>>() {
-        if let Some(reason) = find_disk_leak(id, cx) {
-            return cx.fail(format!("idle disk {id}: {reason}"));
-        }
+}
+
+/// Checks that a disk of the idle cluster has no resyncs, and no data or metadata of deleted volumes.
+/// `leaked_space` describes the cells or log space that its store holds without needing them.
+pub fn check_idle_disk(id: DiskId, leaked_space: Option<String>, cx: &Context) {
+    if let Some(reason) = find_disk_leak(id, cx).or(leaked_space) {
+        cx.fail(format!("idle disk {id}: {reason}"));
     }
 }
 
@@ -57,7 +59,7 @@ pub fn find_stray_block(id: DiskId, cx: &Context) -> Option<BlockKey> {
     image.blocks.keys().find(|(pg, ..)| is_left(pg)).copied()
 }
 
-fn find_disk_leak(id: DiskId, cx: &mut Context) -> Option<String> {
+fn find_disk_leak(id: DiskId, cx: &Context) -> Option<String> {
     // A conversion that waits for space keeps its old layer.
     let old = cx.newest(|state| {
         state.volumes().values().filter_map(|volume| volume.conversion?.old_layer()).collect()
@@ -69,7 +71,7 @@ fn find_disk_leak(id: DiskId, cx: &mut Context) -> Option<String> {
     if let Some(left) = find_stray_block(id, cx) {
         return Some(format!("holds {left:?} of a PG that it left"));
     }
-    let disk = cx.disk(id);
+    let disk = &cx.disks[&id];
     let member = disk.member.as_ref()?;
     // A full disk may retry its resync forever.
     let running = member.progress().into_iter().find(|p| p.phase != JoinPhase::Done);
@@ -81,9 +83,6 @@ fn find_disk_leak(id: DiskId, cx: &mut Context) -> Option<String> {
         if all_gone && let Some(stray) = stray {
             return Some(format!("holds {stray:?}, which was deleted"));
         }
-    }
-    if let Some(reason) = disk.store.find_leak() {
-        return Some(reason);
     }
     if !all_gone {
         return None;

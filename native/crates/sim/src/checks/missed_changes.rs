@@ -84,7 +84,7 @@ impl MissedChanges {
     }
 
     /// Determines what a recovery from `base` misses.
-    pub fn assess(&mut self, base: &ClusterState, cx: &mut Context) {
+    pub fn assess(&mut self, base: &ClusterState, cx: &Context) {
         let later = self.changes.iter().filter(|(index, _)| *index > base.index());
         let missed: BTreeSet<VolumeId> = later.map(|(_, volume)| *volume).collect();
         cx.note(|| {
@@ -95,7 +95,7 @@ impl MissedChanges {
     }
 
     /// Checks that the recovery reuses no volume ID. A new volume would find the old one's blocks.
-    pub fn check_ids_are_new(&self, recovered: &ClusterState, cx: &mut Context) {
+    pub fn check_ids_are_new(&self, recovered: &ClusterState, cx: &Context) {
         let (next, had) = (recovered.counters().volume + 1, self.volume_max);
         if next <= had {
             cx.fail(format!("volume IDs are reused: the next is {next}, but {had} existed"));

@@ -1,7 +1,7 @@
 //! The checkers. Each keeps its own record of what it has seen, reads the [`Context`], and fails
-//! the run on a violation. The cluster calls them as events happen, and they never call it.
+//! the run on a violation. The cluster calls them as events happen. They cannot change the simulated
+//! world, so no check can repair or disturb what it judges.
 
-mod atlas;
 mod audits;
 mod crossings;
 mod grants;
@@ -11,7 +11,6 @@ mod keys;
 mod leaks;
 mod losses;
 mod missed_changes;
-mod observer;
 mod replicas;
 mod reservations;
 mod shared;
@@ -19,27 +18,24 @@ mod snapshots;
 mod time;
 mod write_ahead;
 
-use std::collections::{BTreeMap, BTreeSet};
+use shoal_types::DiskId;
 
-use shoal_engine::insync::PgRecord;
-use shoal_types::{DiskId, MapEpoch, PeerId, PgId};
-
+use crate::atlas::Atlas;
 use crate::context::Context;
+use crate::key_files::Keys;
 use audits::Audits;
 use crossings::Crossings;
 use grants::Grants;
 use guarantees::Guarantees;
-use keys::Keys;
 use reservations::Reservations;
 use shared::Ledger;
 use time::TimeOrigin;
 
-pub use atlas::{Atlas, needs_damaged_replica, unreadable_blocks};
-pub use audits::audit_random_chunk;
-pub use guarantees::{check_epochs_are_new, recoveries_before};
+pub use grants::Grant;
+pub use guarantees::{check_epochs_are_new, has_partial_last_replica, recoveries_before};
 pub use histories::{Histories, OpKind, PendingOp, Timeline, sector_values};
-pub use leaks::{check_bounds, check_nothing_leaks, find_stray_block};
-pub use replicas::{check_members_agree, check_states_agree, read_stored, stored_blocks};
+pub use leaks::{check_bounds, check_idle_disk, check_idle_heads, find_stray_block};
+pub use replicas::{Replicas, check_block, check_row, check_states_agree, current_shard};
 pub use snapshots::reads::is_snapshot_read;
 pub use snapshots::{Snapshots, is_open_reader};
 pub use write_ahead::SavedStates;
@@ -57,13 +53,7 @@ pub struct Checks {
     pub audits: Audits,
     pub crossings: Crossings,
     pub saved_states: SavedStates,
-    time: TimeOrigin,
-    /// The map epoch and the disks of the newest state that was observed.
-    map_epoch: Option<MapEpoch>,
-    known_disks: BTreeSet<DiskId>,
-    excluded: BTreeSet<PeerId>,
-    /// The records of the oracle when they were last observed.
-    oracle_records: BTreeMap<PgId, PgRecord>,
+    pub time: TimeOrigin,
 }
 
 impl Checks {

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use shoal_types::erasure::Area;
-use shoal_types::{BlockState, DiskId, HeadEpoch, LayerId, Layout, StoreError, VolumeId};
+use shoal_types::{BlockState, DiskId, HeadEpoch, Layout, StoreError, VolumeId};
 
 use super::keys::held_value;
 use super::{Checks, PendingOp};
@@ -12,6 +12,9 @@ use crate::Exemption;
 use crate::context::Context;
 use crate::history::value::SECTORS;
 use crate::store::image::BlockKey;
+
+/// What each in-sync member has returned for one block, or for its shard of one row.
+pub type Replicas = Vec<(DiskId, Result<BlockState, StoreError>)>;
 
 impl Checks {
     /// Checks that a write within one row is durable on all in-sync members when it is
@@ -22,7 +25,7 @@ impl Checks {
         (volume, head_epoch): (VolumeId, HeadEpoch),
         sectors: Range<u64>,
         value: u64,
-        cx: &mut Context,
+        cx: &Context,
     ) {
         let rows = layout.rows_of(sectors.start / SECTORS..sectors.end.div_ceil(SECTORS));
         let pg = cx.pg_of(volume, sectors.start / SECTORS);
@@ -58,7 +61,7 @@ impl Checks {
             let found = own
                 .cloned()
                 .or_else(|| layout.decode(&shards, shard))
-                .map(|state| self.keys.stored_value((volume, layer), &state, sector));
+                .map(|state| self.stored_value((volume, layer), &state, sector));
             if found.is_some_and(|found| found != Some(value)) {
                 return cx.fail(format!("volume {volume} sector {sector} was acknowledged as {value}, but its row holds {found:?}"));
             }
@@ -67,7 +70,7 @@ impl Checks {
 
     /// Checks that an acknowledged write is durable on every in-sync member, unless a later head
     /// has rewritten the block.
-    pub fn check_acknowledged(&self, write: &PendingOp, value: u64, cx: &mut Context) {
+    pub fn check_acknowledged(&self, write: &PendingOp, value: u64, cx: &Context) {
         let PendingOp { head, volume, from, count, .. } = *write;
         let Some(head_epoch) = cx.heads.get(&head).map(|h| h.head_epoch) else { return };
         // With snapshots, a write may be in any layer. The histories check it instead.
@@ -106,10 +109,7 @@ impl Checks {
                 let Some(image) = cx.disks[&disk].store.durable() else { continue };
                 let entry = image.find((pg, layer, block));
                 let held = entry.map(|e| {
-                    (
-                        e.version.head_epoch,
-                        self.keys.stored_value((volume, layer), &e.state, sector),
-                    )
+                    (e.version.head_epoch, self.stored_value((volume, layer), &e.state, sector))
                 });
                 // A later write may already have overwritten one block of a multi-block request.
                 let single = from / SECTORS == (from + count - 1) / SECTORS;
@@ -134,27 +134,12 @@ impl Checks {
 }
 
 /// Checks one row of the idle cluster. Above the bottom layer, it must be whole or absent (rule E2).
-fn check_row(layout: Layout, volume: VolumeId, key: BlockKey, cx: &mut Context) {
+pub fn check_row(layout: Layout, volume: VolumeId, key: BlockKey, read: Replicas, cx: &Context) {
     let (pg, layer, row) = key;
-    let mut held = Vec::new();
     let is_bottom = cx.is_bottom(volume, layer);
-    // A merge may have been interrupted by a deletion, or may retry forever on a full disk. The upper
-    // layer hides its writes.
-    let may_retry = cx.plan.snapshots.is_some() && cx.may_lack_space;
-    let may_be_in_doubt = may_retry || !cx.committed.volumes.contains_key(&volume);
-    for disk in cx.committed.records[&pg].in_sync.clone() {
-        let mut read = |address| read_stored(disk, (pg, layer, address), cx);
-        let mut has_entry = |area: Area| {
-            !matches!(read(area.address(row)), Ok(BlockState::Absent | BlockState::Pass))
-        };
-        if may_be_in_doubt && (has_entry(Area::Pending) || has_entry(Area::PendingPass)) {
-            return cx.exempt(if may_retry {
-                Exemption::StoreStayedFull
-            } else {
-                Exemption::UnsettledParent
-            });
-        }
-        match current_shard(row, read) {
+    let mut held = Vec::new();
+    for (disk, shard) in read {
+        match shard {
             Ok(state) => held.push((disk, state)),
             // The final scrub does not repair a pending shard, which the member also has in memory.
             Err(StoreError::BadBlock { block }) if block == Area::Pending.address(row) => {
@@ -178,7 +163,7 @@ fn check_consistent<'a>(
     layout: Layout,
     (pg, layer, row): BlockKey,
     held: &'a [(DiskId, BlockState)],
-    cx: &mut Context,
+    cx: &Context,
 ) -> Option<Vec<Option<&'a BlockState>>> {
     let record = &cx.committed.records[&pg];
     let mut shards = vec![None; layout.width().into()];
@@ -204,39 +189,12 @@ fn check_consistent<'a>(
     is_consistent.then_some(shards)
 }
 
-pub fn check_members_agree(cx: &mut Context) {
-    for (volume, layer) in cx.live_layers() {
-        for block in stored_blocks(volume, cx) {
-            check_block(volume, layer, block, cx);
-        }
-    }
-}
-
-/// Returns the blocks of the volume that the final checks read.
-pub fn stored_blocks(volume: VolumeId, cx: &Context) -> impl Iterator<Item = u64> + use<> {
-    // With many layers, reading the blocks that no client uses would take most of a run's time.
-    let step = if cx.plan.snapshots.is_some() { cx.plan.stride } else { 1 };
-    let mut blocks: Vec<u64> = (0..cx.volume_blocks(volume)).step_by(step as usize).collect();
-    blocks.dedup_by_key(|block| cx.address_of(cx.pg_of(volume, *block), *block));
-    blocks.into_iter()
-}
-
-fn check_block(volume: VolumeId, layer: LayerId, block: u64, cx: &mut Context) {
-    let pg = cx.pg_of(volume, block);
+/// Checks that the replicas of one block of the idle cluster are equal.
+pub fn check_block(volume: VolumeId, (pg, layer, block): BlockKey, read: Replicas, cx: &Context) {
     let is_bottom = cx.is_bottom(volume, layer);
-    if let Some(layout) = cx.committed.records[&pg].layout {
-        return check_row(layout, volume, (pg, layer, layout.row_of(block)), cx);
-    }
-    // No head resolves a merge that the deletion of its volume interrupted. Readers see the same
-    // data with and without its last writes.
-    let is_unsettled = |disk: &DiskId| cx.disks[disk].store.has_unsettled_writes(pg, volume);
-    let is_deleted = !cx.committed.volumes.contains_key(&volume);
-    if is_deleted && cx.committed.records[&pg].in_sync.iter().any(is_unsettled) {
-        return cx.exempt(Exemption::UnsettledParent);
-    }
     let mut first = None;
-    for disk in cx.committed.records[&pg].in_sync.clone() {
-        let content = match read_stored(disk, (pg, layer, block), cx) {
+    for (disk, state) in read {
+        let content = match state {
             Ok(BlockState::Data { data, .. }) => Some(data),
             Ok(BlockState::Zero) if !is_bottom => Some(bytes::Bytes::new()),
             Ok(BlockState::Zero | BlockState::Absent | BlockState::Pass) => None,
@@ -255,20 +213,8 @@ fn check_block(volume: VolumeId, layer: LayerId, block: u64, cx: &mut Context) {
     }
 }
 
-pub fn read_stored(
-    disk: DiskId,
-    (pg, layer, block): BlockKey,
-    cx: &mut Context,
-) -> Result<BlockState, StoreError> {
-    match cx.disk(disk).store.read_block(pg, layer, block) {
-        // A member opens a layer only when it is needed.
-        Err(StoreError::NoLayer) if cx.plan.snapshots.is_some() => Ok(BlockState::Absent),
-        read => read,
-    }
-}
-
 /// Checks that peers at the same log index have byte-identical states.
-pub fn check_states_agree(cx: &mut Context) {
+pub fn check_states_agree(cx: &Context) {
     let mut seen: Vec<(u64, Vec<u8>)> = Vec::new();
     let states = cx.nodes.iter().filter_map(|node| node.state());
     for (at, bytes) in states.map(|state| (state.index(), state.encode())).collect::<Vec<_>>() {
@@ -284,7 +230,7 @@ pub fn check_states_agree(cx: &mut Context) {
 }
 
 /// Returns a member's shard as it is once its pending write has been committed.
-fn current_shard(
+pub fn current_shard(
     row: u64,
     mut read: impl FnMut(u64) -> Result<BlockState, StoreError>,
 ) -> Result<BlockState, StoreError> {

@@ -19,6 +19,8 @@ pub struct Reservations {
     /// For each volume and each disk that was down at the confirmation of its plan, the plan's log
     /// index.
     unasked: BTreeMap<(VolumeId, DiskId), u64>,
+    /// The number of writes that had their reservation.
+    pub checked_writes: u64,
 }
 
 /// The reservations of one store, and the log index and the PGs from which they were derived.
@@ -32,15 +34,15 @@ struct Reserved {
 }
 
 impl Reservations {
-    /// Gives a running store the reservations of its peer's state (rule T1).
-    pub fn send_reservations(&mut self, peer: u64, disk: DiskId, cx: &mut Context) {
+    /// Returns the reservations that a running store is given by its peer's state (rule T1).
+    pub fn plan(&mut self, peer: u64, disk: DiskId, cx: &Context) -> Option<Vec<Reservation>> {
         if !cx.plan.has_thick_volumes {
-            return;
+            return None;
         }
         let boot_id = cx.disks[&disk].boot_id;
-        let Some(state) = cx.nodes[peer].state() else { return };
+        let state = cx.nodes[peer].state()?;
         let rows = self.planner.plan(state, &[disk]).remove(0);
-        mutant!(ReservationAfterView => if self.reserved.get(&disk).is_some_and(|old| old.rows == rows) { return });
+        mutant!(ReservationAfterView => if self.reserved.get(&disk).is_some_and(|old| old.rows == rows) { return None });
         let in_bin = state.volumes().values().filter(|one| one.recycled.is_some());
         let in_bin = in_bin.map(|one| one.id).collect();
         let records = state.tables().values().flat_map(|table| table.records());
@@ -48,7 +50,7 @@ impl Reservations {
         let pgs = own.map(|record| record.pg).collect();
         let reserved = Reserved { index: state.index(), rows: rows.clone(), pgs, in_bin, boot_id };
         self.reserved.insert(disk, reserved);
-        cx.disk(disk).store.set_reservations(&rows);
+        Some(rows)
     }
 
     pub fn have_stores_reserved(&self, index: u64, cx: &Context) -> bool {
@@ -58,7 +60,7 @@ impl Reservations {
 
     /// Checks that a store has a reservation for a client's write to the top layer of a thick volume,
     /// and does not count the blocks of an older layer towards it.
-    pub fn check_reserved(&self, disk: DiskId, op: &StoreOp, cx: &mut Context) {
+    pub fn check_reserved(&mut self, disk: DiskId, op: &StoreOp, cx: &Context) {
         let StoreOp::Write { volume, pg, layer, origin: WriteOrigin::Client, .. } = *op else {
             return;
         };
@@ -93,7 +95,7 @@ impl Reservations {
         }
         let row = rows.iter().find(|row| row.volume == volume);
         if row.is_some_and(|row| row.layer.is_none_or(|counted| counted >= layer)) {
-            cx.counts.reserved_writes += 1;
+            self.checked_writes += 1;
         } else {
             let reason = format!("{disk} has {row:?} at index {index}, for {layer} of {volume}");
             cx.fail(format!("a write of a thick volume is not reserved: {reason}"));

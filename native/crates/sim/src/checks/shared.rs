@@ -74,13 +74,7 @@ impl Ledger {
         cx.plan.shared.is_some() && (value == 0 || heads.count() > 1)
     }
 
-    pub fn check_forwarded_result(
-        &mut self,
-        id: u64,
-        op_id: u64,
-        result: &OpResult,
-        cx: &mut Context,
-    ) {
+    pub fn check_forwarded_result(&mut self, id: u64, op_id: u64, result: &OpResult, cx: &Context) {
         let answered = self.unanswered.remove(&op_id);
         if result.is_ok() {
             self.answered.extend(answered);
@@ -132,7 +126,7 @@ impl Checks {
     }
 
     /// Checks that a write enters each head once, and the newest head only while it is unobserved.
-    pub fn check_submitted(&mut self, head: u64, op_id: u64, op: &ClientOp, cx: &mut Context) {
+    pub fn check_submitted(&mut self, head: u64, op_id: u64, op: &ClientOp, cx: &Context) {
         self.ledger.submitted.insert((head, op_id));
         let (Some(value), Some(process)) = (written_value(op), cx.heads.get(&head)) else {
             return;
@@ -156,13 +150,7 @@ impl Checks {
     }
 
     /// A deposed head may acknowledge late what landed in time, so only the current one counts.
-    pub fn check_head_result(
-        &mut self,
-        head: u64,
-        op_id: u64,
-        result: &OpResult,
-        cx: &mut Context,
-    ) {
+    pub fn check_head_result(&mut self, head: u64, op_id: u64, result: &OpResult, cx: &Context) {
         let epoch = cx.heads.get(&head).map(|process| process.head_epoch);
         let now = self.histories.tick();
 

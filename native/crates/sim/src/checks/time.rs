@@ -17,7 +17,7 @@ pub struct TimeOrigin {
 impl TimeOrigin {
     /// Checks that between two steps, the time by which locks end advances no faster than a
     /// monotonic clock can. Those drift and jump, and a new leader may add the tolerance.
-    pub fn check(&mut self, peer: u64, cx: &mut Context) {
+    pub fn check(&mut self, peer: u64, cx: &Context) {
         let read = cx.read(peer, |state| {
             ((state.incarnation(), state.clock().steps), state.time_ms(), state.expiry_time_ms())
         });

@@ -17,7 +17,7 @@ pub struct SavedStates {
 
 impl SavedStates {
     /// Checks an event that the member of `disk` is about to handle.
-    pub fn check_event(disk: DiskId, event: &MemberEvent, cx: &mut Context) {
+    pub fn check_event(disk: DiskId, event: &MemberEvent, cx: &Context) {
         let (volume, head_epoch, layer, chain_epoch) = match event {
             MemberEvent::Request { request: Request::Write(write), .. } => {
                 (write.volume, write.version.head_epoch, write.layer, write.chain_epoch)
@@ -57,7 +57,7 @@ impl SavedStates {
     }
 
     /// Checks that a replica whose resync is reported has a state as new as its source had.
-    pub fn check_join_done(&mut self, disk: DiskId, pg: PgId, cx: &mut Context) {
+    pub fn check_join_done(&mut self, disk: DiskId, pg: PgId, cx: &Context) {
         let source = self.sources.remove(&(disk, pg));
         if let Some((source, own)) = source.zip(saved_version(disk, cx))
             && source.0 == own.0

@@ -98,7 +98,7 @@ impl SimCluster {
         let Some(command) = self.on_shared_head_command(id, command, cx) else { return };
         match command {
             HeadCommand::Send { disk, request_id, request } => {
-                self.checks.keys.check_ciphertext(&request, cx);
+                self.checks.check_ciphertext(&request, cx);
                 self.checks.crossings.note_request(peer, disk, &request, cx);
                 self.connections.send_request(Requester::Head(id), disk, request_id, request, cx);
             }

@@ -34,6 +34,7 @@ use shoal_types::{MapEpoch, VolumeId};
 
 use crate::checks::Checks;
 use crate::context::{Context, Event, PerPeer, Requester};
+use crate::observer::Observer;
 use crate::supervisor::{Health, Shutdown, Stores};
 use caches::Caches;
 use clients::Submission;
@@ -50,6 +51,7 @@ pub use shared_links::{SharedLinks, schedule_shared};
 
 pub struct SimCluster {
     pub checks: Checks,
+    pub observer: Observer,
     pub clients: Clients,
     pub connections: Connections,
     pub links: SharedLinks,
@@ -95,6 +97,7 @@ impl SimCluster {
         let nodes = cx.nodes.iter().count() as u64;
         Self {
             checks: Checks::default(),
+            observer: Observer::default(),
             clients: Clients::default(),
             connections: Connections::new(),
             links: SharedLinks::default(),

@@ -102,7 +102,7 @@ impl SimCluster {
             }
         }
         self.meta.end_call(peer, until_ms, cx);
-        self.checks.observe_state(peer, cx);
+        self.observer.observe_state(peer, &mut self.checks, cx);
     }
 
     /// Proposes a command whose reply does not matter.

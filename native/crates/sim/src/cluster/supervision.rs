@@ -170,7 +170,9 @@ impl SimCluster {
         }
         let chains = self.stores.update_chains(peer, cx);
         self.execute(peer, [Step::Send(chains)], cx);
-        self.checks.reservations.send_reservations(peer, disk, cx);
+        if let Some(rows) = self.checks.reservations.plan(peer, disk, cx) {
+            cx.disk(disk).store.set_reservations(&rows);
+        }
         self.ports.send_weights(peer, disk, cx);
         for event in self.stores.adopt_views(peer, disk, views, cx) {
             self.member_event(disk, event, cx);

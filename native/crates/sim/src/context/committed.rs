@@ -1,5 +1,5 @@
 //! The committed cluster state, as the checkers and the fault atlas read it. Either the oracle
-//! maintains it, or `Checks::observe_state` copies it from the newest state of any metadata
+//! maintains it, or `Observer::observe_state` copies it from the newest state of any metadata
 //! service.
 //!
 //! It keeps the finest PGs that any state has had. While a recovered cluster has missed a split,

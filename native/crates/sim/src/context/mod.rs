@@ -14,6 +14,7 @@ mod nodes;
 mod paths;
 mod peers;
 mod queue;
+mod verdict;
 
 use std::collections::BTreeMap;
 
@@ -28,6 +29,7 @@ use committed::CommittedState;
 use network::Network;
 use peers::Peer;
 use queue::Queue;
+use verdict::Verdict;
 
 pub use committed::{GROWS_BY_MAX, UNUSED, USED_MAX, VolumeRecord};
 pub use counts::Counts;
@@ -87,7 +89,7 @@ pub struct Context {
     pub joins_held_until_us: u64,
     pub next_head: u64,
     queue: Queue,
-    failure: Option<String>,
+    pub verdict: Verdict,
 }
 
 impl Context {
@@ -120,7 +122,7 @@ impl Context {
             joins_held_until_us: 0,
             next_head: 1,
             queue: Queue::default(),
-            failure: None,
+            verdict: Verdict::default(),
             plan,
             rng,
         }
@@ -138,12 +140,12 @@ impl Context {
     }
 
     pub fn failure(&self) -> Option<&String> {
-        self.failure.as_ref()
+        self.verdict.failure()
     }
 
     /// Records that the run has used an exemption.
-    pub fn exempt(&mut self, exemption: Exemption) {
-        if self.counts.exemptions.insert(exemption) {
+    pub fn exempt(&self, exemption: Exemption) {
+        if self.verdict.exempt(exemption) {
             self.note(|| format!("exemption: {}", exemption.name()));
         }
     }
@@ -159,18 +161,18 @@ impl Context {
     }
 
     /// Adds a remark to the verbose trace.
-    pub fn note(&mut self, text: impl FnOnce() -> String) {
+    pub fn note(&self, text: impl FnOnce() -> String) {
         self.trace.note(self.now_us, text);
     }
 
     /// Records a violation, which ends the run. Only the first one is kept.
-    pub fn fail(&mut self, reason: String) {
+    pub fn fail(&self, reason: String) {
         self.trace.note(self.now_us, || format!("FAILED: {reason}"));
-        self.failure.get_or_insert(reason);
+        self.verdict.fail(reason);
     }
 
     pub fn is_running(&self) -> bool {
-        self.failure.is_none()
+        self.failure().is_none()
     }
 
     /// Returns whether no new fault may begin: in a calm period, and once the faults have ended.

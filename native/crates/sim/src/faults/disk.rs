@@ -3,7 +3,8 @@
 
 use shoal_types::DiskId;
 
-use crate::checks::{Atlas, Checks};
+use crate::atlas::Atlas;
+use crate::checks::Checks;
 use crate::cluster::SimCluster;
 use crate::context::{Context, Event, ToCluster};
 use crate::store::DiskFault;

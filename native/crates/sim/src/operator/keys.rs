@@ -19,7 +19,7 @@ pub fn operate_keys(cluster: &mut SimCluster, cx: &mut Context) {
         cx.counts.add_fault("key rotation");
     }
     (0..cx.plan.peers).for_each(|peer| take_key_steps(peer, cluster, cx));
-    cluster.checks.keys.check_recovery_file(cx);
+    cluster.checks.check_recovery_file(cx);
 }
 
 fn take_key_steps(peer: u64, cluster: &mut SimCluster, cx: &mut Context) {

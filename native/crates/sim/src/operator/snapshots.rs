@@ -228,7 +228,9 @@ fn clone_snapshot(
     cluster: &mut SimCluster,
     cx: &mut Context,
 ) {
-    let Some(snapshot) = cluster.checks.snapshots.pick_known_snapshot(volume, cx) else { return };
+    let Some(snapshot) = cluster.checks.snapshots.pick_known_snapshot(volume, &mut cx.rng) else {
+        return;
+    };
     if cx.committed.volumes.len() >= VOLUMES_MAX {
         return;
     }
@@ -240,7 +242,9 @@ fn clone_snapshot(
 }
 
 fn roll_back(volume: VolumeId, cluster: &mut SimCluster, cx: &mut Context) {
-    let Some(snapshot) = cluster.checks.snapshots.pick_rollback_target(volume, cx) else { return };
+    let Some(snapshot) = cluster.checks.snapshots.pick_rollback_target(volume, &mut cx.rng) else {
+        return;
+    };
     let (peer, id) = (cx.random_peer(), cluster.meta.fresh_id());
     let command = Command::RollbackVolume { volume, snapshot };
     cx.note(|| format!("peer {peer} proposes {command:?}"));
@@ -300,8 +304,9 @@ fn close_reader(reader: &Volume, cluster: &mut SimCluster, cx: &mut Context) {
 /// Sends new requests to each reader's head that has none in flight.
 fn read_snapshots(cluster: &mut SimCluster, cx: &mut Context) {
     for (head, snapshot) in cluster.checks.snapshots.idle_readers(cx) {
-        for query in cluster.checks.snapshots.choose_queries(snapshot, cx) {
+        for query in cluster.checks.snapshots.choose_queries(snapshot, cx.healing, &mut cx.rng) {
             if cx.heads.contains_key(&head) {
+                *cx.counts.op_kinds.entry(query.name()).or_default() += 1;
                 let request = cluster.checks.snapshots.begin_read(head, snapshot, query, cx);
                 cluster.head_event(head, request, cx);
             }

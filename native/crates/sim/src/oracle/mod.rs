@@ -13,7 +13,7 @@ use shoal_engine::lease::Granter;
 use shoal_engine::member::{JoinFailure, ResyncNeeded};
 use shoal_types::{DiskId, HeadEpoch, PgEpoch, PgId, VolumeId, mutant};
 
-use crate::checks::Atlas;
+use crate::atlas::Atlas;
 use crate::context::{Context, Event, ToCluster, ToPeer, VolumeRecord, id_of};
 use volumes::resend_volume_changes;
 

@@ -10,7 +10,8 @@ use shoal_types::{ChainEpoch, DiskId, HeadEpoch, LineageId, PgView, PolicyId, Vo
 
 use super::publish_view;
 use super::volumes::newest_volume;
-use crate::checks::{Atlas, Checks};
+use crate::atlas::Atlas;
+use crate::checks::Checks;
 use crate::cluster::{Launch, SimCluster};
 use crate::context::{Context, Event, PerPeer, ToCluster, ToPeer};
 use crate::store::OpenError;

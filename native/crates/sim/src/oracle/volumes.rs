@@ -5,7 +5,7 @@ use shoal_engine::head::HeadEvent;
 use shoal_types::VolumeId;
 
 use super::{Oracle, publish_view, send_to_peer};
-use crate::checks::Atlas;
+use crate::atlas::Atlas;
 use crate::cluster::SimCluster;
 use crate::context::{Context, Event, GROWS_BY_MAX, HeadProcess, ToPeer, USED_MAX, VolumeRecord};
 

@@ -10,7 +10,7 @@ use shoal_types::{DiskId, PolicyId, VolumeId};
 
 use super::{HEAL_US, Simulation};
 use crate::Exemption;
-use crate::checks::{Atlas, needs_damaged_replica};
+use crate::atlas::{Atlas, needs_damaged_replica};
 use crate::cluster::Clients;
 use crate::context::{Context, VolumeRecord, number_of};
 use crate::operator::{

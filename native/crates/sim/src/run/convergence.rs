@@ -5,10 +5,8 @@ use shoal_engine::member::{JoinPhase, MemberEvent};
 use shoal_types::{DiskId, StoreError, VolumeId};
 
 use super::Simulation;
-use crate::checks::{
-    Snapshots, check_members_agree, check_nothing_leaks, check_states_agree, find_stray_block,
-    read_stored, stored_blocks,
-};
+use super::inspection::{check_members_agree, check_nothing_leaks, read_stored, stored_blocks};
+use crate::checks::{Snapshots, check_states_agree, find_stray_block};
 use crate::cluster::SimCluster;
 use crate::context::{Context, DiskState, HeadProcess};
 use crate::control_plane::ControlPlane;
@@ -93,7 +91,7 @@ impl Simulation {
             return;
         }
         // A parity check reports an erased shard, but does not restore it.
-        if !self.cluster.checks.audits.has_erased_chunk() || cx.plan.layout.is_none() {
+        if !self.cluster.checks.audits.has_erased_chunk || cx.plan.layout.is_none() {
             check_members_agree(cx);
         }
         check_states_agree(cx);

@@ -4,7 +4,7 @@
 use shoal_meta::state::Command;
 
 use super::Simulation;
-use crate::checks::audit_random_chunk;
+use super::audits::audit_random_chunk;
 use crate::context::{Context, Event};
 use crate::faults::{
     fault_clock_jump, fault_clock_stop, fault_clogged_link, fault_connection, fault_control_outage,

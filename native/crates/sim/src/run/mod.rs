@@ -2,12 +2,14 @@
 //! or the control plane, the operators and the faults. It passes each event to one of them, and
 //! takes the run through its phases.
 
+mod audits;
 mod bootstrap;
 mod calm;
 mod convergence;
 mod disk_moves;
 mod fault_table;
 mod idle_stops;
+mod inspection;
 mod liveness;
 mod path_trials;
 mod site_trials;
@@ -119,6 +121,8 @@ impl Simulation {
             set_extra_space(false, cx);
             Liveness::default().check(self, cx);
         }
+        cx.counts.reserved_writes = self.cluster.checks.reservations.checked_writes;
+        cx.counts.repaired_chunks = self.cluster.checks.audits.repaired_chunks;
     }
 
     /// Processes the events of the next `duration_us` microseconds.
@@ -187,7 +191,7 @@ impl Simulation {
         }
         self.idle(cx);
         if cx.plan.audits && cx.is_running() {
-            self.cluster.checks.audits.erase_and_audit_chunk(cx);
+            audits::erase_and_audit_chunk(&mut self.cluster.checks, cx);
             self.idle(cx);
         }
         if cx.is_running() {
@@ -252,7 +256,7 @@ impl Simulation {
         }
         // Only the discarded disk of a restored peer makes the oracle continue from a stale replica.
         if !cx.has_services() && cx.plan.peer_rollback_weight > 0 {
-            self.cluster.checks.observe_oracle(cx);
+            self.cluster.observer.observe_oracle(&mut self.cluster.checks, cx);
         }
     }
 

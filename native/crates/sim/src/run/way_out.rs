@@ -12,7 +12,7 @@ use shoal_types::{DiskId, PgId, VolumeId};
 
 use super::liveness::{OFFLINE_US, complete_restarted_pgs, delete_everything, is_offline};
 use crate::Exemption;
-use crate::checks::{Atlas, needs_damaged_replica, unreadable_blocks};
+use crate::atlas::{Atlas, needs_damaged_replica, unreadable_blocks};
 use crate::cluster::SimCluster;
 use crate::context::{Context, Event};
 use crate::operator::Operator;

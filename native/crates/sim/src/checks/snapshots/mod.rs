@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_meta::hex::ProposalId;
 use shoal_meta::state::{ClusterState, Conversion, MemberState, SnapshotState, Volume};
+use shoal_types::rng::SeededRng;
 use shoal_types::{SnapshotId, VolumeId};
 
 use super::Checks;
@@ -75,14 +76,12 @@ impl Taken {
 
 impl Checks {
     /// Records the snapshots, clones and rollbacks of a newly committed state, which `peer` has.
-    pub fn observe_snapshots(&mut self, peer: u64, cx: &mut Context) {
-        if cx.plan.snapshots.is_none() {
-            return;
-        }
+    /// Returns the kind of each new one, for the statistics.
+    pub fn observe_snapshots(&mut self, peer: u64, cx: &Context) -> Vec<&'static str> {
+        let mut kinds = Vec::new();
         let state = cx.nodes[peer].state().expect("the peer has a state");
         self.guarantees.note_policies(state);
         self.snapshots.taken.values_mut().for_each(|taken| taken.exists = false);
-        cx.committed.layers.clear();
         for volume in state.volumes().values().filter(|volume| !volume.is_tombstone()) {
             match (volume.reader, volume.parent) {
                 (Some(_), Some(parent)) => {
@@ -96,24 +95,16 @@ impl Checks {
                         (taken.timeline, taken.span.1),
                         &taken.content,
                     );
-                    cx.counts.add_fault("clone");
+                    kinds.push("clone");
                 }
                 _ => {}
-            }
-            cx.committed.layers.insert(volume.id, volume.tree.live().collect());
-            let before = cx.committed.placements.insert(volume.id, (volume.policy, volume.lineage));
-            if before.is_some_and(|(_, lineage)| lineage != volume.lineage)
-                && (cx.plan.second_policy.is_some() || cx.plan.has_keys)
-            {
-                let kind = if volume.reversal().is_some() { "reversal" } else { "conversion" };
-                cx.counts.add_fault(kind);
             }
             for one in
                 volume.tree.snapshots.iter().filter(|one| one.state != SnapshotState::Pending)
             {
                 let used = cx.used_blocks(one.size_bytes);
                 let taken = self.snapshots.taken.entry(one.id).or_insert_with(|| {
-                    cx.counts.add_fault("snapshot");
+                    kinds.push("snapshot");
                     Taken {
                         timeline: self.histories.timeline(volume.id),
                         group: one.group,
@@ -131,11 +122,13 @@ impl Checks {
             }
         }
         self.snapshots.is_idle = is_idle(state, cx.may_lack_space);
-        self.observe_rollbacks(peer, cx);
+        kinds.extend(std::iter::repeat_n("volume rollback", self.observe_rollbacks(peer, cx)));
+        kinds
     }
 
-    /// Starts a new timeline for each rollback that has committed.
-    fn observe_rollbacks(&mut self, peer: u64, cx: &mut Context) {
+    /// Starts a new timeline for each rollback that has committed, and returns their number.
+    fn observe_rollbacks(&mut self, peer: u64, cx: &Context) -> usize {
+        let mut count = 0;
         let state = cx.nodes[peer].state().expect("the peer has a state");
         let (rollbacks, taken) = (&mut self.snapshots.rollbacks, &self.snapshots.taken);
         let is_done =
@@ -147,13 +140,14 @@ impl Checks {
             self.guarantees.changes.note_rollback(state.index(), volume.id);
             self.histories.roll_back(volume.id, volume.head.epoch);
             self.histories.start_from(volume.id, (taken.timeline, taken.span.1), &taken.content);
-            cx.counts.add_fault("volume rollback");
+            count += 1;
         }
+        count
     }
 
     /// Checks that the snapshots from before a loss are unchanged, as far as that loss does not explain
     /// it. A sector that was not read before the loss becomes part of the snapshot's content.
-    pub fn check_snapshots_after_losses(&mut self, cx: &mut Context) {
+    pub fn check_snapshots_after_losses(&mut self, cx: &Context) {
         for (id, taken) in &mut self.snapshots.taken {
             let Taken { timeline, span, .. } = *taken;
             for (sector, value) in std::mem::take(&mut taken.content_after_loss) {
@@ -182,7 +176,7 @@ impl Checks {
     ///
     /// A group must be a prefix of the writes to all its volumes. If it holds a write, it also holds
     /// those that had completed before that one started, so its reads begin no earlier.
-    pub fn add_snapshots_to_histories(&mut self, cx: &mut Context) {
+    pub fn add_snapshots_to_histories(&mut self, cx: &Context) {
         let all = || self.snapshots.taken.values();
         for taken in all() {
             let group = all().filter(|other| other.group == taken.group);
@@ -255,9 +249,9 @@ impl Snapshots {
         all.filter(|(_, taken)| taken.exists && is_wanted(taken)).map(|(id, _)| *id).collect()
     }
 
-    pub fn pick_known_snapshot(&self, volume: VolumeId, cx: &mut Context) -> Option<SnapshotId> {
+    pub fn pick_known_snapshot(&self, volume: VolumeId, rng: &mut SeededRng) -> Option<SnapshotId> {
         let known = self.snapshots_where(|taken| taken.timeline.0 == volume && taken.is_known());
-        cx.rng.pick(&known).copied()
+        rng.pick(&known).copied()
     }
 
     /// Makes every snapshot be read once more, now that the faults have ended.
@@ -292,10 +286,14 @@ impl Snapshots {
 
     /// Picks the target of a rollback. Rollbacks that commit together must have one target, because
     /// their order is not observed.
-    pub fn pick_rollback_target(&self, volume: VolumeId, cx: &mut Context) -> Option<SnapshotId> {
+    pub fn pick_rollback_target(
+        &self,
+        volume: VolumeId,
+        rng: &mut SeededRng,
+    ) -> Option<SnapshotId> {
         let mut open = self.rollbacks.iter().map(|(_, id)| *id);
         open.find(|id| self.volume_of(*id) == volume)
-            .or_else(|| self.pick_known_snapshot(volume, cx))
+            .or_else(|| self.pick_known_snapshot(volume, rng))
     }
 
     pub fn note_proposed_rollback(&mut self, id: ProposalId, snapshot: SnapshotId) {

@@ -4,6 +4,7 @@
 
 use shoal_engine::client::OpResult;
 use shoal_engine::head::{ClientError, ClientOp, ClientReply, HeadEvent, Segment};
+use shoal_types::rng::SeededRng;
 use shoal_types::{BLOCK_BYTES, SnapshotId};
 
 use super::Snapshots;
@@ -32,6 +33,16 @@ pub enum Query {
     Changes(SnapshotId),
 }
 
+impl Query {
+    /// Returns its kind of request in the report.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Block(_) => "snapshot read",
+            Self::Changes(_) => "snapshot diff",
+        }
+    }
+}
+
 impl Snapshots {
     /// Returns the heads of readers that have no request in flight, each with its snapshot.
     pub fn idle_readers(&self, cx: &Context) -> Vec<(u64, SnapshotId)> {
@@ -43,22 +54,27 @@ impl Snapshots {
         idle.filter_map(|(id, head)| Some((*id, *self.readers.get(&head.volume)?))).collect()
     }
 
-    pub fn choose_queries(&self, snapshot: SnapshotId, cx: &mut Context) -> Vec<Query> {
+    pub fn choose_queries(
+        &self,
+        snapshot: SnapshotId,
+        is_healing: bool,
+        rng: &mut SeededRng,
+    ) -> Vec<Query> {
         let all = &self.taken;
         let taken = &all[&snapshot];
         if self.is_given_up || !taken.is_readable() {
             return Vec::new();
         }
-        if !taken.unread.is_empty() || cx.healing {
+        if !taken.unread.is_empty() || is_healing {
             return taken.unread.iter().copied().map(Query::Block).collect();
         }
         let earlier = all.range(..snapshot).filter(|(_, other)| {
             other.exists && other.is_known() && other.timeline.0 == taken.timeline.0
         });
         let earlier: Vec<SnapshotId> = earlier.map(|(id, _)| *id).collect();
-        match cx.rng.pick(&earlier).copied() {
-            Some(since) if cx.rng.percent(30) => vec![Query::Changes(since)],
-            _ => vec![Query::Block(cx.rng.below(taken.used))],
+        match rng.pick(&earlier).copied() {
+            Some(since) if rng.percent(30) => vec![Query::Changes(since)],
+            _ => vec![Query::Block(rng.below(taken.used))],
         }
     }
 
@@ -68,22 +84,19 @@ impl Snapshots {
         head: u64,
         snapshot: SnapshotId,
         query: Query,
-        cx: &mut Context,
+        cx: &Context,
     ) -> HeadEvent {
         let read = PendingRead { head, snapshot, query };
         let used = self.taken[&read.snapshot].used;
         let bytes = |blocks: u64| blocks * BLOCK_BYTES as u64;
-        let (name, op) = match read.query {
-            Query::Block(at) => (
-                "snapshot read",
-                ClientOp::Read { offset: bytes(at * cx.plan.stride), len: BLOCK_BYTES as u32 },
-            ),
-            Query::Changes(since) => (
-                "snapshot diff",
-                ClientOp::Changes { since, offset: 0, len: bytes(cx.plan.blocks_spanned(used)) },
-            ),
+        let op = match read.query {
+            Query::Block(at) => {
+                ClientOp::Read { offset: bytes(at * cx.plan.stride), len: BLOCK_BYTES as u32 }
+            }
+            Query::Changes(since) => {
+                ClientOp::Changes { since, offset: 0, len: bytes(cx.plan.blocks_spanned(used)) }
+            }
         };
-        *cx.counts.op_kinds.entry(name).or_default() += 1;
         self.next_read += 1;
         let op_id = READ_ID_BIT | self.next_read;
         self.reads.insert(op_id, read);
@@ -151,7 +164,7 @@ impl Snapshots {
 
 impl Checks {
     /// Checks the reply to a request of this module.
-    pub fn on_snapshot_read(&mut self, op_id: u64, result: OpResult, cx: &mut Context) {
+    pub fn on_snapshot_read(&mut self, op_id: u64, result: OpResult, cx: &Context) {
         let Some(read) = self.snapshots.reads.remove(&op_id) else { return };
         let taken = &self.snapshots.taken[&read.snapshot];
         let volume = taken.timeline.0;

@@ -17,10 +17,10 @@ use shoal_types::{DiskId, PgId};
 
 use super::Simulation;
 use super::convergence::is_quiescent;
-use crate::checks::check_nothing_leaks;
 use crate::cluster::SimCluster;
 use crate::context::Context;
 use crate::operator::Operator;
+use crate::run::inspection::check_nothing_leaks;
 
 /// The time within which each stage must be complete.
 const STAGE_US: u64 = 90_000_000;

@@ -8,9 +8,8 @@ use shoal_meta::local;
 use shoal_meta::state::{ClusterState, Volume};
 use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, PgId, PolicyId, VolumeId};
 
-use super::Checks;
-use super::grants::Grant;
-use super::guarantees::note_partial_last_replica;
+use crate::Exemption;
+use crate::checks::{Checks, Grant, has_partial_last_replica};
 use crate::context::{Context, UNUSED, VolumeRecord, number_of};
 
 /// A larger step in the log index between two observed states is the jump of a cluster recovery.
@@ -60,14 +59,24 @@ impl StateSummary {
     }
 }
 
-impl Checks {
+#[derive(Default)]
+pub struct Observer {
+    /// The map epoch and the disks of the newest state that was observed.
+    map_epoch: Option<MapEpoch>,
+    known_disks: BTreeSet<DiskId>,
+    excluded: BTreeSet<PeerId>,
+    /// The records of the oracle when they were last observed.
+    oracle_records: BTreeMap<PgId, PgRecord>,
+}
+
+impl Observer {
     /// Updates the committed state if `peer` has applied a newer one.
-    pub fn observe_state(&mut self, peer: u64, cx: &mut Context) {
+    pub fn observe_state(&mut self, peer: u64, checks: &mut Checks, cx: &mut Context) {
         let index = cx.committed.index;
         let state = cx.nodes[peer].state();
         let Some(state) = state.filter(|state| state.index() != index) else { return };
         if state.index() < index {
-            return self.guarantees.changes.observe_superseded(state);
+            return checks.guarantees.changes.observe_superseded(state);
         }
         let summary = StateSummary::of(state, self.map_epoch);
         let excluded: BTreeSet<PeerId> =
@@ -75,12 +84,12 @@ impl Checks {
         cx.counts.exclusions += excluded.difference(&self.excluded).count() as u64;
         self.excluded = excluded;
         let is_recovery = summary.index - index > INDEX_STEP_MAX;
-        self.guarantees.changes.observe(state, self.histories.now());
+        checks.guarantees.changes.observe(state, checks.histories.now());
         cx.committed.index = summary.index;
         self.map_epoch = Some(summary.map_epoch);
         if is_recovery {
             // The old voters may have kept committing until they learned of it.
-            self.grants.on_recovery();
+            checks.grants.on_recovery();
         } else {
             cx.counts.commands += summary.index - index;
         }
@@ -90,67 +99,94 @@ impl Checks {
         summary
             .pg_counts
             .iter()
-            .for_each(|(policy, count)| self.observe_pg_count(*policy, *count, cx));
+            .for_each(|(policy, count)| observe_pg_count(*policy, *count, checks, cx));
         for record in summary.records {
             for finest in cx.finest_records(&record, summary.pg_counts[&record.pg.policy]) {
-                self.observe_record(finest, cx);
+                observe_record(finest, checks, cx);
             }
         }
         if !summary.is_inventory_open {
-            self.guarantees.close_inventory(cx.committed.records.values());
+            checks.guarantees.close_inventory(cx.committed.records.values());
         }
         cx.committed.positions.extend(summary.positions);
-        summary.grants.into_iter().for_each(|grant| self.grants.check_grant(grant, cx));
-        self.time.check(peer, cx);
-        self.observe_snapshots(peer, cx);
-        self.observe_fences(peer, cx);
+        summary.grants.into_iter().for_each(|grant| checks.grants.check_grant(grant, cx));
+        checks.time.check(peer, cx);
+        if cx.plan.snapshots.is_some() {
+            observe_layers(peer, cx);
+            checks
+                .observe_snapshots(peer, cx)
+                .into_iter()
+                .for_each(|kind| cx.counts.add_fault(kind));
+        }
+        checks.observe_fences(peer, cx);
         observe_volumes(&summary.volumes, &summary.deleting, cx);
     }
 
     /// Notes the changes that the oracle has made to the PGs. It is called after each event.
-    pub fn observe_oracle(&mut self, cx: &Context) {
+    pub fn observe_oracle(&mut self, checks: &mut Checks, cx: &Context) {
         for record in cx.committed.records.values() {
             if self.oracle_records.get(&record.pg).is_some_and(|old| old.epoch == record.epoch) {
                 continue;
             }
             if let Some(old) = self.oracle_records.insert(record.pg, record.clone()) {
-                self.guarantees.losses.note_record(&old, record, self.histories.now());
+                checks.guarantees.losses.note_record(&old, record, checks.histories.now());
             }
         }
     }
+}
 
-    fn observe_record(&mut self, record: PgRecord, cx: &mut Context) {
-        let pg = record.pg;
-        cx.note(|| format!("view {:?}", record.view()));
-        self.guarantees.note_record(&record);
-        self.guarantees.note_shards_in_doubt(&record, cx);
-        note_partial_last_replica(&record, cx);
-        if let Some(old) = cx.committed.records.insert(pg, record) {
-            let new = &cx.committed.records[&pg];
-            self.guarantees.losses.note_record(&old, new, self.histories.now());
-            let left = old.in_sync.iter().filter(|d| !new.is_in_sync(**d)).count();
-            let joined = new.in_sync.iter().filter(|d| !old.is_in_sync(**d)).count();
-            cx.counts.removals += left as u64;
-            cx.counts.joins += joined as u64;
-        }
-        self.atlas.keep_a_good_replica(pg, cx);
+fn observe_record(record: PgRecord, checks: &mut Checks, cx: &mut Context) {
+    let pg = record.pg;
+    cx.note(|| format!("view {:?}", record.view()));
+    checks.guarantees.note_record(&record);
+    if checks.guarantees.has_shards_in_doubt(&record, cx) {
+        cx.beyond_redundancy.insert(pg, Exemption::ShardsInDoubt);
     }
+    if has_partial_last_replica(&record, cx) {
+        cx.beyond_redundancy.insert(pg, Exemption::LastReplicaPartial);
+    }
+    if let Some(old) = cx.committed.records.insert(pg, record) {
+        let new = &cx.committed.records[&pg];
+        checks.guarantees.losses.note_record(&old, new, checks.histories.now());
+        let left = old.in_sync.iter().filter(|d| !new.is_in_sync(**d)).count();
+        let joined = new.in_sync.iter().filter(|d| !old.is_in_sync(**d)).count();
+        cx.counts.removals += left as u64;
+        cx.counts.joins += joined as u64;
+    }
+    checks.atlas.keep_a_good_replica(pg, cx);
+}
 
-    /// Gives the halves of the PGs that have split what the checkers know about their parents.
-    pub fn observe_pg_count(&mut self, policy: PolicyId, pg_count: u32, cx: &mut Context) {
-        let before = cx.pg_count(policy);
-        for index in before..pg_count {
-            let (parent, half) = (PgId { policy, index: index % before }, PgId { policy, index });
-            if let Some(record) = cx.committed.records.get(&parent).cloned() {
-                cx.committed.records.insert(half, PgRecord { pg: half, ..record });
-            }
-            if let Some(cause) = cx.beyond_redundancy.get(&parent).copied() {
-                cx.beyond_redundancy.insert(half, cause);
-            }
-            self.guarantees.inherit(parent, half);
-            self.atlas.inherit(parent, half);
+/// Gives the halves of the PGs that have split what the checkers know about their parents.
+fn observe_pg_count(policy: PolicyId, pg_count: u32, checks: &mut Checks, cx: &mut Context) {
+    let before = cx.pg_count(policy);
+    for index in before..pg_count {
+        let (parent, half) = (PgId { policy, index: index % before }, PgId { policy, index });
+        if let Some(record) = cx.committed.records.get(&parent).cloned() {
+            cx.committed.records.insert(half, PgRecord { pg: half, ..record });
         }
-        cx.committed.pg_counts.insert(policy, pg_count.max(before));
+        if let Some(cause) = cx.beyond_redundancy.get(&parent).copied() {
+            cx.beyond_redundancy.insert(half, cause);
+        }
+        checks.guarantees.inherit(parent, half);
+        checks.atlas.inherit(parent, half);
+    }
+    cx.committed.pg_counts.insert(policy, pg_count.max(before));
+}
+
+/// Copies the layers and the placement of each volume, and counts its conversions.
+fn observe_layers(peer: u64, cx: &mut Context) {
+    let state = cx.nodes[peer].state().expect("the peer has a state");
+    let is_reader = |volume: &Volume| volume.reader.is_some() && volume.parent.is_some();
+    cx.committed.layers.clear();
+    for volume in state.volumes().values().filter(|one| !one.is_tombstone() && !is_reader(one)) {
+        cx.committed.layers.insert(volume.id, volume.tree.live().collect());
+        let before = cx.committed.placements.insert(volume.id, (volume.policy, volume.lineage));
+        if before.is_some_and(|(_, lineage)| lineage != volume.lineage)
+            && (cx.plan.second_policy.is_some() || cx.plan.has_keys)
+        {
+            let kind = if volume.reversal().is_some() { "reversal" } else { "conversion" };
+            cx.counts.add_fault(kind);
+        }
     }
 }
 
