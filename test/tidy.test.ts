@@ -19,7 +19,7 @@ import { loadCommands } from '../src/cli/main.ts'
 import { healthCodes } from '../src/common/health-codes.ts'
 import { circles } from './tidy/circles.ts'
 import { forbidden, importsOf } from './tidy/imports.ts'
-import { countRustMethods, countTypescriptMethods } from './tidy/methods.ts'
+import { countRustFields, countRustMethods, countTypescriptMethods } from './tidy/methods.ts'
 import { productModules, RustNames } from './tidy/rust-modules.ts'
 import { measureFunctions, root, sourceFiles } from './tidy/sources.ts'
 import { invalidCommands } from './tidy/suggested-commands.ts'
@@ -33,6 +33,9 @@ const functionLinesMax = 70
 const functionLinesUsual = 40
 const longFunctionShareMax = 0.05
 const methodsMax = 100
+const fieldsMax = 25
+/** Its fields are the tables of a stored format. */
+const clusterState = 'native/crates/state/src/cluster.rs#ClusterState'
 const tidy = suite('tidy')
 
 const typescript = sourceFiles(/^(src|scripts|test)\/.*\.tsx?$/)
@@ -112,6 +115,32 @@ tidy('no type has too many methods', () => {
     counts
       .filter(([, count]) => count > methodsMax)
       .map(([key, count]) => `${key} has ${count} methods: split it by responsibility`),
+  )
+})
+
+tidy('no type with private state has too many fields', () => {
+  none(
+    [...countRustFields(rustModules)]
+      .filter(([key, count]) => count > fieldsMax && key !== clusterState)
+      .map(([key, count]) => `${key} has ${count} fields: group them into types of their own`),
+  )
+  const struct = (name: string, field: string) => [`pub struct ${name}<T> {`, field, field, '}']
+  const crate = filesOf({
+    'native/crates/x/src/a.rs': [
+      ...struct('Record', '    pub a: T,'),
+      ...struct('Owner', '    pub(super) a: Vec<T>,'),
+    ],
+  })
+  assert.equal([...countRustFields(productModules(crate))], [['native/crates/x/src/a.rs#Owner', 2]])
+})
+
+tidy("the simulator's checkers only read the simulated world", () => {
+  const checkers = rustModules.filter(one => one.crate === 'sim' && one.segments[0] === 'checks')
+  assert.ok(checkers.length > 0)
+  none(
+    checkers
+      .filter(one => /&(?:'\w+ )?mut Context\b/.test(one.text))
+      .map(one => `${one.path} takes &mut Context: act in the caller, and pass what it found`),
   )
 })
 

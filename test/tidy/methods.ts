@@ -1,4 +1,4 @@
-// Counts the methods of each type, for the tidy test. A function whose first parameter is the type
+// Counts the methods and fields of each type, for the tidy test. A function whose first parameter is the type
 // counts too, because moving a method there splits nothing.
 import { importsOf } from './imports.ts'
 import { type RustModule, RustNames } from './rust-modules.ts'
@@ -43,6 +43,21 @@ export function countRustMethods(modules: RustModule[]): MethodCounts {
     for (const [, indent, type, body] of module.text.matchAll(rustBlock))
       add(module, type!, body!.match(new RegExp(`^${indent}    ${fn}`, 'gm'))?.length ?? 0)
     for (const [, type] of module.text.matchAll(rustFunction)) add(module, type!, 1)
+  }
+  return counts
+}
+
+/**
+ * Counts the fields of each struct by `FILE#TYPE`. Records whose fields are all public are left out, and so
+ * is the simulator, which is not shipped.
+ */
+export function countRustFields(modules: RustModule[]): Map<string, number> {
+  const counts = new Map<string, number>()
+  for (const { path, text } of modules.filter(one => one.crate !== 'sim')) {
+    for (const [, name, body] of text.matchAll(/^(?:pub\S* )?struct (\w+)[^;{(]*\{\n([\s\S]*?)^\}/gm)) {
+      const fields = body!.match(/^ {4}(?:pub\S* )?\w+:/gm) ?? []
+      if (fields.some(field => !field.includes('pub '))) counts.set(`${path}#${name}`, fields.length)
+    }
   }
   return counts
 }
