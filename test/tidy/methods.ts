@@ -54,9 +54,12 @@ export function countRustMethods(modules: RustModule[]): MethodCounts {
 export function countRustFields(modules: RustModule[]): Map<string, number> {
   const counts = new Map<string, number>()
   for (const { path, text } of modules.filter(one => one.crate !== 'sim')) {
-    for (const [, name, body] of text.matchAll(/^(?:pub\S* )?struct (\w+)[^;{(]*\{\n([\s\S]*?)^\}/gm)) {
+    for (const [, name, body] of text.matchAll(
+      /^(?:pub\S* )?struct (\w+)[^;{(]*\{\n([\s\S]*?)^\}/gm,
+    )) {
       const fields = body!.match(/^ {4}(?:pub\S* )?\w+:/gm) ?? []
-      if (fields.some(field => !field.includes('pub '))) counts.set(`${path}#${name}`, fields.length)
+      if (fields.some(field => !field.includes('pub ')))
+        counts.set(`${path}#${name}`, fields.length)
     }
   }
   return counts
