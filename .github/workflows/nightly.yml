@@ -50,8 +50,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # See docs/internals/simulator.md, "Features".
-        workload: [plain, snapshots, erasure, reversals, shared, recovery, compression, splits, keys, thick, options]
+        part: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -61,10 +60,10 @@ jobs:
           cache: simulator
       - name: Run seeds that no earlier night has run
         run: |
-          first=$((100000000 + GITHUB_RUN_NUMBER * 100000))
-          scripts/sim --with "$WORKLOAD,calm,liveness,paths" --seeds "$first..$((first + 99999))" --for 30m --keep-going
+          first=$((100000000 + GITHUB_RUN_NUMBER * 100000 + PART * 10000))
+          scripts/sim --with all --seeds "$first..$((first + 10000))" --for 30m --keep-going
         env:
-          WORKLOAD: ${{ matrix.workload }}
+          PART: ${{ matrix.part }}
 
   advisories:
     runs-on: ubuntu-24.04

@@ -4,6 +4,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use shoal_types::rng::SeededRng;
+
 /// The family of plans from which a seed draws. Most are built on others, so that they also meet
 /// the features of those (`docs/internals/simulator.md`, "Features").
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +67,8 @@ pub struct Features {
     workload: usize,
     /// The workloads take turns, by the seed.
     mixed: bool,
+    /// Each seed also draws its additions.
+    draws_additions: bool,
     /// The faults are interrupted by periods in which a connected majority must serve.
     pub(crate) calm: bool,
     /// The liveness check follows the final checks.
@@ -103,12 +107,22 @@ pub enum FeatureError {
 }
 
 impl Features {
-    /// Returns the features of one seed, in which `mixed` is replaced by that seed's workload.
+    /// Returns the features of one seed, in which `mixed` is replaced by that seed's workload, and `all`
+    /// also by its additions.
     pub fn of_seed(self, seed: u64) -> Self {
         if !self.mixed {
             return self;
         }
-        Self { workload: (seed % WORKLOADS.len() as u64) as usize, mixed: false, ..self }
+        let workload = (seed % WORKLOADS.len() as u64) as usize;
+        let mut own = Self { workload, mixed: false, draws_additions: false, ..self };
+        if self.draws_additions {
+            let (workload, mut rng) =
+                (own.workload(), SeededRng::new(seed ^ 0x616c_6c00_0000_0001));
+            for (name, is_on) in own.additions() {
+                *is_on |= rng.percent(percent_in_all(name, workload));
+            }
+        }
+        own
     }
 
     pub(crate) fn workload(self) -> Workload {
@@ -132,6 +146,17 @@ impl Features {
     }
 }
 
+/// Returns the share of a workload's seeds to which `all` adds this addition.
+fn percent_in_all(addition: &str, workload: Workload) -> u64 {
+    match (addition, workload) {
+        ("no-verification", _) => 0,
+        ("sites", Workload::Plain | Workload::Snapshots) => 30,
+        ("sites", _) => 0,
+        ("audits" | "block-status", _) => 30,
+        _ => 70,
+    }
+}
+
 impl FromStr for Features {
     type Err = FeatureError;
 
@@ -146,19 +171,7 @@ impl FromStr for Features {
             match (name, WORKLOADS.iter().position(|(known, _)| *known == name)) {
                 (_, Some(workload)) => features.workload = workload,
                 ("mixed", _) => features.mixed = true,
-                ("all", _) => {
-                    features = Self {
-                        mixed: true,
-                        calm: true,
-                        liveness: true,
-                        paths: true,
-                        lifecycle: true,
-                        batches: true,
-                        aimed_losses: true,
-                        cache: true,
-                        ..features
-                    }
-                }
+                ("all", _) => (features.mixed, features.draws_additions) = (true, true),
                 _ => return Err(FeatureError::Unknown(name.to_owned())),
             }
             if std::mem::replace(&mut has_workload, true) {
@@ -171,7 +184,11 @@ impl FromStr for Features {
 
 impl fmt::Display for Features {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.mixed { "mixed" } else { WORKLOADS[self.workload].0 })?;
+        f.write_str(match (self.draws_additions, self.mixed) {
+            (true, _) => "all",
+            (false, true) => "mixed",
+            (false, false) => WORKLOADS[self.workload].0,
+        })?;
         let mut copy = *self;
         let mut added = copy.additions().into_iter().filter(|(_, is_on)| **is_on);
         added.try_for_each(|(name, _)| write!(f, ",{name}"))
@@ -185,13 +202,20 @@ mod tests {
     #[test]
     fn a_seed_of_all_features_is_replayed_by_the_printed_names() {
         let all: Features = "all".parse().expect("valid");
-        assert_eq!(
-            all.of_seed(13).to_string(),
-            "erasure,calm,liveness,paths,lifecycle,batches,aimed-losses,cache"
-        );
+        assert!(all.of_seed(13).to_string().starts_with("erasure,"));
         for seed in 0..11 {
             let features = all.of_seed(seed);
             assert_eq!(features.to_string().parse::<Features>().expect("valid"), features);
+        }
+    }
+
+    #[test]
+    fn all_runs_with_and_without_each_addition_of_the_product() {
+        let all: Features = "all".parse().expect("valid");
+        for (at, (name, _)) in Features::default().additions().into_iter().enumerate() {
+            let seeds = (0..200).filter(|seed| *all.of_seed(*seed).additions()[at].1).count();
+            let expected = if name == "no-verification" { 0..1 } else { 1..200 };
+            assert!(expected.contains(&seeds), "{seeds} seeds have {name}");
         }
     }
 

@@ -96,7 +96,11 @@ fn run_seeds(from: u64, to: u64, options: &Options) -> ExitCode {
     match failed.first() {
         None => {
             print_line(&report.to_string());
-            ExitCode::SUCCESS
+            let excessive = report.excessive_exemptions();
+            for exemption in &excessive {
+                print_line(&format!("the rate of \"{}\" exceeds its bound", exemption.name()));
+            }
+            if excessive.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Some(first) => {
             print_line(&format!("{report}\n{}", first.failure.clone().unwrap_or_default()));
