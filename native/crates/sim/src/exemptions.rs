@@ -36,10 +36,14 @@ exemptions! {
     StaleReplica: "fell back to a stale replica", 25;
     /// A sector fell back, because a recovery missed a rollback or conversion of its volume.
     MissedChange: "fell back by a missed change", 15;
+    /// A sector fell back, because corruption had shortened the log of its PG's last replica.
+    ShortenedLog: "fell back with a shortened log", 5;
     /// A disk that was absent from a recovery had a newer state, so the operator wiped it.
     LateDiskWiped: "late disk wiped", 25;
     /// Such a disk was needed, so the operator deleted the volumes that it had changed.
-    VolumesGivenUp: "volumes given up for a late disk", 35;
+    VolumesGivenUp: "volumes given up by force", 35;
+    /// The operator deleted those volumes, although a wipe of the disk would have done.
+    VolumesGivenUpByChoice: "volumes given up by choice", 25;
     /// A write of a fenced head appeared, because a recovery counted an evicted replica as in sync.
     FencedWriteAppeared: "fenced write appeared", 5;
     /// A lost voter returned and found a quorum. The results of its heads were ignored.
@@ -48,7 +52,7 @@ exemptions! {
     ShardsInDoubt: "shards in doubt", 10;
     /// A recovery blocked a PG whose last replica had not recorded the end of its resync.
     LastReplicaPartial: "last replica partial", 5;
-    /// The other members left a PG while the loss of a disk was being committed.
+    /// The other members had left a PG, or were damaged, when the loss of a store became known.
     LastReplicaLost: "last replica lost", 5;
     /// No replica could reveal that a peer had been restored, so the operator wiped its disk.
     RestoredDiskWiped: "restored disk wiped", 10;
@@ -56,10 +60,6 @@ exemptions! {
     BlocksLost: "blocks lost", 10;
     /// A PG came to depend on a replica that had lost an index page.
     IndexPageLost: "index page lost", 5;
-    /// The damage of a production store was undone, because a PG came to depend on it.
-    DamageUndone: "damage undone", 25;
-    /// A disk's wipe, rollback or damage was undone when it was opened, because a PG needed it.
-    DiskReverted: "disk reverted at its start", 25;
     /// A production store stayed full, so the operator deleted volumes, or a salvage needed more space.
     StoreStayedFull: "store stayed full", 5;
     /// Thick volumes left a flatten no space, so the operator made them thin.

@@ -1,9 +1,8 @@
 //! The fault atlas, which keeps disk faults within what the system tolerates: every PG retains one
 //! healthy in-sync replica, or k shards. It vetoes faults that would break this.
 //!
-//! A view change may still leave a PG with damaged members only. The corrupt blocks of a model store
-//! then stay, and only they may fail with EIO. The damage of a production store cannot be attributed
-//! to blocks, and is undone.
+//! A view change may still leave a PG with damaged members only. The atlas then stops further
+//! damage, but repairs none: the corrupt blocks stay, and only they may fail with EIO.
 
 mod rollback;
 
@@ -13,10 +12,8 @@ use shoal_engine::insync::PgRecord;
 use shoal_types::erasure::row_at;
 use shoal_types::{DiskId, LayerId, PgId, VolumeId};
 
-use crate::Exemption;
 use crate::context::{Context, DiskState};
 use crate::history::value::SECTORS;
-use crate::store::SimStore;
 use crate::store::image::BlockKey;
 use rollback::PeerRollback;
 
@@ -27,8 +24,10 @@ const EIO_GRACE_US: u64 = 10_000_000;
 pub struct Atlas {
     /// The blocks that too few in-sync members could read, each with the end of its grace period.
     unreadable: BTreeMap<(LayerId, u64), u64>,
-    /// The PGs of the production stores whose damage was undone, each with the end of its grace period.
-    undone: BTreeMap<PgId, u64>,
+    /// The in-sync replicas whose log may have lost its end, until they accept a write again.
+    shortened: BTreeSet<(DiskId, PgId)>,
+    /// The PGs that have just come to depend on such a replica.
+    on_shortened_logs: BTreeSet<PgId>,
     /// The PGs that have depended on a damaged member.
     exposed: BTreeSet<PgId>,
     /// A block whose last good replica is on a disk that was taken down.
@@ -47,9 +46,9 @@ impl Atlas {
     /// Gives the half of a split what is known about its parent.
     pub fn inherit(&mut self, parent: PgId, half: PgId) {
         self.rollback.inherit(parent, half);
-        if let Some(until_us) = self.undone.get(&parent).copied() {
-            self.undone.insert(half, until_us);
-        }
+        let shortened = self.shortened.iter().filter(|(_, pg)| *pg == parent);
+        let halves: Vec<_> = shortened.map(|(disk, _)| (*disk, half)).collect();
+        self.shortened.extend(halves);
         if self.exposed.contains(&parent) {
             self.exposed.insert(half);
         }
@@ -69,7 +68,9 @@ impl Atlas {
 
     pub fn is_healthy(&self, disk: DiskId, cx: &Context) -> bool {
         let state = &cx.disks[&disk];
-        let is_lost = self.is_replaced(disk, cx) || state.unfit_proposed;
+        let is_lost = self.is_replaced(disk, cx)
+            || state.unfit_proposed
+            || self.shortened.iter().any(|(of, _)| *of == disk);
         !state.store.is_damaged() && !state.store.has_lost_blocks() && !is_lost
     }
 
@@ -79,6 +80,7 @@ impl Atlas {
             return;
         }
         self.review_rollback(cx);
+        self.review_shortened_logs(pg, cx);
         let record = &cx.committed.records[&pg];
         let (in_sync, needed) = (record.in_sync.clone(), record.needed());
         if self.last_replica_block.is_some()
@@ -95,23 +97,35 @@ impl Atlas {
         let exchanged = |d: &DiskState| d.is_content_replaced() || d.unfit_proposed;
         for disk in in_sync.into_iter().filter(|d| !exchanged(&cx.disks[d])).collect::<Vec<_>>() {
             cx.note(|| format!("{pg} depends on {disk}, whatever its damage is"));
-            self.stop_damage(disk, cx);
+            cx.disk(disk).store.disarm();
         }
         self.expose(pg, cx);
     }
 
-    fn stop_damage(&mut self, disk: DiskId, cx: &mut Context) {
-        let store = &mut cx.disk(disk).store;
-        if let SimStore::Model(model) = store {
-            return model.disarm();
+    /// Records that corruption has made a store's recovery stop before the end of its log. Only the
+    /// comparison with other replicas can reveal that (rule 34).
+    pub fn note_shortened_log(&mut self, disk: DiskId, cx: &Context) {
+        cx.note(|| format!("{disk} may have lost the end of its log"));
+        self.rollback.note_lost_writes(disk);
+        for pg in cx.pgs() {
+            self.shortened.insert((disk, pg));
+            self.review_shortened_logs(pg, cx);
         }
-        let was_damaged = store.is_damaged();
-        store.undo_damage();
-        if was_damaged {
-            let own = cx.committed.records.values().filter(|record| record.member(disk).is_some());
-            self.undone.extend(own.map(|record| (record.pg, cx.now_us + EIO_GRACE_US)));
-            cx.exempt(Exemption::DamageUndone);
+    }
+
+    fn review_shortened_logs(&mut self, pg: PgId, cx: &Context) {
+        let record = &cx.committed.records[&pg];
+        self.shortened.retain(|(disk, of)| *of != pg || record.is_in_sync(*disk));
+        let is_whole = |disk| !self.shortened.contains(&(disk, pg));
+        if !record.in_sync.iter().all(|disk| is_whole(*disk)) && !record.is_served_by(is_whole) {
+            self.shortened.retain(|(_, of)| *of != pg);
+            self.on_shortened_logs.insert(pg);
         }
+    }
+
+    /// Returns the PGs that have had no other replica than one with a shortened log since the last call.
+    pub fn take_pgs_on_shortened_logs(&mut self) -> BTreeSet<PgId> {
+        std::mem::take(&mut self.on_shortened_logs)
     }
 
     /// Records that the PG may lose blocks, because it depends on damaged members or too few shards.
@@ -142,7 +156,6 @@ impl Atlas {
             self.last_replica_block == Some(key)
                 || holders < record.needed()
                 || is_recent(self.unreadable.get(&(layer, block)))
-                || is_recent(self.undone.get(&pg))
         };
         if cx.is_in_lost_range(volume, block) {
             return true;

@@ -31,6 +31,11 @@ pub struct PeerRollback {
 }
 
 impl PeerRollback {
+    /// Records that a disk has lost writes in another way, which its member may therefore report.
+    pub fn note_lost_writes(&mut self, disk: DiskId) {
+        self.affected.insert(disk);
+    }
+
     /// Returns whether the record counts a replica on `disk` that was rolled back.
     pub fn is_stale(&self, disk: DiskId) -> bool {
         self.stale.keys().any(|(stale, _)| *stale == disk)
@@ -109,7 +114,7 @@ impl Atlas {
             cx.committed.deleted.on_reformatted(id);
             let store = &mut cx.disks.get_mut(&id).expect("every peer has its disks").store;
             store.restore(snapshot);
-            store.undo_damage();
+            store.disarm();
             store.crash(&mut cx.rng);
         }
     }
@@ -192,6 +197,7 @@ impl Atlas {
             _ => return,
         };
         self.rollback.written.insert((disk, pg));
+        self.shortened.remove(&(disk, pg));
     }
 }
 

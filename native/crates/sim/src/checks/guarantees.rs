@@ -66,6 +66,17 @@ impl Guarantees {
         }
     }
 
+    /// Records that a store has turned out to be lost, so that it holds no complete replica.
+    pub fn note_lost_store(&mut self, disk: DiskId, cx: &Context) {
+        for pg in self.unresolved.keys().copied().collect::<Vec<_>>() {
+            let (record, at_risk) = (&cx.committed.records[&pg], self.unresolved.get_mut(&pg));
+            let complete = &mut at_risk.expect("it was listed").complete;
+            if complete.remove(&disk) && record.count(complete.iter().copied()) < record.needed() {
+                self.mark_possibly_stale(pg);
+            }
+        }
+    }
+
     pub fn set_loss_under_way(&mut self, is_under_way: bool) {
         self.is_loss_under_way = is_under_way;
     }
@@ -103,11 +114,13 @@ impl Guarantees {
         known: &PgRecord,
         volumes: &BTreeSet<VolumeId>,
         now: u64,
+        cx: &Context,
     ) {
         let pg = known.pg;
         let in_sync = newest.in_sync.iter().copied();
-        let complete: BTreeSet<DiskId> =
-            in_sync.filter(|disk| newest.has_valid_data(*disk)).collect();
+        let complete: BTreeSet<DiskId> = in_sync
+            .filter(|disk| newest.has_valid_data(*disk) && !cx.disks[disk].is_lost)
+            .collect();
         let all_complete = known.in_sync.iter().all(|disk| complete.contains(disk));
         let before = self.unresolved.get_mut(&pg);
         if before.is_none() && all_complete {
@@ -151,7 +164,9 @@ impl Guarantees {
         let records = &cx.committed.records;
         self.recoveries = recoveries;
         self.losses.begin_recovery(recoveries, self.changes.missed_since().unwrap_or(now), now);
-        known.iter().for_each(|record| self.compare(&records[&record.pg], record, &volumes, now));
+        known
+            .iter()
+            .for_each(|record| self.compare(&records[&record.pg], record, &volumes, now, cx));
         self.is_inventory_open = true;
         cx.note(|| format!("PGs at risk: {:?}, {:?}", self.unresolved, self.losses));
     }

@@ -208,7 +208,7 @@ impl Histories {
         };
         add(origin.timeline, origin.sealed_at);
         if let (volume, rollbacks @ 1..) = timeline
-            && loss.cause != Exemption::StaleReplica
+            && loss.cause == Exemption::MissedChange
         {
             add((volume, rollbacks - 1), origin.began_at);
         }

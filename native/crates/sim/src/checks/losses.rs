@@ -27,7 +27,7 @@ pub struct Losses {
     /// The time at which each replica left the in-sync set, until it has been resynced.
     stale_since: BTreeMap<(PgId, DiskId), u64>,
     recoveries: Vec<Recovery>,
-    /// The PGs that the operator has continued from a stale replica.
+    /// The PGs that have continued from a stale replica or from a shortened log.
     promotions: Vec<(PgId, Loss)>,
 }
 
@@ -64,7 +64,8 @@ impl Losses {
             self.stale_since.remove(&(new.pg, joiner.disk));
         }
         if new.is_served_by(|_| true) {
-            for (_, loss) in self.promotions.iter_mut().filter(|(pg, _)| *pg == new.pg) {
+            let own = self.promotions.iter_mut().filter(|(pg, _)| *pg == new.pg);
+            for (_, loss) in own.filter(|(_, loss)| loss.cause == Exemption::StaleReplica) {
                 loss.end.get_or_insert(now);
             }
         }
@@ -105,6 +106,13 @@ impl Losses {
         let cause = Exemption::StaleReplica;
         self.promotions
             .push((record.pg, Loss { cause, since, start: now, end: None, recovery: 0 }));
+    }
+
+    /// Records that the PG continues from a replica whose log has lost its end. Those writes may be of
+    /// any age, because a disk can be idle.
+    pub fn add_shortened_log(&mut self, pg: PgId, now: u64) {
+        let cause = Exemption::ShortenedLog;
+        self.promotions.push((pg, Loss { cause, since: 0, start: now, end: None, recovery: 0 }));
     }
 
     /// Returns whether the operator has promoted a replica of the PG since this time.

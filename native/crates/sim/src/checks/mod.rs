@@ -57,6 +57,14 @@ pub struct Checks {
 }
 
 impl Checks {
+    /// Allows one loss in each PG that has come to depend on a replica with a shortened log.
+    pub fn note_shortened_logs(&mut self) {
+        for pg in self.atlas.take_pgs_on_shortened_logs() {
+            self.guarantees.losses.add_shortened_log(pg, self.histories.now());
+            self.snapshots.note_loss();
+        }
+    }
+
     /// Returns whether the disk's content may be destroyed: each PG in which it is in sync has
     /// another healthy in-sync member, and no cluster recovery is unresolved.
     pub fn may_lose(&self, disk: DiskId, cx: &Context) -> bool {

@@ -56,7 +56,7 @@ impl SimCluster {
             // The member has restarted since the proposal.
             Continuation::Registration { disk, boot_id } if cx.disks[&disk].boot_id != boot_id => {}
             Continuation::Registration { disk, .. } => {
-                let step = self.stores.on_answer(disk, result, &self.checks, cx);
+                let step = self.stores.on_answer(disk, result, &mut self.checks, cx);
                 self.execute(peer, step, cx);
             }
             Continuation::Purged(report) => {
@@ -236,7 +236,7 @@ impl SimCluster {
         if cx.disks[&id].member.is_none() && !cx.is_disk_removed(id) {
             self.reset_disk(id, cx);
             cx.offer_saved_state(id);
-            let step = self.stores.open(id, &self.checks, cx);
+            let step = self.stores.open(id, &mut self.checks, cx);
             self.execute(cx.plan.peer_of(id), step, cx);
         }
     }

@@ -7,8 +7,7 @@ use shoal_types::DiskId;
 
 use super::Context;
 use super::event::Event;
-use crate::Exemption;
-use crate::store::{OpenError, SimStore, Snapshot};
+use crate::store::{SimStore, Snapshot};
 
 pub struct DiskState {
     pub store: SimStore,
@@ -27,8 +26,8 @@ pub struct DiskState {
     pub swapped: bool,
     /// A snapshot and its log position, saved for a later rollback fault.
     pub old_image: Option<(Snapshot, u64)>,
-    /// The correct content while a fault has replaced it. The fault atlas may have to restore it.
-    pub original: Option<Snapshot>,
+    /// A fault has wiped the store, rolled it back or made it unusable, and it has not served since.
+    pub is_lost: bool,
     /// `MarkStoreUnfit` was proposed for this disk and may have been committed.
     pub unfit_proposed: bool,
     /// The disk failed permanently and was replaced by a blank one.
@@ -51,7 +50,7 @@ impl DiskState {
             stalled_until_us: 0,
             swapped: false,
             old_image: None,
-            original: None,
+            is_lost: false,
             unfit_proposed: false,
             is_dead: false,
             is_discarded: false,
@@ -66,13 +65,12 @@ impl DiskState {
 
     /// Returns whether a fault replaced the content that the member wrote.
     pub fn is_content_replaced(&self) -> bool {
-        self.original.is_some() || self.swapped || self.is_dead || self.is_discarded
+        self.is_lost || self.swapped || self.is_dead || self.is_discarded
     }
 
     /// Wipes the disk at the operator's request.
     pub fn discard(&mut self) {
         self.is_discarded = true;
-        self.original = None;
         self.old_image = None;
         self.closed_as = None;
         self.store.wipe();
@@ -81,7 +79,6 @@ impl DiskState {
     /// Replaces the disk by a blank one.
     pub fn destroy(&mut self) {
         self.is_dead = true;
-        self.original = None;
         self.old_image = None;
         self.store.wipe();
     }
@@ -113,28 +110,6 @@ impl Context {
     pub fn member_event_soon(&mut self, disk: DiskId, event: MemberEvent) {
         let boot_id = self.disk(disk).boot_id;
         self.schedule(0, Event::MemberInput { disk, boot_id, event });
-    }
-
-    /// Reverts all faults of a disk whose replicas are needed, and reopens its store.
-    pub fn revert_faults(&mut self, id: DiskId) -> Option<Recovered> {
-        self.note(|| format!("reverting the faults of {id}, whose replicas are needed"));
-        self.exempt(Exemption::DiskReverted);
-        let disk = self.disk(id);
-        // The open that found the damage is reverted too.
-        disk.store.close();
-        if let Some(original) = disk.original.take() {
-            disk.store.restore(original);
-        }
-        disk.store.undo_damage();
-        match disk.store.open(id) {
-            Ok(recovered) => Some(recovered),
-            // The disk was also swapped, and the damage had hidden its identity.
-            Err(OpenError::OtherDisk { found }) => self.reject_foreign_store(id, found),
-            Err(error) => {
-                self.fail(format!("{id} fails to open without any fault: {error:?}"));
-                None
-            }
-        }
     }
 
     pub fn reject_foreign_store(&mut self, id: DiskId, found: DiskId) -> Option<Recovered> {

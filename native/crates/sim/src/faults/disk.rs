@@ -61,7 +61,7 @@ pub fn check_stall(id: DiskId, boot_id: u64, cluster: &mut SimCluster, cx: &mut 
 
 pub fn fault_wipe(cluster: &mut SimCluster, cx: &mut Context) -> bool {
     let Some((peer, id)) = pick_disk_to_replace(&cluster.checks, cx) else { return false };
-    crash_and_save_content(peer, id, cluster, cx);
+    crash_for_replacement(peer, id, cluster, cx);
     cx.disk(id).store.wipe();
     true
 }
@@ -80,7 +80,7 @@ pub fn fault_old_image(cluster: &mut SimCluster, cx: &mut Context) -> bool {
         disk.old_image = Some((old_image, position));
         return false;
     }
-    crash_and_save_content(peer, id, cluster, cx);
+    crash_for_replacement(peer, id, cluster, cx);
     cx.disk(id).store.restore(old_image);
     true
 }
@@ -92,12 +92,10 @@ fn pick_disk_to_replace(checks: &Checks, cx: &mut Context) -> Option<(u64, DiskI
     (is_up && checks.may_lose(id, cx)).then_some((peer, id))
 }
 
-/// Crashes the peer and saves the disk's content, which is restored if the disk turns out to be
-/// needed.
-fn crash_and_save_content(peer: u64, id: DiskId, cluster: &mut SimCluster, cx: &mut Context) {
+/// Crashes the peer of a disk whose content is about to be replaced.
+fn crash_for_replacement(peer: u64, id: DiskId, cluster: &mut SimCluster, cx: &mut Context) {
     cluster.crash_peer(peer, cx);
-    let disk = cx.disk(id);
-    disk.original = Some(disk.store.snapshot());
+    cx.disk(id).is_lost = true;
     let down = cx.rng.range(1_000, 500_000);
     cx.schedule(down, Event::Restart { peer });
 }

@@ -15,6 +15,7 @@ use crate::checks::Checks;
 use crate::cluster::{Launch, SimCluster};
 use crate::context::{Context, Event, PerPeer, ToCluster, ToPeer};
 use crate::store::OpenError;
+use crate::supervisor::note_lost_store;
 
 pub struct OraclePeers {
     leases: PerPeer<Holder>,
@@ -91,6 +92,12 @@ impl OraclePeers {
         send_volume_list(id, cluster, cx);
         for view in cx.committed.views_of(id) {
             cluster.member_event(id, MemberEvent::View(view.clone()), cx);
+            // The admission after a promotion is not durable, so the supervisor repeats it (rule 30).
+            let (pg, epoch, record) = (view.pg, view.epoch, &cx.committed.records[&view.pg]);
+            let is_valid = record.is_in_sync(id) && record.has_valid_data(id);
+            if is_valid && !admit_all_pgs && cx.beyond_redundancy.contains_key(&pg) {
+                cluster.member_event(id, MemberEvent::Admit { pg, epoch }, cx);
+            }
         }
     }
 
@@ -109,17 +116,18 @@ impl OraclePeers {
         let is_rolled_back = store.position() < known;
         mutant!(RollbackUnnoticed => let is_rolled_back = false);
         let reason = match found {
-            Ok(_) if store.may_have_lost_writes() => None,
-            Ok(_) if is_rolled_back => Some("it was rolled back".to_owned()),
-            Ok(recovered) => return Some(store_opened(id, recovered, cx)),
+            Ok(_) if is_rolled_back => "it was rolled back".to_owned(),
+            Ok(recovered) => {
+                if store.may_have_lost_writes() {
+                    checks.atlas.note_shortened_log(id, cx);
+                }
+                return Some(store_opened(id, recovered, cx));
+            }
             Err(OpenError::OtherDisk { found }) => return cx.reject_foreign_store(id, found),
-            Err(OpenError::Damaged(reason)) => Some(reason),
+            Err(OpenError::Damaged(reason)) => reason,
         };
         cx.disk(id).store.close();
-        let reason = match reason {
-            Some(reason) if cx.disks[&id].is_discarded || checks.may_lose(id, cx) => reason,
-            _ => return cx.revert_faults(id).map(|found| store_opened(id, found, cx)),
-        };
+        note_lost_store(id, checks, cx);
         cx.note(|| format!("{id} is replaced: {reason}"));
         Some(self.replace_store(id, known, &mut checks.atlas, cx))
     }
@@ -135,7 +143,7 @@ impl OraclePeers {
     ) -> Recovered {
         cx.committed.deleted.on_reformatted(id);
         let disk = cx.disk(id);
-        disk.original = None;
+        disk.is_lost = false;
         disk.old_image = None;
         disk.is_discarded = false;
         disk.store.format(id, known);
@@ -221,7 +229,7 @@ pub fn renew(peer: u64, cluster: &mut SimCluster, cx: &mut Context) {
 }
 
 fn store_opened(id: DiskId, recovered: Recovered, cx: &mut Context) -> Recovered {
-    cx.disk(id).original = None;
+    cx.disk(id).is_lost = false;
     let store = &mut cx.disk(id).store;
     store.begin();
     let position = store.position();

@@ -103,11 +103,12 @@ impl Simulation {
 
     /// Creates the cluster, injects faults, heals it, waits for convergence and runs the final checks.
     pub fn run(&mut self, features: Features, cx: &mut Context) {
+        let checks_liveness = features.liveness && cx.has_services();
         self.start(cx);
         self.run_faults(features.calm, cx);
         if cx.is_running() {
             self.heal(cx);
-            self.converge_and_check(cx);
+            self.converge_and_check(!cx.plan.has_full_lifecycle && !checks_liveness, cx);
         }
         // A restart repairs differences between replicas, so the checks both precede and follow these.
         if cx.plan.has_full_lifecycle && cx.is_running() {
@@ -115,9 +116,9 @@ impl Simulation {
             self.converge(cx);
             self.move_a_disk(cx);
             self.cluster.clients.repeat_final_reads();
-            self.converge_and_check(cx);
+            self.converge_and_check(!checks_liveness, cx);
         }
-        if features.liveness && cx.is_running() && cx.has_services() {
+        if checks_liveness && cx.is_running() {
             set_extra_space(false, cx);
             Liveness::default().check(self, cx);
         }
@@ -177,7 +178,7 @@ impl Simulation {
         }
     }
 
-    fn converge_and_check(&mut self, cx: &mut Context) {
+    fn converge_and_check(&mut self, is_last_phase: bool, cx: &mut Context) {
         self.converge(cx);
         // Requests and merges have finished on full disks. With more space, everything must.
         if cx.may_lack_space {
@@ -190,7 +191,9 @@ impl Simulation {
             send_all_views(&mut self.cluster, cx);
         }
         self.idle(cx);
-        if cx.plan.audits && cx.is_running() {
+        // An erased shard is not restored, and would spoil the phases that follow.
+        let is_restored = cx.plan.layout.is_none() || is_last_phase;
+        if cx.plan.audits && cx.plan.snapshots.is_none() && is_restored && cx.is_running() {
             audits::erase_and_audit_chunk(&mut self.cluster.checks, cx);
             self.idle(cx);
         }
@@ -254,8 +257,8 @@ impl Simulation {
             Event::DiscardDisk { disk } => discard_disk(disk, &mut self.cluster, cx),
             event => self.cluster.handle(event, cx),
         }
-        // Only the discarded disk of a restored peer makes the oracle continue from a stale replica.
-        if !cx.has_services() && cx.plan.peer_rollback_weight > 0 {
+        self.cluster.checks.note_shortened_logs();
+        if !cx.has_services() {
             self.cluster.observer.observe_oracle(&mut self.cluster.checks, cx);
         }
     }

@@ -1,8 +1,7 @@
-//! The bytes of a simulated disk, used by the production store. For each sector that a fault
-//! changed, the medium also keeps the correct content, so that the fault atlas can revert the
-//! fault.
+//! The bytes of a simulated disk, used by the production store. The medium also records which
+//! sectors a fault has changed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -16,8 +15,8 @@ type Sector = [u8; SECTOR_BYTES];
 #[derive(Clone, Default)]
 pub struct Medium {
     cells: BTreeMap<u64, Rc<[u8; CELL_BYTES]>>,
-    /// The correct content of each corrupted sector, by sector number.
-    correct: BTreeMap<u64, Sector>,
+    /// The numbers of the corrupted sectors.
+    damaged: BTreeSet<u64>,
 }
 
 impl Medium {
@@ -25,7 +24,7 @@ impl Medium {
     pub fn write(&mut self, offset: u64, data: &[u8]) {
         for (number, sector) in sectors(offset, data) {
             self.put(number, sector);
-            self.correct.remove(&number);
+            self.damaged.remove(&number);
         }
     }
 
@@ -51,8 +50,7 @@ impl Medium {
         let Some(cell) = self.random_cell(rng) else { return };
         let victim = cell * CELL_BYTES as u64;
         for (number, sector) in sectors(victim, &data[..CELL_BYTES]) {
-            let held = self.get(number);
-            self.correct.entry(number).or_insert(held);
+            self.damaged.insert(number);
             self.put(number, sector);
         }
     }
@@ -63,7 +61,7 @@ impl Medium {
         let sectors_in_cell = (CELL_BYTES / SECTOR_BYTES) as u64;
         let number = cell * sectors_in_cell + rng.below(sectors_in_cell);
         let mut sector = self.get(number);
-        self.correct.entry(number).or_insert(sector);
+        self.damaged.insert(number);
         sector[rng.below(SECTOR_BYTES as u64) as usize] ^= 1 << rng.below(8);
         self.put(number, &sector);
     }
@@ -76,14 +74,13 @@ impl Medium {
     }
 
     pub fn is_damaged(&self) -> bool {
-        !self.correct.is_empty()
+        !self.damaged.is_empty()
     }
 
-    /// Restores the correct content of every corrupted sector.
-    pub fn undo_damage(&mut self) {
-        for (number, sector) in std::mem::take(&mut self.correct) {
-            self.put(number, &sector);
-        }
+    /// Returns whether a sector in this range of bytes is corrupted.
+    pub fn is_damaged_in(&self, offset: u64, len: u64) -> bool {
+        let sector = SECTOR_BYTES as u64;
+        self.damaged.range(offset / sector..(offset + len) / sector).next().is_some()
     }
 
     /// Reads whole cells. `offset` and `len` are in bytes, and unwritten cells read as zeros.
@@ -109,9 +106,9 @@ impl Medium {
 
     fn skip_sector(&mut self, number: u64, sector: &[u8]) {
         if self.get(number)[..] == *sector {
-            self.correct.remove(&number)
+            self.damaged.remove(&number)
         } else {
-            self.correct.insert(number, sector.try_into().expect("a sector"))
+            self.damaged.insert(number)
         };
     }
 
@@ -140,26 +137,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_fault_is_recorded_and_can_be_undone() {
+    fn every_fault_is_recorded_until_its_sectors_are_overwritten() {
         let mut rng = SeededRng::new(5);
-        let mut medium = Medium::default();
-        let old = vec![1; CELL_BYTES];
-        let new = vec![2; CELL_BYTES];
-        medium.write(0, &old);
-        medium.write(CELL_BYTES as u64, &old);
+        let cell = CELL_BYTES as u64;
         for fault in 0..4 {
+            let mut medium = Medium::default();
+            let new = vec![2; CELL_BYTES];
+            medium.write(0, &[1; CELL_BYTES]);
             match fault {
                 0 => medium.lose(0, &new),
                 1 => medium.tear(0, &new, &mut rng),
                 2 => medium.misdirect(0, &new, &mut rng),
                 _ => medium.rot(&mut rng),
             }
-            assert!(medium.is_damaged(), "fault {fault}");
-            medium.undo_damage();
+            assert!(medium.is_damaged_in(0, cell), "fault {fault}");
+            assert!(!medium.is_damaged_in(cell, cell));
+            medium.write(0, &new);
             assert!(!medium.is_damaged());
-            assert_eq!(medium.read(0, CELL_BYTES as u64), new);
-            assert_eq!(medium.read(CELL_BYTES as u64, CELL_BYTES as u64), old);
-            medium.write(0, if fault < 2 { &old } else { &new });
         }
     }
 }

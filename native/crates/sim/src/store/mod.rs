@@ -6,6 +6,7 @@ pub mod image;
 mod medium;
 pub mod model;
 mod production;
+mod unreadable;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -167,8 +168,7 @@ impl SimStore {
         }
     }
 
-    /// Returns whether some block was stored as lost, without data. `undo_damage` does not restore
-    /// it.
+    /// Returns whether some block was stored as lost, without data.
     pub fn has_lost_blocks(&self) -> bool {
         match self {
             Self::Model(model) => model.has_lost_blocks(),
@@ -191,20 +191,20 @@ impl SimStore {
         }
     }
 
-    /// Returns the blocks that are known to be unreadable. The production store has only those that
-    /// were stored as lost, because its damage is in sectors.
+    /// Returns the blocks that are known to be unreadable. The damage of a production store is in
+    /// sectors, so a corrupt block is known only once it has been read.
     pub fn bad_blocks(&self) -> BTreeSet<BlockKey> {
         match self {
             Self::Model(model) => model.bad_blocks(),
-            Self::Production(disk) => disk.lost_blocks().clone(),
+            Self::Production(disk) => disk.bad_blocks(),
         }
     }
 
-    /// Reverts all injected corruption and disarms all faults except write errors.
-    pub fn undo_damage(&mut self) {
+    /// Disarms all faults except write errors. The damage that has been done stays.
+    pub fn disarm(&mut self) {
         match self {
-            Self::Model(model) => model.undo_damage(),
-            Self::Production(disk) => disk.undo_damage(),
+            Self::Model(model) => model.disarm(),
+            Self::Production(disk) => disk.disarm(),
         }
     }
 

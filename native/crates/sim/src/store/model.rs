@@ -298,11 +298,6 @@ impl ModelStore {
         self.newest.is_lost(key) || self.durable.is_lost(key)
     }
 
-    pub fn undo_damage(&mut self) {
-        self.corrupt.clear();
-        self.disarm();
-    }
-
     /// Disarms all faults except write errors.
     pub fn disarm(&mut self) {
         self.armed.retain(|f| *f == DiskFault::WriteError);

@@ -13,12 +13,13 @@ use shoal_store::{
 };
 use shoal_types::rng::SeededRng;
 use shoal_types::{
-    BlockState, Body, CopyItem, DiskId, LayerId, PgEpoch, PgId, Reservation, StoreError, StoreOp,
-    StoreReply, Version, VolumeId,
+    BlockState, DiskId, LayerId, PgEpoch, PgId, Reservation, StoreError, StoreOp, StoreReply,
+    Version, VolumeId,
 };
 
 use super::image::BlockKey;
 use super::medium::{Medium, SECTOR_BYTES};
+use super::unreadable::UnreadableBlocks;
 use super::{DiskFault, OpenError};
 use crate::history::value::value_of;
 
@@ -43,8 +44,8 @@ pub struct ProductionStore {
     pub saved_state: super::SavedCopy,
     device_bytes: u64,
     medium: Medium,
-    /// The medium as it was before the last open, if it was damaged then.
-    before_start: Option<Medium>,
+    /// The medium was damaged when the store was last opened.
+    was_opened_damaged: bool,
     /// Completed writes that no sync has covered yet: (completion number, offset, data).
     cached: Vec<(u64, u64, Vec<u8>)>,
     /// Commands in flight, each with the number of completions at the time it was issued.
@@ -58,8 +59,7 @@ pub struct ProductionStore {
     starts: u64,
     formats: u8,
     armed: Vec<DiskFault>,
-    /// Blocks that the submitted operations stored as lost, without data.
-    lost: BTreeSet<BlockKey>,
+    unreadable: UnreadableBlocks,
     /// The PGs that had lost an index page when the store last ran.
     damaged: Vec<PgId>,
     /// The highest log position that the store had when it was closed.
@@ -80,7 +80,7 @@ impl ProductionStore {
             saved_state: None,
             device_bytes,
             medium: Medium::default(),
-            before_start: None,
+            was_opened_damaged: false,
             cached: Vec::new(),
             issued: Vec::new(),
             completions: 0,
@@ -91,7 +91,7 @@ impl ProductionStore {
             starts: 0,
             formats: 0,
             armed: Vec::new(),
-            lost: BTreeSet::new(),
+            unreadable: UnreadableBlocks::default(),
             damaged: Vec::new(),
             last_position: 0,
             rng: SeededRng::new(disk.0),
@@ -109,7 +109,7 @@ impl ProductionStore {
     pub fn format(&mut self, disk: DiskId, previous_log_position: u64) {
         self.replace_medium(Medium::default());
         self.armed.clear();
-        self.lost.clear();
+        self.unreadable = UnreadableBlocks::default();
         self.damaged.clear();
         self.formats += 1;
         // The cipher recognizes superblocks by their UUID, including those of an older image.
@@ -139,7 +139,7 @@ impl ProductionStore {
     /// Runs the store's recovery and returns the state that it found.
     pub fn open(&mut self, disk: DiskId) -> Result<Recovered, OpenError> {
         self.starts += 1;
-        self.before_start = self.medium.is_damaged().then(|| self.medium.clone());
+        self.was_opened_damaged = self.medium.is_damaged();
         let params = Params {
             cluster_id: CLUSTER,
             disk: Some(disk),
@@ -186,7 +186,7 @@ impl ProductionStore {
 
     /// Returns whether undetected corruption may have made recovery stop before the end of the log.
     pub fn may_have_lost_writes(&self) -> bool {
-        self.before_start.is_some() && self.position() < self.last_position
+        self.was_opened_damaged && self.position() < self.last_position
     }
 
     pub fn position(&self) -> u64 {
@@ -218,62 +218,23 @@ impl ProductionStore {
         self.found = None;
         self.store = None;
         self.done.clear();
+        self.unreadable.on_closed();
     }
 
     pub fn submit(&mut self, token: u64, op: StoreOp) {
-        self.note_lost(&op);
+        let store = self.store.as_ref().expect("a member's store is open");
+        let volume_of = |layer| store.layers().iter().find(|row| row.0 == layer).map(|row| row.1);
+        self.unreadable.on_submitted(token, &op, volume_of);
         self.open_store().submit(token, op);
         self.pump();
     }
 
-    fn note_lost(&mut self, op: &StoreOp) {
-        let lost = &mut self.lost;
-        let mut set = |key, is_lost| _ = if is_lost { lost.insert(key) } else { lost.remove(&key) };
-        match op {
-            StoreOp::Write { pg, layer, block, body, .. } => {
-                let is_lost = matches!(body, Body::Lost { .. });
-                let blocks = *block..block + u64::from(body.blocks());
-                blocks.for_each(|block| set((*pg, *layer, block), is_lost));
-            }
-            StoreOp::Assign(op) => {
-                let removed = op.removals.iter().map(|(first, blocks)| (*first, *blocks, false));
-                let written = op.writes.iter().map(|(first, body)| {
-                    (*first, body.blocks(), matches!(body, Body::Lost { .. }))
-                });
-                for (first, blocks, is_lost) in removed.chain(written) {
-                    (first..)
-                        .take(blocks as usize)
-                        .for_each(|block| set((op.pg, op.layer, block), is_lost));
-                }
-            }
-            StoreOp::Copy { pg, layer, items, .. } => {
-                let is_lost = |item: &CopyItem| matches!(item.state, BlockState::Lost { .. });
-                items.iter().for_each(|item| set((*pg, *layer, item.block), is_lost(item)));
-            }
-            StoreOp::Repair { pg, layer, block, .. } => set((*pg, *layer, *block), false),
-            StoreOp::SplitPg(split) => {
-                let layers = self.open_store().layers();
-                let is_moved = |(pg, layer, block): &BlockKey| {
-                    let volume = layers.iter().find(|row| row.0 == *layer).map(|row| row.1);
-                    *pg == split.pg && volume.is_some_and(|volume| split.is_upper(volume, *block))
-                };
-                let moved = |key: BlockKey| {
-                    if is_moved(&key) { (split.upper(), key.1, key.2) } else { key }
-                };
-                self.lost = std::mem::take(&mut self.lost).into_iter().map(moved).collect();
-            }
-            StoreOp::DropPg { pg } => self.lost.retain(|(of, ..)| of != pg),
-            StoreOp::DeleteLayer { layer } => self.lost.retain(|(_, of, _)| of != layer),
-            _ => {}
-        }
-    }
-
     pub fn has_lost_blocks(&self) -> bool {
-        !self.lost.is_empty() || !self.damaged.is_empty()
+        self.unreadable.has_stored_as_lost() || !self.damaged.is_empty()
     }
 
-    pub fn lost_blocks(&self) -> &BTreeSet<BlockKey> {
-        &self.lost
+    pub fn bad_blocks(&self) -> BTreeSet<BlockKey> {
+        self.unreadable.all()
     }
 
     pub fn damaged_pgs(&self) -> &[PgId] {
@@ -287,7 +248,7 @@ impl ProductionStore {
     }
 
     pub fn is_block_lost(&self, key: &BlockKey) -> bool {
-        self.lost.contains(key) || self.damaged.contains(&key.0)
+        self.unreadable.contains(key) || self.damaged.contains(&key.0)
     }
 
     fn open_store(&mut self) -> &mut Store {
@@ -298,7 +259,10 @@ impl ProductionStore {
         while let Some(output) = self.open_store().poll() {
             match output {
                 Output::Io(io) => self.issued.push((io, self.completions)),
-                Output::Done { token, result } => self.done.push_back((token, result)),
+                Output::Done { token, result } => {
+                    self.unreadable.on_done(token, &result);
+                    self.done.push_back((token, result));
+                }
                 Output::More => {}
             }
         }
@@ -351,6 +315,9 @@ impl ProductionStore {
         };
         let Some(at) = self.armed.iter().position(|f| *f == fault) else { return false };
         self.armed.remove(at);
+        if fault == DiskFault::ReadError {
+            self.unreadable.on_damage_read();
+        }
         if let IoKind::Write { offset, bufs, .. } = &io.kind {
             let mut rng = self.rng.clone();
             self.interrupt(*offset, &self.stored(*offset, bufs), &mut rng);
@@ -362,7 +329,12 @@ impl ProductionStore {
     fn execute(&mut self, io: &DiskIo, covers: u64) -> Option<Bytes> {
         self.completions += 1;
         match &io.kind {
-            IoKind::Read { offset, len } => Some(self.read_plain(*offset, *len)),
+            IoKind::Read { offset, len } => {
+                if self.medium.is_damaged_in(*offset, *len) {
+                    self.unreadable.on_damage_read();
+                }
+                Some(self.read_plain(*offset, *len))
+            }
             IoKind::Write { offset, bufs, durable } => {
                 let data = self.stored(*offset, bufs);
                 if *durable {
@@ -452,8 +424,6 @@ impl ProductionStore {
             }
         }
         self.armed.clear();
-        // The writes of this run supersede the saved medium.
-        self.before_start = None;
         self.close();
     }
 
@@ -485,26 +455,18 @@ impl ProductionStore {
         self.medium.is_damaged() || self.armed.iter().any(|f| *f != DiskFault::WriteError)
     }
 
-    pub fn undo_damage(&mut self) {
+    pub fn disarm(&mut self) {
         self.armed.retain(|f| *f == DiskFault::WriteError);
-        if self.store.is_none()
-            && let Some(medium) = self.before_start.take()
-        {
-            self.replace_medium(medium);
-        }
-        self.medium.undo_damage();
     }
 
     pub fn snapshot(&self) -> Medium {
         let mut medium = self.medium.clone();
         self.cached.iter().for_each(|(_, offset, data)| medium.write(*offset, data));
-        medium.undo_damage();
         medium
     }
 
     /// Replaces the disk's content with `medium`, which may be of any age.
     pub fn restore(&mut self, medium: Medium) {
-        self.before_start = None;
         self.replace_medium(medium);
     }
 

@@ -18,7 +18,7 @@ use shoal_types::{DiskId, VolumeId};
 pub use health::Health;
 pub use resyncs::{resync_input, resync_step};
 pub use shutdown::Shutdown;
-pub use stores::Stores;
+pub use stores::{Stores, note_lost_store};
 
 /// The reply to a proposal.
 pub type Answer = Result<Outcome, Unavailable>;

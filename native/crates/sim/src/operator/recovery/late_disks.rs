@@ -18,9 +18,14 @@ pub fn treat_closed_disks(operator: &mut Operator, cluster: &mut SimCluster, cx:
             continue;
         }
         let may_wipe = cx.newest(|state| is_unneeded(state, disk)) == Some(true);
+        let is_forced = cx.newest(|state| is_needed(state, disk)) == Some(true);
         match reason {
-            NewerDisk::Changed(volumes) if !may_wipe || cx.rng.percent(30) => {
-                cx.exempt(Exemption::VolumesGivenUp);
+            NewerDisk::Changed(volumes) if is_forced || (may_wipe && cx.rng.percent(30)) => {
+                cx.exempt(if is_forced {
+                    Exemption::VolumesGivenUp
+                } else {
+                    Exemption::VolumesGivenUpByChoice
+                });
                 volumes.iter().for_each(|(id, name)| give_up(*id, name, operator, cluster, cx));
             }
             _ if may_wipe => {
@@ -33,17 +38,26 @@ pub fn treat_closed_disks(operator: &mut Operator, cluster: &mut SimCluster, cx:
     }
 }
 
-/// Returns whether the cluster has selected its replicas, and every PG does without the disk. An
-/// erasure-coded PG whose members have all reported only waits to learn that no other disk has its shards.
+/// Returns whether the cluster has selected its replicas, and every PG does without the disk.
 fn is_unneeded(state: &ClusterState, disk: DiskId) -> bool {
-    let inventory = state.inventory();
-    let waits_for_member = |record: &PgRecord| {
-        let is_unreported = |disk| inventory.unreported.contains(&disk);
-        inventory.waiting.contains(&record.pg)
-            && (record.layout.is_none() || record.members.iter().any(|one| is_unreported(one.disk)))
-    };
     let mut records = state.tables().values().flat_map(|table| table.records());
-    !inventory.is_open && records.all(|one| !one.is_in_sync(disk) && !waits_for_member(one))
+    !state.inventory().is_open
+        && records.all(|one| !one.is_in_sync(disk) && !waits_for_member(state, one))
+}
+
+/// Returns whether the cluster has selected its replicas, and some PG cannot serve without the disk.
+fn is_needed(state: &ClusterState, disk: DiskId) -> bool {
+    let depends = |one: &PgRecord| one.is_in_sync(disk) && !one.is_served_by(|other| other != disk);
+    let mut records = state.tables().values().flat_map(|table| table.records());
+    !state.inventory().is_open && records.any(|one| depends(one) || waits_for_member(state, one))
+}
+
+/// An erasure-coded PG whose members have all reported only waits to learn that no other disk has its shards.
+fn waits_for_member(state: &ClusterState, record: &PgRecord) -> bool {
+    let inventory = state.inventory();
+    let is_unreported = |disk| inventory.unreported.contains(&disk);
+    inventory.waiting.contains(&record.pg)
+        && (record.layout.is_none() || record.members.iter().any(|one| is_unreported(one.disk)))
 }
 
 fn give_up(

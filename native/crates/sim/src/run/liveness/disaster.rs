@@ -28,7 +28,7 @@ type Content = Option<Vec<u64>>;
 impl Liveness {
     pub fn survive_disaster(&mut self, sim: &mut Simulation, cx: &mut Context) {
         // The atlas no longer protects any replica, so no earlier fault may stay armed.
-        cx.disks.values_mut().for_each(|disk| disk.store.undo_damage());
+        cx.disks.values_mut().for_each(|disk| disk.store.disarm());
         // A shared volume takes requests only through its forwarders.
         let mut blocks: Vec<(VolumeId, u64)> = Vec::new();
         if cx.plan.shared.is_none() {

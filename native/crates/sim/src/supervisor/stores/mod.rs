@@ -1,6 +1,7 @@
 //! The stores of all peers. `opening` takes a store as far as the start of its member. This module
 //! then sends the member its views, and executes the orders and reports of [`Purges`].
 
+mod lost;
 mod opening;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,8 @@ use shoal_types::{DiskId, LayerId, PgView};
 
 use super::{Continuation, Step};
 use crate::context::{Context, PerPeer};
+
+pub use lost::note_lost_store;
 
 /// Time for which a store keeps the data of a PG after leaving it.
 const RETENTION_MS: u64 = 1_000;

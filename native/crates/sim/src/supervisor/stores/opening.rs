@@ -1,5 +1,4 @@
-//! Executes the [`Registration`] of each store, and the reports of those that stay closed. The fault
-//! atlas intervenes here if a store whose replicas are needed would be given up.
+//! Executes the [`Registration`] of each store, and the reports of those that stay closed.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +11,7 @@ use shoal_meta::local::{
 use shoal_meta::state::{ClusterState, Command};
 use shoal_types::DiskId;
 
-use super::Stores;
+use super::{Stores, note_lost_store};
 use crate::Exemption;
 use crate::checks::Checks;
 use crate::context::{Context, ServiceEvent, id_of, uuid_of};
@@ -24,10 +23,14 @@ const REOPEN_DELAY_US: u64 = 400_000;
 
 impl Stores {
     /// Recovers a store, and begins its registration.
-    pub fn open(&mut self, id: DiskId, checks: &Checks, cx: &mut Context) -> Option<Step> {
+    pub fn open(&mut self, id: DiskId, checks: &mut Checks, cx: &mut Context) -> Option<Step> {
         let found = match cx.disk(id).store.open(id) {
-            Ok(_) if cx.disks[&id].store.may_have_lost_writes() => Ok(cx.revert_faults(id)?),
-            Ok(recovered) => Ok(recovered),
+            Ok(recovered) => {
+                if cx.disks[&id].store.may_have_lost_writes() {
+                    checks.atlas.note_shortened_log(id, cx);
+                }
+                Ok(recovered)
+            }
             Err(OpenError::Damaged(reason)) => Err(reason),
             Err(OpenError::OtherDisk { found }) => {
                 cx.reject_foreign_store(id, found);
@@ -42,7 +45,7 @@ impl Stores {
         &mut self,
         disk: DiskId,
         found: Result<Recovered, String>,
-        checks: &Checks,
+        checks: &mut Checks,
         cx: &mut Context,
     ) -> Option<Step> {
         let (entry, store) = (self.entry(disk), &cx.disks[&disk].store);
@@ -66,7 +69,7 @@ impl Stores {
         &mut self,
         disk: DiskId,
         answer: Answer,
-        checks: &Checks,
+        checks: &mut Checks,
         cx: &mut Context,
     ) -> Option<Step> {
         let is_marking = std::mem::take(&mut self.entry(disk).is_marking);
@@ -81,7 +84,7 @@ impl Stores {
         &mut self,
         disk: DiskId,
         input: Input,
-        checks: &Checks,
+        checks: &mut Checks,
         cx: &mut Context,
     ) -> Option<Step> {
         let (peer, entry) = (cx.plan.peer_of(disk), self.entry(disk));
@@ -91,10 +94,7 @@ impl Stores {
             RegistrationStep::FindDuplicates(_) => {
                 cx.note(|| format!("{disk} is damaged, or has an older image"));
                 cx.disk(disk).store.close();
-                if !may_give_up(disk, checks, cx) {
-                    let recovered = cx.revert_faults(disk)?;
-                    return self.register(disk, Ok(recovered), checks, cx);
-                }
+                note_lost_store(disk, checks, cx);
                 entry.is_suspect = true;
                 Input::Unique
             }
@@ -188,20 +188,13 @@ impl Stores {
         let config =
             MemberConfig { disk, admit_all_pgs: false, verify_replicas, copy_window_bytes: 4096 };
         let state = cx.disk(disk);
-        state.original = None;
+        state.is_lost = false;
         state
             .member
             .insert(Member::new(config, recovered))
             .set_free_blocks(state.store.free_blocks());
         cx.counts.recoveries += u64::from(cx.is_set_up);
     }
-}
-
-/// Returns `false` if the faults of the disk have to be reverted, because its replicas are needed. That
-/// is impossible once `MarkStoreUnfit` was proposed, which may commit at any time.
-fn may_give_up(disk: DiskId, checks: &Checks, cx: &Context) -> bool {
-    let state = &cx.disks[&disk];
-    state.unfit_proposed || state.is_dead || state.is_discarded || checks.may_lose(disk, cx)
 }
 
 /// Opens an unfit store unchanged, because a PG has no other replica.
@@ -254,7 +247,7 @@ fn reformat(disk: DiskId, beyond: u64, cx: &mut Context) -> Step {
     }
     cx.note(|| format!("{disk} is reformatted"));
     let state = cx.disk(disk);
-    state.original = None;
+    state.is_lost = false;
     state.old_image = None;
     state.unfit_proposed = false;
     state.is_dead = false;
