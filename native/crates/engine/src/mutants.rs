@@ -194,6 +194,8 @@ pub enum Mutant {
     NewLogBelowOld,
     /// A store that fails to open is reported before other replicas are known to serve.
     LateStoreEvicted,
+    /// A store that has failed is reopened with what it had in memory, instead of being recovered.
+    ReopenedWithoutRecovery,
     /// The purge of a layer is reported only once, even if the report fails.
     PurgeReportedOnce,
     /// A peer that shuts down is evicted even if nothing is written to it.
@@ -480,7 +482,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 209] = [
+    pub const ALL: [Self; 210] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -572,6 +574,7 @@ impl Mutant {
         Self::DamagedLastReplicaMarked,
         Self::NewLogBelowOld,
         Self::LateStoreEvicted,
+        Self::ReopenedWithoutRecovery,
         Self::PurgeReportedOnce,
         Self::IdlePeerEvicted,
         Self::AdoptedDiskKept,

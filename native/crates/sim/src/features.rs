@@ -90,6 +90,8 @@ pub struct Features {
     pub(crate) cache: bool,
     /// Half of the reads are queries of the block status.
     pub(crate) block_status: bool,
+    /// Disks fail for a while, and their stores are reopened without a restart of their peers.
+    pub(crate) passing_faults: bool,
     /// Members do not verify their replicas after a start (rule 34). This only serves to detect
     /// mutants, because the resync of that rule repairs much of what they leave behind.
     pub(crate) no_verification: bool,
@@ -129,7 +131,7 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 11] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 12] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
@@ -141,6 +143,7 @@ impl Features {
             ("aimed-losses", &mut self.aimed_losses),
             ("cache", &mut self.cache),
             ("block-status", &mut self.block_status),
+            ("passing-faults", &mut self.passing_faults),
             ("no-verification", &mut self.no_verification),
         ]
     }

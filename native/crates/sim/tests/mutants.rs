@@ -153,6 +153,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::CacheSlotReusedEarly, "plain,cache", 2),
     (Mutant::CacheHitWithoutLease, "plain,cache", 321),
     (Mutant::CacheOutlivesMerge, "snapshots,cache", 1),
+    (Mutant::ReopenedWithoutRecovery, "passing-faults", 11),
 ];
 
 /// Simulates one seed with this mutant, or with none.

@@ -366,6 +366,12 @@ fn seeds_with_the_full_life_cycle_pass() {
 }
 
 #[test]
+fn failed_stores_are_reopened_without_a_restart() {
+    let report = run_seeds("passing-faults", sample(11..12, 320));
+    assert!(report.to_string().contains("failed store closed"));
+}
+
+#[test]
 fn seeds_with_snapshots_pass() {
     assert!(run_seeds("snapshots", sample(1..4, 200)).to_string().contains("snapshot read"));
 }

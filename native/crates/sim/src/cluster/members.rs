@@ -150,7 +150,9 @@ impl SimCluster {
             MemberOutput::StoreLost { .. } => {
                 cx.disk(id).failed = true;
                 self.send_to_cluster(peer, ToCluster::DiskOut { disk: id, for_us: 0 }, cx);
-                schedule_restart(peer, cx);
+                if !cx.plan.reopens_stores {
+                    schedule_restart(peer, cx);
+                }
             }
         }
     }

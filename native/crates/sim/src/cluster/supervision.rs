@@ -9,6 +9,7 @@ use shoal_types::{DiskId, PgView};
 use super::SimCluster;
 use super::metadata::{BarrierPurpose, Notification};
 use super::shared::excuse_endpoints;
+use crate::checks::find_unrecovered;
 use crate::context::{Context, Event, ServiceEvent, ToCluster, id_of};
 use crate::supervisor::{Answer, Continuation, Step, resync_input, resync_step};
 
@@ -242,6 +243,11 @@ impl SimCluster {
     }
 
     fn serve(&mut self, peer: u64, disk: DiskId, restrictions: Restrictions, cx: &mut Context) {
+        if cx.plan.reopens_stores
+            && let Some(violation) = find_unrecovered(disk, cx)
+        {
+            cx.fail(violation);
+        }
         self.stores.create_member(disk, restrictions, cx);
         if self.processes[peer].is_current {
             let views = cx.read(peer, |state| local::views_to_publish(state, None)).flatten();
@@ -271,6 +277,12 @@ impl SimCluster {
             match step {
                 Step::Propose(command, continuation) => {
                     self.propose_then(peer, command, continuation, cx)
+                }
+                Step::Close(disk) => {
+                    cx.note(|| format!("the failed store of {disk} is closed"));
+                    cx.counts.add_fault("failed store closed");
+                    self.crash_member(disk, cx);
+                    self.stores.on_closed(disk, cx);
                 }
                 Step::Open(disk) => self.open_disk(disk, cx),
                 Step::Serve(disk, restrictions) => self.serve(peer, disk, restrictions, cx),
@@ -305,6 +317,10 @@ impl SimCluster {
         }
         if self.processes[peer].is_current {
             let steps = self.stores.report_losses(peer, &mut self.processes[peer].health, cx);
+            self.execute(peer, steps, cx);
+        }
+        if cx.plan.reopens_stores {
+            let steps = self.stores.reopen_failed(peer, cx);
             self.execute(peer, steps, cx);
         }
         let step = self.processes[peer].shutdown.announce_return(peer, cx);

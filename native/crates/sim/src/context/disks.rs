@@ -14,8 +14,10 @@ pub struct DiskState {
     pub member: Option<Member>,
     /// Incremented at each start and crash of the member.
     pub boot_id: u64,
-    /// The store failed, and stays out of service until its process restarts.
+    /// The store failed, and stays out of service until it is opened again.
     pub failed: bool,
+    /// Until this time, a store that has failed cannot be reopened.
+    pub broken_until_us: u64,
     /// The time of the last write.
     pub written_us: u64,
     /// Until this time, I/O is slow.
@@ -45,6 +47,7 @@ impl DiskState {
             member: None,
             boot_id: 0,
             failed: false,
+            broken_until_us: 0,
             written_us: 0,
             slow_until_us: 0,
             stalled_until_us: 0,

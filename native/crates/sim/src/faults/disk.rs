@@ -30,6 +30,22 @@ pub fn fault_disk_io(fault: DiskFault, atlas: &Atlas, cx: &mut Context) -> bool 
     true
 }
 
+/// Makes a disk fail for a while, or all disks of its peer, as in the reset of an adapter. Each loses its
+/// volatile cache when its store is closed.
+pub fn fault_disk_outage(disk: DiskId, cx: &mut Context) -> bool {
+    let mut disks = cx.plan.disks_of(cx.plan.peer_of(disk));
+    let hits_all = cx.rng.percent(30);
+    disks.retain(|other| (hits_all || *other == disk) && cx.is_serving(*other));
+    let max_us = if cx.rng.percent(30) { 5_000_000 } else { 300_000 };
+    let until_us = cx.now_us + cx.rng.range(1_000, max_us);
+    for disk in &disks {
+        let state = cx.disks.get_mut(disk).expect("every peer has its disk");
+        state.broken_until_us = until_us;
+        state.store.arm(DiskFault::WriteError, &mut cx.rng);
+    }
+    !disks.is_empty()
+}
+
 pub fn fault_slow_disk(cx: &mut Context) -> bool {
     let until = cx.now_us + cx.rng.range(100_000, 10_000_000);
     let disk = cx.random_disk();

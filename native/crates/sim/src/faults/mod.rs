@@ -19,8 +19,8 @@ pub use consensus::{
 };
 pub use disk::{
     check_stall, fault_clock_jump, fault_clock_stop, fault_dead_disk, fault_disk_io,
-    fault_old_image, fault_slow_disk, fault_stalled_disk, fault_swapped_disks, fault_wall_clock,
-    fault_wipe, swap_back,
+    fault_disk_outage, fault_old_image, fault_slow_disk, fault_stalled_disk, fault_swapped_disks,
+    fault_wall_clock, fault_wipe, swap_back,
 };
 pub use last_replica::fault_last_replica_down;
 pub use link::{cut_off, fault_clogged_link, fault_cut_off};

@@ -84,6 +84,8 @@ pub struct Plan {
     pub audits: bool,
     /// The addition `lifecycle`, in a run with metadata services.
     pub has_full_lifecycle: bool,
+    /// The addition `passing-faults`, in a run with metadata services.
+    pub reopens_stores: bool,
     /// The addition `batches`.
     pub batches_installs: bool,
     /// The present peer of each disk that the operator has moved.
@@ -169,6 +171,7 @@ impl Plan {
         plan.aims_losses = features.aimed_losses && plan.scenario.weights.lost_voters > 0;
         plan.has_full_lifecycle = features.lifecycle && plan.scenario.services;
         plan.scenario.weights.graceful_shutdown += 2 * u64::from(plan.has_full_lifecycle);
+        plan.reopens_stores = features.passing_faults && plan.scenario.services;
         plan.allocations |= features.block_status;
         if features.no_verification {
             plan.verify_replicas = false;
@@ -309,6 +312,7 @@ impl Plan {
             verify_replicas: true,
             audits: false,
             has_full_lifecycle: false,
+            reopens_stores: false,
             batches_installs: false,
             moved_disks: BTreeMap::new(),
             peer_rollback_weight: 0,

@@ -8,11 +8,12 @@ use super::audits::audit_random_chunk;
 use crate::context::{Context, Event};
 use crate::faults::{
     fault_clock_jump, fault_clock_stop, fault_clogged_link, fault_connection, fault_control_outage,
-    fault_crash, fault_cut_off, fault_dead_disk, fault_disk_io, fault_forced_takeover,
-    fault_interrupted_join, fault_last_replica_down, fault_leader_crash, fault_leader_isolation,
-    fault_meta_outage, fault_old_image, fault_partition, fault_pause, fault_peer_rollback,
-    fault_reattach, fault_slow_disk, fault_stalled_disk, fault_stalled_supervisor,
-    fault_swapped_disks, fault_voters_crash, fault_wall_clock, fault_wipe, random_head,
+    fault_crash, fault_cut_off, fault_dead_disk, fault_disk_io, fault_disk_outage,
+    fault_forced_takeover, fault_interrupted_join, fault_last_replica_down, fault_leader_crash,
+    fault_leader_isolation, fault_meta_outage, fault_old_image, fault_partition, fault_pause,
+    fault_peer_rollback, fault_reattach, fault_slow_disk, fault_stalled_disk,
+    fault_stalled_supervisor, fault_swapped_disks, fault_voters_crash, fault_wall_clock,
+    fault_wipe, random_head,
 };
 use crate::operator::{
     fault_attachment, fault_operator_eviction, fault_shared, fault_split, random_drain,
@@ -21,6 +22,9 @@ use crate::operator::{
 use crate::oracle::{fault_delete, fault_removal, fault_resize};
 use crate::plan::Plan;
 use crate::store::DiskFault;
+
+/// The weight of the outages of disks, with the addition `passing-faults`.
+const OUTAGE_WEIGHT: u64 = 8;
 
 /// Injects one fault. Returns `false` if there was no suitable target.
 type Inject = fn(&mut Simulation, &mut Context) -> bool;
@@ -188,6 +192,9 @@ fn feature_faults(plan: &Plan) -> Vec<Kind> {
         }),
         (plan.shared.map_or(0, |plan| plan.fault_weight), "shared volume", |sim, cx| {
             fault_shared(&mut sim.cluster, cx)
+        }),
+        (if plan.reopens_stores { OUTAGE_WEIGHT } else { 0 }, "disk outage", |_, cx| {
+            fault_disk_outage(cx.random_disk(), cx)
         }),
     ]
 }

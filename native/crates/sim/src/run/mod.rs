@@ -280,7 +280,8 @@ impl Simulation {
             self.restart(peer, cx);
             for id in cx.plan.disks_of(peer) {
                 self.cluster.ports.end_stall(id, cx);
-                if cx.disk(id).failed {
+                cx.disk(id).broken_until_us = 0;
+                if cx.disk(id).failed && !cx.plan.reopens_stores {
                     let boot_id = cx.peers[peer].boot_id;
                     self.cluster.bounce_peer(peer, boot_id, cx);
                 }

@@ -47,6 +47,8 @@ pub struct ModelStore {
     corrupt: BTreeSet<BlockKey>,
     armed: Vec<DiskFault>,
     fenced: bool,
+    /// What the store had in memory when it failed. Only a mutant keeps it.
+    unrecovered: Option<Box<Image>>,
 }
 
 impl ModelStore {
@@ -65,6 +67,7 @@ impl ModelStore {
             corrupt,
             armed,
             fenced: false,
+            unrecovered: None,
             saved_state: None,
         }
     }
@@ -75,7 +78,7 @@ impl ModelStore {
             return Err(OpenError::OtherDisk { found });
         }
         self.fenced = false;
-        self.newest = self.durable.clone();
+        self.newest = self.unrecovered.take().map_or_else(|| self.durable.clone(), |image| *image);
         Ok(self.recovered())
     }
 
@@ -233,6 +236,7 @@ impl ModelStore {
     /// Handles a write error: all pending operations fail, but a random prefix of them is durable.
     fn fence(&mut self, rng: &mut SeededRng) -> Vec<(u64, Result<StoreReply, StoreError>)> {
         self.fenced = true;
+        mutant!(ReopenedWithoutRecovery => self.unrecovered = Some(Box::new(self.newest.clone())));
         let stable = rng.below(self.pending.len() as u64 + 1) as usize;
         let pending = std::mem::take(&mut self.pending);
         pending.iter().take(stable).for_each(|p| self.persist(p));
@@ -367,13 +371,18 @@ impl ModelStore {
         &self.durable
     }
 
+    /// Returns the image from which reads are answered.
+    pub fn newest(&self) -> &Image {
+        &self.newest
+    }
+
     pub fn free_blocks(&self) -> u32 {
         // The soft limit reserves space for writes that race past admission.
         self.capacity.saturating_sub(self.newest.data_blocks + self.capacity / 16) as u32
     }
 
-    pub fn recovered(&self) -> Recovered {
-        let image = &self.durable;
+    fn recovered(&self) -> Recovered {
+        let image = &self.newest;
         let mark = |((pg, volume), (wm, newest)): (&(PgId, VolumeId), &(Version, Version))| {
             (*volume, *pg, *wm, *newest)
         };

@@ -27,6 +27,8 @@ pub type Answer = Result<Outcome, Unavailable>;
 #[expect(clippy::large_enum_variant, reason = "most steps are proposals")]
 pub enum Step {
     Propose(Command, Continuation),
+    /// Closes a store that has failed.
+    Close(DiskId),
     /// Opens the store again at once.
     Open(DiskId),
     /// Starts the member of a store that the cluster has accepted.

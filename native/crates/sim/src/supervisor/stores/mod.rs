@@ -3,12 +3,14 @@
 
 mod lost;
 mod opening;
+mod reopening;
 
 use std::collections::BTreeMap;
 
 use shoal_engine::member::{Member, MemberEvent, Recovered};
 use shoal_meta::local::{
-    LossTracker, PurgeOrder, PurgeReport, Purges, Registration, StoreUpdate, StoreViewTracker,
+    LossTracker, PurgeOrder, PurgeReport, Purges, Registration, Reopening, StoreUpdate,
+    StoreViewTracker,
 };
 use shoal_meta::state::Volume;
 use shoal_types::{DiskId, LayerId, PgView};
@@ -48,6 +50,7 @@ struct StoreEntry {
 struct Process {
     purges: Purges,
     losses: BTreeMap<DiskId, LossTracker>,
+    reopenings: BTreeMap<DiskId, Reopening>,
     /// When the stores next list their contents.
     next_listing_us: u64,
 }

@@ -185,6 +185,7 @@ impl Stores {
         );
         self.peers[peer].purges.on_store_opened(disk, deleted, contents);
         self.peers[peer].losses.entry(disk).or_default().on_opened();
+        self.on_serving(disk, cx);
         let config =
             MemberConfig { disk, admit_all_pgs: false, verify_replicas, copy_window_bytes: 4096 };
         let state = cx.disk(disk);
