@@ -38,10 +38,7 @@ import { findGuests } from '../../filesystems/guests.ts'
 import { Capacity } from '../../services/cluster/capacity/capacity.ts'
 import { type DiskSpaces, reportedSpace } from '../../services/cluster/capacity/disk-space.ts'
 import { eventsWithin, withNamedSubjects } from '../../services/cluster/event-subjects.ts'
-import {
-  fencedClientFindings,
-  waitingClientFindings,
-} from '../../services/cluster/health/client-findings.ts'
+import { clientFindings } from '../../services/cluster/health/client-findings.ts'
 import { clientStatus } from '../../services/cluster/health/client-status.ts'
 import { type Fullness, fullnessOf } from '../../services/cluster/health/disk-findings.ts'
 import { machineFindings } from '../../services/cluster/health/machine-findings.ts'
@@ -511,10 +508,7 @@ async function readStatus(
     readNetwork(cluster, peer),
     new LocalClients(cluster).flagged(),
   ])
-  const clients = [
-    ...fencedClientFindings(state, peer.peerId, flagged.fenced),
-    ...waitingClientFindings(state, peer.peerId, flagged.waiting),
-  ]
+  const clients = clientFindings(state, peer.peerId, flagged)
   const machines = machineFindings(state, facts.machines, id => peer.presenceOf(id))
   const own = {
     ...facts,

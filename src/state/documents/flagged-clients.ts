@@ -1,6 +1,6 @@
 // The documents in which each peer lists the processes that it refuses, because the export that they had
-// opened has ended (docs/internals/clients.md), the machines that would not survive its restart, and those that
-// wait for space. They let every peer report those.
+// opened has ended (docs/internals/clients.md), the machines that would not survive its restart, and
+// those that wait for space. They let every peer report those.
 import { Collection } from '../../data/documents.ts'
 
 /** A process that uses a volume through a Unix socket of its peer. */

@@ -5,6 +5,7 @@
 import type { ClusterState } from '../../../data/state.ts'
 import {
   type ClientProcess,
+  type FlaggedClients,
   fencedClients,
   waitingClients,
 } from '../../../state/documents/flagged-clients.ts'
@@ -14,11 +15,23 @@ import type { Finding } from './status.ts'
 
 const namedMax = 20
 
+/** Returns the findings about the clients of all peers. `own` are those of the peer `self`. */
+export function clientFindings(
+  state: ClusterState,
+  self: number | null,
+  own: FlaggedClients,
+): Finding[] {
+  return [
+    ...fencedClientFindings(state, self, own.fenced),
+    ...waitingClientFindings(state, self, own.waiting),
+  ]
+}
+
 /**
  * Returns one finding for each fenced process. `own` are those of the peer `self`. The last report of
  * another peer that is down is obsolete.
  */
-export function fencedClientFindings(
+function fencedClientFindings(
   state: ClusterState,
   self: number | null,
   own: readonly ClientProcess[],
@@ -42,7 +55,7 @@ export function fencedClientFindings(
 }
 
 /** Returns one finding that names all volumes whose guests wait. The parameters are as above. */
-export function waitingClientFindings(
+function waitingClientFindings(
   state: ClusterState,
   self: number | null,
   own: readonly ClientProcess[],
