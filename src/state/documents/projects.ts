@@ -22,7 +22,7 @@ export interface ProjectLimits {
 export interface Project extends ProjectLimits {
   name: string
   prefix: string
-  /** Whether its deleted volumes stay although it needs their room. Release 1.1 has no such field. */
+  /** Release 1.1 has no such field, so read it with `keepsDeleted`. */
   keep_deleted?: boolean
   /** The names of the backup targets that its tokens may use. */
   targets?: string[]
@@ -32,6 +32,11 @@ export interface Project extends ProjectLimits {
 
 /** By the name of the project. */
 export const projects = new Collection<Project>('project')
+
+/** Whether its deleted volumes stay although it needs their room, as they always did in release 1.1. */
+export function keepsDeleted(project: Project): boolean {
+  return project.keep_deleted ?? true
+}
 
 /** @throws ShoalError `not_found`. */
 export function findProject(state: ClusterState, name: string): Project {

@@ -4,7 +4,8 @@
 // A command that adds to a limited count first commits a claim. It may run if it fits together with all
 // claims that precede its own in the log, and it releases its claim only after it has been applied. Every
 // command therefore sees each earlier one, as a claim or by its effect. It waits only for earlier claims,
-// so there is no deadlock. A project that lacks the room first purges deleted volumes, if that helps.
+// so there is no deadlock. A command may count on the room of deleted volumes, which are purged only after
+// its request has succeeded. A restore also takes a claim, so that it cannot take one back meanwhile.
 
 import { type Clock, sleep } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
@@ -17,12 +18,17 @@ import type { ClusterState, RecycledVolume } from '../../../data/state.ts'
 import { projectLookup, projects } from '../../../state/documents/projects.ts'
 import { additionsOf, excessOf, isLimitedByProjects, sumCounts } from './limits.ts'
 import type { ProjectCounts } from './records.ts'
-import { volumesToPurge } from './room.ts'
+import { atRequestEnd } from './request-end.ts'
+import { afterPurge, restoreIn, volumesToPurge } from './room.ts'
 
 /** What a running command will add. */
 export interface Claim {
   /** By the name of the project. */
   added: Record<string, ProjectCounts>
+  /** The ID of the deleted volume that it restores. */
+  restores?: number
+  /** Once it has been applied, the IDs of the deleted volumes that the end of its request purges. */
+  purges?: number[]
   /** The cluster time after which it no longer counts, because its peer has failed. */
   expires_ms: number
 }
@@ -57,39 +63,51 @@ class ProjectAdmission implements Admission {
    */
   async admit<T>(command: Command, propose: () => Promise<T>): Promise<T> {
     if (!isLimitedByProjects(command)) return propose()
-    const state = await this.#makeRoom(command)
-    const added = checkProjects(state, command)
-    if (Object.keys(added).length === 0) return propose()
+    const state = await this.#cluster.state()
+    const { added, purges } = planRoom(command, state)
+    const restores = restoreIn(command, state)?.volume
+    if (Object.keys(added).length + purges.length === 0 && restores === undefined) return propose()
     const name = this.#random.hex(8)
     const endMs = this.#clock.monotonicMs() + waitMs
     const expires_ms = (await this.#cluster.nowMs()) + claimLifetimeMs
-    await this.#write(state, name, { added, expires_ms })
-    let mayStillApply = false
+    await this.#write(state, name, { added, expires_ms, ...(restores && { restores }) })
+    let keepsClaim = false
     try {
-      await this.#awaitRoom(name, command, endMs)
-      return await propose().catch(thrown => {
-        mayStillApply = !(thrown instanceof ShoalError) || isInDoubt(thrown)
+      const volumes = await this.#awaitRoom(name, command, endMs)
+      const result = await propose().catch(thrown => {
+        keepsClaim = !(thrown instanceof ShoalError) || isInDoubt(thrown)
         throw thrown
       })
+      keepsClaim = volumes.length > 0
+      if (keepsClaim) await this.#purgeAtRequestEnd(name, volumes, expires_ms)
+      return result
     } finally {
-      // A claim that is not released expires.
-      if (!mayStillApply) await this.#release(name).catch(() => undefined)
+      if (!keepsClaim) await this.#release(name)
     }
   }
 
-  async #awaitRoom(name: string, command: Command, endMs: number): Promise<void> {
+  /** Waits until no earlier claim is in the way, and returns the deleted volumes whose room is needed. */
+  async #awaitRoom(name: string, command: Command, endMs: number): Promise<RecycledVolume[]> {
     while (this.#clock.monotonicMs() < endMs) {
-      const [state, nowMs] = await Promise.all([this.#makeRoom(command), this.#cluster.nowMs()])
+      const [state, nowMs] = await Promise.all([this.#cluster.state(), this.#cluster.nowMs()])
       // An earlier command may have been applied without having released its claim yet. Only its
       // effect, and never its claim, may therefore refuse this one.
-      const added = checkProjects(state, command)
-      const earlier = projectClaims.writtenBefore(state, name).filter(one => one.expires_ms > nowMs)
-      if (mutant('ClaimsIgnored')) return
+      const { added, purges, after } = planRoom(command, state)
+      const isValid = (one: Claim) => one.expires_ms > nowMs
+      const earlier = projectClaims.writtenBefore(state, name).filter(isValid)
+      if (mutant('ClaimsIgnored')) return purges
       const fits = Object.entries(added).every(([project, counts]) => {
         const pending = sumCounts(earlier.map(one => one.added[project] ?? {}))
-        return excessOf(state, projects.get(state, project)!, counts, pending) === null
+        return excessOf(after, projects.get(state, project)!, counts, pending) === null
       })
-      if (fits) return
+      const restore = restoreIn(command, state)
+      if (restore)
+        refuseGivenUp(restore.volume, [...projectClaims.all(state).values()].filter(isValid))
+      const isContested = earlier.some(
+        one =>
+          (restore && one.added[restore.project]) || purges.some(({ id }) => id === one.restores),
+      )
+      if (fits && !isContested) return purges
       await sleep(pollMs)
     }
     throw new ShoalError('busy', 'other requests have claimed the remaining room of the project', {
@@ -97,27 +115,25 @@ class ProjectAdmission implements Admission {
     })
   }
 
-  /** Purges the deleted volumes without which `command` fits, and returns the state after that. */
-  async #makeRoom(command: Command): Promise<ClusterState> {
-    const state = await this.#cluster.state()
-    if (fitsProjects(command, state)) return state
-    const volumes = volumesToPurge(command, state, after => fitsProjects(command, after))
-    for (const volume of volumes) await this.#purge(volume, projectLookup(state)(volume.name)!.name)
-    return this.#cluster.state()
+  /**
+   * The command has been applied, so no error here is its error. If a purge fails, the project stays above
+   * its limit until the next request that needs room.
+   */
+  async #purgeAtRequestEnd(name: string, volumes: RecycledVolume[], expires_ms: number) {
+    const claim = { added: {}, purges: volumes.map(one => one.id), expires_ms }
+    await this.#replace(name, claim)
+    await atRequestEnd(async hasSucceeded => {
+      // A rejection means that the volume is no longer in the recycle bin.
+      for (const volume of hasSucceeded ? volumes : [])
+        await this.#purge(volume).catch(() => undefined)
+      await this.#release(name)
+    })
   }
 
-  async #purge({ id, name, recycled }: RecycledVolume, project: string): Promise<void> {
-    try {
-      await this.#cluster.commit({
-        type: 'purge_volume',
-        volume: id,
-        expected: recycled.deleted_ms,
-      })
-    } catch (thrown) {
-      // A rejection means that another request has purged or restored it. The next check decides.
-      if (thrown instanceof ShoalError && thrown.data?.code !== undefined) return
-      throw thrown
-    }
+  async #purge({ id, name, recycled }: RecycledVolume): Promise<void> {
+    const project = projectLookup(await this.#cluster.state())(name)?.name
+    if (project === undefined) return
+    await this.#cluster.commit({ type: 'purge_volume', volume: id, expected: recycled.deleted_ms })
     await this.#cluster.commit({
       type: 'record_event',
       severity: 'info',
@@ -127,8 +143,16 @@ class ProjectAdmission implements Admission {
     })
   }
 
-  async #release(name: string): Promise<void> {
-    await this.#write(await this.#cluster.state(), name, undefined)
+  #release(name: string): Promise<void> {
+    return this.#replace(name, undefined)
+  }
+
+  /** Never fails, because a claim that is left behind expires. */
+  #replace(name: string, claim: Claim | undefined): Promise<void> {
+    return this.#cluster
+      .state()
+      .then(state => this.#write(state, name, claim))
+      .catch(() => undefined)
   }
 
   async #write(state: ClusterState, name: string, claim: Claim | undefined): Promise<void> {
@@ -148,6 +172,21 @@ export function checkProjects(state: ClusterState, command: Command): Claim['add
     if (excess) throw excess
   }
   return Object.fromEntries(additions.map(([project, added]) => [project.name, added]))
+}
+
+/** Returns the deleted volumes that `command` displaces, the state without them, and what it must claim. */
+function planRoom(command: Command, state: ClusterState) {
+  const fits = (some: ClusterState) => fitsProjects(command, some)
+  const purges = fits(state) ? [] : volumesToPurge(command, state, fits)
+  const after = afterPurge(new Set(purges), state)
+  return { purges, after, added: checkProjects(after, command) }
+}
+
+function refuseGivenUp(volume: number, claims: readonly Claim[]): void {
+  if (!claims.some(one => one.purges?.includes(volume))) return
+  throw new ShoalError('busy', 'another request is about to purge this volume to make room', {
+    next: 'if that request fails, the volume stays in the recycle bin; then retry',
+  })
 }
 
 /** A refusal for any other cause than room is not a matter of purging, and is thrown. */

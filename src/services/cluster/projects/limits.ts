@@ -13,7 +13,12 @@ import {
   policyName,
   type VolumeRecord,
 } from '../../../data/state.ts'
-import { type Project, projectLookup, projects } from '../../../state/documents/projects.ts'
+import {
+  keepsDeleted,
+  type Project,
+  projectLookup,
+  projects,
+} from '../../../state/documents/projects.ts'
 import {
   accountOf,
   countVolumes,
@@ -237,7 +242,7 @@ export function excessOf(
   const inBin = recycled > 0 ? `, including ${show(recycled)} in the recycle bin` : ''
   const limit = `${show(project[`${count}_max`]!)} ${noun}`
   const flag = `--${count}-max ${count === 'size' ? 'SIZE' : 'COUNT'}`
-  const ofVolumes = project.keep_deleted ? 'have an admin purge deleted volumes' : 'delete volumes'
+  const ofVolumes = keepsDeleted(project) ? 'have an admin purge deleted volumes' : 'delete volumes'
   const remedy = count === 'snapshots' ? 'delete snapshots' : ofVolumes
   return new ShoalError('no_space', `project ${project.name} would exceed its limit of ${limit}`, {
     why: `it has ${show(counts[count])}${inBin}, and this would add ${show(added[count])}`,

@@ -8,6 +8,7 @@ import { Collection, transact } from '../../../data/documents.ts'
 import { type ClusterState, type PeerRecord, snapshotsOf } from '../../../data/state.ts'
 import {
   findProject,
+  keepsDeleted,
   type Project,
   type ProjectLimits,
   projects,
@@ -44,13 +45,14 @@ export interface ProjectView extends NamedLimits, ProjectCounts {
 }
 
 const projectsMax = 1_000
-const unlimited: ProjectLimits = {
+const defaults: Omit<Project, 'name' | 'prefix'> = {
   size_max: null,
   used_max: null,
   volumes_max: null,
   snapshots_max: null,
   lock_max_ms: null,
   policies: null,
+  keep_deleted: false,
 }
 
 /** Every creation increments it, so that two at the same moment cannot choose prefixes that nest. */
@@ -85,7 +87,7 @@ export class Projects {
     await transact(this.#cluster, state => {
       refuseCollision(state, identity)
       return [
-        projects.write(state, name, { ...identity, ...unlimited, ...withIds(state, limits) }),
+        projects.write(state, name, { ...identity, ...defaults, ...withIds(state, limits) }),
         creations.write(state, 'all', (creations.get(state, 'all') ?? 0) + 1),
       ]
     })
@@ -168,7 +170,7 @@ function viewOf(state: ClusterState, project: Project): ProjectView {
     used_by_recycle_bin: space?.recycled ?? null,
     used_by_reservations: account.unwritten,
     room: roomOf(project, state),
-    keep_deleted: project.keep_deleted ?? false,
+    keep_deleted: keepsDeleted(project),
     targets: project.targets ?? [],
     images: imagesOf(project, state),
   }

@@ -2,8 +2,8 @@
 // (decision 0137). These are pure functions. The admission purges the volumes, and the views show the room.
 import type { Command } from '../../../data/command.ts'
 import { type ClusterState, isRecycled, type RecycledVolume } from '../../../data/state.ts'
-import type { Project } from '../../../state/documents/projects.ts'
-import { hasKeptSnapshots } from '../../../state/lookups.ts'
+import { keepsDeleted, type Project, projectLookup } from '../../../state/documents/projects.ts'
+import { hasKeptSnapshots, volumeWithId } from '../../../state/lookups.ts'
 import { projectsAskedBy } from './limits.ts'
 import { accountOf, countVolumes, volumesOfProject } from './records.ts'
 
@@ -55,8 +55,22 @@ export function roomOf(project: Project, present: ClusterState): ProjectRoom {
   return { size: isFull ? 0 : left(project.size_max, size), used: left(project.used_max, used) }
 }
 
+/** Returns the ID of the volume that `command` restores, if its project could purge it instead. */
+export function restoreIn(
+  command: Command,
+  state: ClusterState,
+): { volume: number; project: string } | undefined {
+  if (command.type === 'batch')
+    return command.commands.flatMap(one => restoreIn(one, state) ?? [])[0]
+  if (command.type !== 'restore_volume') return undefined
+  const project = projectLookup(state)(volumeWithId(state, command.volume)?.name ?? '')
+  return project && !keepsDeleted(project)
+    ? { volume: command.volume, project: project.name }
+    : undefined
+}
+
 function purgeable(project: Project, state: ClusterState): RecycledVolume[] {
-  return project.keep_deleted ? [] : volumesOfProject(state, project).filter(isRecycled)
+  return keepsDeleted(project) ? [] : volumesOfProject(state, project).filter(isRecycled)
 }
 
 /** A restore or a clone must not purge its own source. */
@@ -66,7 +80,7 @@ function volumesNamedBy(command: Command): unknown[] {
 }
 
 /** Predicts the state after the purges. A volume with clones or kept snapshots retains its data. */
-function afterPurge(purged: ReadonlySet<RecycledVolume>, state: ClusterState): ClusterState {
+export function afterPurge(purged: ReadonlySet<RecycledVolume>, state: ClusterState): ClusterState {
   if (purged.size === 0) return state
   const parents = new Set(state.volumes.map(one => one.parent?.volume))
   const volumes = state.volumes.flatMap(one => {
