@@ -3,11 +3,12 @@
 import { ShoalError } from '../../common/errors.ts'
 import type { Caller } from '../../common/roles.ts'
 import type { ClusterState } from '../../data/state.ts'
+import type { JobScope } from '../../services/backups/job-scope.ts'
 import { type Project, projectLookup } from '../../state/documents/projects.ts'
 import { transferOf } from '../../state/exports/transfer-exports.ts'
 import { findSnapshot } from '../../state/lookups.ts'
 import type { Services } from '../services.ts'
-import { type NamingRequest, needsProject, requireInScope, subjectsOf } from './scope.ts'
+import { isInScope, type NamingRequest, needsProject, requireInScope, subjectsOf } from './scope.ts'
 
 /** The operations that only read the first snapshot that they name. */
 const imageReaders = ['snapshot.show', 'volume.clone']
@@ -48,6 +49,13 @@ export function withTenantRoom<T>(
   work: () => Promise<T>,
 ): Promise<T> {
   return caller.prefix === null ? work() : services.projects.withRoomForSnapshots(volumes, work)
+}
+
+/** Returns the scope of the caller's backups and restores. A tenant has those of its volumes at its targets. */
+export async function jobScopeOf(services: Services, caller: Caller): Promise<JobScope> {
+  if (caller.prefix === null) return () => true
+  const project = projectLookup(await services.cluster.state())(caller.prefix)
+  return (volume, target) => isInScope(caller, volume) && (project?.targets ?? []).includes(target)
 }
 
 function isImage({ images = [] }: Project, state: ClusterState, name: string): boolean {

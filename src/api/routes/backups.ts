@@ -11,7 +11,7 @@ import {
   VerifySchema,
 } from '../../services/backups/schemas.ts'
 import { groupVolumesMax } from '../../services/schedule-rules/records.ts'
-import { withTenantRoom } from '../access/project-scope.ts'
+import { jobScopeOf, withTenantRoom } from '../access/project-scope.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { ownedBy, requireInScope } from '../access/scope.ts'
 import { define } from '../route.ts'
@@ -294,7 +294,9 @@ export const backupRoutes = {
     },
     async ({ services, caller, query }) => {
       const all = await services.sites.backups.status()
-      const [backups, restores] = [ownedBy(caller, all.backups), ownedBy(caller, all.restores)]
+      const scope = await jobScopeOf(services, caller)
+      const backups = all.backups.filter(one => scope(one.volume, one.target))
+      const restores = all.restores.filter(one => scope(one.volume, one.backup.split('/')[0]!))
       const verifications = caller.prefix === null ? all.verifications : []
       const rankOf = ({ state }: { state: string }) => jobStatesWorstFirst.indexOf(state)
       return {
@@ -431,7 +433,8 @@ export const backupRoutes = {
         cancelled: Type.Enum(['restore', 'restore_in_place', 'notice', 'backup']),
       }),
     },
-    ({ services, body }) => services.sites.backups.cancel(body.volume),
+    async ({ services, caller, body }) =>
+      services.sites.backups.cancel(body.volume, await jobScopeOf(services, caller)),
   ),
   'backup.verify': define(
     {
@@ -526,15 +529,12 @@ export const backupRoutes = {
     },
     async ({ services, body, caller }) => {
       if (body.with_settings) requireRole(caller, 'admin', 'restoring settings and schedules')
-      if (caller.prefix !== null) {
-        // The backup may be filed under a former name of the volume, in another project.
-        const { backup } = await services.sites.backups.restore({ ...body, dry_run: true })
-        requireInScope(caller, [backup.slice(body.target.length + 1)])
-      }
+      // The backup may be filed under a former name of the volume, in another project.
+      const checkSource = (volume: string) => requireInScope(caller, [volume])
       const isInPlace = (body.rollback || isSnapshotName(body.name)) && !body.dry_run
       const existing = isInPlace ? [body.name.split('@')[0]!] : []
       return withTenantRoom({ services, caller }, existing, () =>
-        services.sites.backups.restore(body),
+        services.sites.backups.restore(body, checkSource),
       )
     },
   ),

@@ -46,6 +46,7 @@ import { refuseUnrecordedEnd, schedulesIn } from './expiry.ts'
 import { FindingLog } from './findings.ts'
 import { FormerChains, formerBackups, writtenBackups } from './history.ts'
 import { planInPlace } from './in-place.ts'
+import { type JobScope, requireRestoresIn } from './job-scope.ts'
 import {
   type BackupId,
   backupName,
@@ -318,9 +319,11 @@ export class Backups {
   /**
    * Abandons the restore of a volume with those of its group, or else its running backups. Returns what
    * it has ended.
+   * @throws ShoalError `denied` if such a restore is outside `scope`, whereas other backups just continue.
    */
   async cancel(
     name: string,
+    scope: JobScope = () => true,
   ): Promise<{ cancelled: 'restore' | 'restore_in_place' | 'notice' | 'backup' }> {
     const { cluster } = this.#context
     const state = await cluster.state()
@@ -328,6 +331,7 @@ export class Backups {
     const restore = state.sites.restores.find(one => one.volume === id)
     if (restore) {
       const joint = jointRestores(state, restore)
+      requireRestoresIn(scope, state, joint)
       await proposeAll(
         cluster,
         joint.map(one => restoreStep(one.volume, { step: 'cancel' })),
@@ -335,7 +339,7 @@ export class Backups {
       if (restore.is_done) return { cancelled: 'notice' }
       return { cancelled: restore.in_place ? 'restore_in_place' : 'restore' }
     }
-    const own = backupJobs(state).filter(one => one.volume === id)
+    const own = backupJobs(state).filter(one => one.volume === id && scope(name, one.target))
     const jobs = own.filter(one => one.current || one.request)
     const queued = own
       .flatMap(job => queuedSnapshots(state, job))
@@ -460,16 +464,18 @@ export class Backups {
 
   /**
    * Starts a restore. Its volume, whether new or existing, cannot be used until that is complete.
+   * `checkSource` may refuse the name under which the chosen backup is filed.
    * @throws ShoalError `exists`; `would_lose_data` if objects are missing or a test restore has found wrong
    *   content, unless damage is to be skipped; `no_space`;
    *   `conflict` if no backup is named, and the newest may be that of an unrelated volume;
    *   `refused` if the volume is to be encrypted, and the cluster has no key; the errors of `planInPlace`.
    */
-  async restore(wanted: NewRestore): Promise<RestoreView> {
+  async restore(wanted: NewRestore, checkSource?: (volume: string) => void): Promise<RestoreView> {
     const { target, snapshot, skip_damaged } = wanted
     const state = await this.#context.cluster.state()
     const isInPlace = checkDestination(state, wanted)
     const { archive, all, id } = await this.#find(wanted)
+    checkSource?.(id.volume)
     if (snapshot === null) refuseUncertainNewest(wanted, all, state.cluster_id)
     const chain = await archive.chain(id)
     await new DamageLog(this.#context.cluster, archive).addGaps(id, chain)

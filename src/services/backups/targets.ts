@@ -16,6 +16,7 @@ import {
 } from '../../data/state.ts'
 import { backupJobs, queuedSnapshots } from '../../state/backup-queue.ts'
 import { upkeeps } from '../../state/documents/backup-records.ts'
+import { projects } from '../../state/documents/projects.ts'
 import { urlOf, volumeById } from '../../state/sites.ts'
 import { checkCertificates } from '../credentials/certificates.ts'
 import type { SiteContext } from '../jobs/job.ts'
@@ -193,12 +194,20 @@ async function checkContent(archive: Archive, { url, as_of }: NewTarget): Promis
   })
 }
 
-/** The cluster checks the jobs that it has records of, but knows neither named schedules nor queues. */
+/** The cluster checks the jobs that it has records of, but knows no named schedules, projects or queues. */
 function refuseIfNeeded(state: ClusterState, { name }: BackupTargetRecord): void {
   const schedule = [...namedSchedules.all(state).values()].find(one => one.target === name)
   if (schedule) {
     throw new ShoalError('busy', `backup target ${name} is used by schedule ${schedule.name}`, {
       next: `shoal schedule remove ${schedule.name}`,
+    })
+  }
+  // Its tokens would otherwise get a later target of this name.
+  const project = [...projects.all(state).values()].find(one => one.targets?.includes(name))
+  if (project) {
+    const others = project.targets!.filter(one => one !== name).join(',') || 'none'
+    throw new ShoalError('busy', `backup target ${name} is used by project ${project.name}`, {
+      next: `shoal project set ${project.name} --target ${others}`,
     })
   }
   const job = backupJobs(state).find(

@@ -83,6 +83,56 @@ test('a tenant backs up only to its targets, within its limits, and sees only it
   assert.is((await site.lab.call('backup.status')).backups.map(one => one.volume).join(), 'lab-a')
 })
 
+test('a tenant neither sees nor cancels the jobs at other targets', async () => {
+  const place = { type: 'directory', path: '/v' } as const
+  const vault = { name: 'vault', place, is_encrypted: false, sealed: '00' }
+  await site.mutate(state => void state.sites.targets.push(vault))
+  const body = { volume: 'lab-a', target: 'vault', full: false, limit: null }
+  await site.api.call('backup.create', { body })
+  const cancel = () => site.lab.call('backup.cancel', { body: { volume: 'lab-a' } })
+  const running = async (api: ApiClient) =>
+    (await api.call('backup.status')).backups
+      .filter(one => one.volume === 'lab-a' && one.state === 'running')
+      .map(one => one.target)
+  await cancel()
+  await failure(cancel(), 'not_found')
+  assert.equal([await running(site.api), await running(site.lab)], [['vault'], []])
+})
+
+test("a tenant cannot cancel the rollback of a group with another project's volume", async () => {
+  const source = { target: 't', volume: 'x', chain: 'c', sequence: 0, snapshot: 's' }
+  for (const [at, name] of ['lab-db', 'shop-db'].entries()) {
+    await site.cluster.propose({
+      type: 'start_restore_in_place',
+      volume: (await createVolume(site.api, name)).id,
+      source: { ...source, skips_damage: false },
+      in_place: { saved: { name: 'before', identity: `${at}`.repeat(32) }, result: null },
+    })
+  }
+  const body = { volume: 'lab-db' }
+  await failure(site.lab.call('backup.cancel', { body }), 'denied')
+  assert.is((await site.api.call('backup.status')).restores.length, 2)
+})
+
+test("a tenant cannot restore what its volume held under another project's name", async () => {
+  const { targets } = site.services.sites
+  const { open } = targets
+  const former = { volume: 'shop-a', snapshot: 's', doubt: null, isSigned: true }
+  targets.open = async () => ({ catalog: async () => [former] }) as never
+  const selector = { target: 't', volume: 'lab-a', snapshot: 's' }
+  const body = { ...selector, name: 'lab-copy', policy: null, skip_damaged: false }
+  await failure(site.lab.call('backup.restore', { body }), 'denied')
+  targets.open = open
+})
+
+test('a target of a project cannot be removed, because another could get its name', async () => {
+  const place = { type: 'directory', path: '/o' } as const
+  const own = { name: 'own', place, is_encrypted: false, sealed: '00' }
+  await site.mutate(state => void state.sites.targets.push(own))
+  await site.api.call('project.set', { params: { name: 'shop' }, body: { targets: ['own'] } })
+  await failure(site.api.call('backup_target.remove', { params: { name: 'own' } }), 'busy')
+})
+
 test("one project's jobs leave room for another's", () => {
   const job = (project: string) => ({ kind: 'backup', destination: 't', project }) as const
   const fits = (project: string, running: string) =>
