@@ -79,7 +79,11 @@ export class Rebuild {
 
   async #create(kind: Kind, saved: Table): Promise<Pick<Rebuilt, 'state' | 'why'>> {
     const isLocal = (key: string) => isSingle(kind) && localKeys.includes(key)
-    const entry = Object.fromEntries(Object.entries(saved).filter(([key]) => !isLocal(key)))
+    // The snapshots of the lost cluster do not come back.
+    const isLost = (key: string) => kind.section === 'project' && key === 'images'
+    const entry = Object.fromEntries(
+      Object.entries(saved).filter(([key]) => !isLocal(key) && !isLost(key)),
+    )
     const wanted = new Map(kinds.map(one => [one, one === kind ? [entry] : []]))
     const access = { api: this.#api, readFile: refuseFile }
     try {

@@ -13,10 +13,12 @@ import {
   Planner,
   readInventory,
 } from '../../../src/clients/apply/plan.ts'
+import { Rebuild } from '../../../src/clients/apply/rebuild.ts'
 import { keepsLess } from '../../../src/common/retention.ts'
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { createVolume, takeSnapshot } from '../../helpers/fixtures/tenant-fixture.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 import { digestOf } from '../gossip/fixtures.ts'
 
@@ -250,6 +252,19 @@ test('every retention has a form that parses to the same tiers', () => {
   for (const tiers of [odd, retention.parse('6h,7d,4w', entry)])
     assert.equal(retention.parse(retention.format(tiers, entry), entry), tiers)
   assert.not(keepsLess(retention.parse('1d,2w', entry), retention.parse('1d,14d', entry)))
+})
+
+test('a project has its images, which a rebuilt cluster lacks', async () => {
+  const project = (name: string, image: string) =>
+    `[[project]]\nname = "${name}"\nimages = ["${image}"]`
+  await createVolume(fixture.api, 'debian')
+  await takeSnapshot(fixture.api, 'debian@12')
+  await apply(project('vms', 'debian@12'))
+  assert.equal((await fixture.api.call('project.list'))[0]!.images, ['debian@12'])
+  const rows = await new Rebuild(fixture.api, project('lost', 'gone@1'), false).beforeVolumes()
+  assert.equal(rows, [{ kind: 'project', name: 'lost', state: 'created', why: null }])
+  await apply('[[policy]]\nname = "default"', 'project')
+  await fixture.api.call('volume.delete', { params: { name: 'debian' } })
 })
 
 test('a project is created, changed and pruned, and keeps its prefix', async () => {

@@ -18,6 +18,7 @@ const fields = {
   policies: is.orNone(is.set(is.name('policy')), 'any'),
   keep_deleted: is.flag,
   targets: is.set(is.text),
+  images: is.set(is.text),
 }
 
 /** The kind. */
@@ -38,6 +39,7 @@ export const projects = defineKind({
       policies: one.policies,
       keep_deleted: one.keep_deleted,
       targets: one.targets,
+      images: one.images,
     })),
   references: ({ policies, targets = [] }) => [
     ...(policies ?? []).map((name): [string, string] => ['policy', name]),
