@@ -84,6 +84,7 @@ function keptDays(): number {
 const losses = {
   'a removed label': () => label('db', null),
   'a removed schedule': () => fixture.api.call('named_schedule.remove', { params: { name: 's' } }),
+  'a new project': () => fixture.api.call('project.create', { body: { name: 'p', prefix: 'd' } }),
   'another selector': () => schedule('30d', { labels: ['other'] }),
   'a longer interval': () => schedule('30d', {}, 2 * dayMs),
   'snapshots in place of backups': () => schedule('30d', { target: null }),

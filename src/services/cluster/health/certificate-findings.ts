@@ -84,7 +84,7 @@ function trustedCertificates(state: ClusterState): Certificate[] {
   const breakerCa = storage ? caOf(storage.place) : null
   return [
     ...sites.remotes.map(({ name, ca }) =>
-      trusted(`remote ${name}`, ca, `shoal remote set ${name} --remote-ca-file FILE`),
+      trusted(`remote ${name}`, ca, `shoal remote add ${name} --replace --remote-ca-file FILE`),
     ),
     ...sites.targets.map(({ name, place }) =>
       trusted(
