@@ -10,8 +10,8 @@
 //! - Decisions that depend on leases or reachability are made by the leader; see
 //!   [`MetaService::take_head`] and [`MetaService::report`].
 //!
-//! Each duty is a type that owns its fields, such as `Eviction` or `Reads`. It receives the `Context`, or on
-//! the leader the narrower `Leader`. [`MetaService`] only routes inputs to them, and connects them.
+//! Each duty is a type that owns its fields, such as `Following` or `Reads`, and receives the `Context`. The
+//! leader's duties are parts of `Leadership`. [`MetaService`] only routes inputs to them, and connects them.
 
 mod api;
 mod arrivals;
@@ -20,6 +20,7 @@ mod context;
 mod eviction;
 mod following;
 mod leader;
+mod leadership;
 mod leases;
 mod link_report;
 mod log_gossip;
@@ -42,10 +43,9 @@ pub use self::arrivals::{Arrival, Arrivals, LogSource};
 use self::clock::ClusterClock;
 pub use self::clock::{SkewedClock, TOLERANCE_MS as CLOCK_TOLERANCE_MS, TimeReport};
 use self::context::Context;
-use self::eviction::Eviction;
 use self::following::Following;
-use self::leader::Leader;
-use self::leases::{LeaseClient, SessionTable};
+use self::leadership::{HeadRequest, Leadership, OwnPeer, refuse_newer};
+use self::leases::LeaseClient;
 pub use self::link_report::LinkReport;
 use self::link_report::LinkReporter;
 use self::log_gossip::LogGossip;
@@ -54,13 +54,13 @@ pub use self::message::{ProposeRefused, ServiceMessage};
 use self::proposals::{Pending, Proposals};
 use self::reads::{Purpose, Reads};
 use self::reconnect::LeaderWatch;
-use self::recovery::{InventoryWait, Recovery, Survey};
+use self::recovery::{Recovery, Survey};
 pub use self::recovery::{RecoveryBase, RivalRecovery, STORES_OPEN_LEASES};
 use self::restricted::{RestrictedClients, install_view};
 pub use self::schedule::TickSchedule;
 use self::schedule::Ticks;
 pub use self::voters::NotAlone;
-use self::voters::{ControlWatchdog, KeyRequest, LocalLog, Pair, VoterTracker, successor};
+use self::voters::{ControlWatchdog, KeyRequest, LocalLog, Pair, successor};
 use crate::follow::Follower;
 use crate::log_store::{LogError, LogStore};
 use crate::raft::{Effects, Fatal, NotProposed, RaftNode, Refused};
@@ -94,18 +94,15 @@ pub struct MetaService<S> {
     proposals: Proposals,
     reads: Reads,
     restricted: RestrictedClients,
-    sessions: SessionTable,
+    leadership: Leadership,
     lease: LeaseClient,
-    eviction: Eviction,
     link_reporter: LinkReporter,
-    voter_tracker: VoterTracker,
     local_log: LocalLog<S>,
     watchdog: ControlWatchdog,
     key_request: KeyRequest,
     pair: Pair,
     recovery: Recovery,
     survey: Survey,
-    inventory: InventoryWait,
 }
 
 impl<S: LogStore> MetaService<S> {
@@ -124,18 +121,15 @@ impl<S: LogStore> MetaService<S> {
             proposals: Proposals::default(),
             reads: Reads::default(),
             restricted: RestrictedClients::default(),
-            sessions: SessionTable::default(),
+            leadership: Leadership::default(),
             lease: LeaseClient::default(),
-            eviction: Eviction::default(),
             link_reporter: LinkReporter::default(),
-            voter_tracker: VoterTracker::default(),
             local_log: LocalLog::new(),
             watchdog: ControlWatchdog::default(),
             key_request: KeyRequest::default(),
             pair: Pair::default(),
             recovery: Recovery::default(),
             survey: Survey::default(),
-            inventory: InventoryWait::default(),
         };
         service.local_log.init(&mut service.cx, init.log, init.has_log)?;
         service.report_log_fault()?;
@@ -194,30 +188,17 @@ impl<S: LogStore> MetaService<S> {
         self.ticks.record(self.cx.now_ms());
         self.ticks.tick_consensus(&mut self.cx)?;
         self.settle()?;
-        if let Some(mut leader) = Leader::of(&mut self.cx, &mut self.sessions) {
-            self.clock.tick(&mut leader);
-            self.append_own_proposals()?;
-        }
+        self.lead(Leadership::tick_clock)?;
         self.drive_proposals()?;
         self.reads.tick(&mut self.cx)?;
-        if let Some(mut leader) = Leader::of(&mut self.cx, &mut self.sessions) {
-            leader.adjust_lease_bound();
-            self.append_own_proposals()?;
-        }
+        self.lead(Leadership::tick_lease_bound)?;
         self.drive_sessions()?;
         self.send_link_report()?;
-        self.drive_evictions()?;
-        self.drive_deferred()?;
-        if let Some(mut leader) = Leader::of(&mut self.cx, &mut self.sessions) {
-            self.eviction.tick(&mut leader);
-            self.inventory.tick(&mut leader);
-            self.append_own_proposals()?;
-        }
-        self.voter_tracker.tick(&mut self.cx, &self.sessions, &self.clock)?;
-        self.watchdog.tick(&mut self.cx, &self.sessions)?;
-        self.link_reporter.hand_over_if_excluded(&mut self.cx, &self.sessions)?;
+        self.lead(Leadership::tick_members)?;
+        self.watchdog.tick(&mut self.cx, &self.leadership.sessions)?;
+        self.link_reporter.hand_over_if_excluded(&mut self.cx, &self.leadership.sessions)?;
         self.drive_pair()?;
-        self.link_reporter.hand_over_if_split(&mut self.cx, &self.sessions)?;
+        self.link_reporter.hand_over_if_split(&mut self.cx, &self.leadership.sessions)?;
         self.drive_following();
         self.restricted.tick(&mut self.cx);
         self.survey.tick(&mut self.cx);
@@ -246,12 +227,12 @@ impl<S: LogStore> MetaService<S> {
         let message = match ServiceMessage::decode(bytes) {
             Ok(message) => message,
             Err(DecodeError::Newer { level }) => {
-                self.on_newer_message(from, bytes, level);
+                refuse_newer(&mut self.cx, from, bytes, level);
                 return Ok(());
             }
             Err(_) => return Ok(()),
         };
-        self.sessions.record_contact(from, self.cx.now_ms());
+        self.leadership.sessions.record_contact(from, self.cx.now_ms());
         self.handle(from, message)?;
         self.settle()
     }
@@ -320,7 +301,7 @@ impl<S: LogStore> MetaService<S> {
     /// `false`.
     pub fn hand_over_leadership(&mut self, now: Now) -> Result<bool, Fatal> {
         self.cx.set_time(now);
-        let successor = successor(&self.cx, &self.sessions, |_, _| true);
+        let successor = successor(&self.cx, &self.leadership.sessions, |_, _| true);
         match successor {
             Some(to) => self.transfer_leadership(to, now)?,
             None => self.settle()?,
@@ -340,7 +321,7 @@ impl<S: LogStore> MetaService<S> {
         if let Some(node) = &mut self.cx.replica.node {
             node.unreachable(peer)?;
         }
-        self.sessions.record_disconnect(peer);
+        self.leadership.sessions.record_disconnect(peer);
         self.following.forget(peer);
         self.restricted.forget_poll(peer);
         // A voter may return with an older log, which only a poll reveals to it.
@@ -382,10 +363,7 @@ impl<S: LogStore> MetaService<S> {
     /// Delivers the result of an [`Output::Probe`].
     pub fn record_probe(&mut self, disk: DiskId, probe: Probe, now: Now) -> Result<(), Fatal> {
         self.cx.set_time(now);
-        if self.eviction.record_probe(disk, probe, now.boot_ms) {
-            self.drive_evictions()?;
-            self.drive_deferred()?;
-        }
+        self.lead(|leadership, own| leadership.on_probe(own, disk, probe, now.boot_ms))?;
         self.settle()
     }
 
@@ -451,9 +429,10 @@ impl<S: LogStore> MetaService<S> {
         let cx = &mut self.cx;
         match message {
             M::Raft { bytes } => self.step(from, &bytes)?,
-            M::Propose { proposal } => self.on_propose(from, proposal)?,
+            M::Propose { proposal } => self.lead(|it, own| it.on_propose(own, from, proposal))?,
             M::TakeHead { id, volume, process, generation, expected } => {
-                self.on_take_head(from, id, volume, process, generation, expected)?;
+                let request = HeadRequest { id, volume, process, generation, expected };
+                self.lead(|it, own| it.on_take_head(own, from, request))?;
             }
             M::NotProposed { id, why } => self.on_not_proposed(id, why),
             M::Read { request } if cx.is_leader() => {
@@ -471,14 +450,11 @@ impl<S: LogStore> MetaService<S> {
             M::Granted { sequence, duration_ms, applied, time } => {
                 self.on_granted(from, sequence, duration_ms, applied, Some(time));
             }
-            M::EndSession { process } => self.on_end_session(from, process),
+            M::EndSession { process } => self.leadership.on_end_session(cx.state(), from, process),
             M::Report { disk, kind } => {
-                self.eviction.record_report(cx.state(), (from, disk, kind), cx.now_ms());
-                if kind != ReportKind::StoreSlow {
-                    self.drive_evictions()?;
-                }
+                self.lead(|it, own| it.on_report(own, (from, disk, kind)))?
             }
-            M::Links { report } => self.eviction.record_links(from, report, cx.now_ms()),
+            M::Links { report } => self.leadership.eviction.record_links(from, report, cx.now_ms()),
             M::LinksWanted {} => {
                 self.link_reporter.request(cx, from);
                 self.send_link_report()?;
@@ -495,12 +471,7 @@ impl<S: LogStore> MetaService<S> {
                 self.following.on_redirect(cx, from);
                 self.on_renewal_redirect(from);
             }
-            M::LostLog {} => {
-                if let Some(mut leader) = Leader::of(cx, &mut self.sessions) {
-                    leader.record_lost_log(from);
-                    self.append_own_proposals()?;
-                }
-            }
+            M::LostLog {} => self.lead(|it, own| it.on_lost_log(own, from))?,
             M::ControlSilent {} if cx.is_member(from) => {
                 self.watchdog.record_report(from, cx.now_ms())
             }
@@ -526,18 +497,10 @@ impl<S: LogStore> MetaService<S> {
         Ok(())
     }
 
-    fn drive_evictions(&mut self) -> Result<(), Fatal> {
-        self.eviction.expire_reports(self.cx.now_ms().saturating_sub(self.cx.config.report_age_ms));
-        if let Some(mut leader) = Leader::of(&mut self.cx, &mut self.sessions) {
-            self.eviction.evaluate_reports(&mut leader);
-        }
-        self.append_own_proposals()
-    }
-
-    /// Re-evaluates the deferred proposals after a probe has finished or timed out.
-    fn drive_deferred(&mut self) -> Result<(), Fatal> {
-        let deferred = self.eviction.deferred();
-        deferred.into_iter().try_for_each(|(from, proposal)| self.on_propose(from, proposal))
+    /// Calls a duty of the leader. On another peer, it redirects a request and otherwise decides nothing.
+    fn lead<T>(&mut self, duty: impl FnOnce(&mut Leadership, &mut OwnPeer<'_, S>) -> T) -> T {
+        let Self { cx, clock, proposals, leadership, .. } = self;
+        duty(leadership, &mut OwnPeer { cx, clock, proposals })
     }
 
     /// Proposes an event about a new fault of the log, if there is one.
@@ -579,7 +542,7 @@ impl<S: LogStore> MetaService<S> {
         }
         self.track_role();
         self.run_consensus()?;
-        while self.voter_tracker.continue_change(&mut self.cx, &self.sessions, &self.clock)? {
+        while self.leadership.continue_voter_change(&mut self.cx, &self.clock)? {
             self.run_consensus()?;
         }
         if self.state().is_some_and(ClusterState::has_unfinished_recovery) {
@@ -647,22 +610,18 @@ impl<S: LogStore> MetaService<S> {
         }
     }
 
-    /// Resets the leader's state when a term of leadership begins or ends. A new leader must wait
-    /// out the leases of its predecessors.
+    /// Resets the leader's state when a term of leadership begins or ends.
     fn track_role(&mut self) {
         let leads = self.cx.replica.node.as_ref().filter(|node| node.is_leader());
         let term = leads.map(RaftNode::term);
-        if self.sessions.led_term() != term {
+        if self.leadership.sessions.led_term() != term {
             // This peer's own lease shows for how long the cluster has had a leader.
             let now_ms = self.cx.now_ms();
             let served_since_ms = self.lease.held_since_ms(now_ms, self.cx.config.lease_ms);
-            self.sessions.reset(term, now_ms, served_since_ms.unwrap_or(now_ms));
+            self.leadership.on_role_change(term, now_ms, served_since_ms.unwrap_or(now_ms));
             self.reads.clear_rounds();
-            self.eviction.on_role_change();
             self.clock.on_role_change();
         }
-        if let Some(leader) = Leader::of(&mut self.cx, &mut self.sessions) {
-            leader.sessions.inherit(leader.state.longest_lease_ms(), leader.config.lease_ms);
-        }
+        self.leadership.inherit_leases(&mut self.cx);
     }
 }

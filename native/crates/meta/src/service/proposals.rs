@@ -1,19 +1,15 @@
-//! Forwards proposals to the leader, retries them, and returns their outcomes. On the leader, it passes
-//! each one through the checks of [`Leader`] and the guard against evictions, and appends it.
+//! Forwards this peer's proposals to the leader, retries them, and returns their outcomes.
 
 use std::collections::BTreeMap;
 
-use shoal_state::hex::{ProcessNonce, ProposalId};
-use shoal_state::{Command, Outcome, Proposal, Rejection, TakeBasis};
-use shoal_tiebreak::Generation;
+use shoal_state::hex::ProposalId;
+use shoal_state::{Command, Outcome, Proposal};
 use shoal_types::{HeadEpoch, PeerId, VolumeId};
 
 use crate::log_store::LogStore;
 use crate::machine::AppliedEntry;
-use crate::raft::{Fatal, NotProposed};
+use crate::raft::Fatal;
 use crate::service::context::Context;
-use crate::service::eviction::Decision;
-use crate::service::leader::Leader;
 use crate::service::restricted::scoped_id;
 use crate::service::{MetaService, Output, ProposeRefused, ServiceMessage, Unavailable};
 
@@ -98,13 +94,46 @@ impl Proposals {
         Some((leader, message))
     }
 
+    /// Handles a refusal. Returns the ID of the request if the leader has decided its outcome.
+    pub fn on_refused<S: LogStore>(
+        &mut self,
+        cx: &mut Context<S>,
+        id: ProposalId,
+        why: ProposeRefused,
+    ) -> Option<ProposalId> {
+        let id = self.resolve(cx, id)?;
+        match why {
+            // The next retry goes to that peer.
+            ProposeRefused::NotLeader { leader } => cx.hint_leader(leader),
+            ProposeRefused::Busy => {}
+            ProposeRefused::TooLarge => self.give_up(cx, id, Unavailable::TooLarge),
+            ProposeRefused::LeaderOnly => self.give_up(cx, id, Unavailable::LeaderOnly),
+            ProposeRefused::Rejected { outcome } => {
+                self.finish(cx, id, cx.applied_index(), outcome);
+                return Some(id);
+            }
+        }
+        None
+    }
+
+    fn finish<S: LogStore>(
+        &mut self,
+        cx: &mut Context<S>,
+        id: ProposalId,
+        index: u64,
+        outcome: Outcome,
+    ) {
+        if self.waiting.remove(&id).is_some() {
+            cx.outbox.push(Output::Proposed { id, result: Ok((index, outcome)) });
+        }
+    }
+
     fn give_up<S: LogStore>(&mut self, cx: &mut Context<S>, id: ProposalId, why: Unavailable) {
         self.waiting.remove(&id);
         cx.outbox.push(Output::Proposed { id, result: Err(why) });
     }
 }
 
-// The proposer's side.
 impl<S: LogStore> MetaService<S> {
     pub(super) fn add_pending(&mut self, id: ProposalId, pending: Pending) -> Result<(), Fatal> {
         if matches!(&pending, Pending::Command(command) if command.is_leader_only()) {
@@ -144,17 +173,8 @@ impl<S: LogStore> MetaService<S> {
     }
 
     pub(super) fn on_not_proposed(&mut self, id: ProposalId, why: ProposeRefused) {
-        let Some(id) = self.proposals.resolve(&self.cx, id) else { return };
-        let cx = &mut self.cx;
-        match why {
-            // The next retry goes to that peer.
-            ProposeRefused::NotLeader { leader } => cx.hint_leader(leader),
-            ProposeRefused::Busy => {}
-            ProposeRefused::TooLarge => self.proposals.give_up(cx, id, Unavailable::TooLarge),
-            ProposeRefused::LeaderOnly => self.proposals.give_up(cx, id, Unavailable::LeaderOnly),
-            ProposeRefused::Rejected { outcome } => {
-                self.finish_proposal(id, self.cx.applied_index(), outcome);
-            }
+        if let Some(finished) = self.proposals.on_refused(&mut self.cx, id, why) {
+            self.leadership.on_finished(finished);
         }
     }
 
@@ -172,11 +192,8 @@ impl<S: LogStore> MetaService<S> {
     }
 
     fn finish_proposal(&mut self, id: ProposalId, index: u64, outcome: Outcome) {
-        if self.proposals.waiting.remove(&id).is_some() {
-            self.cx.outbox.push(Output::Proposed { id, result: Ok((index, outcome)) });
-        }
-        self.sessions.end_takeover(id);
-        self.eviction.on_applied(id);
+        self.proposals.finish(&mut self.cx, id, index, outcome);
+        self.leadership.on_finished(id);
     }
 
     /// Completes the proposal if its outcome is cached, and returns whether it is.
@@ -193,129 +210,6 @@ impl<S: LogStore> MetaService<S> {
     pub(super) fn finish_known_proposals(&mut self) {
         for id in self.proposals.waiting.keys().copied().collect::<Vec<_>>() {
             self.finish_if_known(id);
-        }
-    }
-}
-
-// The leader's side.
-impl<S: LogStore> MetaService<S> {
-    pub(super) fn on_propose(&mut self, from: PeerId, mut proposal: Proposal) -> Result<(), Fatal> {
-        let id = proposal.id;
-        let mut leader = Leader::of(&mut self.cx, &mut self.sessions);
-        if leader.as_ref().is_some_and(|leader| leader.is_removed(from)) {
-            return Ok(());
-        }
-        if proposal.command.is_leader_only() {
-            self.refuse(from, id, ProposeRefused::LeaderOnly);
-            return Ok(());
-        }
-        let decision = match leader.as_ref().and_then(|leader| leader.check_liveness(&proposal)) {
-            Some(rejection) => Decision::Reply(Err(rejection)),
-            None => self.eviction.guard(leader.as_mut(), from, &mut proposal),
-        };
-        self.append_own_proposals()?;
-        match decision {
-            Decision::Proceed => self.append(from, proposal)?,
-            Decision::Defer => {}
-            Decision::Reply(outcome) => self.refuse(from, id, ProposeRefused::Rejected { outcome }),
-        }
-        Ok(())
-    }
-
-    /// Handles a request for a head, which is refused while the previous owner's lease may be valid.
-    pub(super) fn on_take_head(
-        &mut self,
-        peer: PeerId,
-        id: ProposalId,
-        volume: VolumeId,
-        process: ProcessNonce,
-        generation: u64,
-        expected: HeadEpoch,
-    ) -> Result<(), Fatal> {
-        let Some(leader) = Leader::of(&mut self.cx, &mut self.sessions) else {
-            self.refuse(peer, id, ProposeRefused::NotLeader { leader: self.cx.leader_number() });
-            return Ok(());
-        };
-        if leader.is_removed(peer) {
-            return Ok(());
-        }
-        let basis = match leader.check_takeover(peer, volume) {
-            Ok(basis) => basis,
-            Err(rejection) => {
-                self.refuse(peer, id, ProposeRefused::Rejected { outcome: Err(rejection) });
-                return Ok(());
-            }
-        };
-        if basis == TakeBasis::LeaseOver {
-            let owner = leader.state.volumes()[&volume].head.owner;
-            leader.sessions.begin_takeover(id, owner.expect("a lease has an owner").peer);
-        }
-        let command = Command::TakeHead { volume, peer, process, generation, expected, basis };
-        self.append(peer, Proposal { id, time_ms: 0, command })
-    }
-
-    /// Handles a message that needs the level `needed`, which this version lacks. If it is a proposal, the
-    /// proposer receives an answer, and does not have to wait for its deadline.
-    pub(super) fn on_newer_message(&mut self, from: PeerId, bytes: &[u8], needed: u32) {
-        let Some(id) = ServiceMessage::peek_proposal_id(bytes) else { return };
-        let why = match self.state() {
-            Some(state) if self.is_leader() => {
-                let outcome = Err(Rejection::Level { needed, level: state.level() });
-                ProposeRefused::Rejected { outcome }
-            }
-            _ => ProposeRefused::NotLeader { leader: self.cx.leader_number() },
-        };
-        self.cx.send(from, ServiceMessage::NotProposed { id, why });
-    }
-
-    /// Appends what the leader's own service has decided to propose.
-    pub(super) fn append_own_proposals(&mut self) -> Result<(), Fatal> {
-        let proposals = self.cx.outbox.take_proposals();
-        proposals.into_iter().try_for_each(|proposal| self.append(self.peer(), proposal))
-    }
-
-    /// Sets the proposal's timestamp and appends it to the log.
-    fn append(&mut self, from: PeerId, mut proposal: Proposal) -> Result<(), Fatal> {
-        let id = proposal.id;
-        let Some(leader) = Leader::of(&mut self.cx, &mut self.sessions) else {
-            self.refuse(from, id, ProposeRefused::NotLeader { leader: self.cx.leader_number() });
-            return Ok(());
-        };
-        // The proposal was already applied, and the proposer finds its outcome in the log.
-        if leader.state.cached_outcome(id).is_some() {
-            self.sessions.end_takeover(id);
-            return Ok(());
-        }
-        if let Some(rejection) = leader.check_level(&proposal.command) {
-            self.refuse(from, id, ProposeRefused::Rejected { outcome: Err(rejection) });
-            return Ok(());
-        }
-        proposal.time_ms = self.clock.stamp(leader.state, leader.now);
-        let node = self.cx.replica.node.as_mut().expect("a leader has a node");
-        let begins_generation = matches!(proposal.command, Command::SetTieBreaker { .. });
-        if begins_generation && !Generation::may_begin(node.is_changing_voters()) {
-            self.refuse(from, id, ProposeRefused::Busy);
-            return Ok(());
-        }
-        match node.propose(&proposal)? {
-            Ok(()) if matches!(proposal.command, Command::StepTime { .. }) => {
-                self.clock.on_step_proposed(id);
-            }
-            Ok(()) => {}
-            Err(NotProposed::TooLarge { .. }) => self.refuse(from, id, ProposeRefused::TooLarge),
-            Err(_) => self.refuse(from, id, ProposeRefused::Busy),
-        }
-        Ok(())
-    }
-
-    fn refuse(&mut self, to: PeerId, id: ProposalId, why: ProposeRefused) {
-        // The proposal is not in the log, so nothing may keep waiting for it to be applied.
-        self.sessions.end_takeover(id);
-        self.eviction.on_not_proposed(id);
-        if to == self.peer() {
-            self.on_not_proposed(id, why);
-        } else {
-            self.cx.send(to, ServiceMessage::NotProposed { id, why });
         }
     }
 }

@@ -214,7 +214,7 @@ impl<S: LogStore> MetaService<S> {
             M::Renew { .. } => client.renewals.try_spend(RENEWAL_COST_MS, now_ms),
             _ => client.requests.try_spend(REQUEST_COST_MS, now_ms),
         };
-        self.sessions.record_contact(from, now_ms);
+        self.leadership.sessions.record_contact(from, now_ms);
         match message {
             _ if !is_within_rate => {}
             M::Follow { .. } if is_outdated => client.on_poll(cx, from, 0),
@@ -223,7 +223,7 @@ impl<S: LogStore> MetaService<S> {
             M::Follow { request } => client.on_poll(cx, from, request.applied),
             M::Propose { proposal } => {
                 if let Some(allowed) = self.restricted.screen(cx, from, proposal) {
-                    self.on_propose(from, allowed)?;
+                    self.handle(from, M::Propose { proposal: allowed })?;
                 }
             }
             M::Read { .. } | M::Renew { .. } | M::EndSession { .. } => {

@@ -72,11 +72,15 @@ impl<S: LogStore> MetaService<S> {
         let regular = self.ticks.raft_ms + ticks * tick_ms;
         // A deadline that had already passed at the last tick is waiting for something other than
         // time.
-        let due = [self.lease.renewal_due_ms(), self.sessions.round_due_ms(), self.gossip.due_ms()];
+        let due = [
+            self.lease.renewal_due_ms(),
+            self.leadership.sessions.round_due_ms(),
+            self.gossip.due_ms(),
+        ];
         let due = due.into_iter().filter(|at_ms| *at_ms > self.ticks.service_ms);
         // While a disk is reported, any message may decide its eviction, so each one warrants a
         // tick.
-        let awake_ms = if self.eviction.has_reports() {
+        let awake_ms = if self.leadership.eviction.has_reports() {
             0
         } else {
             self.ticks.service_ms + AWAKE_TICKS * tick_ms
@@ -91,7 +95,7 @@ impl<S: LogStore> MetaService<S> {
             || self.following.is_polling(self.cx.now_ms());
         self.leader().is_some()
             && receives_updates
-            && !self.eviction.is_busy(self.is_leader())
+            && !self.leadership.eviction.is_busy(self.is_leader())
             && self.proposals.is_empty()
             && self.reads.is_empty()
     }

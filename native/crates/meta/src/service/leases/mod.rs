@@ -20,8 +20,8 @@ use crate::raft::Fatal;
 use crate::service::leader::Leader;
 use crate::service::reads::Purpose;
 use crate::service::{MetaService, Now, ServiceMessage, SessionState, TimeReport};
+use shoal_state::ClusterState;
 use shoal_state::hex::ProcessNonce;
-use shoal_state::{ClusterState, HeadOwner};
 
 // The holder's side, which every peer runs.
 impl<S: LogStore> MetaService<S> {
@@ -37,7 +37,9 @@ impl<S: LogStore> MetaService<S> {
         self.lease.release();
         let process = self.cx.config.process;
         match self.leader() {
-            Some(leader) if leader == self.cx.config.peer => self.sessions.release(leader, process),
+            Some(leader) if leader == self.cx.config.peer => {
+                self.leadership.sessions.release(leader, process)
+            }
             Some(leader) => self.cx.send(leader, ServiceMessage::EndSession { process }),
             None => {}
         }
@@ -109,19 +111,9 @@ impl<S: LogStore> MetaService<S> {
     /// which its lease may be valid. The result is empty unless this peer is the leader.
     pub fn sessions(&self, now_ms: u64) -> BTreeMap<PeerId, (SessionState, u64)> {
         let peers = self.state().into_iter().flat_map(|state| state.peers().keys());
-        peers.filter_map(|peer| Some((*peer, self.sessions.status(*peer, now_ms)?))).collect()
-    }
-
-    /// Handles a release. A new leader does not know the peer's current process yet, so it
-    /// recognizes a late release of an earlier process by the heads that the successor owns.
-    pub(super) fn on_end_session(&mut self, from: PeerId, process: ProcessNonce) {
-        let is_successor = |owner: HeadOwner| owner.peer == from && owner.process != process;
-        let is_late = self.state().is_some_and(|state| {
-            state.volumes().values().any(|volume| volume.head.owner.is_some_and(is_successor))
-        });
-        if !is_late || self.sessions.has_renewed(from) {
-            self.sessions.release(from, process);
-        }
+        peers
+            .filter_map(|peer| Some((*peer, self.leadership.sessions.status(*peer, now_ms)?)))
+            .collect()
     }
 
     pub(super) fn on_renew(
@@ -138,17 +130,17 @@ impl<S: LogStore> MetaService<S> {
         if !self.cx.is_member(from) {
             return Ok(());
         }
-        self.sessions.add_renewal(from, sequence, process, level, self.cx.now_ms());
+        self.leadership.sessions.add_renewal(from, sequence, process, level, self.cx.now_ms());
         self.begin_renewal_round()
     }
 
     /// Starts one confirmation of leadership for all renewals that have arrived so far.
     fn begin_renewal_round(&mut self) -> Result<(), Fatal> {
-        let is_due = self.sessions.round_due_ms() <= self.cx.now_ms();
+        let is_due = self.leadership.sessions.round_due_ms() <= self.cx.now_ms();
         if !is_due || self.lease_to_grant_ms() == 0 || self.reads.has_renewal_round() {
             return Ok(());
         }
-        let renewals = self.sessions.take_renewals();
+        let renewals = self.leadership.sessions.take_renewals();
         mutant!(LeaseUnconfirmed => {
             self.grant(renewals);
             return Ok(());
@@ -159,12 +151,12 @@ impl<S: LogStore> MetaService<S> {
     pub(super) fn grant(&mut self, renewals: Vec<(PeerId, u64)>) {
         let applied = self.cx.applied_index();
         let duration_ms = self.lease_to_grant_ms();
-        if let Some(leader) = Leader::of(&mut self.cx, &mut self.sessions) {
+        if let Some(leader) = Leader::of(&mut self.cx, &mut self.leadership.sessions) {
             self.clock.advance(leader.state, leader.now);
         }
         let time = self.time_report(self.cx.now()).unwrap_or_default();
         for (peer, sequence) in renewals {
-            if !self.sessions.grant(peer, duration_ms, self.cx.now_ms()) {
+            if !self.leadership.sessions.grant(peer, duration_ms, self.cx.now_ms()) {
                 continue;
             }
             if peer == self.cx.config.peer {

@@ -159,7 +159,7 @@ impl SessionTable {
     }
 
     /// Returns whether the peer has sent a renewal to this leader.
-    pub(super) fn has_renewed(&self, peer: PeerId) -> bool {
+    pub fn has_renewed(&self, peer: PeerId) -> bool {
         self.processes.contains_key(&peer)
     }
 
@@ -169,7 +169,7 @@ impl SessionTable {
     }
 
     /// Ends the peer's session, unless the message is a late one from an earlier process.
-    pub(super) fn release(&mut self, peer: PeerId, process: ProcessNonce) {
+    pub fn release(&mut self, peer: PeerId, process: ProcessNonce) {
         let is_current = self.processes.get(&peer).is_none_or(|known| *known == process);
         if is_current && let Some((_, granter)) = self.granter.as_mut() {
             granter.release(peer);

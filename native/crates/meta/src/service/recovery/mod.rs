@@ -88,7 +88,7 @@ impl<S: LogStore> MetaService<S> {
         let incarnation = state.incarnation();
         let is_absent = |peer: &PeerId| {
             let is_dialled = *peer != self.cx.config.peer && self.cx.restricted(*peer).is_none();
-            is_dialled && !self.sessions.is_held(*peer, self.cx.now_ms())
+            is_dialled && !self.leadership.sessions.is_held(*peer, self.cx.now_ms())
         };
         let absent: Vec<PeerId> = state.peers().keys().copied().filter(is_absent).collect();
         let has_tie_breaker = state.tie_break().is_some();

@@ -247,9 +247,13 @@ fn two_refused_probes_prove_a_failure() {
     probed(&mut cluster, 3, Probe::Refused);
     cluster.run_ms(50);
     assert_eq!(in_sync(&cluster, 3), 0);
-    assert!(cluster.services[&1].sessions.is_gone(owner), "known before its lease expires");
+    assert!(
+        cluster.services[&1].leadership.sessions.is_gone(owner),
+        "known before its lease expires"
+    );
     cluster.start(owner.0);
-    cluster.run_until("the peer renews again", |c| !c.services[&1].sessions.is_gone(owner));
+    cluster
+        .run_until("the peer renews again", |c| !c.services[&1].leadership.sessions.is_gone(owner));
 }
 
 #[test]
@@ -335,7 +339,7 @@ fn the_old_leaders_replica_is_evicted_before_its_lease_expires() {
         let table = c.state(leader).table(PolicyId(1)).unwrap();
         table.records().all(|record| !record.is_in_sync(DiskId(dead)))
     });
-    assert!(cluster.services[&leader].sessions.is_settling(cluster.now_ms));
+    assert!(cluster.services[&leader].leadership.sessions.is_settling(cluster.now_ms));
 }
 
 #[test]

@@ -54,6 +54,13 @@ pub struct TestCluster {
     pub keys: BTreeMap<u64, Hex<32>>,
     /// Connections from a peer of an older incarnation to one of a newer.
     pub asked_newer: BTreeSet<(u64, u64)>,
+    pub settings: Settings,
+    pub tie_breaker: Storage,
+}
+
+/// What the peers are started with.
+#[derive(Default)]
+pub struct Settings {
     /// Overrides of the lease length, by peer.
     pub lease_ms: BTreeMap<u64, u64>,
     /// The highest level of the version that a peer runs, if that is not this one.
@@ -62,6 +69,11 @@ pub struct TestCluster {
     pub compact_entries: Option<u64>,
     /// Off by default, so that tests choose the voters.
     pub manages_voters: bool,
+}
+
+/// The storage of the tie-breaker.
+#[derive(Default)]
+pub struct Storage {
     /// The tie-breaker's record of each generation.
     pub winners: BTreeMap<u64, u64>,
     /// Peers whose claims do not reach the tie-breaker, and peers that receive no answer from it.
@@ -101,13 +113,8 @@ impl TestCluster {
             next_id: 0,
             keys: BTreeMap::new(),
             asked_newer: BTreeSet::new(),
-            lease_ms: BTreeMap::new(),
-            levels: BTreeMap::new(),
-            compact_entries: None,
-            manages_voters: false,
-            winners: BTreeMap::new(),
-            claims_lost: vec![],
-            answers_lost: vec![],
+            settings: Settings::default(),
+            tie_breaker: Storage::default(),
         };
         level::act_as(level);
         let genesis = Genesis { time_ms: cluster.now().wall_ms, ..fixture::genesis() };
@@ -165,7 +172,7 @@ impl TestCluster {
 
     /// Makes the following calls behave like the version that a peer runs.
     pub fn act_as(&self, id: u64) {
-        level::act_as(self.levels.get(&id).copied().unwrap_or(level::NEWEST));
+        level::act_as(self.settings.levels.get(&id).copied().unwrap_or(level::NEWEST));
     }
 
     /// Returns the time by the clocks of one peer.
@@ -182,9 +189,10 @@ impl TestCluster {
         self.act_as(id);
         self.starts = self.starts.wrapping_add(1);
         let mut config = ServiceConfig::new(PeerId(id), Hex([self.starts; 16]), 3);
-        config.manages_voters = self.manages_voters;
-        config.lease_ms = self.lease_ms.get(&id).copied().unwrap_or(config.lease_ms);
-        config.raft.compact_entries = self.compact_entries.unwrap_or(config.raft.compact_entries);
+        config.manages_voters = self.settings.manages_voters;
+        config.lease_ms = self.settings.lease_ms.get(&id).copied().unwrap_or(config.lease_ms);
+        config.raft.compact_entries =
+            self.settings.compact_entries.unwrap_or(config.raft.compact_entries);
         config.raft.keep_entries = config.raft.keep_entries.min(config.raft.compact_entries / 2);
         let mut log = DirLog::open(self.dirs[&id].clone(), fixture::genesis().cluster_id, id);
         let has_log = log.exists();
@@ -281,7 +289,9 @@ impl TestCluster {
             self.act_as(leader);
             let now = self.now_of(leader);
             let service = self.services.get_mut(&leader);
-            if let Some(service) = service.filter(|service| !service.eviction.is_reported(disk)) {
+            if let Some(service) =
+                service.filter(|service| !service.leadership.eviction.is_reported(disk))
+            {
                 service.record_probe(disk, probe, now).unwrap();
                 self.collect(leader);
             }
@@ -330,11 +340,11 @@ impl TestCluster {
     }
 
     fn claim(&mut self, id: u64, claim: Claim<shoal_state::TieBreaker>) {
-        if self.claims_lost.contains(&id) {
+        if self.tie_breaker.claims_lost.contains(&id) {
             return;
         }
-        let winner = *self.winners.entry(claim.generation).or_insert(id);
-        if !self.answers_lost.contains(&id) {
+        let winner = *self.tie_breaker.winners.entry(claim.generation).or_insert(id);
+        if !self.tie_breaker.answers_lost.contains(&id) {
             let now = self.now_of(id);
             self.services.get_mut(&id).unwrap().record_claim(claim, PeerId(winner), now);
         }

@@ -194,7 +194,7 @@ fn set_zones(cluster: &mut TestCluster, zones: &[&str]) {
 fn a_silent_zone_is_excluded_before_its_leases_end() {
     let excludes = |mutant, zones: &[&str]| {
         let mut cluster = TestCluster::new(1, 3);
-        cluster.manages_voters = true;
+        cluster.settings.manages_voters = true;
         cluster.stop(1);
         cluster.start(1);
         cluster.run_ms(4 * SETTLED_MS);

@@ -75,7 +75,7 @@ fn a_lease_head_is_waited_for_although_its_policy_changed() {
 #[test]
 fn a_new_leader_waits_out_its_predecessors_longer_leases() {
     let mut cluster = TestCluster::new(1, 4);
-    cluster.lease_ms.insert(1, 20_000);
+    cluster.settings.lease_ms.insert(1, 20_000);
     cluster.stop(1);
     cluster.start(1);
     cluster.run_ms(3_000);

@@ -16,7 +16,7 @@ pub fn set_drive(firmware: &str) -> Command {
 
 fn upgrade(cluster: &mut TestCluster, peer: u64) {
     cluster.stop(peer);
-    cluster.levels.insert(peer, TRIAL);
+    cluster.settings.levels.insert(peer, TRIAL);
     cluster.start(peer);
     cluster.run_ms(5_000);
 }

@@ -45,7 +45,7 @@ impl Rollout {
     fn new(seed: u64) -> Self {
         let mut cluster = TestCluster::new(seed, PEERS);
         (2..=VOTERS).for_each(|peer| cluster.add_voter(peer));
-        cluster.compact_entries = Some(8);
+        cluster.settings.compact_entries = Some(8);
         cluster.loss = cluster.random.below(5);
         cluster.delay_ms = cluster.random.below(100);
         let no_raise_until_ms = cluster.now_ms + cluster.random.below(STEPS * STEP_MS / 2);
@@ -69,11 +69,11 @@ impl Rollout {
     /// Stops a peer, and installs the version with this highest level.
     fn install(&mut self, peer: u64, level: u32) {
         self.stop(peer);
-        self.cluster.levels.insert(peer, level);
+        self.cluster.settings.levels.insert(peer, level);
     }
 
     fn is_upgraded(&self, peer: u64) -> bool {
-        self.cluster.levels.get(&peer) == Some(&TRIAL)
+        self.cluster.settings.levels.get(&peer) == Some(&TRIAL)
     }
 
     /// An attempt to raise the level that has no answer may still be committed.

@@ -24,7 +24,7 @@ impl TestCluster {
     /// Returns two voters in an open generation.
     fn pair(seed: u64, breaker: TieBreaker, leader: u64) -> Self {
         let mut cluster = Self::new(seed, 2);
-        cluster.manages_voters = true;
+        cluster.settings.manages_voters = true;
         cluster.restart(1);
         cluster.restart(2);
         cluster.ok(1, Command::SetTieBreaker { breaker: Some(breaker), expected: 0 });
@@ -43,8 +43,8 @@ impl TestCluster {
 
     fn restore_links(&mut self) {
         self.isolated.clear();
-        self.claims_lost.clear();
-        self.answers_lost.clear();
+        self.tie_breaker.claims_lost.clear();
+        self.tie_breaker.answers_lost.clear();
     }
 
     fn await_pair(&mut self) {
@@ -52,7 +52,9 @@ impl TestCluster {
             let is_ready = |service: &Service| {
                 let state = service.node().and_then(|node| node.state());
                 let generation = state.and_then(|state| Some(state.tie_break()?.generation));
-                generation.is_some_and(|it| it.is_open && !cluster.winners.contains_key(&it.number))
+                generation.is_some_and(|it| {
+                    it.is_open && !cluster.tie_breaker.winners.contains_key(&it.number)
+                })
             };
             cluster.services.values().all(is_ready)
         });
@@ -114,13 +116,13 @@ fn a_stale_voter_does_not_continue() {
 fn a_voter_whose_disk_is_ahead_of_its_log_does_not_continue() {
     let mut cluster = TestCluster::pair(9, storage(), 1);
     cluster.isolated = vec![2];
-    cluster.claims_lost = vec![2];
+    cluster.tie_breaker.claims_lost = vec![2];
     cluster.await_alone(1);
     // Peer 2 now looks like a voter that was restored to a generation which it had won.
     let newer = cluster.state(1).clone();
     cluster.services.get_mut(&2).unwrap().record_disk_state(DiskId(2), Some(&newer));
-    cluster.winners.values_mut().for_each(|winner| *winner = 2);
-    cluster.claims_lost.clear();
+    cluster.tie_breaker.winners.values_mut().for_each(|winner| *winner = 2);
+    cluster.tie_breaker.claims_lost.clear();
     cluster.run_ms(20_000);
     assert!(!cluster.is_alone(2));
 }
@@ -144,14 +146,14 @@ fn after_both_have_stopped_either_starts_alone() {
 fn take_head_from_loser() {
     let mut cluster = TestCluster::pair(3, storage(), 1);
     for id in [1, 2] {
-        cluster.lease_ms.insert(id, 20_000);
+        cluster.settings.lease_ms.insert(id, 20_000);
         cluster.restart(id);
     }
     cluster.run_ms(25_000);
     let generation = cluster.attach(1, None);
     cluster.take(1, generation).unwrap();
     cluster.isolated = vec![1];
-    cluster.claims_lost = vec![1];
+    cluster.tie_breaker.claims_lost = vec![1];
     cluster.await_alone(2);
     let generation = cluster.attach(2, Some(generation));
     while cluster.take(2, generation).is_err() {
@@ -176,12 +178,12 @@ fn a_winner_that_does_not_wait_is_detected() {
 fn a_claim_without_an_answer_does_not_block_the_other_voter_later() {
     let mut cluster = TestCluster::pair(4, storage(), 1);
     cluster.isolated = vec![1];
-    cluster.answers_lost = vec![1];
-    cluster.claims_lost = vec![2];
+    cluster.tie_breaker.answers_lost = vec![1];
+    cluster.tie_breaker.claims_lost = vec![2];
     cluster.run_ms(10_000);
-    assert_eq!((cluster.leader(), cluster.winners.len()), (None, 1));
+    assert_eq!((cluster.leader(), cluster.tie_breaker.winners.len()), (None, 1));
     cluster.isolated = vec![];
-    cluster.claims_lost = vec![];
+    cluster.tie_breaker.claims_lost = vec![];
     cluster.await_pair();
     cluster.stop(1);
     cluster.await_alone(2);
@@ -255,7 +257,7 @@ fn a_third_peer_ends_the_tie_breaks_and_without_a_tie_breaker_one_votes() {
     cluster.run_until("three voters", |cluster| cluster.state(1).voters().voters.len() == 3);
     cluster.isolated = vec![1, 2];
     cluster.run_ms(20_000);
-    assert_eq!((cluster.leader(), cluster.winners.len()), (None, 0));
+    assert_eq!((cluster.leader(), cluster.tie_breaker.winners.len()), (None, 0));
 }
 
 #[test]
@@ -270,8 +272,8 @@ fn random_faults_lose_no_change() {
             match cluster.random.below(8) {
                 0 => cluster.restart(id),
                 1 | 2 => cluster.isolated = vec![id],
-                3 => cluster.claims_lost = vec![id],
-                4 => cluster.answers_lost = vec![id],
+                3 => cluster.tie_breaker.claims_lost = vec![id],
+                4 => cluster.tie_breaker.answers_lost = vec![id],
                 _ => cluster.restore_links(),
             }
             for id in [1, 2] {
@@ -286,7 +288,7 @@ fn random_faults_lose_no_change() {
         cluster.loss = 0;
         cluster.run_ms(15_000);
         cluster.compare();
-        assert!(!cluster.winners.is_empty(), "seed {seed} has no claim");
+        assert!(!cluster.tie_breaker.winners.is_empty(), "seed {seed} has no claim");
         for (id, message) in proposals {
             let is_done = cluster.proposed.get(&id).is_some_and(Result::is_ok);
             assert!(!is_done || cluster.has_event(1, &message), "seed {seed} lost {message}");

@@ -140,7 +140,7 @@ fn this_version_does_not_run_an_unfinished_recovery_of_the_first_release() {
     let recovered = state.recover_from(PeerId(1), fixture::key(77), 0);
     let mut log = DirLog::open(cluster.dirs[&1].clone(), recovered.cluster_id(), 1);
     bootstrap_recovered(&mut log, &recovered, term).unwrap();
-    cluster.levels.clear();
+    cluster.settings.levels.clear();
     assert!(matches!(cluster.try_start(1), Err(Fatal::UnfinishedRecovery)));
 }
 
@@ -205,7 +205,7 @@ fn a_returning_disk_does_not_depose_the_only_voter() {
 fn lost_voters_that_return_as_a_majority_step_down() {
     for seed in 4..10 {
         let mut cluster = lost_two_of_three(seed);
-        cluster.manages_voters = true;
+        cluster.settings.manages_voters = true;
         recover(&mut cluster, 3);
         cluster.run_until("the follower follows", all_recovered);
         cluster.start(1);

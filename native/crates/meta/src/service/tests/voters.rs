@@ -11,7 +11,7 @@ use crate::service::{Output, ServiceMessage};
 
 pub fn managed_cluster(seed: u64, peers: u64) -> TestCluster {
     let mut cluster = TestCluster::new(seed, peers);
-    cluster.manages_voters = true;
+    cluster.settings.manages_voters = true;
     cluster.stop(1);
     (1..=peers).for_each(|peer| cluster.start(peer));
     cluster

@@ -1,0 +1,316 @@
+//! The duties that a peer has only while it leads: it appends proposals, grants leases, evicts disks and
+//! manages the voters. [`Leadership`] owns their state, and resets it when a term begins or ends.
+//! `MetaService` passes it the requests that are addressed to the leader, and it redirects them on other peers.
+
+use shoal_engine::insync::Probe;
+use shoal_state::hex::{ProcessNonce, ProposalId};
+use shoal_state::{ClusterState, Command, HeadOwner, Proposal, Rejection, TakeBasis};
+use shoal_tiebreak::Generation;
+use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
+
+use crate::log_store::LogStore;
+use crate::raft::{Fatal, NotProposed};
+use crate::service::clock::ClusterClock;
+use crate::service::context::Context;
+use crate::service::eviction::{Decision, Eviction};
+use crate::service::leader::Leader;
+use crate::service::leases::SessionTable;
+use crate::service::proposals::Proposals;
+use crate::service::recovery::InventoryWait;
+use crate::service::voters::VoterTracker;
+use crate::service::{ProposeRefused, ReportKind, ServiceMessage};
+
+/// The parts that every peer has, and with which the leader appends a proposal or refuses its own.
+pub struct OwnPeer<'a, S> {
+    pub cx: &'a mut Context<S>,
+    pub clock: &'a mut ClusterClock,
+    pub proposals: &'a mut Proposals,
+}
+
+/// A peer's request for the head of a volume (rule 11).
+pub struct HeadRequest {
+    pub id: ProposalId,
+    pub volume: VolumeId,
+    pub process: ProcessNonce,
+    pub generation: u64,
+    pub expected: HeadEpoch,
+}
+
+/// What this peer knows and decides as the leader.
+#[derive(Debug, Default)]
+pub struct Leadership {
+    pub sessions: SessionTable,
+    pub eviction: Eviction,
+    voters: VoterTracker,
+    inventory: InventoryWait,
+}
+
+impl Leadership {
+    /// Begins a term of leadership, or ends one if `term` is `None`. A new leader must wait out the
+    /// leases of its predecessors.
+    pub fn on_role_change(&mut self, term: Option<u64>, now_ms: u64, served_since_ms: u64) {
+        self.sessions.reset(term, now_ms, served_since_ms);
+        self.eviction.on_role_change();
+    }
+
+    /// Learns the length of the earlier leaders' leases, as soon as the state has all of their commits.
+    pub fn inherit_leases<S: LogStore>(&mut self, cx: &mut Context<S>) {
+        if let Some(leader) = Leader::of(cx, &mut self.sessions) {
+            leader.sessions.inherit(leader.state.longest_lease_ms(), leader.config.lease_ms);
+        }
+    }
+
+    /// Records that proposal `id` has an outcome.
+    pub fn on_finished(&mut self, id: ProposalId) {
+        self.sessions.end_takeover(id);
+        self.eviction.on_applied(id);
+    }
+
+    /// Advances the cluster time.
+    pub fn tick_clock<S: LogStore>(&mut self, own: &mut OwnPeer<'_, S>) -> Result<(), Fatal> {
+        if let Some(mut leader) = Leader::of(own.cx, &mut self.sessions) {
+            own.clock.tick(&mut leader);
+        }
+        self.append_decisions(own)
+    }
+
+    /// See [`Leader::adjust_lease_bound`].
+    pub fn tick_lease_bound<S: LogStore>(&mut self, own: &mut OwnPeer<'_, S>) -> Result<(), Fatal> {
+        if let Some(mut leader) = Leader::of(own.cx, &mut self.sessions) {
+            leader.adjust_lease_bound();
+        }
+        self.append_decisions(own)
+    }
+
+    /// Decides on the disks, the links, the inventory of a recovery and the voters.
+    pub fn tick_members<S: LogStore>(&mut self, own: &mut OwnPeer<'_, S>) -> Result<(), Fatal> {
+        self.evaluate_reports(own)?;
+        self.retry_deferred(own)?;
+        if let Some(mut leader) = Leader::of(own.cx, &mut self.sessions) {
+            self.eviction.tick(&mut leader);
+            self.inventory.tick(&mut leader);
+            self.append_decisions(own)?;
+        }
+        self.voters.tick(own.cx, &self.sessions, own.clock)
+    }
+
+    /// See [`VoterTracker::continue_change`].
+    pub fn continue_voter_change<S: LogStore>(
+        &mut self,
+        cx: &mut Context<S>,
+        clock: &ClusterClock,
+    ) -> Result<bool, Fatal> {
+        self.voters.continue_change(cx, &self.sessions, clock)
+    }
+
+    /// Handles the report of a peer that cannot use a disk.
+    pub fn on_report<S: LogStore>(
+        &mut self,
+        own: &mut OwnPeer<'_, S>,
+        report @ (_, _, kind): (PeerId, DiskId, ReportKind),
+    ) -> Result<(), Fatal> {
+        self.eviction.record_report(own.cx.state(), report, own.cx.now_ms());
+        if kind == ReportKind::StoreSlow { Ok(()) } else { self.evaluate_reports(own) }
+    }
+
+    /// Handles the result of a probe, which arrived at `at_ms`.
+    pub fn on_probe<S: LogStore>(
+        &mut self,
+        own: &mut OwnPeer<'_, S>,
+        disk: DiskId,
+        probe: Probe,
+        at_ms: u64,
+    ) -> Result<(), Fatal> {
+        if self.eviction.record_probe(disk, probe, at_ms) {
+            self.evaluate_reports(own)?;
+            self.retry_deferred(own)?;
+        }
+        Ok(())
+    }
+
+    /// Handles the message of a voter that has lost its log.
+    pub fn on_lost_log<S: LogStore>(
+        &mut self,
+        own: &mut OwnPeer<'_, S>,
+        from: PeerId,
+    ) -> Result<(), Fatal> {
+        if let Some(mut leader) = Leader::of(own.cx, &mut self.sessions) {
+            leader.record_lost_log(from);
+        }
+        self.append_decisions(own)
+    }
+
+    /// Handles a release. A new leader does not know the peer's current process yet, so it
+    /// recognizes a late release of an earlier process by the heads that the successor owns.
+    pub fn on_end_session(
+        &mut self,
+        state: Option<&ClusterState>,
+        from: PeerId,
+        process: ProcessNonce,
+    ) {
+        let is_successor = |owner: HeadOwner| owner.peer == from && owner.process != process;
+        let is_late = state.is_some_and(|state| {
+            state.volumes().values().any(|volume| volume.head.owner.is_some_and(is_successor))
+        });
+        if !is_late || self.sessions.has_renewed(from) {
+            self.sessions.release(from, process);
+        }
+    }
+
+    /// Passes a proposal through the checks of [`Leader`] and the guard against evictions, and appends it.
+    pub fn on_propose<S: LogStore>(
+        &mut self,
+        own: &mut OwnPeer<'_, S>,
+        from: PeerId,
+        mut proposal: Proposal,
+    ) -> Result<(), Fatal> {
+        let id = proposal.id;
+        let mut leader = Leader::of(own.cx, &mut self.sessions);
+        if leader.as_ref().is_some_and(|leader| leader.is_removed(from)) {
+            return Ok(());
+        }
+        if proposal.command.is_leader_only() {
+            self.refuse(own, from, id, ProposeRefused::LeaderOnly);
+            return Ok(());
+        }
+        let decision = match leader.as_ref().and_then(|leader| leader.check_liveness(&proposal)) {
+            Some(rejection) => Decision::Reply(Err(rejection)),
+            None => self.eviction.guard(leader.as_mut(), from, &mut proposal),
+        };
+        self.append_decisions(own)?;
+        match decision {
+            Decision::Proceed => self.append(own, from, proposal)?,
+            Decision::Defer => {}
+            Decision::Reply(outcome) => {
+                self.refuse(own, from, id, ProposeRefused::Rejected { outcome });
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles a request for a head, which is refused while the previous owner's lease may be valid.
+    pub fn on_take_head<S: LogStore>(
+        &mut self,
+        own: &mut OwnPeer<'_, S>,
+        peer: PeerId,
+        HeadRequest { id, volume, process, generation, expected }: HeadRequest,
+    ) -> Result<(), Fatal> {
+        let Some(leader) = Leader::of(own.cx, &mut self.sessions) else {
+            self.redirect(own, peer, id);
+            return Ok(());
+        };
+        if leader.is_removed(peer) {
+            return Ok(());
+        }
+        let basis = match leader.check_takeover(peer, volume) {
+            Ok(basis) => basis,
+            Err(rejection) => {
+                self.refuse(own, peer, id, ProposeRefused::Rejected { outcome: Err(rejection) });
+                return Ok(());
+            }
+        };
+        if basis == TakeBasis::LeaseOver {
+            let owner = leader.state.volumes()[&volume].head.owner;
+            leader.sessions.begin_takeover(id, owner.expect("a lease has an owner").peer);
+        }
+        let command = Command::TakeHead { volume, peer, process, generation, expected, basis };
+        self.append(own, peer, Proposal { id, time_ms: 0, command })
+    }
+
+    fn evaluate_reports<S: LogStore>(&mut self, own: &mut OwnPeer<'_, S>) -> Result<(), Fatal> {
+        self.eviction.expire_reports(own.cx.now_ms().saturating_sub(own.cx.config.report_age_ms));
+        if let Some(mut leader) = Leader::of(own.cx, &mut self.sessions) {
+            self.eviction.evaluate_reports(&mut leader);
+        }
+        self.append_decisions(own)
+    }
+
+    /// Re-evaluates the deferred proposals after a probe has finished or timed out.
+    fn retry_deferred<S: LogStore>(&mut self, own: &mut OwnPeer<'_, S>) -> Result<(), Fatal> {
+        let deferred = self.eviction.deferred();
+        deferred.into_iter().try_for_each(|(from, proposal)| self.on_propose(own, from, proposal))
+    }
+
+    /// Appends what the leader itself has decided to propose.
+    fn append_decisions<S: LogStore>(&mut self, own: &mut OwnPeer<'_, S>) -> Result<(), Fatal> {
+        let (peer, proposals) = (own.cx.config.peer, own.cx.outbox.take_proposals());
+        proposals.into_iter().try_for_each(|proposal| self.append(own, peer, proposal))
+    }
+
+    /// Sets the proposal's timestamp and appends it to the log.
+    fn append<S: LogStore>(
+        &mut self,
+        own: &mut OwnPeer<'_, S>,
+        from: PeerId,
+        mut proposal: Proposal,
+    ) -> Result<(), Fatal> {
+        let id = proposal.id;
+        let Some(leader) = Leader::of(own.cx, &mut self.sessions) else {
+            self.redirect(own, from, id);
+            return Ok(());
+        };
+        // The proposal was already applied, and the proposer finds its outcome in the log.
+        if leader.state.cached_outcome(id).is_some() {
+            self.sessions.end_takeover(id);
+            return Ok(());
+        }
+        if let Some(rejection) = leader.check_level(&proposal.command) {
+            self.refuse(own, from, id, ProposeRefused::Rejected { outcome: Err(rejection) });
+            return Ok(());
+        }
+        proposal.time_ms = own.clock.stamp(leader.state, leader.now);
+        let node = own.cx.replica.node.as_mut().expect("a leader has a node");
+        let begins_generation = matches!(proposal.command, Command::SetTieBreaker { .. });
+        if begins_generation && !Generation::may_begin(node.is_changing_voters()) {
+            self.refuse(own, from, id, ProposeRefused::Busy);
+            return Ok(());
+        }
+        match node.propose(&proposal)? {
+            Ok(()) if matches!(proposal.command, Command::StepTime { .. }) => {
+                own.clock.on_step_proposed(id);
+            }
+            Ok(()) => {}
+            Err(NotProposed::TooLarge { .. }) => {
+                self.refuse(own, from, id, ProposeRefused::TooLarge);
+            }
+            Err(_) => self.refuse(own, from, id, ProposeRefused::Busy),
+        }
+        Ok(())
+    }
+
+    fn redirect<S: LogStore>(&mut self, own: &mut OwnPeer<'_, S>, to: PeerId, id: ProposalId) {
+        let leader = own.cx.leader_number();
+        self.refuse(own, to, id, ProposeRefused::NotLeader { leader });
+    }
+
+    fn refuse<S: LogStore>(
+        &mut self,
+        own: &mut OwnPeer<'_, S>,
+        to: PeerId,
+        id: ProposalId,
+        why: ProposeRefused,
+    ) {
+        // The proposal is not in the log, so nothing may keep waiting for it to be applied.
+        self.sessions.end_takeover(id);
+        self.eviction.on_not_proposed(id);
+        if to != own.cx.config.peer {
+            own.cx.send(to, ServiceMessage::NotProposed { id, why });
+        } else if let Some(finished) = own.proposals.on_refused(own.cx, id, why) {
+            self.on_finished(finished);
+        }
+    }
+}
+
+/// Answers a message that needs the level `needed`, which this version lacks. If it is a proposal, the
+/// proposer receives an answer, and does not have to wait for its deadline.
+pub fn refuse_newer<S: LogStore>(cx: &mut Context<S>, from: PeerId, bytes: &[u8], needed: u32) {
+    let Some(id) = ServiceMessage::peek_proposal_id(bytes) else { return };
+    let why = match cx.state() {
+        Some(state) if cx.is_leader() => {
+            let outcome = Err(Rejection::Level { needed, level: state.level() });
+            ProposeRefused::Rejected { outcome }
+        }
+        _ => ProposeRefused::NotLeader { leader: cx.leader_number() },
+    };
+    cx.send(from, ServiceMessage::NotProposed { id, why });
+}
