@@ -180,6 +180,8 @@ async function cutPeers(leader: Name, cutOff: readonly Name[]): Promise<void> {
   await settle()
   for (const { socket } of clients) socket.close()
   await Promise.all(reading)
+  // The peer with fewer volumes would wait 3 s longer in the later tests.
+  for (const name of pair) (await probe(name, name)).socket.close()
 }
 
 test('a server that ignores If-None-Match is refused, and one that honours it is accepted', async () => {

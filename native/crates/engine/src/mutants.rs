@@ -429,6 +429,12 @@ pub enum Mutant {
     SilentZoneAwaited,
     /// A peer without a vote does not turn to the leader that asks for its links.
     AskingLeaderIgnored,
+    /// The worse of two voters claims as early as the better one.
+    VotersRaceUnranked,
+    /// A slow or lossy side is excluded although the others have less current data.
+    BetterSideExcluded,
+    /// The reports of an excluded peer evict a slow peer of the side that was kept.
+    ExcludedReportsCount,
     /// A gateway sends a write although its session is not fresh (rule G5).
     WriteWithoutPing,
     /// A session's freshness counts from the answer to a ping, not from its sending (rule G5).
@@ -482,7 +488,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 210] = [
+    pub const ALL: [Self; 213] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -688,6 +694,9 @@ impl Mutant {
         Self::PreferredZoneIgnored,
         Self::SilentZoneAwaited,
         Self::AskingLeaderIgnored,
+        Self::VotersRaceUnranked,
+        Self::BetterSideExcluded,
+        Self::ExcludedReportsCount,
         Self::LevelRaisedEarly,
         Self::LevelOfAbsentPeerTrusted,
         Self::CommandAboveLevel,

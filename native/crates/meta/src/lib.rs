@@ -9,6 +9,7 @@
 //! - [`raft`]: a wrapper around raft-rs that validates every incoming message.
 //! - [`follow`]: replication of the state to peers that are not Raft members.
 //! - [`log_delta`]: the signed form in which committed entries travel by gossip.
+//! - `ranking`: which side of a divided cluster is the better one.
 //! - [`voting`]: the choice of voters.
 //! - [`service`]: leases, eviction, proposal forwarding and linearizable reads.
 //!
@@ -25,6 +26,7 @@ pub mod log_delta;
 pub mod log_store;
 pub mod machine;
 pub mod raft;
+mod ranking;
 pub mod service;
 pub mod voting;
 

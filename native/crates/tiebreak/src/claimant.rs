@@ -18,9 +18,9 @@ const REPEAT_MS: u64 = 500;
 /// How soon a voter should try to continue alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Urgency {
-    /// It could serve all volumes that the other voter could.
+    /// Its side ranks at least as high as that of the other voter.
     Normal,
-    /// Only the other voter has current replicas of some data, and should win if it is running. Or it has
+    /// The side of the other voter ranks higher, and should win if it is running. Or that voter has
     /// stopped without a concession, so that this one is probably stopping too.
     Low,
 }

@@ -6,10 +6,11 @@ use shoal_state::codec::codec_struct;
 use shoal_state::{ClusterState, MemberState};
 use shoal_types::{PeerId, mutant};
 
-use super::eviction::{is_in_lost_zone, zone_of};
+use super::eviction::is_in_lost_zone;
 use super::voters::successor;
 use crate::log_store::LogStore;
 use crate::raft::{Fatal, RaftNode};
+use crate::ranking::zone_of;
 use crate::service::Output;
 use crate::service::context::Context;
 use crate::service::leases::SessionTable;

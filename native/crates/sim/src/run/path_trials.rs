@@ -249,12 +249,14 @@ fn is_writable_without(peers: &[u64], record: &PgRecord, cx: &Context) -> bool {
     record.count(kept) >= min_in_sync as usize
 }
 
-/// Returns the PGs that can be written, and the heads that run, without these peers.
-fn merit_without(peers: &[u64], cx: &Context) -> (usize, usize) {
+/// Returns the PGs that can be written, those that can be read, and the heads that run, without these peers.
+fn merit_without(peers: &[u64], cx: &Context) -> (usize, usize, usize) {
     let records = cx.committed.records.values();
     let owners = cx.committed.volumes.values().filter_map(|volume| volume.owner);
-    let writable = records.filter(|record| is_writable_without(peers, record, cx));
-    (writable.count(), owners.filter(|(peer, _)| !peers.contains(peer)).count())
+    let writable = records.clone().filter(|record| is_writable_without(peers, record, cx));
+    let is_kept = |disk| !peers.contains(&cx.plan.peer_of(disk));
+    let readable = records.filter(|record| record.is_served_by(is_kept));
+    (writable.count(), readable.count(), owners.filter(|(peer, _)| !peers.contains(peer)).count())
 }
 
 fn is_excluded(peer: u64, cx: &Context) -> bool {

@@ -13,12 +13,12 @@ use shoal_state::hex::ProposalId;
 use shoal_state::{Command, Exclusion, ExclusionCause, RemovalReason, Target};
 use shoal_types::{DiskId, MapEpoch, PeerId, mutant};
 
-use super::guard::needed_by_policy;
 use super::link_map::LinkMap;
 use super::reports::FailureReports;
-use super::sides::{Severed, choose_losers};
+use super::sides::{Severed, choose_losers, may_exclude};
 use super::store_checks::{Loss, StoreChecks};
 use super::zones::{is_in_lost_zone, is_zone_link_at_fault, sever_zones};
+use crate::ranking::needed_by_policy;
 use crate::service::leader::Leader;
 use crate::service::link_report::REPEAT_MS;
 use crate::service::{LinkReport, ServiceMessage};
@@ -152,7 +152,9 @@ impl Exclusions {
         stalls.retain(|(reporter, owner)| kept.contains(reporter) && kept.contains(owner));
         let with_bad_port =
             stalls.iter().find_map(|(_, owner)| self.bad_ports.get_key_value(owner));
-        if let Some((&peer, others)) = with_bad_port {
+        if let Some((&peer, others)) = with_bad_port
+            && may_exclude(leader.state, kept, &[peer].into())
+        {
             return vec![Exclusion {
                 peer,
                 cause: ExclusionCause::BadPort,
@@ -160,7 +162,9 @@ impl Exclusions {
             }];
         }
         let silent = self.in_silent_zones(leader, kept);
-        if stalls.iter().any(|(_, owner)| silent.contains(owner)) {
+        if stalls.iter().any(|(_, owner)| silent.contains(owner))
+            && may_exclude(leader.state, kept, &silent)
+        {
             let exclude = |peer: &PeerId| {
                 let others = kept.iter().copied().filter(|other| self.links.is_down(*peer, *other));
                 Exclusion {
@@ -243,4 +247,11 @@ impl Exclusions {
 
 fn is_excluded(leader: &Leader<'_>, peer: PeerId) -> bool {
     leader.state.faults().exclusion_of(peer).is_some()
+}
+
+/// Returns whether `reporter` is on a side that has lost against that of `owner`, which still holds a lease.
+/// Its reports would let a slow machine reverse that decision.
+pub fn has_lost_against(leader: &Leader<'_>, reporter: PeerId, owner: PeerId) -> bool {
+    mutant!(ExcludedReportsCount => return false);
+    is_excluded(leader, reporter) && !is_excluded(leader, owner) && !leader.is_expired(owner)
 }

@@ -12,6 +12,7 @@ use shoal_state::{
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId, mutant};
 
 use super::store_checks::{Loss, StoreChecks};
+use crate::ranking::needed_by_policy;
 use crate::service::leader::Leader;
 
 /// Within this time a live peer reports its failed disks, and a dead peer's session expires.
@@ -219,11 +220,6 @@ pub(super) fn losses_with(
         })
     };
     records.filter_map(loss).collect()
-}
-
-/// Requires as many replicas as a write needs.
-pub(super) fn needed_by_policy(state: &ClusterState) -> impl Fn(PolicyId) -> usize + '_ {
-    |policy| state.policies().get(&policy).map_or(1, |one| usize::from(one.min_in_sync).max(1))
 }
 
 /// Returns those of the `lost` PGs in which `target` is a disk that the operator marked out, and

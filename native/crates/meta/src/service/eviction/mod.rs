@@ -25,12 +25,12 @@ use shoal_engine::insync::{
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId};
 
 pub use self::guard::Decision;
+pub use self::zones::is_in_lost_zone;
 #[cfg(test)]
 pub use self::zones::sever_zones;
-pub use self::zones::{is_in_lost_zone, zone_of};
 
 use self::cut_off::CutOffRecorder;
-use self::exclusions::Exclusions;
+use self::exclusions::{Exclusions, has_lost_against};
 use self::guard::{Guard, losses_with};
 use self::reports::FailureReports;
 use self::session_expiry::{ExpiredPeers, mark_unresponsive_disk};
@@ -308,6 +308,10 @@ impl Eviction {
         };
         let mut cut_off: BTreeSet<PeerId> = isolated_reporter(&evidence).into_iter().collect();
         let mut counted = reports.clone();
+        // A refused probe proves a fault, whereas one that times out may have met a slow machine.
+        if evidence.probe != Probe::Refused {
+            counted.retain(|report| !has_lost_against(leader, report.reporter, owner));
+        }
         if matches!(evidence.probe, Probe::Unknown | Probe::Reached) {
             let is_lasting = evidence.reported_for_ms >= ISOLATION_TIMEOUT_MS;
             let exclusions = &self.exclusions;

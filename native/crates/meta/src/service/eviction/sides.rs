@@ -3,28 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_local::Sources;
 use shoal_state::ClusterState;
-use shoal_types::{DiskId, PeerId, mutant};
+use shoal_types::{PeerId, mutant};
 
-use super::guard::needed_by_policy;
-use super::zones::zone_of;
+use crate::ranking::Merit;
 
 /// The number of sides that are compared. Each comparison scans all PGs.
 const SIDES_MAX: usize = 16;
 
 /// For each peer with a severed link, the peers at the other ends.
 pub type Severed = BTreeMap<PeerId, BTreeSet<PeerId>>;
-
-/// What continues on one side. The criteria are compared in this order, and the greater merit wins.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Merit {
-    writable_pgs: usize,
-    /// The number of peers in the preferred zone.
-    preferred: usize,
-    heads: usize,
-    replicas: usize,
-}
 
 /// Returns the peers to exclude, so that no severed link remains among the others. Among equal sides,
 /// the one with the lowest ID is kept.
@@ -51,7 +39,7 @@ pub fn choose_losers(
         }
     }
     let merit = |losers: &BTreeSet<PeerId>| {
-        merit_of(state, |peer| is_usable(peer) && !losers.contains(&peer))
+        Merit::of(state, |peer| is_usable(peer) && !losers.contains(&peer))
     };
     mutant!(WorseSideKept => return choices.into_iter().min_by_key(merit));
     // `max_by_key` returns the last of equal elements.
@@ -72,21 +60,14 @@ fn losers_around<'a>(
     losers
 }
 
-fn merit_of(state: &ClusterState, is_kept: impl Fn(PeerId) -> bool) -> Merit {
-    let serves = |disk: DiskId| state.is_disk_available(disk) && is_kept(state.disks()[&disk].peer);
-    let owners = state.volumes().values().filter_map(|volume| volume.head.owner);
-    let heads = owners.filter(|owner| is_kept(owner.peer)).count();
-    let preferred_zone = state.maintenance().preferred_zone.as_deref();
-    mutant!(PreferredZoneIgnored => let preferred_zone = None);
-    let zones = state.peers().keys().filter(|peer| is_kept(**peer));
-    let zones = zones.filter_map(|peer| zone_of(state, *peer));
-    let preferred = zones.filter(|zone| Some(*zone) == preferred_zone).count();
-    let mut merit = Merit { writable_pgs: 0, preferred, heads, replicas: 0 };
-    let needed = needed_by_policy(state);
-    for record in state.tables().values().flat_map(|table| table.records()) {
-        let sources = Sources::of(record, serves, needed(record.pg.policy));
-        merit.writable_pgs += usize::from(sources.suffice(|_| true));
-        merit.replicas += sources.disks().count();
-    }
-    merit
+/// Returns whether the `kept` peers other than `losers` have at least as much current data as those. A
+/// sound link ranks below that, so a peer that is only slow or lossy does not yield to a worse side.
+pub fn may_exclude(
+    state: &ClusterState,
+    kept: &BTreeSet<PeerId>,
+    losers: &BTreeSet<PeerId>,
+) -> bool {
+    mutant!(BetterSideExcluded => return true);
+    let rest = Merit::of(state, |peer| kept.contains(&peer) && !losers.contains(&peer));
+    rest.data >= Merit::of(state, |peer| losers.contains(&peer)).data
 }

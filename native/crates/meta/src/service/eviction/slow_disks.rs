@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use shoal_state::{Command, MemberState, RemovalReason, Target};
 use shoal_types::DiskId;
 
-use super::guard::{losses_with, needed_by_policy};
+use super::guard::losses_with;
 use super::store_checks::StoreChecks;
+use crate::ranking::needed_by_policy;
 use crate::service::leader::Leader;
 
 /// The lifetime of a report. Owners repeat theirs four times per second.

@@ -7,11 +7,7 @@ use shoal_state::{ClusterState, MemberState};
 use shoal_types::{PeerId, mutant};
 
 use super::sides::Severed;
-
-pub fn zone_of(state: &ClusterState, peer: PeerId) -> Option<&str> {
-    let record = state.peers().get(&peer).filter(|record| !record.witness)?;
-    Some(record.domains.zone.as_str()).filter(|zone| !zone.is_empty())
-}
+use crate::ranking::zone_of;
 
 /// Returns whether `peer` is in a zone that has voters, all of which are down or satisfy `is_lost`.
 pub fn is_in_lost_zone(

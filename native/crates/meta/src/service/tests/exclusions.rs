@@ -2,11 +2,14 @@
 
 use shoal_engine::insync::Probe;
 use shoal_engine::mutants::{self, Mutant};
-use shoal_state::{Command, Domains, ExclusionCause, MemberState, level};
-use shoal_types::PeerId;
+use shoal_state::{
+    Command, Domains, ExclusionCause, MemberState, RemovalReason, Target, fixture, level,
+};
+use shoal_types::{DiskId, PeerId};
 
 use super::basics::{SETTLED_MS, in_sync, probed, report};
 use super::cluster::TestCluster;
+use super::pair::without_and_with;
 use crate::service::eviction::sever_zones;
 use crate::service::{LinkReport, ReportKind, ServiceMessage};
 
@@ -265,4 +268,42 @@ fn a_peer_that_cannot_reach_its_leader_turns_to_the_one_that_asks() {
     };
     assert_eq!(leader_of_4(None), Some(PeerId(2)));
     assert_eq!(leader_of_4(Some(Mutant::AskingLeaderIgnored)), Some(PeerId(1)));
+}
+
+#[test]
+fn a_bad_port_is_not_excluded_if_only_its_peer_has_current_data() {
+    let excludes = || {
+        let mut cluster = cluster_with_head(2, level::NEWEST);
+        let (policy, min_in_sync) = (fixture::POLICY, Some(1));
+        cluster.ok(1, Command::SetPolicy { policy, name: None, min_in_sync, reads: None });
+        for disk in [1, 2] {
+            let (target, reason) = (Target::Disk(DiskId(disk)), RemovalReason::Ordered);
+            cluster.ok(1, Command::PgRemove { target, reason, only: None });
+        }
+        [1, 2, 4].into_iter().for_each(|peer| set_links(&mut cluster, peer, &[], &[3]));
+        stall(&mut cluster, &[(2, 3)], 900);
+        !excluded(&cluster).is_empty()
+    };
+    assert_eq!(without_and_with(Mutant::BetterSideExcluded, excludes), [false, true]);
+}
+
+#[test]
+fn the_side_that_has_lost_does_not_evict_a_slow_peer_of_the_other() {
+    let evicts = || {
+        let mut cluster = cluster_with_head(3, level::NEWEST);
+        set_links(&mut cluster, 3, &[2], &[]);
+        stall(&mut cluster, &[(2, 3), (3, 2)], 6_000);
+        assert_eq!(excluded(&cluster), [(2, ExclusionCause::Partition)]);
+        // Peer 3 has just renewed its lease, and then answers nothing for most of it.
+        let until_ms = cluster.services[&3].lease_until_ms();
+        cluster.run_until("a renewal", |cluster| cluster.services[&3].lease_until_ms() > until_ms);
+        cluster.isolated.push(3);
+        let end_ms = cluster.now_ms + 3_000;
+        while cluster.now_ms < end_ms {
+            report(&mut cluster, 2, 3, ReportKind::Silent);
+            probed(&mut cluster, 3, Probe::Failed);
+        }
+        in_sync(&cluster, 3) < 4
+    };
+    assert_eq!(without_and_with(Mutant::ExcludedReportsCount, evicts), [false, true]);
 }

@@ -203,6 +203,31 @@ fn the_voter_with_the_current_replicas_wins() {
     }
 }
 
+/// Returns the result of `run` without the mutant, and with it.
+pub fn without_and_with<T>(mutant: Mutant, run: impl Fn() -> T) -> [T; 2] {
+    [None, Some(mutant)].map(|mutant| {
+        mutants::enable(mutant);
+        let result = run();
+        mutants::enable(None);
+        result
+    })
+}
+
+#[test]
+fn the_voter_with_the_clients_wins() {
+    let busy_one_wins = |busy: u64| {
+        let mut cluster = TestCluster::pair(5, storage(), 1);
+        let generation = cluster.attach(busy, None);
+        cluster.take(busy, generation).unwrap();
+        cluster.compare();
+        cluster.isolated = vec![1];
+        cluster.run_until("a winner", |cluster| cluster.is_alone(1) || cluster.is_alone(2));
+        cluster.is_alone(busy)
+    };
+    let always = || busy_one_wins(1) && busy_one_wins(2);
+    assert_eq!(without_and_with(Mutant::VotersRaceUnranked, always), [true, false]);
+}
+
 #[test]
 fn a_voter_that_shuts_down_hands_over_without_the_operator() {
     for leader in [1, 2] {

@@ -2,14 +2,13 @@
 //! (`docs/internals/tie-breaker.md`). The crate `shoal-tiebreak` decides. This module reads the log for it,
 //! passes its claims to the runtime, and begins the generations.
 
-use shoal_state::{
-    ClusterState, Command, ConfChange, PgTable, Proposal, Severity, TieBreak, TieBreaker,
-};
+use shoal_state::{ClusterState, Command, ConfChange, Proposal, Severity, TieBreak, TieBreaker};
 use shoal_tiebreak::{Claim, Claimant, Unapplied, Urgency, Verdict, required_claims};
-use shoal_types::{DiskId, PeerId};
+use shoal_types::{PeerId, mutant};
 
 use crate::log_store::{LogEntry, LogStore, Payload};
 use crate::raft::Fatal;
+use crate::ranking::{Merit, side_of};
 use crate::service::context::Context;
 use crate::service::proposals::Pending;
 use crate::service::{MetaService, Now, Output};
@@ -209,13 +208,12 @@ fn claims_of<S: LogStore>(
     Some((state.voters().other_of_two(own)?, claims))
 }
 
+/// The worse side claims later, so that the better one wins if it is running.
 fn urgency(state: &ClusterState, own: PeerId, other: PeerId) -> Urgency {
-    let has_replica = |peer, in_sync: &[DiskId]| {
-        in_sync.iter().any(|disk| state.disks().get(disk).is_some_and(|disk| disk.peer == peer))
-    };
-    let mut pgs = state.tables().values().flat_map(PgTable::records);
-    let is_behind = pgs.any(|pg| has_replica(other, &pg.in_sync) && !has_replica(own, &pg.in_sync));
-    if is_behind || state.maintenance().left.contains_key(&other) {
+    let merit = |peer, rival| Merit::of(state, side_of(state, peer, rival));
+    let is_worse = merit(own, other) < merit(other, own);
+    mutant!(VotersRaceUnranked => let is_worse = false);
+    if is_worse || state.maintenance().left.contains_key(&other) {
         Urgency::Low
     } else {
         Urgency::Normal

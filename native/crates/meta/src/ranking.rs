@@ -1,0 +1,66 @@
+//! Ranks the sides of a cluster whose peers cannot all work together (`docs/internals/paths.md`, rule 8).
+//! Every decision on which side continues uses it: the leader's exclusions, the order in which two voters
+//! claim, and the return of a voter. It is a pure function of the cluster state.
+
+use shoal_local::Sources;
+use shoal_state::ClusterState;
+use shoal_types::{DiskId, PeerId, PolicyId, mutant};
+
+/// What continues on one side. The criteria are compared in this order, and the greater merit wins.
+#[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Merit {
+    pub data: CurrentData,
+    /// The number of peers in the preferred zone.
+    preferred: usize,
+    heads: usize,
+    replicas: usize,
+}
+
+/// The PGs that one side can serve alone.
+#[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CurrentData {
+    writable_pgs: usize,
+    readable_pgs: usize,
+}
+
+impl Merit {
+    /// Returns the merit of the peers that `is_kept` selects. It scans all PGs.
+    pub fn of(state: &ClusterState, is_kept: impl Fn(PeerId) -> bool) -> Self {
+        let serves =
+            |disk: DiskId| state.is_disk_available(disk) && is_kept(state.disks()[&disk].peer);
+        let owners = state.volumes().values().filter_map(|volume| volume.head.owner);
+        let heads = owners.filter(|owner| is_kept(owner.peer)).count();
+        let preferred_zone = state.maintenance().preferred_zone.as_deref();
+        mutant!(PreferredZoneIgnored => let preferred_zone = None);
+        let zones = state.peers().keys().filter(|peer| is_kept(**peer));
+        let zones = zones.filter_map(|peer| zone_of(state, *peer));
+        let preferred = zones.filter(|zone| Some(*zone) == preferred_zone).count();
+        let mut merit = Self { preferred, heads, ..Self::default() };
+        let needed = needed_by_policy(state);
+        for record in state.tables().values().flat_map(|table| table.records()) {
+            let sources = Sources::of(record, serves, needed(record.pg.policy));
+            merit.data.writable_pgs += usize::from(sources.suffice(|_| true));
+            merit.data.readable_pgs += usize::from(record.is_served_by(serves));
+            merit.replicas += sources.disks().count();
+        }
+        merit
+    }
+}
+
+/// Selects the peers that stay with `peer` when it loses contact with `other`. Those are its zone, unless
+/// it has none or shares it with `other`.
+pub fn side_of(state: &ClusterState, peer: PeerId, other: PeerId) -> impl Fn(PeerId) -> bool + '_ {
+    let zone = zone_of(state, peer).filter(|zone| Some(*zone) != zone_of(state, other));
+    move |one| one == peer || zone.is_some() && zone_of(state, one) == zone
+}
+
+/// Returns the zone of a peer. A witness is in none.
+pub fn zone_of(state: &ClusterState, peer: PeerId) -> Option<&str> {
+    let record = state.peers().get(&peer).filter(|record| !record.witness)?;
+    Some(record.domains.zone.as_str()).filter(|zone| !zone.is_empty())
+}
+
+/// Requires as many replicas as a write needs.
+pub fn needed_by_policy(state: &ClusterState) -> impl Fn(PolicyId) -> usize + '_ {
+    |policy| state.policies().get(&policy).map_or(1, |one| usize::from(one.min_in_sync).max(1))
+}
