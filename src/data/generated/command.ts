@@ -1776,6 +1776,14 @@ export type Command =
        */
       commands: BatchedCommands
     }
+  | {
+      /** Gives an identity to the history of a voter that continues alone. Only that voter may append it. */
+      type: 'begin_branch'
+      /** The voter that continues. */
+      peer: PeerId
+      /** The wall clock of `peer`, in ms since the Unix epoch. It only orders rival branches. */
+      wall_ms: number
+    }
 
 /** A compare-and-set of one document. */
 export type DocumentWrite = {

@@ -66,6 +66,16 @@ voters('two independent recoveries are an error, with advice', () => {
   )
 })
 
+voters('two voters that have both continued get the same finding and the same advice', () => {
+  const rival = { peer: 2, gives_way: false }
+  const [recovered] = of(state => Object.assign(state, { rival }))
+  const found = of(state => Object.assign(state, { rival, other_only_voter: 2 }))
+  assert.equal(
+    found.map(one => [one.code, one.next]),
+    [['continued_twice', recovered!.next]],
+  )
+})
+
 voters('a removed peer gets advice to rejoin, and to confirm an unconfirmed removal first', () => {
   const cutOff = (removed: boolean) => {
     const state = { ...threePeers(), reachable: false, removed }

@@ -429,6 +429,8 @@ pub enum Mutant {
     SilentZoneAwaited,
     /// A peer without a vote does not turn to the leader that asks for its links.
     AskingLeaderIgnored,
+    /// A voter that continues alone begins no branch.
+    ContinuationWithoutBranch,
     /// The worse of two voters claims as early as the better one.
     VotersRaceUnranked,
     /// A slow or lossy side is excluded although the others have less current data.
@@ -694,6 +696,7 @@ impl Mutant {
         Self::PreferredZoneIgnored,
         Self::SilentZoneAwaited,
         Self::AskingLeaderIgnored,
+        Self::ContinuationWithoutBranch,
         Self::VotersRaceUnranked,
         Self::BetterSideExcluded,
         Self::ExcludedReportsCount,

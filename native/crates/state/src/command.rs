@@ -1535,6 +1535,14 @@ commands! {
         /// a document.
         commands: super::BatchedCommands,
     } => BatchHandler(cluster).apply(commands);
+
+    /// Gives an identity to the history of a voter that continues alone. Only that voter may append it.
+    610 since 3 => BeginBranch {
+        /// The voter that continues.
+        peer: PeerId,
+        /// The wall clock of `peer`, in ms since the Unix epoch. It only orders rival branches.
+        wall_ms: u64,
+    } => cluster.maintenance.continuations.begin(*peer, *wall_ms);
 }
 
 impl Command {
@@ -1581,6 +1589,7 @@ impl Command {
             Self::TakeHead { .. }
                 | Self::PgRemove { .. }
                 | Self::NeverVote { .. }
+                | Self::BeginBranch { .. }
                 | Self::SetCutOff { .. }
                 | Self::SetExclusions { .. }
                 | Self::SetLongestLease { .. }

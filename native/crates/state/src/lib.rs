@@ -94,7 +94,7 @@ pub use records::peer::{Address, AddressRole, Domains, MemberState, NewPeer, Pee
 pub use records::pg::PgTable;
 pub use records::placement::{ClassRule, FACTOR_ONE, Localize, MoveRates, Movement, Rules};
 pub use records::policy::{FailureDomain, NewPolicy, Policy, ReadMode, Redundancy};
-pub use records::recovery::history::Branch;
+pub use records::recovery::history::{Branch, Continuations};
 pub use records::recovery::inventory::RecoveryInventory;
 pub use records::recovery::restore::RestoreProgress;
 pub use records::recovery::review::{NewerState, RecoveryBase, RecoveryReview};

@@ -170,7 +170,7 @@ impl<'a> Needs<'a> {
             | StartRestoreInPlace { .. } | WriteDocuments { .. } | AdoptDisk { .. } | SetExclusions { .. } | ShrinkVolume { .. }
             | RenewApiToken { .. } | AnnounceAuthority { .. } | HoldNextAuthority { .. } | SwitchAuthority { .. }
             | WithdrawAuthority { .. } | ChangeGrants { .. } | SetVolumeCache { .. } | SetPolicyCache { .. }
-            | SetPreferredZone { .. } | SetTieBreaker { .. } | ConcedeTieBreak { .. } | Batch { .. } => Self::Trust,
+            | SetPreferredZone { .. } | SetTieBreaker { .. } | ConcedeTieBreak { .. } | BeginBranch { .. } | Batch { .. } => Self::Trust,
         }
     }
 }

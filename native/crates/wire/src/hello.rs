@@ -21,7 +21,7 @@
 //!     59    8  disk, volume, peer, or 0        38       credential, then extension as left
 //!     67    8  process nonce
 //!     75    2  bytes of extension
-//!     77       extension: 8 branch, if any
+//!     77       extension: 8 branch and 64 continuations, if any
 //! ```
 
 mod negotiate;
@@ -53,6 +53,17 @@ const LAYOUT: u8 = 1;
 /// The maximum size of an extension or a credential, in bytes.
 const VARIABLE_BYTES_MAX: usize = 1024;
 const BRANCH_BYTES: usize = 8;
+/// A continuation has its sequence number above this bit.
+const SEQUENCE_SHIFT: u32 = 48;
+
+/// The latest branches that began when one of two voters continued alone, oldest first and padded with zeros.
+pub type Continuations = [u64; 8];
+
+/// Returns the first branch of `own` in whose place `other` has a different one.
+pub fn find_rival(own: &Continuations, other: &Continuations) -> Option<u64> {
+    let are_rivals = |a: u64, b: u64| a != b && a >> SEQUENCE_SHIFT == b >> SEQUENCE_SHIFT;
+    own.iter().copied().find(|own| other.iter().any(|other| are_rivals(*own, *other)))
+}
 
 /// A cluster's ID, chosen at random when the cluster is created.
 pub type ClusterId = [u8; 16];
@@ -166,6 +177,8 @@ pub struct Hello {
     /// The ID of the cluster recovery that began the incarnation; 0 if there was none or it is
     /// unknown.
     pub branch: u64,
+    /// The continuations in the sender's history, from protocol 5 on.
+    pub continuations: Continuations,
 }
 
 impl Hello {
@@ -185,12 +198,15 @@ impl Hello {
         out.put_u8(purpose);
         out.put_u64(object);
         out.put_u64(self.nonce);
-        if self.branch == 0 {
-            out.put_u16(0);
-        } else {
-            out.put_u16(BRANCH_BYTES as u16);
-            out.put_u64(self.branch);
+        let mut extension = Vec::new();
+        if self.continuations != Continuations::default() {
+            extension.push(self.branch);
+            extension.extend(self.continuations);
+        } else if self.branch != 0 {
+            extension.push(self.branch);
         }
+        out.put_u16((extension.len() * BRANCH_BYTES) as u16);
+        extension.into_iter().for_each(|branch| out.put_u64(branch));
         out
     }
 
@@ -212,14 +228,19 @@ impl Hello {
             purpose: Purpose::from_number(reader.u8()?, reader.u64()?)?,
             nonce: reader.u64()?,
             branch: 0,
+            continuations: Continuations::default(),
         };
         if hello.protocol_lowest > hello.protocol_highest {
             let value = hello.protocol_lowest.into();
             return Err(Malformed::Value { field: "lowest protocol", value });
         }
-        // Extension bytes after the branch belong to later versions.
-        if let Some(branch) = read_variable(&mut reader, "extension")?.first_chunk() {
+        // Further bytes of the extension belong to later versions.
+        let (words, _) = read_variable(&mut reader, "extension")?.as_chunks::<BRANCH_BYTES>();
+        if let Some((branch, rest)) = words.split_first() {
             hello.branch = u64::from_le_bytes(*branch);
+            if let Some(continuations) = rest.first_chunk() {
+                hello.continuations = continuations.map(u64::from_le_bytes);
+            }
         }
         reader.finish()?;
         Ok(hello)

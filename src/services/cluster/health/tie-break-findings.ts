@@ -15,6 +15,8 @@ const repair =
 
 /** Returns the findings that follow from the cluster state. */
 export function tieBreakFindings(state: ClusterState): Finding[] {
+  // A split with branches has a finding of its own. Below level 3, a continuation begins none.
+  if (state.rival) return []
   if (typeof state.other_only_voter === 'number')
     return [splitFinding(state, state.other_only_voter)]
   const diverged = state.peers.filter(peer => hasDiverged(state, peer.id))

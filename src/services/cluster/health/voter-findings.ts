@@ -21,10 +21,10 @@ export function voterFindings(
   const membership = membershipFinding(state, self, addresses)
   if (membership) return [membership]
   // This side stopped deliberately. The only open question is which side to recover.
-  if (state.rival?.gives_way) return doubleRecoveryFindings(state)
+  if (state.rival?.gives_way) return splitFindings(state)
   const moved = movedFindings(state, self, addresses)
   return [
-    ...doubleRecoveryFindings(state),
+    ...splitFindings(state),
     // After an address change the other peers are still running. Suggesting a recovery would create
     // a second cluster.
     ...(moved.length > 0 ? moved : leaderFindings(state, self, liveness)),
@@ -167,20 +167,22 @@ function unreachableLeaderFinding(state: ClusterState, leader: number, voter: nu
   }
 }
 
-/** Two sides of a partition were each recovered on the assumption that the other was lost. */
-function doubleRecoveryFindings(state: ClusterState): Finding[] {
+/** Each of two sides has continued on the assumption that the other was lost. */
+function splitFindings(state: ClusterState): Finding[] {
   if (!state.rival) return []
   const other = peerName(state, state.rival.peer)
+  const hasContinued = state.other_only_voter === state.rival.peer
+  const cause = hasContinued ? 'a voter has continued alone' : 'the cluster was recovered'
   const stopped = state.rival.gives_way
-    ? 'this side was recovered first and has stopped'
+    ? 'this side is the earlier one and has stopped'
     : `${other} has stopped`
   return [
     {
       health: 'error',
-      code: 'recovered_twice',
-      message: `the cluster was recovered twice, independently here and on ${other}; ${stopped}`,
+      ...(hasContinued ? { code: 'continued_twice' } : { code: 'recovered_twice' }),
+      message: `${cause} twice, independently here and on ${other}; ${stopped}`,
       next:
-        'choose the side whose data you want to keep, and run shoal cluster recover there again; the ' +
+        'choose the side whose data you want to keep, and run shoal cluster recover there; the ' +
         'other side then follows it, and its disks stay closed until you wipe them',
     },
   ]
@@ -241,7 +243,7 @@ function singleVoterFindings(state: ClusterState): Finding[] {
   if (eligible.length > 2) return []
   if (state.tie_break && eligible.length === 2) {
     const other = eligible.find(peer => !state.voters.includes(peer.id))?.name ?? 'the other peer'
-    const next = `${other} becomes a voter within seconds of being up; do not stop this voter before`
+    const next = `${other} becomes a voter once it is up and its replicas are in sync; do not stop this voter before`
     return [{ health: 'warn', code: 'single_voter', message: describeFaultTolerance(state), next }]
   }
   return [

@@ -1,12 +1,12 @@
 //! Lets one of two voters remove the other without a quorum (`docs/internals/tie-breaker.md`). The
 //! service decides whether that is safe.
 
-use shoal_state::ConfChange;
+use shoal_state::{ConfChange, Proposal};
 use shoal_types::PeerId;
 
 use super::node::{Fatal, RaftNode};
 use super::rebuild::library;
-use crate::log_store::{HardState, LogEntry, LogStore, Payload};
+use crate::log_store::{HardState, LogEntry, LogStore, Payload, ProposalBytes};
 
 impl<S: LogStore> RaftNode<S> {
     /// Returns the durable entries that are not applied yet.
@@ -16,16 +16,25 @@ impl<S: LogStore> RaftNode<S> {
         entries.expect("only applied entries are compacted")
     }
 
-    /// Commits the whole durable log, and after it the removal of `other`, whose index it returns. The
-    /// next tick elects this node, which then waits out the leases like any new leader.
+    /// Commits the whole durable log, and after it the removal of `other`, whose index it returns, and
+    /// `then`. The next tick elects this node, which then waits out the leases like any new leader.
     ///
-    /// The entry has a term of its own. No other peer can lead that term, because it would need this
+    /// The entries have a term of their own. No other peer can lead that term, because it would need this
     /// node's vote. What was not durable is dropped as in a crash, and was never acknowledged.
-    pub fn remove_other_voter(&mut self, other: PeerId) -> Result<u64, Fatal> {
+    pub fn remove_other_voter(
+        &mut self,
+        other: PeerId,
+        then: Option<Proposal>,
+    ) -> Result<u64, Fatal> {
         let (term, index) = (self.term() + 1, self.raw.store().last() + 1);
         let payload = Payload::Conf { change: ConfChange::Remove { peer: other } };
-        let hard_state = HardState { term, vote: self.config.peer.0, commit: index };
-        self.log.append(hard_state, &[LogEntry { index, term, payload }])?;
+        let mut entries = vec![LogEntry { index, term, payload }];
+        if let Some(proposal) = then {
+            let bytes = ProposalBytes(proposal.encode().expect("it is a small command").into());
+            entries.push(LogEntry { index: index + 1, term, payload: Payload::Proposal { bytes } });
+        }
+        let commit = index - 1 + entries.len() as u64;
+        self.log.append(HardState { term, vote: self.config.peer.0, commit }, &entries)?;
         let recovered = self.durable()?;
         self.raw = library(&self.config, &recovered, self.state())?;
         self.snapshots_sent.clear();

@@ -55,7 +55,7 @@ use self::proposals::{Pending, Proposals};
 use self::reads::{Purpose, Reads};
 use self::reconnect::LeaderWatch;
 use self::recovery::{Recovery, Survey};
-pub use self::recovery::{RecoveryBase, RivalRecovery, STORES_OPEN_LEASES};
+pub use self::recovery::{RecoveryBase, Rival, STORES_OPEN_LEASES};
 use self::restricted::{RestrictedClients, install_view};
 pub use self::schedule::TickSchedule;
 use self::schedule::Ticks;

@@ -77,9 +77,17 @@ impl Dialer {
     pub fn is_outdated(&self, dialled: &Established) -> bool {
         let own = self.trust.membership().map(|membership| membership.greeter);
         let agreed = dialled.greeting;
-        own.is_some_and(|own| {
-            agreed.incarnation < own.incarnation || agreed.protocol < own.protocol_lowest
-        })
+        self.predates_branch(dialled)
+            || own.is_some_and(|own| {
+                agreed.incarnation < own.incarnation || agreed.protocol < own.protocol_lowest
+            })
+    }
+
+    /// Returns whether the handshake began before this peer knew its present branch, as just after its start.
+    /// The other side may then be on a rival one, and was not refused.
+    pub fn predates_branch(&self, established: &Established) -> bool {
+        let own = self.trust.membership().map(|membership| membership.greeter);
+        own.is_some_and(|own| (own.branch, own.continuations) != established.branches)
     }
 
     /// Starts a dial. `done` is called exactly once, on the dialling thread, or on the caller's if

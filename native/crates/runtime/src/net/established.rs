@@ -4,17 +4,22 @@ use std::os::fd::OwnedFd;
 
 use bytes::Bytes;
 use shoal_wire::frame::{Frame, Kind};
-use shoal_wire::hello::Greeting;
+use shoal_wire::hello::{Continuations, Greeting};
 use shoal_wire::link::Link;
 use shoal_wire::stream::SendBuf;
 
 use super::paths::Origin;
+
+/// The branch of a recovery and the continuations, as a hello has them.
+pub type Branches = (u64, Continuations);
 
 /// A connection that has completed TLS and the hello, ready for `PeerConns::adopt`.
 pub struct Established {
     pub socket: OwnedFd,
     pub link: Link,
     pub greeting: Greeting,
+    /// What this side knew of its own history in the handshake.
+    pub branches: Branches,
     pub origin: Origin,
     /// Encrypted bytes that have not been sent yet.
     pub unsent: SendBuf,

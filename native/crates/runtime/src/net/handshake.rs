@@ -10,12 +10,12 @@ use std::time::Duration;
 use shoal_meta::codec::DecodeError;
 use shoal_wire::codec::CodecError;
 use shoal_wire::frame::{Frame, Header, Kind, Outgoing};
-use shoal_wire::hello::{Duplicate, Greeting, HelloRefusal, PROTOCOL_PATHS, Purpose};
+use shoal_wire::hello::{Duplicate, Greeter, Greeting, HelloRefusal, PROTOCOL_PATHS, Purpose};
 use shoal_wire::link::{Link, LinkError, LinkHandler, LinkStatus};
 use shoal_wire::stream::SendBuf;
 use shoal_wire::trust::Dial;
 
-use super::established::{EarlyFrame, Established};
+use super::established::{Branches, EarlyFrame, Established};
 use super::paths::Origin;
 use super::protocol_levels::outdated_by;
 use super::socket_options::{limit_unsent, set_options, shorten_timers};
@@ -89,6 +89,7 @@ pub struct Handshake {
     /// The address of the other side, which the socket no longer reports after a reset.
     source: IpAddr,
     pub link: Link,
+    branches: Branches,
     out: SendBuf,
     frames: VecDeque<EarlyFrame>,
 }
@@ -129,7 +130,7 @@ impl Handshake {
         let greeter = membership.greeter;
         let link = Link::dial(&trust.endpoint, dial, greeter, purpose, pool, now_ns());
         limit_unsent(&socket)?;
-        Self::new(socket, link)?.open(&mut |_| Err(HelloRefusal::NotServed))
+        Self::new(socket, link, &greeter)?.open(&mut |_| Err(HelloRefusal::NotServed))
     }
 
     /// Performs the server side of the handshake. `admit` decides whether a valid hello is
@@ -147,15 +148,16 @@ impl Handshake {
         let greeter = membership.greeter;
         let credential = membership.credential.clone();
         let link = Link::accept(&trust.endpoint, greeter, credential, pool, now_ns());
-        Self::new(socket, link)?.open(&mut admit)
+        Self::new(socket, link, &greeter)?.open(&mut admit)
     }
 
-    fn new(socket: TcpStream, link: Link) -> io::Result<Self> {
+    fn new(socket: TcpStream, link: Link, greeter: &Greeter) -> io::Result<Self> {
         set_options(&socket)?;
         socket.set_read_timeout(Some(IO_TIMEOUT))?;
         socket.set_write_timeout(Some(IO_TIMEOUT))?;
         let source = socket.peer_addr()?.ip();
-        Ok(Self { socket, source, link, out: SendBuf::new(), frames: VecDeque::new() })
+        let branches = (greeter.branch, greeter.continuations);
+        Ok(Self { socket, source, link, branches, out: SendBuf::new(), frames: VecDeque::new() })
     }
 
     fn open(mut self, admit: Admit<'_>) -> Result<Self, HandshakeError> {
@@ -273,12 +275,13 @@ impl Handshake {
             shorten_timers(&self.socket);
         }
         let origin = Origin::Accepted(self.source);
-        let Self { socket, link, out, frames, .. } = self;
+        let Self { socket, link, branches, out, frames, .. } = self;
         let early = frames.into();
         Ok(Established {
             socket: OwnedFd::from(socket),
             link,
             greeting,
+            branches,
             origin,
             unsent: out,
             early,

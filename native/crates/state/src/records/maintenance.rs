@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use shoal_types::{DiskId, PeerId};
 use ts_rs::TS;
 
+use crate::Continuations;
 use crate::codec::codec_struct;
 use crate::hex::ProcessNonce;
 
@@ -59,6 +60,8 @@ pub struct Maintenance {
     pub never_vote: BTreeSet<PeerId>,
     /// The zone that continues when the link between two equally able zones fails.
     pub preferred_zone: Option<String>,
+    /// The latest occasions on which one of two voters has continued alone.
+    pub continuations: Continuations,
 }
 
 impl Maintenance {
@@ -83,4 +86,5 @@ codec_struct!(Settings {
 });
 codec_struct!(Maintenance {
     settings, peers_down, disks_down, left, given_up, voted, never_vote, preferred_zone since 2,
+    continuations since 3,
 });

@@ -152,6 +152,7 @@ fn maintenance(view: &StateView) -> Maintenance {
         voted: &view.voters | &view.voted,
         never_vote: view.never_vote.clone(),
         preferred_zone: view.preferred_zone.clone(),
+        continuations: Default::default(),
     }
 }
 

@@ -46,6 +46,7 @@ pub fn every_command() -> Vec<Command> {
         cache_commands(),
         grant_commands(),
         vec![crate::batches::batch(cache_commands())],
+        vec![Command::BeginBranch { peer: PeerId(1), wall_ms: 3_000 }],
     ]
     .concat()
 }

@@ -28,6 +28,8 @@ pub struct Greeter {
     pub nonce: u64,
     /// See [`Hello::branch`].
     pub branch: u64,
+    /// See [`Hello::continuations`].
+    pub continuations: super::Continuations,
 }
 
 /// The outcome of a successful hello exchange.
@@ -61,6 +63,7 @@ impl Greeter {
             peer,
             nonce,
             branch: 0,
+            continuations: Default::default(),
         }
     }
 
@@ -77,7 +80,17 @@ impl Greeter {
             purpose,
             nonce: self.nonce,
             branch: self.branch,
+            continuations: self.continuations,
         }
+    }
+
+    /// Returns this side's branch if the sender of `hello` is on another. Two independent recoveries, or two
+    /// voters that have both continued alone, have assigned the same IDs and epochs to different things.
+    fn rival_branch(&self, hello: &Hello) -> Option<u64> {
+        if hello.branch != self.branch && hello.branch != 0 && self.branch != 0 {
+            return Some(self.branch);
+        }
+        super::find_rival(&self.continuations, &hello.continuations)
     }
 
     /// Returns the reply for an outcome of [`negotiate`]. A refusal omits the credential.
@@ -128,10 +141,11 @@ pub fn negotiate(
     if hello.purpose != Purpose::Join && hello.incarnation != own.incarnation && !catches_up {
         return Err(HelloRefusal::WrongIncarnation);
     }
-    // Two independent recoveries have assigned the same IDs and epochs to different things.
-    let diverged = hello.branch != own.branch && hello.branch != 0 && own.branch != 0;
-    if hello.purpose != Purpose::Join && hello.incarnation == own.incarnation && diverged {
-        return Err(HelloRefusal::OtherBranch { branch: own.branch });
+    if hello.purpose != Purpose::Join
+        && hello.incarnation == own.incarnation
+        && let Some(branch) = own.rival_branch(hello)
+    {
+        return Err(HelloRefusal::OtherBranch { branch });
     }
     // This check must follow the ones above: a removal does not apply to a peer that continues from
     // a later or different recovery.

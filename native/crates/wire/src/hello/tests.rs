@@ -20,6 +20,7 @@ fn hello(rng: &mut SeededRng) -> Hello {
         purpose: purposes[rng.below(4) as usize],
         nonce: rng.wide(),
         branch: rng.wide(),
+        continuations: Continuations::default(),
     }
 }
 
@@ -219,6 +220,23 @@ fn peers_of_independent_recoveries_refuse_each_other() {
         assert_eq!(outcome(of(1, 6), of(2, 6)), Ok(()));
         assert_eq!(outcome(of(1, 0), of(2, 6)), Ok(()), "branch 0 matches any branch");
     }
+}
+
+#[test]
+fn peers_refuse_each_other_if_their_continuations_differ_at_any_point() {
+    let branch = |sequence: u64, peer: u64| 1 << 63 | sequence << 48 | peer;
+    let of = |peer, winners: &[u64]| {
+        let at = |at: usize| winners.get(at).map_or(0, |winner| branch(at as u64, *winner));
+        Greeter { continuations: std::array::from_fn(at), ..greeter(peer) }
+    };
+    let outcome = |one: &[u64], two: &[u64]| {
+        let hello = Hello::decode(&of(1, one).hello(Purpose::Meta).encode()).expect("valid");
+        negotiate(&of(2, two), &hello, &PeerClass::Member(PeerId(1))).map(drop)
+    };
+    assert_eq!(outcome(&[], &[2]), Ok(()), "the loser returns");
+    assert_eq!(outcome(&[2, 1, 1], &[2]), Ok(()));
+    assert_eq!(outcome(&[2, 1], &[2, 2]), Err(HelloRefusal::OtherBranch { branch: branch(1, 2) }));
+    assert_eq!(outcome(&[1, 1, 1], &[2]), Err(HelloRefusal::OtherBranch { branch: branch(0, 2) }));
 }
 
 #[test]

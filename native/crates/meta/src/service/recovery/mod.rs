@@ -1,5 +1,5 @@
 //! Handles the aftermath of a cluster recovery: peers that return with an earlier incarnation, and
-//! independent recoveries that conflict (`docs/internals/formats/meta.md`, "Incarnations").
+//! branches that conflict (`docs/internals/formats/meta.md`, "Incarnations").
 
 mod inventory;
 mod survey;
@@ -20,7 +20,7 @@ pub struct Recovery {
     /// The highest incarnation known to exist. This peer neither votes nor serves while its state
     /// is older.
     superseded_by: u32,
-    rival: Option<RivalRecovery>,
+    rival: Option<Rival>,
 }
 
 impl Recovery {
@@ -34,13 +34,15 @@ impl Recovery {
     }
 }
 
-/// An independent recovery that started the same incarnation as this peer's.
+/// Another branch of this peer's incarnation: an independent recovery, or a voter that has continued alone too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RivalRecovery {
-    /// A peer that descends from the other recovery.
+pub struct Rival {
+    /// A peer of the other branch.
     pub peer: PeerId,
+    /// The identity of that branch.
+    pub branch: Branch,
     incarnation: u32,
-    /// Whether the other recovery is the later one, so that this peer has stopped.
+    /// Whether the other branch is the later one, so that this peer has stopped.
     pub has_stepped_down: bool,
 }
 
@@ -119,20 +121,25 @@ impl<S: LogStore> MetaService<S> {
         self.lease.invalidate();
     }
 
-    /// Reports that `peer` refused a connection because it descends from another recovery,
-    /// `branch`, of the same incarnation.
+    /// Reports that `peer` refused a connection because it is on another `branch` of the same
+    /// incarnation.
     ///
-    /// The later recovery continues. The earlier one stops without following the other, because the
-    /// operator must decide whose writes to keep. Another recovery on the chosen side does that,
+    /// The later branch continues. The earlier one stops without following the other, because the
+    /// operator must decide whose writes to keep. A recovery on the chosen side does that,
     /// and both sides then follow it.
     pub fn report_rival(&mut self, peer: PeerId, branch: Branch, now: Now) -> Result<(), Fatal> {
         self.cx.set_time(now);
-        let own = self.state().map(|state| (state.branch(), state.incarnation()));
-        let Some((own, incarnation)) = own.filter(|(own, _)| *own != branch) else {
-            return Ok(());
+        let Some(state) = self.state() else { return Ok(()) };
+        let own = if branch.is_continuation() {
+            state.maintenance().continuations.rival_of(branch)
+        } else {
+            Some(state.branch()).filter(|own| *own != branch)
         };
+        // This peer may have followed a recovery since it dialled.
+        let Some(own) = own else { return Ok(()) };
+        let incarnation = state.incarnation();
         self.recovery.rival =
-            Some(RivalRecovery { peer, incarnation, has_stepped_down: own < branch });
+            Some(Rival { peer, branch, incarnation, has_stepped_down: own < branch });
         if own < branch && !self.recovery.is_superseded(&self.cx) {
             self.step_down(incarnation + 1);
             self.cx.outbox.push(Output::SteppedDown);
@@ -140,10 +147,12 @@ impl<S: LogStore> MetaService<S> {
         self.settle()
     }
 
-    /// Returns the recovery that conflicts with the current incarnation, if one is known.
-    pub fn rival(&self) -> Option<RivalRecovery> {
+    /// Returns the branch that conflicts with this peer's, until a recovery or the removal of its peer.
+    pub fn rival(&self) -> Option<Rival> {
         let incarnation = self.state()?.incarnation();
-        self.recovery.rival.filter(|rival| rival.incarnation == incarnation)
+        self.recovery
+            .rival
+            .filter(|rival| rival.incarnation == incarnation && self.cx.is_member(rival.peer))
     }
 
     /// Stops leading if this peer is the only voter and a follower has applied more than it has

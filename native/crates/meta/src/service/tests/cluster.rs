@@ -8,8 +8,8 @@ use shoal_engine::insync::Probe;
 use shoal_state::hex::{Hex, ProposalId};
 use shoal_state::level;
 use shoal_state::{
-    Applied, ClusterState, Command, ConfChange, Genesis, Outcome, PgMembers, ReadMode, TableDelta,
-    Via, fixture,
+    Applied, Branch, ClusterState, Command, ConfChange, Genesis, Outcome, PgMembers, ReadMode,
+    TableDelta, Via, fixture,
 };
 use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, MapEpoch, PeerId, PolicyId, VolumeId};
@@ -232,22 +232,18 @@ impl TestCluster {
             }
             self.act_as(to);
             let now = self.now_of(to);
-            let sender_incarnation = self.services.get(&from).and_then(Service::state);
-            let (sender_incarnation, branch) = (
-                sender_incarnation.map(|s| s.incarnation()),
-                sender_incarnation.map(|s| s.branch()),
-            );
+            let state_of = |id| self.services.get(&id).and_then(Service::state);
+            let sender_incarnation = state_of(from).map(ClusterState::incarnation);
+            if let Some(branch) = state_of(to).zip(state_of(from)).and_then(rival_branch) {
+                let dialler = self.services.get_mut(&from).expect("the sender is running");
+                dialler.report_rival(PeerId(to), branch, now).unwrap();
+                self.collect(from);
+                continue;
+            }
             if let Some(service) = self.services.get_mut(&to) {
                 // As in the real handshake, an older incarnation may connect to a newer one, which
                 // can only reply.
                 let own = service.state().map(|s| s.incarnation());
-                let own_branch = service.state().map(|s| s.branch());
-                if own.is_some() && own == sender_incarnation && own_branch != branch {
-                    let dialler = self.services.get_mut(&from).expect("the sender is running");
-                    dialler.report_rival(PeerId(to), own_branch.expect("a state"), now).unwrap();
-                    self.collect(from);
-                    continue;
-                }
                 match sender_incarnation.cmp(&own) {
                     _ if own.is_none() || sender_incarnation.is_none() => {
                         service.receive(PeerId(from), &bytes, now).unwrap();
@@ -480,4 +476,16 @@ impl TestCluster {
         let states: Vec<_> = self.services.values().map(|s| s.state().unwrap().encode()).collect();
         assert!(states.windows(2).all(|pair| pair[0] == pair[1]));
     }
+}
+
+/// Returns the branch with which the handshake of `own` refuses that of `dialler`.
+fn rival_branch((own, dialler): (&ClusterState, &ClusterState)) -> Option<Branch> {
+    if own.incarnation() != dialler.incarnation() {
+        return None;
+    }
+    if own.branch() != dialler.branch() {
+        return Some(own.branch());
+    }
+    let mut branches = dialler.maintenance().continuations.to_array().into_iter();
+    branches.find_map(|branch| own.maintenance().continuations.rival_of(Branch(branch)))
 }

@@ -23,7 +23,11 @@ fn event(message: &str) -> Command {
 impl TestCluster {
     /// Returns two voters in an open generation.
     fn pair(seed: u64, breaker: TieBreaker, leader: u64) -> Self {
-        let mut cluster = Self::new(seed, 2);
+        Self::new(seed, 2).into_pair(breaker, leader)
+    }
+
+    fn into_pair(self, breaker: TieBreaker, leader: u64) -> Self {
+        let mut cluster = self;
         cluster.settings.manages_voters = true;
         cluster.restart(1);
         cluster.restart(2);
@@ -264,6 +268,57 @@ fn the_operator_decides_and_a_second_decision_is_reported() {
     assert_eq!([1, 2].map(|id| cluster.continue_alone(id)), [Ok(()), Ok(())]);
     cluster.isolated.clear();
     cluster.run_ms(10_000);
+    let others = [1, 2].map(|id| cluster.services[&id].other_only_voter(cluster.now()));
+    assert_eq!(others, [Some(PeerId(2)), Some(PeerId(1))]);
+}
+
+/// Peer 2 continues alone and dies, peer 1 continues alone, and peer 2 starts again.
+fn continued_twice(cluster: TestCluster) -> TestCluster {
+    let mut cluster = cluster.into_pair(TieBreaker::Operator, 1);
+    cluster.isolated = vec![1];
+    cluster.run_ms(5_000);
+    for id in [2, 1] {
+        assert_eq!(cluster.continue_alone(id), Ok(()));
+        cluster.await_alone(id);
+        cluster.ok(id, event(&format!("only on {id}")));
+        cluster.run_ms(2_000);
+        cluster.stop(2);
+    }
+    cluster.isolated.clear();
+    cluster.start(2);
+    cluster.run_ms(10_000);
+    cluster
+}
+
+#[test]
+fn the_earlier_of_two_branches_stops() {
+    let leaders = || {
+        let cluster = continued_twice(TestCluster::new(7, 2));
+        [1, 2].map(|id| cluster.services[&id].is_leading())
+    };
+    let [with_branches, without] = without_and_with(Mutant::ContinuationWithoutBranch, leaders);
+    assert_eq!((with_branches, without), ([true, false], [true, true]));
+}
+
+#[test]
+fn a_recovery_on_either_branch_ends_the_split_and_keeps_the_other_disk_closed() {
+    for (chosen, other) in [(1, 2), (2, 1)] {
+        let mut cluster = continued_twice(TestCluster::new(7, 2));
+        let rivals = [1, 2].map(|id| cluster.services[&id].rival().map(|rival| rival.peer.0));
+        assert_eq!(rivals, [Some(2), Some(1)]);
+        let given_up = cluster.state(other).clone();
+        super::recovery::recover(&mut cluster, chosen);
+        cluster.run_until("it follows", |cluster| cluster.state(other).incarnation() == 2);
+        assert!(cluster.has_event(other, &format!("only on {chosen}")));
+        assert!(cluster.services.values().all(|service| service.rival().is_none()));
+        let opened = cluster.state(chosen).check_late_disk(DiskId(other), &given_up);
+        assert_eq!(opened, Err(shoal_state::NewerDisk::Split));
+    }
+}
+
+#[test]
+fn at_level_2_both_report_the_split() {
+    let cluster = continued_twice(TestCluster::at_level(7, 2, 2));
     let others = [1, 2].map(|id| cluster.services[&id].other_only_voter(cluster.now()));
     assert_eq!(others, [Some(PeerId(2)), Some(PeerId(1))]);
 }

@@ -21,7 +21,7 @@ fn lost_two_of_three(seed: u64) -> TestCluster {
 }
 
 /// Recovers as the runtime does: stops the peer, writes the next incarnation and restarts it.
-fn recover(cluster: &mut TestCluster, survivor: u64) -> ClusterState {
+pub fn recover(cluster: &mut TestCluster, survivor: u64) -> ClusterState {
     let RecoveryBase { state, term, .. } =
         cluster.services[&survivor].recovery_base().expect("the survivor has a state");
     cluster.services.remove(&survivor);

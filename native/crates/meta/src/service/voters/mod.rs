@@ -93,7 +93,13 @@ impl VoterTracker {
         let state = cx.replica.logged_state().expect("a leader has a state");
         self.absent_since.retain(|peer, _| state.peers().contains_key(peer));
         for peer in state.peers().keys() {
-            if sessions.is_expired(*peer, cx.now_ms()) && *peer != cx.config.peer {
+            // An inherited lease does not show that a peer follows this leader. The voter that was left
+            // behind may lead a cluster of its own, whose Raft messages must not mix with these.
+            let is_unconfirmed = state.tie_break().is_some()
+                && !cx.is_voter(*peer)
+                && !sessions.is_held(*peer, cx.now_ms());
+            let is_absent = is_unconfirmed || sessions.is_expired(*peer, cx.now_ms());
+            if is_absent && *peer != cx.config.peer {
                 self.absent_since.entry(*peer).or_insert(cx.now_ms());
             } else {
                 self.absent_since.remove(peer);

@@ -94,9 +94,12 @@ impl<S: LogStore> MetaService<S> {
         self.become_only_voter(other).map(Ok)
     }
 
-    /// Returns a peer that leads as the only voter although this one does too. That happens if the
-    /// operator has let both continue alone.
+    /// Returns a peer of another side that has continued alone too. Below level 3 there are no branches, and
+    /// it is known only while it announces itself.
     pub fn other_only_voter(&self, now: Now) -> Option<PeerId> {
+        if let Some(rival) = self.rival() {
+            return rival.branch.is_continuation().then_some(rival.peer);
+        }
         let leads_alone = self.is_leader() && self.cx.is_sole_voter();
         if leads_alone { self.pair.announcer(now.boot_ms) } else { None }
     }
@@ -151,10 +154,11 @@ impl<S: LogStore> MetaService<S> {
     }
 
     fn become_only_voter(&mut self, other: PeerId) -> Result<(), Fatal> {
+        let branch = new_branch(&mut self.cx);
         let node = self.cx.replica.node.as_mut().expect("a voter has a node");
         let state = node.state().expect("a voter has a state");
         let (incarnation, event) = (state.incarnation(), event_about(state, node.peer(), other));
-        let index = match node.remove_other_voter(other) {
+        let index = match node.remove_other_voter(other, branch) {
             Err(Fatal::Log(error)) => {
                 self.local_log.on_node_error(&mut self.cx, error)?;
                 return self.report_log_fault();
@@ -168,6 +172,15 @@ impl<S: LogStore> MetaService<S> {
         let id = self.cx.outbox.fresh_id();
         self.add_pending(id, Pending::Command(event))
     }
+}
+
+/// Returns the entry that begins this peer's branch (rule T6), if the level of its whole log allows it.
+fn new_branch<S: LogStore>(cx: &mut Context<S>) -> Option<Proposal> {
+    mutant!(ContinuationWithoutBranch => return None);
+    let state = cx.replica.node.as_ref()?.state_with_log()?;
+    let command = Command::BeginBranch { peer: cx.config.peer, wall_ms: cx.now().wall_ms };
+    state.check_level(&command).ok()?;
+    Some(Proposal { id: cx.outbox.fresh_id(), time_ms: 0, command })
 }
 
 /// Returns the other voter and the claims that this peer must win, or `None` if it must not continue alone.

@@ -157,6 +157,10 @@ fn a_connection_from_an_earlier_incarnation_is_outdated() {
     let dialer = Dialer::new(trust.clone());
     let dialled = dialer.dial_member(&target, 0).unwrap();
     assert!(!dialer.is_outdated(&dialled));
+    let mut continued = membership.clone();
+    continued.greeter.continuations[0] = 1 << 63;
+    trust.set_membership(Some(continued));
+    assert!(dialer.is_outdated(&dialled), "its hello lacked the branch");
     membership.greeter.incarnation += 1;
     trust.set_membership(Some(membership));
     assert!(dialer.is_outdated(&dialled));

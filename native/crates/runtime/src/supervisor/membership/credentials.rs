@@ -116,17 +116,23 @@ pub fn update_protocols(context: &Context) {
 /// If the cluster state has a newer incarnation or another branch than this peer's hello messages,
 /// updates them and reopens the metadata connections.
 pub fn update_incarnation(context: &Context) {
-    let read = |state: &ClusterState| (u64::from(state.incarnation()), state.branch().0);
-    let Some((incarnation, branch)) = context.meta.read(read) else { return };
+    let read = |state: &ClusterState| {
+        let continuations = state.maintenance().continuations.to_array();
+        (u64::from(state.incarnation()), state.branch().0, continuations)
+    };
+    let Some(history @ (incarnation, branch, continuations)) = context.meta.read(read) else {
+        return;
+    };
     let Some(membership) = context.trust.membership() else { return };
     let mut greeter = membership.greeter;
     let credential = membership.credential;
-    let is_unchanged = greeter.incarnation == incarnation && greeter.branch == branch;
+    let is_unchanged = (greeter.incarnation, greeter.branch, greeter.continuations) == history;
     if greeter.incarnation > incarnation || is_unchanged {
         return;
     }
     greeter.incarnation = incarnation;
     greeter.branch = branch;
+    greeter.continuations = continuations;
     context.trust.set_membership(Some(net::Membership { greeter, credential }));
     context.meta.send(MetaMessage::Reconnect);
 }

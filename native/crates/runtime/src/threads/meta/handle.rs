@@ -9,8 +9,8 @@ use shoal_meta::local;
 use shoal_meta::log_delta::LogDelta;
 use shoal_meta::log_store::{DirLog, FsDir};
 use shoal_meta::service::{
-    Arrivals, LogTraffic, MetaService, RecoveryBase, ReportKind, RivalRecovery, SessionState,
-    TimeReport, Unavailable,
+    Arrivals, LogTraffic, MetaService, RecoveryBase, ReportKind, Rival, SessionState, TimeReport,
+    Unavailable,
 };
 use shoal_meta::state::{ClusterState, Command, Outcome};
 use shoal_store::MapOrder;
@@ -174,7 +174,7 @@ impl MetaShared {
     }
 
     /// Returns a peer that descends from a different recovery of the cluster, if one was seen.
-    pub fn rival(&self) -> Option<RivalRecovery> {
+    pub fn rival(&self) -> Option<Rival> {
         self.with(Service::rival).flatten()
     }
 

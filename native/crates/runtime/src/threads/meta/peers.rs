@@ -255,6 +255,10 @@ impl MetaPeers {
         reactor: &mut Reactor<Tag>,
         events: &mut Vec<ConnEvent>,
     ) {
+        // The other side dials again, and that handshake compares the branches.
+        if self.dialer.predates_branch(&established) {
+            return;
+        }
         let peer = established.greeting.peer;
         self.up(peer, established, conns, reactor, events);
     }

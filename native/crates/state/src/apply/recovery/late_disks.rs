@@ -20,6 +20,9 @@ pub enum NewerDisk {
     /// It has served in a recovery that this state does not descend from.
     #[error("it has served in another recovery of the cluster")]
     Diverged,
+    /// It has served a voter that continued alone, while this state descends from the other one.
+    #[error("it has served on the other side of a split of the cluster")]
+    Split,
     /// It may have changed the layers of these volumes. It can serve once they are deleted and purged.
     #[error("it has a newer state of these volumes than the recovered cluster: {}", list(.0))]
     Changed(Vec<(VolumeId, String)>),
@@ -56,15 +59,20 @@ impl ClusterState {
         let mut ancestors = self.history.ancestors.iter();
         let branch = older.branch();
         self.index() > older.index()
+            && !self.maintenance.continuations.has_split_from(&older.maintenance.continuations)
             && (self.branch() == branch || ancestors.any(|base| base.branch == branch))
     }
 
     /// Checks that `disk`, which holds the state `saved`, may report to this cluster.
     ///
     /// # Errors
-    /// If it has to stay closed. A disk that has reported since the last recovery never has to.
+    /// If it has to stay closed. A disk of this history that has reported since the last recovery never
+    /// has to.
     pub fn check_late_disk(&self, disk: DiskId, saved: &Self) -> Result<(), NewerDisk> {
         mutant!(NewerDiskServes => return Ok(()));
+        if self.maintenance.continuations.has_split_from(&saved.maintenance.continuations) {
+            return Err(NewerDisk::Split);
+        }
         if !self.inventory().unreported.contains(&disk) || saved.branch() == self.branch() {
             return Ok(());
         }

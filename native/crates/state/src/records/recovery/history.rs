@@ -7,7 +7,7 @@ use shoal_types::{PeerId, VolumeId};
 use crate::codec::{Codec, DecodeError, Reader, Writer, codec_struct};
 use crate::hex::PublicKey;
 use crate::limits::REMOVED_MAX;
-use crate::{RecoveryInventory, RecoveryReview};
+use crate::{Applied, Outcome, RecoveryInventory, RecoveryReview};
 
 /// The state that recoveries and the removal of peers leave behind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -90,3 +90,55 @@ impl Branch {
         Self(time_ms << 16 | survivor.0 & 0xffff)
     }
 }
+
+/// The number of continuations over which two histories are compared.
+const CONTINUATIONS_MAX: usize = 8;
+/// Marks a branch that a continuation has begun. The time of a recovery does not reach this bit.
+const CONTINUATION_BIT: u64 = 1 << 63;
+/// A continuation has its sequence number above this bit, and its time and its peer below.
+const SEQUENCE_SHIFT: u32 = 48;
+
+/// The branches that began when one of two voters continued alone, oldest first
+/// (`docs/internals/tie-breaker.md`, rule T6). Two histories have split if they have different branches with
+/// the same sequence number. `shoal_wire::hello` applies the same test to a connection.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Continuations {
+    branches: Vec<Branch>,
+}
+
+impl Branch {
+    /// Returns whether a voter that continued alone has begun it, and not a recovery.
+    pub fn is_continuation(self) -> bool {
+        self.0 & CONTINUATION_BIT != 0
+    }
+}
+
+impl Continuations {
+    /// Of two branches with the same sequence number, the later one has the greater value.
+    pub(crate) fn begin(&mut self, peer: PeerId, wall_ms: u64) -> Outcome {
+        let sequence = self.branches.last().map_or(0, |last| (last.0 >> SEQUENCE_SHIFT) + 1);
+        let identity = Branch::new((wall_ms / 1_000) & u64::from(u32::MAX), peer).0;
+        self.branches.push(Branch(CONTINUATION_BIT | sequence << SEQUENCE_SHIFT | identity));
+        self.branches.drain(..self.branches.len().saturating_sub(CONTINUATIONS_MAX));
+        Ok(Applied::Done)
+    }
+
+    /// Returns the branch of this history that began in place of `other`, if there is one.
+    pub fn rival_of(&self, other: Branch) -> Option<Branch> {
+        let is_rival =
+            |own: &Branch| *own != other && own.0 >> SEQUENCE_SHIFT == other.0 >> SEQUENCE_SHIFT;
+        self.branches.iter().copied().find(is_rival)
+    }
+
+    /// Returns whether each of the two histories has changes that the other lacks.
+    pub fn has_split_from(&self, other: &Self) -> bool {
+        other.branches.iter().any(|branch| self.rival_of(*branch).is_some())
+    }
+
+    /// Returns the branches as a hello has them, padded with zeros.
+    pub fn to_array(&self) -> [u64; CONTINUATIONS_MAX] {
+        std::array::from_fn(|at| self.branches.get(at).map_or(0, |branch| branch.0))
+    }
+}
+
+codec_struct!(Continuations { branches });

@@ -29,6 +29,7 @@ pub fn cluster(draw: &mut Draw<'_>) -> Command {
         8 | 9 => Command::StepTime { kind: draw.one_of([StepKind::Outage, StepKind::Accept, StepKind::Correct]), by_ms: draw.one_of([-900, 900, 100_000_000]), expected: state.clock().steps },
         10 if draw.flag() => Command::SetTieBreaker { breaker: draw.maybe(80, TieBreaker::Operator), expected: state.tie_break().map_or(0, |one| one.generation.number) },
         11 if draw.percent(30) => Command::ConcedeTieBreak { peer: draw.peer() },
+        11 if draw.percent(30) => Command::BeginBranch { peer: draw.peer(), wall_ms: ms },
         10 => Command::SetMoveRates { disk_rate: Some(ms), peer_rate: None },
         _ => Command::SetMovement { paused: Some(draw.flag()), per_disk: Some(ms as u32), per_peer: None, total: None },
     }
