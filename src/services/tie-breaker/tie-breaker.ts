@@ -55,9 +55,14 @@ export class TieBreaker {
     requireLevel2(await cluster.state(), 'tie-breakers')
     if (wanted.url === 'none') return this.#commit(null)
     if (wanted.url === 'operator') return this.#commit({ type: 'operator' })
-    const { storage, access } = await this.#prepare(wanted)
-    if (access === null) return this.#commit(storage)
-    await secrets.store(access, sealed => this.#commit({ ...storage, sealed }))
+    const { place, access } = placeOf(wanted)
+    // The leader keeps the credentials of a storage that it knows, so each attempt needs another ID.
+    const save = async (sealed: string) => {
+      const storage: Storage = { type: 'storage', id: systemRandom.hex(8), place, sealed }
+      await (await this.#connect(storage, access)).prepare()
+      await this.#commit(storage)
+    }
+    await (access === null ? save('') : secrets.store(access, save))
   }
 
   async #commit(breaker: TieBreakerRecord | null): Promise<void> {
@@ -117,19 +122,6 @@ export class TieBreaker {
 
   stop(): void {
     this.#loop?.stop()
-  }
-
-  async #prepare(wanted: NewPlace): Promise<{ storage: Storage; access: S3Access | null }> {
-    if (!/^(s3|file):/.test(wanted.url)) {
-      throw new ShoalError('usage', 'invalid tie-breaker', {
-        next: 'use s3://BUCKET/PREFIX, file:///DIRECTORY, operator or none',
-      })
-    }
-    const place = parsePlace(wanted)
-    const access = credentialsOf(place, wanted)
-    const storage: Storage = { type: 'storage', id: systemRandom.hex(8), place, sealed: '' }
-    await (await this.#connect(storage, access)).prepare()
-    return { storage, access }
   }
 
   async #open(storage: Storage): Promise<TieBreakRecords> {
@@ -225,6 +217,16 @@ export class TieBreaker {
     const cancel = this.#context.clock.after(answerTimeoutMs, () => late.reject(error))
     return Promise.race([work, late.promise]).finally(cancel)
   }
+}
+
+function placeOf(wanted: NewPlace): { place: Storage['place']; access: S3Access | null } {
+  if (!/^(s3|file):/.test(wanted.url)) {
+    throw new ShoalError('usage', 'invalid tie-breaker', {
+      next: 'use s3://BUCKET/PREFIX, file:///DIRECTORY, operator or none',
+    })
+  }
+  const place = parsePlace(wanted)
+  return { place, access: credentialsOf(place, wanted) }
 }
 
 function describe(thrown: unknown): string {

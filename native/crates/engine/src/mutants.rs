@@ -429,6 +429,8 @@ pub enum Mutant {
     SilentZoneAwaited,
     /// A peer without a vote does not turn to the leader that asks for its links.
     AskingLeaderIgnored,
+    /// A new generation brings back the tie-breaker's credentials from before a rotation.
+    OldCredentialsProposed,
     /// A voter that continues alone begins no branch.
     ContinuationWithoutBranch,
     /// The worse of two voters claims as early as the better one.
@@ -490,7 +492,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 213] = [
+    pub const ALL: [Self; 214] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -696,6 +698,7 @@ impl Mutant {
         Self::PreferredZoneIgnored,
         Self::SilentZoneAwaited,
         Self::AskingLeaderIgnored,
+        Self::OldCredentialsProposed,
         Self::ContinuationWithoutBranch,
         Self::VotersRaceUnranked,
         Self::BetterSideExcluded,

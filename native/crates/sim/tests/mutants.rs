@@ -247,6 +247,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::ZoneDivided,
     Mutant::ZoneLinkTakenForPort,
     Mutant::AskingLeaderIgnored,
+    Mutant::OldCredentialsProposed,
     Mutant::ContinuationWithoutBranch,
     Mutant::VotersRaceUnranked,
     Mutant::BetterSideExcluded,

@@ -500,7 +500,12 @@ impl<S: LogStore> RaftNode<S> {
     /// Returns the state with all log entries applied. The only voter commits them all in the end.
     pub fn state_with_log(&self) -> Option<ClusterState> {
         let state = self.state()?.clone();
-        let entries = self.raw.store().after(state.index(), u64::MAX, usize::MAX)?;
+        let mut entries = self.raw.store().after(state.index(), u64::MAX, usize::MAX)?;
+        // Those that a leader has not written yet continue its log, whereas a follower's may replace a part.
+        if self.is_leader() {
+            let unwritten = self.raw.raft.raft_log.unstable_entries();
+            entries.extend(unwritten.iter().map(super::message::entry_from_library));
+        }
         Some(replay(state, entries))
     }
 

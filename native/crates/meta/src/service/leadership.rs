@@ -17,7 +17,7 @@ use crate::service::leader::Leader;
 use crate::service::leases::SessionTable;
 use crate::service::proposals::Proposals;
 use crate::service::recovery::InventoryWait;
-use crate::service::voters::VoterTracker;
+use crate::service::voters::{VoterTracker, keep_newest_credentials};
 use crate::service::{ProposeRefused, ReportKind, ServiceMessage};
 
 /// The parts that every peer has, and with which the leader appends a proposal or refuses its own.
@@ -264,6 +264,9 @@ impl Leadership {
         if begins_generation && !Generation::may_begin(node.is_changing_voters()) {
             self.refuse(own, from, id, ProposeRefused::Busy);
             return Ok(());
+        }
+        if let Command::SetTieBreaker { breaker: Some(breaker), .. } = &mut proposal.command {
+            keep_newest_credentials(node, breaker);
         }
         match node.propose(&proposal)? {
             Ok(()) if matches!(proposal.command, Command::StepTime { .. }) => {

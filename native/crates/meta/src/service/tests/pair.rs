@@ -324,6 +324,27 @@ fn at_level_2_both_report_the_split() {
 }
 
 #[test]
+fn a_new_generation_keeps_the_credentials_of_a_rotation_that_its_proposer_has_missed() {
+    let sealed_with = |sealed: &str| {
+        let place = BackupPlace::Directory { path: "/mnt/nas".into() };
+        TieBreaker::Storage { id: Hex([1; 8]), place, sealed: sealed.into() }
+    };
+    let keeps = || {
+        let (mut cluster, key) = (TestCluster::pair(11, sealed_with("old"), 1), fixture::key(60));
+        cluster.ok(1, Command::AnnounceAuthority { key, ca: "ca".into() });
+        for peer in [1, 2].map(PeerId) {
+            cluster.ok(1, Command::HoldNextAuthority { peer, key, is_held: true });
+        }
+        let resealed = vec![shoal_state::Resealed { old: "old".into(), new: "new".into() }];
+        cluster.propose(1, Command::SwitchAuthority { key, resealed, endpoints: vec![] });
+        let expected = cluster.state(1).tie_break().unwrap().generation.number;
+        cluster.ok(1, Command::SetTieBreaker { breaker: Some(sealed_with("old")), expected });
+        cluster.state(1).tie_break().unwrap().breaker == sealed_with("new")
+    };
+    assert_eq!(without_and_with(Mutant::OldCredentialsProposed, keeps), [true, false]);
+}
+
+#[test]
 fn a_third_peer_ends_the_tie_breaks_and_without_a_tie_breaker_one_votes() {
     let mut cluster = TestCluster::pair(8, storage(), 1);
     let expected = cluster.state(1).tie_break().unwrap().generation.number;

@@ -22,7 +22,7 @@ use crate::voting::{Liveness, Reliability, Step, next_step, wanted_voters};
 pub use self::authority::KeyRequest;
 pub use self::control_watchdog::ControlWatchdog;
 pub use self::local_log::LocalLog;
-pub use self::pair::{NotAlone, Pair};
+pub use self::pair::{NotAlone, Pair, keep_newest_credentials};
 
 /// The interval between checks of the membership.
 const CHECK_INTERVAL_MS: u64 = 500;

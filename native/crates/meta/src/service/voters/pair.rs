@@ -7,7 +7,7 @@ use shoal_tiebreak::{Claim, Claimant, Unapplied, Urgency, Verdict, required_clai
 use shoal_types::{PeerId, mutant};
 
 use crate::log_store::{LogEntry, LogStore, Payload};
-use crate::raft::Fatal;
+use crate::raft::{Fatal, RaftNode};
 use crate::ranking::{Merit, side_of};
 use crate::service::context::Context;
 use crate::service::proposals::Pending;
@@ -171,6 +171,22 @@ impl<S: LogStore> MetaService<S> {
         let Some(event) = event else { return Ok(()) };
         let id = self.cx.outbox.fresh_id();
         self.add_pending(id, Pending::Command(event))
+    }
+}
+
+/// On the leader, replaces `proposed` by the record in the log if both name the same storage. Such a proposal
+/// only begins a generation, and its copy of the credentials may precede a rotation of the authority.
+pub fn keep_newest_credentials<S: LogStore>(node: &RaftNode<S>, proposed: &mut TieBreaker) {
+    mutant!(OldCredentialsProposed => return);
+    let state = node.state_with_log().expect("a leader has a state");
+    let id_of = |breaker: &TieBreaker| match breaker {
+        TieBreaker::Storage { id, .. } => Some(*id),
+        TieBreaker::Operator => None,
+    };
+    if let Some(TieBreak { breaker, .. }) = state.tie_break()
+        && id_of(breaker) == id_of(proposed)
+    {
+        proposed.clone_from(breaker);
     }
 }
 
