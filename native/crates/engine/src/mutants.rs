@@ -429,6 +429,10 @@ pub enum Mutant {
     SilentZoneAwaited,
     /// A peer without a vote does not turn to the leader that asks for its links.
     AskingLeaderIgnored,
+    /// A peer becomes one of two voters before its replicas are in sync.
+    VotesWithoutData,
+    /// The link between two servers is never taken for a bad port.
+    FlappingVoterReturns,
     /// A new generation brings back the tie-breaker's credentials from before a rotation.
     OldCredentialsProposed,
     /// A voter that continues alone begins no branch.
@@ -492,7 +496,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 214] = [
+    pub const ALL: [Self; 216] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -698,6 +702,8 @@ impl Mutant {
         Self::PreferredZoneIgnored,
         Self::SilentZoneAwaited,
         Self::AskingLeaderIgnored,
+        Self::VotesWithoutData,
+        Self::FlappingVoterReturns,
         Self::OldCredentialsProposed,
         Self::ContinuationWithoutBranch,
         Self::VotersRaceUnranked,

@@ -247,6 +247,8 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::ZoneDivided,
     Mutant::ZoneLinkTakenForPort,
     Mutant::AskingLeaderIgnored,
+    Mutant::VotesWithoutData,
+    Mutant::FlappingVoterReturns,
     Mutant::OldCredentialsProposed,
     Mutant::ContinuationWithoutBranch,
     Mutant::VotersRaceUnranked,

@@ -3,8 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_state::{ClusterState, MemberState, Peer};
-use shoal_types::PeerId;
+use shoal_engine::insync::PgRecord;
+use shoal_state::{ClusterState, MemberState, Peer, PgTable};
+use shoal_types::{PeerId, mutant};
+
+use crate::ranking::{Merit, side_of};
 
 /// The largest number of voters that is chosen automatically.
 pub const VOTERS_WANTED_MAX: usize = 5;
@@ -38,8 +41,11 @@ pub fn wanted_voters(
     liveness_of: impl Fn(PeerId) -> Liveness,
 ) -> BTreeSet<PeerId> {
     let voters = &state.voters().voters;
-    let candidates: Vec<Candidate<'_>> =
+    let mut candidates: Vec<Candidate<'_>> =
         state.peers().values().filter_map(|peer| candidate(state, peer, &liveness_of)).collect();
+    if state.tie_break().is_some() && candidates.len() == 2 {
+        candidates.retain(|c| c.votes || is_fit_for_pair(state, c.peer.id, leader));
+    }
     let count = count_wanted(&candidates, voters.len(), state.tie_break().is_some());
     let best = choose(&candidates, count, leader);
     let kept: Vec<&Candidate<'_>> = candidates.iter().filter(|c| c.votes).collect();
@@ -69,6 +75,22 @@ fn candidate<'a>(
     let takes_part = votes || seen == Liveness::Present && !is_draining;
     let is_gone = seen == Liveness::Gone;
     takes_part.then_some(Candidate { peer, is_gone, is_draining, votes })
+}
+
+/// Returns whether `peer` may become one of two voters (`docs/internals/tie-breaker.md`, rule T7). Each of its
+/// failures then stalls the cluster until a tie-break, which is worthwhile only if its side could continue too.
+fn is_fit_for_pair(state: &ClusterState, peer: PeerId, leader: PeerId) -> bool {
+    if state.faults().exclusion_of(peer).is_some() {
+        return false;
+    }
+    mutant!(VotesWithoutData => return true);
+    let side = side_of(state, peer, leader);
+    let awaits_resync = |record: &PgRecord| {
+        let mut disks = record.members.iter().map(|member| member.disk);
+        disks.any(|disk| !record.is_in_sync(disk) && side(state.disks()[&disk].peer))
+    };
+    !state.tables().values().flat_map(PgTable::records).any(awaits_resync)
+        || Merit::of(state, &side).data >= Merit::of(state, side_of(state, leader, peer)).data
 }
 
 /// Returns the target number of voters. A drain does not reduce it, because that would lower fault

@@ -99,6 +99,13 @@ impl Exclusions {
         self.bad_ports = self.links.bad_ports(&present);
         self.bad_ports
             .retain(|peer, others| !is_zone_link_at_fault(leader.state, &present, *peer, others));
+        // Two peers cannot tell whose port is bad, but the tie-break has chosen one of them.
+        if leads_alone(leader) {
+            let own = leader.config.peer;
+            for peer in self.links.impaired_from(own) {
+                self.bad_ports.entry(peer).or_default().insert(own);
+            }
+        }
         self.ask_for_reports(leader, &present);
         if self.proposal.is_some() {
             return;
@@ -150,8 +157,14 @@ impl Exclusions {
         let with_owner = |(reporter, disk)| Some((reporter, leader.state.disks().get(&disk)?.peer));
         let mut stalls: BTreeSet<_> = reports.stalls().filter_map(with_owner).collect();
         stalls.retain(|(reporter, owner)| kept.contains(reporter) && kept.contains(owner));
-        let with_bad_port =
-            stalls.iter().find_map(|(_, owner)| self.bad_ports.get_key_value(owner));
+        // The tie-break that has just begun this term was a stall too, unless the peer had shut down.
+        let has_failed = |peer: &PeerId| {
+            let has_left = leader.state.maintenance().left.contains_key(peer);
+            leads_alone(leader) && leader.is_settling() && !has_left
+        };
+        let mut suspects =
+            stalls.iter().map(|(_, owner)| *owner).chain(kept.iter().copied().filter(has_failed));
+        let with_bad_port = suspects.find_map(|peer| self.bad_ports.get_key_value(&peer));
         if let Some((&peer, others)) = with_bad_port
             && may_exclude(leader.state, kept, &[peer].into())
         {
@@ -243,6 +256,12 @@ impl Exclusions {
         self.evicting_since_ms = None;
         self.searched = Some((now_ms, state.map_epoch()));
     }
+}
+
+/// Returns whether the leader is the only voter of a cluster with a tie-breaker.
+fn leads_alone(leader: &Leader<'_>) -> bool {
+    mutant!(FlappingVoterReturns => return false);
+    leader.state.tie_break().is_some() && leader.state.voters().is_only(leader.config.peer)
 }
 
 fn is_excluded(leader: &Leader<'_>, peer: PeerId) -> bool {

@@ -109,6 +109,11 @@ impl LinkMap {
         !self.reports.contains_key(&peer) && self.reports.values().any(has_waited)
     }
 
+    /// Iterates over the peers to which `from` reports an impaired link.
+    pub fn impaired_from(&self, from: PeerId) -> impl Iterator<Item = PeerId> {
+        self.reports.get(&from).into_iter().flat_map(|series| series.impaired.iter().copied())
+    }
+
     /// Returns each peer that is the common end of several impaired links, with the `present` peers at
     /// their other ends. If that is true of more than a third of them, the network itself is at fault,
     /// and none is returned.

@@ -22,7 +22,7 @@ fn cluster_with_head(head: u64, level: u32) -> TestCluster {
     cluster
 }
 
-fn set_links(cluster: &mut TestCluster, peer: u64, unreachable: &[u64], impaired: &[u64]) {
+pub fn set_links(cluster: &mut TestCluster, peer: u64, unreachable: &[u64], impaired: &[u64]) {
     let ids = |peers: &[u64]| peers.iter().copied().map(PeerId).collect();
     let (now, report) =
         (cluster.now(), LinkReport { unreachable: ids(unreachable), impaired: ids(impaired) });

@@ -345,6 +345,39 @@ fn a_new_generation_keeps_the_credentials_of_a_rotation_that_its_proposer_has_mi
 }
 
 #[test]
+fn a_returning_peer_does_not_vote_before_it_has_data() {
+    let votes = || {
+        let mut cluster = TestCluster::pair(12, storage(), 1);
+        cluster.stop(2);
+        cluster.await_alone(1);
+        let (target, reason) = (Target::Disk(DiskId(2)), RemovalReason::Ordered);
+        cluster.ok(1, Command::PgRemove { target, reason, only: None });
+        cluster.start(2);
+        cluster.run_ms(10_000);
+        !cluster.is_alone(1)
+    };
+    assert_eq!(without_and_with(Mutant::VotesWithoutData, votes), [false, true]);
+}
+
+#[test]
+fn a_peer_that_has_lost_over_a_flapping_link_stays_out_until_the_link_is_sound() {
+    let stays_out = || {
+        let mut cluster = TestCluster::pair(13, storage(), 1);
+        super::exclusions::set_links(&mut cluster, 1, &[], &[2]);
+        cluster.isolated = vec![2];
+        cluster.tie_breaker.claims_lost = vec![2];
+        cluster.await_alone(1);
+        cluster.restore_links();
+        cluster.run_ms(15_000);
+        let stays_out = cluster.is_alone(1);
+        super::exclusions::set_links(&mut cluster, 1, &[], &[]);
+        cluster.run_until("its readmission", |it| it.state(1).faults().exclusions.is_empty());
+        stays_out
+    };
+    assert_eq!(without_and_with(Mutant::FlappingVoterReturns, stays_out), [true, false]);
+}
+
+#[test]
 fn a_third_peer_ends_the_tie_breaks_and_without_a_tie_breaker_one_votes() {
     let mut cluster = TestCluster::pair(8, storage(), 1);
     let expected = cluster.state(1).tie_break().unwrap().generation.number;
