@@ -17,7 +17,8 @@ export default class ClusterTieBreaker extends ShoalCommand {
     'be one file share that both have mounted at the same path. This command tests that only one ' +
     'writer can create a record.\n\n' +
     'With "operator", the cluster waits for shoal cluster continue-alone when either peer fails. ' +
-    '"none" removes the tie-breaker. With three or more voters, it is not used.\n\n' +
+    '"none" removes the tie-breaker. It also serves peers in exactly two zones, of which ' +
+    'each then has one voter. Other clusters of three or more peers do not use it.\n\n' +
     'The credentials for S3 are found as by shoal backup target add.'
   static override examples = [
     '<%= config.bin %> cluster tie-breaker',

@@ -429,6 +429,10 @@ pub enum Mutant {
     SilentZoneAwaited,
     /// A peer without a vote does not turn to the leader that asks for its links.
     AskingLeaderIgnored,
+    /// The voters of a zone that is lost are never removed.
+    LostZoneKeepsVotes,
+    /// Two zones with a tie-breaker keep an odd number of voters.
+    TwoSitesKeepMajority,
     /// A peer becomes one of two voters before its replicas are in sync.
     VotesWithoutData,
     /// The link between two servers is never taken for a bad port.
@@ -496,7 +500,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 216] = [
+    pub const ALL: [Self; 218] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -702,6 +706,8 @@ impl Mutant {
         Self::PreferredZoneIgnored,
         Self::SilentZoneAwaited,
         Self::AskingLeaderIgnored,
+        Self::LostZoneKeepsVotes,
+        Self::TwoSitesKeepMajority,
         Self::VotesWithoutData,
         Self::FlappingVoterReturns,
         Self::OldCredentialsProposed,

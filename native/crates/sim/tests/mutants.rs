@@ -247,6 +247,8 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::ZoneDivided,
     Mutant::ZoneLinkTakenForPort,
     Mutant::AskingLeaderIgnored,
+    Mutant::LostZoneKeepsVotes,
+    Mutant::TwoSitesKeepMajority,
     Mutant::VotesWithoutData,
     Mutant::FlappingVoterReturns,
     Mutant::OldCredentialsProposed,

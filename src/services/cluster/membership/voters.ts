@@ -98,11 +98,18 @@ function tieBreakerState(state: ClusterState): 'ready' | 'pending' | 'failed' | 
   const up = state.peers.filter(peer => canVote(state, peer) && peer.state !== 'down')
   // Without a tie-breaker, one of two voters is about to lose its vote.
   if (!state.tie_break) return state.voters.length === 2 ? 'pending' : 'unused'
-  if (state.voters.length > 2) return 'unused'
+  if (state.voters.length > 2) return areTwoSites(state) ? 'pending' : 'unused'
   if (!isPair(state)) return up.length === 2 ? 'pending' : 'unused'
   const unable = unableVoters(state)
   if (unable.some(one => one.error !== null)) return 'failed'
   return state.tie_break.generation.is_open && unable.length === 0 ? 'ready' : 'pending'
+}
+
+/** Whether all peers that can vote are in two zones, which then get one voter each (`voting/choice.rs`). */
+function areTwoSites(state: ClusterState): boolean {
+  const eligible = state.peers.filter(peer => canVote(state, peer))
+  const zones = new Set(eligible.map(peer => (peer.witness ? '' : peer.domains.zone)))
+  return state.level >= 3 && zones.size === 2 && !zones.has('')
 }
 
 function describeLostQuorum(names: string, down: string[]): string {
@@ -116,7 +123,8 @@ function describeSingleVoter(state: ClusterState): string {
     'a replica on it are blocked'
   if (state.peers.filter(peer => canVote(state, peer)).length >= 3)
     return `${risk}; two more peers become voters automatically once they are up`
-  if (state.tie_break) return `${risk}; a second peer becomes a voter automatically once it is up`
+  if (state.tie_break)
+    return `${risk}; a second peer becomes a voter automatically once it is up and in sync`
   return `${risk}; another peer or a witness (shoal cluster join --witness) removes this risk`
 }
 

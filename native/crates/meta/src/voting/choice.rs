@@ -7,10 +7,12 @@ use shoal_engine::insync::PgRecord;
 use shoal_state::{ClusterState, MemberState, Peer, PgTable};
 use shoal_types::{PeerId, mutant};
 
-use crate::ranking::{Merit, side_of};
+use crate::ranking::{Merit, side_of, zone_of};
 
 /// The largest number of voters that is chosen automatically.
 pub const VOTERS_WANTED_MAX: usize = 5;
+/// The cluster level from which two sites use the tie-breaker. A peer of an earlier version would add voters.
+const TWO_SITES_LEVEL: u32 = 3;
 
 /// The liveness of a peer, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +28,7 @@ pub enum Liveness {
 
 struct Candidate<'a> {
     peer: &'a Peer,
+    is_present: bool,
     is_gone: bool,
     /// A draining voter keeps its vote until another peer replaces it.
     is_draining: bool,
@@ -43,10 +46,15 @@ pub fn wanted_voters(
     let voters = &state.voters().voters;
     let mut candidates: Vec<Candidate<'_>> =
         state.peers().values().filter_map(|peer| candidate(state, peer, &liveness_of)).collect();
-    if state.tie_break().is_some() && candidates.len() == 2 {
+    drop_lost_zones(state, &mut candidates);
+    if state.tie_break().is_some() && candidates.len() == 2 || are_two_sites(state, &candidates) {
         candidates.retain(|c| c.votes || is_fit_for_pair(state, c.peer.id, leader));
     }
-    let count = count_wanted(&candidates, voters.len(), state.tie_break().is_some());
+    let count = if are_two_sites(state, &candidates) {
+        2
+    } else {
+        count_wanted(&candidates, voters.len(), state.tie_break().is_some())
+    };
     let best = choose(&candidates, count, leader);
     let kept: Vec<&Candidate<'_>> = candidates.iter().filter(|c| c.votes).collect();
     let is_complete = kept.len() == count && kept.len() == voters.len();
@@ -74,7 +82,36 @@ fn candidate<'a>(
     let seen = liveness_of(peer.id);
     let takes_part = votes || seen == Liveness::Present && !is_draining;
     let is_gone = seen == Liveness::Gone;
-    takes_part.then_some(Candidate { peer, is_gone, is_draining, votes })
+    takes_part.then_some(Candidate {
+        peer,
+        is_present: seen == Liveness::Present,
+        is_gone,
+        is_draining,
+        votes,
+    })
+}
+
+/// Drops the zones whose candidates are all gone, so that the others tolerate a failure again. They keep
+/// their votes if only one voter would remain, whose loss would also lose the cluster state.
+fn drop_lost_zones(state: &ClusterState, candidates: &mut Vec<Candidate<'_>>) {
+    mutant!(LostZoneKeepsVotes => return);
+    let zone = |c: &Candidate<'_>| zone_of(state, c.peer.id);
+    let live: BTreeSet<_> = candidates.iter().filter(|c| !c.is_gone).map(zone).collect();
+    let remains = |c: &Candidate<'_>| zone(c).is_none() || live.contains(&zone(c));
+    let needed = if state.tie_break().is_some() { 2 } else { 3 };
+    if candidates.iter().filter(|c| remains(c)).count() >= needed {
+        candidates.retain(remains);
+    }
+}
+
+/// Returns whether one peer of each of two zones should vote, with the tie-breaker in place of a witness.
+/// Further voters are removed only while all are present, because the last two need each other.
+fn are_two_sites(state: &ClusterState, candidates: &[Candidate<'_>]) -> bool {
+    mutant!(TwoSitesKeepMajority => return false);
+    let zones: BTreeSet<_> = candidates.iter().map(|c| zone_of(state, c.peer.id)).collect();
+    let may_shrink = state.voters().voters.len() <= 2 || candidates.iter().all(|c| c.is_present);
+    let has_tie_breaker = state.tie_break().is_some() && state.level() >= TWO_SITES_LEVEL;
+    has_tie_breaker && zones.len() == 2 && !zones.contains(&None) && may_shrink
 }
 
 /// Returns whether `peer` may become one of two voters (`docs/internals/tie-breaker.md`, rule T7). Each of its

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use shoal_engine::mutants::{self, Mutant};
 use shoal_state::fixture::seeds;
 use shoal_state::fixture::{Cluster, new_peer};
 use shoal_state::{Command, ConfChange, Domains, MemberState, NewPeer, Voters};
@@ -283,4 +284,62 @@ fn random_changes_always_converge() {
             scenario.liveness.remove(&leader);
         }
     }
+}
+
+impl Scenario {
+    fn set_liveness(&mut self, peers: &[u64], liveness: Liveness) {
+        self.liveness.extend(peers.iter().map(|peer| (*peer, liveness)));
+    }
+
+    fn settled_voters(&mut self, leader: u64) -> Vec<u64> {
+        self.settle(leader);
+        self.voters()
+    }
+
+    fn set_tie_breaker(&mut self) {
+        let breaker = Some(shoal_state::TieBreaker::Operator);
+        self.cluster.ok(Command::SetTieBreaker { breaker, expected: 0 });
+    }
+}
+
+#[test]
+fn the_voters_shrink_to_the_survivors_of_a_site_and_grow_back() {
+    let mut scenario = Scenario::new(&["east", "east", "west", "west", "third"]);
+    scenario.settle(1);
+    scenario.set_liveness(&[3], Liveness::Gone);
+    scenario.set_liveness(&[4], Liveness::Absent);
+    assert_eq!(scenario.settled_voters(1), [1, 2, 3, 4, 5]);
+    scenario.set_liveness(&[4], Liveness::Gone);
+    mutants::enable(Some(Mutant::LostZoneKeepsVotes));
+    assert_eq!(scenario.settled_voters(1), [1, 2, 3, 4, 5]);
+    mutants::enable(None);
+    assert_eq!(scenario.settled_voters(1), [1, 2, 5]);
+    scenario.set_liveness(&[5], Liveness::Gone);
+    assert_eq!(scenario.settled_voters(1), [1, 2, 5], "one voter would have no margin either");
+    scenario.set_liveness(&[3, 4, 5], Liveness::Present);
+    assert_eq!(scenario.settled_voters(1), [1, 2, 3, 4, 5]);
+}
+
+#[test]
+fn two_sites_with_a_tie_breaker_have_one_voter_each() {
+    let mut scenario = Scenario::new(&["east", "east", "west", "west"]);
+    assert_eq!(scenario.settled_voters(1), [1, 2, 3]);
+    scenario.set_tie_breaker();
+    scenario.set_liveness(&[3], Liveness::Absent);
+    assert_eq!(scenario.settled_voters(1), [1, 2, 3], "the last two would have no quorum");
+    scenario.set_liveness(&[3], Liveness::Present);
+    mutants::enable(Some(Mutant::TwoSitesKeepMajority));
+    assert_eq!(scenario.settled_voters(1), [1, 2, 3]);
+    mutants::enable(None);
+    assert_eq!(scenario.settled_voters(1), [1, 3]);
+    // The west is lost, and peer 1 continues alone.
+    scenario.set_liveness(&[3, 4], Liveness::Absent);
+    let (index, peer) = (scenario.cluster.state.index() + 1, PeerId(3));
+    assert!(scenario.cluster.state.apply_conf_change(index, ConfChange::Remove { peer }));
+    assert_eq!(scenario.settled_voters(1), [1, 2]);
+    scenario.set_liveness(&[4], Liveness::Present);
+    assert_eq!(scenario.settled_voters(1), [1, 4]);
+    scenario.set_liveness(&[3], Liveness::Present);
+    scenario.join(5, "third");
+    assert_eq!(scenario.settled_voters(1), [1, 2, 3, 4, 5]);
 }

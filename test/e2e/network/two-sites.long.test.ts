@@ -1,0 +1,79 @@
+// Two sites continue with a tie-breaker in place of a witness. With a witness, the
+// voters shrink to the survivors of a site (docs/operating/stretch.md).
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { before } from '../../helpers/before.ts'
+import { ReconnectingLoad } from '../../helpers/clients/reconnecting-load.ts'
+import { createVolume, exportAt } from '../../helpers/cluster/api.ts'
+import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
+import { NetCommands } from '../../helpers/cluster/net-commands.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
+import { requireRoot } from '../../helpers/require-root.ts'
+import { until } from '../../helpers/until.ts'
+
+const volumeBytes = 2 ** 22
+const east = ['p1', 'p2']
+const west = ['p3', 'p4']
+const oneOfEachSite = /^p[12],p[34]$/
+const allFive = /^p1,p2,p3,p4,p5$/
+
+requireRoot('a network namespace for each peer')
+const test = suite('two sites')
+const net = new NetCluster({
+  peers: 4,
+  zones: { p1: 'east', p2: 'east', p3: 'west', p4: 'west', p5: 'third' },
+  witness: 'p5',
+  diskBytes: 96 * 2 ** 20,
+  hasOwnPolicy: true,
+  resyncBackoff: false,
+})
+const shoal = new NetCommands(net)
+const api = (name: string) => net.peer(name).api
+let load: ReconnectingLoad
+
+before(test, async () => {
+  await net.up()
+  await shoal.succeed('p1', 'policy create default --stretch east,west --groups 4')
+  await createVolume(api('p1'), 'v', volumeBytes)
+  const { uri } = await exportAt(api('p4'), 'v', { limitMs: hangGuardMs })
+  load = new ReconnectingLoad(uri, volumeBytes, 1)
+})
+test.after(() => net.down())
+
+function untilOutOfSync(peers: readonly string[]): Promise<void> {
+  const isReached = async () => (await net.outOfSync('v', 'p4')).sort().join() === peers.join()
+  return until(`only [${peers}] are out of sync`, isReached)
+}
+
+test('with a tie-breaker, the site with the client continues, and the other returns', async () => {
+  const share = join(net.dir, 'share')
+  mkdirSync(share)
+  await shoal.succeed('p1', `cluster tie-breaker file://${share}`)
+  assert.match(await shoal.voters('p1'), oneOfEachSite)
+  await load.waitForProgress()
+  net.split(east, west)
+  await shoal.untilVoters('p4', /^p3,p4$/)
+  await untilOutOfSync(east)
+  await load.waitForProgress()
+  net.heal()
+  await shoal.untilVoters('p4', oneOfEachSite)
+  await untilOutOfSync([])
+})
+
+test('after the loss of a site, the voters shrink, survive another loss, and grow back', async () => {
+  await net.join(await net.addPeer('p5'))
+  await shoal.untilVoters('p4', allFive)
+  await shoal.succeed('p4', 'cluster set --replace-voter-after 10s')
+  for (const name of east) await net.kill(name)
+  await shoal.untilVoters('p4', /^p3,p4,p5$/)
+  await net.kill('p5')
+  await createVolume(api('p4'), 'later', volumeBytes)
+  await load.waitForProgress()
+  for (const name of [...east, 'p5']) await net.start(name)
+  await shoal.untilVoters('p4', allFive)
+  await load.stop()
+})
+
+test.run()
