@@ -47,6 +47,8 @@ export interface PeerPaths {
   dockerFile: string
   /** The recorded I/O, capacity and finished tasks. */
   trendsFile: string
+  /** The answers that the tie-breaker has given this peer. */
+  tieBreakFile: string
 }
 
 /** Returns the paths below the peer directory `dir`, without accessing the file system. */
@@ -77,5 +79,6 @@ export function peerPaths(dir: string): PeerPaths {
     diskDir: join(dir, 'disks'),
     dockerFile: join(dir, 'docker.json'),
     trendsFile: join(dir, 'trends.json'),
+    tieBreakFile: join(dir, 'tie-break.json'),
   }
 }

@@ -54,7 +54,10 @@ export class SiteServices {
   readonly #runner: JobRunner
   readonly #scheduleRunner: ScheduleRunner
 
-  constructor(context: SiteContext, dial: (address: PartnerAddress) => Partner) {
+  constructor(
+    context: SiteContext & { tieBreakFile: string },
+    dial: (address: PartnerAddress) => Partner,
+  ) {
     this.#context = context
     this.channels = new Channels(context.cluster, context)
     this.remotes = new Remotes(context, dial)
@@ -68,7 +71,7 @@ export class SiteServices {
     this.groupRollbacks = new GroupRollbacks(context, this.targets, this.backups)
     this.schedules = new NamedSchedules(context.cluster)
     this.obligations = new Obligations(context)
-    this.tieBreaker = new TieBreaker(context)
+    this.tieBreaker = new TieBreaker(context, context.tieBreakFile)
     this.#scheduleRunner = new ScheduleRunner(context)
     const planners = [
       new Sender(context, this.remotes),

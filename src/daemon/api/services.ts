@@ -291,6 +291,7 @@ function transferServices(
     sessions: transfers.sessions,
     availableBytes,
     dumpCluster: init.dumpCluster,
+    tieBreakFile: paths.tieBreakFile,
   }
   const shrink: Services['shrink'] = request => shrinkVolume({ cluster, transfers }, request)
   const sites = new SiteServices(context, address => dialPartner(address, init.connect))

@@ -2,18 +2,32 @@
 // (docs/internals/tie-breaker.md). Two winners would split the cluster, so this module trusts a storage
 // only as far as it has tested it.
 import { ShoalError } from '../../common/errors.ts'
+import { systemRandom } from '../../common/random.ts'
 import { native } from '../../native.ts'
 import type { Bucket, ExclusiveBucket } from '../backups/bucket.ts'
 
 /** A storage that checks for an object and then writes it fails only if two writers overlap. */
 const raceRounds = 8
 const raceWriters = 4
+/** If the credentials do not permit deletion, each race leaves an object, so most rehearsals omit it. */
+const rehearsalsPerLeftover = 60
 const marker = 'This folder decides which server of a Shoal cluster continues. Do not change it.\n'
+
+/** The storage has let two writers create one object. */
+export class NotExclusive extends ShoalError {
+  constructor(why: string) {
+    super('refused', 'this storage cannot be a tie-breaker', {
+      why: `${why}, so both voters could continue alone`,
+      next: 'use an S3 service that honours If-None-Match, a bucket without versioning, or a file share with hard links',
+    })
+  }
+}
 
 /** The folder of one tie-breaker. All methods throw the errors of the bucket. */
 export class TieBreakRecords {
   readonly #bucket: Bucket & ExclusiveBucket
   readonly #folder: string
+  #racesToOmit = 0
 
   constructor(bucket: Bucket & ExclusiveBucket, id: string) {
     this.#bucket = bucket
@@ -22,14 +36,13 @@ export class TieBreakRecords {
 
   /**
    * Creates the folder, and races writers for new records.
-   * @throws ShoalError `refused` if the storage lets two of them succeed.
+   * @throws NotExclusive if the storage lets two of them succeed.
    */
   async prepare(): Promise<void> {
-    const object = newObject()
-    await this.#bucket.put(`${this.#folder}/marker`, object, object.setText(marker))
+    await this.#put('marker', marker)
     try {
       await this.verify()
-      for (let round = 0; round < raceRounds; round++) await this.#race(`test-${round}`)
+      for (let round = 0; round < raceRounds; round++) await this.#race()
     } catch (thrown) {
       await this.#delete('marker')
       throw thrown
@@ -40,7 +53,7 @@ export class TieBreakRecords {
    * Checks that this peer sees the folder that `prepare` has created, and that writes are still exclusive.
    * Without the marker, an unmounted share or another server would give each peer records of its own.
    *
-   * @throws ShoalError `not_found` without the marker; `refused` if it can be overwritten.
+   * @throws ShoalError `not_found` without the marker; NotExclusive if it can be overwritten.
    */
   async verify(): Promise<void> {
     if ((await this.#read('marker')) !== marker) {
@@ -49,7 +62,30 @@ export class TieBreakRecords {
       })
     }
     if (await this.#create('marker', marker))
-      throw notExclusive('it has replaced an existing object')
+      throw new NotExclusive('it has replaced an existing object')
+  }
+
+  /**
+   * Does what two simultaneous claims would do, with a new object. A storage that is full, read-only or no
+   * longer exclusive thus fails before an emergency.
+   *
+   * @throws NotExclusive; the errors of `verify`.
+   */
+  async rehearse(): Promise<void> {
+    await this.verify()
+    if (this.#racesToOmit > 0) {
+      this.#racesToOmit--
+      return this.#put('test-space', marker)
+    }
+    const isDeleted = await this.#race()
+    if (!isDeleted) this.#racesToOmit = rehearsalsPerLeftover - 1
+  }
+
+  /** Creates the record of a generation again if it is missing, and returns whether it was. */
+  async repair(generation: number, winner: number): Promise<boolean> {
+    if ((await this.winner(generation)) !== null) return false
+    await this.claim(generation, winner)
+    return true
   }
 
   /** Claims a generation for `peer`, and returns the winner. It can be repeated after any error. */
@@ -74,18 +110,30 @@ export class TieBreakRecords {
     })
   }
 
-  async #race(name: string): Promise<void> {
+  /** Returns whether it could delete its object. */
+  async #race(): Promise<boolean> {
+    const name = `test-${systemRandom.hex(8)}`
     const texts = Array.from({ length: raceWriters }, (_, writer) => `writer ${writer}\n`)
     // Each writer acts like a claim: it reads the record back, and must find what all others find.
     const attempt = async (text: string) => ({
       isCreated: await this.#create(name, text),
       found: await this.#read(name),
     })
-    const results = await Promise.all(texts.map(attempt)).finally(() => this.#delete(name))
+    const attempts = texts.map(attempt)
+    await Promise.allSettled(attempts)
+    const isDeleted = await this.#delete(name)
+    const results = await Promise.all(attempts)
     const found = new Set(results.flatMap(one => one.found ?? []))
     const created = results.filter(one => one.isCreated).length
-    if (created > 1 || found.size > 1) throw notExclusive('two simultaneous writers have both won')
-    if (found.size === 0) throw notExclusive('it does not return an object that was just written')
+    if (created > 1 || found.size > 1)
+      throw new NotExclusive('two simultaneous writers have both won')
+    if (found.size > 0) return isDeleted
+    throw new ShoalError('unavailable', 'the tie-breaker does not show a new object')
+  }
+
+  #put(name: string, text: string): Promise<void> {
+    const object = newObject()
+    return this.#bucket.put(`${this.#folder}/${name}`, object, object.setText(text))
   }
 
   #create(name: string, text: string): Promise<boolean> {
@@ -100,19 +148,15 @@ export class TieBreakRecords {
       : null
   }
 
-  /** The credentials need not permit deletion. */
-  #delete(name: string): Promise<void> {
-    return this.#bucket.delete(`${this.#folder}/${name}`).catch(() => undefined)
+  /** Returns whether it has succeeded. The credentials need not permit deletion. */
+  #delete(name: string): Promise<boolean> {
+    return this.#bucket.delete(`${this.#folder}/${name}`).then(
+      () => true,
+      () => false,
+    )
   }
 }
 
 function newObject() {
   return new (native().BackupObject)(null, null)
-}
-
-function notExclusive(why: string): ShoalError {
-  return new ShoalError('refused', 'this storage cannot be a tie-breaker', {
-    why: `${why}, so both voters could continue alone`,
-    next: 'use an S3 service that honours If-None-Match, or a file share with hard links',
-  })
 }

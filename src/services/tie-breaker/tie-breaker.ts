@@ -1,5 +1,5 @@
-// Sets the tie-breaker of two voters, checks it periodically, and performs the claims that the data process
-// requests (docs/internals/tie-breaker.md). Only the data process decides whether this peer continues alone.
+// Sets the tie-breaker of two voters, rehearses it, and performs the claims that the data process requests
+// (docs/internals/tie-breaker.md). Only the data process decides whether this peer continues alone.
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import { systemRandom } from '../../common/random.ts'
@@ -10,15 +10,17 @@ import {
   type ClaimOutcome,
   type Storage,
   storageOf,
+  type TieBreakerCheck,
   tieBreakerChecks,
 } from '../../state/documents/tie-break.ts'
 import { DirectoryBucket } from '../backups/bucket.ts'
 import type { S3Access } from '../backups/s3.ts'
 import { credentialsOf, type NewPlace, parsePlace } from '../backups/targets.ts'
 import type { SiteContext } from '../jobs/job.ts'
+import { Answers } from './answers.ts'
 import { ClaimAttempts } from './claim-attempts.ts'
 import { recordDivergence } from './divergence.ts'
-import { TieBreakRecords } from './records.ts'
+import { NotExclusive, TieBreakRecords } from './records.ts'
 
 const checkIntervalMs = 60_000
 const recheckMs = 2_000
@@ -31,6 +33,9 @@ const answerTimeoutMs = 10_000
 export class TieBreaker {
   readonly #context: Pick<SiteContext, 'cluster' | 'secrets' | 'clock' | 'selfId'>
   readonly #claims = new ClaimAttempts()
+  readonly #answers: Answers
+  /** The storage that this peer has found not to be exclusive, until the state records that. */
+  #unsafe: TieBreakerCheck | undefined
   #opened: { id: string; records: TieBreakRecords } | undefined
   #loop: Loop | undefined
   /** A storage that hangs holds at most one check. */
@@ -38,8 +43,13 @@ export class TieBreaker {
   #lastCheck = { subject: '', error: null as string | null, dueMs: 0 }
   #failingSinceMs: number | undefined
 
-  constructor(context: Pick<SiteContext, 'cluster' | 'secrets' | 'clock' | 'selfId'>) {
+  /** `answersFile` is the path of this peer's `tie-break.json`. */
+  constructor(
+    context: Pick<SiteContext, 'cluster' | 'secrets' | 'clock' | 'selfId'>,
+    answersFile: string,
+  ) {
     this.#context = context
+    this.#answers = new Answers(answersFile)
   }
 
   get lastClaim(): ClaimOutcome | undefined {
@@ -95,13 +105,30 @@ export class TieBreaker {
     const attempt = this.#claims.begin(breaker.place.type, clock.monotonicMs())
     if (!attempt) return
     const run = async () => {
-      const winner = await (await this.#open(breaker)).claim(generation, self)
+      const winner = await this.#winnerOf(breaker, generation, self)
       await cluster.data.request('cluster.claimed', { generation, breaker, winner })
       attempt.report({ generation, winner })
     }
     await this.#within(run().finally(attempt.end)).catch(thrown =>
       attempt.report({ generation, error: describe(thrown) }),
     )
+  }
+
+  /** A loss is final. The storage confirms a win, because the other may have won since a restore. */
+  async #winnerOf(storage: Storage, generation: number, self: number): Promise<number> {
+    const known = this.#answers.of(storage.id).find(one => one.generation === generation)
+    if (known && known.winner !== self) return known.winner
+    const unsafe = this.#unsafeCheck(await this.#context.cluster.state(), storage)
+    if (unsafe) throw new ShoalError('refused', unsafe.error!)
+    const winner = await (await this.#open(storage)).claim(generation, self)
+    await this.#answers.add({ id: storage.id, generation, winner })
+    return winner
+  }
+
+  /** A race that has two winners only sometimes must not pass for sound at the next check. */
+  #unsafeCheck(state: ClusterState, { id }: Storage): TieBreakerCheck | undefined {
+    const checks = [this.#unsafe, ...tieBreakerChecks.all(state).values()]
+    return checks.find(check => check?.id === id && check.is_unsafe)
   }
 
   /** Starts the periodic checks. */
@@ -156,11 +183,12 @@ export class TieBreaker {
     if (subject !== this.#lastCheck.subject || clock.monotonicMs() >= this.#lastCheck.dueMs)
       await this.#check(state, storage, subject)
     const { error, dueMs } = this.#lastCheck
-    const check = { id: storage.id, error }
+    const unsafe = this.#unsafeCheck(state, storage)
+    const check = unsafe ?? { id: storage.id, error }
     const recorded = tieBreakerChecks.get(state, `${self}`)
     const isRecorded = recorded?.id === check.id && recorded.error === check.error
     const isBrief = clock.monotonicMs() - (this.#failingSinceMs ?? -Infinity) < reportAfterMs
-    if (!isRecorded && !isBrief && state.reachable) {
+    if (!isRecorded && (unsafe || !isBrief) && state.reachable) {
       await transact(cluster, current => [
         tieBreakerChecks.write(current, `${self}`, check),
         ...[...tieBreakerChecks.all(current).keys()]
@@ -174,17 +202,12 @@ export class TieBreaker {
   async #check(state: ClusterState, storage: Storage, subject: string): Promise<void> {
     const { cluster, clock } = this.#context
     const { number, is_open } = state.tie_break!.generation
-    const read = async () => {
-      const records = await this.#open(storage)
-      await records.verify()
-      return records.winner(number)
-    }
     // A check of an earlier storage or generation shows nothing about this one.
     if (subject !== this.#lastCheck.subject) {
       this.#checking = undefined
       this.#failingSinceMs = undefined
     }
-    const running = this.#checking ?? read()
+    const running = this.#checking ?? this.#rehearse(storage, number)
     this.#checking = running
     const release = () => {
       if (this.#checking === running) this.#checking = undefined
@@ -202,6 +225,31 @@ export class TieBreaker {
     this.#lastCheck = { subject, error, dueMs }
     if (isSpent && state.reachable && (await this.#isStillOpen(number)))
       await cluster.propose({ type: 'set_tie_breaker', breaker: storage, expected: number })
+  }
+
+  /** Repairs the records that this peer has seen, tests a claim, and returns the winner of `generation`. */
+  async #rehearse(storage: Storage, generation: number): Promise<number | null> {
+    const records = await this.#open(storage)
+    try {
+      for (const answer of this.#answers.of(storage.id))
+        if (await records.repair(answer.generation, answer.winner))
+          this.#reportRepair(answer.generation)
+      await records.rehearse()
+    } catch (thrown) {
+      if (thrown instanceof NotExclusive)
+        this.#unsafe = { id: storage.id, error: describe(thrown), is_unsafe: true }
+      throw thrown
+    }
+    return records.winner(generation)
+  }
+
+  /** A voter without a leader cannot record the event, and its check must not wait for that. */
+  #reportRepair(generation: number): void {
+    const message = `the tie-breaker had lost the record of generation ${generation}, which was created again`
+    const event = { severity: 'warn', code: 'tie_breaker_repaired', message } as const
+    this.#context.cluster
+      .propose({ type: 'record_event', ...event, subject: 'cluster' })
+      .catch(() => undefined)
   }
 
   async #isStillOpen(number: number): Promise<boolean> {

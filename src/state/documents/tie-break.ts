@@ -16,6 +16,8 @@ export type Storage = Extract<TieBreakerRecord, { type: 'storage' }>
 export interface TieBreakerCheck {
   id: string
   error: string | null
+  /** Two writers have both won there. No voter uses it until the tie-breaker is set again. */
+  is_unsafe?: true
 }
 
 /** The checks by peer ID. */

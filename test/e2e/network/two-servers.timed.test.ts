@@ -68,6 +68,11 @@ function shoal(name: string, line: string) {
   return runShoal(line.split(' '), { env })
 }
 
+/** A periodic check creates and deletes other objects. */
+async function recordsInBucket(): Promise<string[]> {
+  return (await minio.keys('quorum')).filter(key => key.includes('/generation-'))
+}
+
 async function setTieBreaker(name: Name, line: string, state = 'ready'): Promise<void> {
   const { code, stdout, stderr } = await shoal(name, `cluster tie-breaker ${line}`)
   assert.is(code, 0, stderr)
@@ -202,14 +207,14 @@ test('a server that ignores If-None-Match is refused, and one that honours it is
 for (const leader of pair) {
   test(`${leader} leads, and the peers need no S3 server while they reach each other`, async () => {
     await lead(leader)
-    const records = await minio.keys('quorum')
+    const records = await recordsInBucket()
     for (const cutOff of [['p1'], ['p2'], pair]) {
       for (const name of cutOff) net.cutHost(name)
       for (const name of pair) await loads[name].waitForProgress()
       await createVolume(api(otherOf(leader)), `new-${leader}-${cutOff.join('')}`, volumeBytes)
       net.heal()
     }
-    assert.equal(await minio.keys('quorum'), records)
+    assert.equal(await recordsInBucket(), records)
   })
 
   for (const cutOff of [[], [otherOf(leader)], pair, [leader]]) {
@@ -234,11 +239,11 @@ for (const victim of pair) {
 
 test('after a stop of the cluster, a peer starts without the other', async () => {
   await settle()
-  const records = await minio.keys('quorum')
+  const records = await recordsInBucket()
   const { code, stderr } = await shoal('p1', 'cluster stop --confirm net')
   assert.is(code, 0, stderr)
   for (const name of pair) await net.waitForExit(name)
-  assert.equal(await minio.keys('quorum'), records)
+  assert.equal(await recordsInBucket(), records)
   await net.start('p2')
   await loads.p2.waitForProgress()
   await net.start('p1')

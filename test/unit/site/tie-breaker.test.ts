@@ -5,17 +5,26 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { systemClock } from '../../../src/common/clock.ts'
+import { createLog } from '../../../src/common/log.ts'
+import { Loops } from '../../../src/common/loop.ts'
+import { peerPaths } from '../../../src/common/paths.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { type BackupObject, native, type ObjectContent } from '../../../src/native.ts'
 import { DirectoryBucket } from '../../../src/services/backups/bucket.ts'
+import type { NewPlace } from '../../../src/services/backups/targets.ts'
 import { claimFindings } from '../../../src/services/cluster/health/tie-break-findings.ts'
 import { voterFindings } from '../../../src/services/cluster/health/voter-findings.ts'
 import { tieBreakerView, votersView } from '../../../src/services/cluster/membership/voters.ts'
+import { Secrets } from '../../../src/services/credentials/secrets.ts'
 import { ClaimAttempts } from '../../../src/services/tie-breaker/claim-attempts.ts'
 import { recordDivergence } from '../../../src/services/tie-breaker/divergence.ts'
 import { TieBreakRecords } from '../../../src/services/tie-breaker/records.ts'
+import { TieBreaker } from '../../../src/services/tie-breaker/tie-breaker.ts'
+import { storageOf } from '../../../src/state/documents/tie-break.ts'
 import { startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { until } from '../../helpers/until.ts'
 
 const test = suite('tie-breaker')
 const root = mkdtempSync(join(tmpdir(), 'shoal-tie-breaker-'))
@@ -64,16 +73,108 @@ test('a directory that is not the tested one decides nothing', async () => {
   assert.equal(readdirSync(mountPoint), [])
 })
 
+/** Checks for an object and then writes it, so it refuses only a writer that comes later. */
+async function createUnsafely(this: DirectoryBucket, key: string, object: BackupObject) {
+  if (await this.get(key, new (native().BackupObject)(null, null))) return false
+  await this.put(key, object, { bytes: 0 } as ObjectContent)
+  return true
+}
+
 test('a storage that checks for an object and then writes it is refused', async () => {
-  class Racy extends DirectoryBucket {
-    override async create(key: string, object: BackupObject): Promise<boolean> {
-      if (await this.get(key, new (native().BackupObject)(null, null))) return false
-      await this.put(key, object, { bytes: 0 } as ObjectContent)
-      return true
-    }
-  }
-  const records = new TieBreakRecords(new Racy(newDirectory()), 'a')
+  const bucket = Object.assign(new DirectoryBucket(newDirectory()), { create: createUnsafely })
+  const records = new TieBreakRecords(bucket, 'a')
   assert.is(await messageOf(records.prepare()), 'this storage cannot be a tie-breaker')
+})
+
+test('a rehearsal fails on a storage that tests the condition before its space', async () => {
+  const bucket = new DirectoryBucket(newDirectory())
+  const records = new TieBreakRecords(bucket, 'a')
+  await records.prepare()
+  bucket.create = async key => {
+    if (key.endsWith('/marker')) return false
+    throw new Error('it is full')
+  }
+  await records.verify()
+  assert.is(await messageOf(records.rehearse()), 'it is full')
+})
+
+test('rehearsals leave no object, or one an hour if they cannot delete', async () => {
+  const share = newDirectory()
+  const bucket = new DirectoryBucket(share)
+  const records = new TieBreakRecords(bucket, 'a')
+  await records.prepare()
+  await records.rehearse()
+  assert.equal(readdirSync(join(share, 'tie-breaker-a')), ['marker'])
+  bucket.delete = () => Promise.reject(new Error('access denied'))
+  for (let minute = 0; minute < 5; minute++) await records.rehearse()
+  assert.is(readdirSync(join(share, 'tie-breaker-a')).length, 3)
+})
+
+/** Sets a directory as the tie-breaker of peer 1. Each call of `start` is a new control process. */
+async function withStorage() {
+  const fixture = await startApi(data => {
+    data.state = { ...pairWith(), tie_break: null, policies: [], volumes: [] }
+    data.state.disks.pop()
+    data.selfId = 1
+  })
+  const { cluster, dir } = fixture
+  const [paths, share] = [peerPaths(dir), newDirectory()]
+  const secrets = new Secrets(cluster, paths)
+  const started: TieBreaker[] = []
+  const start = () => {
+    const context = { cluster, secrets, clock: systemClock, selfId: () => 1 }
+    const service = new TieBreaker(context, paths.tieBreakFile)
+    service.start(new Loops(systemClock, createLog('error')))
+    started.push(service)
+    return service
+  }
+  await start().set({ url: `file://${share}` } as NewPlace)
+  const storage = storageOf(await cluster.state(0))!
+  const close = () => {
+    for (const service of started) service.stop()
+    return fixture.close()
+  }
+  const records = new TieBreakRecords(new DirectoryBucket(share), storage.id)
+  const folder = join(share, `tie-breaker-${storage.id}`)
+  return { cluster, start, storage, records, folder, close }
+}
+
+test('after a restore of the storage, a loser stays one and a check repairs the records', async () => {
+  const { cluster, start, storage, records, folder, close } = await withStorage()
+  try {
+    await records.claim(1_001, 2)
+    for (const generation of [1_000, 1_001]) await start().claim(generation, storage)
+    for (const generation of [1_000, 1_001]) rmSync(join(folder, `generation-${generation}`))
+    const restarted = start()
+    await restarted.claim(1_001, storage)
+    assert.is(await records.winner(1_001), null, 'the loser has not claimed again')
+    restarted.wake()
+    await until('two events', async () => {
+      const { events } = await cluster.state(0)
+      return events.filter(event => event.code === 'tie_breaker_repaired').length === 2
+    })
+    assert.equal([await records.winner(1_000), await records.winner(1_001)], [1, 2])
+  } finally {
+    await close()
+  }
+})
+
+test('a storage that stops being exclusive is reported, and is not used again', async () => {
+  const { cluster, start, storage, records, close } = await withStorage()
+  const { create } = DirectoryBucket.prototype
+  try {
+    DirectoryBucket.prototype.create = createUnsafely
+    start().wake()
+    await until('the report', async () => tieBreakerView(await cluster.state()).state === 'failed')
+    DirectoryBucket.prototype.create = create
+    const restarted = start()
+    await restarted.claim(1_000, storage)
+    assert.match(JSON.stringify(restarted.lastClaim), 'two simultaneous writers have both won')
+    assert.is(await records.winner(1_000), null)
+  } finally {
+    DirectoryBucket.prototype.create = create
+    await close()
+  }
 })
 
 /** Returns two voters whose checks of a directory have had these errors. */

@@ -1,0 +1,55 @@
+// The answers that the tie-breaker has given this peer, in its file `tie-break.json`. A storage that is restored
+// from a snapshot forgets its records, and would then let the loser win too (docs/internals/tie-breaker.md).
+import { readFileSync } from 'node:fs'
+import { ShoalError } from '../../common/errors.ts'
+import { replaceFile } from '../../common/os/replace-file.ts'
+
+/** The winner of a generation at the storage `id`. */
+export interface Answer {
+  id: string
+  generation: number
+  winner: number
+}
+
+/** Each check reads the record of every answer. */
+const answersMax = 8
+
+/** The latest answers. All methods throw if the file cannot be read or written. */
+export class Answers {
+  readonly #path: string
+  /** Claims can overlap, but writes of the file must not. */
+  #written = Promise.resolve()
+
+  constructor(path: string) {
+    this.#path = path
+  }
+
+  /** Returns the answers of one storage, oldest first. */
+  of(id: string): Answer[] {
+    return this.#read().filter(answer => answer.id === id)
+  }
+
+  /** Stores an answer durably. */
+  add(answer: Answer): Promise<void> {
+    const write = () => {
+      const others = this.of(answer.id).filter(one => one.generation !== answer.generation)
+      const answers = [...others, answer].slice(-answersMax)
+      return replaceFile(this.#path, `${JSON.stringify({ version: 1, answers })}\n`)
+    }
+    this.#written = this.#written.then(write, write)
+    return this.#written
+  }
+
+  #read(): Answer[] {
+    try {
+      const { version, answers } = JSON.parse(readFileSync(this.#path, 'utf8'))
+      if (version === 1 && Array.isArray(answers)) return answers
+    } catch (thrown) {
+      if ((thrown as NodeJS.ErrnoException).code === 'ENOENT') return []
+    }
+    throw new ShoalError('io', `cannot read ${this.#path}`, {
+      why: 'it is damaged or of a newer version',
+      next: 'delete it while both voters are running',
+    })
+  }
+}
