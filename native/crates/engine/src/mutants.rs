@@ -429,6 +429,10 @@ pub enum Mutant {
     SilentZoneAwaited,
     /// A peer without a vote does not turn to the leader that asks for its links.
     AskingLeaderIgnored,
+    /// A voter forgets across a restart that it has lost a tie-break.
+    LostClaimForgotten,
+    /// The winner of a tie-break does not create its record again.
+    RecordNotRepaired,
     /// The voters of a zone that is lost are never removed.
     LostZoneKeepsVotes,
     /// Two zones with a tie-breaker keep an odd number of voters.
@@ -500,7 +504,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 218] = [
+    pub const ALL: [Self; 220] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -706,6 +710,8 @@ impl Mutant {
         Self::PreferredZoneIgnored,
         Self::SilentZoneAwaited,
         Self::AskingLeaderIgnored,
+        Self::LostClaimForgotten,
+        Self::RecordNotRepaired,
         Self::LostZoneKeepsVotes,
         Self::TwoSitesKeepMajority,
         Self::VotesWithoutData,

@@ -77,6 +77,10 @@ pub struct Features {
     pub(crate) paths: bool,
     /// The cluster has two sites and a witness, and the links between them fail first.
     pub(crate) sites: bool,
+    /// The cluster has two voters and a tie-breaker, whose storage fails too.
+    pub(crate) tie_breaker: bool,
+    /// With `sites`, the trial has a site that is lost or slow.
+    pub(crate) outages: bool,
     /// Members compare chunks as a scrub does, and finally restore one that a replica has lost.
     pub(crate) audits: bool,
     /// Peers shut down more often, with all of their steps, and report the stores that they cannot open.
@@ -131,7 +135,7 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 12] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 14] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
@@ -145,6 +149,8 @@ impl Features {
             ("block-status", &mut self.block_status),
             ("passing-faults", &mut self.passing_faults),
             ("no-verification", &mut self.no_verification),
+            ("tie-breaker", &mut self.tie_breaker),
+            ("outages", &mut self.outages),
         ]
     }
 }
@@ -154,7 +160,8 @@ fn percent_in_all(addition: &str, workload: Workload) -> u64 {
     match (addition, workload) {
         ("no-verification", _) => 0,
         ("sites", Workload::Plain | Workload::Snapshots) => 30,
-        ("sites", _) => 0,
+        ("tie-breaker" | "outages", Workload::Plain | Workload::Snapshots) => 15,
+        ("sites" | "tie-breaker" | "outages", _) => 0,
         ("audits" | "block-status", _) => 30,
         _ => 70,
     }

@@ -154,6 +154,16 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::CacheHitWithoutLease, "plain,cache", 321),
     (Mutant::CacheOutlivesMerge, "snapshots,cache", 1),
     (Mutant::ReopenedWithoutRecovery, "passing-faults", 11),
+    // These need two voters, or a second fault of two sites.
+    (Mutant::ContinuationWithoutBranch, "tie-breaker", 1),
+    (Mutant::VotersRaceUnranked, "tie-breaker", 0),
+    (Mutant::VotesWithoutData, "tie-breaker", 2),
+    (Mutant::FlappingVoterReturns, "tie-breaker", 3),
+    (Mutant::LostClaimForgotten, "tie-breaker", 10),
+    (Mutant::RecordNotRepaired, "tie-breaker", 5),
+    (Mutant::TwoSitesKeepMajority, "tie-breaker,sites", 0),
+    (Mutant::LostZoneKeepsVotes, "sites,outages", 0),
+    (Mutant::ExcludedReportsCount, "sites,outages", 3),
 ];
 
 /// Simulates one seed with this mutant, or with none.
@@ -247,15 +257,8 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::ZoneDivided,
     Mutant::ZoneLinkTakenForPort,
     Mutant::AskingLeaderIgnored,
-    Mutant::LostZoneKeepsVotes,
-    Mutant::TwoSitesKeepMajority,
-    Mutant::VotesWithoutData,
-    Mutant::FlappingVoterReturns,
     Mutant::OldCredentialsProposed,
-    Mutant::ContinuationWithoutBranch,
-    Mutant::VotersRaceUnranked,
     Mutant::BetterSideExcluded,
-    Mutant::ExcludedReportsCount,
     Mutant::LevelRaisedEarly,
     Mutant::LevelOfAbsentPeerTrusted,
     Mutant::CommandAboveLevel,

@@ -355,6 +355,17 @@ fn either_of_two_sites_continues_without_the_other() {
 }
 
 #[test]
+fn one_of_two_voters_continues_and_never_both() {
+    run_seeds("tie-breaker", sample(3..5, 300));
+    run_seeds("tie-breaker,sites", sample(0..1, 64));
+}
+
+#[test]
+fn two_sites_survive_a_second_fault() {
+    run_seeds("sites,outages", sample(0..1, 64));
+}
+
+#[test]
 fn a_connected_majority_serves_in_calm_periods() {
     let report = run_seeds("mixed,calm", sample(0..3, 220));
     assert!(report.calm_periods_with_isolation > 0);

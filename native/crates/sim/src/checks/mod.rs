@@ -3,6 +3,7 @@
 //! world, so no check can repair or disturb what it judges.
 
 mod audits;
+mod branches;
 mod crossings;
 mod grants;
 mod guarantees;
@@ -32,6 +33,7 @@ use reservations::Reservations;
 use shared::Ledger;
 use time::TimeOrigin;
 
+pub use branches::{find_split, find_unhandled_split, leads_alone};
 pub use grants::Grant;
 pub use guarantees::{check_epochs_are_new, has_partial_last_replica, recoveries_before};
 pub use histories::{Histories, OpKind, PendingOp, Timeline, sector_values};

@@ -46,6 +46,7 @@ pub use clients::Clients;
 pub use connections::Connections;
 pub use heads::Launch;
 pub use metadata::handshake::{hello_nonce, identify};
+pub use metadata::tie_breaker::{CHECK_INTERVAL_US, storage_record};
 pub use metadata::{BarrierPurpose, Metadata, Unreserved};
 pub use shared_links::{SharedLinks, schedule_shared};
 
@@ -57,6 +58,8 @@ pub struct SimCluster {
     pub links: SharedLinks,
     pub ports: Ports,
     pub meta: Metadata,
+    /// The operator has let two voters continue alone. No single state is the committed one any more.
+    pub is_split: bool,
     stores: Stores,
     caches: Caches,
     pub monitors: Monitors,
@@ -103,6 +106,7 @@ impl SimCluster {
             links: SharedLinks::default(),
             ports: Ports::default(),
             meta: Metadata::new(nodes),
+            is_split: false,
             stores: Stores::new(nodes),
             caches: Caches::default(),
             monitors: Monitors::new(cx.plan.peers),

@@ -286,8 +286,8 @@ impl SimCluster {
             cx,
         );
         let timing = HeadTiming {
-            // The trial of two sites bounds the stalls that production has.
-            report_after_us: if cx.plan.sites.is_some() {
+            // The trials of two sites and two voters bound the stalls that production has.
+            report_after_us: if cx.plan.sites.is_some() || cx.plan.has_tie_breaker {
                 config.timing.report_after_us
             } else {
                 400_000

@@ -3,12 +3,13 @@
 
 use shoal_meta::local::Input;
 use shoal_meta::raft::Fatal;
-use shoal_meta::service::{MetaService, Now, Output};
+use shoal_meta::service::{Claim, MetaService, Now, Output};
 use shoal_meta::state::{ClusterState, Command};
 use shoal_types::PeerId;
 
-use super::SimCluster;
 use super::metadata::{BarrierPurpose, is_delivered};
+use super::{SimCluster, storage_record};
+use crate::checks::find_split;
 use crate::context::{Context, Service, ServiceEvent, id_of, number_of};
 use crate::supervisor::Continuation;
 
@@ -46,6 +47,12 @@ impl SimCluster {
             ServiceEvent::Probed { disk, probe } => {
                 self.drive(peer, cx, |service, now| service.record_probe(disk, probe, now));
             }
+            ServiceEvent::Claim { generation } => self.meta.tie_breaker.claim(peer, generation, cx),
+            ServiceEvent::Claimed { generation, winner } => self.drive(peer, cx, |service, now| {
+                let claim = Claim { generation, breaker: storage_record() };
+                service.record_claim(claim, id_of(winner), now);
+                Ok(())
+            }),
             ServiceEvent::Open { disk } => self.open_disk(disk, cx),
             ServiceEvent::BackoffEnded { disk } => {
                 let step = self.processes[peer].health.end_backoff(peer, disk, cx);
@@ -75,6 +82,9 @@ impl SimCluster {
                 Ok(())
             });
         }
+        if let Some(command) = self.meta.tie_breaker.check(peer, cx) {
+            self.propose(peer, command, cx);
+        }
         self.meta.cache_state(peer, cx);
         self.ports.save_changed_state(peer, &self.stores, cx);
         self.tick_supervisor(peer, cx);
@@ -102,6 +112,14 @@ impl SimCluster {
             }
         }
         self.meta.end_call(peer, until_ms, cx);
+        if self.is_split {
+            return;
+        }
+        if cx.plan.has_tie_breaker
+            && let Some(violation) = find_split(peer, cx)
+        {
+            cx.fail(violation);
+        }
         self.observer.observe_state(peer, &mut self.checks, cx);
     }
 
@@ -120,10 +138,10 @@ impl SimCluster {
     fn receive_message(&mut self, peer: u64, from: PeerId, bytes: &[u8], cx: &mut Context) {
         let sender = number_of(from);
         let Some(incarnation) = self.meta.connection_from(sender, peer, cx) else {
-            let own = cx.nodes[peer].handshake;
-            if own.is_rival(cx.nodes[sender].handshake) {
+            if let Some(branch) = cx.nodes[peer].handshake.rival_branch(cx.nodes[sender].handshake)
+            {
                 self.drive(sender, cx, |service, now| {
-                    service.report_rival(id_of(peer), own.branch, now)
+                    service.report_rival(id_of(peer), branch, now)
                 });
             }
             return;

@@ -343,6 +343,15 @@ pub enum ServiceEvent {
         disk: DiskId,
         probe: Probe,
     },
+    /// A claim reaches the tie-breaker.
+    Claim {
+        generation: u64,
+    },
+    /// Its answer reaches the voter.
+    Claimed {
+        generation: u64,
+        winner: u64,
+    },
     /// Retries opening a disk that could not be announced.
     Open {
         disk: DiskId,
@@ -392,6 +401,8 @@ impl ServiceEvent {
             Self::Shared(_) => 13,
             Self::ConfirmState { disk, .. } => 14 + (disk.0 << 8),
             Self::StateSaved { disk, .. } => 15 + (disk.0 << 8),
+            Self::Claim { generation } => 16 + (generation << 8),
+            Self::Claimed { generation, winner } => 17 + (winner << 8) + (generation << 16),
         }
     }
 }

@@ -7,6 +7,7 @@ use shoal_meta::raft::Fatal;
 use shoal_meta::service::{MetaService, Now, ServiceConfig, ServiceInit};
 use shoal_meta::state::{Branch, ClusterState};
 use shoal_types::rng::SeededRng;
+use shoal_wire::hello::{Continuations, find_rival};
 
 use super::Context;
 use super::peers::{id_of, number_of};
@@ -71,22 +72,34 @@ impl Node {
 pub struct Handshake {
     pub incarnation: u32,
     pub branch: Branch,
+    continuations: Continuations,
 }
 
 impl Handshake {
     /// Returns the handshake that `cluster.json` implies, which is used until the state is loaded.
     pub fn from_config(incarnation: u32) -> Self {
-        Self { incarnation, branch: Branch::default() }
+        Self { incarnation, branch: Branch::default(), continuations: Continuations::default() }
     }
 
     pub fn of(state: &ClusterState) -> Self {
-        Self { incarnation: state.incarnation(), branch: state.branch() }
+        let continuations = state.maintenance().continuations.to_array();
+        Self { incarnation: state.incarnation(), branch: state.branch(), continuations }
     }
 
     pub fn is_rival(self, other: Self) -> bool {
-        let branches = [self.branch, other.branch];
-        let are_known = branches.iter().all(|branch| *branch != Branch::default());
-        self.incarnation == other.incarnation && are_known && self.branch != other.branch
+        self.rival_branch(other).is_some()
+    }
+
+    /// Returns the branch with which this process refuses `other`.
+    pub fn rival_branch(self, other: Self) -> Option<Branch> {
+        if self.incarnation != other.incarnation {
+            return None;
+        }
+        let are_known = ![self.branch, other.branch].contains(&Branch::default());
+        if are_known && self.branch != other.branch {
+            return Some(self.branch);
+        }
+        find_rival(&self.continuations, &other.continuations).map(Branch)
     }
 }
 

@@ -5,6 +5,7 @@
 mod erasure;
 mod keys;
 mod packing;
+mod pair;
 mod paths;
 mod recovery;
 mod reversals;
@@ -125,6 +126,8 @@ pub struct Plan {
     pub paths: Option<PathPlan>,
     /// Set by the feature `sites`.
     pub sites: Option<SitePlan>,
+    /// Set by the feature `tie-breaker`.
+    pub has_tie_breaker: bool,
 }
 
 /// Relative weights of the faults that every scenario can use. A weight of 0 disables the fault.
@@ -160,8 +163,14 @@ impl Plan {
         if features.paths {
             plan = plan.with_paths(features.workload().generator_seed(seed));
         }
-        if features.sites {
-            plan = Self::with_sites(features.workload(), seed).unwrap_or(plan);
+        if (features.sites || features.tie_breaker)
+            && let Some(sites) = Self::with_sites(features, seed)
+        {
+            plan = if features.tie_breaker {
+                sites.with_tie_breaker(features.sites, seed)
+            } else {
+                sites
+            };
         }
         plan.audits = features.audits;
         plan.has_caches = features.cache;
@@ -332,6 +341,7 @@ impl Plan {
             pack_percent: 0,
             paths: None,
             sites: None,
+            has_tie_breaker: false,
             layout: None,
             second_policy: None,
         }
@@ -364,7 +374,7 @@ impl Plan {
     }
 
     pub fn disks(&self) -> u64 {
-        (self.peers - u64::from(self.sites.is_some())) * self.scenario.disks_per_peer
+        (self.peers - u64::from(self.is_witness(self.peers - 1))) * self.scenario.disks_per_peer
     }
 
     /// Returns disk number `at` of `peer`, wrapping around. Disk IDs start at 1 and follow peer

@@ -28,6 +28,10 @@ pub enum Trial {
     BadPort,
     /// Links between two sites and their witness fail. Only the feature `sites` has it.
     Sites,
+    /// One of two sites is lost or slow. Only the feature `outages` has it.
+    Outage,
+    /// One of two voters loses the other, in the way that `turn` selects.
+    Pair { turn: u64 },
 }
 
 impl Plan {

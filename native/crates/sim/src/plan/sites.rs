@@ -4,7 +4,8 @@
 use shoal_types::rng::SeededRng;
 
 use super::paths::PRODUCTION_LEASE_MS;
-use super::{PathPlan, Plan, Trial, Workload};
+use super::{PathPlan, Plan, Trial};
+use crate::Features;
 
 /// The number of plans of a workload among which a suitable one is sought.
 const DRAWS_MAX: usize = 1_000;
@@ -52,7 +53,9 @@ impl SitePlan {
 
 impl Plan {
     /// Returns `None` if the workload has no plan with metadata services and a fixed placement of replicas.
-    pub(super) fn with_sites(workload: Workload, seed: u64) -> Option<Self> {
+    pub(super) fn with_sites(features: Features, seed: u64) -> Option<Self> {
+        let workload = features.workload();
+        let trial = if features.outages { Trial::Outage } else { Trial::Sites };
         let mut rng = SeededRng::new(seed ^ 0x7369_7465_7300_0001);
         let plans = std::iter::repeat_with(|| Self::new(workload, rng.below(1 << 29)));
         let plan = plans.take(DRAWS_MAX).find(Self::suits_sites)?;
@@ -74,7 +77,7 @@ impl Plan {
             late_permille: 0,
             resync_delay_us_max: 1,
             faults_until_us: 20_000_000,
-            paths: Some(PathPlan { networks, fault_every_us, trial: Some(Trial::Sites) }),
+            paths: Some(PathPlan { networks, fault_every_us, trial: Some(trial) }),
             sites: Some(sites),
             ..plan
         })

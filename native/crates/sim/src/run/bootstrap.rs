@@ -11,6 +11,7 @@ use shoal_meta::state::{
 use shoal_types::{DiskId, Layout, PolicyId};
 
 use super::Simulation;
+use crate::cluster::storage_record;
 use crate::context::{CLUSTER, Context, WALL_START_MS};
 use crate::operator::{key, new_disk, new_peer, wanted_voters};
 use crate::plan::{Plan, PolicyPlan};
@@ -54,7 +55,8 @@ impl Simulation {
             self.operator.propose_volume(&mut self.cluster, cx);
             self.wait_for("a volume", cx, |_, cx| cx.committed.volumes.len() > before);
         }
-        self.wait_for("voters", cx, |_, cx| cx.voters().len() as u64 == wanted_voters(founders));
+        let voters = if cx.plan.has_tie_breaker { 2 } else { wanted_voters(founders) };
+        self.wait_for("voters", cx, |_, cx| cx.voters().len() as u64 == voters);
         (0..founders).for_each(|p| {
             cx.plan.disks_of(p).into_iter().for_each(|d| self.cluster.open_disk(d, cx))
         });
@@ -109,6 +111,9 @@ fn founding_commands(cx: &Context) -> Vec<Command> {
     }
     if let Some(site) = cx.plan.sites.and_then(|sites| sites.preferred) {
         commands.push(Command::SetPreferredZone { zone: Some(site.zone()) });
+    }
+    if cx.plan.has_tie_breaker {
+        commands.push(Command::SetTieBreaker { breaker: Some(storage_record()), expected: 0 });
     }
     commands
 }

@@ -183,6 +183,9 @@ fn scenario_faults(plan: &Plan) -> Vec<Kind> {
 fn feature_faults(plan: &Plan) -> Vec<Kind> {
     let stall_weight = plan.snapshots.map_or(0, |plan| plan.stalled_supervisor_weight);
     vec![
+        (4 * u64::from(plan.has_tie_breaker), "tie-breaker", |sim, cx| {
+            sim.cluster.meta.tie_breaker.inject_fault(cx)
+        }),
         (plan.split_weight, "split", |sim, cx| fault_split(&mut sim.cluster, cx)),
         (plan.peer_rollback_weight, "peer rolled back", |sim, cx| {
             fault_peer_rollback(&mut sim.cluster, cx)

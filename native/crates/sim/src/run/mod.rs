@@ -11,6 +11,8 @@ mod fault_table;
 mod idle_stops;
 mod inspection;
 mod liveness;
+mod outage_trials;
+mod pair_trials;
 mod path_trials;
 mod site_trials;
 mod way_out;
@@ -124,6 +126,9 @@ impl Simulation {
         }
         cx.counts.reserved_writes = self.cluster.checks.reservations.checked_writes;
         cx.counts.repaired_chunks = self.cluster.checks.audits.repaired_chunks;
+        if cx.plan.has_tie_breaker && cx.plan.sites.is_none() && cx.is_running() {
+            self.try_split(cx);
+        }
     }
 
     /// Processes the events of the next `duration_us` microseconds.
@@ -344,6 +349,9 @@ impl Simulation {
 
     /// Runs one periodic reconciliation pass and checks the resource bounds.
     fn reconcile(&mut self, cx: &mut Context) {
+        if self.cluster.is_split {
+            return;
+        }
         cx.schedule(cx.plan.reconcile_interval_us, Event::Reconcile);
         self.cluster.report_damage(cx);
         self.cluster.checks.atlas.note_unreadable_blocks(cx);

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use shoal_engine::insync::PgRecord;
 use shoal_types::{DiskId, PgId, PolicyId};
 
-use super::Simulation;
 use super::calm::find_unserved;
+use super::{HEAL_US, Simulation};
 use crate::context::{Context, VolumeRecord, id_of};
 use crate::faults::{cuts_between, random_cuts, split_around};
 use crate::plan::Trial;
@@ -71,6 +71,8 @@ impl Simulation {
                 Trial::Partition => self.try_partition(cx),
                 Trial::BadPort => self.try_bad_port(cx),
                 Trial::Sites => self.try_sites(cx),
+                Trial::Outage => self.try_outage(cx),
+                Trial::Pair { turn } => self.try_pair(turn, cx),
             };
             cx.counts.add_fault(name);
         }
@@ -193,6 +195,23 @@ impl Simulation {
             if let Some(violation) = find(self, cx) {
                 cx.fail(violation);
             }
+        }
+    }
+
+    /// Lets time pass until `is_done`, and fails the run with `failure` if that takes too long.
+    pub(super) fn await_that(
+        &mut self,
+        failure: &str,
+        cx: &mut Context,
+        is_done: impl Fn(&Context) -> bool,
+    ) {
+        let deadline_us = cx.now_us + HEAL_US;
+        while cx.is_running() && !is_done(cx) {
+            if cx.now_us > deadline_us {
+                let reason = self.describe_divergence(cx);
+                cx.fail(format!("{failure}: {reason}"));
+            }
+            self.pass(CHECK_US, cx);
         }
     }
 

@@ -61,11 +61,12 @@ impl Metadata {
         others
     }
 
-    /// Returns whether the leader contacts absent peers now. Runs without recoveries skip that, since
-    /// peers would ignore it.
+    /// Returns whether the leader contacts absent peers now. Runs without recoveries or a tie-breaker
+    /// skip that, since peers would ignore it.
     pub fn begin_call_to_absent(&mut self, peer: u64, cx: &Context) -> bool {
         let now_ms = cx.now_of(peer).boot_ms;
-        let leads = cx.plan.scenario.recovers && cx.nodes[peer].is_leader();
+        let leads =
+            (cx.plan.scenario.recovers || cx.plan.has_tie_breaker) && cx.nodes[peer].is_leader();
         let is_due = leads && now_ms >= self.threads[peer].call_at_ms;
         if is_due {
             self.threads[peer].call_at_ms = now_ms + cx.plan.lease_ms / CALLS_PER_LEASE;

@@ -2,6 +2,7 @@
 //! timer, and queues its notifications for the supervisor.
 
 pub mod handshake;
+pub mod tie_breaker;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,6 +22,7 @@ const CACHE_INTERVAL_MS: u64 = 2_000;
 const NOTIFY_US_MAX: u64 = 2_000;
 
 pub struct Metadata {
+    pub tie_breaker: tie_breaker::TieBreakerStorage,
     threads: PerPeer<Thread>,
     last_proposal: u128,
     /// Open connections by pair of peers, each with the incarnation of the peer that dialled.
@@ -91,6 +93,7 @@ impl Metadata {
     pub fn new(peers: u64) -> Self {
         Self {
             threads: PerPeer::new(peers, |_| Thread::default()),
+            tie_breaker: Default::default(),
             last_proposal: 1,
             connections: BTreeMap::new(),
             may_need_space: BTreeMap::new(),
@@ -232,7 +235,7 @@ impl Metadata {
             Output::Probe { disk, .. } => probe(peer, disk, cx),
             Output::ProbeLinks => PathEvent::ProbeAll.schedule(peer, 0, cx),
             Output::Blamed { .. } => cx.counts.blamed += 1,
-            Output::Claim { .. } => unreachable!("no simulated cluster has a tie-breaker"),
+            Output::Claim { claim } => self.tie_breaker.request(peer, claim.generation, cx),
             Output::SteppedDown => unreachable!("the caller fences the heads"),
             // Key lookups admit peers, and every simulated peer is already admitted.
             Output::CommandFailed { failure } => panic!("{}", failure.message()),
