@@ -75,6 +75,26 @@ test('a job is late after two intervals and a minute, and one peer reports it', 
   ])
 })
 
+test('a diverged side that cannot meet the other one names that cause first', () => {
+  const state = withJobs()
+  const mirror = state.sites.mirrors[0]!
+  mirror.state.is_diverged = true
+  mirror.status.error = { code: 'conflict', message: 'far is a primary too', next: null }
+  assert.match(siteFindings(state, 0)[0]!.next, /^on the side .* shoal mirror demote m --force$/)
+  mirror.status.error = { code: 'not_found', message: 'no remote leads to far', next: 'add one' }
+  const { message, next } = siteFindings(state, 0)[0]!
+  assert.match(message, 'no remote leads to far')
+  assert.match(next, /^add one; then, unless one side has yielded/)
+  mirror.settings.is_paused = true
+  assert.match(siteFindings(state, 0)[0]!.next, /^shoal mirror set m --no-pause; then/)
+})
+
+test('a late secondary names the way out if both sides have yielded', () => {
+  const state = withJobs()
+  state.sites.mirrors[0]!.state.role = 'secondary'
+  assert.match(siteFindings(state, 12 * minuteMs)[0]!.next, 'shoal mirror promote m --force')
+})
+
 test('a secondary is late although the clock of its sender was ahead', () => {
   const state = withJobs()
   const mirror = state.sites.mirrors[0]!
