@@ -2,6 +2,7 @@
 // from the cluster that has written them, and trusts no object before that has passed its checks.
 import { createHash } from 'node:crypto'
 import { ShoalError } from '../../common/errors.ts'
+import { mutant } from '../../common/mutants.ts'
 import type { Bucket, ObjectEntry } from './bucket.ts'
 import { catalogOf, type Entry, lostBackups, trustedNotes } from './catalog.ts'
 import {
@@ -210,7 +211,10 @@ export class Archive {
     return (await this.objects.load(entry).catch(refusalIn)) instanceof ShoalError
   }
 
-  /** Deletes the backups of a chain from `sequence` on. The manifests go first, newest first. */
+  /**
+   * Deletes the backups of a chain from `sequence` on. The manifests go first, newest first.
+   * @throws ShoalError `refused` if one of them has just been pinned.
+   */
   async deleteFrom(start: Position): Promise<void> {
     const records = await this.manifests.read(`manifests/${start.volume}/`)
     const left = records.filter(one => !isFrom(one.id, start))
@@ -224,6 +228,7 @@ export class Archive {
       () => true,
       () => false,
     )
+    await this.#yieldToPin(start, records)
     const keysOf = async (prefix: string, from: string) => {
       const keys = new Set((await this.bucket.list(prefix)).map(one => one.key))
       return [...keys].filter(key => start.sequence === 0 || key >= from).sort()
@@ -247,6 +252,38 @@ export class Archive {
     for (const one of await this.notes.list(`notes/${start.volume}/`))
       if (one.text === 'deleted' && !chains.has(one.chain))
         await this.notes.remove(one, text => text === 'deleted')
+  }
+
+  /**
+   * A deletion and a pin each write their note, and then look for that of the other. So at least one of
+   * them notices the other, and fails.
+   */
+  async #yieldToPin(start: Position, records: readonly ManifestRecord[]): Promise<void> {
+    if (mutant('PinIgnored')) return
+    const notes = await this.notesOf(start)
+    const pinned = records.find(
+      ({ id, manifest }) =>
+        manifest && isFrom(id, start) && notes.get(id.sequence)?.includes('pinned'),
+    )
+    if (!pinned) return
+    await this.notes.remove(start, text => text === 'deleted')
+    throw new ShoalError('refused', `backup ${pinned.id.snapshot} has just been pinned`, {
+      next: `list the backups: shoal backup list ${this.name}/${start.volume}`,
+    })
+  }
+
+  /**
+   * Checks that a backup whose pin has been noted is not being deleted; see `#yieldToPin`.
+   * @throws ShoalError `conflict`.
+   */
+  async refuseIfDeleting(at: Position): Promise<void> {
+    const notes = [...(await this.notesOf(at))].filter(([sequence]) => sequence <= at.sequence)
+    const names = await this.manifests.names(manifestPrefix(at))
+    const isNoted = notes.some(([, texts]) => texts.includes('deleted'))
+    if (!isNoted && names.some(one => one.sequence === at.sequence)) return
+    throw new ShoalError('conflict', `this backup of ${at.volume} is being deleted`, {
+      next: `see whether it is still there, and pinned: shoal backup list ${this.name}/${at.volume}`,
+    })
   }
 
   /** Returns when the lock of each backup's manifest ends, or null if it has none. */

@@ -38,6 +38,7 @@ export class Pins {
     if (isPinned) {
       await this.#archive.extendLocks(backup)
       await this.#archive.notes.add(backup, 'pinned')
+      await this.#archive.refuseIfDeleting(backup)
     } else {
       await this.#archive.notes.remove(backup, text => text === 'pinned')
     }

@@ -86,6 +86,21 @@ test('the locks of a whole chain are extended although a pin has extended its st
   assert.is(ends.size, 0)
 })
 
+test('of a pin and a deletion that overlap, one fails', async () => {
+  unpackGoldenTarget('plain', dir)
+  const archive = open(null)
+  const [full, increment] = (await archive.backups('gold')) as [Entry, Entry]
+  await archive.notes.add(increment, 'pinned')
+  await archive.refuseIfDeleting(increment)
+  await failure(archive.deleteFrom(full), 'refused')
+  assert.is((await open(null).backups('gold')).length, 2)
+  await archive.notes.remove(increment, text => text === 'pinned')
+  await archive.deleteFrom(increment)
+  await failure(archive.refuseIfDeleting(increment), 'conflict')
+  await archive.notes.add(full, 'deleted')
+  await failure(archive.refuseIfDeleting(full), 'conflict')
+})
+
 test('a backup of release 1.0 has the lineage of the next one, unless its volume is younger', async () => {
   unpackGoldenTarget('plain', dir)
   const lineagesWith = async (volume_created_at: string) => {
