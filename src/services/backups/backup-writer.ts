@@ -356,6 +356,8 @@ async function planBackup(
   const run = job.current!
   const volume = volumeById(state, job.volume)
   const to = snapshotWith(volume, run.identity)
+  const isRunning = state.sites.backups.some(one => one.current?.identity === run.identity)
+  if (!isRunning) throw new ShoalError('conflict', `the backup of ${volume.name} was cancelled`)
   invariant(to, 'a running backup holds its snapshot')
   const from = chainOf(volume, to.layer).find(one => one.identity === job.base?.identity)
   const own = all.filter(one => one.chain.includes(clusterTag(state.cluster_id)))
