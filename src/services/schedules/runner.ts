@@ -256,6 +256,9 @@ function labelsOf({ name, target, limit }: NamedSchedule, groupSize: number): La
   return { [scheduleLabel]: name, ...queue }
 }
 
-function describe({ message, why }: ShoalError): string {
-  return (why ? `${message}: ${why}` : message).slice(0, textLengthMax).toWellFormed()
+function describe({ message, why, next }: ShoalError): string {
+  const cause = why ? `${message}: ${why}` : message
+  // Half of a command would mislead.
+  const fits = next !== null && cause.length + next.length + 2 <= textLengthMax
+  return (fits ? `${cause}; ${next}` : cause).slice(0, textLengthMax).toWellFormed()
 }
