@@ -17,6 +17,7 @@ import { staticFault } from '../scripts/testing/uvu-file.ts'
 import { routes } from '../src/api/contract.ts'
 import { loadCommands } from '../src/cli/main.ts'
 import { healthCodes } from '../src/common/health-codes.ts'
+import { mutants } from '../src/common/mutants.ts'
 import { circles } from './tidy/circles.ts'
 import { forbidden, importsOf } from './tidy/imports.ts'
 import { countRustFields, countRustMethods, countTypescriptMethods } from './tidy/methods.ts'
@@ -266,6 +267,18 @@ tidy('only src/native.ts loads the addon, and only src/gossip imports libp2p', (
       .map(file => `${file.path} names libp2p`),
   )
 })
+
+tidy(
+  'each mutant of the control plane is a statement of its own, which only a test can activate',
+  () => {
+    const lines = product
+      .filter(file => file.path !== 'src/common/mutants.ts')
+      .flatMap(file => file.lines.filter(line => /\bmutant\(|activateMutant/.test(line)))
+    const calls = lines.map(line => /^ +if \(mutant\(([^()]+)\)\)( |$)/.exec(line)?.[1])
+    const names = calls.flatMap((call, at) => call?.match(/(?<=')\w+(?=')/g) ?? lines[at]!)
+    assert.equal([...new Set(names)].sort(), Object.keys(mutants).sort())
+  },
+)
 
 tidy('type names avoid the terms that the glossary excludes', () => {
   const declared = /^(?:export )?(?:abstract )?(?:class|interface|type|enum) (\w+)/

@@ -65,6 +65,30 @@ jobs:
         env:
           PART: ${{ matrix.part }}
 
+  control-seeds:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container: rust:1.95-bookworm
+    strategy:
+      fail-fast: false
+      matrix:
+        # See docs/internals/control-simulator.md. With daily schedules, 100 rounds are about half a year.
+        rounds: [12, 100]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          cache: long
+      - run: scripts/build --checked
+      - name: Run seeds that no earlier night has run
+        run: |
+          first=$((100000000 + GITHUB_RUN_NUMBER * 100000))
+          scripts/control-sim --rounds "$ROUNDS" --seeds "$first..$((first + 99999))" --for 3600 --keep-going
+        env:
+          ROUNDS: ${{ matrix.rounds }}
+
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 20

@@ -5,7 +5,7 @@ import { rounds } from './plan.ts'
 import { type Result, runSeed } from './run.ts'
 
 const usage = `usage: scripts/control-sim --seed N | --seeds FIRST..LAST [OPTIONS]
-  --with NAMES    workloads, features and no-FEATURE, separated by commas
+  --with NAMES    workloads, features, no-FEATURE and only, separated by commas
   --rounds N      rounds of each seed (default ${rounds.usual})
   --mutant NAME   activate a mutant of src/common/mutants.ts
   --for SECONDS   start no further seed after this time

@@ -13,7 +13,10 @@ export type Feature = (typeof features)[number]
 
 /** The options of a run. The same options and the same seed give the same trace. */
 export interface Options {
-  /** Workloads to choose from, features that every seed has, and `no-FEATURE` for those that none has. */
+  /**
+   * Workloads to choose from, features that every seed has, and `no-FEATURE` for those that none has.
+   * `only` leaves out all features that are not named.
+   */
   with: readonly string[]
   /** The number of rounds. About one interval of the schedules passes in each. */
   rounds: number
@@ -31,7 +34,7 @@ export interface Plan {
 }
 
 /** The rounds of the seeds that `npm test` runs, and of a seed by default. */
-export const rounds = { short: 3, usual: 12 }
+export const rounds = { short: 2, usual: 12 }
 
 const hourMs = 3_600_000
 const shares: Record<Feature, number> = {
@@ -44,13 +47,15 @@ const shares: Record<Feature, number> = {
 
 /** @throws Error for an unknown name in `options.with`. */
 export function planOf(seed: number, options: Options): Plan {
-  const known: string[] = [...workloads, ...features, ...features.map(one => `no-${one}`)]
+  const known: string[] = ['only', ...workloads, ...features, ...features.map(one => `no-${one}`)]
   const unknown = options.with.find(name => !known.includes(name))
   if (unknown) throw new Error(`unknown name ${unknown}; choose from: ${known.join(', ')}`)
   const dice = new Dice(seed ^ 0x5bd1e995)
   const named = workloads.filter(one => options.with.includes(one))
-  const has = (one: Feature) =>
-    (dice.chance(shares[one]) || options.with.includes(one)) && !options.with.includes(`no-${one}`)
+  const has = (one: Feature) => {
+    const isDrawn = dice.chance(shares[one]) && !options.with.includes('only')
+    return (isDrawn || options.with.includes(one)) && !options.with.includes(`no-${one}`)
+  }
   const workload = dice.pick(named.length > 0 ? named : [...workloads, 'backups' as const])
   const periodMs = dice.pick([1, 24, 24, 7 * 24]) * hourMs
   return {

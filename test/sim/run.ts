@@ -113,8 +113,12 @@ class Run {
     const isAttentive = dice.chance(0.3)
     for (const cluster of world.clusters) {
       const findings = await this.#checkStatus(cluster)
-      if (isAttentive) await followAdvice(this.#stage, this.#workload, cluster, findings)
+      if (isAttentive) await followAdvice(this.#stage, this.#remedies(), cluster, findings)
     }
+  }
+
+  #remedies() {
+    return [...this.#workload.remedies(), ...(this.#tenant?.remedies() ?? [])]
   }
 
   /** Returns the findings of a cluster. If its status is OK, the promises are checked. */
@@ -134,7 +138,7 @@ class Run {
         const findings = await this.#checkStatus(cluster)
         left.push(...findings)
         if (round < adviceRoundsMax)
-          await followAdvice(this.#stage, this.#workload, cluster, findings)
+          await followAdvice(this.#stage, this.#remedies(), cluster, findings)
       }
       if (left.length === 0) return
       if (round === adviceRoundsMax) {

@@ -2,17 +2,19 @@
 // finding that names no step, or one that does not help, stays until the run fails.
 import { shorteningDelayMs } from '../../../src/services/schedule-rules/obligations.ts'
 import type { Cluster } from '../world/cluster.ts'
-import type { Remedy, Stage, Workload } from './stage.ts'
+import type { Remedy, Stage } from './stage.ts'
 
 /** Follows the next step of each finding. Advice to look or to wait needs no action. */
 export async function followAdvice(
   stage: Stage,
-  workload: Workload,
+  known: readonly Remedy[],
   cluster: Cluster,
-  findings: readonly { next: string }[],
+  findings: readonly { message: string; next: string }[],
 ): Promise<void> {
-  const remedies = [...commonRemedies(stage), ...workload.remedies()]
-  for (const next of new Set(findings.map(one => one.next))) {
+  const remedies = [...commonRemedies(stage), ...known]
+  // The list of the problems shows the same text as the finding.
+  const steps = findings.map(one => (one.next.endsWith('--problems') ? one.message : one.next))
+  for (const next of new Set(steps)) {
     stage.world.trace('operator', () => `follows: ${next}`)
     for (const [pattern, follow] of remedies) {
       const match = pattern.exec(next)

@@ -47,6 +47,7 @@ export class Backups implements Workload, BackupPromises {
   readonly #settled = new Map<number, Retention>()
   /** The names that a new volume has taken over, unless that has been rolled back since. */
   readonly #reused = new Set<string>()
+  #bucket: SimBucket
   #names = 0
 
   constructor(stage: Stage) {
@@ -57,21 +58,15 @@ export class Backups implements Workload, BackupPromises {
     this.#hasKey = dice.chance(0.6)
     this.#isNamed = dice.chance(0.5)
     this.#cluster = stage.addCluster('a')
-    const bucket = new SimBucket(world, target, this.isLocked)
-    this.#intruder = new Intruder(stage, bucket, this.#hasKey)
     this.#checker = new BackupChecker(world, stage.ledger, this)
-    bucket.observers.push((...change) => this.#checker.followBucket(...change))
+    this.#bucket = this.#newBucket(target)
+    this.#intruder = new Intruder(stage, this.#bucket, this.#hasKey)
     this.#cluster.observers.push(commit => this.#checker.followCommit(this.#cluster, commit))
   }
 
   async setUp(): Promise<void> {
     const stage = this.#stage
-    const access = { endpoint: 'http://s3', access_key_id: 'id', secret_access_key: 'secret' }
-    const lock_ms = this.isLocked ? 3 * this.everyMs : null
-    const place = { name: target, url: `s3://${target}`, key: this.#hasKey ? ageKey : null }
-    await stage.require(this.#cluster, 'backup_target.add', {
-      body: { ...place, ...access, lock_ms },
-    })
+    await stage.require(this.#cluster, 'backup_target.add', { body: this.#targetIn(this.#bucket) })
     for (const name of stage.dice.chance(0.2) ? ['db', 'log'] : ['db'])
       this.#volumes.push((await stage.createVolume(this.#cluster, name, labels))!)
     for (const volume of this.#active().slice(0, this.#isNamed ? 1 : 2))
@@ -98,6 +93,7 @@ export class Backups implements Workload, BackupPromises {
       ...(this.#stage.has('careless') ? this.#carelessActions(one) : []),
     ]
     const ofBackup = (one: StoredBackup) => [
+      () => this.#pin(one),
       () => this.#pin(one),
       () => this.#delete(one),
       () => {
@@ -149,7 +145,9 @@ export class Backups implements Workload, BackupPromises {
     }
     const deleteDamaged = async (_: Cluster, volume: string) => {
       for (const { snapshot } of (await listed(volume)).filter(one => one.state === 'damaged')) {
-        const backup = this.#checker.stored.all.find(one => one.capture.name === snapshot)
+        const backup = this.#checker.stored.all.find(
+          one => one.capture.name === snapshot && one.manifest.volume === volume,
+        )
         if (backup && this.pins.has(snapshot)) await this.#pin(backup)
         if (backup) await this.#delete(backup)
         else await this.#call('backup.delete', { body: { target, volume, snapshot } })
@@ -160,7 +158,7 @@ export class Backups implements Workload, BackupPromises {
         await this.#call('backup.verify', { body: { target, volume, snapshot } })
     }
     return [
-      [/delete those objects/, async () => this.#intruder.removeForgeries()],
+      [/delete those objects/, async () => this.#intruder.removeForgeries() || this.#leaveBucket()],
       [
         /shoal backup cancel ([\w-]+)/,
         (_, volume) => this.#call('backup.cancel', { body: { volume } }),
@@ -185,6 +183,7 @@ export class Backups implements Workload, BackupPromises {
   /** Restores a backup of which the bucket has every object, whatever else the bucket has. */
   async drill(): Promise<void> {
     const { world, dice } = this.#stage
+    if (this.isLocked && this.#stage.has('hostile')) this.#intruder.backdate()
     for (const { name } of this.#active()) await this.#restoreNewest(name, true)
     for (const name of this.#reused) await this.#restoreReused(name)
     const backup = dice.pick(this.#checker.stored.all.filter(one => one.isIntact))
@@ -211,6 +210,38 @@ export class Backups implements Workload, BackupPromises {
 
   readonly #call: BoundCall = (name, input) => this.#stage.call(this.#cluster, name, input)
 
+  #newBucket(name: string): SimBucket {
+    const bucket = new SimBucket(this.#stage.world, name, this.isLocked)
+    bucket.observers.push((...change) => this.#checker.followBucket(...change))
+    return bucket
+  }
+
+  #targetIn({ name }: SimBucket) {
+    const access = { endpoint: 'http://s3', access_key_id: 'id', secret_access_key: 'secret' }
+    const lock_ms = this.isLocked ? 3 * this.everyMs : null
+    return {
+      name: target,
+      url: `s3://${name}`,
+      key: this.#hasKey ? ageKey : null,
+      lock_ms,
+      ...access,
+    }
+  }
+
+  /** Continues in a bucket that the intruder does not know. That gives up the backups in the old one. */
+  async #leaveBucket(): Promise<void> {
+    const bucket = this.#newBucket(this.#newName(target))
+    const body = { ...this.#targetIn(bucket), replace: true }
+    await this.#call('backup_target.add', { body })
+    const { place } = this.#cluster.state.sites.targets[0]!
+    if (place.type !== 's3' || place.bucket !== bucket.name) return
+    this.#bucket.observers.length = 0
+    for (const version of [...this.#bucket.objects.values()].flat())
+      this.#checker.stored.remove(version, undefined)
+    for (const id of this.owed.keys()) this.owed.set(id, this.#stage.world.nowMs)
+    this.#bucket = bucket
+  }
+
   #active(): VolumeRecord[] {
     return this.#cluster.state.volumes.filter(
       one => isActive(one) && this.#volumes.includes(one.id),
@@ -225,20 +256,23 @@ export class Backups implements Workload, BackupPromises {
   async #schedule(volume: VolumeRecord): Promise<void> {
     const { dice, world } = this.#stage
     const every_ms = this.everyMs
-    const [count, keep_min] = [dice.between(1, 4), dice.between(1, 3)]
+    const isFirst = !this.retentions.has(volume.id)
+    // A replacement is often the shortest schedule, so that a shorter retention has an effect.
+    const isShortest = !isFirst && dice.chance(0.6)
+    const draw = (values: number[]) => (isShortest ? 1 : dice.pick(values))
+    const [count, keep_min] = [draw([1, 2, 3, 4]), draw([1, 2, 3])]
     const limit = dice.chance(0.3) ? lowLimit : null
     const common = {
       target,
       every_ms,
       keep_min,
       limit,
-      full_every_ms: dice.pick([1, 2, 5]) * every_ms,
+      full_every_ms: draw([1, 2, 5]) * every_ms,
     }
     const group = dice.chance(0.5)
     const covered = this.#isNamed ? this.#active().filter(one => one.labels.protect) : [volume]
     // The newest of the periods that a schedule keeps has only just begun.
     const wanted = { keepMs: (count - 1) * every_ms, keepMin: keep_min }
-    const isFirst = !this.retentions.has(volume.id)
     for (const id of this.#isNamed ? this.#volumes : [volume.id]) {
       const settled = this.#settled.get(id)
       if (settled) this.delayed.push({ ...settled, volume: id, untilMs: world.nowMs + delayMs })

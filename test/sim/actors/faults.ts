@@ -33,7 +33,7 @@ export class Faults {
       if (rounds <= 1) this.#end(fault)
       else this.#active.set(fault, rounds - 1)
     const cluster = dice.pick(stage.world.clusters)
-    if (stage.has('clocks') && dice.chance(0.2)) await this.#missetTime(cluster)
+    if (stage.has('clocks') && dice.chance(0.3)) await this.#missetTime(cluster)
     if (stage.has('clocks') && dice.chance(0.2)) this.#plan(this.#clockFault(cluster))
     for (let count = stage.has('faults') ? dice.pick([0, 1, 1, 2]) : 0; count > 0; count--)
       this.#plan(dice.pick(this.#faultsOf(dice.pick(stage.world.clusters))))
@@ -84,9 +84,11 @@ export class Faults {
       set: (isActive: boolean) => void Object.assign(owner, isActive ? faulty : usual),
     })
     const outside = [
-      ...[...world.buckets.values()].map(one =>
-        setting(`bucket ${one.name} is ${kind}`, one, { fault: kind }, { fault: null }),
-      ),
+      ...[...world.buckets.values()]
+        .slice(-1)
+        .map(one =>
+          setting(`bucket ${one.name} is ${kind}`, one, { fault: kind }, { fault: null }),
+        ),
       ...cluster.state.services.map(() =>
         setting(
           `the file server of ${peer.name} exits`,

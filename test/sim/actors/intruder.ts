@@ -28,10 +28,16 @@ export class Intruder {
     else this.#stage.world.afterSteps(1 + dice.below(step), () => this.#attack(dice))
   }
 
-  /** Does what the operator does to "delete those objects". */
-  removeForgeries(): void {
-    for (const version of [...this.#bucket.objects.values()].flat())
-      if (!version.isGenuine) this.#bucket.remove(version, 'destroyed')
+  /** Does what the operator does to "delete those objects". Returns false if one of them is locked. */
+  removeForgeries(): boolean {
+    const forged = [...this.#bucket.objects.values()].flat().filter(one => !one.isGenuine)
+    return forged.map(version => this.#bucket.remove(version, 'destroyed')).every(Boolean)
+  }
+
+  /** Adds junk to every part and manifest, with a date before that of the genuine version. */
+  backdate(): void {
+    for (const key of [...this.#bucket.objects.keys()].filter(one => /^(data|manifests)/.test(one)))
+      this.#bucket.add({ key, body: 'x', timeMs: 0, isGenuine: false, lockEndMs: 0 })
   }
 
   #attack(dice: Dice): void {
@@ -49,6 +55,7 @@ export class Intruder {
       'deletes everything but': () => {
         for (const one of all) if (one !== victim) this.#delete(dice, one)
       },
+      'backdates junk for everything, such as': () => this.backdate(),
       // Without a key and without versions, a reader has to trust the marker.
       ...((this.#hasKey || bucket.hasLocks) && {
         'forges the marker, and spares': () => put('shoal-target.json', '{"format":2}\n'),

@@ -55,6 +55,7 @@ export class Mirrors implements Workload {
       switchOver,
       () => promote(any, false),
       () => promote(other, true),
+      () => promote(other, true),
       () => stage.call(any, 'mirror.resync', { params }),
       () => stage.call(primary, 'mirror.sync', { params }),
       () => stage.call(primary, 'mirror.new_point', { params }),
@@ -70,11 +71,17 @@ export class Mirrors implements Workload {
       // The side that was promoted last keeps its changes.
       const termOf = (one: Cluster) => one.state.sites.mirrors[0]!.state.term
       const other = this.#otherThan(side)
+      if (this.#sides.some(one => roleOf(one) === 'secondary' || roleOf(one) === 'yielding')) return
       await stage.call(termOf(side) > termOf(other) ? other : side, 'mirror.resync', { params })
     }
     const resume = (side: Cluster, there?: string) =>
       stage.call(there ? this.#otherThan(side) : side, 'mirror.resume', { params })
+    const promote = async (side: Cluster) => {
+      if (this.#sides.every(one => roleOf(one) === 'secondary'))
+        await stage.call(side, 'mirror.promote', { params, body: { force: true } })
+    }
     return [
+      [/shoal mirror promote m --force/, promote],
       [/shoal remote add/, side => this.#addRemote(side)],
       [/shoal mirror demote \S+ --force/, resync],
       [/(there: )?shoal mirror set \S+ --no-pause/, resume],

@@ -5,15 +5,16 @@ import type { Dice } from '../../helpers/dice.ts'
 import { checkProject } from '../checks/projects.ts'
 import type { Cluster } from '../world/cluster.ts'
 import { blockBytes, volumeBlocks } from '../world/storage.ts'
-import type { BoundCall, Stage } from './stage.ts'
+import type { BoundCall, Remedy, Stage } from './stage.ts'
 
-const project = { name: 'team', prefix: 'team-', volumes_max: 2, snapshots_max: 2 }
+const prefix = 'team-'
 
 /** The feature `tenant`. */
 export class Tenant {
   readonly #stage: Stage
   readonly #cluster: Cluster
   readonly #dice: Dice
+  readonly #project = { name: 'team', prefix, volumes_max: 2, snapshots_max: 2 }
   #token = ''
   #names = 0
 
@@ -21,37 +22,49 @@ export class Tenant {
     this.#stage = stage
     this.#cluster = cluster
     this.#dice = stage.dice.fork()
-    cluster.observers.push(({ after }) => checkProject(stage.world, after, project))
+    cluster.observers.push(({ after }) => checkProject(stage.world, after, this.#project))
   }
 
   async setUp(): Promise<void> {
     const stage = this.#stage
-    await stage.require(this.#cluster, 'project.create', { body: project })
+    await stage.require(this.#cluster, 'project.create', { body: this.#project })
     const ttl_ms = 3_650 * 86_400_000
-    const body = { name: 'tenant', role: 'operator', project: project.name, ttl_ms } as const
+    const body = { name: 'tenant', role: 'operator', project: 'team', ttl_ms } as const
     this.#token = (await stage.require(this.#cluster, 'token.create', { body })).token
   }
 
   async playRound(): Promise<void> {
     const dice = this.#dice
-    const requests = Array.from({ length: dice.pick([0, 0, 1, 3]) }, () => this.#draw())
+    const isBurst = dice.chance(0.2)
+    const length = isBurst ? 3 : dice.pick([0, 0, 1, 3])
+    const requests = Array.from({ length }, () => this.#draw(isBurst))
     await Promise.all(requests.map(request => request()))
   }
 
-  #draw(): () => Promise<unknown> {
+  /** The operator raises the limit that a schedule has reached. */
+  remedies(): Remedy[] {
+    const raise = () => {
+      this.#project.snapshots_max += 10
+      const body = { snapshots_max: this.#project.snapshots_max }
+      return this.#stage.call(this.#cluster, 'project.set', { params: { name: 'team' }, body })
+    }
+    return [[/shoal project set team --snapshots-max/, raise]]
+  }
+
+  #draw(isCreation: boolean): () => Promise<unknown> {
     const dice = this.#dice
     const volume = dice.pick(this.#cluster.state.volumes.filter(isIntact))
-    const fresh = `${project.prefix}${++this.#names}`
+    const fresh = `${prefix}${++this.#names}`
     const labels: Record<string, string> = dice.chance(0.5) ? { protect: 'yes' } : {}
     const create = () =>
       this.#call('volume.create', {
         body: { name: fresh, size: volumeBlocks * blockBytes, labels },
       })
-    if (!volume || dice.chance(0.4)) return create
+    if (!volume || isCreation || dice.chance(0.3)) return create
     const params = { name: volume.name }
     const snapshot = dice.pick(snapshotsOf(volume))
     const deleteSnapshot = () => {
-      if (snapshot && volume.name.startsWith(project.prefix)) this.#stage.released.add(snapshot.id)
+      if (snapshot && volume.name.startsWith(prefix)) this.#stage.released.add(snapshot.id)
       return this.#call('snapshot.delete', {
         body: { snapshots: [`${volume.name}@${snapshot?.name}`] },
       })
@@ -64,7 +77,7 @@ export class Tenant {
       deleteSnapshot,
     ])
     return async () => {
-      if ((await request()).outcome === 'done' && !volume.name.startsWith(project.prefix))
+      if ((await request()).outcome === 'done' && !volume.name.startsWith(prefix))
         this.#stage.world.fail('tenant-escapes', `the tenant has changed ${volume.name}`)
     }
   }

@@ -56,8 +56,17 @@ export class BackupChecker {
 
   /** Checks that a cluster deletes no object of a backup that must be kept. */
   followBucket(version: Version, change: Change): void {
-    if (change === 'added') this.stored.add(version)
+    if (change === 'added') this.#checkBase(this.stored.add(version))
     else this.#checkRemoval(version, change)
+  }
+
+  /** A listing shows whether the earlier objects exist, so a new backup never builds on a known gap. */
+  #checkBase(backup: StoredBackup | undefined): void {
+    if (backup?.damage && !backup.damage.isSilent && backup.damage.atMs < backup.capture.takenMs)
+      this.#referee.fail(
+        'base-damaged',
+        `${describe(backup)} builds on a backup that lacks an object`,
+      )
   }
 
   #checkRemoval(version: Version, change: Change): void {
@@ -76,15 +85,16 @@ export class BackupChecker {
     if (!command.change.is_done || command.change.missing.length > 0 || in_place?.result) return
     const volume = after.volumes.find(one => one.id === command.volume)!
     const content = cluster.storage.content(after, volume)
-    const wanted = this.stored.all.find(one => one.capture.name === source.snapshot)?.capture
-      .content
+    const wanted = this.stored.all.find(
+      one => one.capture.name === source.snapshot && one.manifest.volume === source.volume,
+    )?.capture.content
     if (content !== wanted)
       this.#referee.fail('restore-differs', `${volume.name} has ${content} instead of ${wanted}`)
   }
 
   /** Checks that a restore of "the newest" has chosen none older than `newest`, which existed before. */
   checkChoice(chosen: string, newest: StoredBackup): void {
-    const found = this.stored.all.find(one => chosen.endsWith(`@${one.capture.name}`))
+    const found = this.stored.all.find(one => chosen.endsWith(`/${describe(one)}`))
     if (!newest.isIntact || (found && found.capture.order >= newest.capture.order)) return
     this.#referee.fail(
       'order',

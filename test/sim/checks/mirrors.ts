@@ -1,7 +1,7 @@
 // Checks the two sides of a mirror after every commit (docs/internals/mirrors.md, "Rules"), and that the
 // secondary is recent while a status is OK. `Ledger` checks that every point equals its source.
 import { formatDuration } from '../../../src/common/duration.ts'
-import { type ClusterState, snapshotsOf } from '../../../src/data/state.ts'
+import { type ClusterState, type MirrorState, snapshotsOf } from '../../../src/data/state.ts'
 import type { Commit } from '../world/cluster.ts'
 import type { Referee } from '../world/world.ts'
 import { type ClusterView, deadlineMs, type Ledger } from './ledger.ts'
@@ -37,7 +37,7 @@ export class MirrorChecker {
     if (was.role === 'primary' && now.role !== 'primary')
       this.#lastWritten.set(side, contentsOf(side))
     if (was.role === 'primary' && now.role === 'demoting') this.#handedOver = contentsOf(side)
-    if (step?.step === 'promote') this.#checkPromotion(side, step.force, was.role)
+    if (step?.step === 'promote') this.#checkPromotion(side, step.force, was)
     if (was.role === 'yielding' && now.role === 'secondary') this.#checkSaved(side)
     if (command.type === 'delete_snapshots' && countDiverged(before) > countDiverged(after))
       this.#checkSaved(side)
@@ -67,14 +67,16 @@ export class MirrorChecker {
       )
   }
 
-  /** A promotion shows one complete point. Unless it is forced, that has every write of the other side. */
-  #checkPromotion(side: ClusterView, isForced: boolean, role: string): void {
+  /** A promotion shows the newest complete point. An unforced one has every write of the other side. */
+  #checkPromotion(side: ClusterView, isForced: boolean, was: MirrorState): void {
     this.#isForced ||= isForced
-    if (role !== 'secondary') return
+    if (was.role !== 'secondary') return
+    // A side that has yielded still has the point that it could not send.
+    const newest = (was.current ?? was.base)!
     const contents = contentsOf(side).join()
     const [mirror] = side.state.sites.mirrors
     const point = mirror!.volumes.map((_, index) => {
-      const identity = (BigInt(`0x${mirror!.state.base!.id}`) ^ BigInt(index)).toString(16)
+      const identity = (BigInt(`0x${newest.id}`) ^ BigInt(index)).toString(16)
       return this.#ledger.captures.get(identity.padStart(32, '0'))?.content
     })
     const wanted = (isForced ? point : this.#handedOver).join()

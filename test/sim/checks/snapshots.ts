@@ -88,11 +88,22 @@ export class SnapshotChecker {
     if (nowMs < lockEndMs) return `it is locked for another ${formatDuration(lockEndMs - nowMs)}`
     if (!left || this.#promises.released.has(snapshot.id)) return null
     if (snapshot.schedule_ms === null) return nowMs < keepEndMs ? 'it has not expired' : null
-    const newer = left.filter(one => one.id > snapshot.id && one.schedule_ms !== null).length
-    // After a correction of the time, one period can have two snapshots, of which the first is kept.
-    const count = this.#promises.keepCount - this.#ledger.corrections
-    return newer < count ? `only ${newer} newer ones exist` : null
+    const { everyMs, keepCount } = this.#promises
+    const scheduled = left.filter(one => one.schedule_ms !== null)
+    // A schedule keeps the first snapshot of each period.
+    if (scheduled.some(one => one.id < snapshot.id && shareAPeriod(one, snapshot, everyMs)))
+      return null
+    const newer = scheduled.filter(one => one.id > snapshot.id).length
+    return newer < keepCount ? `only ${newer} newer ones exist` : null
   }
+}
+
+/** A week begins with the epoch, or on Monday by the calendar. */
+function shareAPeriod(one: SnapshotRecord, other: SnapshotRecord, everyMs: number): boolean {
+  const periodOf = (ms: number, startMs: number) => Math.floor((ms - startMs) / everyMs)
+  return [0, Date.UTC(1970, 0, 5)].some(
+    startMs => periodOf(one.created_ms, startMs) === periodOf(other.created_ms, startMs),
+  )
 }
 
 function termsOf(

@@ -46,14 +46,15 @@ export class StoredBackups {
     this.#ledger = ledger
   }
 
-  add(version: Version): void {
+  /** Returns the backup that `version` completes, if it is a manifest. */
+  add(version: Version): StoredBackup | undefined {
     const { key, body, isGenuine } = version
-    if (!isGenuine || body === null || !/^(manifests|data)\//.test(key)) return
+    if (!isGenuine || body === null || !/^(manifests|data)\//.test(key)) return undefined
     const manifest: Manifest | null = key.startsWith('data/') ? null : JSON.parse(plainText(body))
     const name = manifest ? nameOf(manifest, manifest.identity) : digestOf(body)
     this.#names.set(version, name)
     this.#versions.set(name, (this.#versions.get(name) ?? new Set()).add(version))
-    if (manifest) this.#complete(manifest)
+    return manifest ? this.#complete(manifest) : undefined
   }
 
   /** Returns the backups that were intact with `version`, and are no longer. */
@@ -78,7 +79,7 @@ export class StoredBackups {
     return Math.min(...this.#namesOf(backup).map(endOf))
   }
 
-  #complete(manifest: Manifest): void {
+  #complete(manifest: Manifest): StoredBackup {
     const find = (identity: string | null) =>
       this.all.find(
         one => nameOf(one.manifest, one.manifest.identity) === nameOf(manifest, identity),
@@ -93,6 +94,7 @@ export class StoredBackups {
       const message = `${capture.name} has ${content}, and its snapshot ${capture.content}`
       this.#referee.fail('backup-differs', message)
     }
+    return backup
   }
 
   #namesOf({ manifest, base }: StoredBackup): string[] {

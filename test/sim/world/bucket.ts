@@ -101,7 +101,9 @@ export class SimBucket {
     const left = this.objects.get(version.key)!.filter(one => one !== version)
     if (left.length > 0) this.objects.set(version.key, left)
     else this.objects.delete(version.key)
-    this.#notify(version, change)
+    const isHidden =
+      change === 'destroyed' && left.some(one => one.body?.length === version.body?.length)
+    this.#notify(version, isHidden ? 'corrupted' : change)
     return true
   }
 

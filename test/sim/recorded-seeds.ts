@@ -1,0 +1,61 @@
+// The seed that detects each mutant of src/common/mutants.ts, and the check that it must break.
+import type { Mutant } from '../../src/common/mutants.ts'
+import type { Options } from './plan.ts'
+import { runSeed } from './run.ts'
+
+interface Recorded {
+  seed: number
+  /** The value of `--with`, without `only`. */
+  names: string
+  rounds: number
+  check: string
+}
+
+function row(seed: number, names: string, rounds: number, check: string): Recorded {
+  return { seed, names, rounds, check }
+}
+
+/** The type makes a mutant without a seed an error. */
+export const recordedSeeds: Record<Mutant, Recorded> = {
+  RetentionByAge: row(18, 'backups', 3, 'retention'),
+  ChainNamedByClock: row(9, 'backups,clocks', 4, 'order'),
+  NewestByTime: row(13, 'backups,clocks', 3, 'order'),
+  ChainExpiresWithFull: row(10, 'backups', 6, 'retention'),
+  PinIgnored: row(5, 'backups', 7, 'retention'),
+  LocksNotExtended: row(6, 'backups', 4, 'backup-unlocked'),
+  BaseUnchecked: row(5, 'backups,hostile', 3, 'base-damaged'),
+  BackupFailureUnreported: row(20, 'backups,faults', 4, 'backup-owed'),
+  DamageOutlivesDeletion: row(5, 'backups,hostile', 2, 'advice'),
+  FirstVersionOnly: row(2, 'backups,hostile', 3, 'unrestorable'),
+  MarkerTrusted: row(3, 'backups,hostile', 3, 'unrestorable'),
+  NewestOfAnyVolume: row(3, 'backups,careless', 3, 'name-reused'),
+  LostTermsForgotten: row(21, 'backups,careless', 4, 'backup-owed'),
+  FormerNamesForgotten: row(12, 'backups,careless', 5, 'backup-unlocked'),
+  ShortensAtOnce: row(34, 'backups', 4, 'retention'),
+  RestoreKeepsOldData: row(4, 'backups', 4, 'restore-differs'),
+  MirrorResumesLate: row(22, 'mirrors,faults', 3, 'copy-differs'),
+  DivergedDataDeleted: row(2, 'mirrors', 3, 'diverged-lost'),
+  ServesUnconfirmed: row(5, 'shares,faults', 3, 'hold-time'),
+  DetachesWhileExposed: row(5, 'shares', 2, 'clients-get-errors'),
+  ClaimsIgnored: row(5, 'snapshots,tenant', 3, 'project-limit'),
+}
+
+/** A change of the product shifts the traces, so the seeds that follow a recorded one count too. */
+const seedsPerMutantMax = 150
+
+/** Returns the first seed from the recorded one on that breaks the check only with the mutant, or null. */
+export async function findDetection(mutant: Mutant): Promise<number | null> {
+  const { seed: first, names, rounds, check } = recordedSeeds[mutant]
+  const options = { with: [...names.split(','), 'only'], rounds }
+  const breaks = async (seed: number, active?: Mutant) =>
+    (await runSeed(seed, { ...options, mutant: active })).violation?.check === check
+  for (let seed = first; seed < first + seedsPerMutantMax; seed++)
+    if ((await breaks(seed, mutant)) && !(await breaks(seed))) return seed
+  return null
+}
+
+/** Returns the command that prints the trace of a seed. */
+export function commandLine(seed: number, options: Options): string {
+  const names = options.with.length > 0 ? ` --with ${options.with.join(',')}` : ''
+  return `scripts/control-sim --seed ${seed} --rounds ${options.rounds}${names}`
+}

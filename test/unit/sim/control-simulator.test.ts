@@ -1,0 +1,64 @@
+// Runs the control plane's simulator: short seeds, the repeatability of a trace, and the mutants. The cases
+// share a file, because the first seeds of a process take several times as long as the others.
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import type { Mutant } from '../../../src/common/mutants.ts'
+import { packageRoot } from '../../../src/common/version.ts'
+import { rounds, workloads } from '../../sim/plan.ts'
+import { commandLine, findDetection, recordedSeeds } from '../../sim/recorded-seeds.ts'
+import { runSeed } from '../../sim/run.ts'
+
+const test = suite('control simulator')
+const shortSeeds = 200
+
+test(`${shortSeeds} short seeds pass, and propose the commands that its page lists`, async () => {
+  const options = { with: [], rounds: rounds.short }
+  const accepted = new Set<string>()
+  let checks = 0
+  for (let seed = 1; seed <= shortSeeds; seed++) {
+    const { violation, commands, ...result } = await runSeed(seed, options)
+    assert.not(
+      violation,
+      `${commandLine(seed, options)}: ${violation?.check}: ${violation?.message}`,
+    )
+    for (const type of commands.keys()) accepted.add(type)
+    checks += result.checks
+  }
+  assert.ok(checks >= 2 * shortSeeds, 'the status is seldom OK, so the promises are not checked')
+  const page = readFileSync(join(packageRoot, 'docs/internals/control-simulator.md'), 'utf8')
+  const listed = /^\| In every run of `npm test` \|(.*)/m.exec(page)![1]!.match(/\w+/g)!
+  assert.equal(
+    listed.filter(type => !accepted.has(type)),
+    [],
+  )
+})
+
+async function traceOf(seed: number, workload: string): Promise<string[]> {
+  const lines: string[] = []
+  const options = { with: [workload, 'faults', 'clocks'], rounds: 3 }
+  await runSeed(seed, options, line => lines.push(line))
+  return lines
+}
+
+for (const workload of workloads) {
+  test(`a seed of ${workload} gives the same trace again, after another seed`, async () => {
+    const first = await traceOf(1, workload)
+    assert.ok(first.some(line => line.includes(' commits ')))
+    assert.ok((await traceOf(2, workload)).join() !== first.join())
+    const again = await traceOf(1, workload)
+    const at = first.findIndex((line, index) => line !== again[index])
+    assert.equal([again.length, again[at]], [first.length, first[at]])
+  })
+}
+
+for (const mutant of Object.keys(recordedSeeds) as Mutant[]) {
+  test(`the mutant ${mutant} is detected`, async () => {
+    const seed = await findDetection(mutant)
+    assert.ok(seed !== null, 'see docs/internals/control-simulator.md, "Mutants"')
+    if (seed !== recordedSeeds[mutant].seed) console.log(`record the seed ${seed} for ${mutant}`)
+  })
+}
+
+test.run()
