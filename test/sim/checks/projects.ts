@@ -1,14 +1,17 @@
 // Checks that a project stays within its limits, although requests arrive at several peers at once.
-import { type ClusterState, isIntact } from '../../../src/data/state.ts'
+import { type ClusterState, isActive } from '../../../src/data/state.ts'
 import type { Referee } from '../world/world.ts'
 
-/** Checks the number of a project's volumes, with those in the recycle bin, and of their snapshots. */
+/**
+ * Checks the number of a project's volumes, and of their snapshots. Deleted ones may exceed the limits,
+ * because they are purged after the request that takes their room, or after a later one if its peer fails.
+ */
 export function checkProject(
   referee: Referee,
   state: ClusterState,
   limits: { prefix: string; volumes_max: number; snapshots_max: number },
 ): void {
-  const own = state.volumes.filter(one => isIntact(one) && one.name.startsWith(limits.prefix))
+  const own = state.volumes.filter(one => isActive(one) && one.name.startsWith(limits.prefix))
   // The snapshots of backups are exempt from the limit.
   const snapshots = own
     .flatMap(one => one.tree.snapshots)
