@@ -197,7 +197,20 @@ export interface Eraser {
   progress(): [done: number, total: number]
 }
 
+/** The loads of `shoal qualify`. Results are JSON; see src/services/qualify/workload.ts. */
+export interface NativeWorkload {
+  write(depth: number, ms: number): Promise<string>
+  read(depth: number, ms: number): Promise<string>
+  writeUntilStopped(): Promise<void>
+  progress(): string
+  readBack(): Promise<string>
+  stop(): void
+}
+
 interface Addon {
+  Workload: new (spec: string) => NativeWorkload
+  /** Reads the replicas of a drill from the disks of a stopped peer. */
+  takeCensus(request: string): Promise<string>
   /** Throws if the disk is in use or cannot be read. */
   Eraser: new (
     path: string,

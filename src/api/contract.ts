@@ -27,6 +27,7 @@ import { networkRoutes } from './routes/networks.ts'
 import { placementRoutes } from './routes/placement.ts'
 import { policyRoutes } from './routes/policies.ts'
 import { projectRoutes } from './routes/projects.ts'
+import { qualifyRoutes } from './routes/qualify.ts'
 import { recycleBinRoutes } from './routes/recycle-bin.ts'
 import { replicaRoutes } from './routes/replicas.ts'
 import { scheduleRoutes } from './routes/schedules.ts'
@@ -65,6 +66,7 @@ export const routes = {
   ...backupRoutes,
   ...scheduleRoutes,
   ...benchRoutes,
+  ...qualifyRoutes,
   ...deviceRoutes,
   ...clientRoutes,
   ...nbdRoutes,

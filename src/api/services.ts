@@ -39,6 +39,8 @@ import type { FloatingOperations } from '../services/failover/operations/operati
 import type { Alerts } from '../services/monitoring/alerts/alerts.ts'
 import type { SealedUrls } from '../services/monitoring/alerts/sealed-urls.ts'
 import type { TrendRecorder } from '../services/monitoring/trends/recorder.ts'
+import type { Drill } from '../services/qualify/drill.ts'
+import type { Probes } from '../services/qualify/probes.ts'
 import type { Forwarder } from '../services/remote-api/forwarder.ts'
 import type { RemoteApi } from '../services/remote-api/remote-api.ts'
 import type { AuthorityRotation } from '../services/remote-api/rotation.ts'
@@ -93,6 +95,8 @@ export interface Services extends FloatingOperations {
   setSettings: (wanted: ClusterChanges) => Promise<ClusterState>
   disks: Disks
   writeCaches: WriteCacheWatch
+  probes: Probes
+  drill: Drill
   diskHealth: DiskHealthMonitor
   policies: Policies
   projects: Projects

@@ -12,7 +12,7 @@ const groups: Record<string, string[]> = {
   'VOLUMES AND ACCESS': ['volume', 'device', 'export', 'host', 'share', 'project'],
   'DATA PROTECTION': ['snapshot', 'schedule', 'backup', 'mirror', 'remote', 'key', 'rescue'],
   'CLUSTER AND HARDWARE': ['cluster', 'peer', 'disk', 'cache', 'policy', 'task', 'placement'],
-  DIAGNOSIS: ['doctor', 'alert', 'event', 'history', 'bench', 'support-bundle'],
+  DIAGNOSIS: ['doctor', 'alert', 'event', 'history', 'bench', 'qualify', 'support-bundle'],
 }
 const otherTitle = 'SETUP AND AUTOMATION'
 const hooks = ['csi', 'fence-agent', 'libvirt-hook', 'lxc-hook', 'opennebula-driver']

@@ -21,6 +21,9 @@ export const serialLabel = 'virtio.serial'
 /** The label of a snapshot that a named schedule has taken. Its value is the schedule's name. */
 export const scheduleLabel = 'shoal.schedule'
 
+/** Marks a volume that `shoal qualify` has created, and may overwrite and delete. */
+export const scratchLabel = 'shoal.qualify'
+
 /** The labels by which a snapshot queues its own backup (src/state/backup-queue.ts). */
 export const backupLabels = {
   target: 'shoal.backup-target',

@@ -49,6 +49,8 @@ export interface PeerPaths {
   trendsFile: string
   /** The answers that the tie-breaker has given this peer. */
   tieBreakFile: string
+  /** The record of a running drill of `shoal qualify`. */
+  drillFile: string
 }
 
 /** Returns the paths below the peer directory `dir`, without accessing the file system. */
@@ -80,5 +82,6 @@ export function peerPaths(dir: string): PeerPaths {
     dockerFile: join(dir, 'docker.json'),
     trendsFile: join(dir, 'trends.json'),
     tieBreakFile: join(dir, 'tie-break.json'),
+    drillFile: join(dir, 'drill.json'),
   }
 }

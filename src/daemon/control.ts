@@ -137,12 +137,12 @@ export class Control {
       },
       onDisconnect: () => this.peer.disconnected(),
       onEvent: event => this.#onEvent(cluster, event),
-      onStart: () => this.#prepareDataStart(),
+      onStart: () => this.#prepareDataStart().then(() => services.drill.takeCensus(log)),
       onOutdated: this.#init.onOutdated,
     })
     const cluster = new ClusterPort(link, { clock, random, admission: projectAdmission })
     const mounts = new StoppedMounts(cluster)
-    const services = buildServices({
+    const services: Services = buildServices({
       dumpCluster: () => dumpCluster(this.#apiSocket),
       ...this.#init,
       findings: () => mounts.findings(),

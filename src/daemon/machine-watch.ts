@@ -18,6 +18,7 @@ import type { Devices, DeviceView } from '../ublk/devices.ts'
 const checkMs = 5_000
 const gapMs = 1_000
 const cacheCheckMs = 30_000
+const drillCheckMs = 1_000
 /** systemd learns of a device only after udev has probed it, so each one is looked up repeatedly. */
 const resumeAfterMs = [0, 10_000, 60_000, 300_000]
 
@@ -25,7 +26,7 @@ const resumeAfterMs = [0, 10_000, 60_000, 300_000]
 export interface MachineWatchInit {
   config: Config
   devices: Devices
-  services: Pick<Services, 'writeCaches'>
+  services: Pick<Services, 'writeCaches' | 'probes' | 'drill'>
   apiSocket: string
   clock: Clock
   log: Log
@@ -57,8 +58,11 @@ export class MachineWatch {
     const pass = () => this.#pass()
     this.#loop = loops.create({ task: 'restore the mounts', pass, retryMs: checkMs, gapMs })
     this.#loop.wake()
-    const { writeCaches } = init.services
-    this.#others = [loops.repeat('check the write caches', cacheCheckMs, () => writeCaches.check())]
+    const { writeCaches, drill } = init.services
+    this.#others = [
+      loops.repeat('check the write caches', cacheCheckMs, () => writeCaches.check()),
+      loops.repeat('watch the drill', drillCheckMs, () => drill.watch()),
+    ]
   }
 
   /** Checks soon. Call it after each change of the cluster state. */
@@ -69,7 +73,8 @@ export class MachineWatch {
   /** Call it before the volumes are unmounted. */
   stop(): void {
     for (const loop of [this.#loop, ...this.#others]) loop.stop()
-    this.#mounts.stop()
+    const { probes, drill } = this.#init.services
+    for (const part of [this.#mounts, probes, drill]) part.stop()
   }
 
   findings(): MachineFinding[] {

@@ -76,6 +76,7 @@ const allowedImports: Record<string, readonly string[]> = {
     'ublk',
   ],
   'services/doctor': [...clusterState, 'services/failover/requirements'],
+  'services/qualify': [...clusterState, 'disk', 'native', 'placement', 'services/doctor/machine'],
 
   api: [...clusterState, 'disk', 'placement', 'services', 'ublk'],
 
@@ -87,6 +88,7 @@ const allowedImports: Record<string, readonly string[]> = {
   'clients/web': [...apiClient, 'api/endpoints'],
   'clients/apply': apiClient,
   'clients/support': [...apiClient, 'api/endpoints', 'services/doctor'],
+  'clients/qualify': apiClient,
   'clients/demo': [...apiClient, ...mounting],
 
   daemon: [
@@ -123,6 +125,8 @@ const exceptions: Record<string, readonly string[]> = {
   'src/commands/daemon/remove-devices.ts': ['daemon'],
   'src/commands/detach.ts': ['ublk'],
   'src/commands/doctor.ts': ['services/doctor'],
+  'src/commands/qualify.ts': ['clients/qualify'],
+  'src/clients/qualify/unused-drive.ts': ['disk/write-cache', 'native', 'services/qualify'],
   'src/commands/support-bundle.ts': ['clients/support'],
   'src/clients/demo/down.ts': ['ublk'],
 }

@@ -80,6 +80,8 @@ import { Alerts } from '../../services/monitoring/alerts/alerts.ts'
 import { deliver } from '../../services/monitoring/alerts/channels.ts'
 import { SealedUrls } from '../../services/monitoring/alerts/sealed-urls.ts'
 import { TrendRecorder } from '../../services/monitoring/trends/recorder.ts'
+import { Drill } from '../../services/qualify/drill.ts'
+import { Probes } from '../../services/qualify/probes.ts'
 import { Forwarder } from '../../services/remote-api/forwarder.ts'
 import { RemoteApi } from '../../services/remote-api/remote-api.ts'
 import { AuthorityRotation } from '../../services/remote-api/rotation.ts'
@@ -223,11 +225,13 @@ export function buildServices(init: ServicesInit): Services {
 }
 
 /** Creates the services that examine the drives and the machine of this peer. */
-function hardwareServices({ cluster, paths }: ServicesInit) {
+function hardwareServices({ cluster, paths, clock }: ServicesInit) {
   const dataPid = () => new DataProcess(paths).pid
   const stored = () => storagePaths(cluster.data, dataPid(), paths.dir)
   const writeCaches = new WriteCacheWatch({ paths: stored, ask: askDrive })
-  return { writeCaches }
+  const parts = { cluster, paths, clock }
+  const probes = new Probes({ ...parts, caches: writeCaches, dataPid, random: systemRandom })
+  return { writeCaches, probes, drill: new Drill({ ...parts, storagePaths: stored }) }
 }
 
 function requireCluster(peer: PeerState): void {

@@ -25,6 +25,7 @@ const adminOnly = [
   /^(token\.(create|list|renew|revoke.*)|project\.(create|set|delete))$/,
   /^(disk\.(add|check_add|scan|remove)|peer\.remove|policy\.(create|delete)|volume\.(bench|recover))$/,
   /^peer\.set_access$/,
+  /^qualify\./,
 ]
 /** What a token of a project may use that names no volume. */
 const unnamed = `token.whoami sign_in.end version.show peer.list peer.show policy.list policy.show

@@ -1,0 +1,86 @@
+// The record of one writer of a drill: how many of its writes were acknowledged, and how many of those each
+// disk must have (docs/internals/qualify.md, rule Q2). It is pure. Times are monotonic milliseconds.
+import type { Reply } from '../../api/contract.ts'
+import type { WriterReport } from './report.ts'
+
+type Progress = Reply<'qualify.drill'>
+
+/** A peer that has not answered for this long has been hit by the fault. */
+const silenceMs = 15_000
+
+/** Owns what one peer has reported. */
+export class DrillRecord {
+  readonly #beganMs: number
+  readonly #startedMs: number
+  #writer: NonNullable<Progress['writer']> = { acknowledged: 0, stalls: [], errors: 0 }
+  readonly #perSecond: number[] = []
+  readonly #required = new Map<number, number>()
+  /** The disks that have been undisturbed in every report; undefined before the first. */
+  #undisturbed: Set<number> | undefined
+  readonly #boots = new Set<string>()
+  #answeredMs: number
+  #isWriterGone = false
+  /** The acknowledged writes at the last report that a leader has confirmed, and its time. */
+  confirmed = 0
+  confirmedMs = Number.NEGATIVE_INFINITY
+
+  /** `beganMs` is the start of the drill, and `startedMs` that of this writer. */
+  constructor(beganMs: number, startedMs: number) {
+    this.#beganMs = beganMs
+    this.#startedMs = startedMs
+    this.#answeredMs = startedMs
+  }
+
+  /** Adds the answer to a request that was sent at `askedMs`. */
+  add({ boot, writer, undisturbed }: Progress, askedMs: number): void {
+    this.#answeredMs = askedMs
+    this.#boots.add(boot)
+    this.#isWriterGone ||= writer === null
+    if (writer) {
+      const second = Math.floor((askedMs - this.#beganMs) / 1000)
+      while (this.#perSecond.length <= second) this.#perSecond.push(0)
+      this.#perSecond[second]! += writer.acknowledged - this.#writer.acknowledged
+      this.#writer = writer
+    }
+    if (undisturbed === null) return
+    this.confirmedMs = askedMs
+    // A disk that has left once may have been resynced, so its later state proves nothing.
+    this.#undisturbed = new Set(undisturbed.filter(disk => this.#undisturbed?.has(disk) ?? true))
+    this.confirmed = this.#writer.acknowledged
+    for (const disk of this.#undisturbed) this.#required.set(disk, this.confirmed)
+  }
+
+  /** Returns the number of the last write that `disk` has certainly acknowledged, if it stores it. */
+  requiredOn(disk: number): number {
+    return this.#required.get(disk) ?? 0
+  }
+
+  /** Returns whether `disk` has left an in-sync set, or was reopened. */
+  hasLost(disk: number): boolean {
+    return this.#undisturbed?.has(disk) === false
+  }
+
+  /** Returns whether the peer has restarted, or has been silent for long. */
+  isGone(nowMs: number): boolean {
+    return this.#isWriterGone || nowMs - this.#answeredMs >= silenceMs
+  }
+
+  get hasRestarted(): boolean {
+    return this.#isWriterGone
+  }
+
+  get hasRebooted(): boolean {
+    return this.#boots.size > 1
+  }
+
+  summary(): Omit<WriterReport, 'peer' | 'read_back'> {
+    const { acknowledged, errors, stalls } = this.#writer
+    const offsetMs = Math.round(this.#startedMs - this.#beganMs)
+    return {
+      acknowledged,
+      errors,
+      stalls: stalls.map(([start = 0, ms = 0]) => ({ at_ms: offsetMs + start, ms })),
+      per_second: this.#perSecond,
+    }
+  }
+}

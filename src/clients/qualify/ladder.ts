@@ -1,0 +1,245 @@
+// Climbs the ladder of `shoal qualify`: each drive, each link, a volume and its block device. All loads
+// take the real data path, on scratch volumes (docs/internals/qualify.md).
+import type { Reply } from '../../api/contract.ts'
+import { ShoalError, toShoalError } from '../../common/errors.ts'
+import { formatSize } from '../../common/units.ts'
+import {
+  type BusyThread,
+  type LoadName,
+  loads,
+  type Measurement,
+  nameOf,
+  type PeerDrive,
+  type Remark,
+  type Rung,
+} from './report.ts'
+import { createScratch, type Peer, type Session, scratchPolicy } from './scratch.ts'
+
+type Counters = Reply<'qualify.counters'>
+type Sample = Reply<'qualify.measure'>
+
+const allLoads = Object.keys(loads) as LoadName[]
+const linkLoads: LoadName[] = ['single_write', 'small_write', 'large_write']
+const extentsMax = 64
+/** The scratch data takes at most this share of the space that is left on any disk. */
+const spaceShare = 0.25
+/** A larger cluster tests only the links between neighbours, which still covers every port. */
+const allLinksPeersMax = 5
+
+/** A rung with the place of its loads. */
+interface Step {
+  rung: Rung
+  loader: Peer
+  volume: string
+  disks: number[] | null
+  loads: LoadName[]
+  /** The drives whose flushes are counted. */
+  nodes: string[]
+}
+
+/** Returns the figures of a load, without those that need counters. */
+export function measurementOf(load: LoadName, sample: Sample): Measurement {
+  const { requests, elapsed_us, ...rest } = sample
+  const per_second = (requests * 1e6) / Math.max(1, elapsed_us)
+  const bytes_per_second = per_second * loads[load].block_size
+  return { per_second, bytes_per_second, ...rest, busiest: null, flushes: null }
+}
+
+/** Returns the flushes of the drive among `nodes` that had the most, or null without any drive. */
+export function flushesBetween(
+  [before, after]: [Counters['drives'], Counters['drives']],
+  nodes: readonly string[],
+  { requests, elapsed_us }: Sample,
+): Measurement['flushes'] {
+  const all = after.flatMap(({ node, flushes, flush_ms }) => {
+    const earlier = before.find(one => one.node === node)
+    if (!earlier || !nodes.includes(node)) return []
+    const time_share = ((flush_ms - earlier.flush_ms) * 1000) / elapsed_us
+    return { per_request: (flushes - earlier.flushes) / requests, time_share }
+  })
+  return all.toSorted((a, b) => b.per_request - a.per_request)[0] ?? null
+}
+
+/** Owns the rungs that have been measured. */
+export class Ladder {
+  readonly rungs: Rung[] = []
+  readonly remarks: Remark[] = []
+  readonly #session: Session
+  readonly #drives: readonly (PeerDrive & { peer: number })[]
+  readonly #runtimeMs: number
+  /** The extents that each load may fill. */
+  #extents = extentsMax
+
+  constructor(session: Session, drives: (PeerDrive & { peer: number })[], runtimeMs: number) {
+    this.#session = session
+    this.#drives = drives
+    this.#runtimeMs = runtimeMs
+  }
+
+  /** Leaves its scratch volumes to the caller. @throws ShoalError `no_space`, and the errors of a load. */
+  async climb(): Promise<void> {
+    const { api, peers, policy, note } = this.#session
+    const disks = (await api.call('capacity.show')).disks.filter(one => one.state !== 'out')
+    const extentBytes = policy.blocks_per_extent * 4096
+    const room = Math.min(...disks.map(one => one.available ?? Infinity)) * spaceShare
+    this.#extents = Math.min(extentsMax, Math.floor(room / extentBytes / (peers.length + 1)))
+    if (this.#extents < 1) {
+      throw new ShoalError('no_space', 'a disk has too little space for the test', {
+        next: `free ${formatSize((extentBytes * (peers.length + 1)) / spaceShare)} on each disk: shoal df`,
+      })
+    }
+    const single = { name: scratchPolicy, copies: 1, failure_domain: 'disk' } as const
+    const usual = { min_in_sync: null, class: null, pg_count: null, dry_run: false }
+    await api.call('policy.create', { body: { ...single, ...usual } })
+    const size = 4 * extentsMax * disks.length * extentBytes
+    const loader = peers.find(peer => this.#drives.some(one => one.peer === peer.id && one.disk))!
+    const volume = await createScratch(loader, 'volume', policy.name, size)
+    const layout = await api.call('volume.layout', { params: { name: volume } })
+    const steps = await this.#partSteps(size, layout)
+    const whole = { loader, volume, disks: null, loads: allLoads, nodes: [] }
+    const rungOf = (kind: Rung['kind']): Rung => ({ kind, peer: loader.id, results: {} })
+    steps.push({ ...whole, rung: rungOf('volume') })
+    for (const [index, step] of steps.entries()) {
+      note(`[${index + 1}/${steps.length + 2}] measuring ${nameOf(step.rung)}`)
+      await this.#run(step)
+    }
+    note(`[${steps.length + 1}/${steps.length + 2}] measuring the volume without a front end`)
+    await this.#bench(loader, rungOf('head'))
+    note(`[${steps.length + 2}/${steps.length + 2}] measuring the block device`)
+    if (await this.#attach(loader, volume)) await this.#run({ ...whole, rung: rungOf('device') })
+  }
+
+  /** Gives each peer a volume with one replica, and returns the steps for the drives and the links. */
+  async #partSteps(size: number, layout: Reply<'volume.layout'>): Promise<Step[]> {
+    const { api, peers, policy } = this.#session
+    const links = await api.call('network.links')
+    // A member of an erasure-coded PG stores only a part of each write.
+    const dataShards = Number(policy.ec?.split('+')[0] ?? 1)
+    const shareOf = (disks: number[]) =>
+      layout.disks
+        .filter(one => disks.includes(one.disk))
+        .reduce((sum, one) => sum + one.extents, 0) /
+      (layout.extents * dataShards)
+    const drives: Step[] = []
+    const paths: Step[] = []
+    for (const [index, loader] of peers.entries()) {
+      const volume = await createScratch(loader, 'parts', scratchPolicy, size)
+      const placed = (await api.call('volume.layout', { params: { name: volume } })).disks
+      const disksOf = (peer: Peer) =>
+        placed.filter(one => one.peer === peer.name).map(one => one.disk)
+      const base = { peer: loader.id }
+      for (const disk of disksOf(loader)) {
+        const rung: Rung = { ...base, kind: 'drive', disk, share: shareOf([disk]), results: {} }
+        const nodes = this.#nodesOf(loader.id, disk)
+        drives.push({ rung, loader, volume, disks: [disk], loads: allLoads, nodes })
+      }
+      const neighbours = [peers.at(index - 1)!, peers[(index + 1) % peers.length]!]
+      for (const other of peers.length > allLinksPeersMax ? neighbours : peers) {
+        const disks = disksOf(other)
+        if (other === loader || disks.length === 0) continue
+        const active = links.filter(one => one.state === 'active' && one.from === loader.name)
+        const speed_mbit = active.find(one => one.to === other.name)?.speed_mbit ?? null
+        const facts = { to: other.id, speed_mbit, share: shareOf(disks) }
+        const rung: Rung = { ...base, ...facts, kind: 'link', results: {} }
+        paths.push({ rung, loader, volume, disks, loads: linkLoads, nodes: [] })
+      }
+    }
+    return [...drives, ...paths]
+  }
+
+  /** Returns the drives that acknowledge the writes of a disk. */
+  #nodesOf(peer: number, disk: number): string[] {
+    const own = this.#drives.filter(one => one.disk === disk)
+    const logs = this.#drives.filter(one => one.peer === peer && one.role === 'log')
+    return (own.some(one => one.has_log) ? logs : own).map(one => one.node)
+  }
+
+  async #run({ rung, loader, volume, disks, loads: names, nodes }: Step): Promise<void> {
+    const { peers, signal } = this.#session
+    const involved = disks ? peers.filter(one => [rung.peer, rung.to].includes(one.id)) : peers
+    const readCounters = () => Promise.all(involved.map(peer => peer.api.call('qualify.counters')))
+    for (const load of names) {
+      signal.throwIfAborted()
+      const body = { volume, disks, extents: this.#extents, ...loads[load], ms: this.#runtimeMs }
+      const before = await readCounters()
+      const sample = await loader.api.call('qualify.measure', { body })
+      const after = await readCounters()
+      const threads = involved.flatMap((peer, at) =>
+        threadsBetween(peer.id, [before[at]!, after[at]!], sample),
+      )
+      const own = involved.indexOf(loader)
+      const busy = (one: BusyThread) => one.running + one.waiting
+      rung.results[load] = {
+        ...measurementOf(load, sample),
+        busiest: threads.toSorted((a, b) => busy(b) - busy(a))[0] ?? null,
+        flushes: flushesBetween([before[own]!.drives, after[own]!.drives], nodes, sample),
+      }
+    }
+    this.rungs.push(rung)
+  }
+
+  /** `shoal bench` writes all over its volume, so it gets a small one. It cannot verify reads. */
+  async #bench(loader: Peer, rung: Rung): Promise<void> {
+    const { policy, signal } = this.#session
+    const size = this.#extents * policy.blocks_per_extent * 4096
+    const name = await createScratch(loader, 'bench', policy.name, size)
+    for (const load of linkLoads) {
+      signal.throwIfAborted()
+      const { block_size, depth } = loads[load]
+      const seconds = Math.ceil(this.#runtimeMs / 1000)
+      const body = { rw: 'randwrite', block_size, depth, seconds } as const
+      const { requests, p50_us, p99_us, max_us, ...result } = await loader.api.call(
+        'volume.bench',
+        {
+          params: { name },
+          body,
+        },
+      )
+      const sample = {
+        requests,
+        elapsed_us: result.seconds * 1e6,
+        p50_us,
+        p99_us,
+        max_us,
+        wrong: 0,
+      }
+      rung.results[load] = measurementOf(load, sample)
+    }
+    this.rungs.splice(-1, 0, rung)
+  }
+
+  /** Returns false if the peer cannot create block devices. */
+  async #attach(loader: Peer, volume: string): Promise<boolean> {
+    await loader.api.call('export.delete_of_volume', {
+      params: { name: volume },
+      query: { force: true },
+    })
+    const how = {
+      via: 'auto',
+      read_only: false,
+      queues: 0,
+      transient: true,
+      no_probe: true,
+    } as const
+    try {
+      await loader.api.call('device.attach', { body: { volume, ...how } })
+      return true
+    } catch (thrown) {
+      if (!['unsupported', 'denied'].includes(toShoalError(thrown).code)) throw thrown
+      const message = `peer ${loader.id} cannot create block devices, so none was measured`
+      this.remarks.push({ severity: 'note', message, next: 'see the reason: shoal doctor' })
+      return false
+    }
+  }
+}
+
+/** The counters also span the requests around the load, during which the threads are nearly idle. */
+function threadsBetween(peer: number, [before, after]: [Counters, Counters], sample: Sample) {
+  return after.threads.flatMap(({ id, name, run_us, wait_us }): BusyThread[] => {
+    const earlier = before.threads.find(one => one.id === id)
+    if (!earlier) return []
+    const [running, waiting] = [run_us - earlier.run_us, wait_us - earlier.wait_us]
+    const span = Math.max(sample.elapsed_us, running + waiting)
+    return [{ peer, thread: name, running: running / span, waiting: waiting / span }]
+  })
+}

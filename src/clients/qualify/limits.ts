@@ -1,0 +1,126 @@
+// Names what limits the writes of a volume, from the ladder alone. Each drive and link has a ceiling: the
+// rate of the volume at which that part is saturated (docs/internals/qualify.md).
+import { type BusyThread, type Measurement, nameOf, type Rung } from './report.ts'
+
+/** A thread that runs or is ready to run for this share of the time has no reserve. */
+const busyShare = 0.85
+/** A rate below this share of another differs from it by more than the noise of a short run. */
+const clearlyBelow = 0.7
+/** A volume below this share of a ceiling is not held back by it. */
+const nearCeiling = 0.5
+
+/** What limits a load, as it completes "writes are limited by", and the next step. */
+export interface Limit {
+  cause: string
+  next: string
+}
+
+interface Ceiling {
+  rung: Rung
+  measured: Measurement
+  /** Requests per second of the volume. */
+  rate: number
+}
+
+type WriteLoad = 'small_write' | 'large_write'
+
+/** Returns the sentence that ends the ladder. `rungs` must have a volume and at least one drive. */
+export function concludeLadder(rungs: readonly Rung[]): { message: string; next: string } {
+  const [small, large] = [limitOf(rungs, 'small_write'), limitOf(rungs, 'large_write')]
+  if (small.cause === large.cause)
+    return { message: `Writes are limited by ${small.cause}.`, next: small.next }
+  return {
+    message: `Small writes are limited by ${small.cause}, and large writes by ${large.cause}.`,
+    next:
+      small.next === large.next
+        ? small.next
+        : `for small writes, ${small.next}; for large writes, ${large.next}`,
+  }
+}
+
+/** Returns what limits one load. */
+export function limitOf(rungs: readonly Rung[], load: WriteLoad): Limit {
+  const resultOf = (kind: Rung['kind']) => rungs.find(one => one.kind === kind)?.results[load]
+  const [volume, device] = [resultOf('volume')!, resultOf('device')]
+  if (device && device.per_second < nearCeiling * volume.per_second) {
+    const next =
+      'attach through ublk, and with more queues: shoal attach VOLUME --via ublk --queues 4'
+    return { cause: 'the block device', next }
+  }
+  const ceilings = ceilingsOf(rungs, load)
+  const lowest = ceilings.toSorted((a, b) => a.rate - b.rate)[0]
+  if (lowest && volume.per_second >= nearCeiling * lowest.rate)
+    return lowest.rung.kind === 'link'
+      ? linkLimit(lowest, ceilings)
+      : driveLimit(lowest, rungs, load)
+  if (isBusy(volume.busiest)) return processorLimit(volume.busiest)
+  return {
+    cause: 'the latency of each request',
+    next: 'keep more requests in flight, or spread the load over more volumes',
+  }
+}
+
+function isBusy(thread: BusyThread | null): thread is BusyThread {
+  return thread !== null && thread.running + thread.waiting >= busyShare
+}
+
+/**
+ * A rung has no ceiling of its own if a thread was its limit, and a link has none if the disks at its end
+ * were.
+ */
+function ceilingsOf(rungs: readonly Rung[], load: WriteLoad): Ceiling[] {
+  const rateOfDisksOn = (peer: number | undefined) => {
+    const drives = rungs.filter(one => one.kind === 'drive' && one.peer === peer && one.share)
+    const total = drives.reduce((sum, one) => sum + one.share!, 0)
+    // The load is spread by the shares, so the disk with the least reserve sets the pace.
+    return Math.min(...drives.map(one => (one.results[load]!.per_second * total) / one.share!))
+  }
+  return rungs.flatMap(rung => {
+    const measured = rung.results[load]
+    if (!measured || !rung.share || isBusy(measured.busiest)) return []
+    const isOwnLimit =
+      rung.kind === 'drive' || measured.per_second < clearlyBelow * rateOfDisksOn(rung.to)
+    return isOwnLimit ? { rung, measured, rate: measured.per_second / rung.share } : []
+  })
+}
+
+function driveLimit({ rung, measured, rate }: Ceiling, rungs: readonly Rung[], load: WriteLoad) {
+  const others = rungs.filter(one => one.kind === 'drive' && one !== rung && one.share)
+  const rates = others.map(one => one.results[load]!.per_second / one.share!)
+  const isOutlier = rates.length === 0 || rate < clearlyBelow * median(rates)
+  const drive = isOutlier ? nameOf(rung) : 'the drives'
+  if ((measured.flushes?.time_share ?? 0) >= nearCeiling) {
+    const next = 'use drives with power-loss protection, or add a log device that has it'
+    return { cause: `the flushes of ${drive}`, next }
+  }
+  const next = isOutlier
+    ? `replace that drive, or check its controller and its other users: shoal disk show ${rung.disk}`
+    : 'add disks, or use faster ones'
+  return { cause: drive, next }
+}
+
+function linkLimit({ rung, rate }: Ceiling, ceilings: readonly Ceiling[]): Limit {
+  const asSlow = ceilings.filter(one => one.rung.kind === 'link' && clearlyBelow * one.rate <= rate)
+  const ends = [rung.peer, rung.to]
+  const common = ends.filter(end => asSlow.every(one => [one.rung.peer, one.rung.to].includes(end)))
+  const check = 'check the speed and the errors of its ports: shoal peer links'
+  if (common.length === 2) {
+    const [low, high] = ends.toSorted((a, b) => a! - b!)
+    return { cause: `the link between peer ${low} and peer ${high}`, next: check }
+  }
+  if (common.length === 1) return { cause: `the network port of peer ${common[0]}`, next: check }
+  return { cause: 'the network', next: 'use a faster network for replication' }
+}
+
+function processorLimit({ peer, waiting }: BusyThread): Limit {
+  if (waiting >= 1 - clearlyBelow) {
+    const next = 'stop the programs that compete for its cores, or add cores'
+    return { cause: `a busy core on peer ${peer}`, next }
+  }
+  const next = 'spread the load over more volumes and disks, each of which has its own thread'
+  return { cause: `the speed of one core on peer ${peer}`, next }
+}
+
+function median(values: readonly number[]): number {
+  return values.toSorted((a, b) => a - b)[Math.floor(values.length / 2)]!
+}

@@ -1,0 +1,162 @@
+// Judges the drives, the verified reads and the drill of `shoal qualify`. It is pure.
+import {
+  type DrillReport,
+  driveName,
+  type Measurement,
+  nameOf,
+  type Remark,
+  type Report,
+  type Rung,
+} from './report.ts'
+
+type Drive = Report['drives'][number]
+
+/** A platter turns at most 250 times per second, and a durable write takes about half a turn. */
+const platterWritesMax = 500
+/** Programming a page of flash memory takes at least 200 µs. */
+const flashWritesMax = 5_000
+/** Every write waits for a log, and a drive with power-loss protection needs a tenth of this. */
+const logLatencyUsMax = 2_000
+const starvedShare = 0.3
+
+const drillAdvice = 'prove it with a power cut: shoal qualify --drill server'
+
+function remark(severity: Remark['severity'], message: string, next: string): Remark {
+  return { severity, message, next }
+}
+
+/** Judges each drive by its settings, and by the single writes of the disks that it acknowledges. */
+export function driveRemarks(drives: readonly Drive[], ladder: readonly Rung[]): Remark[] {
+  const singleWritesOf = ({ role, disk, peer, has_log }: Drive) => {
+    if (role === 'directory' || has_log) return undefined
+    const logged = drives.filter(one => one.peer === peer && one.has_log).map(one => one.disk)
+    const disks = role === 'log' ? logged : [disk]
+    const own = ladder.filter(one => ['drive', 'unused'].includes(one.kind))
+    return own.find(one => disks.includes(one.disk ?? null))?.results.single_write
+  }
+  const all = drives.flatMap(drive => {
+    const single = singleWritesOf(drive)
+    return [...settingRemarks(drive), ...(single ? speedRemarks(drive, single) : [])]
+  })
+  // A disk may lie on several drives.
+  return [...new Map(all.map(one => [one.message, one])).values()]
+}
+
+function settingRemarks(drive: Drive): Remark[] {
+  const name = `the drive of ${driveName(drive)}`.replace('the drive of the unused', 'the unused')
+  const found: Remark[] = []
+  if (drive.cache === 'on' && !drive.is_flushed) {
+    const message = `${name} has a write cache that Linux does not flush, so a power failure can lose acknowledged writes`
+    found.push(
+      remark(
+        'error',
+        message,
+        'set its queue/write_cache in sysfs to "write back", after a rescan',
+      ),
+    )
+  }
+  if (drive.cache === 'unknown') {
+    const message = `Linux does not flush ${name}, which did not confirm that its write cache is off`
+    found.push(remark('warn', message, 'install smartmontools, or check its controller'))
+  }
+  if (drive.is_zoned) {
+    const message = `${name} is zoned, and cannot sustain scattered writes`
+    found.push(remark('warn', message, 'use a drive with conventional recording'))
+  }
+  return found
+}
+
+function speedRemarks(
+  drive: Drive,
+  { per_second, p50_us, flushes, busiest }: Measurement,
+): Remark[] {
+  const name = driveName(drive)
+  const found: Remark[] = []
+  if (drive.is_flushed && !drive.has_fua && flushes && flushes.per_request < 0.5) {
+    const message = `a synchronous write to ${name} causes only ${flushes.per_request.toFixed(2)} flushes`
+    found.push(remark('warn', message, 'look for a layer or a mount option that drops flushes'))
+  }
+  const isImplausible = drive.is_rotational
+    ? per_second > platterWritesMax
+    : drive.cache === 'on' && per_second > flashWritesMax
+  if (isImplausible) {
+    const message = `${name} completes ${Math.round(per_second)} synchronous writes per second, which only a cache can; that is safe only if the cache survives a power failure`
+    found.push(remark('warn', message, drillAdvice))
+  }
+  // A thread that waits for its core says nothing about its drive.
+  if (p50_us > logLatencyUsMax && (busiest?.waiting ?? 0) < starvedShare) {
+    const message = `a synchronous write to ${name} takes ${(p50_us / 1000).toFixed(1)} ms, which is too slow for a log`
+    const next = drive.is_rotational
+      ? 'add the disk with a log device on an SSD that has power-loss protection'
+      : 'use an SSD with power-loss protection'
+    found.push(remark('warn', message, next))
+  }
+  return found
+}
+
+/** Reports each rung that has returned wrong data. */
+export function verificationRemarks(ladder: readonly Rung[]): Remark[] {
+  return ladder.flatMap(rung => {
+    const wrong = Object.values(rung.results).reduce((sum, one) => sum + one.wrong, 0)
+    if (wrong === 0) return []
+    const message = `${wrong} reads of ${nameOf(rung)} did not return what was written`
+    return remark('error', message, 'store no data here; test the memory, and send us this report')
+  })
+}
+
+/** Judges a drill. A replica that could not be checked fails it, like one that has lost a write. */
+export function drillRemarks({ fault, targets, writers, replicas, scrub }: DrillReport): Remark[] {
+  const found = replicas.flatMap(replicaRemark)
+  const again = 'make the cluster healthy, and repeat the drill'
+  for (const { peer, read_back, errors } of writers) {
+    const volume = `the volume of peer ${peer}`
+    if (!read_back) found.push(remark('error', `${volume} could not be read afterwards`, again))
+    if (read_back?.lost) {
+      const message = `${volume} has lost ${read_back.lost} acknowledged blocks`
+      found.push(remark('error', message, 'store no data here, and send us this report'))
+    }
+    if (errors > 0)
+      found.push(remark('error', `${errors} writes to ${volume} failed`, 'send us this report'))
+  }
+  if (!scrub) found.push(remark('error', 'the scrub of all replicas did not finish', again))
+  if (scrub?.bad) {
+    const message = `the scrub has found ${scrub.bad} corrupt blocks`
+    found.push(remark('error', message, 'find their disks: shoal event list'))
+  }
+  for (const { peer, has_rebooted } of fault === 'cable' ? [] : targets) {
+    const own = replicas.filter(one => one.peer === peer)
+    if (own.length > 0 && own.every(one => one.state === 'running'))
+      found.push(remark('error', `no disk of peer ${peer} was interrupted`, again))
+    else if (fault !== 'drive' && !has_rebooted) {
+      const message = `peer ${peer} did not lose its power, so the caches of its drives were not tested`
+      found.push(remark('warn', message, 'repeat the drill, and cut the power of the machine'))
+    }
+  }
+  return found
+}
+
+function replicaRemark({ disk, peer, state, blocks, lost }: DrillReport['replicas'][number]) {
+  const name = `disk ${disk} on peer ${peer}`
+  const replace = `that drive or its controller ignores flushes; turn its write cache off and repeat the drill, or replace it: shoal disk show ${disk}`
+  if (lost > 0)
+    return [remark('error', `${name} has lost ${lost} of ${blocks} acknowledged blocks`, replace)]
+  if (state === 'unreadable')
+    return [remark('error', `${name} was unreadable after the fault`, replace)]
+  if (state !== 'missed') return []
+  const next = 'repeat the drill, and put a drive back only while the daemon of its peer is stopped'
+  return [remark('error', `${name} could not be checked before its resync`, next)]
+}
+
+/** Returns the sentence that ends a drill without errors. */
+export function concludeDrill({ writers, replicas }: DrillReport): Report['conclusion'] {
+  const writes = writers.reduce((sum, one) => sum + one.acknowledged, 0)
+  const longest = Math.max(0, ...writers.flatMap(one => one.stalls.map(stall => stall.ms)))
+  const checked = replicas.filter(one => one.state === 'checked').length
+  const disks = checked === 1 ? '1 disk was' : `${checked} disks were`
+  const stall =
+    longest === 0 ? 'no write stalled' : `the longest stall took ${(longest / 1000).toFixed(1)} s`
+  return {
+    message: `None of ${writes} acknowledged writes was lost, ${disks} checked before any resync, and ${stall}.`,
+    next: 'repeat the drill with the other faults and peers',
+  }
+}

@@ -1,0 +1,116 @@
+// The scratch volumes and the scratch policy of `shoal qualify`. They carry a label, so that a later
+// command finds and removes them, whatever became of this one.
+import type { ApiClient } from '../../api/client.ts'
+import type { Reply } from '../../api/contract.ts'
+import { outageCodes, ShoalError, toShoalError } from '../../common/errors.ts'
+import { scratchLabel } from '../../common/labels.ts'
+import { retry } from '../../common/retry.ts'
+
+/** Has one replica, so that each extent of its volumes tests a single disk. */
+export const scratchPolicy = 'shoal-qualify'
+const settleMs = 120_000
+
+/** A member of the cluster, with a client whose calls it runs. */
+export interface Peer {
+  id: number
+  name: string
+  api: ApiClient
+}
+
+/** What the parts of a run share. */
+export interface Session {
+  api: ApiClient
+  peers: Peer[]
+  /** The policy that is tested. */
+  policy: Reply<'policy.show'>
+  /** Shows progress or an instruction. Unlike the report, it may use names. */
+  note: (text: string) => void
+  signal: AbortSignal
+}
+
+/** The part of a session that exists before its peers are known. */
+type Connected = Pick<Session, 'api'>
+
+/** Returns the members, which excludes restricted clients. */
+export async function listPeers({ api }: Connected): Promise<Peer[]> {
+  const all = (await api.call('peer.list')).filter(one => !one.grants && one.state !== 'out')
+  return all.map(({ id, name }) => ({ id, name, api: api.onPeer(name) }))
+}
+
+/** Returns the scratch volumes of any run, and the others. */
+export async function listVolumes({ api }: Connected) {
+  const all = await api.call('volume.list', { query: { usage: false, current: true } })
+  const live = all.filter(one => !['deleted', 'deleting', 'retained'].includes(one.state))
+  const isScratch = (volume: (typeof all)[number]) => scratchLabel in volume.labels
+  return { scratch: live.filter(isScratch), others: live.filter(one => !isScratch(one)) }
+}
+
+/** @throws ShoalError `busy` if another run is under way, or was killed. */
+export async function refuseOtherRun({ api }: Connected): Promise<void> {
+  if ((await listVolumes({ api })).scratch.length === 0 && !(await hasScratchPolicy({ api })))
+    return
+  throw new ShoalError('busy', 'the cluster has the scratch volumes of another run', {
+    next: 'wait for that run; if it has ended, remove them: shoal qualify --clean',
+  })
+}
+
+async function hasScratchPolicy({ api }: Connected): Promise<boolean> {
+  return (await api.call('policy.list')).some(one => one.name === scratchPolicy && one.copies === 1)
+}
+
+/** Creates a thin volume of `size` bytes, exports it on `peer`, and returns its name. */
+export async function createScratch(
+  peer: Peer,
+  purpose: string,
+  policy: string,
+  size: number,
+): Promise<string> {
+  const name = `shoal-qualify-${purpose}-${peer.id}`
+  const body = {
+    name,
+    size,
+    policy,
+    block_size: 4096,
+    labels: { [scratchLabel]: purpose },
+  } as const
+  const { id } = await peer.api.call('volume.create', { body })
+  await peer.api.call('export.create', { body: { volume: name, kind: 'nbd' }, ifId: id })
+  return name
+}
+
+/**
+ * Ends the drills, and deletes all scratch volumes and the scratch policy. Idempotent.
+ * @returns The number of volumes that it has deleted.
+ * @throws ShoalError if something remains.
+ */
+export async function removeScratch({ api }: Connected): Promise<number> {
+  try {
+    // A peer that is down ends its drill by itself.
+    const peers = await listPeers({ api })
+    await Promise.allSettled(peers.map(peer => peer.api.call('qualify.end_drill')))
+    const { scratch } = await listVolumes({ api })
+    for (const volume of scratch)
+      await retry(outageCodes, () => removeVolume({ api }, volume), settleMs)
+    if (await hasScratchPolicy({ api })) {
+      const remove = () => api.call('policy.delete', { params: { name: scratchPolicy } })
+      await retry(['busy', 'conflict'], remove, settleMs, 1_000)
+    }
+    return scratch.length
+  } catch (thrown) {
+    const { code, message } = toShoalError(thrown)
+    throw new ShoalError(code, 'the scratch volumes could not be removed', {
+      why: message,
+      next: 'when the cluster is available again: shoal qualify --clean',
+    })
+  }
+}
+
+async function removeVolume(
+  { api }: Connected,
+  volume: Reply<'volume.list'>[number],
+): Promise<void> {
+  const named = { params: { name: volume.name }, ifId: volume.id }
+  for (const { peer } of volume.attachments)
+    await api.call('volume.release', { ...named, body: { peer, force: true } })
+  await api.call('volume.delete', { ...named, query: { purge: true } })
+}

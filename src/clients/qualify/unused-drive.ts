@@ -1,0 +1,97 @@
+// Tests a drive of this machine that belongs to no cluster, for `shoal qualify --drive`. It needs no daemon.
+import { statSync } from 'node:fs'
+import { ShoalError } from '../../common/errors.ts'
+import { systemRandom } from '../../common/random.ts'
+import { askDrive, drivesUnder } from '../../disk/write-cache.ts'
+import { native } from '../../native.ts'
+import { readFlushes } from '../../services/qualify/probes.ts'
+import { Workload } from '../../services/qualify/workload.ts'
+import { flushesBetween, measurementOf } from './ladder.ts'
+import { driveRemarks, verificationRemarks } from './remarks.ts'
+import { type LoadName, loads, type Report, type Rung } from './report.ts'
+import { finishReport, type QualifyRequest } from './run.ts'
+
+const regionBytes = 4 * 2 ** 20
+const regionsMax = 1024
+/** Both ends stay blank, so that no tool finds a signature there. */
+const marginBytes = 4 * regionBytes
+
+/** A blank drive, which is held exclusively for as long as this object exists. */
+export class UnusedDrive {
+  readonly #path: string
+  readonly #claim: { content(): { size: number; clusterId?: string; foreign?: string } }
+
+  /** @throws ShoalError `refused` unless `path` is a block device that is blank and not in use. */
+  constructor(path: string) {
+    const refuse = (why: string) =>
+      new ShoalError('refused', `${path} cannot be tested`, {
+        why,
+        next: 'as root, name a blank drive that shoal disk scan lists',
+      })
+    if (!statSync(path, { throwIfNoEntry: false })?.isBlockDevice())
+      throw refuse('it is no block device')
+    const { Eraser } = native()
+    try {
+      this.#claim = new Eraser(path)
+    } catch (thrown) {
+      throw refuse((thrown as Error).message)
+    }
+    const { size, clusterId, foreign } = this.#claim.content()
+    if (clusterId !== undefined) throw refuse('it is a disk of a cluster')
+    if (foreign !== undefined) throw refuse(`it holds ${foreign}`)
+    if (size < 2 * marginBytes + regionBytes) throw refuse('it is too small')
+    this.#path = path
+  }
+
+  /** Overwrites up to 4 GiB, spread over the drive. @throws ShoalError `io` or `timeout`. */
+  async qualify(request: Pick<QualifyRequest, 'runtimeMs' | 'note' | 'signal'>): Promise<Report> {
+    const found = await drivesUnder(this.#path)
+    const nodes = found.map(one => one.node)
+    const drives: Report['drives'] = []
+    for (const { node, cache, ...drive } of found) {
+      const answer = cache === 'unknown' ? await askDrive(node) : cache
+      drives.push({ peer: null, role: 'disk', disk: null, has_log: false, ...drive, cache: answer })
+    }
+    const rung: Rung = { kind: 'unused', peer: null, results: {} }
+    let workload: Workload | undefined
+    for (const load of Object.keys(loads) as LoadName[]) {
+      request.signal.throwIfAborted()
+      request.note(`measuring ${load.replace('_', ' ')}s`)
+      const { direction, block_size, depth } = loads[load]
+      if (direction === 'write') workload = this.#workload(block_size)
+      const before = await Promise.all(nodes.map(readFlushes))
+      const sample = await workload!.measure(direction, depth, request.runtimeMs)
+      const after = await Promise.all(nodes.map(readFlushes))
+      const flushes = flushesBetween([before, after], nodes, sample)
+      rung.results[load] = { ...measurementOf(load, sample), flushes }
+    }
+    const remarks = [...verificationRemarks([rung]), ...driveRemarks(drives, [rung])]
+    const conclusion = {
+      message: `A synchronous write to the drive takes ${rung.results.single_write!.p50_us} µs.`,
+      next: 'add it to a cluster, and test that: shoal qualify',
+    }
+    return finishReport({
+      peers: [],
+      drives,
+      redundancy: null,
+      remarks,
+      conclusion,
+      ladder: [rung],
+      drill: null,
+    })
+  }
+
+  #workload(requestBytes: number): Workload {
+    const fitting = Math.floor((this.#claim.content().size - 2 * marginBytes) / regionBytes)
+    const count = Math.min(fitting, regionsMax)
+    const stride = Math.floor(fitting / count) * regionBytes
+    return new Workload({
+      target: { path: this.#path },
+      tag: Number.parseInt(systemRandom.hex(6), 16),
+      starts: Array.from({ length: count }, (_, index) => marginBytes + index * stride),
+      region_bytes: regionBytes,
+      request_bytes: requestBytes,
+      is_scattered: true,
+    })
+  }
+}

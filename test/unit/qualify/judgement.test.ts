@@ -1,0 +1,130 @@
+// Tests the conclusions of `shoal qualify`: the limit of a ladder, the remarks on drives, and which writes
+// a replica must have after a drill.
+import { test } from 'uvu'
+import * as assert from 'uvu/assert'
+import { DrillRecord } from '../../../src/clients/qualify/drill-record.ts'
+import { concludeLadder } from '../../../src/clients/qualify/limits.ts'
+import { drillRemarks, driveRemarks } from '../../../src/clients/qualify/remarks.ts'
+import type { DrillReport, Measurement, Report, Rung } from '../../../src/clients/qualify/report.ts'
+import { countLost } from '../../../src/services/qualify/drill-plan.ts'
+
+function measured(per_second: number, more: Partial<Measurement> = {}): Measurement {
+  const latencies = { p50_us: Math.round(1e6 / per_second), p99_us: 0, max_us: 0 }
+  return {
+    per_second,
+    bytes_per_second: 0,
+    ...latencies,
+    wrong: 0,
+    busiest: null,
+    flushes: null,
+    ...more,
+  }
+}
+
+/** Three peers with one disk each. `rates` overrides the rate of 1000, by a key such as `d2` or `1>3`. */
+function conclusionOf(rates: Record<string, Measurement>): string {
+  const results = (key: string) => {
+    const one = rates[key] ?? measured(1000)
+    return { small_write: one, large_write: rates[`${key} large`] ?? one }
+  }
+  const peers = [1, 2, 3]
+  const rungs = peers.flatMap((peer): Rung[] => [
+    { kind: 'drive', peer, disk: peer, share: 1, results: results(`d${peer}`) },
+    ...peers
+      .filter(to => to !== peer)
+      .map((to): Rung => ({ kind: 'link', peer, to, share: 1, results: results(`${peer}>${to}`) })),
+  ])
+  for (const kind of ['volume', 'device'] as const)
+    rungs.push({ kind, peer: 1, results: results(kind in rates ? kind : 'volume') })
+  return concludeLadder(rungs).message.replace('Writes are limited by ', '')
+}
+
+const slow = measured(100)
+const allSlow = (...keys: string[]) => Object.fromEntries(keys.map(key => [key, slow]))
+
+test('a slow drive is named, although the links to it are as slow', () => {
+  const behind = allSlow('volume', '1>2', '3>2')
+  assert.is(conclusionOf({ ...behind, d2: slow }), 'disk 2 on peer 2.')
+  const flushing = measured(100, { flushes: { per_request: 1, time_share: 0.9 } })
+  assert.is(conclusionOf({ ...behind, d2: flushing }), 'the flushes of disk 2 on peer 2.')
+  assert.is(conclusionOf({}), 'the drives.')
+})
+
+test('a slow link, a slow port and a slow network are distinguished', () => {
+  assert.is(conclusionOf(allSlow('volume', '1>3', '3>1')), 'the link between peer 1 and peer 3.')
+  assert.is(conclusionOf(allSlow('volume', '1>3', '3>1', '2>3')), 'the network port of peer 3.')
+  assert.is(conclusionOf(allSlow('volume', '1>3', '1>2', '2>3')), 'the network.')
+  assert.is(
+    conclusionOf(allSlow('volume large', '1>3 large')),
+    'Small writes are limited by the drives, and large writes by the link between peer 1 and peer 3.',
+  )
+})
+
+test('a drive is not blamed for the busy core of its peer', () => {
+  const starved = measured(100, { busiest: { peer: 2, thread: 's', running: 0.1, waiting: 0.85 } })
+  const rates = { volume: starved, d2: starved, '1>2': starved, '3>2': starved }
+  assert.is(conclusionOf(rates), 'a busy core on peer 2.')
+  assert.is(conclusionOf({ device: slow }), 'the block device.')
+  assert.is(conclusionOf({ volume: slow }), 'the latency of each request.')
+})
+
+function remarksOn(changes: Partial<Report['drives'][number]>, single: Measurement): string {
+  const kind = { model: '', is_rotational: false, is_zoned: false, has_log: false }
+  const cache = { is_flushed: true, has_fua: false, cache: 'on' } as const
+  const drive = { peer: 2, role: 'disk', disk: 4, ...kind, ...cache, ...changes } as const
+  const rung: Rung = { kind: 'drive', peer: 2, disk: 4, results: { single_write: single } }
+  return driveRemarks([drive], [rung])
+    .map(one => `${one.severity}: ${one.message}`)
+    .join('\n')
+}
+
+test('drives are judged by their caches, their flushes and their speed', () => {
+  const unflushed = measured(2000, { flushes: { per_request: 0, time_share: 0 } })
+  assert.is(remarksOn({}, measured(2000)), '')
+  assert.match(remarksOn({ is_flushed: false }, unflushed), /^error: .*does not flush/)
+  assert.match(remarksOn({}, unflushed), 'only 0.00 flushes')
+  assert.is(remarksOn({ has_fua: true }, unflushed), '')
+  assert.match(remarksOn({}, measured(20_000)), 'only a cache can')
+  assert.is(remarksOn({ cache: 'off', is_flushed: false }, measured(20_000)), '')
+  assert.match(remarksOn({ is_rotational: true }, measured(2000)), 'only a cache can')
+  assert.is(remarksOn({ is_rotational: true, has_log: true }, measured(2000)), '')
+  assert.match(remarksOn({}, measured(200)), 'too slow for a log')
+  assert.match(remarksOn({ is_zoned: true }, measured(2000)), 'zoned')
+})
+
+test('a block is lost unless it has its last acknowledged write, or a later one', () => {
+  assert.equal(countLost([5, 6, 3, 4], 6), { blocks: 4, lost: 0 })
+  assert.equal(countLost([5, 6, 7, 4], 6), { blocks: 4, lost: 0 })
+  assert.equal(countLost([5, 2, null, 0], 6), { blocks: 4, lost: 3 })
+  assert.equal(countLost([1, undefined, 0, 0], 2), { blocks: 1, lost: 0 })
+})
+
+test('a disk is held only to the writes that were confirmed before it was disturbed', () => {
+  const record = new DrillRecord(0, 0)
+  const add = (acknowledged: number, undisturbed: number[] | null) =>
+    record.add({ boot: 'a', writer: { acknowledged, stalls: [], errors: 0 }, undisturbed }, 0)
+  add(10, [1, 2])
+  add(20, null)
+  add(30, [1])
+  add(40, [1, 2])
+  add(50, null)
+  assert.equal([record.requiredOn(1), record.requiredOn(2)], [40, 10])
+  assert.equal([record.hasLost(1), record.hasLost(2)], [false, true])
+  assert.is(record.summary().acknowledged, 50)
+})
+
+test('a drill that has checked nothing does not pass', () => {
+  const severities = (state: DrillReport['replicas'][number]['state'], has_rebooted = true) =>
+    drillRemarks({
+      fault: 'server',
+      targets: [{ peer: 2, has_rebooted }],
+      writers: [],
+      replicas: [{ disk: 4, peer: 2, state, blocks: 0, lost: 0 }],
+      scrub: { blocks: 1, bad: 0 },
+    }).map(one => one.severity)
+  assert.equal([severities('checked'), severities('checked', false)], [[], ['warn']])
+  for (const state of ['running', 'missed', 'unreadable'] as const)
+    assert.equal(severities(state), ['error'])
+})
+
+test.run()
