@@ -1,5 +1,5 @@
-// Two sites continue with a tie-breaker in place of a witness. With a witness, the
-// voters shrink to the survivors of a site (docs/operating/stretch.md).
+// Two sites continue with a tie-breaker in place of a witness. With a witness, the site that was kept stays
+// so while it is slow, and the voters shrink to the survivors of a site (docs/operating/stretch.md).
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -11,6 +11,7 @@ import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
 import { NetCommands } from '../../helpers/cluster/net-commands.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
+import { sleep } from '../../helpers/sleep.ts'
 import { until } from '../../helpers/until.ts'
 
 const volumeBytes = 2 ** 22
@@ -62,9 +63,33 @@ test('with a tie-breaker, the site with the client continues, and the other retu
   await untilOutOfSync([])
 })
 
-test('after the loss of a site, the voters shrink, survive another loss, and grow back', async () => {
+test('with a witness, the site that was kept loses no replica while it is slow', async () => {
   await net.join(await net.addPeer('p5'))
   await shoal.untilVoters('p4', allFive)
+  await shoal.succeed('p1', 'cluster set --preferred-zone west')
+  await createVolume(api('p1'), 'other', volumeBytes)
+  const { uri } = await exportAt(api('p1'), 'other', { limitMs: hangGuardMs })
+  const other = new ReconnectingLoad(uri, volumeBytes, 2)
+  await other.waitForProgress()
+  net.split(east, west)
+  await shoal.untilStatus('p5', /peer_excluded/)
+  await untilOutOfSync(east)
+  const pids = west.map(name => net.pids(name).data!)
+  for (let round = 0; round < 4; round++) {
+    for (const pid of pids) process.kill(pid, 'SIGSTOP')
+    await sleep(1_600)
+    for (const pid of pids) process.kill(pid, 'SIGCONT')
+    await sleep(2_000)
+    assert.equal((await net.outOfSync('v', 'p5')).sort(), east)
+  }
+  await load.waitForProgress()
+  net.heal()
+  await other.waitForProgress()
+  await other.stop()
+  await untilOutOfSync([])
+})
+
+test('after the loss of a site, the voters shrink, survive another loss, and grow back', async () => {
   await shoal.succeed('p4', 'cluster set --replace-voter-after 10s')
   for (const name of east) await net.kill(name)
   await shoal.untilVoters('p4', /^p3,p4,p5$/)
