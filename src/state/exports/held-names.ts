@@ -39,7 +39,7 @@ export async function holdName(cluster: ClusterPort, claim: NameClaim): Promise<
   if (hasIdentities(await cluster.state())) await cluster.propose({ type: 'hold_name', claim })
 }
 
-/** Ends the holds of other owners on a name. Idempotent. */
+/** Ends the holds of other owners on a name. Call it only once the new export exists. Idempotent. */
 export async function reuseName(cluster: ClusterPort, claim: NameClaim): Promise<void> {
   if (heldUntil(await cluster.state(), claim)) await cluster.propose({ type: 'reuse_name', claim })
 }

@@ -79,6 +79,10 @@ test('the name of a target is held after a forced deletion, and after that of a 
   const body = { volume: 'new', hosts: [], read_only_hosts: [], peers: ['p1'], target: name }
   const refused = await failure(fixture.api.call('iscsi.create', { body }), 'conflict')
   assert.match(refused.next!, '--reuse-name')
+  await create(1)
+  await failure(fixture.api.call('iscsi.create', { body: { ...body, reuse_name: true } }), 'exists')
+  assert.ok(await isHeldFrom(2), 'a request that fails ends no hold')
+  await remove('old', true)
   // No gateway serves here, and the command does not wait for one that is down.
   await cluster.propose({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
   await fixture.mutate(state => {
@@ -174,6 +178,8 @@ test('the address of a share is held after a forced deletion, until it is reused
   await share('new', 'nfs')
   await deleteShare('new', true)
   await failure(share('old', 'smb'), 'conflict')
+  // A request that fails ends no hold.
+  await failure(share('old', 'nfs', { size: 2 ** 30, reuse_name: true }), 'exists')
   await failure(share('third', 'nfs', { size: 2 ** 30 }), 'conflict')
   assert.is((await cluster.state()).volumes.length, 2)
   await share('new', 'nfs')
@@ -181,6 +187,7 @@ test('the address of a share is held after a forced deletion, until it is reused
   await fixture.api.call('share.set', disable)
   await deleteShare('new', false)
   await share('old', 'nfs', { reuse_name: true })
+  assert.equal((await cluster.state()).held_names, [])
 })
 
 test('the address of a share that was disabled is held too', async () => {

@@ -124,8 +124,7 @@ export class Shares {
     // No volume has the ID 0, which stands for the one that is about to be created.
     const owner = request.size === null ? findVolume(before, request.name).id : 0
     const claim = { kind: 'share', name: shareHost(protocol), owner } as const
-    if (request.reuse_name) await reuseName(cluster, claim)
-    else refuseIfHeld(before, claim)
+    if (!request.reuse_name) refuseIfHeld(before, claim)
     if (request.size !== null) await createVolume(request.size)
     const volume = findVolume(await cluster.state(), request.name).id
     // A clone has the inodes of its origin, and would otherwise accept the file handles of that.
@@ -139,6 +138,7 @@ export class Shares {
         named.length === 0,
         ({ state, service }) => privilegedPortCommands(state, service, isPrivileged),
       )
+      if (request.reuse_name) await reuseName(cluster, claim)
       return shareView(found.state, found.service, [])
     } catch (thrown) {
       // This is rejected if the share still exists.

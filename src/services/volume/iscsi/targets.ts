@@ -87,8 +87,7 @@ export async function createTarget(cluster: ClusterPort, request: NewTarget): Pr
     const name = request.target?.toLowerCase() ?? defaultName(state, volume)
     const peers = named.length > 0 ? named : chooseGateways(state)
     const claim = { kind: 'iscsi', name, owner: volume.id } as const
-    if (request.reuse_name) await reuseName(cluster, claim)
-    else {
+    if (!request.reuse_name) {
       refuseIfHeld(state, claim)
       const flags = {
         iscsi: true,
@@ -100,6 +99,7 @@ export async function createTarget(cluster: ClusterPort, request: NewTarget): Pr
       await refuseIfAwaited(cluster, volume, { address: name, flags })
     }
     await cluster.propose({ type: 'create_target', volume: volume.id, name, peers, access })
+    if (request.reuse_name) await reuseName(cluster, claim)
   }
   return untilServed(cluster, request.volume)
 }
