@@ -56,7 +56,8 @@ export default class Apply extends ShoalCommand {
     const readFile = (path: string) => read(resolve(dirname(args.file), path))
     const pruned = flags.prune ?? []
     const current = await readInventory(api, neededSections(wanted, pruned))
-    const changes = await new Planner({ wanted, current }, pruned, { api, readFile }).plan()
+    const planner = new Planner({ wanted, current }, pruned, { api, readFile })
+    const changes = await planner.plan()
     for (const { note } of changes) if (note) this.note(note)
     const risks = changes.flatMap(one => one.risk ?? [])
     const dry_run = flags['dry-run'] === true
@@ -75,7 +76,7 @@ export default class Apply extends ShoalCommand {
       return result.changed ? this.note('dry run: nothing was changed') : undefined
     }
     if (risks.length > 0)
-      await this.confirmDestructive(risks.join('; '), (await api.call('cluster.show')).name, flags)
+      await this.confirmDestructive(risks.join('; '), await planner.confirmationName(), flags)
     await this.#make(changes, flags.json)
     this.print(flags.json, result, () => '')
   }

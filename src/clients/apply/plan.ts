@@ -90,6 +90,12 @@ export class Planner {
     return [...first, ...updates, ...last]
   }
 
+  /** Returns what confirms a risk: the cluster's name, or the prefix of a token that cannot read it. */
+  async confirmationName(): Promise<string> {
+    const { api } = this.#context
+    return (await api.call('token.whoami')).prefix ?? (await api.call('cluster.show')).name
+  }
+
   async #update(kind: Kind, name: string, entry: Table): Promise<Change | undefined> {
     const context = this.#context
     for (const [section, other] of kind.references?.(entry) ?? [])
