@@ -1,14 +1,24 @@
 // The keys that name a bucket or a directory, which backup targets and the tie-breaker share.
+import { normalize } from 'node:path'
 import { parseCredentials } from '../../common/s3-credentials.ts'
 import * as is from './fields.ts'
 import { type Context, required, type Values } from './kind.ts'
 
-const url = is.textual(text => text.replace(/\/+$/, ''), String)
+// Both are parsed into the form that the cluster shows, or every run would find a difference.
+const url = is.textual(text => {
+  const path = /^file:\/\/(\/.*)$/.exec(text)?.[1]
+  return (path ? `file://${normalize(path)}` : text).replace(/\/+$/, '')
+}, String)
+const endpoint = is.textual(text => {
+  const bare = text.replace(/\/+$/, '')
+  // The daemon refuses anything but an origin.
+  return /^https?:\/\/[^/@?#]+$/i.test(bare) && URL.canParse(bare) ? new URL(bare).origin : bare
+}, String)
 
 /** The keys. They mean what the flags of `shoal backup target add` do. */
 export const bucketKeys = {
   url,
-  endpoint: url,
+  endpoint,
   region: is.text,
   credentials_file: is.writeOnly(is.text),
   peer_credentials: is.writeOnly(is.flag),

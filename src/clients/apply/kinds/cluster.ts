@@ -4,7 +4,7 @@ import { formatDailyWindow, parseDailyWindow } from '../../../common/daily-windo
 import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { parseMoveRate } from '../../../common/move-rate.ts'
-import { formatExactSize } from '../../../common/units.ts'
+import { formatExactSize, parseSize } from '../../../common/units.ts'
 import { bucketKeys, bucketRequest } from '../bucket-keys.ts'
 import * as is from '../fields.ts'
 import { defineKind } from '../kind.ts'
@@ -74,7 +74,12 @@ export const cluster = defineKind({
 })
 
 const copies = is.count(65_536)
-const rate = is.textual(parseMoveRate, bytes => (bytes === 0 ? 'none' : formatExactSize(bytes)))
+const formatRate = (bytes: number) => (bytes === 0 ? 'none' : formatExactSize(bytes))
+// The API accepts lower rates than the commands do, and a dump must parse. So only a change is checked.
+const rate = is.textual(
+  text => (text === 'none' ? 0 : parseSize(text) || parseMoveRate(text)),
+  formatRate,
+)
 const rebalanceTask = { id: 'rebalance' }
 
 /** The kind `[rebalance]`. */
@@ -88,6 +93,8 @@ export const rebalance = defineKind({
   },
   create: refuseOtherCluster,
   change: (_, changes, { api }) => {
+    for (const bytes of [changes.disk_rate, changes.peer_rate])
+      parseMoveRate(formatRate(bytes ?? 0))
     const body = { per_disk: null, per_peer: null, total: null, ...changes }
     return { run: () => api.call('task.set', { params: rebalanceTask, body }) }
   },
@@ -102,6 +109,11 @@ export const tieBreaker = defineKind({
   read: async api => {
     const { url, endpoint } = await api.call('tie_breaker.show')
     return [{ url, endpoint: endpoint ?? undefined }]
+  },
+  // Only a bucket has an endpoint.
+  adjust: (wanted, current) => {
+    const { url, endpoint } = { ...current, ...wanted }
+    return { url, endpoint: url!.startsWith('s3:') ? endpoint : undefined }
   },
   create: refuseOtherCluster,
   change: (current, _, context, wanted) => {
