@@ -25,22 +25,37 @@ const volumeKind = kinds.find(kind => kind.section === 'volume')!
 /** The configuration of one rebuild. */
 export class Rebuild {
   readonly #api: ApiClient
-  readonly #saved: Inventory
+  readonly #saved: Inventory = new Map(kinds.map(kind => [kind, []]))
+  readonly #unreadable: Rebuilt[] = []
   readonly #isDryRun: boolean
   /** The objects that exist, or would after a dry run. */
   #current: Inventory = new Map()
 
-  /** @throws ShoalError `usage` if `document` is no cluster file. */
+  /** `document` is a dump in JSON. */
   constructor(api: ApiClient, document: string, isDryRun: boolean) {
     this.#api = api
-    this.#saved = parseFile(document)
     this.#isDryRun = isDryRun
+    for (const [section, raw] of Object.entries(JSON.parse(document))) {
+      if (Array.isArray(raw)) for (const entry of raw) this.#read(section, [entry])
+      else this.#read(section, raw)
+    }
+  }
+
+  /** Reads one entry. One that a newer release has written must not prevent the restore of the volumes. */
+  #read(section: string, raw: unknown): void {
+    try {
+      for (const [kind, entries] of parseFile(JSON.stringify({ [section]: raw })))
+        this.#saved.get(kind)!.push(...entries)
+    } catch (thrown) {
+      const why = toShoalError(thrown).message
+      this.#unreadable.push({ kind: section, name: '', state: 'skipped', why })
+    }
   }
 
   /** Creates what the volumes need, such as their policies and projects. */
   async beforeVolumes(): Promise<Rebuilt[]> {
     this.#current = await readInventory(this.#api)
-    return this.#createAll(kinds.filter(precedesVolumes), true)
+    return [...this.#unreadable, ...(await this.#createAll(kinds.filter(precedesVolumes), true))]
   }
 
   /**
