@@ -1,0 +1,153 @@
+// Tests cluster files where they meet other features: a dump in another cluster, the rebuild from a saved
+// configuration, cluster level 1 and limited tokens. It uses the API and the real state machine.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import type { ApiClient } from '../../../src/api/client.ts'
+import { formatToml, parseFile, toDocument } from '../../../src/clients/apply/file.ts'
+import {
+  formatChange,
+  neededSections,
+  Planner,
+  readInventory,
+} from '../../../src/clients/apply/plan.ts'
+import { Rebuild } from '../../../src/clients/apply/rebuild.ts'
+import { type ApiFixture, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { createVolume, startTenants } from '../../helpers/fixtures/tenant-fixture.ts'
+
+const test = suite('cluster files and other features')
+const started: Pick<ApiFixture, 'close'>[] = []
+test.after.each(async () => {
+  for (const one of started.splice(0)) await one.close()
+})
+
+async function start(level = 3): Promise<ApiFixture> {
+  const fixture = await startApi(data => {
+    data.state = { ...threePeers(), level }
+    data.selfId = 1
+  })
+  started.push(fixture)
+  return fixture
+}
+
+const credentials = 'AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=secret\n'
+
+type Client = Pick<ApiFixture, 'api'>
+
+async function planner({ api }: Client, text: string, ...pruned: string[]) {
+  const wanted = parseFile(text)
+  const current = await readInventory(api, neededSections(wanted, pruned))
+  return new Planner({ wanted, current }, pruned, { api, readFile: () => credentials })
+}
+
+const plan = async (client: Client, text: string) => (await planner(client, text)).plan()
+
+async function apply(client: Client, text: string): Promise<void> {
+  for (const change of await plan(client, text)) await change.run()
+  assert.equal((await plan(client, text)).map(formatChange), [])
+}
+
+const dump = async ({ api }: Client) => toDocument(await readInventory(api))
+
+const ofLevel1 = `
+cluster = { rebuild_after = "20m" }
+rebalance = { per_disk = 3, peer_rate = "80MiB" }
+policy = [{ name = "two", replicas = 2, iops_max = 100 }]
+volume = [{ name = "db", size = "1GiB", policy = "two", protect = true, labels = { a = "b" } }]
+`
+const ofLevel3 = `${ofLevel1}
+tie_breaker = { url = "operator" }
+project = [{ name = "lab", volumes_max = 0, policies = ["two"] }]
+schedule = [{ name = "daily", volumes = ["db"], every = "1d", keep = "7d" }]
+`
+
+test('a dump changes nothing in its cluster, and makes a new one equal', async () => {
+  for (const [level, text] of [
+    [1, ofLevel1],
+    [3, ofLevel3],
+  ] as const) {
+    const [old, fresh] = [await start(level), await start(level)]
+    await apply(old, text)
+    const saved = await dump(old)
+    assert.equal(await plan(old, formatToml(saved)), [])
+    await apply(fresh, formatToml(saved))
+    assert.equal(await dump(fresh), saved)
+  }
+})
+
+test('a dump matches its cluster with a rate that only the API accepts', async () => {
+  const { api } = await start()
+  const body = { per_disk: null, per_peer: null, total: null, disk_rate: 500_000 }
+  await api.call('task.set', { params: { id: 'rebalance' }, body })
+  assert.equal(await plan({ api }, formatToml(await dump({ api }))), [])
+})
+
+test('a rebuild skips the entries that it cannot read, and the tie-breaker', async () => {
+  const [old, fresh] = [await start(), await start()]
+  await apply(old, ofLevel3)
+  const newer = { host: [{ name: 'esx', colour: 'red' }], gadget: { size: 1 } }
+  const rebuild = new Rebuild(fresh.api, JSON.stringify({ ...(await dump(old)), ...newer }), false)
+  const rows = await rebuild.beforeVolumes()
+  await createVolume(fresh.api, 'db', { policy: 'two' })
+  rows.push(...(await rebuild.afterVolumes(new Set(['db']), true)))
+  const skipped = rows.filter(one => one.state === 'skipped').map(one => one.why)
+  assert.equal(skipped, ['host esx: unknown key "colour"', 'unknown section "gadget"'])
+  const [before, after] = [await dump(old), await dump(fresh)]
+  for (const section of ['cluster', 'rebalance', 'policy', 'project', 'schedule'])
+    assert.equal(after[section], before[section], section)
+  assert.equal(after.tie_breaker, { url: 'none' })
+})
+
+test('a tie-breaker is not replaced because its address is spelled differently', async () => {
+  const { api, dir } = await start()
+  await apply({ api }, `tie_breaker = { url = "file://${dir}//./" }`)
+  await apply({ api }, 'tie_breaker = { url = "none", endpoint = "https://s3.example.com" }')
+  const { tie_breaker } = toDocument(
+    parseFile('tie_breaker = { endpoint = "https://S3.example.com:443/" }'),
+  )
+  assert.equal(tie_breaker, { endpoint: 'https://s3.example.com' })
+})
+
+test('a tie-breaker keeps the endpoint or the URL that a file omits', async () => {
+  const sent: unknown[] = []
+  const current = parseFile('tie_breaker = { url = "s3://aa/b", endpoint = "https://one.test" }')
+  // Only the request matters, because the daemon would test the bucket.
+  const call = async (_: string, { body }: { body: Record<string, unknown> }) =>
+    sent.push([body.url, body.endpoint])
+  const access = { api: { call } as unknown as ApiClient, readFile: () => credentials }
+  for (const key of ['url = "s3://aa/c"', 'endpoint = "https://two.test"', 'url = "operator"']) {
+    const wanted = parseFile(`tie_breaker = { ${key}, peer_credentials = true }`)
+    for (const change of await new Planner({ wanted, current }, [], access).plan())
+      await change.run()
+  }
+  assert.equal(sent, [
+    ['s3://aa/c', 'https://one.test'],
+    ['s3://aa/b', 'https://two.test'],
+    ['operator', null],
+  ])
+})
+
+test('a viewer can dump, and a tenant can confirm a risk', async () => {
+  const fixture = await startTenants()
+  started.push(fixture)
+  const { api, lab } = fixture
+  const body = { name: 'audit', role: 'viewer', ttl_ms: 1e11 } as const
+  const viewer = fixture.clientWith((await api.call('token.create', { body })).token)
+  assert.equal(await dump({ api: viewer }), await dump({ api }))
+  await createVolume(lab, 'lab-old')
+  await createVolume(api, 'shop-db')
+  const tenant = await planner(
+    { api: lab },
+    'volume = [{ name = "lab-new", size = "1MiB" }]',
+    'volume',
+  )
+  const changes = await tenant.plan()
+  assert.equal(
+    changes.flatMap(one => one.risk ?? []),
+    ['delete volume lab-old with its snapshots'],
+  )
+  assert.is(await tenant.confirmationName(), 'lab-')
+  assert.is(await (await planner(fixture, '')).confirmationName(), fixture.data.state!.name)
+})
+
+test.run()
