@@ -181,7 +181,10 @@ impl FromStr for Features {
             match (name, WORKLOADS.iter().position(|(known, _)| *known == name)) {
                 (_, Some(workload)) => features.workload = workload,
                 ("mixed", _) => features.mixed = true,
-                ("all", _) => (features.mixed, features.draws_additions) = (true, true),
+                ("all", _) => {
+                    features.mixed = true;
+                    features.draws_additions = true;
+                }
                 _ => return Err(FeatureError::Unknown(name.to_owned())),
             }
             if std::mem::replace(&mut has_workload, true) {
