@@ -64,7 +64,7 @@ test('other volumes are neither overwritten, endangered nor cleaned up', async (
     body: { name: 'left', ...small, labels: { [scratchLabel]: 'drill' } },
   })
   assert.match((await cluster.shoal('p1', 'qualify')).stderr, 'shoal qualify --clean')
-  assert.equal(await cluster.json('p1', 'qualify', '--clean'), { removed: 1 })
+  assert.equal(await cluster.json('p1', 'qualify', '--clean'), { schema_version: 1, removed: 1 })
   assert.equal(await volumeNames(), ['db'])
 })
 
