@@ -64,7 +64,10 @@ export class Snapshots implements Workload, SnapshotPromises {
   }
 
   remedies(): Remedy[] {
-    return []
+    // Only the tenant removes a label. The operator's own volumes stay owed their snapshots.
+    const release = (_: Cluster, name: string) =>
+      this.#call('named_schedule.release', { body: { volumes: [name] } })
+    return [[/shoal schedule release ([\w~-]+)/, release]]
   }
 
   checkPromises(cluster: Cluster): void {
