@@ -236,7 +236,7 @@ function hasEnded({ until_ms = Infinity }: Term, { nowMs, mayExpire }: Time): bo
   return mayExpire && until_ms <= nowMs
 }
 
-/** The own snapshot schedules of a volume are told apart by their intervals. */
+/** The own snapshot schedules of a volume are distinguished by their intervals. */
 function isSameSchedule(one: Term, other: Pick<Term, 'schedule' | 'every_ms'>): boolean {
   const isNamed = one.schedule !== null
   return one.schedule === other.schedule && (isNamed || one.every_ms === other.every_ms)

@@ -248,7 +248,7 @@ class Site {
       .some(({ file }) => readFileSync(file.path).includes(this.#marker))
   }
 
-  /** Exports the peer's volume anew, and returns whether it can be written and read there. */
+  /** Exports the peer's volume again, and returns whether it can be written and read there. */
   async #probe(name: string, text: string): Promise<boolean> {
     const api = this.#api(name)
     for (const { id } of (await api.call('export.list')).filter(one => one.peer === name))

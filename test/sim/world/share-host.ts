@@ -8,7 +8,7 @@ import type { Server } from '../../../src/services/failover/servers/server.ts'
 import type { ControlProcess } from './control-process.ts'
 import type { Peer } from './peer.ts'
 
-/** What a machine does for a share. The checker is told before it happens. */
+/** What a machine does for a share. The checker is notified before it happens. */
 export type ShareEvent =
   | { kind: 'exposes'; volume: number; untilMs: number }
   | { kind: 'detaches'; volume: number }

@@ -182,7 +182,7 @@ export class Provider {
   }
 }
 
-/** Reads a file anew for each step, so that it can be replaced. `key` is its setting. */
+/** Reads a file again for each step, so that it can be replaced. `key` is its setting. */
 async function readSetting(key: string, path: string | null): Promise<string | null> {
   if (path === null) return null
   try {
