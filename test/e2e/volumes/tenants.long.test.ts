@@ -21,6 +21,15 @@ const demo = new DemoCluster()
 const MiB = 2 ** 20
 const seed = Number(process.env.SHOAL_TENANT_SEED ?? 1)
 const rounds = 8
+/** The attack continues until each of these has succeeded, but for no more than `roundsMax`. */
+const effective = [
+  'volume.create',
+  'volume.label',
+  'volume.delete',
+  'snapshot.create',
+  'backup.create',
+]
+const roundsMax = 32
 const admin = () => apiOf(demo.peers[0]!.server)
 const run = (line: string) => demo.json<{ token: string }>('p1', ...line.split(' '))
 let token: string
@@ -129,7 +138,8 @@ test(`no request of one tenant stops another (seed ${seed})`, async () => {
   const length = Math.ceil((4 * Object.keys(routes).length) / rounds / clients.length)
   const patterns = (verb: string, round: number) => ['-c', `${verb} -P ${round} ${round}M 1M`]
   const reads: string[] = []
-  for (let round = 1; round <= rounds; round++) {
+  const missing = () => effective.filter(one => !succeeded.has(one))
+  for (let round = 1; round <= (missing().length > 0 ? roundsMax : rounds); round++) {
     const attacks = clients.map(api =>
       attack(
         api,
@@ -150,18 +160,7 @@ test(`no request of one tenant stops another (seed ${seed})`, async () => {
   await run('backup restore common/shop-db restored --wait')
   await io('restored', ...reads.filter(one => one !== '-c'))
   await io('debian', 'read -P 9 0 1M')
-  const effective = [
-    'volume.create',
-    'volume.label',
-    'volume.delete',
-    'snapshot.create',
-    'backup.create',
-  ]
-  assert.equal(
-    effective.filter(one => !succeeded.has(one)),
-    [],
-    'the requests have had too little effect',
-  )
+  assert.equal(missing(), [], 'the requests have had too little effect')
   console.log(`succeeded: ${[...succeeded].sort().join(' ')}`)
 })
 

@@ -51,6 +51,7 @@ const frequent: EndpointName[] = [
   'snapshot.delete',
   'schedule.add',
   'backup.create',
+  'backup.create',
   'backup.create_group',
   'backup.restore',
   'backup.cancel',
