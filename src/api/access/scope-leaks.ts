@@ -5,6 +5,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { backupLabels, engineNameLabel, scheduleLabel } from '../../common/labels.ts'
 import type { Caller } from '../../common/roles.ts'
 import type { TaskView } from '../../services/cluster/tasks/task-view.ts'
+import { consistencyLabel } from '../../state/consistency.ts'
 import { isInScope } from './scope.ts'
 
 /** The fields of a volume or a snapshot in a reply that name other volumes. */
@@ -26,12 +27,12 @@ export function refuseSelectingLabels({ token, prefix }: Caller, body: unknown):
 
 /**
  * A snapshot with such a label would be backed up without the checks of a backup, or would displace the
- * snapshots of other volumes in the retention of a group.
+ * snapshots of other volumes in the retention of a group, or would count as frozen.
  * @throws ShoalError `usage` if any caller would set one. Removing it is allowed.
  */
 export function refuseSchedulingLabels(body: unknown): void {
   const { labels } = (body ?? {}) as { labels?: Record<string, unknown> }
-  const reserved = [scheduleLabel, ...Object.values(backupLabels)]
+  const reserved = [scheduleLabel, consistencyLabel, ...Object.values(backupLabels)]
   const found = reserved.find(key => typeof labels?.[key] === 'string')
   if (found === undefined) return
   throw new ShoalError('usage', `the label ${found} is reserved for schedules and backups`, {

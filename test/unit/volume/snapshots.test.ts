@@ -149,6 +149,13 @@ test('an attached volume is neither rolled back nor frozen from elsewhere', asyn
   assert.match((await failure(create(['b@t'], { freeze: true }), 'conflict')).next!, '--peer p2')
 })
 
+test('a request cannot claim that a snapshot was frozen', async () => {
+  const labels = { 'shoal.consistency': 'frozen' }
+  await failure(create(['a@s'], { labels }), 'usage')
+  await create(['a@s'])
+  await failure(call('snapshot.label', { ...named('a@s'), body: { labels } }), 'usage')
+})
+
 test('a clone is never blank, and retains its deleted parent', async () => {
   fixture.data.overrides.set('volume.usage', () => ({ written_bytes: { 1: 0, 2: 0, 3: 0 } }))
   await create(['a@s'])
