@@ -31,6 +31,8 @@ const commandTimeoutMs = 60_000
 const retryMs = 1_000
 /** The guest is not trusted. */
 const replyBytesMax = 65_536
+/** The reply of an agent in which a command is blocked, or is not built for its operating system. */
+const lacksCommand = /has been disabled|has not been found|not currently supported/
 
 /**
  * Runs one command of QEMU's guest agent protocol on a connection of its own. The channel may hold the
@@ -127,6 +129,8 @@ async function guard({ guest, limitMs }: GuardOrder): Promise<void> {
       const count = await agent.thaw()
       return report(count > 0 ? 'thawed' : { failure: 'it had been thawed early' })
     } catch (thrown) {
+      // No repetition would succeed, and each snapshot would leave another guard behind.
+      if (lacksCommand.test((thrown as Error).message)) throw thrown
       reportFailure(thrown)
       await sleep(retryMs)
     }
