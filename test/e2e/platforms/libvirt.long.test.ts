@@ -1,8 +1,11 @@
 // Runs two libvirt daemons with Shoal's hook, each beside a peer of a real cluster, and migrates a guest that
 // writes to its volume. The boot disk is an NBD export; a second disk is a block device.
 import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { existsSync, mkdirSync, openSync, writeFileSync } from 'node:fs'
+import { connect, createServer } from 'node:net'
 import { dirname, join } from 'node:path'
+import { pipeline } from 'node:stream'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { peerPaths } from '../../../src/common/paths.ts'
@@ -247,6 +250,10 @@ test('a guest is frozen through libvirt, which holds the socket of its agent', a
   const image = join(demo.dir, 'scratch.img')
   await tool('mkfs.ext4', '-q', image, '16M')
   await agent.start(image)
+  // The agent's socket is a link into /proc, and libvirt has a PID namespace of its own.
+  const relayPath = join(demo.dir, 'relay.sock')
+  const relay = createServer(client => pipeline(client, connect(agent.socket), client, () => {}))
+  await once(relay.listen(relayPath).unref(), 'listening')
   // libvirt waits for the guest to open the port, unless it is a console. QEMU must leave the socket alone.
   const emulator = join(demo.dir, 'emulator')
   const wrapper = `#!/bin/bash
@@ -254,7 +261,7 @@ test('a guest is frozen through libvirt, which holds the socket of its agent', a
     exec qemu-system-x86_64 "\${words[@]/#socket,id=charchannel0*/null,id=charchannel0}"`
   writeFileSync(emulator, wrapper, { mode: 0o755 })
   const devices = `<emulator>${emulator}</emulator><channel type='unix'>
-    <source mode='connect' path='${agent.socket}'/><target type='virtio' name='org.qemu.guest_agent.0'/></channel>`
+    <source mode='connect' path='${relayPath}'/><target type='virtio' name='org.qemu.guest_agent.0'/></channel>`
   const path = join(demo.dir, 'agent.xml')
   writeFileSync(path, domain('agent', 7).replace(/<disk.*<\/disk>/s, devices))
   await virsh('p1', 'create', path)
