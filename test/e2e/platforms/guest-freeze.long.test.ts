@@ -107,7 +107,7 @@ test('schedules freeze the guest in turn, and take its disks at one instant', as
   assert.is(await tool('debugfs', '-R', 'cat note', copy), 'never synced')
 })
 
-test('a guest that does not reply gets a crash-consistent copy of one instant, which says so', async () => {
+test('a guest that does not reply gets a crash-consistent copy of one instant, marked as such', async () => {
   process.kill(agent.pid, 'SIGSTOP')
   try {
     await site.run('schedule add silent --all --freeze --every 1d --keep 2d')
