@@ -9,7 +9,7 @@ const daily = [
 
 /** The first words of commands, by subject. A word that is not listed appears under `otherTitle`. */
 const groups: Record<string, string[]> = {
-  'VOLUMES AND ACCESS': ['volume', 'device', 'export', 'host', 'share', 'project'],
+  'VOLUMES AND ACCESS': ['volume', 'device', 'export', 'host', 'share', 'service', 'project'],
   'DATA PROTECTION': ['snapshot', 'schedule', 'backup', 'mirror', 'remote', 'key', 'rescue'],
   'CLUSTER AND HARDWARE': ['cluster', 'peer', 'disk', 'cache', 'policy', 'task', 'placement'],
   DIAGNOSIS: ['doctor', 'alert', 'event', 'history', 'bench', 'qualify', 'support-bundle'],

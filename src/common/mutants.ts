@@ -24,6 +24,11 @@ export const mutants = {
   DivergedDataDeleted: 'a side that yields deletes the snapshots of its own writes',
   ServesUnconfirmed: 'a share keeps its address without an answer from the leader',
   DetachesWhileExposed: 'a peer detaches a share without cutting its clients off',
+  StartsAtFence: 'a successor starts a workload without waiting for the hold time',
+  RunsAfterFence: 'a peer keeps a workload running after it has lost the volumes',
+  NeverFences: 'the leader lets a former owner keep its volumes',
+  RetriesForever: 'a workload that cannot start is tried again without an end',
+  BarredForever: 'a peer on which a start has failed is never tried again',
   ClaimsIgnored: 'simultaneous requests pass the limit of a project together',
 } as const
 

@@ -23,11 +23,11 @@ import { ClusterPort } from '../data/cluster-port.ts'
 import type { DataEvent } from '../data/protocol.ts'
 import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
 import { Grower } from '../drivers/mount/grower.ts'
-import { projectAdmission } from '../services/cluster/projects/admission.ts'
 import { AlertDispatcher } from '../services/monitoring/alerts/dispatcher.ts'
 import type { RemoteApi } from '../services/remote-api/remote-api.ts'
 import type { Devices } from '../ublk/devices.ts'
 import { flushAll, unmountAll } from '../ublk/unmount.ts'
+import { admission } from './admission.ts'
 import { listen } from './api/listener.ts'
 import { buildServices } from './api/services.ts'
 import { findGroup, setAccess } from './api/socket-access.ts'
@@ -140,7 +140,7 @@ export class Control {
       onStart: () => this.#prepareDataStart().then(() => services.drill.takeCensus(log)),
       onOutdated: this.#init.onOutdated,
     })
-    const cluster = new ClusterPort(link, { clock, random, admission: projectAdmission })
+    const cluster = new ClusterPort(link, { clock, random, admission })
     const mounts = new StoppedMounts(cluster)
     const services: Services = buildServices({
       dumpCluster: () => dumpCluster(this.#apiSocket),
@@ -184,7 +184,12 @@ export class Control {
   /** Starts the parts that mount volumes on this machine. */
   #startMounting(cluster: ClusterPort, services: Services): void {
     const local = { ...this.#init, devices: services.devices, apiSocket: this.#apiSocket }
-    this.#stopFloatingServices = startFloatingServices({ ...local, cluster, peer: this.peer })
+    this.#stopFloatingServices = startFloatingServices({
+      ...local,
+      exports: services.exports,
+      cluster,
+      peer: this.peer,
+    })
     this.#machine = new MachineWatch({ ...local, services })
   }
 

@@ -1,4 +1,4 @@
-// Starts the two parts of the control process that keep shares and NVMe exports served: the agent,
+// Starts the two parts of the control process that keep the floating services served: the agent,
 // which runs them on this peer, and the coordinator, which assigns them while this peer is the leader.
 import { ApiClient } from '../api/client.ts'
 import type { Clock } from '../common/clock.ts'
@@ -11,6 +11,7 @@ import { Mounter } from '../drivers/mount/mounter.ts'
 import { ServiceAgent, serviceLoop } from '../services/failover/agent.ts'
 import { Coordinator } from '../services/failover/coordinator.ts'
 import { holdTimeMs } from '../services/failover/plan.ts'
+import type { Exports } from '../services/volume/exports.ts'
 import type { Devices } from '../ublk/devices.ts'
 import type { PeerState } from './peer-state.ts'
 
@@ -20,6 +21,7 @@ export interface FloatingServicesInit {
   paths: PeerPaths
   cluster: ClusterPort
   devices: Devices
+  exports: Exports
   peer: PeerState
   apiSocket: string
   clock: Clock

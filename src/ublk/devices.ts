@@ -21,6 +21,7 @@ import {
 import { servedBy } from '../state/exports/held-names.ts'
 import { findAttachable, withAttachable } from '../state/exports/readers.ts'
 import { refuseIfReceiving } from '../state/exports/transfer-exports.ts'
+import { refuseUnlessOwner } from '../state/exports/workloads.ts'
 import type { DeviceLinks } from './links.ts'
 import type { DeviceSchema } from './schemas.ts'
 
@@ -95,6 +96,7 @@ export class Devices {
     const options = attachOptions(state, wanted)
     const request = { volume: wanted.volume, via, read_only, queues, takeover, options }
     refuseIfReceiving(state, volume)
+    refuseUnlessOwner(state, volume.id, this.#selfId())
     await this.#refuseForeignLink(request.volume)
     await this.#fstab.refuseOtherVolume(this.#links.path(request.volume), servedBy(volume).id)
     await this.#loadDriver(request.via)

@@ -4,7 +4,7 @@ import type { Mutant } from '../../src/common/mutants.ts'
 import { Dice } from '../helpers/dice.ts'
 
 /** What the operator does. */
-export const workloads = ['backups', 'snapshots', 'mirrors', 'shares'] as const
+export const workloads = ['backups', 'snapshots', 'mirrors', 'shares', 'services'] as const
 /** What else happens. See docs/internals/control-simulator.md. */
 export const features = ['faults', 'clocks', 'hostile', 'careless', 'tenant'] as const
 
@@ -62,7 +62,7 @@ export function planOf(seed: number, options: Options): Plan {
     workload,
     features: new Set(features.filter(has)),
     rounds: options.rounds,
-    periodMs: workload === 'shares' ? 0 : periodMs,
+    periodMs: ['shares', 'services'].includes(workload) ? 0 : periodMs,
     startMs: Date.UTC(2030, 0, 1) + dice.below(365 * 24 * hourMs),
   }
 }

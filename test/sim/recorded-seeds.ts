@@ -37,6 +37,11 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   DivergedDataDeleted: row(2, 'mirrors', 3, 'diverged-lost'),
   ServesUnconfirmed: row(5, 'shares,faults', 3, 'hold-time'),
   DetachesWhileExposed: row(5, 'shares', 2, 'clients-get-errors'),
+  StartsAtFence: row(3, 'services,faults', 1, 'at-most-one'),
+  RunsAfterFence: row(22, 'services,faults', 2, 'at-most-one'),
+  NeverFences: row(5, 'services', 1, 'eventually-one'),
+  RetriesForever: row(2, 'services', 1, 'gives-up'),
+  BarredForever: row(29, 'services,faults', 3, 'eventually-one'),
   ClaimsIgnored: row(5, 'snapshots,tenant', 3, 'project-limit'),
 }
 

@@ -9,6 +9,7 @@ import { followAdvice } from './actors/advice.ts'
 import { Backups } from './actors/backups.ts'
 import { Faults } from './actors/faults.ts'
 import { Mirrors } from './actors/mirrors.ts'
+import { Services } from './actors/services.ts'
 import { Shares } from './actors/shares.ts'
 import { Snapshots } from './actors/snapshots.ts'
 import { Stage, type Workload } from './actors/stage.ts'
@@ -35,6 +36,7 @@ const workloadTypes: Record<WorkloadName, new (stage: Stage) => Workload> = {
   snapshots: Snapshots,
   mirrors: Mirrors,
   shares: Shares,
+  services: Services,
 }
 /** How often the operator follows the findings at the end. Locks can make that take several intervals. */
 const adviceRoundsMax = 12

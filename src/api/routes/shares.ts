@@ -1,4 +1,4 @@
-// The API routes for the floating services: NFS and SMB shares, and NVMe exports. The `export.*` routes
+// The API routes for the floating services: workloads, shares and NVMe exports. The `export.*` routes
 // list and delete the latter together with the other exports.
 import { json } from 'node:stream/consumers'
 import { Type } from 'typebox'
@@ -8,6 +8,7 @@ import { findFullDisk } from '../../common/health-codes.ts'
 import type { AskSessions } from '../../services/failover/operations/lifecycle.ts'
 import { candidateStates } from '../../state/exports/services.ts'
 import { taskResults } from '../../state/exports/share-records.ts'
+import { workloadKinds } from '../../state/exports/workloads.ts'
 import { endpoint, fillPath } from '../endpoints.ts'
 import { define, type RouteInput } from '../route.ts'
 import { Default, Encrypt, Flag, Name, Nullable, OrNull, ReuseName, Secret } from './schemas.ts'
@@ -77,6 +78,21 @@ const NvmeSchema = Type.Object({
   uuid: Type.String({ description: 'the UUID of the namespace' }),
   transports: Type.Array(Transport),
   hosts: Strings,
+})
+
+const volumesText = 'each is VOLUME:DIR, or VOLUME for a block device'
+
+const WorkloadSchema = Type.Object({
+  name: Type.String(),
+  kind: Type.Enum([...workloadKinds]),
+  target: Type.String({ description: 'the unit, the domain, or the URI of the export' }),
+  volumes: Type.Array(Type.String(), { description: volumesText }),
+  address: Nullable(Type.String()),
+  hosts: Strings,
+  read_only_hosts: Strings,
+  state: commonFields.state,
+  serving_peer: commonFields.serving_peer,
+  peers: commonFields.peers,
 })
 
 const networkFields = {
@@ -303,6 +319,73 @@ export const shareRoutes = {
       reply: NvmeSchema,
     },
     input => input.services.nvme.set(input.params.name, input.body, askSessions(input)),
+  ),
+  'service.list': define(
+    {
+      endpoint: 'GET /v1/services',
+      summary: 'List the services',
+      reply: Type.Array(WorkloadSchema),
+    },
+    ({ services }) => services.workloads.list(),
+  ),
+  'service.show': define(
+    {
+      endpoint: 'GET /v1/services/:name',
+      summary: 'Show a service with its peers',
+      params: ByName,
+      reply: WorkloadSchema,
+    },
+    ({ services, params }) => services.workloads.show(params.name),
+  ),
+  'service.create': define(
+    {
+      endpoint: 'POST /v1/services',
+      summary: 'Keep a systemd unit, a libvirt domain or an NBD export running on one peer',
+      body: Type.Object({
+        name: Name,
+        kind: Type.Enum([...workloadKinds]),
+        target: OrNull(Type.String({ description: 'the unit or the domain' })),
+        volumes: Type.Array(Type.String({ maxLength: 320 }), {
+          minItems: 1,
+          maxItems: 32,
+          description: volumesText,
+        }),
+        address: OrNull(Type.String({ description: 'the floating address, as ADDRESS/BITS' })),
+        hosts: Names('for NBD, the hosts that may read and write'),
+        read_only_hosts: Names('for NBD, the hosts that may only read'),
+        peers: Names('the peers that may run it; by default, up to three are chosen'),
+        enabled: Type.Optional(Type.Boolean({ description: 'false records it without a start' })),
+        reuse_name: ReuseName,
+      }),
+      reply: WorkloadSchema,
+    },
+    ({ services, body }) => services.workloads.create(body),
+  ),
+  'service.set': define(
+    {
+      endpoint: 'POST /v1/services/:name/settings',
+      role: 'operator',
+      summary: 'Move, stop or start a service, or change its peers',
+      params: ByName,
+      body: Type.Object({
+        ...changeFields,
+        force: Flag('remove its only working peer'),
+        reuse_name: ReuseName,
+      }),
+      reply: WorkloadSchema,
+    },
+    ({ services, params, body }) => services.workloads.set(params.name, body),
+  ),
+  'service.delete': define(
+    {
+      endpoint: 'DELETE /v1/services/:name',
+      summary: 'Stop and delete a service, and keep its volumes',
+      params: ByName,
+    },
+    async ({ services, params }) => {
+      await services.workloads.delete(params.name)
+      return null
+    },
   ),
   'service.sessions': define(
     {

@@ -1,4 +1,4 @@
-// Formats file shares and NVMe exports.
+// Formats file shares, NVMe exports and services.
 import type { Reply } from '../../api/contract.ts'
 import { parseHostPort } from '../../common/host-port.ts'
 import { type Column, renderTable } from '../../common/text/table.ts'
@@ -7,6 +7,7 @@ import { renderFields } from './output.ts'
 
 type Share = Reply<'share.show'>
 type NvmeExport = Reply<'nvme.show'>
+type Service = Reply<'service.show'>
 type Peer = Share['peers'][number]
 
 /** The columns of `shoal share list`. */
@@ -74,4 +75,30 @@ export function formatNvmeExport(shown: NvmeExport): string {
     ['hosts', shown.hosts.join(', ') || 'none'],
   ])
   return `${fields}\n\n${renderTable(shown.peers, [name, portal, ...progress])}`
+}
+
+/** The columns of `shoal service list`. */
+export const serviceColumns: Column<Service>[] = [
+  { header: 'name', value: row => row.name },
+  { header: 'kind', value: row => row.kind },
+  { header: 'runs', value: row => row.target },
+  { header: 'address', value: row => row.address ?? '-' },
+  { header: 'state', value: row => row.state },
+  { header: 'serving', value: row => row.serving_peer ?? '-' },
+  { header: 'peers', value: row => row.peers.map(one => one.name).join(','), isWide: true },
+  { header: 'volumes', value: row => row.volumes.join(','), isWide: true },
+]
+
+/** Formats a service with its peers. */
+export function formatService(shown: Service): string {
+  const hosts = [...shown.hosts, ...shown.read_only_hosts.map(one => `${one} (read-only)`)]
+  const fields = renderFields([
+    ['name', shown.name],
+    [shown.kind, shown.target],
+    ['volumes', shown.volumes.join(', ')],
+    ['address', shown.address ?? 'none'],
+    ...(shown.kind === 'nbd' ? ([['hosts', hosts.join(', ') || 'none']] as const) : []),
+    ['state', shown.serving_peer ? `served by ${shown.serving_peer}` : shown.state],
+  ])
+  return `${fields}\n\n${renderTable(shown.peers, [name, ...progress])}`
 }

@@ -1,23 +1,25 @@
-// Renders the metrics of the shares and NVMe exports of which this peer is a candidate.
+// Renders the metrics of the floating services of which this peer is a candidate.
 
-import type { ClusterState, FloatingService } from '../../data/state.ts'
+import type { ClusterState } from '../../data/state.ts'
 import { connectionsOf } from '../../services/failover/operations/lifecycle.ts'
-import { candidateState, kindOf, serviceName } from '../../state/exports/services.ts'
+import {
+  allServices,
+  candidateState,
+  kindOf,
+  type Service,
+  serviceName,
+} from '../../state/exports/services.ts'
 
 /** Returns the lines for the peer `self`. */
 export async function serviceLines(state: ClusterState, self: number): Promise<string[]> {
-  const own = state.services.filter(one =>
+  const own = allServices(state).filter(one =>
     one.settings.candidates.some(({ peer }) => peer === self),
   )
   if (own.length === 0) return []
   const counts = new Map<number, number>()
   for (const service of own.filter(one => one.owner === self))
-    counts.set(service.id, (await connectionsOf(service, self)).length)
-  const metric = (
-    name: string,
-    help: string,
-    value: (one: FloatingService) => number | boolean,
-  ) => [
+    counts.set(service.volume, (await connectionsOf(service, self)).length)
+  const metric = (name: string, help: string, value: (one: Service) => number | boolean) => [
     `# HELP ${name} ${help}`,
     `# TYPE ${name} ${name.endsWith('_total') ? 'counter' : 'gauge'}`,
     ...own.map(
@@ -25,7 +27,7 @@ export async function serviceLines(state: ClusterState, self: number): Promise<s
         `${name}{volume="${serviceName(state, one)}",protocol="${kindOf(one)}"} ${Number(value(one))}`,
     ),
   ]
-  const stateOf = (one: FloatingService) => candidateState(state, one, self)
+  const stateOf = (one: Service) => candidateState(state, one, self)
   return [
     metric(
       'shoal_service_serving',
@@ -40,7 +42,7 @@ export async function serviceLines(state: ClusterState, self: number): Promise<s
     metric(
       'shoal_service_connections',
       'TCP connections of clients to the serving peer.',
-      one => counts.get(one.id) ?? 0,
+      one => counts.get(one.volume) ?? 0,
     ),
     metric('shoal_service_assignments_total', 'Changes of the serving peer.', one => one.epoch),
   ].flat()

@@ -7,7 +7,7 @@ import { formatExactSize, formatSize } from '../../common/units.ts'
 import type { NarrowPath } from '../../data/protocol.ts'
 import { type ClusterState, type PolicyRecord, peerName } from '../../data/state.ts'
 import { networksOf } from '../../state/documents/networks.ts'
-import { shareHost } from '../../state/exports/services.ts'
+import { allServices, floatingHost } from '../../state/exports/services.ts'
 import type { FailedLink } from './attempts.ts'
 import { type Check, finding, ok } from './check.ts'
 
@@ -155,8 +155,10 @@ function checkClientAddresses({ state, self }: ClusterFacts): Check {
 
 /** Returns the IP addresses of the peer's iSCSI portals, NBD exports, NVMe portals and shares. */
 function clientHosts(state: ClusterState, self: number): string[] {
-  const services = state.services.flatMap(({ settings: { candidates, protocol } }) =>
-    candidates.filter(one => one.peer === self).map(({ portal }) => ({ portal, protocol })),
+  const services = allServices(state).flatMap(service =>
+    service.settings.candidates
+      .filter(one => one.peer === self)
+      .map(({ portal }) => ({ portal, service })),
   )
   const listening = [
     ...state.iscsi.portals.filter(portal => portal.peer === self).map(portal => portal.address),
@@ -165,8 +167,6 @@ function clientHosts(state: ClusterState, self: number): string[] {
     ),
     ...services.flatMap(({ portal }) => portal ?? []),
   ]
-  const floating = services.flatMap(({ protocol }) =>
-    protocol.type === 'nvme' ? [] : shareHost(protocol),
-  )
+  const floating = services.flatMap(({ service }) => floatingHost(service) ?? [])
   return [...new Set([...listening.flatMap(one => parseHostPort(one)?.host ?? []), ...floating])]
 }

@@ -3,7 +3,7 @@ import type { FloatingService } from '../../data/state.ts'
 import { type Feature, missingFor } from '../failover/requirements.ts'
 import { type Check, finding, ok } from './check.ts'
 
-const names: Record<Feature, string> = {
+const names: Partial<Record<Feature, string>> = {
   nfs: 'NFS shares',
   smb: 'SMB shares',
   tcp: 'NVMe/TCP',

@@ -8,9 +8,16 @@ import type { Loop, Loops } from '../../common/loop.ts'
 import { mutant } from '../../common/mutants.ts'
 import type { ServedDevice } from '../../data/protocol.ts'
 import { attachmentOn, type ClusterState, type ServiceReport } from '../../data/state.ts'
-import { reportOf } from '../../state/exports/services.ts'
+import {
+  allServices,
+  failedStartOn,
+  isWorkload,
+  reportOf,
+  type Service,
+} from '../../state/exports/services.ts'
 import { volumeWithId } from '../../state/lookups.ts'
 import { reservedVolumes } from '../../state/sites.ts'
+import { isApplied, reportCommand } from './changes.ts'
 import {
   type LocalService,
   LocalServices,
@@ -24,7 +31,6 @@ import type { Server } from './servers/server.ts'
 /** Dependencies of `ServiceAgent`. */
 export interface AgentInit extends LocalServicesInit {
   loops: Loops
-  selfId: () => number | null
 }
 
 interface Entry {
@@ -108,13 +114,15 @@ export class ServiceAgent {
     const self = selfId()
     if (self === null) return false
     const isCandidate = (state: ClusterState) =>
-      state.services.some(one => one.settings.candidates.some(({ peer }) => peer === self))
+      allServices(state).some(one => one.settings.candidates.some(({ peer }) => peer === self))
     if (this.#entries.size === 0 && !isCandidate(await cluster.state())) return false
     const readAtMs = clock.monotonicMs()
     const answeredMs = this.#answeredMs
     cluster.invalidate()
     const state = await cluster.state()
-    if (state.services.some(one => one.owner === self)) this.#askLeader()
+    const mayRun = (one: Service) =>
+      one.owner === self || (isWorkload(one) && one.holder?.peer === self)
+    if (allServices(state).some(mayRun)) this.#askLeader()
     const devices = await cluster.data.request('device.list', {})
     await this.#hashes.follow(state.services, self)
     this.#reading = { state, self, devices, readAtMs }
@@ -140,7 +148,7 @@ export class ServiceAgent {
   async #step(): Promise<boolean> {
     const reading = this.#reading
     if (!reading) return this.#stepWithoutState()
-    for (const service of reading.state.services) {
+    for (const service of allServices(reading.state)) {
       const local = localService(reading.state, service, reading.self)
       if (local && !this.#entries.has(local.volume)) this.#open(local)
     }
@@ -157,11 +165,11 @@ export class ServiceAgent {
   }
 
   #open(local: LocalService): void {
-    const { devices, clock, holdMs } = this.#init
+    const { clock, holdMs } = this.#init
     const server = this.#locals.open(local)
     const runner = new ServiceRunner({
       server,
-      detach: force => devices.detach(local.name, force),
+      detach: force => this.#locals.detach(local, force),
       wake: () => this.#reader.wake(),
       holdMs,
       clock,
@@ -172,6 +180,10 @@ export class ServiceAgent {
 
   async #stepEntry(entry: Entry, reading: Reading): Promise<void> {
     const facts = this.#factsOf(entry.local, reading)
+    const untilMs = facts.confirmation === 'valid' ? this.#confirmedMs! + this.#init.holdMs : null
+    await entry.server.renew?.(reading.state, untilMs)
+    const isRevised = entry.report?.revision !== facts.context?.service.revision
+    if (entry.local.kind === 'workload' && isRevised) entry.runner.retry()
     const { phase, error, sizeBytes } = await entry.runner.step(facts)
     if (!facts.context) {
       entry.report = null
@@ -182,12 +194,13 @@ export class ServiceAgent {
     const locked = usersOf(service).find(user => !hashes.has(user.name))
     const lack = locked && `it lacks the password of ${locked.name}; set it again`
     const limitation = phase === 'starting' ? null : entry.server.whyLimited?.()
+    const failure = phase === 'standby' ? failedStartOn(service, reading.self) : undefined
     entry.report = {
       peer: reading.self!,
       epoch: service.epoch,
       revision: service.revision,
-      phase,
-      error: error ?? lack ?? limitation ?? null,
+      phase: failure?.is_barred ? 'failed' : phase,
+      error: error ?? failure?.error ?? lack ?? limitation ?? null,
       size_bytes: sizeBytes,
       sealing_key: this.#hashes.sealingKey,
     }
@@ -200,50 +213,69 @@ export class ServiceAgent {
     this.#entries.delete(local.volume)
   }
 
-  #factsOf(local: LocalService, { state, self, devices, readAtMs }: Reading): RunnerFacts {
+  #factsOf(local: LocalService, reading: Reading): RunnerFacts {
+    const { state, self, readAtMs } = reading
     const { clock, holdMs } = this.#init
-    const found = state.services.find(one => one.identity === local.identity)
+    const found = recordOf(state, local)
     const service = found && isDeepStrictEqual(localService(state, found, self), local) && found
-    const volume = volumeWithId(state, local.volume)
-    // After the deletion of a service, a working device of its volume is the operator's.
-    const isOurs = (one: ServedDevice) => found !== undefined || one.state === 'fenced'
-    const device = devices.find(
-      one => one.volume_id === local.volume && one.kind !== 'export' && isOurs(one),
-    )
-    // The attachment of a mirror's secondary belongs to the transfer of a recovery point.
-    const attachment =
-      volume && !reservedVolumes(state).has(volume.id) && attachmentOn(volume, self)
     if (mutant('ServesUnconfirmed')) this.#confirmedMs = clock.monotonicMs()
     const expiresAtMs = (this.#confirmedMs ?? this.#startedMs) + holdMs
     const unexpired = this.#confirmedMs === null ? 'unknown' : 'valid'
     const hashes = service ? this.#hashes.hashesOf(service) : new Map()
     return {
       context: service ? { state, service, expiresAtMs, hashes } : null,
-      volume,
-      isOwner: found?.owner === self,
+      ...volumeFacts(local, reading, found !== undefined),
+      isOwner: found?.owner === self && !failedStartOn(found, self)?.is_barred,
       confirmation: clock.monotonicMs() < expiresAtMs ? unexpired : 'expired',
-      device,
-      isAttached: Boolean(device ?? (found && attachment)),
       readAtMs,
       isStopping: this.#isStopping,
     }
   }
 
-  #isReported({ id }: LocalService, report: ServiceReport): boolean {
-    const service = this.#reading?.state.services.find(one => one.id === id)
+  #isReported(local: LocalService, report: ServiceReport): boolean {
+    const service = this.#reading && recordOf(this.#reading.state, local)
     return !service || isDeepStrictEqual(reportOf(service, report.peer), report)
   }
 
   async #report(): Promise<boolean> {
     const { cluster } = this.#init
-    const send = async ({ local: { id }, report }: Entry) => {
-      const service = (await cluster.state()).services.find(one => one.id === id)
+    const send = async ({ local, report }: Entry) => {
+      const state = await cluster.state()
+      const service = recordOf(state, local)
       if (!report || !service) return
-      if (isDeepStrictEqual(reportOf(service, report.peer), report))
-        await this.#hashes.share(service)
-      else await cluster.propose({ type: 'report_service', id, report })
+      if (isDeepStrictEqual(reportOf(service, report.peer), report)) {
+        if (!isWorkload(service)) await this.#hashes.share(service)
+      } else await isApplied(cluster.propose(reportCommand(state, service, report)))
     }
     await Promise.all([...this.#entries.values()].map(send))
     return this.#entries.size > 0
   }
+}
+
+function recordOf(state: ClusterState, { identity }: LocalService): Service | undefined {
+  return allServices(state).find(one => one.identity === identity)
+}
+
+/** Of several volumes, one that this peer has lost stands for all, because the service then restarts. */
+function volumeFacts(
+  local: LocalService,
+  { state, self, devices }: Reading,
+  isRecorded: boolean,
+): Pick<RunnerFacts, 'volume' | 'device' | 'isAttached' | 'generation'> {
+  const ids = local.kind === 'workload' ? local.spec.volumes.map(one => one.id) : [local.volume]
+  // After the deletion of a service, a working device of its volume is the operator's.
+  const isOurs = (one: ServedDevice) => isRecorded || one.state === 'fenced'
+  const all = ids.map(id => {
+    const volume = volumeWithId(state, id)
+    const device = devices.find(one => one.volume_id === id && one.kind !== 'export' && isOurs(one))
+    // The attachment of a mirror's secondary belongs to the transfer of a recovery point.
+    const attachment = volume && !reservedVolumes(state).has(id) && attachmentOn(volume, self)
+    return { volume, device, attachment }
+  })
+  const { volume, device, attachment } =
+    all.find(one => one.device?.state === 'fenced') ?? all.find(one => !one.attachment) ?? all[0]!
+  const isAttached = all.some(one => one.device ?? (isRecorded && one.attachment))
+  if (local.kind !== 'workload') return { volume, device, isAttached }
+  const generation = attachment ? attachment.generation : null
+  return { volume, device, isAttached, generation }
 }

@@ -5,6 +5,8 @@ import type { Log } from '../../common/log.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { PeerSession } from '../../data/protocol.ts'
 import { SessionFilter } from '../../data/sessions.ts'
+import { allServices, type Service } from '../../state/exports/services.ts'
+import { isApplied } from './changes.ts'
 import { planFailover } from './plan.ts'
 
 /** A peer briefly has no session after an election, so only a lapse that persists counts. */
@@ -21,11 +23,12 @@ export interface CoordinatorInit {
   isSilent: (peer: number) => boolean
 }
 
-/** Owns the times since which sessions have lapsed. */
+/** Owns the times since which sessions have lapsed, and assignments have lasted. */
 export class Coordinator {
   readonly #init: CoordinatorInit
   readonly #sessionFilter = new SessionFilter()
   #lapsedSinceMs = new Map<number, number>()
+  #assignedMs = new Map<string, number>()
 
   constructor(init: CoordinatorInit) {
     this.#init = init
@@ -38,9 +41,11 @@ export class Coordinator {
   async pass(): Promise<boolean> {
     const { cluster, clock, log, holdMs, isSilent } = this.#init
     const state = await cluster.state()
-    if (!state.is_leader || state.services.length === 0) {
+    const services = allServices(state)
+    if (!state.is_leader || services.length === 0) {
       this.#lapsedSinceMs.clear()
-      return state.services.length > 0
+      this.#assignedMs.clear()
+      return services.length > 0
     }
     const status = await cluster.data.request('status.get', {})
     const sessions = this.#sessionFilter.apply(status.sessions ?? [], clock.monotonicMs())
@@ -51,12 +56,22 @@ export class Coordinator {
       live: new Set(sessions.filter(one => one.state === 'live').map(one => one.peer)),
       lapsed: this.#lapsed(sessions),
       silent: new Set(state.peers.map(one => one.id).filter(isSilent)),
+      agesMs: this.#ages(services),
     })
     for (const command of commands) {
-      await cluster.propose(command)
-      log.info({ command }, 'proposed')
+      if (!(await isApplied(cluster.propose(command)))) break
+      const isDocument = command.type === 'write_documents'
+      log.info({ command: isDocument ? command.writes[0]!.key : command }, 'proposed')
     }
     return true
+  }
+
+  #ages(services: Service[]): Map<string, number> {
+    const nowMs = this.#init.clock.monotonicMs()
+    const keyOf = ({ identity, epoch }: Service) => `${identity} ${epoch}`
+    const since = new Map(services.map(keyOf).map(key => [key, this.#assignedMs.get(key) ?? nowMs]))
+    this.#assignedMs = since
+    return new Map(services.map(one => [one.identity, nowMs - since.get(keyOf(one))!]))
   }
 
   #lapsed(sessions: readonly PeerSession[]): Set<number> {

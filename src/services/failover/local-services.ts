@@ -5,28 +5,35 @@ import { createHash } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { Clock } from '../../common/clock.ts'
+import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import { makeDir } from '../../common/os/make-dir.ts'
 import type { PeerPaths } from '../../common/paths.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import type { ClusterState, FloatingService, NvmeTransport } from '../../data/state.ts'
+import type { ClusterState, NvmeTransport } from '../../data/state.ts'
 import type { VolumeMounter } from '../../filesystems/volume-mounter.ts'
-import { serviceName } from '../../state/exports/services.ts'
+import { type Service, serviceName } from '../../state/exports/services.ts'
+import { isTransferExport } from '../../state/exports/transfer-exports.ts'
 import type { Devices } from '../../ublk/devices.ts'
+import type { Exports } from '../volume/exports.ts'
 import { NvmeServer } from './servers/nvme-server.ts'
 import type { Server } from './servers/server.ts'
 import { ShareServer } from './servers/share-server.ts'
+import { NbdHost } from './workloads/nbd-host.ts'
+import { ProgramHost } from './workloads/program-host.ts'
+import { WorkloadServer, type WorkloadSpec } from './workloads/workload-server.ts'
 
 /** The properties of a service that never change while this peer is one of its candidates. */
 export type LocalService = { id: number; volume: number; name: string; identity: string } & (
   | { kind: 'nfs' | 'smb'; address: string }
   | { kind: 'nvme'; nqn: string; transports: NvmeTransport[]; portal: string; slot: number }
+  | { kind: 'workload'; spec: WorkloadSpec }
 )
 
 /** Returns the properties of a service on the peer `self`, or undefined unless that is a candidate. */
 export function localService(
   state: ClusterState,
-  service: FloatingService,
+  service: Service,
   self: number | null,
 ): LocalService | undefined {
   const { id, volume, identity, settings } = service
@@ -36,6 +43,10 @@ export function localService(
     { id, volume, name: serviceName(state, service), identity },
     settings,
   ]
+  if (protocol.type === 'workload') {
+    const { access, ...spec } = protocol
+    return { ...common, kind: 'workload', spec }
+  }
   if (protocol.type !== 'nvme') return { ...common, kind: protocol.type, address: protocol.address }
   const { nqn, transports } = protocol
   return {
@@ -53,6 +64,8 @@ export interface LocalServicesInit {
   paths: PeerPaths
   cluster: ClusterPort
   devices: Devices
+  exports: Exports
+  selfId: () => number | null
   mounter: VolumeMounter
   holdMs: number
   clock: Clock
@@ -93,6 +106,14 @@ export class LocalServices {
       writeFileSync(join(dir, `${recordFile}.new`), JSON.stringify(service))
       renameSync(join(dir, `${recordFile}.new`), join(dir, recordFile))
     }
+    if (service.kind === 'workload') {
+      const logPath = join(paths.logDir, `service-${service.name}.log`)
+      const { identity, spec } = service
+      const init = { ...this.#init, identity, spec, runDir: dir, logPath }
+      const host =
+        spec.kind === 'nbd' ? new NbdHost(init) : new ProgramHost({ ...init, kind: spec.kind })
+      return new WorkloadServer({ ...init, host })
+    }
     const options = { via: 'ublk', read_only: false, queues: 0, takeover: false } as const
     // This peer must not activate the hosts' LVM volumes.
     const request = { volume: service.name, ...options, no_probe: true }
@@ -105,12 +126,26 @@ export class LocalServices {
     return new NvmeServer({ ...service, attach, runDir: dir, logPath, holdMs, clock })
   }
 
+  /** Detaches the volumes of a service. A workload may have exports, and only some of its devices. */
+  async detach(service: LocalService, force: boolean): Promise<void> {
+    const { cluster, devices, exports, selfId } = this.#init
+    if (service.kind !== 'workload') return devices.detach(service.name, force)
+    for (const { id, name } of service.spec.volumes) {
+      for (const one of (await cluster.state()).exports)
+        if (one.volume === id && one.peer === selfId() && !isTransferExport(one))
+          await exports.end(one.id)
+      await devices.detach(name, force).catch(thrown => {
+        if (!(thrown instanceof ShoalError && thrown.data?.is_absent)) throw thrown
+      })
+    }
+  }
+
   /** Deletes the record of a service, and the files of its server. */
   forget(service: LocalService): void {
     rmSync(this.#dir('services', service), { recursive: true, force: true })
   }
 
-  #dir(parent: 'services' | 'shares', { id }: LocalService): string {
-    return join(runDir, parent, `${this.#tag}-${id}`)
+  #dir(parent: 'services' | 'shares', { id, kind }: LocalService): string {
+    return join(runDir, parent, `${this.#tag}-${kind === 'workload' ? 'w' : ''}${id}`)
   }
 }

@@ -2,6 +2,7 @@
 // (docs/internals/failover.md, rule S4).
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { FloatingService, ShareUser } from '../../data/state.ts'
+import type { Service } from '../../state/exports/services.ts'
 
 /** The word order, the shifts and the constant of each round of MD4 (RFC 1320, section 3.4). */
 const rounds = [
@@ -39,7 +40,7 @@ export function ntHash(password: string): string {
 }
 
 /** Returns the users of a service; none unless it is an SMB share. */
-export function usersOf({ settings }: FloatingService): ShareUser[] {
+export function usersOf({ settings }: Service): ShareUser[] {
   return settings.protocol.type === 'smb' ? settings.protocol.users : []
 }
 
@@ -84,7 +85,7 @@ export class HashStore {
   }
 
   /** Returns the hashes that this peer has, by user name. */
-  hashesOf(service: FloatingService): Map<string, string> {
+  hashesOf(service: Service): Map<string, string> {
     const hashes = new Map<string, string>()
     for (const { name, copies } of usersOf(service)) {
       const hash = copies.map(one => this.#opened.get(one.sealed)).find(Boolean)

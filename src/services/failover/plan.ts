@@ -1,18 +1,24 @@
 // Decides which peer owns each floating service (docs/internals/failover.md, rules F1 and F2). It is
 // a pure function of the cluster state and of what the leader observes; `Coordinator` calls it.
 import { invariant } from '../../common/invariant.ts'
+import { mutant } from '../../common/mutants.ts'
 import type { Command } from '../../data/command.ts'
 import { isExcluded } from '../../data/presence.ts'
-import { type ClusterState, type FloatingService, peerName } from '../../data/state.ts'
+import { type ClusterState, peerName } from '../../data/state.ts'
 import {
+  allServices,
   candidateState,
   isAble,
+  isWorkload,
   kindOf,
   reportOf,
+  type Service,
   serviceTitle,
+  volumesOf,
 } from '../../state/exports/services.ts'
 import { volumeWithId } from '../../state/lookups.ts'
 import { reservedVolumes } from '../../state/sites.ts'
+import { assignCommand } from './changes.ts'
 
 /** What the leader observes. */
 export interface FailoverInput {
@@ -27,6 +33,8 @@ export interface FailoverInput {
   lapsed: ReadonlySet<number>
   /** The peers whose control process does not respond. */
   silent: ReadonlySet<number>
+  /** For how long the leader has seen the assignment of each workload, by its identity. */
+  agesMs?: ReadonlyMap<string, number>
 }
 
 /**
@@ -34,9 +42,10 @@ export interface FailoverInput {
  *
  * - `silent` may be a fault of the leader's own gossip, to which all other peers then seem silent.
  * - `cut_off` only applies to a peer with blocked I/O, so a standby behind the same link lacks it.
+ * - `leaving` moves only a workload, and only to a peer that is a first choice.
  */
 interface Fault {
-  kind: 'lapsed' | 'removed' | 'cut_off' | 'failed' | 'overdue' | 'silent'
+  kind: 'lapsed' | 'removed' | 'cut_off' | 'failed' | 'overdue' | 'silent' | 'leaving'
   reason: string
 }
 
@@ -45,16 +54,38 @@ export function holdTimeMs(leaseMs: number): number {
   return Math.max(10_000, 5 * leaseMs)
 }
 
+/** Returns how long after the fence a workload is certain to have been killed (rule W1). */
+export function fenceWaitMs(holdMs: number): number {
+  return 1.2 * holdMs
+}
+
+/** Returns how long the orderly stop of a workload may take (rule W3). */
+export function stopLimitMs(holdMs: number): number {
+  return 9 * holdMs
+}
+
+/** Returns whether a peer is being drained, or is in maintenance at the cluster time `nowMs`. */
+export function isLeaving(state: ClusterState, peer: number, nowMs: number): boolean {
+  const record = state.peers.find(one => one.id === peer)!
+  return record.state === 'draining' || record.maintenance_until_ms > nowMs
+}
+
+/** A step of the cluster time does not correct a document, so a workload has no time in its record. */
+function assignmentAgeMs({ nowMs, agesMs }: FailoverInput, service: Service): number {
+  return isWorkload(service) ? (agesMs?.get(service.identity) ?? 0) : nowMs - service.assigned_ms
+}
+
 /** Returns the commands to propose. An event describes the command before it. */
 export function planFailover(input: FailoverInput): Command[] {
   const loads = new Map<number | null, number>()
   const count = (peer: number | null) => loads.set(peer, (loads.get(peer) ?? 0) + 1)
-  for (const service of input.state.services) count(service.owner)
-  return input.state.services.flatMap(service => {
+  for (const service of allServices(input.state)) count(service.owner)
+  return allServices(input.state).flatMap(service => {
     const fault = service.owner === null ? null : ownerFault(input, service, service.owner)
     const needsOwner = service.settings.is_enabled && (service.owner === null || fault !== null)
     const successor = needsOwner ? chooseSuccessor(input, service, fault, loads) : undefined
-    if (successor === undefined) return fenceOverdue(input, service)
+    if (successor === undefined)
+      return volumesOf(service).flatMap(volume => fenceOverdue(input, service, volume))
     invariant(service.settings.is_enabled, 'a disabled service gets no new owner')
     count(successor)
     return assign(input.state, service, successor, fault)
@@ -72,22 +103,24 @@ function peerFault(input: FailoverInput, peer: number): Fault | null {
   return null
 }
 
-function ownerFault(input: FailoverInput, service: FloatingService, owner: number): Fault | null {
+function ownerFault(input: FailoverInput, service: Service, owner: number): Fault | null {
   const report = reportOf(service, owner)
   if (report?.phase === 'failed' || report?.phase === 'unfit')
     return { kind: 'failed', reason: report.error ?? 'it failed' }
-  const isOverdue = input.nowMs - service.assigned_ms > 3 * input.holdMs
+  const isOverdue = assignmentAgeMs(input, service) > 3 * input.holdMs
   if (report?.epoch !== service.epoch && isOverdue)
     return { kind: 'overdue', reason: 'it did not start the service' }
   // The kernel serves NVMe without a control process, but a floating address expires.
   const isSilent = input.silent.has(owner) && kindOf(service) !== 'nvme'
   const silence: Fault = { kind: 'silent', reason: 'its daemon does not respond' }
-  return peerFault(input, owner) ?? (isSilent ? silence : null)
+  const fault = peerFault(input, owner) ?? (isSilent ? silence : null)
+  if (fault || !isWorkload(service) || !isLeaving(input.state, owner, input.nowMs)) return fault
+  return { kind: 'leaving', reason: 'it is drained, or in maintenance' }
 }
 
 function chooseSuccessor(
   input: FailoverInput,
-  service: FloatingService,
+  service: Service,
   fault: Fault | null,
   loads: ReadonlyMap<number | null, number>,
 ): number | undefined {
@@ -101,28 +134,24 @@ function chooseSuccessor(
     peerFault(input, peer) === null
   const isSecondChoice = (peer: number) => {
     const { phase, error } = reportOf(service, peer)!
-    const record = state.peers.find(one => one.id === peer)!
-    const isLeaving = record.state === 'draining' || record.maintenance_until_ms > nowMs
-    return Number(phase !== 'standby' || error !== null || isLeaving || silent.has(peer))
+    return Number(
+      phase !== 'standby' || error !== null || isLeaving(state, peer, nowMs) || silent.has(peer),
+    )
   }
   const load = (peer: number) => loads.get(peer) ?? 0
   const eligible = service.settings.candidates.map(one => one.peer).filter(isEligible)
   const rank = (peer: number) => (isExcluded(state, peer) ? 2 : isSecondChoice(peer))
-  return eligible.sort((a, b) => rank(a) - rank(b) || load(a) - load(b))[0]
+  const choices = fault?.kind === 'leaving' ? eligible.filter(peer => rank(peer) === 0) : eligible
+  return choices.sort((a, b) => rank(a) - rank(b) || load(a) - load(b))[0]
 }
 
 function assign(
   state: ClusterState,
-  service: FloatingService,
+  service: Service,
   owner: number,
   fault: Fault | null,
 ): Command[] {
-  const command: Command = {
-    type: 'assign_service',
-    id: service.id,
-    expected: service.epoch,
-    owner,
-  }
+  const command = assignCommand(state, service, owner)
   if (fault === null) return [command]
   const [from, to] = [peerName(state, service.owner), peerName(state, owner)]
   const move = `${serviceTitle(state, service)} moves from ${from} to ${to}`
@@ -139,17 +168,17 @@ function assign(
  * whose daemon is silent gets no time: its address expires, and its NFS server would then delete the
  * clients that no longer reach it from the volume, so that they could not reclaim their locks.
  */
-function fenceOverdue(
-  { state, nowMs, holdMs, silent }: FailoverInput,
-  service: FloatingService,
-): Command[] {
-  const held = volumeWithId(state, service.volume)?.attachments[0]
+function fenceOverdue(input: FailoverInput, service: Service, volume: number): Command[] {
+  const { state, holdMs, silent } = input
+  if (mutant('NeverFences')) return []
+  const held = volumeWithId(state, volume)?.attachments[0]
   if (!held || held.peer === service.owner) return []
   // The attachment of a mirror's secondary belongs to the transfer of a recovery point.
-  if (reservedVolumes(state).has(service.volume)) return []
+  if (reservedVolumes(state).has(volume)) return []
   const hasSilentServer = silent.has(held.peer) && kindOf(service) !== 'nvme'
-  if (!hasSilentServer && nowMs - service.assigned_ms < 2 * holdMs) return []
-  const { volume } = service
+  const mayBeStopping = isWorkload(service) && peerFault(input, held.peer) === null
+  const limitMs = 2 * holdMs + (mayBeStopping ? stopLimitMs(holdMs) : 0)
+  if (!hasSilentServer && assignmentAgeMs(input, service) < limitMs) return []
   const { generation } = held
   return [{ type: 'fence_attachment', volume, generation, reason: 'ordered', head_epoch: null }]
 }

@@ -5,8 +5,8 @@ import { machine, release } from 'node:os'
 import { join } from 'node:path'
 import { isInPath } from '../../common/os/program-path.ts'
 
-/** What can be required: a protocol of a share, or a transport of NVMe. */
-export type Feature = 'nfs' | 'smb' | 'tcp' | 'rdma'
+/** What can be required: a protocol of a share, a transport of NVMe, or a part of a workload. */
+export type Feature = 'nfs' | 'smb' | 'tcp' | 'rdma' | 'unit' | 'domain' | 'address'
 
 interface Need {
   name: string
@@ -58,6 +58,9 @@ const needs: Record<Feature, Need[]> = {
     ...floatingAddress,
     ublk,
   ],
+  unit: [program('systemctl', 'systemd')],
+  domain: [program('virsh', 'libvirt-clients')],
+  address: floatingAddress,
   tcp: [kernelModule('nvmet-tcp'), ublk],
   rdma: [kernelModule('nvmet-rdma'), ublk],
 }

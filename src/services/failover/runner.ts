@@ -10,6 +10,7 @@ import type { Log } from '../../common/log.ts'
 import { mutant } from '../../common/mutants.ts'
 import type { ServedDevice } from '../../data/protocol.ts'
 import type { ServicePhase, VolumeRecord } from '../../data/state.ts'
+import { isAttachedElsewhere } from '../../state/exports/held-elsewhere.ts'
 import type { Server, ServiceContext } from './servers/server.ts'
 
 /** What a step is based on. */
@@ -24,6 +25,8 @@ export interface RunnerFacts {
   device: ServedDevice | undefined
   /** Whether this peer has a device or an attachment that belongs to the service. */
   isAttached: boolean
+  /** Only for a workload, which may have no device: the generation of its attachment, or null. */
+  generation?: number | null
   /** The monotonic time in ms before the state and the device were read. */
   readAtMs: number
   isStopping: boolean
@@ -91,6 +94,13 @@ export class ServiceRunner {
     return this.#stage === 'clean'
   }
 
+  /** Ends the backoff after a failure, because the operator has asked for another attempt. */
+  retry(): void {
+    if (this.#failure && this.#stage !== 'clean') this.#stage = 'releasing'
+    this.#failure = null
+    this.#unfit.untilMs = 0
+  }
+
   /** Takes the next step, and returns what this peer does now. It never throws. */
   async step(facts: RunnerFacts): Promise<RunnerStatus> {
     const { clock, log, holdMs } = this.#init
@@ -119,7 +129,7 @@ export class ServiceRunner {
   async #act(facts: RunnerFacts): Promise<void> {
     const { server } = this.#init
     const { context } = facts
-    if (context) await this.#checkFitness()
+    if (context) await this.#checkFitness(context)
     const isAble = context && !facts.isStopping && !this.#failure && this.#unfit.error === null
     const isWanted = isAble && facts.isOwner
     const isCurrent = facts.readAtMs > this.#workEndedMs
@@ -138,10 +148,10 @@ export class ServiceRunner {
     }
   }
 
-  async #checkFitness(): Promise<void> {
+  async #checkFitness({ state }: ServiceContext): Promise<void> {
     const nowMs = this.#init.clock.monotonicMs()
     if (this.#stage === 'prepared' || nowMs < this.#unfit.untilMs) return
-    const error = await this.#init.server.whyUnfit().catch(describe)
+    const error = await this.#init.server.whyUnfit(state).catch(describe)
     this.#unfit = { error, untilMs: nowMs + this.#init.holdMs / 2 }
   }
 
@@ -170,10 +180,12 @@ export class ServiceRunner {
   }
 
   /** A kernel that cannot grow an attached device needs a new one after a resize. */
-  #needsNewDevice({ device, volume }: RunnerFacts): boolean {
+  #needsNewDevice({ device, volume, generation }: RunnerFacts): boolean {
     if (device?.state === 'fenced') return true
     if (this.#stage !== 'prepared') return false
-    this.#generation ??= device?.generation
+    this.#generation ??= generation ?? device?.generation
+    // A workload is not restarted merely to grow.
+    if (generation !== undefined) return generation !== this.#generation
     const attachments = volume?.attachments ?? []
     if (!attachments.some(one => one.generation === this.#generation)) return true
     return Boolean(device?.resize_error) && (device?.size_bytes ?? 0) < volume!.size_bytes
@@ -218,6 +230,7 @@ export class ServiceRunner {
     const { server, detach, log } = this.#init
     this.#isReady = false
     this.#preparation?.abort(new ShoalError('conflict', 'its start was interrupted'))
+    if (server.windDown?.(facts.isStopping)) return
     if (mutant('DetachesWhileExposed')) await detach(true).catch(() => undefined)
     // A machine that lacks the programs of a service cannot have served it.
     await server.withdraw().catch(thrown => {
@@ -254,7 +267,10 @@ export class ServiceRunner {
     const onFailure = (thrown: unknown) => {
       const [error, nowMs] = [describe(thrown), clock.monotonicMs()]
       if (error !== delay?.error) log.warn({ why: error }, 'failed to start or stop a service')
-      if (this.#stage === 'releasing' || passingCodes.includes(toShoalError(thrown).code))
+      // The refusal is not `busy` if the former owner has been fenced by the time it is explained.
+      const isPassing =
+        passingCodes.includes(toShoalError(thrown).code) || isAttachedElsewhere(thrown)
+      if (this.#stage === 'releasing' || isPassing)
         return { error, untilMs: nowMs + retryMs, generation }
       this.#failure = { error, untilMs: nowMs + 3 * holdMs }
       return null
@@ -270,8 +286,8 @@ export class ServiceRunner {
   }
 }
 
-/** The cluster state limits the length of a text, and refuses control characters. */
-function describe(thrown: unknown): string {
+/** Formats an error for a report, whose length is limited and which has no control characters. */
+export function describe(thrown: unknown): string {
   const { code, message, why } = toShoalError(thrown)
   const text = why === null || code === 'busy' ? message : `${message}: ${why}`
   return text.replace(/[^ -~]+/g, ' ').slice(0, 255)

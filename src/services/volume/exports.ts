@@ -39,6 +39,7 @@ import {
   refuseIfReceiving,
   transferAdvice,
 } from '../../state/exports/transfer-exports.ts'
+import { refuseUnlessOwner, workloadOf } from '../../state/exports/workloads.ts'
 import { isClientView } from '../../state/grants.ts'
 import { deleteTarget } from './iscsi/targets.ts'
 import { nbdUri } from './nbd-uri.ts'
@@ -130,6 +131,7 @@ export class Exports {
     const self = this.#init.selfId()
     const volumeName = volume.name
     refuseIfReceiving(state, volume)
+    refuseUnlessOwner(state, volume.id, self)
     const isVhost = settings.kind === 'vhost-user'
     const socket = this.#socketFor(state, volume, settings)
     const here = lastingExports(state, volume.id).find(
@@ -275,6 +277,12 @@ export class Exports {
     }
     if (isTransferExport(found))
       throw new ShoalError('busy', `export ${id} belongs to a transfer`, { next: transferAdvice })
+    const workload = workloadOf(state, found.volume)?.settings.protocol
+    if (workload?.kind === 'nbd') {
+      throw new ShoalError('busy', `export ${id} belongs to the service ${workload.name}`, {
+        next: `shoal service delete ${workload.name}`,
+      })
+    }
     if (found.peer !== this.#init.selfId()) {
       const holder = peerName(state, found.peer)
       throw new ShoalError('conflict', `export ${id} is served by ${holder}`, {
@@ -288,6 +296,12 @@ export class Exports {
     this.#cluster.invalidate()
     if (!force && found.endpoint.type === 'nbd_tls')
       await clearAwaited(this.#cluster, found.volume, found.endpoint.address)
+  }
+
+  /** Ends an export of this peer for its workload, whose clients are expected to return. */
+  async end(id: number): Promise<void> {
+    await this.#cluster.data.request('export.delete', { export_id: id, force: true })
+    this.#cluster.invalidate()
   }
 
   /**

@@ -4,8 +4,9 @@
 import { poll } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { parseHostPort } from '../../common/host-port.ts'
-import { proposeAll } from '../../data/batches.ts'
+import { revise } from '../../data/batches.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import { writeCommands } from '../../data/documents.ts'
 import type { GatewayStatus } from '../../data/protocol.ts'
 import {
   type ClusterState,
@@ -16,13 +17,15 @@ import {
 import { markTlsExports, refuseIfAwaited } from '../../state/exports/awaited-addresses.ts'
 import { exportedName, isFingerprint, tlsExports } from '../../state/exports/tls-exports.ts'
 import { isTransferExport } from '../../state/exports/transfer-exports.ts'
+import { workloadsOf, workloadWrite } from '../../state/exports/workloads.ts'
 import type { Exports } from './exports.ts'
 import { findHost } from './iscsi/hosts.ts'
 import { parseListenAddress } from './iscsi/portals.ts'
 import { accessOf } from './iscsi/targets.ts'
 import { exportUri } from './nbd-uri.ts'
 
-const defaultPort = 10_809
+/** The port that IANA has assigned to NBD. */
+export const defaultNbdPort = 10_809
 const timeoutMs = 30_000
 const pollMs = 50
 
@@ -64,7 +67,7 @@ export class NbdExports {
    */
   async create(request: NewTlsExport) {
     const [state, self] = [await this.#cluster.state(), this.#selfId()]
-    const address = parseListenAddress(request.listen, defaultPort)
+    const address = parseListenAddress(request.listen, defaultNbdPort)
     const access = certifiedAccess(state, request)
     requireSame(state, self, request.volume, { address, access })
     if (!state.api_endpoints.some(one => one.peer === self)) {
@@ -141,17 +144,9 @@ export class NbdExports {
    * @throws ShoalError `not_found`; `timeout` if a peer has not confirmed that.
    */
   async set(name: string, change: Grants & { remove_hosts: string[] }) {
-    const state = await this.#cluster.state()
-    const records = tlsExports(state).filter(one => exportedName(state, one) === name)
-    if (records.length === 0) throw notExported(name, 'NBD with TLS')
-    const grant = certifiedAccess(state, change)
-    const revoke = change.remove_hosts.map(host => findHost(state, host).name)
-    const unchanged = { add_peers: [], remove_peers: [], is_enabled: null }
-    const volumes = [...new Set(records.map(one => one.volume))]
-    await proposeAll(
-      this.#cluster,
-      volumes.map(volume => ({ type: 'update_target', volume, grant, revoke, ...unchanged })),
-    )
+    const revoke = change.remove_hosts
+    if (!(await this.#setHosts(name, change)))
+      return { volume: name, kind: 'nbd' as const, paths: [] }
     const isOpen = ({ state, sessions }: ReturnType<typeof pathView>) =>
       sessions !== null &&
       revoke.length > 0 &&
@@ -166,6 +161,33 @@ export class NbdExports {
       next: `shoal export show ${name}`,
     })
   }
+
+  /** A floating export also has its hosts in its workload. Returns whether a peer has the export now. */
+  async #setHosts(name: string, change: Grants & { remove_hosts: string[] }): Promise<boolean> {
+    let volumes: number[] = []
+    await revise(this.#cluster, `hosts of ${name}`, state => {
+      const records = tlsExports(state).filter(one => exportedName(state, one) === name)
+      const floating = workloadsOf(state).filter(
+        ({ settings: { protocol } }) =>
+          protocol.kind === 'nbd' && protocol.volumes[0]!.name === name,
+      )
+      if (records.length + floating.length === 0) throw notExported(name, 'NBD with TLS')
+      const grant = certifiedAccess(state, change)
+      const revoke = change.remove_hosts.map(host => findHost(state, host).name)
+      const named = [...revoke, ...grant.map(one => one.host)]
+      const writes = floating.map(old => {
+        const next = structuredClone(old)
+        const { protocol } = next.settings
+        protocol.access = [...protocol.access.filter(one => !named.includes(one.host)), ...grant]
+        return workloadWrite(state, old, { ...next, revision: old.revision + 1 })
+      })
+      const update = { grant, revoke, add_peers: [], remove_peers: [], is_enabled: null }
+      volumes = [...new Set(records.map(one => one.volume))]
+      const updates = volumes.map(volume => ({ type: 'update_target' as const, volume, ...update }))
+      return [...updates, ...writeCommands(writes)]
+    })
+    return volumes.length > 0
+  }
 }
 
 function notExported(name: string, protocol: string): ShoalError {
@@ -174,8 +196,9 @@ function notExported(name: string, protocol: string): ShoalError {
   })
 }
 
-function certifiedAccess(state: ClusterState, grants: Grants): HostAccess[] {
-  const access = accessOf(state, grants)
+/** Resolves the hosts of an export. @throws ShoalError `conflict` if one has no certificate. */
+export function certifiedAccess(state: ClusterState, grants: Grants): HostAccess[] {
+  const access = [...new Map(accessOf(state, grants).map(one => [one.host, one])).values()]
   const plain = access.find(({ host }) => !findHost(state, host).initiators.some(isFingerprint))
   if (!plain) return access
   throw new ShoalError('conflict', `host ${plain.host} has no certificate`, {

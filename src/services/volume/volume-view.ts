@@ -26,7 +26,13 @@ import {
 } from '../../data/state.ts'
 import { formerNames } from '../../state/documents/former-names.ts'
 import { iscsiUri, targetOf } from '../../state/exports/iscsi.ts'
-import { kindOf, serviceName, serviceOf, serviceUri } from '../../state/exports/services.ts'
+import {
+  isWorkload,
+  kindOf,
+  serviceName,
+  serviceOf,
+  serviceUri,
+} from '../../state/exports/services.ts'
 import { exportedName } from '../../state/exports/tls-exports.ts'
 import { isTransferExport } from '../../state/exports/transfer-exports.ts'
 import { isClientView } from '../../state/grants.ts'
@@ -249,7 +255,7 @@ export function nvmeExportViews(state: ClusterState, services = state.services):
 
 function exportsOf(state: ClusterState, volume: number): ExportView[] {
   const service = serviceOf(state, volume)
-  if (service) return nvmeExportViews(state, [service])
+  if (service && !isWorkload(service)) return nvmeExportViews(state, [service])
   const target = targetOf(state, volume)
   if (target) return [targetAsExport(state, target)]
   return state.exports.filter(one => one.volume === volume).map(one => exportView(state, one))

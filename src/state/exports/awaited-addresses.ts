@@ -5,6 +5,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { shellQuote } from '../../common/text/shell-quote.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { Collection } from '../../data/documents.ts'
+import type { ClusterState } from '../../data/state.ts'
 import { volumeWithId } from '../lookups.ts'
 import { tlsExports } from './tls-exports.ts'
 
@@ -24,6 +25,11 @@ type Flags = Record<string, string | string[] | number | boolean | null>
 /** Records that hosts may wait at `address`. Idempotent. It does nothing for a snapshot, or at level 1. */
 export function markAwaited(cluster: ClusterPort, volume: number, address: string): Promise<void> {
   return setAwaited(cluster, volume, address, true)
+}
+
+/** Returns whether hosts may wait for a volume at `address`. */
+export function isAwaited(state: ClusterState, volume: number, address: string): boolean {
+  return awaited.get(state, `${volume}`)?.includes(address) ?? false
 }
 
 /** Records that no host waits at `address` any more. Idempotent. */
@@ -46,7 +52,7 @@ export async function refuseIfAwaited(
   const isServed = tlsExports(state).some(
     one => one.peer === peer && one.volume === volume.id && one.endpoint.address === address,
   )
-  if (isServed || !awaited.get(state, `${volume.id}`)?.includes(address)) return
+  if (isServed || !isAwaited(state, volume.id, address)) return
   const message = `the hosts of an earlier export of ${volume.name} may be waiting at ${address}`
   throw new ShoalError('conflict', message, {
     why: 'they were disconnected by force, and would overwrite newer data when they reconnect',
@@ -69,7 +75,7 @@ export interface ExportSwitch {
  */
 export async function switchExport<T>(
   cluster: ClusterPort,
-  { volume: id, is_enabled }: { volume: number; is_enabled: boolean },
+  { volume: id, is_enabled, command }: { volume: number; is_enabled: boolean; command?: string },
   { enabled, force, reuse_name }: ExportSwitch,
   apply: () => Promise<T>,
 ): Promise<T> {
@@ -80,7 +86,7 @@ export async function switchExport<T>(
   if (enabled && !is_enabled && !reuse_name && (noted ?? generation) !== generation) {
     throw new ShoalError('conflict', `${name} may have changed since its export was disabled`, {
       why: 'its hosts were disconnected by force, and would overwrite newer data when they reconnect',
-      next: `stop or disconnect those hosts, and then: shoal export set ${name} --enable --reuse-name`,
+      next: `stop or disconnect those hosts, and then: ${command ?? `shoal export set ${name}`} --enable --reuse-name`,
     })
   }
   const isSuspension = enabled === false && is_enabled && force && state.level >= 2

@@ -7,6 +7,7 @@ import { isClientView } from '../grants.ts'
 import { targetOf } from './iscsi.ts'
 import { serviceCommand, serviceOf, serviceTitle } from './services.ts'
 import { isTransferExport, transferAdvice } from './transfer-exports.ts'
+import { workloadOf } from './workloads.ts'
 
 /**
  * Whether the cluster rejected a command because another peer, whose lease may be valid, holds the
@@ -47,13 +48,14 @@ export function attachedElsewhereError(
  */
 export function refuseIfAttached(state: ClusterState, volume: VolumeRecord): void {
   const held = findHolder(state, volume)
-  if (!held) return
   const service = serviceOf(state, volume.id)
-  if (service) {
+  // The volumes of a workload are detached for a moment while it moves.
+  if (service && (held || workloadOf(state, volume.id)?.settings.is_enabled)) {
     throw new ShoalError('busy', `${volume.name} belongs to the ${serviceTitle(state, service)}`, {
       next: `disconnect its clients, then: ${serviceCommand(state, service, 'delete')}; or, to keep the settings: ${serviceCommand(state, service, 'set')} --disable`,
     })
   }
+  if (!held) return
   if (targetOf(state, volume.id)) {
     throw new ShoalError('busy', `${volume.name} is exported over iSCSI`, {
       next: `log its hosts out, then: shoal export delete ${volume.name}; or, to keep the settings: shoal export set ${volume.name} --disable`,

@@ -1,45 +1,84 @@
-// Lookups in the floating services of the cluster state, which are the shares and the NVMe exports
-// (docs/internals/failover.md).
+// Lookups in the floating services of the cluster state, which are the shares, the NVMe exports and
+// the workloads (docs/internals/failover.md).
 
 import type { ClusterState, FloatingService, ServiceReport } from '../../data/state.ts'
 import { volumeWithId } from '../lookups.ts'
 import { canonicalName } from './held-names.ts'
+import { type Workload, workloadOf, workloadsOf } from './workloads.ts'
+
+/** A share, an NVMe export or a workload. */
+export type Service = FloatingService | Workload
+
+/** The settings of any service. */
+export type Settings = Omit<Service['settings'], 'protocol'> & {
+  protocol: Service['settings']['protocol']
+}
 
 /** The protocol of a service. */
-export type ServiceKind = FloatingService['settings']['protocol']['type']
+export type ServiceKind = Settings['protocol']['type']
 
-/** Returns the share or the NVMe export of a volume, if it has one. */
-export function serviceOf(state: ClusterState, volume: number): FloatingService | undefined {
-  return state.services.find(one => one.volume === volume)
+const nouns = { nfs: 'share', smb: 'share', nvme: 'NVMe export', workload: 'service' }
+const topics = { nfs: 'share', smb: 'share', nvme: 'export', workload: 'service' }
+
+/** Returns the shares, the NVMe exports and the workloads. */
+export function allServices(state: ClusterState): Service[] {
+  return [...state.services, ...workloadsOf(state)]
+}
+
+/** Returns the service that a volume belongs to, if any. */
+export function serviceOf(state: ClusterState, volume: number): Service | undefined {
+  return state.services.find(one => one.volume === volume) ?? workloadOf(state, volume)
+}
+
+/** Returns whether a service is one of `shoal service`. */
+export function isWorkload(service: Service): service is Workload {
+  return kindOf(service) === 'workload'
+}
+
+/** Returns the IDs of the volumes of a service. */
+export function volumesOf(service: Service): number[] {
+  return isWorkload(service)
+    ? service.settings.protocol.volumes.map(one => one.id)
+    : [service.volume]
+}
+
+/** Returns the floating IP address of a service, if it has one. */
+export function floatingHost({ settings: { protocol } }: Service): string | undefined {
+  return protocol.type === 'nvme' ? undefined : protocol.address?.split('/')[0]
+}
+
+/** Returns the failure of a workload's last start on a peer, if any. */
+export function failedStartOn(service: Service, peer: number | null) {
+  return isWorkload(service) ? service.failures.find(one => one.peer === peer) : undefined
 }
 
 /** Returns the protocol of a service. */
-export function kindOf(service: FloatingService): ServiceKind {
+export function kindOf(service: Service): ServiceKind {
   return service.settings.protocol.type
 }
 
-/** Returns the name of a service, which is that of its volume. */
-export function serviceName(state: ClusterState, service: FloatingService): string {
+/** Returns the name of a service. A share or an export has that of its volume. */
+export function serviceName(state: ClusterState, service: Service): string {
+  if (isWorkload(service)) return service.settings.protocol.name
   return volumeWithId(state, service.volume)!.name
 }
 
 /** Returns the name of a service for messages, such as `share docs`. */
-export function serviceTitle(state: ClusterState, service: FloatingService): string {
-  return `${kindOf(service) === 'nvme' ? 'NVMe export' : 'share'} ${serviceName(state, service)}`
+export function serviceTitle(state: ClusterState, service: Service): string {
+  return `${nouns[kindOf(service)]} ${serviceName(state, service)}`
 }
 
 /** Returns the CLI command that does `verb` to a service, such as `shoal share show docs`. */
 export function serviceCommand(
   state: ClusterState,
-  service: FloatingService,
+  service: Service,
   verb: 'show' | 'set' | 'delete',
 ): string {
-  const topic = kindOf(service) === 'nvme' ? 'export' : 'share'
-  return ['shoal', topic, verb, serviceName(state, service)].join(' ')
+  return ['shoal', topics[kindOf(service)], verb, serviceName(state, service)].join(' ')
 }
 
 /** Returns the last report of a candidate. It may be outdated if that peer is down. */
-export function reportOf(service: FloatingService, peer: number | null): ServiceReport | undefined {
+export function reportOf(service: Service, peer: number | null): ServiceReport | undefined {
   return service.reports.find(one => one.peer === peer)
 }
 
@@ -60,7 +99,7 @@ export type CandidateState = (typeof candidateStates)[number]
 /** Returns what a candidate does for a service, as far as the state shows. */
 export function candidateState(
   state: ClusterState,
-  service: FloatingService,
+  service: Service,
   peer: number,
 ): CandidateState {
   const report = reportOf(service, peer)
@@ -72,7 +111,7 @@ export function candidateState(
 }
 
 /** Returns whether clients can use the service, as far as the state shows. */
-export function isServed(state: ClusterState, service: FloatingService): boolean {
+export function isServed(state: ClusterState, service: Service): boolean {
   return service.owner !== null && candidateState(state, service, service.owner) === 'serving'
 }
 

@@ -4,7 +4,8 @@
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Command } from '../../data/command.ts'
 import { Collection, writeCommands } from '../../data/documents.ts'
-import type { ClusterState, FloatingService } from '../../data/state.ts'
+import type { ClusterState } from '../../data/state.ts'
+import type { Service } from './services.ts'
 
 /** Maintenance that the owner of a share has yet to finish. A repair includes a check. */
 export interface ShareTask {
@@ -45,7 +46,7 @@ export interface ShareRecord {
 const records = new Collection<ShareRecord>('share')
 
 /** Returns the record of a share, which may be empty. */
-export function shareRecordOf(state: ClusterState, { identity }: FloatingService): ShareRecord {
+export function shareRecordOf(state: ClusterState, { identity }: Service): ShareRecord {
   return records.get(state, identity) ?? {}
 }
 
@@ -55,8 +56,8 @@ export function shareRecordOf(state: ClusterState, { identity }: FloatingService
  */
 export async function updateShareRecord(
   cluster: ClusterPort,
-  { identity, volume }: FloatingService,
-  change: (record: ShareRecord, service: FloatingService) => ShareRecord,
+  { identity, volume }: Service,
+  change: (record: ShareRecord, service: Service) => ShareRecord,
 ): Promise<void> {
   const next = (old: ShareRecord | undefined, state: ClusterState) => {
     const service = state.services.find(one => one.identity === identity)
@@ -68,7 +69,7 @@ export async function updateShareRecord(
 /** Returns the commands that set whether a share requires privileged ports. At level 1, none does. */
 export function privilegedPortCommands(
   state: ClusterState,
-  service: FloatingService,
+  service: Service,
   privileged_ports: boolean,
 ): Command[] {
   const record = shareRecordOf(state, service)
@@ -78,7 +79,7 @@ export function privilegedPortCommands(
 }
 
 /** Deletes the record of a share that has been deleted. If this fails, it ends with its volume. */
-export async function deleteShareRecord(cluster: ClusterPort, service: FloatingService) {
+export async function deleteShareRecord(cluster: ClusterPort, service: Service) {
   await records.update(cluster, service.identity, () => undefined)
 }
 

@@ -2,6 +2,7 @@
 // (docs/operating/nbd.md).
 import { parseHostPort } from '../../common/host-port.ts'
 import type { ClusterState, ExportEndpoint, ExportRecord, VolumeRecord } from '../../data/state.ts'
+import { workloadsOf } from './workloads.ts'
 
 /** An export that is served over TCP with TLS. */
 export type TlsExport = ExportRecord & { endpoint: Extract<ExportEndpoint, { type: 'nbd_tls' }> }
@@ -30,10 +31,14 @@ export function exportedName(state: ClusterState, record: ExportRecord): string 
   return exportedRecord(state, record)?.name ?? `volume ${record.volume}`
 }
 
-/** Returns the IP addresses at which a peer has exports, which its certificate must cover. */
+/** Returns the IP addresses at which a peer has or may get exports, which its certificate must cover. */
 export function exportHosts(state: ClusterState, peer: number): string[] {
   const own = tlsExports(state).filter(one => one.peer === peer)
-  return own.map(one => parseHostPort(one.endpoint.address)!.host)
+  const floating = workloadsOf(state)
+    .map(one => one.settings)
+    .filter(one => one.protocol.kind === 'nbd' && one.candidates.some(c => c.peer === peer))
+  const all = [...floating.map(one => one.protocol.target), ...own.map(one => one.endpoint.address)]
+  return all.map(address => parseHostPort(address)!.host)
 }
 
 /** Returns whether an entry of a host's `initiators` is the fingerprint of a certificate. */

@@ -112,6 +112,11 @@ export class Cluster {
       world.trace(this.leader.name, () => 'is the leader')
       this.time.resume()
       this.#announce()
+      // A leader without heartbeats from its control process steps down.
+      this.#cancelElection = world.outside.after(leaseMs, () => {
+        if (!this.leader?.control && this.peers.some(one => one.isConnected && one.control))
+          this.elect()
+      })
     })
   }
 

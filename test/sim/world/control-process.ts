@@ -8,13 +8,13 @@ import type { Log } from '../../../src/common/log.ts'
 import { type Loop, Loops } from '../../../src/common/loop.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { type Random, seededRandom } from '../../../src/common/random.ts'
+import { admission } from '../../../src/daemon/admission.ts'
 import { buildServices } from '../../../src/daemon/api/services.ts'
 import { startFloatingServices } from '../../../src/daemon/floating-services.ts'
 import { type Digest, noGossip } from '../../../src/daemon/gossip/port.ts'
 import { LeaderLoops } from '../../../src/daemon/leader-loops.ts'
 import { PeerState } from '../../../src/daemon/peer-state.ts'
 import { ClusterPort } from '../../../src/data/cluster-port.ts'
-import { projectAdmission } from '../../../src/services/cluster/projects/admission.ts'
 import type { Devices } from '../../../src/ublk/devices.ts'
 import { remoteClient } from './api.ts'
 import type { Peer } from './peer.ts'
@@ -35,6 +35,8 @@ export class ControlProcess extends Process {
   readonly services: Services
   readonly #woken: Pick<Loop, 'wake'>[]
   #isNotified = false
+  /** The events that have become due during a pause; null while it runs. */
+  #deferred: (() => void)[] | null = null
 
   constructor(peer: Peer) {
     const { world } = peer.cluster
@@ -45,7 +47,7 @@ export class ControlProcess extends Process {
     this.loops = new Loops(this, this.log)
     this.state = new PeerState(this)
     const { random, log, loops } = this
-    const init = { clock: this, random, admission: projectAdmission }
+    const init = { clock: this, random, admission }
     this.port = new ClusterPort(peer.data.portFor(this), init)
     const parts = { cluster: this.port, config, peer: this.state, clock: this, log, loops }
     const paths = peerPaths(`/nonexistent/${peer.name}`)
@@ -75,9 +77,36 @@ export class ControlProcess extends Process {
       detach: (name: string) => peer.shares.detach(this, name),
     } as unknown as Devices
     this.run(() => {
-      startFloatingServices({ ...parts, paths, devices, apiSocket: paths.apiSocket })
+      startFloatingServices({
+        ...parts,
+        paths,
+        devices,
+        exports: services.exports,
+        apiSocket: paths.apiSocket,
+      })
       this.state.connected(peer.data.answer('hello', {} as never))
     })
+  }
+
+  /** Stops or resumes the process, as SIGSTOP and SIGCONT do. */
+  setPaused(isPaused: boolean): void {
+    const due = this.#deferred ?? []
+    this.#deferred = isPaused ? due : null
+    if (!isPaused) for (const call of due) super.after(0, call)
+  }
+
+  override after(ms: number, call: () => void): () => void {
+    let isCancelled = false
+    const fire = () => (this.#deferred ? this.#deferred.push(fire) : isCancelled || call())
+    const cancel = super.after(ms, fire)
+    return () => {
+      isCancelled = true
+      cancel()
+    }
+  }
+
+  override sleep(ms: number): Promise<void> {
+    return new Promise(resolve => this.after(ms, resolve))
   }
 
   /** Delivers an event of the data process or of gossip. It precedes any later reply, as on the socket. */
@@ -95,7 +124,8 @@ export class ControlProcess extends Process {
   /** Updates what gossip reports about the other peers. */
   receiveGossip(): void {
     const others = this.peer.cluster.peers.filter(one => one !== this.peer)
-    const isHeard = (one: Peer) => one.control && one.isConnected && this.peer.isConnected
+    const isHeard = (one: Peer) =>
+      one.control && !one.isMuted && one.isConnected && this.peer.isConnected
     this.state.presences = new Map(others.map(one => [one.id, isHeard(one) ? 'up' : 'down']))
     for (const one of others.filter(isHeard)) this.state.recordDigest(one.id, digestOf(one))
   }

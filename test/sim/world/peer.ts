@@ -4,6 +4,7 @@ import { type Cluster, leaseMs } from './cluster.ts'
 import { ControlProcess } from './control-process.ts'
 import { DataProcess } from './data-process.ts'
 import { ShareHost } from './share-host.ts'
+import { UnitHost } from './unit-host.ts'
 
 /** A simulated server. */
 export class Peer {
@@ -12,11 +13,14 @@ export class Peer {
   readonly name: string
   readonly data: DataProcess
   readonly shares = new ShareHost(this)
+  readonly unit = new UnitHost(this)
   /** Null while the control process does not run. */
   control: ControlProcess | null = null
   isPowered = true
   /** Whether it is cut off from the other peers of its cluster. */
   isIsolated = false
+  /** Whether its gossip reaches no other peer. */
+  isMuted = false
   #clockErrorMs = 0
   /** The true time at which it last stopped renewing its lease. */
   #lostMs = 0
@@ -69,9 +73,15 @@ export class Peer {
     if (this.isConnected) this.#lostMs = this.cluster.world.nowMs
     this.isPowered = isPowered
     this.shares.losePower()
+    this.unit.losePower()
     if (isPowered) this.start()
     else this.kill()
     this.cluster.reviewMembers()
+  }
+
+  setMuted(isMuted: boolean): void {
+    this.isMuted = isMuted
+    for (const peer of this.cluster.peers) peer.notify()
   }
 
   setIsolated(isIsolated: boolean): void {

@@ -5,6 +5,8 @@ import type { ServedDevice } from '../../../src/data/protocol.ts'
 import { attachmentOn, type ClusterState } from '../../../src/data/state.ts'
 import type { LocalService } from '../../../src/services/failover/local-services.ts'
 import type { Server } from '../../../src/services/failover/servers/server.ts'
+import { WorkloadServer } from '../../../src/services/failover/workloads/workload-server.ts'
+import { refuseUnlessOwner } from '../../../src/state/exports/workloads.ts'
 import type { ControlProcess } from './control-process.ts'
 import type { Peer } from './peer.ts'
 
@@ -54,6 +56,14 @@ export class ShareHost {
       return process.sleep(ms)
     }
     this.#records.set(volume, service)
+    if (service.kind === 'workload') {
+      const attach = async () => {
+        for (const { id } of service.spec.volumes) await this.#attach(process, id)
+      }
+      const host = this.#peer.unit.hostFor(process, attach)
+      const parts = { cluster: process.port, clock: process, selfId: () => this.#peer.id }
+      return new WorkloadServer({ ...service, ...parts, host, holdMs: 10_000 })
+    }
     return {
       whyUnfit: async () => null,
       prepare: () =>
@@ -81,7 +91,10 @@ export class ShareHost {
   async detach({ port }: ControlProcess, name: string): Promise<void> {
     const devices = await port.data.request('device.list', {})
     const device = devices.find(one => one.volume === name)
-    if (!device) throw new ShoalError('conflict', `${name} is not attached here`)
+    if (!device)
+      throw new ShoalError('conflict', `${name} is not attached here`, {
+        data: { is_absent: true },
+      })
     const { volume_id: volume, generation } = device
     this.#report({ kind: 'detaches', volume })
     await port.propose({ type: 'detach', volume, peer: this.#peer.id, generation })
@@ -90,7 +103,9 @@ export class ShareHost {
   /** The data process takes a volume over from a peer whose lease is over (rule F2). */
   async #attach({ port }: ControlProcess, volume: number): Promise<void> {
     const { cluster, id: peer } = this.#peer
-    const [held] = (await port.state()).volumes.find(one => one.id === volume)!.attachments
+    const state = await port.state()
+    refuseUnlessOwner(state, volume, peer)
+    const [held] = state.volumes.find(one => one.id === volume)!.attachments
     if (held?.peer === peer) return
     const takeover = held && !cluster.peer(held.peer)!.hasLease ? held.generation : null
     const options = { via: 'ublk', read_only: false, queues: 0, takeover } as const

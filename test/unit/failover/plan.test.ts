@@ -7,6 +7,7 @@ import type { ClusterState, MirrorRecord, ServicePhase } from '../../../src/data
 import { serviceFindings } from '../../../src/services/cluster/health/service-findings.ts'
 import { serviceChecks } from '../../../src/services/doctor/service-checks.ts'
 import { type FailoverInput, planFailover } from '../../../src/services/failover/plan.ts'
+import { newWorkload, workloadsOf, workloadWrite } from '../../../src/state/exports/workloads.ts'
 import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
@@ -157,6 +158,27 @@ test('health and doctor name what is wrong', () => {
     ['error', 'ok', 'ok', 'ok'],
   )
   assert.is(checks[0]!.message, 'this peer lacks arping')
+})
+
+test('a workload leaves a drained peer, which may take its time to stop it', () => {
+  const state = served()
+  const { identity, settings, reports } = state.services.pop()!
+  const parts = { volumes: [{ id: 1, name: 'docs1', dir: null }], address: null, access: [] }
+  const protocol = { type: 'workload', name: 'db', kind: 'unit', target: 'db.service' } as const
+  const created = newWorkload(identity, { ...settings, protocol: { ...protocol, ...parts } })
+  const record = { ...created, owner: 1, epoch: 1, reports }
+  state.level = 3
+  apply(state, { type: 'write_documents', writes: [workloadWrite(state, record, record)] })
+  const after = (ms: number) => {
+    pass(state, { agesMs: new Map([[identity, ms]]), live: new Set(ms === 0 ? [1, 2, 3] : []) })
+    return [workloadsOf(state)[0]!.owner, state.volumes[0]!.attachments.length]
+  }
+  for (const peer of state.peers) peer.state = 'draining'
+  assert.equal(after(0), [1, 1], 'no peer is better')
+  state.peers[2]!.state = 'in'
+  assert.equal(after(0), [3, 1])
+  assert.equal(after(10 * holdMs), [3, 1])
+  assert.equal(after(11 * holdMs), [3, 0])
 })
 
 test.run()

@@ -1,11 +1,13 @@
 import type { ApiClient } from '../../../api/client.ts'
+import { toShoalError } from '../../../common/errors.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, missingFrom, required, type Values } from '../kind.ts'
 
 const nbdPort = 10_809
 const iscsiPort = 3260
 const names = is.set(is.text)
-const accessFields = { hosts: names, read_only_hosts: names }
+/** The keys for the hosts of an export. */
+export const accessFields = { hosts: names, read_only_hosts: names }
 const recreate = 'delete the export first: shoal export delete VOLUME'
 
 type Access = Values<typeof accessFields>
@@ -22,7 +24,7 @@ function accessOf(hosts: { name: string; read_only: boolean }[]): Required<Acces
 }
 
 /** A host that the file puts into one list leaves the other, also if the file omits that. */
-function adjustAccess(wanted: Access, current: Access): Access {
+export function adjustAccess(wanted: Access, current: Access): Access {
   const { hosts, read_only_hosts } = wanted
   return {
     hosts: hosts ?? (read_only_hosts && missingFrom(read_only_hosts, current.hosts)),
@@ -30,11 +32,13 @@ function adjustAccess(wanted: Access, current: Access): Access {
   }
 }
 
-function grantsOf({ hosts = [], read_only_hosts = [] }: Access) {
+/** Returns the fields of a request that admits hosts. */
+export function grantsOf({ hosts = [], read_only_hosts = [] }: Access) {
   return { hosts, read_only_hosts }
 }
 
-function accessChange(current: Access, changes: Access) {
+/** Returns the fields of a request that changes the hosts. */
+export function accessChange(current: Access, changes: Access) {
   const all = (access: Access) => Object.values(grantsOf(access)).flat()
   const next = { ...current, ...changes }
   return { ...grantsOf(next), remove_hosts: missingFrom(all(next), all(current)) }
@@ -47,6 +51,14 @@ export function peerChange(current: string[] | undefined, wanted: string[] | und
     remove_peers: missingFrom(wanted, current),
   }
   return { ...peers, enabled: null, force: false }
+}
+
+/** Returns the services. A daemon of release 1.1 has none, and lacks the route. */
+export function listServices(api: Pick<ApiClient, 'call'>) {
+  return api.call('service.list').catch(thrown => {
+    if (['not_found', 'unsupported'].includes(toShoalError(thrown).code)) return []
+    throw thrown
+  })
 }
 
 /** Calls `show` for each volume that has an export of `kind`. */
@@ -88,7 +100,9 @@ export const nbdExports = defineKind({
   isRemovedFirst: true,
   read: async api => {
     const all = await showAll(api, 'nbd', name => api.call('nbd.show', { params: { name } }))
-    return all.flatMap(({ volume, paths }) =>
+    const floating = (await listServices(api)).flatMap(one => one.volumes)
+    const fixed = all.filter(one => !floating.includes(one.volume))
+    return fixed.flatMap(({ volume, paths }) =>
       paths
         .filter(one => one.uri.startsWith('nbd') && !one.uri.includes('/nbd.d/'))
         // A file has one entry for each peer, so an export with TLS hides one on the unix socket.

@@ -11,6 +11,7 @@ import { namedSchedules } from './named-schedules.ts'
 import { policies } from './policies.ts'
 import { projects } from './projects.ts'
 import { backupSchedules, snapshotSchedules } from './schedules.ts'
+import { services } from './services.ts'
 import { shares, shareUsers } from './shares.ts'
 import { volumes } from './volumes.ts'
 
@@ -35,6 +36,7 @@ export const kinds: readonly Kind[] = [
   nvmeExports,
   shares,
   shareUsers,
+  services,
   mirrors,
   tieBreaker,
 ]

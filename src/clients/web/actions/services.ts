@@ -1,10 +1,10 @@
-// The actions that shares and NVMe exports have in common: their peers, and whether they are enabled.
+// The actions that all floating services have in common: their peers, and whether they are enabled.
 import type { Reply } from '../../../api/contract.ts'
 import type { Action, Field } from '../data/action.ts'
 import type { ConsoleClient } from '../data/client.ts'
 
-/** A share or an NVMe export. */
-export type Service = Reply<'share.show'> | Reply<'nvme.show'>
+/** A share, an NVMe export or a workload. */
+export type Service = Reply<'share.show'> | Reply<'nvme.show'> | Reply<'service.show'>
 
 const noChange = {
   add_peers: [] as string[],
@@ -30,20 +30,28 @@ export const forceField: Field = {
   type: 'checkbox',
 }
 
+/** Returns the name of a service. A share or an export has that of its volume. */
+export function nameOf(service: Service): string {
+  return 'name' in service ? service.name : service.volume
+}
+
 function change(client: ConsoleClient, service: Service, wanted: Partial<typeof noChange>) {
-  const params = { name: service.volume }
+  const params = { name: nameOf(service) }
+  if ('name' in service)
+    return client.call('service.set', { params, body: { ...noChange, ...wanted } })
   return 'nqn' in service
     ? client.call('nvme.set', { params, body: { ...noNvmeChange, ...wanted } })
     : client.call('share.set', { params, body: { ...noShareChange, ...wanted } })
 }
 
 function setCommand(service: Service): string {
-  return `shoal ${'nqn' in service ? 'export' : 'share'} set ${service.volume}`
+  if ('name' in service) return `shoal service set ${service.name}`
+  return `shoal ${'nqn' in service ? 'export' : 'share'} set ${nameOf(service)}`
 }
 
 /** `--enable` or `--disable`, whichever applies. */
 export function toggleService(service: Service): Action {
-  const { volume } = service
+  const volume = nameOf(service)
   const enabled = service.state === 'disabled'
   const label = enabled ? 'Enable' : 'Disable'
   return {
@@ -53,8 +61,8 @@ export function toggleService(service: Service): Action {
     isDestructive: !enabled,
     description: enabled
       ? 'One of its peers serves it again.'
-      : 'It keeps its settings, and its clients wait until it is enabled again.',
-    fields: enabled ? [] : [forceField],
+      : `It keeps its settings, and ${'name' in service ? 'is stopped' : 'its clients wait'} until it is enabled again.`,
+    fields: enabled || 'name' in service ? [] : [forceField],
     command: form =>
       `${setCommand(service)} --${label.toLowerCase()}${form.flags({ force: 'force' })}`,
     run: async (client, form) => {
@@ -68,14 +76,17 @@ export function toggleService(service: Service): Action {
 export function moveService(service: Service, peer: string): Action {
   return {
     label: 'Serve here',
-    title: `Move ${service.volume} to ${peer}`,
+    title: `Move ${nameOf(service)} to ${peer}`,
     submitLabel: 'Move',
     role: 'operator',
-    description: 'The clients pause as in a fail-over.',
+    description:
+      'name' in service
+        ? 'It is stopped, and then started there.'
+        : 'The clients pause as in a fail-over.',
     command: () => `${setCommand(service)} --serve-on ${peer}`,
     run: async client => {
       await change(client, service, { serve_on: peer })
-      return `${peer} serves ${service.volume}`
+      return `${peer} serves ${nameOf(service)}`
     },
   }
 }
@@ -92,13 +103,13 @@ export function addServicePeer(service: Service, { peers }: Reply<'status.show'>
   if (options.length === 0) return null
   return {
     label: 'Add peer',
-    title: `Let another peer serve ${service.volume}`,
+    title: `Let another peer serve ${nameOf(service)}`,
     role: 'operator',
     fields: [{ name: 'peer', label: 'Peer', options }],
     command: form => `${setCommand(service)} --add-peer ${form.word('peer')}`,
     run: async (client, form) => {
       await change(client, service, { add_peers: [form.text('peer')] })
-      return `Added ${form.text('peer')} to ${service.volume}`
+      return `Added ${form.text('peer')} to ${nameOf(service)}`
     },
   }
 }
@@ -107,14 +118,14 @@ export function addServicePeer(service: Service, { peers }: Reply<'status.show'>
 export function removeServicePeer(service: Service, peer: string): Action {
   return {
     label: 'Remove',
-    title: `Remove ${peer} from the peers of ${service.volume}`,
+    title: `Remove ${peer} from the peers of ${nameOf(service)}`,
     role: 'operator',
     isDestructive: true,
     description: 'If it serves now, a standby takes over.',
     command: () => `${setCommand(service)} --remove-peer ${peer}`,
     run: async client => {
       await change(client, service, { remove_peers: [peer] })
-      return `Removed ${peer} from ${service.volume}`
+      return `Removed ${peer} from ${nameOf(service)}`
     },
   }
 }

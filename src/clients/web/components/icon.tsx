@@ -9,6 +9,7 @@ const paths = {
   tasks: 'M20 11a8 8 0 0 0-14.5-3.5M5 3.5V8h4.5M4 13a8 8 0 0 0 14.5 3.5M19 20.5V16h-4.5',
   events: 'M9 6h11M9 12h11M9 18h11M4.5 6h.01M4.5 12h.01M4.5 18h.01',
   exports: 'M14 4h6v6M20 4l-9 9M18 14v6H4V6h6',
+  services: 'M4 4h16v16H4zM10 9l5 3-5 3z',
   shares: 'M3 5h6l2 3h10v11H3z',
   mirrors: 'M4 8h15M15 4l4 4-4 4M20 16H5M9 12l-4 4 4 4',
   backups: 'M3 5h18v4H3zM5 9v10h14V9M10 13h4',

@@ -13,6 +13,7 @@ import { OverviewPage } from './overview.tsx'
 import { PeerPage, PeersPage } from './peers.tsx'
 import { PoliciesPage } from './policies.tsx'
 import { ProjectsPage } from './projects.tsx'
+import { ServicePage, ServicesPage } from './services.tsx'
 import { SharePage, SharesPage } from './shares.tsx'
 import { TasksPage } from './tasks.tsx'
 import { TokensPage } from './tokens.tsx'
@@ -57,6 +58,13 @@ export const pages: readonly Page[] = [
       Detail: NvmeExportPage,
     },
     { path: 'shares', label: 'Shares', icon: 'shares', List: SharesPage, Detail: SharePage },
+    {
+      path: 'services',
+      label: 'Services',
+      icon: 'services',
+      List: ServicesPage,
+      Detail: ServicePage,
+    },
     { path: 'mirrors', label: 'Mirrors', icon: 'mirrors', List: MirrorsPage, Detail: MirrorPage },
     {
       path: 'backups',

@@ -1,8 +1,9 @@
-// The parts that the pages of a share and of an NVMe export have in common.
+// The parts that the pages of the floating services have in common.
 import { ActionButtons } from '../actions/dialog.tsx'
 import {
   addServicePeer,
   moveService,
+  nameOf,
   removeServicePeer,
   type Service,
 } from '../actions/services.ts'
@@ -12,8 +13,13 @@ import { Card, Message, StateBadge } from '../components/ui.tsx'
 import { useStatus } from '../data/hooks.ts'
 import { orDash, show, someOf } from '../data/text.ts'
 
-/** Returns the facts that every service has. */
-export function serviceFacts({ volume, size, serving_peer, sessions }: Service) {
+/** Returns the facts that shares and NVMe exports have. */
+export function serviceFacts({
+  volume,
+  size,
+  serving_peer,
+  sessions,
+}: Extract<Service, { volume: string }>) {
   const clients = [...new Set(sessions?.map(one => one.replace(/:\d+$/, '')))]
   return {
     Volume: <a href={`#/volumes/${volume}`}>{volume}</a>,
@@ -75,7 +81,7 @@ export function ServicePeers({ service }: { service: Service }) {
   ]
   const add = addServicePeer(service, useStatus())
   return (
-    <Card title="Peers" aside={<ActionButtons subject={`to ${service.volume}`} actions={[add]} />}>
+    <Card title="Peers" aside={<ActionButtons subject={`to ${nameOf(service)}`} actions={[add]} />}>
       <Table
         columns={columns}
         rows={service.peers}

@@ -3,7 +3,7 @@
 import { countPositions } from '../../../common/shards.ts'
 import { downDisks } from '../../../data/presence.ts'
 import { type ClusterState, isInMaintenance, type PeerRecord, width } from '../../../data/state.ts'
-import { reportOf } from '../../../state/exports/services.ts'
+import { allServices, reportOf } from '../../../state/exports/services.ts'
 import type { PresenceOf } from '../views.ts'
 import type { Finding } from './status.ts'
 
@@ -71,8 +71,8 @@ function lacksOnly(state: ClusterState, planned: ReadonlySet<number>, presenceOf
   )
 }
 
-function hasServerError({ services }: ClusterState): boolean {
-  return services.some(service =>
+function hasServerError(state: ClusterState): boolean {
+  return allServices(state).some(service =>
     service.settings.candidates.some(({ peer }) => reportOf(service, peer)?.error),
   )
 }

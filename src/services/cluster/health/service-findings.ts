@@ -1,10 +1,13 @@
-// Health findings about shares and NVMe exports. `clusterStatus` collects them.
+// Health findings about the floating services. `clusterStatus` collects them.
 
-import { type ClusterState, type FloatingService, peerName } from '../../../data/state.ts'
+import { type ClusterState, peerName } from '../../../data/state.ts'
 import {
+  allServices,
   candidateState,
+  failedStartOn,
   isServed,
   reportOf,
+  type Service,
   serviceCommand,
   serviceName,
   serviceTitle,
@@ -17,7 +20,7 @@ import type { Finding } from './status.ts'
 export function serviceFindings(state: ClusterState): Finding[] {
   // The service of a mirror's secondary must stay disabled.
   const reserved = reservedVolumes(state)
-  const all = state.services
+  const all = allServices(state)
     .filter(service => service.settings.is_enabled || !reserved.has(service.volume))
     .flatMap(service => [serviceFinding(state, service), damageFinding(state, service)])
     .filter(finding => finding !== undefined)
@@ -28,7 +31,7 @@ export function serviceFindings(state: ClusterState): Finding[] {
   )
 }
 
-function damageFinding(state: ClusterState, service: FloatingService): Finding | undefined {
+function damageFinding(state: ClusterState, service: Service): Finding | undefined {
   if (!shareRecordOf(state, service).is_damaged) return undefined
   const name = serviceName(state, service)
   const message = `a check has found errors in the file system of share ${name}`
@@ -40,7 +43,7 @@ function damageFinding(state: ClusterState, service: FloatingService): Finding |
   }
 }
 
-function serviceFinding(state: ClusterState, service: FloatingService): Finding | undefined {
+function serviceFinding(state: ClusterState, service: Service): Finding | undefined {
   const title = serviceTitle(state, service)
   if (!service.settings.is_enabled) {
     const next = `${serviceCommand(state, service, 'set')} --enable`
@@ -51,7 +54,10 @@ function serviceFinding(state: ClusterState, service: FloatingService): Finding 
     const error = isDown ? 'it is down' : reportOf(service, peer)?.error
     return error ? [`${peerName(state, peer)}: ${error}`] : []
   })
-  const next = serviceCommand(state, service, 'show')
+  const hasFailed = service.settings.candidates.some(({ peer }) => failedStartOn(service, peer))
+  const next = hasFailed
+    ? `correct the cause, then: ${serviceCommand(state, service, 'set')} --enable`
+    : serviceCommand(state, service, 'show')
   const down = service.settings.candidates.filter(
     ({ peer }) => candidateState(state, service, peer) === 'down',
   )

@@ -1,7 +1,7 @@
-// The operations that shares and NVMe exports have in common. Each changes the cluster state, and then
+// The operations that all floating services have in common. Each changes the cluster state, and then
 // waits for the reports of the candidates (docs/internals/failover.md).
 
-import { poll } from '../../../common/clock.ts'
+import { poll, sleep } from '../../../common/clock.ts'
 import { type ErrorCode, ShoalError } from '../../../common/errors.ts'
 import { parseHostPort } from '../../../common/host-port.ts'
 import { systemRandom } from '../../../common/random.ts'
@@ -19,20 +19,27 @@ import {
 import { clearAwaited, markAwaited } from '../../../state/exports/awaited-addresses.ts'
 import { holdName } from '../../../state/exports/held-names.ts'
 import {
+  allServices,
   candidateState,
   isAble,
   isServed,
+  isWorkload,
   kindOf,
   reportOf,
+  type Service,
+  type Settings,
   serviceCommand,
   serviceOf,
   serviceTitle,
   shareHost,
+  volumesOf,
 } from '../../../state/exports/services.ts'
 import { deleteShareRecord } from '../../../state/exports/share-records.ts'
 import { isTrusted } from '../../../state/grants.ts'
 import { findVolume, volumeWithId } from '../../../state/lookups.ts'
 import { findPeer } from '../../cluster/membership/peers.ts'
+import { assignCommand, deleteCommand, isApplied, updateCommand } from '../changes.ts'
+import { fenceWaitMs, isLeaving, stopLimitMs } from '../plan.ts'
 import { fileServers } from '../servers/share-server.ts'
 import { socketsOn } from '../sockets.ts'
 import type { Sessions } from './view.ts'
@@ -44,9 +51,9 @@ const pollMs = 50
 const refusalCodes: ErrorCode[] = ['unsupported', 'conflict', 'not_found', 'usage']
 
 /** A service, and the state that has it. */
-export interface Found {
+export interface Found<S extends Service = FloatingService> {
   state: ClusterState
-  service: FloatingService
+  service: S
 }
 
 /** Asks a peer for the clients of a service. It returns null if the peer does not answer. */
@@ -64,21 +71,21 @@ export interface CommonChange {
 }
 
 /** Returns the commands that are proposed together with new settings of a service. */
-type Companions = (found: Found) => Command[]
+type Companions = (found: Found<Service>) => Command[]
 
 /** The parts of a change that depend on the protocol. */
-export interface ProtocolChange {
+export interface ProtocolChange<S extends Service> {
   /** Turns a name from `add_peers` into a candidate, given the others. */
   candidate: (text: string, others: Candidate[]) => Candidate
   /** Returns the new settings of the protocol. */
-  adjust: (found: Found) => ServiceSettings['protocol']
+  adjust: (found: Found<S>) => Settings['protocol']
   alongWith?: Companions
 }
 
 /** Returns the peers from which the default candidates are chosen, the least loaded first. */
 export function possibleCandidates(state: ClusterState): PeerRecord[] {
   const load = ({ id }: PeerRecord) =>
-    state.services.filter(one => one.settings.candidates.some(({ peer }) => peer === id)).length
+    allServices(state).filter(one => one.settings.candidates.some(({ peer }) => peer === id)).length
   const peers = state.peers.filter(one => one.state === 'in' && !one.witness && isTrusted(one))
   peers.sort((a, b) => Number(a.client) - Number(b.client) || load(a) - load(b))
   return peers.slice(0, candidatesMax)
@@ -100,7 +107,8 @@ export class Lifecycle {
   async find(name: string, sort: 'share' | 'nvme'): Promise<Found> {
     const state = await this.cluster.state()
     const service = serviceOf(state, findVolume(state, name).id)
-    if (service && (kindOf(service) === 'nvme') === (sort === 'nvme')) return { state, service }
+    if (service && !isWorkload(service) && (kindOf(service) === 'nvme') === (sort === 'nvme'))
+      return { state, service }
     if (sort === 'share')
       throw new ShoalError('not_found', `${name} is not a share`, { next: 'shoal share list' })
     throw new ShoalError('not_found', `${name} is not exported over NVMe`, {
@@ -108,22 +116,27 @@ export class Lifecycle {
     })
   }
 
-  /**
-   * Creates a service, and returns once it is served. With `isChoice`, only the first candidates that
-   * are able to serve are kept. A service that no peer can serve is deleted again. The commands of
-   * `alongWith` are applied when it is enabled.
-   * @throws ShoalError `unsupported` if candidates are unfit; `conflict` if the start fails; `timeout`
-   *   if the service exists but is not served yet.
-   */
+  /** Creates a share or an NVMe export, and continues as `launch`. */
   async create(
     volume: number,
     wanted: Omit<ServiceSettings, 'is_enabled'>,
     isChoice: boolean,
     alongWith?: Companions,
-  ) {
+  ): Promise<Found> {
     const identity = systemRandom.hex(16)
     const settings = { ...wanted, is_enabled: false }
     await this.cluster.propose({ type: 'create_service', volume, identity, settings })
+    return (await this.launch(volume, settings, isChoice, alongWith)) as Found
+  }
+
+  /**
+   * Enables a new service, and returns once it is served. With `isChoice`, only the first candidates that
+   * are able to serve are kept. A service that no peer can serve is deleted again. The commands of
+   * `alongWith` are applied when it is enabled.
+   * @throws ShoalError `unsupported` if candidates are unfit; `conflict` if the start fails; `timeout`
+   *   if the service exists but is not served yet.
+   */
+  async launch(volume: number, wanted: Settings, isChoice: boolean, alongWith?: Companions) {
     try {
       const peers = wanted.candidates.map(one => one.peer)
       const able = await this.#ableAmong(volume, peers, isChoice)
@@ -133,7 +146,7 @@ export class Lifecycle {
       return await this.#untilServed(volume, true)
     } catch (thrown) {
       const isStarting = thrown instanceof ShoalError && thrown.code === 'timeout'
-      if (!isStarting) await this.#delete(volume)
+      if (!isStarting) await this.remove(volume)
       throw thrown
     }
   }
@@ -158,22 +171,21 @@ export class Lifecycle {
   }
 
   /** Replaces the settings, and repeats that if they have changed concurrently. */
-  async update(
+  async update<S extends Service = FloatingService>(
     volume: number,
-    change: (found: Found) => ServiceSettings | Promise<ServiceSettings>,
+    change: (found: Found<S>) => Settings | Promise<Settings>,
     alongWith: Companions = () => [],
   ): Promise<void> {
+    await this.#revise(volume, async found => {
+      const update = updateCommand(found.state, found.service, await change(found as Found<S>))
+      return [...alongWith(found), update]
+    })
+  }
+
+  async #revise(volume: number, decide: (found: Found<Service>) => Promise<Command[]>) {
     for (;;) {
-      const found = await this.#current(volume)
-      const { id, revision: expected } = found.service
-      const settings = await change(found)
-      try {
-        const update = { type: 'update_service', id, expected, settings } as const
-        await proposeAll(this.cluster, [...alongWith(found), update])
-        return
-      } catch (thrown) {
-        if (!(thrown instanceof ShoalError) || thrown.data?.code !== 'stale') throw thrown
-      }
+      const commands = await decide(await this.#current(volume))
+      if (await isApplied(proposeAll(this.cluster, commands))) return
     }
   }
 
@@ -181,12 +193,12 @@ export class Lifecycle {
    * Applies a change, and returns once the result is served.
    * @throws ShoalError `busy` if clients would be cut off; `conflict`; `unsupported`; `timeout`.
    */
-  async change(
-    found: Found,
+  async change<S extends Service>(
+    found: Found<S>,
     change: CommonChange,
     ask: AskSessions,
-    { candidate, adjust, alongWith }: ProtocolChange,
-  ): Promise<Found> {
+    { candidate, adjust, alongWith }: ProtocolChange<S>,
+  ): Promise<Found<S>> {
     const { state, service } = found
     const { volume } = service
     if (change.enabled === false && !change.force) await this.refuseIfInUse(found, ask)
@@ -198,9 +210,9 @@ export class Lifecycle {
     }
     const protocol = adjust(found)
     const kept = all.filter(one => !removed.includes(one.peer))
-    if (change.serve_on !== null) refuseAsOwner(found, change, kept)
+    if (change.serve_on !== null) refuseAsOwner(found, change, kept, await this.cluster.nowMs())
     const apply = () =>
-      this.update(
+      this.update<S>(
         volume,
         current => {
           const is_enabled = change.enabled ?? current.service.settings.is_enabled
@@ -214,8 +226,9 @@ export class Lifecycle {
       )
     const added = all.slice(service.settings.candidates.length)
     await (added.length > 0 ? this.#tryOut(volume, added, apply) : apply())
-    if (change.serve_on !== null) await this.#move(volume, change.serve_on)
-    return this.settle(volume)
+    if (change.serve_on !== null)
+      await this.#revise(volume, now => this.#move(now, change.serve_on!))
+    return (await this.settle(volume)) as Found<S>
   }
 
   /** Adds candidates, and calls `apply`. It takes them back if one is unfit, or `apply` is refused. */
@@ -238,10 +251,9 @@ export class Lifecycle {
     }
   }
 
-  async #move(volume: number, name: string): Promise<void> {
-    const { state, service } = await this.#current(volume)
+  async #move({ state, service }: Found<Service>, name: string): Promise<Command[]> {
     const owner = findPeer(state, name).id
-    if (owner === service.owner) return
+    if (owner === service.owner) return []
     const isReady =
       service.settings.is_enabled && candidateState(state, service, owner) === 'standby'
     if (!isReady) {
@@ -254,26 +266,27 @@ export class Lifecycle {
         },
       )
     }
-    const { id, epoch: expected } = service
-    await this.cluster.propose({ type: 'assign_service', id, expected, owner })
+    return [assignCommand(state, service, owner)]
   }
 
   /** Waits until the current settings are served or, if they disable it, the volume is detached. */
-  async settle(volume: number): Promise<Found> {
+  async settle(volume: number): Promise<Found<Service>> {
     const { service } = await this.#current(volume)
     return service.settings.is_enabled
       ? this.#untilServed(volume, false)
       : this.#untilDetached(volume)
   }
 
-  async #untilServed(volume: number, isNew: boolean): Promise<Found> {
+  async #untilServed(volume: number, isNew: boolean): Promise<Found<Service>> {
     const { revision } = (await this.#current(volume)).service
-    const isDone = ({ state, service }: Found) =>
+    const isDone = ({ state, service }: Found<Service>) =>
       isServed(state, service) && reportOf(service, service.owner)!.revision >= revision
-    const isHopeless = ({ state, service }: Found) =>
-      service.settings.candidates.every(({ peer }) =>
-        ['failed', 'unfit', 'down'].includes(candidateState(state, service, peer)),
-      )
+    const isHopeless = ({ state, service }: Found<Service>) =>
+      service.settings.candidates.every(({ peer }) => {
+        const candidate = candidateState(state, service, peer)
+        if (candidate === 'failed') return reportOf(service, peer)!.revision >= revision
+        return candidate === 'unfit' || candidate === 'down'
+      })
     const found = await this.#waitFor(
       volume,
       9 * this.#holdMs,
@@ -296,10 +309,17 @@ export class Lifecycle {
   }
 
   /** The leader fences an owner that does not detach within twice the hold time. */
-  async #untilDetached(volume: number): Promise<Found> {
-    const isDone = ({ state }: Found) => volumeWithId(state, volume)!.attachments.length === 0
-    const found = await this.#waitFor(volume, 4 * this.#holdMs, isDone)
-    if (isDone(found)) return found
+  async #untilDetached(volume: number): Promise<Found<Service>> {
+    const isDone = ({ state, service }: Found<Service>) =>
+      volumesOf(service).every(id => !volumeWithId(state, id)?.attachments.length)
+    const stopMs = isWorkload((await this.#current(volume)).service) ? stopLimitMs(this.#holdMs) : 0
+    const found = await this.#waitFor(volume, stopMs + 4 * this.#holdMs, isDone)
+    if (isDone(found)) {
+      // A holder that was fenced has not confirmed the end of the workload (rule W1).
+      const holder = isWorkload(found.service) && found.service.holder
+      if (holder) await sleep(fenceWaitMs(holder.hold_ms))
+      return found
+    }
     const title = serviceTitle(found.state, found.service)
     throw new ShoalError('timeout', `${title} is disabled, but its volume is still attached`, {
       next: 'check shoal status, and repeat the command',
@@ -320,21 +340,27 @@ export class Lifecycle {
       if (protocol.type === 'nvme') await markAwaited(this.cluster, volume, protocol.nqn)
       else await holdName(this.cluster, { kind: 'share', name: shareHost(protocol), owner: volume })
     }
-    await this.#delete(volume)
+    await this.remove(volume)
     if (!mayBeAwaited && protocol.type === 'nvme')
       await clearAwaited(this.cluster, volume, protocol.nqn)
   }
 
-  async #delete(volume: number): Promise<void> {
+  /** Stops a service regardless of its clients, and deletes it. @throws ShoalError `timeout`. */
+  async remove(volume: number): Promise<void> {
     await this.update(volume, ({ service }) => ({ ...service.settings, is_enabled: false }))
     const { service } = await this.#untilDetached(volume)
-    await this.cluster.propose({ type: 'delete_service', id: service.id })
-    if (kindOf(service) !== 'nvme')
+    await this.#revise(volume, async now => {
+      if (now.service.epoch === service.epoch && !now.service.settings.is_enabled)
+        return [deleteCommand(now.state, now.service)]
+      const message = `${serviceTitle(now.state, service)} was enabled while it was being deleted`
+      throw new ShoalError('conflict', message, { next: 'repeat the command' })
+    })
+    if (['nfs', 'smb'].includes(kindOf(service)))
       await deleteShareRecord(this.cluster, service).catch(() => undefined)
   }
 
   /** @throws ShoalError `busy` if clients may be connected. */
-  async refuseIfInUse(found: Found, ask: AskSessions): Promise<void> {
+  async refuseIfInUse(found: Found<Service>, ask: AskSessions): Promise<void> {
     const sessions = await this.sessions(found, ask)
     const title = serviceTitle(found.state, found.service)
     const { protocol, is_enabled } = found.service.settings
@@ -352,7 +378,7 @@ export class Lifecycle {
   }
 
   /** Returns the clients that are connected to the owner. */
-  async sessions({ state, service }: Found, ask: AskSessions): Promise<Sessions> {
+  async sessions({ state, service }: Found<Service>, ask: AskSessions): Promise<Sessions> {
     if (service.owner === null) return []
     const { name } = volumeWithId(state, service.volume)!
     if (service.owner === this.#selfId()) return connectionsOf(service, service.owner)
@@ -366,15 +392,15 @@ export class Lifecycle {
     return service ? connectionsOf(service, this.#selfId()) : []
   }
 
-  async #current(volume: number): Promise<Found> {
+  async #current(volume: number): Promise<Found<Service>> {
     const state = await this.cluster.state()
     const service = serviceOf(state, volume)
     if (service) return { state, service }
-    throw new ShoalError('not_found', 'the share or export has been deleted meanwhile')
+    throw new ShoalError('not_found', 'the service has been deleted meanwhile')
   }
 
   /** Returns the last state that it has seen, also after a timeout. */
-  async #waitFor(volume: number, limitMs: number, isDone: (found: Found) => boolean) {
+  async #waitFor(volume: number, limitMs: number, isDone: (found: Found<Service>) => boolean) {
     const probe = async () => {
       const found = await this.#current(volume)
       return isDone(found) ? found : undefined
@@ -387,7 +413,11 @@ export class Lifecycle {
  * Returns the candidates without the `removed` peers.
  * @throws ShoalError `conflict` if none remains or, with `mustContinue`, none could replace the owner.
  */
-function remainingCandidates({ state, service }: Found, removed: number[], mustContinue: boolean) {
+function remainingCandidates(
+  { state, service }: Found<Service>,
+  removed: number[],
+  mustContinue: boolean,
+) {
   const title = serviceTitle(state, service)
   const remaining = service.settings.candidates.filter(one => !removed.includes(one.peer))
   if (remaining.length === 0 && removed.length > 0) {
@@ -405,7 +435,8 @@ function remainingCandidates({ state, service }: Found, removed: number[], mustC
 }
 
 /** Returns the TCP connections to a service on this machine, which is the peer `self`. */
-export async function connectionsOf(service: FloatingService, self: number | null) {
+export async function connectionsOf(service: Service, self: number | null) {
+  if (isWorkload(service)) return []
   const { protocol, candidates } = service.settings
   const portal = candidates.find(one => one.peer === self)?.portal
   const local =
@@ -418,8 +449,15 @@ export async function connectionsOf(service: FloatingService, self: number | nul
 }
 
 /** Refuses, before anything has changed, a move to a peer that the change cannot leave as a standby. */
-function refuseAsOwner({ state, service }: Found, change: CommonChange, kept: Candidate[]): void {
+function refuseAsOwner(
+  { state, service }: Found<Service>,
+  change: CommonChange,
+  kept: Candidate[],
+  nowMs: number,
+): void {
   const { id, name } = findPeer(state, change.serve_on!)
+  if (isWorkload(service) && isLeaving(state, id, nowMs))
+    throw new ShoalError('conflict', `${name} is drained, or in maintenance`)
   const isEnabled = change.enabled ?? service.settings.is_enabled
   const isCandidate = kept.some(one => one.peer === id)
   if (isEnabled && isCandidate && candidateState(state, service, id) !== 'down') return

@@ -1,14 +1,16 @@
-// The operations on shares and NVMe exports that the API offers, bound to the cluster.
+// The operations on shares, NVMe exports and workloads that the API offers, bound to the cluster.
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { holdTimeMs } from '../plan.ts'
 import { Lifecycle } from './lifecycle.ts'
 import { NvmeExports } from './nvme-exports.ts'
 import { Shares } from './shares.ts'
+import { Workloads } from './workloads.ts'
 
-/** The services for shares and NVMe exports. */
+/** The services for shares, NVMe exports and workloads. */
 export interface FloatingOperations {
   shares: Shares
   nvme: NvmeExports
+  workloads: Workloads
   /** Lists the clients of a volume's service that are connected to this peer. */
   localSessions: (volume: string) => Promise<string[]>
 }
@@ -23,6 +25,7 @@ export function floatingOperations(
   return {
     shares: new Shares(lifecycle),
     nvme: new NvmeExports(lifecycle),
+    workloads: new Workloads(lifecycle),
     localSessions: volume => lifecycle.localSessions(volume),
   }
 }

@@ -7,16 +7,20 @@ import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import { formatSize } from '../../../common/units.ts'
 import { requireLevel2 } from '../../../data/level.ts'
-import type { ClusterState, FloatingService, ShareSettings } from '../../../data/state.ts'
+import type { ClusterState, ShareSettings } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
 import { type FileSystemType, sizeBytesMinOf } from '../../../filesystems/file-systems.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
 import { hasIdentities, refuseIfHeld, reuseName } from '../../../state/exports/held-names.ts'
 import {
+  allServices,
+  floatingHost,
   isServed,
   kindOf,
+  type Service,
   serviceName,
   serviceOf,
+  serviceTitle,
   shareHost,
 } from '../../../state/exports/services.ts'
 import {
@@ -159,7 +163,7 @@ export class Shares {
     const adjust = ({ service }: Found) =>
       changed(service.settings.protocol as ShareProtocol, change)
     const { privileged_ports } = change
-    const alongWith = ({ state, service }: Found) =>
+    const alongWith = ({ state, service }: Found<Service>) =>
       privileged_ports === undefined ? [] : privilegedPortCommands(state, service, privileged_ports)
     const result = await this.#lifecycle.change(found, change, ask, {
       candidate,
@@ -292,7 +296,7 @@ function newTaskId(): string {
 
 function chooseTask(
   name: string,
-  service: FloatingService,
+  service: Service,
   pending: ShareTask | undefined,
   wanted: ShareTask,
 ): ShareTask {
@@ -329,19 +333,22 @@ function newSettings(state: ClusterState, request: NewShare): ShareProtocol {
     )
   if (type === 'smb' && reservedShareNames.includes(name))
     throw new ShoalError('usage', `Samba reserves the name ${name}`, { next: 'choose another one' })
-  const rival = state.services.find(
-    ({ settings: { protocol } }) =>
-      protocol.type !== 'nvme' && shareHost(protocol) === shareHost({ address }),
-  )
-  if (rival) {
-    const message = `${shareHost({ address })} is the address of share ${serviceName(state, rival)}`
-    throw new ShoalError('exists', message, { next: 'give each share an address of its own' })
-  }
+  refuseIfAddressTaken(state, address)
   const empty = { networks: [], read_only_networks: [], squashes_root: true, users: [] }
   const root_squash = request.root_squash ? null : false
   const access = { networks, read_only_networks, remove_networks: [], root_squash }
   const { privileged_ports } = request
   return changed({ type, address, file_system, ...empty }, { ...access, privileged_ports })
+}
+
+/** @throws ShoalError `exists` if a service has the floating `address`. */
+export function refuseIfAddressTaken(state: ClusterState, address: string): void {
+  const host = shareHost({ address })
+  const rival = allServices(state).find(one => floatingHost(one) === host)
+  if (!rival) return
+  throw new ShoalError('exists', `${host} is the address of ${serviceTitle(state, rival)}`, {
+    next: 'give each share and service an address of its own',
+  })
 }
 
 function changed(

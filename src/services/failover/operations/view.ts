@@ -1,4 +1,4 @@
-// Builds the API's representation of shares and NVMe exports from the cluster state.
+// Builds the API's representation of the floating services from the cluster state.
 
 import {
   type ClusterState,
@@ -7,14 +7,17 @@ import {
   peerName,
   type ShareSettings,
 } from '../../../data/state.ts'
+import { canonicalName } from '../../../state/exports/held-names.ts'
 import {
   candidateState,
   isServed,
   reportOf,
+  type Service,
   serviceName,
   serviceUri,
 } from '../../../state/exports/services.ts'
 import { shareRecordOf, type TaskOutcome } from '../../../state/exports/share-records.ts'
+import type { Workload } from '../../../state/exports/workloads.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
 import { namespaceUuid } from '../servers/nvmet.ts'
 
@@ -22,13 +25,20 @@ import { namespaceUuid } from '../servers/nvmet.ts'
 export type Sessions = string[] | null
 
 function commonView(state: ClusterState, service: FloatingService, sessions: Sessions) {
-  const served = isServed(state, service)
-  const enabledState = served ? ('serving' as const) : ('down' as const)
   return {
     id: service.id,
     volume: serviceName(state, service),
     uri: serviceUri(state, service),
     size: volumeWithId(state, service.volume)!.size_bytes,
+    ...progressView(state, service),
+    sessions,
+  }
+}
+
+function progressView(state: ClusterState, service: Service) {
+  const served = isServed(state, service)
+  const enabledState = served ? ('serving' as const) : ('down' as const)
+  return {
     state: service.settings.is_enabled ? enabledState : ('disabled' as const),
     serving_peer: served ? peerName(state, service.owner) : null,
     peers: service.settings.candidates.map(({ peer, portal }) => ({
@@ -37,7 +47,6 @@ function commonView(state: ClusterState, service: FloatingService, sessions: Ses
       state: candidateState(state, service, peer),
       error: reportOf(service, peer)?.error ?? null,
     })),
-    sessions,
   }
 }
 
@@ -75,5 +84,25 @@ export function nvmeView(state: ClusterState, service: FloatingService, sessions
     uuid,
     transports,
     hosts,
+  }
+}
+
+/** Returns a workload. */
+export function workloadView(state: ClusterState, service: Workload) {
+  const { name, kind, target, volumes, address, access } = service.settings.protocol
+  const hosts = (readOnly: boolean) =>
+    access
+      .filter(one => one.read_only === readOnly)
+      .map(one => one.host)
+      .sort()
+  return {
+    name,
+    kind,
+    target: kind === 'nbd' ? `nbds://${target}/${canonicalName(state, volumes[0]!)}` : target,
+    volumes: volumes.map(one => (one.dir === null ? one.name : `${one.name}:${one.dir}`)),
+    address,
+    hosts: hosts(false),
+    read_only_hosts: hosts(true),
+    ...progressView(state, service),
   }
 }

@@ -1,4 +1,4 @@
-// The IPv4 address of a share, which moves with it (docs/internals/failover.md, rule F3). The kernel
+// The IPv4 address of a service, which moves with it (docs/internals/failover.md, rule F3). The kernel
 // removes the address when its lifetime ends, so a peer that hangs loses it too.
 import { type ChildProcess, spawn } from 'node:child_process'
 import { BlockList } from 'node:net'
@@ -49,6 +49,8 @@ export class FloatingAddress {
   async hold(untilMs: number): Promise<void> {
     if (untilMs === this.#heldUntilMs) return
     const nowMs = this.#clock.monotonicMs()
+    // This process may have been paused since it decided to hold the address.
+    if (untilMs <= nowMs) return
     if ((this.#heldUntilMs ?? 0) < nowMs) this.#stopAnnouncing()
     const seconds = String(Math.max(1, Math.ceil((untilMs - nowMs) / 1000)))
     // With a prefix of its own, it never becomes the source address of this peer's connections.

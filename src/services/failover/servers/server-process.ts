@@ -65,7 +65,12 @@ export class ServerProcess {
   reconfigure(launch: Launch): void {
     const granted = this.#read(grantsFile).split('\n')
     if (granted.some(one => one !== '' && !launch.grants.includes(one))) this.kill()
-    else if (this.#writeFiles(launch)) signalProcess(this.#process!, 'SIGHUP')
+    else if (this.#writeFiles(launch)) this.signal('SIGHUP')
+  }
+
+  /** Sends a signal to the process, but not to its children. */
+  signal(name: NodeJS.Signals): void {
+    if (this.#process) signalProcess(this.#process, name)
   }
 
   /** Kills the process and its children. A clean stop could make it forget its clients. */

@@ -1,10 +1,11 @@
 // The interface between a `ServiceRunner` and the programs or kernel objects that serve its clients.
-import type { ClusterState, FloatingService } from '../../../data/state.ts'
+import type { ClusterState } from '../../../data/state.ts'
+import type { Service } from '../../../state/exports/services.ts'
 
 /** A service as this peer last saw it. */
 export interface ServiceContext {
   state: ClusterState
-  service: FloatingService
+  service: Service
   /** The monotonic time in ms after which this peer must not serve (rule F3). */
   expiresAtMs: number
   /** The NT hashes of the SMB users that are sealed for this peer, by name. */
@@ -18,7 +19,7 @@ export interface ServiceContext {
  */
 export interface Server {
   /** Returns why this machine cannot run the service, with the remedy, or null. */
-  whyUnfit(): Promise<string | null>
+  whyUnfit(state: ClusterState): Promise<string | null>
   /** Returns what some clients lack although this machine can serve, with the remedy, or null. */
   whyLimited?(): string | null
   /** Returns the requested work for which `prepare` must run again and cut the clients off, or null. */
@@ -31,6 +32,10 @@ export interface Server {
   whyImpaired(): Promise<string | null>
   /** Returns whether `release` and `prepare` would probably end the impairment now. It never throws. */
   isRepairable(): Promise<boolean>
+  /** Precedes each step. `untilMs` is `expiresAtMs`, or null without a confirmation. It never throws. */
+  renew?(state: ClusterState, untilMs: number | null): Promise<void>
+  /** Stops in an orderly way, and returns whether `withdraw` should still wait for that. */
+  windDown?(isHurried: boolean): boolean
   /** Cuts the clients off in such a way that they retry, and get no error. */
   withdraw(): Promise<void>
   /** Stops using the device, after `withdraw`. `isDeviceGone` means that it has been detached. */

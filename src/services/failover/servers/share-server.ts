@@ -23,7 +23,7 @@ import { samba } from './samba.ts'
 import type { Server, ServiceContext } from './server.ts'
 import { ServerProcess } from './server-process.ts'
 import { requestedCheck, ShareMaintenance } from './share-maintenance.ts'
-import { ShareVolume } from './share-volume.ts'
+import { hasSpace, ShareVolume } from './share-volume.ts'
 
 /** The server of each protocol. */
 export const fileServers: Record<'nfs' | 'smb', FileServer> = { nfs: ganesha, smb: samba }
@@ -147,10 +147,7 @@ export class ShareServer implements Server {
   }
 
   isRepairable(): Promise<boolean> {
-    return this.#init.mounter.fullDiskFinding().then(
-      finding => finding === undefined,
-      () => false,
-    )
+    return hasSpace(this.#init.mounter)
   }
 
   async expose(context: ServiceContext): Promise<boolean> {

@@ -5,6 +5,7 @@ import { ShoalError } from '../../../common/errors.ts'
 import { run } from '../../../filesystems/file-systems.ts'
 import { mountAt } from '../../../filesystems/mount-table.ts'
 import { hasStopped, stoppedText } from '../../../filesystems/stopped.ts'
+import type { VolumeMounter } from '../../../filesystems/volume-mounter.ts'
 
 /** Matches the state directory of any share, as a pattern for find(1). */
 const anyStateDir = `server-${'[0-9a-f]'.repeat(32)}`
@@ -54,9 +55,22 @@ export class ShareVolume {
   }
 
   /** Returns the remedy if the file system has stopped after an error, or null. It causes no I/O. */
-  async whyImpaired(): Promise<string | null> {
-    const mounted = await mountAt(this.mountPoint)
-    if (!mounted?.refusesWrites && !(await hasStopped(mounted?.device ?? null))) return null
-    return `its file system ${stoppedText}; it is mounted again once no disk is full`
+  whyImpaired(): Promise<string | null> {
+    return whyStopped(this.mountPoint)
   }
+}
+
+/** Like `ShareVolume.whyImpaired`, for the file system at any mount point. */
+export async function whyStopped(mountPoint: string): Promise<string | null> {
+  const mounted = await mountAt(mountPoint)
+  if (!mounted?.refusesWrites && !(await hasStopped(mounted?.device ?? null))) return null
+  return `its file system ${stoppedText}; it is mounted again once no disk is full`
+}
+
+/** Returns whether no disk is known to be full, so that a new mount can replay its journal. */
+export function hasSpace(mounter: VolumeMounter): Promise<boolean> {
+  return mounter.fullDiskFinding().then(
+    finding => finding === undefined,
+    () => false,
+  )
 }

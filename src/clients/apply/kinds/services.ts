@@ -1,0 +1,82 @@
+// The section `[[service]]` of a cluster file. A dump omits `serve_on`, so that applying it later moves nothing.
+import * as is from '../fields.ts'
+import { defineKind, required } from '../kind.ts'
+import {
+  accessChange,
+  accessFields,
+  adjustAccess,
+  grantsOf,
+  listServices,
+  peerChange,
+} from './exports.ts'
+
+const recreate = 'delete the service first, which keeps its volumes: shoal service delete NAME'
+
+/** The kind `[[service]]`. */
+export const services = defineKind({
+  section: 'service',
+  fields: {
+    name: is.name('service'),
+    kind: is.choice('unit', 'domain', 'nbd'),
+    target: is.text,
+    volumes: is.set(is.text),
+    address: is.orNone(is.text),
+    ...accessFields,
+    peers: is.set(is.text),
+    enabled: is.flag,
+    serve_on: is.writeOnly(is.text),
+  },
+  id: ['name'],
+  fixed: { kind: recreate, target: recreate, volumes: recreate, address: recreate },
+  isRemovedFirst: true,
+  read: async api =>
+    (await listServices(api)).map(({ name, kind, target, address, ...one }) => ({
+      ...{ name, kind, address },
+      ...(kind === 'nbd' ? grantsOf(one) : { target }),
+      volumes: one.volumes.toSorted(),
+      peers: one.peers.map(peer => peer.name).sort(),
+      enabled: one.state !== 'disabled',
+    })),
+  references: ({ volumes = [], hosts = [], read_only_hosts = [] }) => [
+    ...volumes.map((one): [string, string] => ['volume', one.split(':')[0]!]),
+    ...[...hosts, ...read_only_hosts].map((one): [string, string] => ['host', one]),
+  ],
+  adjust: adjustAccess,
+  hasHiddenChange: async ({ name, serve_on, enabled }, current, { api }) => {
+    if (serve_on === undefined || !(enabled ?? current.enabled)) return false
+    return (await api.call('service.show', { params: { name } })).serving_peer !== serve_on
+  },
+  create: (wanted, { api }) => {
+    const { name, target = null, address = null, peers = [], enabled = true, serve_on } = wanted
+    const body = {
+      ...{ name, target, address, peers, enabled, ...grantsOf(wanted) },
+      kind: required(wanted.kind, 'kind'),
+      volumes: required(wanted.volumes, 'volumes'),
+    }
+    const run = async () => {
+      await api.call('service.create', { body })
+      if (enabled && serve_on !== undefined)
+        await api.call('service.set', {
+          params: { name },
+          body: { ...peerChange([], []), serve_on },
+        })
+    }
+    return { run }
+  },
+  change: (current, changes, { api }) => {
+    const { name, volumes } = current
+    const { enabled = null, hosts, read_only_hosts } = changes
+    const serve_on = (enabled ?? current.enabled) ? (changes.serve_on ?? null) : null
+    const body = { ...peerChange(current.peers, changes.peers), enabled, serve_on }
+    const access = { params: { name: volumes![0]! }, body: accessChange(current, changes) }
+    const run = async () => {
+      if (hosts ?? read_only_hosts) await api.call('nbd.set', access)
+      await api.call('service.set', { params: { name }, body })
+    }
+    return { run, note: serve_on === null ? undefined : `it runs on ${serve_on} afterwards` }
+  },
+  remove: ({ name, enabled }, { api }) => ({
+    risk: enabled ? `stop service ${name}` : undefined,
+    run: () => api.call('service.delete', { params: { name } }),
+  }),
+})

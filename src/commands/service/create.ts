@@ -1,0 +1,72 @@
+import { Args, Flags } from '@oclif/core'
+import { ShoalCommand } from '../../cli/base-command.ts'
+import { formatService } from '../../cli/format/shares.ts'
+import { accessFlags, listFlag } from '../../cli/parse/iscsi-flags.ts'
+import { createOnce, ifAbsentFlag } from '../../cli/repeatable.ts'
+import { ShoalError } from '../../common/errors.ts'
+
+const exactlyOne = ['unit', 'domain', 'nbd']
+
+export default class ServiceCreate extends ShoalCommand {
+  static override summary = 'Keep a systemd unit, a libvirt domain or an NBD export running'
+  static override description =
+    'One peer at a time attaches the volumes, mounts them, takes the address and starts the ' +
+    'service. If that peer fails or is drained, another one does. A blank volume with a mount ' +
+    'point is formatted with ext4. The command returns once the service runs.\n\n' +
+    'A peer starts only what its root has listed in /etc/shoal/services.allow, in a line such as ' +
+    '"unit NAME DIR..." or "domain NAME". The unit or the domain must be defined on every peer, ' +
+    'and must not start at boot.'
+  static override examples = [
+    '<%= config.bin %> service create db --unit postgresql@15-main.service --volume db:/var/lib/postgresql --address 10.0.0.50/24',
+    '<%= config.bin %> service create vm0 --domain vm0 --volume vm0',
+    '<%= config.bin %> service create img --nbd --volume img --address 10.0.0.51/24 --host kvm1',
+  ]
+  static override args = { name: Args.string({ required: true, description: 'service name' }) }
+  static override flags = {
+    ...ifAbsentFlag,
+    unit: Flags.string({ description: 'systemd unit to run', helpValue: 'NAME', exactlyOne }),
+    domain: Flags.string({ description: 'libvirt domain to run', helpValue: 'NAME', exactlyOne }),
+    nbd: Flags.boolean({ description: 'export the volume over NBD with TLS', exactlyOne }),
+    volume: listFlag('volume to mount at DIR, or else to attach in /dev/shoal', 'NAME[:DIR]'),
+    address: Flags.string({
+      description:
+        "unused IPv4 address in a network of the peers, with that network's prefix length",
+      helpValue: 'ADDRESS/BITS',
+    }),
+    ...accessFlags,
+    'reuse-name': Flags.boolean({
+      description:
+        'use the address although clients of an earlier export may still reconnect to it',
+    }),
+    peer: listFlag('peer that may run the service (default: three are chosen)', 'NAME'),
+  }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(ServiceCreate)
+    const { name } = args
+    const { peer: peers = [], volume: volumes, address = null, ...server } = flags
+    if (!volumes)
+      throw new ShoalError('usage', 'a service needs a volume', { next: 'add --volume NAME[:DIR]' })
+    const api = this.client(server)
+    const program = flags.unit === undefined ? 'domain' : 'unit'
+    const wanted = {
+      kind: flags.nbd ? 'nbd' : program,
+      target: flags.unit ?? flags.domain,
+      ...{ volumes, address },
+      hosts: flags.host ?? [],
+      read_only_hosts: flags['read-only-host'] ?? [],
+    } as const
+    const rest = { name, peers, target: wanted.target ?? null, reuse_name: flags['reuse-name'] }
+    const service = await createOnce(flags, {
+      what: `service ${name}`,
+      find: async () => (await api.call('service.list')).find(one => one.name === name),
+      wanted,
+      create: () => api.call('service.create', { body: { ...wanted, ...rest } }),
+    })
+    this.print(flags.json, service, () => formatService(service))
+    if (service.peers.length === 1)
+      this.note(
+        `the service has one peer, and fails with it; next: shoal service set ${name} --add-peer NAME`,
+      )
+  }
+}

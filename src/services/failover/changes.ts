@@ -1,0 +1,58 @@
+// Builds the commands that change a floating service. The state machine has commands for shares and NVMe
+// exports, whereas a workload is a document. A command for that is `stale` after any concurrent change.
+import { ShoalError } from '../../common/errors.ts'
+import type { Command } from '../../data/command.ts'
+import type { ClusterState, ServiceReport, ServiceSettings } from '../../data/state.ts'
+import { isWorkload, type Service, type Settings } from '../../state/exports/services.ts'
+import {
+  type Workload,
+  withReport,
+  withSettings,
+  workloadWrite,
+} from '../../state/exports/workloads.ts'
+
+function write(state: ClusterState, old: Workload, next?: Workload): Command {
+  return { type: 'write_documents', writes: [workloadWrite(state, old, next)] }
+}
+
+/** Makes a candidate of an enabled service its owner. */
+export function assignCommand(state: ClusterState, service: Service, owner: number): Command {
+  const { id, epoch } = service
+  if (!isWorkload(service)) return { type: 'assign_service', id, expected: epoch, owner }
+  return write(state, service, { ...service, owner, epoch: epoch + 1 })
+}
+
+/** Replaces the report of a candidate. */
+export function reportCommand(
+  state: ClusterState,
+  service: Service,
+  report: ServiceReport,
+): Command {
+  if (!isWorkload(service)) return { type: 'report_service', id: service.id, report }
+  return write(state, service, withReport(service, report))
+}
+
+/** Replaces the settings, which must keep their protocol. Failed starts are then tried again. */
+export function updateCommand(state: ClusterState, service: Service, settings: Settings): Command {
+  const { id, revision } = service
+  if (!isWorkload(service))
+    return { type: 'update_service', id, expected: revision, settings: settings as ServiceSettings }
+  const changed = withSettings(service, settings as Workload['settings'])
+  return write(state, service, { ...changed, revision: revision + 1, failures: [] })
+}
+
+/** Deletes a service whose volumes are detached. */
+export function deleteCommand(state: ClusterState, service: Service): Command {
+  return isWorkload(service) ? write(state, service) : { type: 'delete_service', id: service.id }
+}
+
+/** Awaits a proposal, and returns false if a concurrent change has made it stale. */
+export async function isApplied(proposal: Promise<unknown>): Promise<boolean> {
+  try {
+    await proposal
+    return true
+  } catch (thrown) {
+    if (thrown instanceof ShoalError && thrown.data?.code === 'stale') return false
+    throw thrown
+  }
+}

@@ -1,0 +1,159 @@
+// The records of workloads, which are the floating services of `shoal service` (docs/internals/failover.md).
+// A workload is a document in the shape of a share's record, so that the same code assigns and runs both.
+import { ShoalError } from '../../common/errors.ts'
+import { mutant } from '../../common/mutants.ts'
+import type { Command, DocumentWrite } from '../../data/command.ts'
+import { Collection } from '../../data/documents.ts'
+import type {
+  ClusterState,
+  FloatingService,
+  HostAccess,
+  ServiceReport,
+  ServiceSettings,
+} from '../../data/state.ts'
+import { volumeWithId } from '../lookups.ts'
+
+/** What a workload can run: a systemd unit, a libvirt domain, or an NBD export with TLS. */
+export const workloadKinds = ['unit', 'domain', 'nbd'] as const
+
+/** What a workload consists of. Only `access` can change. */
+export interface WorkloadSettings {
+  type: 'workload'
+  name: string
+  kind: (typeof workloadKinds)[number]
+  /** The name of the unit or the domain, or the `ADDRESS:PORT` of the export. */
+  target: string
+  /** A volume without a `dir` is only attached. */
+  volumes: { id: number; name: string; dir: string | null }[]
+  /** The floating address, as `ADDRESS/BITS`. */
+  address: string | null
+  /** The hosts of an export. */
+  access: HostAccess[]
+}
+
+/** The record of a workload. Its `id` and `volume` are the ID of its first volume. */
+export interface Workload extends Omit<FloatingService, 'settings' | 'assigned_ms'> {
+  settings: Omit<ServiceSettings, 'protocol'> & { protocol: WorkloadSettings }
+  /** The only peer on which it may be running, with that peer's hold time (rule W1). */
+  holder: { peer: number; hold_ms: number } | null
+  /** Counts the claims of `holder`, so that each one changes the document. */
+  claims: number
+  /** The peers on which its last start has failed. One that is barred does not try again (rule W4). */
+  failures: { peer: number; error: string; is_barred: boolean }[]
+}
+
+/** By name. */
+const records = new Collection<Workload>('workload')
+const parsed = new WeakMap<ClusterState, { index: number; all: Workload[] }>()
+
+/** Returns all workloads, without the candidates that have left the cluster. */
+export function workloadsOf(state: ClusterState): Workload[] {
+  const known = parsed.get(state)
+  if (known && known.index === state.index) return known.all
+  const all = [...records.all(state).values()].map(one => {
+    const candidates = one.settings.candidates.filter(({ peer }) =>
+      state.peers.some(({ id }) => id === peer),
+    )
+    return withSettings(one, { ...one.settings, candidates })
+  })
+  parsed.set(state, { index: state.index, all })
+  return all
+}
+
+/** Returns the workload that a volume belongs to, if any. */
+export function workloadOf(state: ClusterState, volume: number): Workload | undefined {
+  return workloadsOf(state).find(one => one.settings.protocol.volumes.some(v => v.id === volume))
+}
+
+/** Returns the write that replaces `old` as `state` has it, or deletes it. */
+export function workloadWrite(state: ClusterState, old: Workload, next?: Workload): DocumentWrite {
+  return records.write(state, old.settings.protocol.name, next)
+}
+
+/** Returns the record of a new workload. */
+export function newWorkload(identity: string, settings: Workload['settings']): Workload {
+  const { id } = settings.protocol.volumes[0]!
+  const progress = { revision: 1, owner: null, epoch: 0, has_served: false, claims: 0 }
+  return {
+    id,
+    volume: id,
+    identity,
+    settings,
+    ...progress,
+    reports: [],
+    holder: null,
+    failures: [],
+  }
+}
+
+/** Returns the record with other settings. An owner that they rule out loses the workload. */
+export function withSettings(old: Workload, settings: Workload['settings']): Workload {
+  const isCandidate = (peer: number) => settings.candidates.some(one => one.peer === peer)
+  const losesOwner = old.owner !== null && !(settings.is_enabled && isCandidate(old.owner))
+  const reports = old.reports.filter(one => isCandidate(one.peer))
+  return { ...old, settings, reports, ...(losesOwner && { owner: null, epoch: old.epoch + 1 }) }
+}
+
+/** Returns the record with a candidate's report. A start that succeeds lets the others try again. */
+export function withReport(old: Workload, report: ServiceReport): Workload {
+  const reports = [...old.reports.filter(one => one.peer !== report.peer), report]
+  if (report.phase !== 'serving' || report.epoch !== old.epoch) return { ...old, reports }
+  if (mutant('BarredForever')) return { ...old, reports, has_served: true }
+  const others = old.failures.filter(one => one.peer !== report.peer)
+  const failures = others.map(one => ({ ...one, is_barred: false }))
+  return { ...old, reports, failures, has_served: true }
+}
+
+/** What a command needs of a volume's workload. The cluster state has the same rules for shares. */
+const needs: Partial<Record<Command['type'], 'deleted' | 'disabled'>> = {
+  create_service: 'deleted',
+  create_target: 'deleted',
+  delete_volume: 'deleted',
+  recycle_keeping_snapshots: 'deleted',
+  recycle_volume: 'deleted',
+  rename_volume: 'deleted',
+  set_shared: 'deleted',
+  shrink_volume: 'deleted',
+  rollback_volume: 'disabled',
+  start_restore_in_place: 'disabled',
+}
+
+/** @throws ShoalError `busy` if `command` would take a volume or a host from its workload. */
+export async function refuseIfClaimed(command: Command, read: () => Promise<ClusterState>) {
+  for (const one of command.type === 'batch' ? command.commands : [command]) {
+    if (one.type === 'delete_host') refuseIfAdmitted(await read(), one.name)
+    const need = needs[one.type]
+    if (!need || (one.type === 'set_shared' && !one.shared)) continue
+    const [state, { volume }] = [await read(), one as { volume: number }]
+    const workload = workloadOf(state, volume)
+    if (workload && (need === 'deleted' || workload.settings.is_enabled))
+      throw claimedError(state, volume, workload, need)
+  }
+}
+
+/** @throws ShoalError `busy` if the volume belongs to a workload that `peer` does not own. */
+export function refuseUnlessOwner(state: ClusterState, volume: number, peer: number | null): void {
+  const workload = workloadOf(state, volume)
+  if (workload && workload.owner !== peer) throw claimedError(state, volume, workload, 'deleted')
+}
+
+function refuseIfAdmitted(state: ClusterState, host: string): void {
+  const all = workloadsOf(state).map(one => one.settings.protocol)
+  const user = all.find(({ access }) => access.some(one => one.host === host))
+  if (!user) return
+  throw new ShoalError('busy', `host ${host} has access to the service ${user.name}`, {
+    next: `shoal export set ${user.volumes[0]!.name} --remove-host ${host}`,
+  })
+}
+
+function claimedError(
+  state: ClusterState,
+  volume: number,
+  { settings: { protocol } }: Workload,
+  need: 'deleted' | 'disabled',
+): ShoalError {
+  const { name } = protocol
+  const message = `${volumeWithId(state, volume)?.name} belongs to the service ${name}`
+  const step = need === 'deleted' ? `delete ${name}` : `set ${name} --disable`
+  return new ShoalError('busy', message, { next: `shoal service ${step}` })
+}
