@@ -2,6 +2,7 @@
 // all peers counts each object once.
 
 import { parseSignInTokenName } from '../../common/sign-in.ts'
+import { gauge, type Sample } from '../../common/text/prometheus.ts'
 import {
   type ClusterState,
   isActive,
@@ -14,18 +15,6 @@ import type { StatusView } from '../../services/cluster/health/status.ts'
 import { type ProjectView, projectViews } from '../../services/cluster/projects/projects.ts'
 import type { SpaceWatch } from '../../services/volume/space/watch.ts'
 import { lastScrubs } from '../../state/documents/scrub-records.ts'
-
-/** The labels of a series, and its value. A series without a value is omitted. */
-export type Sample = [labels: Record<string, string | number>, value: number | null | undefined]
-
-/** Renders one gauge with its series. */
-export function gauge(name: string, help: string, samples: readonly Sample[]): string[] {
-  const lines = samples.flatMap(([labels, value]) => {
-    const pairs = Object.entries(labels).map(([key, text]) => `${key}=${JSON.stringify(`${text}`)}`)
-    return value === null || value === undefined ? [] : [`${name}{${pairs.join(',')}} ${value}`]
-  })
-  return [`# HELP ${name} ${help}`, `# TYPE ${name} gauge`, ...lines]
-}
 
 /** Returns the leader's lines. `nowMs` is the cluster time. */
 export function clusterLines(state: ClusterState, status: StatusView, nowMs: number): string[] {

@@ -2,6 +2,7 @@
 // metrics and appends those of the data process.
 
 import type { DiskHealth } from '../../common/disk-health.ts'
+import { gauge } from '../../common/text/prometheus.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { TimeReport } from '../../data/protocol.ts'
 import { type ClusterState, peerName } from '../../data/state.ts'
@@ -11,7 +12,7 @@ import { coveredCodes, plannedCodes } from '../../services/monitoring/alerts/cha
 import type { SpaceWatch } from '../../services/volume/space/watch.ts'
 import { volumeViews } from '../../services/volume/volume-view.ts'
 import type { PeerState } from '../peer-state.ts'
-import { clusterLines, gauge, spaceLines } from './cluster-metrics.ts'
+import { clusterLines, spaceLines } from './cluster-metrics.ts'
 import { serviceLines } from './service-metrics.ts'
 import { coverageLines, siteLines } from './site-metrics.ts'
 
