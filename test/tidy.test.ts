@@ -347,12 +347,12 @@ tidy('every metric is documented, and the alerts and the dashboard use no others
   const names = (files: { text: string }[], pattern: RegExp) =>
     new Set(files.flatMap(file => file.text.match(pattern) ?? []))
   const runtime = rust.filter(file => file.path.startsWith('native/crates/runtime/src/'))
-  const control = product.filter(file => file.path.startsWith('src/daemon/'))
+  const control = product.filter(file => /^src\/(daemon|drivers\/csi)\//.test(file.path))
   const served = [...names(control, /\bshoal_\w+/g), ...names(runtime, /(?<=")shoal_\w+(?=")/g)]
-  const guide = documents.filter(file => file.path === 'docs/operating/monitoring.md')
+  const guide = documents.filter(file => /operating\/(monitoring|kubernetes)\.md/.test(file.path))
   const documented = names(guide, /(?<=^\|.*`)shoal_\w+/gm)
   none(served.filter(name => !documented.has(name)).map(name => `${name} is not documented`))
-  const used = names([...guide, ...product, ...sourceFiles(/^monitoring\//)], /\bshoal_\w+/g)
+  const used = names([...guide, ...product, ...sourceFiles(/^monitoring\//)], /\bshoal_[a-z]\w*/g)
   const exists = (name: string) => served.includes(name.replace(/_(bucket|count|sum)$/, ''))
   none([...used].filter(name => !exists(name)).map(name => `there is no metric ${name}`))
 })

@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import { Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
+import { defaults } from '../common/defaults.ts'
 import { ShoalError } from '../common/errors.ts'
 import { isName } from '../common/names.ts'
 
@@ -31,17 +32,40 @@ export default class Csi extends ShoalCommand {
     'driver-name': Flags.string({
       description: 'name by which storage classes select the driver',
       helpValue: 'NAME',
-      default: 'csi.shoal',
+      default: defaults.csi.driverName,
     }),
     prefix: Flags.string({
       description: 'start of the names of new volumes; use another for each Kubernetes cluster',
       helpValue: 'TEXT',
-      default: 'k8s-',
+      default: defaults.csi.prefix,
     }),
     'kubelet-dir': Flags.string({
       description:
         "register with the kubelet that has this directory; the endpoint must have the same path on the kubelet's host",
       helpValue: 'PATH',
+    }),
+    'watch-kubernetes': Flags.boolean({
+      description:
+        "fail pods over and report unhealthy claims, with the service account of the driver's pod",
+      default: false,
+    }),
+    'failover-percent': Flags.integer({
+      description: 'move no pods while a greater share of the nodes has failed; 0 never moves any',
+      helpValue: 'N',
+      min: 0,
+      max: 100,
+      default: 50,
+    }),
+    'http-port': Flags.integer({
+      description: 'serve /healthz, /readyz and /metrics on this port, without authentication',
+      helpValue: 'PORT',
+      min: 1,
+      max: 65_535,
+    }),
+    'http-host': Flags.string({
+      description: 'address on which that port is opened',
+      helpValue: 'IP',
+      default: '127.0.0.1',
     }),
   }
 
@@ -69,7 +93,18 @@ export default class Csi extends ShoalCommand {
       import('../common/log.ts'),
     ])
     const server = new CsiServer(createLog('info'))
-    await server.start(api, { socket, driverName, prefix, hasController, hasNode, registration })
+    const { 'http-host': host, 'http-port': port } = flags
+    await server.start(api, {
+      socket,
+      driverName,
+      prefix,
+      hasController,
+      hasNode,
+      registration,
+      http: port === undefined ? null : { host, port },
+      watchesKubernetes: flags['watch-kubernetes'],
+      failoverPercent: flags['failover-percent'],
+    })
     const signals = ['SIGTERM', 'SIGINT'].map(name => once(process, name).then(() => null))
     const refusal = await Promise.race([server.refused, ...signals])
     await server.stop()

@@ -3,6 +3,8 @@
 
 /** Sizes and durations are written as on the command line; `blockSize` is in bytes. */
 export const defaults = {
+  /** The name of the CSI driver, and the start of the names of its volumes. */
+  csi: { driverName: 'csi.shoal', prefix: 'k8s-' },
   clusterName: 'shoal',
   tokenLifetime: '1h',
   apiToken: { lifetime: '30d', lifetimeMax: '3650d' },

@@ -15,8 +15,10 @@ controller:
   servers: []
   # A secret in the release's namespace, with the keys `token` and `ca.pem`.
   secretName: shoal-api
-  # One is active at a time.
+  # With only one, no pod fails over when the controller's own node fails.
   replicas: 2
+  # The port of the probes and the metrics. The sidecars use the next four.
+  httpPort: 8451
   hostNetwork: false
   nodeSelector: {}
   tolerations: []
@@ -27,12 +29,19 @@ node:
   kubeletDir: /var/lib/kubelet
   # The directory of the daemon's socket on each host.
   runDir: /var/lib/shoal/run
+  # The port of the probes and the metrics, on the address of each node.
+  httpPort: 8450
   # Restrict this to the nodes that are Shoal peers.
   nodeSelector: {}
   tolerations:
     - operator: Exists
   resources:
     requests: { cpu: 10m, memory: 128Mi }
+
+failover:
+  # No pod moves while a greater share of the nodes has failed. 0 switches the failover off, and withdraws
+  # the controller's permission to delete pods.
+  maxFailedPercent: 50
 
 # These need the CRDs and the snapshot controller of kubernetes-csi/external-snapshotter.
 snapshots:
@@ -49,6 +58,10 @@ storageClasses:
   - name: shoal
     isDefault: false
     reclaimPolicy: Delete
+    # With WaitForFirstConsumer, a pod waits until there is capacity. Kubernetes refuses to change it later.
+    volumeBindingMode: Immediate
+    # Whether pods with such volumes leave a lost node. A change applies to existing volumes too.
+    failover: true
     parameters:
       policy: default
       csi.storage.k8s.io/fstype: ext4
@@ -57,3 +70,8 @@ storageClasses:
       # compress: true
       # iopsMax: 5000
       # bandwidthMax: 200MiB
+
+# I/O limits that a claim selects with volumeAttributesClassName, also while it is in use.
+attributeClasses: []
+  # - name: slow
+  #   parameters: { iopsMax: 500, bandwidthMax: 20MiB }

@@ -37,11 +37,13 @@ const contentSource = message({
   snapshot: [1, message({ snapshot_id: [1, string] })],
   volume: [2, message({ volume_id: [1, string] })],
 })
+const topology = message({ segments: [1, stringMap] })
 const volume = message({
   capacity_bytes: [1, int64],
   volume_id: [2, string],
   volume_context: [3, stringMap],
   content_source: [4, contentSource],
+  accessible_topology: [5, repeated(topology)],
 })
 const snapshot = message({
   size_bytes: [1, int64],
@@ -120,6 +122,7 @@ export const volumeMethods = {
     { parameters: [2, stringMap] },
     { available_capacity: [1, int64], maximum_volume_size: [2, message({ value: [1, int64] })] },
   ),
+  ControllerModifyVolume: method({ ...byVolume, mutable_parameters: [3, stringMap] }, {}),
   ControllerExpandVolume: method(
     { ...byVolume, capacity_range: [2, capacityRange] },
     { capacity_bytes: [1, int64], node_expansion_required: [2, bool] },
@@ -153,7 +156,7 @@ export const groupMethods = {
 /** The service `csi.v1.Node`. */
 export const nodeMethods = {
   NodeGetCapabilities: method({}, capabilities),
-  NodeGetInfo: method({}, { node_id: [1, string] }),
+  NodeGetInfo: method({}, { node_id: [1, string], accessible_topology: [3, topology] }),
   NodeStageVolume: method(
     {
       ...byVolume,

@@ -6,6 +6,7 @@ import { basename, dirname } from 'node:path'
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { poll } from '../../common/clock.ts'
+import { defaults } from '../../common/defaults.ts'
 import { isName } from '../../common/names.ts'
 import * as bindMounts from '../../filesystems/bind-mounts.ts'
 import { grow } from '../../filesystems/file-systems.ts'
@@ -16,6 +17,7 @@ import { canonicalDir, Mounter } from '../mount/mounter.ts'
 import { CsiError, required } from './errors.ts'
 import type { nodeMethods } from './messages.ts'
 import { parseAccess, parseVia, parseVolumeId } from './requests.ts'
+import { type Installation, mayAttach, topologyOf } from './topology.ts'
 import { refuseIfUsedElsewhere } from './volume-service.ts'
 import type { Handlers } from './wire.ts'
 
@@ -35,8 +37,14 @@ const growthPollMs = 100
 export class NodeService implements Methods {
   readonly #api: ApiClient
   readonly #mounter: Mounter
+  readonly #installation: Installation
 
-  constructor(api: ApiClient, warn: (message: string) => void) {
+  constructor(
+    api: ApiClient,
+    warn: (message: string) => void,
+    installation: Installation = defaults.csi,
+  ) {
+    this.#installation = installation
     this.#api = api
     this.#mounter = new Mounter(api, warn)
   }
@@ -47,7 +55,11 @@ export class NodeService implements Methods {
 
   /** The node's ID is the name of its peer, so the names of nodes and peers need not match. */
   async NodeGetInfo() {
-    return { node_id: (await this.#api.call('cluster.show')).peer }
+    const { driverName, prefix } = this.#installation
+    const { peer } = await this.#api.call('cluster.show')
+    const { grants } = await this.#api.call('peer.show', { params: { name: peer } })
+    const accessible_topology = mayAttach(grants, prefix) ? topologyOf(driverName) : null
+    return { node_id: peer, accessible_topology }
   }
 
   async NodeStageVolume(request: Request<'NodeStageVolume'>) {
@@ -60,7 +72,7 @@ export class NodeService implements Methods {
       // After one failed detach, Kubernetes stages the volume here although another node may use it.
       const query = { usage: false, current: true }
       const found = await this.#api.call('volume.show', { params: { name: volume }, query })
-      refuseIfUsedElsewhere(found, (await this.NodeGetInfo()).node_id)
+      refuseIfUsedElsewhere(found, (await this.#api.call('cluster.show')).peer)
     }
     const attach = { via, transient: true, no_probe: true }
     if (fileSystem === null) {

@@ -1,30 +1,42 @@
 // Serves the CSI driver on a unix socket, and registers it with the kubelet. It admits one call per volume
-// at a time, because the retry of a call that has timed out can overlap it. `shoal csi` starts it.
+// at a time, because the retry of a call that has timed out can overlap it. It also owns the driver's
+// background tasks. `shoal csi` starts it.
 import { mkdir, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { promisify } from 'node:util'
-import { type handleUnaryCall, Server, ServerCredentials } from '@grpc/grpc-js'
+import { type handleUnaryCall, Server, ServerCredentials, status } from '@grpc/grpc-js'
 import type { ApiClient } from '../../api/client.ts'
+import { systemClock } from '../../common/clock.ts'
 import type { Log } from '../../common/log.ts'
+import { type Loop, Loops } from '../../common/loop.ts'
+import { gauge } from '../../common/text/prometheus.ts'
 import { programVersion } from '../../common/version.ts'
 import { CsiError, toCsiError } from './errors.ts'
+import { ClaimHealth } from './kubernetes/claim-health.ts'
+import { KubernetesClient } from './kubernetes/client.ts'
+import { Events } from './kubernetes/events.ts'
+import type { FailoverRules } from './kubernetes/failover-plan.ts'
+import { PodFailover } from './kubernetes/pod-failover.ts'
 import * as messages from './messages.ts'
+import { Monitor } from './monitor.ts'
 import { NodeService } from './node-service.ts'
 import { SnapshotService } from './snapshot-service.ts'
+import type { Installation } from './topology.ts'
 import { VolumeService } from './volume-service.ts'
 import { definitionOf, type Handlers, type Method } from './wire.ts'
 
 /** The settings of `shoal csi`. */
-export interface CsiSettings {
+export interface CsiSettings extends Installation, FailoverRules {
   /** The path of the socket to serve. */
   socket: string
-  driverName: string
-  /** The start of the names of new volumes. */
-  prefix: string
   hasController: boolean
   hasNode: boolean
   /** The socket in the kubelet's registry, and the path under which the kubelet sees `socket`. */
   registration: { socket: string; kubeletPath: string } | null
+  /** The address of the probes and the metrics. */
+  http: { host: string; port: number } | null
+  /** Whether it reports the health of claims, and fails pods over. */
+  watchesKubernetes: boolean
 }
 
 type Request = {
@@ -35,7 +47,8 @@ type Request = {
   target_path?: string
 }
 
-const pluginServices = { controller: 1, groupController: 3 }
+const pluginServices = { controller: 1, topology: 2, groupController: 3 }
+const intervalsMs = { connection: 10_000, failover: 5_000, claims: 30_000 }
 const onlineExpansion = 1
 /** These methods change nothing. They are frequent, so they are neither serialized nor logged. */
 const readOnlyMethod = /Get|List|Probe|Validate/
@@ -43,12 +56,17 @@ const readOnlyMethod = /Get|List|Probe|Validate/
 /** A running driver. */
 export class CsiServer {
   readonly #log: Log
+  readonly #monitor: Monitor
+  readonly #loops: Loops
+  readonly #running: Loop[] = []
   readonly #servers: Server[] = []
   readonly #busy = new Set<string>()
   readonly #failure = Promise.withResolvers<string>()
 
   constructor(log: Log) {
     this.#log = log
+    this.#monitor = new Monitor(log)
+    this.#loops = new Loops(systemClock, log)
   }
 
   /** Resolves with the kubelet's reason if it refuses the driver. It asks again only after a restart. */
@@ -58,17 +76,55 @@ export class CsiServer {
 
   /** Starts serving. The cluster need not be reachable yet. */
   async start(api: ApiClient, settings: CsiSettings): Promise<void> {
+    const { socket, registration, http } = settings
+    if (settings.watchesKubernetes) this.#watchKubernetes(api, settings)
+    if (http) {
+      await this.#monitor.listen(http, registration ? [socket, registration.socket] : [socket])
+      this.#repeat('check the connection', intervalsMs.connection, () =>
+        this.#monitor.checkConnection(api),
+      )
+    }
+    await this.#serve(api, settings)
+  }
+
+  #watchKubernetes(api: ApiClient, rules: FailoverRules): void {
+    const kubernetes = new KubernetesClient(process.env)
+    const events = new Events(kubernetes, systemClock, rules.driverName)
+    const context = { api, kubernetes, events, loops: this.#loops, log: this.#log }
+    const health = new ClaimHealth(context, rules.driverName)
+    const failover = new PodFailover(context, rules)
+    this.#running.push(this.#loops.watch())
+    this.#repeat('check the claims', intervalsMs.claims, () => health.pass())
+    if (rules.failoverPercent > 0)
+      this.#repeat('check the nodes', intervalsMs.failover, () => failover.pass())
+    this.#monitor.include(() => [
+      ...health.metrics(),
+      ...failover.metrics(),
+      ...gauge('shoal_csi_failing_tasks', 'Background tasks that fail; the log has the cause.', [
+        [{}, this.#loops.failures().length],
+      ]),
+    ])
+  }
+
+  #repeat(task: string, intervalMs: number, work: () => Promise<void>): void {
+    const loop = this.#loops.repeat(task, intervalMs, work)
+    loop.wake()
+    this.#running.push(loop)
+  }
+
+  async #serve(api: ApiClient, settings: CsiSettings): Promise<void> {
     const { prefix, registration } = settings
     const server = new Server()
     this.#add(server, 'csi.v1.Identity', messages.identityMethods, identity(settings))
     if (settings.hasController) {
+      const volumes = new VolumeService(api, prefix, settings.driverName)
       const snapshots = new SnapshotService(api, prefix)
-      this.#add(server, 'csi.v1.Controller', messages.volumeMethods, new VolumeService(api, prefix))
+      this.#add(server, 'csi.v1.Controller', messages.volumeMethods, volumes)
       this.#add(server, 'csi.v1.Controller', messages.snapshotMethods, snapshots)
       this.#add(server, 'csi.v1.GroupController', messages.groupMethods, snapshots)
     }
     if (settings.hasNode) {
-      const node = new NodeService(api, message => this.#log.warn(message))
+      const node = new NodeService(api, message => this.#log.warn(message), settings)
       this.#add(server, 'csi.v1.Node', messages.nodeMethods, node)
     }
     await this.#listen(server, settings.socket)
@@ -91,6 +147,8 @@ export class CsiServer {
 
   /** Finishes the calls in flight, and removes the sockets. */
   async stop(): Promise<void> {
+    for (const loop of this.#running) loop.stop()
+    this.#monitor.close()
     await Promise.all(this.#servers.map(server => promisify(server.tryShutdown.bind(server))()))
   }
 
@@ -103,7 +161,13 @@ export class CsiServer {
     for (const [name, method] of Object.entries(methods)) {
       const run = (handlers[name] as (request: object) => Promise<object>).bind(handlers)
       const handle: handleUnaryCall<Request, object> = ({ request }, reply) => {
-        this.#call(name, request, run).then(response => reply(null, response), reply)
+        const startMs = systemClock.monotonicMs()
+        const finish = (error: CsiError | null, response?: object) => {
+          const code = status[error?.code ?? status.OK]
+          this.#monitor.count(name, code, systemClock.monotonicMs() - startMs)
+          reply(error, response)
+        }
+        this.#call(name, request, run).then(response => finish(null, response), finish)
       }
       server.addService({ [name]: definitionOf(service, name, method) }, { [name]: handle })
     }

@@ -10,6 +10,9 @@ import { CsiError, toCsiError } from './errors.ts'
 /** The names of the parameters that `parseOptions` reads. */
 export const optionParameters = ['encrypt', ...Object.keys(driverSettings).map(parameterName)]
 
+/** Those that an attribute class can set, and change later. */
+export const mutableParameters = ['iopsMax', 'bandwidthMax']
+
 /** The options of a storage class. */
 export interface VolumeOptions {
   encrypt: boolean

@@ -28,15 +28,16 @@ import {
   sizeNeededFor,
   type VolumeParameters,
 } from './requests.ts'
-import { finishCreation, parameterName } from './volume-options.ts'
+import { topologyOf } from './topology.ts'
+import { finishCreation, mutableParameters, parameterName, parseOptions } from './volume-options.ts'
 import type { Handlers } from './wire.ts'
 
 type Methods = Handlers<typeof volumeMethods>
 type Request<K extends keyof Methods> = Parameters<Methods[K]>[0]
 type Volume = Reply<'volume.show'>
 
-/** Create and delete, publish, list, capacity, snapshots, list those, clone, expand, single writer. */
-const rpcTypes = [1, 2, 3, 4, 5, 6, 7, 9, 13]
+/** Create, publish, list, capacity, snapshots, list those, clone, expand, single writer, modify. */
+const rpcTypes = [1, 2, 3, 4, 5, 6, 7, 9, 13, 14]
 const sourceLabel = 'csi.source'
 const current = { usage: false, current: true }
 
@@ -55,10 +56,12 @@ interface Wanted extends VolumeParameters {
 export class VolumeService implements Methods {
   readonly #api: ApiClient
   readonly #prefix: string
+  readonly #driverName: string
 
-  constructor(api: ApiClient, prefix: string) {
+  constructor(api: ApiClient, prefix: string, driverName: string = defaults.csi.driverName) {
     this.#api = api
     this.#prefix = prefix
+    this.#driverName = driverName
   }
 
   async ControllerGetCapabilities() {
@@ -68,10 +71,10 @@ export class VolumeService implements Methods {
   async CreateVolume(request: Request<'CreateVolume'>) {
     const name = shoalName(this.#prefix, required('name', request.name))
     const accesses = required('volume_capabilities', request.volume_capabilities).map(parseAccess)
-    refuseUnknown(request.mutable_parameters, [])
+    refuseUnknown(request.mutable_parameters, mutableParameters)
     const source = parseSource(request.volume_content_source)
     const wanted: Wanted = {
-      ...parseParameters(request.parameters),
+      ...parseParameters({ ...request.parameters, ...request.mutable_parameters }),
       name,
       range: request.capacity_range,
       leastBytes: sizeNeededFor(accesses),
@@ -92,6 +95,7 @@ export class VolumeService implements Methods {
       volume: {
         ...describe(volume),
         volume_context,
+        accessible_topology: [topologyOf(this.#driverName)],
         content_source: request.volume_content_source,
       },
     }
@@ -219,10 +223,15 @@ export class VolumeService implements Methods {
   async GetCapacity({ parameters }: Request<'GetCapacity'>) {
     const { policy, options } = parseParameters(parameters)
     const name = policy ?? defaults.policyName
-    const { policies, projects } = await this.#api.call('capacity.show')
+    const { policies, projects, raw } = await this.#api.call('capacity.show')
     const project = projects.find(one => this.#prefix.startsWith(one.prefix))
     const isAllowed = project?.policies?.includes(name) ?? true
-    const inPool = policies.find(one => one.name === name && isAllowed)?.available ?? 0
+    // The default policy is created with its first volume, whose pod waits for this capacity.
+    const beforeCreation =
+      name === defaults.policyName ? Math.floor((raw.total - raw.used) / defaults.copies) : 0
+    const found = policies.find(one => one.name === name)
+    const inPolicy = found ? (found.available ?? 0) : beforeCreation
+    const inPool = isAllowed ? inPolicy : 0
     const size = project?.room?.size ?? sizeBytesMax
     const available = Math.min(inPool, size, project?.room?.used ?? Infinity)
     const thinMax = available > 0 ? Math.min(size, sizeBytesMax) : 0
@@ -244,6 +253,24 @@ export class VolumeService implements Methods {
       })
     // A raw device needs the call too, which waits until the node has seen the new size.
     return { capacity_bytes: size, node_expansion_required: true }
+  }
+
+  /** Applies an attribute class. A limit that it does not name stays, as the specification requires. */
+  async ControllerModifyVolume({
+    volume_id,
+    mutable_parameters,
+  }: Request<'ControllerModifyVolume'>) {
+    const { name, id } = await this.#show(parseVolumeId(volume_id))
+    refuseUnknown(mutable_parameters, mutableParameters)
+    const body = parseOptions(mutable_parameters).settings
+    if (Object.keys(body).length === 0) return {}
+    await this.#api.call('volume.set', { params: { name }, body, ifId: id }).catch(thrown => {
+      // Only this code makes Kubernetes mark the change as infeasible.
+      if (thrown instanceof ShoalError && thrown.code === 'denied')
+        throw new CsiError('INVALID_ARGUMENT', toCsiError(thrown).message)
+      throw thrown
+    })
+    return {}
   }
 
   #show(name: string): Promise<Volume> {

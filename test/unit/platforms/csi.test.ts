@@ -3,16 +3,21 @@ import { status } from '@grpc/grpc-js'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { ApiClient } from '../../../src/api/client.ts'
+import { parseHostPort } from '../../../src/common/host-port.ts'
+import { createLog } from '../../../src/common/log.ts'
 import { isName } from '../../../src/common/names.ts'
 import { toCsiError } from '../../../src/drivers/csi/errors.ts'
 import { accessModes } from '../../../src/drivers/csi/messages.ts'
+import { Monitor } from '../../../src/drivers/csi/monitor.ts'
 import {
   chooseSize,
   parseAccess,
   parseParameters,
   shoalName,
 } from '../../../src/drivers/csi/requests.ts'
+import { mayAttach } from '../../../src/drivers/csi/topology.ts'
 import { VolumeService } from '../../../src/drivers/csi/volume-service.ts'
+import { freeAddress } from '../../helpers/free-address.ts'
 
 const test = suite('CSI driver')
 
@@ -58,6 +63,29 @@ test('an unreachable cluster does not pass for a deleted or detached volume', as
     const code = await service[method](request).catch(thrown => toCsiError(thrown).code)
     assert.is(code, status.UNAVAILABLE)
   }
+})
+
+test('a restricted client is in the topology only with the right to write to the whole prefix', () => {
+  const grant = { kind: 'project', name: 'k8s-*', read_only: false } as const
+  assert.ok(mayAttach(undefined, 'k8s-') && mayAttach([grant], 'k8s-a-'))
+  for (const change of [
+    { read_only: true },
+    { name: 'k8s-a-*' },
+    { kind: 'volume', name: 'k8s-a' },
+  ] as const)
+    assert.not(mayAttach([{ ...grant, ...change }], 'k8s-'))
+})
+
+test('a driver without a daemon is alive but not ready, and one without its socket is neither', async () => {
+  const monitor = new Monitor(createLog('error').child({}, { level: 'silent' }))
+  const [address, sockets] = [await freeAddress(), [import.meta.filename]]
+  const probe = async (path: string) => (await fetch(`http://${address}/${path}`)).status
+  await monitor.listen(parseHostPort(address)!, sockets)
+  await monitor.checkConnection(new ApiClient('/nonexistent/shoal.sock'))
+  assert.equal([await probe('healthz'), await probe('readyz')], [200, 503])
+  sockets.push('/nonexistent/csi.sock')
+  assert.is(await probe('healthz'), 503)
+  monitor.close()
 })
 
 test.run()

@@ -7,6 +7,7 @@ spec:
   attachRequired: true
   # The default ignores fsGroup for a volume that names no file system.
   fsGroupPolicy: File
+  storageCapacity: true
 {{- range .Values.storageClasses }}
 ---
 apiVersion: storage.k8s.io/v1
@@ -15,15 +16,22 @@ metadata:
   name: {{ .name }}
   annotations:
     storageclass.kubernetes.io/is-default-class: {{ .isDefault | default false | quote }}
+    {{ $.Values.driverName }}/failover: {{ ternary .failover true (hasKey . "failover") | quote }}
 provisioner: {{ $.Values.driverName }}
 allowVolumeExpansion: true
 reclaimPolicy: {{ .reclaimPolicy | default "Delete" }}
 mountOptions: {{ .mountOptions | default list | toJson }}
-parameters:
-  {{- range $key, $value := .parameters }}
-  {{- /* Helm reads numbers as floats, and would print a million as 1e+06. */}}
-  {{ $key }}: {{ ternary (int64 $value) $value (kindIs "float64" $value) | quote }}
-  {{- end }}
+volumeBindingMode: {{ .volumeBindingMode | default "Immediate" }}
+{{ include "shoal.parameters" . }}
+{{- end }}
+{{- range .Values.attributeClasses }}
+---
+apiVersion: storage.k8s.io/v1
+kind: VolumeAttributesClass
+metadata:
+  name: {{ .name }}
+driverName: {{ $.Values.driverName }}
+{{ include "shoal.parameters" . }}
 {{- end }}
 {{- if .Values.snapshots.enabled }}
 ---

@@ -11,10 +11,11 @@ spec:
   template:
     metadata:
       labels: { app.kubernetes.io/name: {{ $name }} }
+      {{- include "shoal.scraped" .Values.node | nindent 6 }}
     spec:
       automountServiceAccountToken: false
       priorityClassName: system-node-critical
-      # It uses only unix sockets, and must not wait for the pod network.
+      # It must not wait for the pod network.
       hostNetwork: true
       imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
       nodeSelector: {{ toJson .Values.node.nodeSelector }}
@@ -22,6 +23,7 @@ spec:
       containers:
         - name: driver
           {{- include "shoal.image" . | nindent 10 }}
+          {{- include "shoal.driverMonitored" .Values.node | nindent 10 }}
           securityContext: { privileged: true }
           args:
             - --service=node
@@ -29,6 +31,9 @@ spec:
             - --kubelet-dir={{ $kubeletDir }}
             - --driver-name={{ .Values.driverName }}
             - --server=unix:/daemon/shoal.sock
+            - --prefix={{ .Values.prefix }}
+            - --http-host=$(POD_IP)
+            - --http-port={{ .Values.node.httpPort }}
           resources: {{ toJson .Values.node.resources }}
           volumeMounts:
             - { name: kubelet, mountPath: {{ $kubeletDir }}, mountPropagation: Bidirectional }

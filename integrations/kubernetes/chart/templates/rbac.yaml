@@ -1,4 +1,4 @@
-# Only the controller's sidecars use the Kubernetes API. They may read no secrets.
+# Only the controller's pods use the Kubernetes API. They may read no secrets.
 {{- $name := printf "%s-controller" .Release.Name }}
 apiVersion: v1
 kind: ServiceAccount
@@ -15,6 +15,11 @@ rules:
   - { apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get, list, watch, update] }
   - { apiGroups: [""], resources: [persistentvolumeclaims/status], verbs: [patch] }
   - { apiGroups: [""], resources: [events], verbs: [create, update, patch] }
+  - { apiGroups: [""], resources: [nodes], verbs: [get, list, watch] }
+  {{- if int .Values.failover.maxFailedPercent }}
+  - { apiGroups: [""], resources: [nodes/status], verbs: [patch] }
+  - { apiGroups: [""], resources: [pods], verbs: [list, delete] }
+  {{- end }}
   - apiGroups: [storage.k8s.io]
     resources: [storageclasses, csinodes, volumeattributesclasses]
     verbs: [get, list, watch]
@@ -41,6 +46,10 @@ metadata:
   namespace: {{ .Release.Namespace }}
 rules:
   - { apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, update] }
+  - { apiGroups: [storage.k8s.io], resources: [csistoragecapacities], verbs: [get, list, watch, create, update, delete] }
+  # The provisioner looks up the owner of those.
+  - { apiGroups: [""], resources: [pods], verbs: [get] }
+  - { apiGroups: [apps], resources: [replicasets], verbs: [get] }
 {{- range list "ClusterRole" "Role" }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
