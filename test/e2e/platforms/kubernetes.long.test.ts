@@ -1,22 +1,29 @@
-// Installs the Helm chart, with the driver's real image and the real sidecars, in a real Kubernetes with two
-// nodes. Pods verify their data on a real cluster through snapshots, clones, growth and failures.
+// Installs the Helm chart, with the driver's real image and the real sidecars, in a real Kubernetes with its
+// default timeouts. Pods verify their data on a real cluster through snapshots, clones, growth and failures.
+// The nodes n1 and n2 belong to the peers p1 and p2, and n3 to a restricted client.
 import { spawnSync } from 'node:child_process'
 import { cpSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { stopPeer } from '../../../src/clients/demo/peer-process.ts'
+import type { DemoPeer } from '../../../src/clients/demo/plan.ts'
 import { poll } from '../../../src/common/clock.ts'
+import { peerPaths } from '../../../src/common/paths.ts'
 import { packageRoot } from '../../../src/common/version.ts'
 import { before } from '../../helpers/before.ts'
 import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { buildDeb } from '../../helpers/deb.ts'
 import { installedProgram } from '../../helpers/debian.ts'
+import { pause, resume } from '../../helpers/faults/pause.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { Kubernetes } from '../../helpers/platforms/kubernetes.ts'
 import { LoopHosts } from '../../helpers/platforms/loop-hosts.ts'
 import { goModule, goProgram } from '../../helpers/platforms/tools.ts'
+import { readExposition } from '../../helpers/prometheus.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
-import { until } from '../../helpers/until.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
 
 requireRoot('running Kubernetes')
 const chart = join(packageRoot, 'integrations/kubernetes/chart')
@@ -62,6 +69,7 @@ const hosts = new LoopHosts(demo)
 const api = () => apiOf(demo.peer('p1').server)
 /** Kubernetes retries with a backoff of minutes, so the usual hang guard is too short. */
 const convergenceMs = 600_000
+let client: DemoPeer
 let isInstalled = false
 const snapshotGroup = 'snapshot.storage.k8s.io'
 
@@ -106,6 +114,50 @@ function pod(name: string, node: string, claims: string[], readOnly = false) {
   return { apiVersion: 'v1', kind: 'Pod', metadata: { name }, spec }
 }
 
+/** Returns a StatefulSet whose pod `NAME-0` prefers n2, and has the claim `data-NAME-0` at `/data`. */
+function statefulSet(name: string, storageClassName: string) {
+  const { nodeName: _, volumes: __, ...spec } = pod(name, '', ['data']).spec
+  const preference = { matchFields: [{ key: 'metadata.name', operator: 'In', values: ['n2'] }] }
+  const nodeAffinity = {
+    preferredDuringSchedulingIgnoredDuringExecution: [{ weight: 100, preference }],
+  }
+  const labels = { set: name }
+  return {
+    apiVersion: 'apps/v1',
+    kind: 'StatefulSet',
+    metadata: { name },
+    spec: {
+      selector: { matchLabels: labels },
+      template: { metadata: { labels }, spec: { ...spec, affinity: { nodeAffinity } } },
+      volumeClaimTemplates: [claim('data', '64Mi', { storageClassName })],
+    },
+  }
+}
+
+/** It polls rarely, because most conditions start kubectl. */
+async function until(what: string, isTrue: () => boolean | Promise<boolean>): Promise<void> {
+  const probe = async () => (await isTrue()) || undefined
+  assert.ok(await poll(hangGuardMs, 2_000, probe), `timed out waiting for ${what}`)
+}
+
+const field = (object: string, path: string) =>
+  k8s.kubectl('get', object, `--output=jsonpath={${path}}`)
+const patch = (object: string, spec: object) =>
+  k8s.kubectl('patch', object, '--patch', JSON.stringify({ spec }))
+const volumeOf = async (name: string) =>
+  (await api().call('volume.list', { query: { label: [`k8s.claim=${name}`], current: true } }))[0]!
+const metricsAt = async (address: string) =>
+  readExposition(await (await fetch(`http://${address}/metrics`)).text())
+const controllerMetric = async (series: string) => (await metricsAt('10.0.1.1:8451')).get(series)
+const processesOfP2 = () => [demo.peer('p2').pid!, demo.peer('p2').data_pid!]
+
+function untilEvent(name: string, reason: string, text: string): Promise<void> {
+  const selector = `--field-selector=involvedObject.name=${name},reason=${reason}`
+  return until(`${reason} of ${name}`, async () =>
+    (await k8s.kubectl('get', 'events', selector)).includes(text),
+  )
+}
+
 /** Waits for a condition of `kubectl wait`, which would give up at once if the object is still missing. */
 async function waitFor(condition: string, ...objects: string[]): Promise<void> {
   const wait = () => k8s.kubectl('wait', `--for=${condition}`, '--timeout=60s', ...objects)
@@ -144,9 +196,7 @@ async function installChart(): Promise<void> {
   const values = {
     controller: {
       servers: ['https://127.0.0.1:1', url],
-      replicas: 1,
       hostNetwork: true,
-      nodeSelector: { 'kubernetes.io/hostname': 'n1' },
     },
     snapshots: { enabled: true, groups: true },
     storageClasses: [
@@ -154,15 +204,23 @@ async function installChart(): Promise<void> {
       xfs,
       { name: 'ro', mountOptions: ['ro'] },
       { name: 'wrong', parameters: { polcy: 'x' } },
+      { name: 'waiting', volumeBindingMode: 'WaitForFirstConsumer' },
+      { name: 'manual', failover: false },
+    ],
+    attributeClasses: [
+      { name: 'fast', parameters: { iopsMax: 5000 } },
+      { name: 'slow', parameters: { iopsMax: 500, bandwidthMax: '20Mi' } },
     ],
   }
   await k8s.helm('install', 'shoal', chart, '--set-json', JSON.stringify(values))
   await waitFor('jsonpath={.status.numberReady}=2', 'daemonset/shoal-node')
-  await waitFor('condition=Available', 'deployment/shoal-controller')
+  await waitFor('jsonpath={.status.readyReplicas}=2', 'deployment/shoal-controller')
 }
 
 before(test, async () => {
-  await Promise.all([demo.up(), k8s.start()])
+  await Promise.all([demo.up('--no-volume'), k8s.start()])
+  // A new cluster has no policy before its first volume.
+  await api().call('policy.delete', { params: { name: 'default' } })
   for (const n of [1, 2]) await k8s.startNode(`n${n}`, dirname(await hosts.listen(`p${n}`)))
   await k8s.kubectl('create', '--kustomize', join(dir, 'crd'))
   const gate = '--feature-gates=CSIVolumeGroupSnapshot=true'
@@ -189,13 +247,23 @@ test.after(async () => {
 
 const sums: Record<string, string> = {}
 
+test('the first pod of a cluster finds capacity, and one with too large a claim does not', async () => {
+  const vast = claim('vast', '100Ti', { storageClassName: 'waiting' })
+  await k8s.apply(statefulSet('db', 'waiting'), vast, pod('vast', '', ['vast']))
+  await ready('db-0')
+  sums.db = await fill('db-0', '/data/file')
+  await untilEvent('vast', 'FailedScheduling', 'did not have enough free storage')
+  await k8s.kubectl('delete', 'pod/vast', 'pvc/vast')
+})
+
 test('a pod without root writes to ext4 and XFS', async () => {
   await k8s.apply(
     claim('a', '64Mi'),
     claim('x', '300Mi', { storageClassName: 'xfs' }),
     pod('writer', 'n2', ['a', 'x']),
+    statefulSet('manual', 'manual'),
   )
-  await ready('writer')
+  await ready('writer', 'manual-0')
   for (const name of ['a', 'x']) sums[name] = await fill('writer', `/${name}/file`)
   assert.match(await inPod('writer', 'grep " /x " /proc/mounts'), 'xfs')
   const [x] = await api().call('volume.list', { query: { label: ['k8s.claim=x'], current: true } })
@@ -278,7 +346,7 @@ test('two nodes share a raw device, which a read-only pod cannot change', async 
   assert.is(await fill('right', '/dev/raw').catch(() => 'refused'), 'refused')
   assert.is(await digest('right', '/dev/raw'), sum)
   await k8s.kubectl('delete', 'pod/left', 'pod/right', 'pvc/raw')
-  await until('the detach', () => hosts.attached().length === 2)
+  await until('the detach', () => hosts.attached().length === 4)
 })
 
 test('a wrong parameter and an exceeded quota appear as events of their claims', async () => {
@@ -304,7 +372,161 @@ test('100 claims are bound', async () => {
   await k8s.kubectl('delete', 'pvc', '--selector', 'claim=many', '--wait=false')
 })
 
-test('the volumes of a dead node are fenced, and move with their data', async () => {
+test('an attribute class sets and lowers the limits, but a limited token raises none', async () => {
+  await k8s.apply(claim('tier', '16Mi', { volumeAttributesClassName: 'fast' }))
+  await waitFor('jsonpath={.status.phase}=Bound', 'pvc/tier')
+  assert.equal((await volumeOf('tier')).limits, { iops_max: 5000, bandwidth_max: null })
+  await patch('pvc/tier', { volumeAttributesClassName: 'slow' })
+  await waitFor('jsonpath={.status.currentVolumeAttributesClassName}=slow', 'pvc/tier')
+  await patch('pvc/tier', { volumeAttributesClassName: 'fast' })
+  await waitFor('jsonpath={.status.modifyVolumeStatus.status}=Infeasible', 'pvc/tier')
+  assert.equal((await volumeOf('tier')).limits, { iops_max: 500, bandwidth_max: 20 * 2 ** 20 })
+  await k8s.kubectl('delete', 'pvc/tier', '--wait=false')
+})
+
+test('the driver and its sidecars pass their probes, and have metrics', async () => {
+  const staged = 'shoal_csi_calls_total{method="NodeStageVolume",code="OK"}'
+  assert.ok((await metricsAt('10.0.1.2:8450')).get(staged))
+  assert.is(await controllerMetric('shoal_csi_failing_tasks{}'), 0)
+  for (const port of [8452, 8453, 8454, 8455])
+    for (const path of ['metrics', 'healthz/leader-election'])
+      assert.is((await fetch(`http://10.0.1.1:${port}/${path}`)).status, 200)
+})
+
+test("a StatefulSet's pod leaves a lost node within a minute, and that node's write is refused", async () => {
+  const uid = await field('pod/db-0', '.metadata.uid')
+  const volume = await field('pvc/data-db-0', '.spec.volumeName')
+  const file = k8s.pathOnNode(
+    'n2',
+    `/var/lib/kubelet/pods/${uid}/volumes/kubernetes.io~csi/${volume}/mount/file`,
+  )
+  const writeOnN2 = () =>
+    tool(
+      'dd',
+      'if=/dev/urandom',
+      `of=${file}`,
+      'bs=4k',
+      'count=1',
+      'oflag=direct',
+      'conv=notrunc,nocreat,fsync',
+    )
+  await writeOnN2()
+  const sum = await digest('db-0', '/data/file')
+  assert.is.not(sum, sums.db)
+
+  await k8s.setFrozen('n2', true)
+  await pause(processesOfP2())
+  const faultMs = Date.now()
+  const lateWrite = writeOnN2().then(() => 'it succeeded', String)
+  try {
+    await waitFor('condition=Ready=Unknown', 'node/n2')
+    const markedMs = Date.parse(
+      await field('node/n2', '.status.conditions[?(@.type=="Ready")].lastTransitionTime'),
+    )
+    await until(
+      'the new pod',
+      async () => (await field('pod/db-0', '.spec.nodeName').catch(String)) === 'n1',
+    )
+    await ready('db-0')
+    assert.is(await digest('db-0', '/data/file'), sum)
+    const [afterMark, afterFault] = [markedMs, faultMs].map(ms => (Date.now() - ms) / 1000)
+    console.log(
+      `the pod ran ${afterMark} s after its node became unreachable, and ${afterFault} s after the fault`,
+    )
+    assert.ok(afterMark! < 60)
+    await untilEvent('db-0', 'FailedOver', 'peer p2')
+    await untilEvent('manual-0', 'FailoverSkipped', 'storage class manual')
+    await untilEvent('writer', 'FailoverSkipped', 'no controller')
+    assert.is(await controllerMetric('shoal_csi_failovers_total{}'), 1)
+  } finally {
+    // The peer returns first, so that no kubelet can prevent the write.
+    resume(processesOfP2())
+    await lateWrite
+    await k8s.setFrozen('n2', false)
+  }
+  assert.match(await lateWrite, /Input\/output error|Read-only file system/)
+  assert.is(await digest('db-0', '/data/file'), sum)
+})
+
+test('the node returns: the other pods continue, and the moved one can come back', async () => {
+  await waitFor('condition=Ready', 'node/n2')
+  await fill('manual-0', '/data/file')
+  sums.a = await fill('writer', '/a/file')
+  sums.db = await fill('db-0', '/data/file')
+  await until('the end of the taints', async () => (await field('node/n2', '.spec.taints')) === '')
+  await k8s.kubectl('delete', 'pod/db-0')
+  await ready('db-0')
+  assert.equal(
+    [await field('pod/db-0', '.spec.nodeName'), await digest('db-0', '/data/file')],
+    ['n2', sums.db],
+  )
+})
+
+test('a restricted client gets pods only once it has the grant', async () => {
+  for (const name of ['k8s', 'other'])
+    await api().call('project.create', { body: { name, prefix: null } })
+  client = await demo.startNonMember('c1')
+  const socket = peerPaths(client.dir).apiSocket
+  const { stdout: input } = await demo.shoal(
+    'p1',
+    'cluster',
+    'token',
+    '--restricted',
+    '--project',
+    'other',
+  )
+  const joined = await runShoal(['cluster', 'join', '--server', `unix:${socket}`], { input })
+  assert.is(joined.code, 0, joined.stderr)
+  await k8s.startNode('n3', dirname(socket))
+  await waitFor('jsonpath={.spec.drivers[0].nodeID}=c1', 'csinode/n3')
+  const { spec, ...placed } = pod('placed', '', ['placed'])
+  const nodeSelector = { 'kubernetes.io/hostname': 'n3' }
+  await k8s.apply(claim('placed', '16Mi'), { ...placed, spec: { ...spec, nodeSelector } })
+  await untilEvent('placed', 'FailedScheduling', "PersistentVolume's node affinity")
+  await demo.json('p1', 'peer', 'set', 'c1', '--grant', '--project', 'k8s')
+  await k8s.kubectl('delete', 'pods', '--field-selector=spec.nodeName=n3')
+  await waitFor('jsonpath={.spec.nodeName}=n3', 'pod/placed')
+  await k8s.kubectl('delete', 'pod/placed', 'pvc/placed')
+  await until(
+    'the detach',
+    async () => !(await field('volumeattachments', '..nodeName')).includes('n3'),
+  )
+})
+
+test('no pod moves while two of three nodes have failed, and the claims report their health', async () => {
+  const uid = await field('pod/db-0', '.metadata.uid')
+  // The earlier outage has left such events.
+  await k8s.kubectl('delete', 'events', '--field-selector=involvedObject.name=data-db-0')
+  await k8s.killNode('n3')
+  await stopPeer(client)
+  await k8s.setFrozen('n2', true)
+  await pause(processesOfP2())
+  try {
+    await untilEvent('n2', 'FailoverHeld', '2 of 3 nodes')
+    assert.is(await controllerMetric('shoal_csi_failover_held{}'), 1)
+    await untilEvent('data-db-0', 'VolumeDegraded', 'less redundancy')
+  } finally {
+    resume(processesOfP2())
+  }
+  // Now only Kubernetes has lost n2.
+  await until('one lost node', async () => (await controllerMetric('shoal_csi_lost_nodes{}')) === 1)
+  await k8s.kubectl('delete', 'node/n3')
+  await until('no lost node', async () => (await controllerMetric('shoal_csi_lost_nodes{}')) === 0)
+  await k8s.setFrozen('n2', false)
+  await untilEvent('data-db-0', 'VolumeHealthy', 'healthy again')
+  await waitFor('condition=Ready', 'node/n2')
+  assert.is(await field('pod/db-0', '.metadata.uid'), uid)
+  assert.is(await digest('db-0', '/data/file'), sums.db)
+  await k8s.kubectl(
+    'delete',
+    'statefulset/db',
+    'statefulset/manual',
+    'pvc/data-db-0',
+    'pvc/data-manual-0',
+  )
+})
+
+test('the other volumes of a dead node are fenced after the taint, and move with their data', async () => {
   await k8s.killNode('n2')
   await demo.killAtOnce('p2')
   await k8s.apply(pod('successor', 'n1', ['a', 'x']))

@@ -142,6 +142,16 @@ export class Kubernetes {
     return Number(line.exec(all)?.[1])
   }
 
+  /** Returns the path under which this process reaches a file of a node. */
+  pathOnNode(node: string, path: string): string {
+    return `/proc/${this.#processes.get(node)!.pid}/root${path}`
+  }
+
+  /** Suspends or resumes all processes of a node. Its mounts stay. */
+  async setFrozen(name: string, isFrozen: boolean): Promise<void> {
+    await tool(join(scripts, 'node'), '--freeze', this.#cgroup(name), isFrozen ? '1' : '0')
+  }
+
   /** Kills all processes of a node at once, as a power failure would. */
   async killNode(name: string): Promise<void> {
     await this.#kill(name)
