@@ -20,6 +20,7 @@ import {
 import { type TransferExport, unwrap } from '../../native.ts'
 import { backupJobs, queuedBackupOf, queuedSnapshots } from '../../state/backup-queue.ts'
 import { Consistency } from '../../state/consistency.ts'
+import { precedesStep } from '../../state/documents/time-steps.ts'
 import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
 import {
   backupJobId,
@@ -102,6 +103,7 @@ export function backupDueMs(state: ClusterState, job: BackupJobRecord): number {
   if (!schedule) return Infinity
   // A correction of the time at level 1 leaves the base in the future.
   if (!base || base.started_ms > state.time_ms) return 0
+  if (precedesStep(state, base.started_ms)) return 0
   return base.started_ms - (base.started_ms % schedule.every_ms) + schedule.every_ms
 }
 

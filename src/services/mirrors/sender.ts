@@ -10,6 +10,7 @@ import { systemRandom } from '../../common/random.ts'
 import type { Command, MirrorStep } from '../../data/command.ts'
 import { type ClusterState, isAttached, type MirrorRecord } from '../../data/state.ts'
 import { type TransferExport, unwrap } from '../../native.ts'
+import { precedesStep } from '../../state/documents/time-steps.ts'
 import { canonicalName } from '../../state/exports/held-names.ts'
 import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
 import { memberIdentity, mirrorJobId, volumeById } from '../../state/sites.ts'
@@ -49,7 +50,7 @@ function dueMsOf(state: ClusterState, mirror: MirrorRecord): number {
   const { role, current, is_diverged } = mirror.state
   const baseMs = baseTimeMs(state, mirror)
   const isIdle = role === 'primary' && !current && !is_diverged && !isRequested(state, mirror)
-  return isIdle ? baseMs + mirror.settings.every_ms : 0
+  return isIdle && !precedesStep(state, baseMs) ? baseMs + mirror.settings.every_ms : 0
 }
 
 /** Plans and runs the jobs of mirrors. */

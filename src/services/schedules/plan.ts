@@ -1,5 +1,6 @@
 // Decides which snapshots the named schedules take and delete, as a pure function of the cluster state and
 // the time. `ScheduleRunner` carries the plan out.
+
 import { nextPeriodMs, periodAt } from '../../common/calendar.ts'
 import { scheduleLabel } from '../../common/labels.ts'
 import { keptSnapshots } from '../../common/retention.ts'
@@ -11,6 +12,7 @@ import type {
 } from '../../data/state.ts'
 import { backupJobs, queuedBackupOf, queuedSnapshots } from '../../state/backup-queue.ts'
 import { waitingVolumes } from '../../state/documents/pending-conversions.ts'
+import { precedesStep } from '../../state/documents/time-steps.ts'
 import { isTransferExport } from '../../state/exports/transfer-exports.ts'
 import { isLocked } from '../../state/locks.ts'
 import { backupJobId } from '../../state/sites.ts'
@@ -68,7 +70,12 @@ export function planSchedules(state: ClusterState, nowMs: number): SchedulePlan 
     for (const volumes of unitsOf(state, schedule)) {
       const isDue = group
         ? isGroupDue(state, schedule, volumes, nowMs)
-        : !isCurrent(schedule, lastCaptureMs(schedule, volumes[0]!, jobOf(volumes[0]!)), nowMs)
+        : !isCurrent(
+            state,
+            schedule,
+            lastCaptureMs(schedule, volumes[0]!, jobOf(volumes[0]!)),
+            nowMs,
+          )
       if (isDue && !volumes.some(isBusy) && obstacleOf(state, schedule, volumes) === null) {
         const key = `${name}/${group ? 'group' : volumes[0]!.id}`
         const freezer = schedule.freeze ? soleHolder(state, volumes) : null
@@ -100,8 +107,13 @@ export function owedBy(
 }
 
 /** Only the current period counts, so an outage causes no burst. A time in the future was wrong. */
-function isCurrent(schedule: NamedSchedule, timeMs: number, nowMs: number): boolean {
-  if (timeMs === -Infinity || timeMs > nowMs) return false
+function isCurrent(
+  state: ClusterState,
+  schedule: NamedSchedule,
+  timeMs: number,
+  nowMs: number,
+): boolean {
+  if (timeMs === -Infinity || timeMs > nowMs || precedesStep(state, timeMs)) return false
   return periodAt(schedule, timeMs) >= periodAt(schedule, nowMs)
 }
 
@@ -113,7 +125,7 @@ function isGroupDue(
   nowMs: number,
 ): boolean {
   const last = scheduleProgress.get(state, schedule.name)?.group
-  if (!last || !isCurrent(schedule, last.taken_ms, nowMs)) return true
+  if (!last || !isCurrent(state, schedule, last.taken_ms, nowMs)) return true
   return volumes.some(one => !last.volumes.includes(one.id))
 }
 

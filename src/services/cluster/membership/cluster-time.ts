@@ -12,6 +12,7 @@ import {
   peerName,
   snapshotsOf,
 } from '../../../data/state.ts'
+import { timeSteps } from '../../../state/documents/time-steps.ts'
 import type { StepSchema, TimeSchema } from './schemas.ts'
 
 /** The cluster time. Times are in RFC 3339 format. */
@@ -65,6 +66,8 @@ export class ClusterTime {
         next: 'check them, then repeat the command: shoal cluster time',
       })
     }
+    const step = { steps: report.steps + 1, time_ms: toMs }
+    if (state.level >= 3) await timeSteps.update(this.#cluster, 'last', () => step)
     await this.#cluster.propose({ type: 'step_time', kind: mode, by_ms, expected: report.steps })
     return view
   }

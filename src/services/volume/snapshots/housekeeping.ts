@@ -12,6 +12,7 @@ import {
   snapshotsOf,
   type VolumeRecord,
 } from '../../../data/state.ts'
+import { precedesStep } from '../../../state/documents/time-steps.ts'
 import { isTransferExport } from '../../../state/exports/transfer-exports.ts'
 import { isLocked } from '../../../state/locks.ts'
 import { hasKeptSnapshots } from '../../../state/lookups.ts'
@@ -90,7 +91,9 @@ function dueSnapshots(
     const name = named.length === 0 ? usual : `${usual}-${state.clock.steps}`
     // After the time was set back, snapshots from before then have the names of the coming intervals.
     const isMisnamed = (one: SnapshotRecord) => state.clock.steps > 0 && one.created_ms < startMs
-    if (named.some(one => one.name === name || !isMisnamed(one))) return []
+    const isCurrent = (one: SnapshotRecord) =>
+      !isMisnamed(one) && !precedesStep(state, one.created_ms)
+    if (named.some(one => one.name === name || isCurrent(one))) return []
     const locksMs = [schedule, ...owedBy(state, volume, schedule)].map(one => one.lock_ms ?? 0)
     // A limit that was lowered later shortens the locks, but must not stop the schedule.
     const lockMs =
