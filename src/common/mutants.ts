@@ -21,6 +21,7 @@ export const mutants = {
   ShortensAtOnce: 'as in release 1.1, a shorter retention has no delay',
   RestoreKeepsOldData: 'a restore into an existing volume does not clear it',
   MirrorResumesLate: 'an interrupted point skips a block',
+  PointsExpireByAge: 'as in release 1.1, a pause lets the recovery points of a secondary expire',
   DivergedDataDeleted: 'a side that yields deletes the snapshots of its own writes',
   ServesUnconfirmed: 'a share keeps its address without an answer from the leader',
   DetachesWhileExposed: 'a peer detaches a share without cutting its clients off',

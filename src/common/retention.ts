@@ -1,5 +1,5 @@
-// The retention of snapshots and backups (decision 0134). It parses a text such as `24h,7d,4w` into tiers,
-// and selects the copies that those keep.
+// The retention of snapshots, backups and mirrors (decision 0134). It parses a text such as `24h,7d,4w` into
+// tiers, and selects the copies that those keep.
 import { calendarPeriodAt, monthMs, type Timing } from './calendar.ts'
 import { formatInterval, parseDuration } from './duration.ts'
 import { ShoalError } from './errors.ts'
@@ -125,6 +125,22 @@ export function keptSnapshots<T extends { created_ms: number }>(
     const keepsAll = index === 0 && tier.period_ms === retention.every_ms
     const periods = periodsKept(snapshots, one => one.created_ms, retention, tier)
     return periods.flatMap(period => (keepsAll ? period : period[0]!))
+  })
+}
+
+/**
+ * Returns the recovery points that a secondary keeps. The sender chooses their number, so no tier keeps all.
+ * A tier that is finer than the interval counts intervals, because most of its periods have no point.
+ */
+export function keptPoints<T extends { created_ms: number }>(
+  points: readonly T[],
+  retention: Timing & { keep: readonly Tier[] },
+): T[] {
+  return retention.keep.flatMap(tier => {
+    const period_ms = Math.max(tier.period_ms, retention.every_ms)
+    const count = Math.ceil(spanMsOf([tier]) / period_ms)
+    const periods = periodsKept(points, one => one.created_ms, retention, { period_ms, count })
+    return periods.map(period => period[0]!)
   })
 }
 

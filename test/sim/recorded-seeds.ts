@@ -34,6 +34,7 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   ShortensAtOnce: row(34, 'backups', 4, 'retention'),
   RestoreKeepsOldData: row(4, 'backups', 4, 'restore-differs'),
   MirrorResumesLate: row(22, 'mirrors,faults', 3, 'copy-differs'),
+  PointsExpireByAge: row(1, 'mirrors', 4, 'point-retention'),
   DivergedDataDeleted: row(2, 'mirrors', 3, 'diverged-lost'),
   ServesUnconfirmed: row(5, 'shares,faults', 3, 'hold-time'),
   DetachesWhileExposed: row(5, 'shares', 2, 'clients-get-errors'),

@@ -6,7 +6,7 @@ import { mirrorStates } from '../../services/mirrors/mirror-view.ts'
 import { MirrorRoleSchema, RemoteSchema } from '../../services/mirrors/schemas.ts'
 import { define } from '../route.ts'
 import { firstRows, firstRowsFields } from './first-rows.ts'
-import { Decrypt, Flag, Name, Nullable, OrNull, Secret, Strict } from './schemas.ts'
+import { Decrypt, Flag, keepOwedFields, Name, Nullable, OrNull, Secret, Strict } from './schemas.ts'
 
 const centuryMs = 36_525 * 86_400_000
 
@@ -256,9 +256,12 @@ export const mirrorRoutes = {
       endpoint: 'DELETE /v1/mirrors/:name',
       summary: 'Remove this side of a mirror; complete volumes are kept',
       params: ByName,
+      query: Strict(keepOwedFields),
     },
-    async ({ services, params }) => {
+    async ({ services, params, query }) => {
+      const mirror = await services.sites.mirrors.show(params.name)
       await services.sites.mirrors.delete(params.name)
+      if (!query.keep_owed) await services.sites.obligations.releaseMirror(mirror)
       return null
     },
   ),

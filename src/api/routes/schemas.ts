@@ -27,7 +27,7 @@ export function Flag(description?: string) {
 
 const Label = Type.String({ pattern: '^[a-z0-9][a-z0-9._-]{0,62}$' })
 
-/** The query of a route that removes a schedule of one volume. */
+/** The query of a route that removes a mirror, or a schedule of one volume. */
 export const keepOwedFields = {
   keep_owed: Type.Optional(
     Type.Boolean({

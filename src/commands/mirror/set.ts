@@ -10,9 +10,10 @@ export default class MirrorSet extends ShoalCommand {
   static override summary = 'Change the settings of this side of a mirror, or pause it'
   static override description =
     'A secondary uses --every to judge whether it is late, so change it on both sides. --keep ' +
-    'applies to the points that this side receives from now on: its shortest duration keeps ' +
+    'applies to the points that this side receives: its shortest duration keeps ' +
     'every point, and each longer one a point per unit, so 6h,14d keeps all of 6 hours and ' +
-    'one for each of 14 days.\n\n' +
+    'one for each of 14 days. A longer interval or a shorter retention is a warning, which ' +
+    'shoal schedule release ends.\n\n' +
     'With --auto-yield, a primary whose volumes are detached, and unwritten since the last point, ' +
     'becomes the secondary when the other side reports a forced promotion. Set it only if you ' +
     'trust the other cluster, which can then replace the contents of the volumes.'

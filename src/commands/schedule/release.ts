@@ -6,7 +6,7 @@ import { ShoalError } from '../../common/errors.ts'
 export default class ScheduleRelease extends ShoalCommand {
   static override summary = 'Accept that volumes have lost protection'
   static override description =
-    'A volume stays owed the snapshots and backups that a schedule has given it, and the status ' +
+    'A volume stays owed the copies that a schedule or a mirror has given it, and the status ' +
     'warns while no schedule takes them. A shorter retention applies only after 7 days. This ' +
     'command ends both at once. For copies with a lock, the 7 days remain.\n\n' +
     'The locks on the backups of a deleted volume are extended for the length of its retention, ' +

@@ -1,15 +1,18 @@
 // Determines how each volume is protected by schedules and mirrors, and whether that works, as a pure
 // function of the cluster state. `shoal schedule list --volumes`, the health findings and the metrics share it.
+
 import { formatDuration, formatInterval } from '../../common/duration.ts'
 import {
   type BackupJobRecord,
   type ClusterState,
+  type MirrorRecord,
   type SnapshotRecord,
   snapshotsOf,
   type VolumeRecord,
 } from '../../data/state.ts'
 import { pendingConversionOf } from '../../state/documents/pending-conversions.ts'
-import { hasMissedTwo, isMirrorLate, snapshotWith } from '../../state/sites.ts'
+import { precedesStep } from '../../state/documents/time-steps.ts'
+import { hasMissedTwo, isMirrorLate, mirrorLagMs, snapshotWith } from '../../state/sites.ts'
 import { copiesOf, obligationsAt, type Term } from './obligations.ts'
 import { ownSchedulesIn, type Schedule, snapshotsOfSchedule } from './own-schedules.ts'
 import {
@@ -151,22 +154,34 @@ function lostProtection(volume: VolumeRecord, term: Term): Protection[] {
   const every = formatInterval(term.every_ms)
   const name =
     schedule ?? (target === null ? `${volume.name}@${every}` : `${target}/${volume.name}`)
-  const why = `it is owed ${copiesOf(term)} every ${every}, which no schedule takes`
+  const why = `it is owed ${copiesOf(term)} every ${every}, which no ${term.side ? 'mirror' : 'schedule'} takes`
+  if (term.side) return [{ kind: 'mirror', name: `mirror ${name}`, state: 'lost', why }]
   return [protectionOf({ name, target }, { state: 'lost', why })]
 }
 
 function mirrorProtections(state: ClusterState, nowMs: number): Map<number, Protection> {
   const all = state.sites.mirrors.flatMap(mirror => {
-    const { name, status, settings } = mirror
-    let verdict: Verdict = { state: mirror.state.base ? 'ok' : 'pending', why: null }
-    if (status.error && !settings.is_paused)
-      verdict = { state: 'failing', why: status.error.message, isJobFailure: true }
-    else if (isMirrorLate(state, mirror, nowMs))
-      verdict = { state: 'overdue', why: 'it has missed two intervals' }
-    const protection: Protection = { kind: 'mirror', name: `mirror ${name}`, ...verdict }
+    const verdict = mirrorVerdict(state, mirror, nowMs)
+    const protection: Protection = { kind: 'mirror', name: `mirror ${mirror.name}`, ...verdict }
     return mirror.volumes.map(id => [id, protection] as const)
   })
   return new Map(all)
+}
+
+function mirrorVerdict(state: ClusterState, mirror: MirrorRecord, nowMs: number): Verdict {
+  const { name, status, settings } = mirror
+  if (status.error && !settings.is_paused)
+    return { state: 'failing', why: status.error.message, isJobFailure: true }
+  if (isMirrorLate(state, mirror, nowMs))
+    return { state: 'overdue', why: 'it has missed two intervals', isJobFailure: true }
+  const lagMs = mirrorLagMs(state, mirror, nowMs)
+  const ageMs = lagMs ?? nowMs - mirror.created_ms
+  const pause = settings.is_paused ? `, and is paused: shoal mirror set ${name} --no-pause` : ''
+  if (hasMissedTwo(ageMs, settings.every_ms))
+    return { state: 'overdue', why: `it has waited ${formatDuration(ageMs)} for a point${pause}` }
+  if (settings.is_paused && precedesStep(state, nowMs - ageMs))
+    return { state: 'overdue', why: `it has sent no point since the time was set${pause}` }
+  return { state: lagMs === null ? 'pending' : 'ok', why: null }
 }
 
 function stallOf(own: readonly SnapshotRecord[], nowMs: number): Verdict | null {

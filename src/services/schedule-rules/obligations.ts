@@ -1,7 +1,7 @@
 // What the cluster owes each volume (decision 0133). A schedule only says what happens now. The terms
 // that it has given a volume are stored, and outlive a change of labels, names or schedules. These are
 // pure functions; `Obligations` stores their results.
-import type { Timing } from '../../common/calendar.ts'
+import { type Timing, timingInUtc } from '../../common/calendar.ts'
 import { mutant } from '../../common/mutants.ts'
 import { defaultKeepMin, keepsLess, spanMsOf, type Tier } from '../../common/retention.ts'
 import { Collection } from '../../data/documents.ts'
@@ -9,6 +9,7 @@ import {
   type BackupTargetRecord,
   type ClusterState,
   isActive,
+  type MirrorRecord,
   type VolumeRecord,
 } from '../../data/state.ts'
 import { lineageOf } from '../../state/documents/backup-records.ts'
@@ -32,10 +33,12 @@ export interface Term extends Timing {
    * - `deleted`: its volume is gone, and its backups stay locked until `until_ms`.
    */
   state: 'current' | 'lost' | 'shortened' | 'deleted'
-  /** The name of its schedule, or null for one of the volume's own. */
+  /** The name of its schedule or mirror, or null for one of the volume's own. */
   schedule: string | null
-  /** Null for snapshots. */
+  /** Null for snapshots. For a mirror it is `cluster NAME`, which no backup target can be called. */
   target: string | null
+  /** The side of a mirror. A `sender` owes the interval, and a `receiver` the retention (decision 0144). */
+  side?: 'sender' | 'receiver'
   keep: Tier[]
   keep_min: number | null
   /** The lock of each snapshot, or that of the target. */
@@ -80,6 +83,12 @@ export function obligationsAt(state: ClusterState, nowMs: number): Map<number, O
     if (!volume || !protectable.has(volume))
       all.set(id, { ...one, terms: restingTerms(one.terms, volume !== undefined, time) })
   }
+  for (const mirror of state.sites.mirrors.filter(one => one.state.role === 'secondary')) {
+    for (const id of mirror.volumes) {
+      const terms = receiverTerms(all.get(id)?.terms ?? [], mirror, time)
+      all.set(id, obligationOf(state, volumes.get(id)!, all.get(id), terms))
+    }
+  }
   for (const volume of protectable) {
     const [old, lineage] = [all.get(volume.id), lineageOf(state, volume.id)]
     const earlier = [...(old?.terms ?? [])]
@@ -91,11 +100,22 @@ export function obligationsAt(state: ClusterState, nowMs: number): Map<number, O
       earlier.push(...other.terms.filter(one => !one.is_released))
       all.set(id, { ...other, heirs: [...(other.heirs ?? []), volume.id].slice(-namesMax) })
     }
-    const terms = nextTerms(earlier, termsOf(volume, old?.terms ?? []), time)
-    const names = [...formerNamesOf(state, volume.id, volume.name), volume.name]
-    all.set(volume.id, { ...old, names, lineage, steps: state.clock.steps, terms })
+    // A promoted side owes the interval at which it has received.
+    const owed = earlier.map((one): Term => (one.side ? { ...one, side: 'sender', keep: [] } : one))
+    const terms = nextTerms(owed, termsOf(volume, old?.terms ?? []), time)
+    all.set(volume.id, obligationOf(state, volume, old, terms))
   }
   return new Map([...all].filter(([, one]) => one.terms.length > 0))
+}
+
+function obligationOf(
+  state: ClusterState,
+  { id, name }: VolumeRecord,
+  old: Obligation | undefined,
+  terms: Term[],
+): Obligation {
+  const names = [...formerNamesOf(state, id, name), name]
+  return { ...old, names, lineage: lineageOf(state, id), steps: state.clock.steps, terms }
 }
 
 /** Returns the names other than `name` under which the volume with this ID may have backups. */
@@ -119,6 +139,14 @@ export function snapshotTerms(
 ): Term[] {
   const all = volumes.flatMap(({ id }) => obligations.get(state, String(id))?.terms ?? [])
   return all.filter(one => one.target === null && isSameSchedule(one, schedule))
+}
+
+/** Returns the terms that keep the points of a secondary: its present one, and the stored ones. */
+export function pointTerms(state: ClusterState, mirror: MirrorRecord): Term[] {
+  if (state.level < 3 || mirror.state.role !== 'secondary') return []
+  const stored = mirror.volumes.flatMap(id => obligations.get(state, String(id))?.terms ?? [])
+  const all = [mirrorTerm(mirror), ...stored.filter(one => one.side === 'receiver')]
+  return [...new Map(all.map(one => [JSON.stringify(one), one])).values()]
 }
 
 /** Returns for how long a target locks its backups: as it says, or longer while that is owed. */
@@ -147,7 +175,8 @@ export function volumeNameOf(state: ClusterState, id: number, { names }: Obligat
 }
 
 /** Describes the copies of a term, as in `backups to offsite`. */
-export function copiesOf({ target }: Term): string {
+export function copiesOf({ target, side }: Term): string {
+  if (side) return `recovery points ${side === 'sender' ? 'to' : 'from'} ${target}`
   return target === null ? 'snapshots' : `backups to ${target}`
 }
 
@@ -162,7 +191,7 @@ function afterSteps({ clock: { steps } }: ClusterState, obligation: Obligation):
   return { ...obligation, steps, terms }
 }
 
-/** Returns a function that lists the terms which the schedules give a volume, whose terms were `old`. */
+/** Returns a function that lists the terms which its schedules and its mirror give a volume, whose terms were `old`. */
 function currentTermsIn(state: ClusterState, nowMs: number) {
   const schedulesOf = allSchedulesIn(state)
   const backedUp = new Set(state.sites.backups.filter(job => job.base).map(backupJobId))
@@ -170,7 +199,8 @@ function currentTermsIn(state: ClusterState, nowMs: number) {
     schedule.target === null
       ? snapshotsOfSchedule(schedule, volume).some(one => one.state === 'sealed')
       : backedUp.has(backupJobId({ volume: volume.id, target: schedule.target }))
-  return (volume: VolumeRecord, old: readonly Term[]): Term[] =>
+  const mirrors = new Map(state.sites.mirrors.flatMap(one => one.volumes.map(id => [id, one])))
+  const scheduled = (volume: VolumeRecord, old: readonly Term[]): Term[] =>
     schedulesOf(volume).map(one => {
       const { target, every_ms, at, time_zone, keep, keep_min } = one
       const record = state.sites.targets.find(({ name }) => name === target)
@@ -183,6 +213,29 @@ function currentTermsIn(state: ClusterState, nowMs: number) {
       const waiting = old.find(other => other.target === target && other.pending_ms !== undefined)
       return { ...term, pending_ms: waiting?.pending_ms ?? nowMs }
     })
+  return (volume: VolumeRecord, old: readonly Term[]): Term[] => {
+    const mirror = mirrors.get(volume.id)
+    return [...scheduled(volume, old), ...(mirror ? [mirrorTerm(mirror)] : [])]
+  }
+}
+
+function mirrorTerm({ name, partner_name, settings, state }: MirrorRecord): Term {
+  const side = state.role === 'secondary' ? 'receiver' : 'sender'
+  const tiers = settings.keep.map(([period_ms, count]) => ({ period_ms, count }))
+  return {
+    ...{ state: 'current', schedule: name, target: `cluster ${partner_name}`, side },
+    ...timingInUtc(settings.every_ms),
+    ...{ keep: side === 'receiver' ? tiers : [], keep_min: null, lock_ms: null },
+  }
+}
+
+/** The other terms rest until a promotion. */
+function receiverTerms(earlier: readonly Term[], mirror: MirrorRecord, time: Time): Term[] {
+  const own = earlier.filter(one => one.side === 'receiver')
+  return [
+    ...earlier.filter(one => !own.includes(one)),
+    ...nextTerms(own, [mirrorTerm(mirror)], time),
+  ]
 }
 
 /** Returns the current terms, and those of `earlier` that ask for more. */
@@ -194,7 +247,8 @@ function nextTerms(earlier: readonly Term[], current: readonly Term[], time: Tim
     const key = JSON.stringify(term)
     if (mutant(isTaken ? 'ShortensAtOnce' : 'LostTermsForgotten')) continue
     if (held.has(key) || (isTaken && isKept(term, others))) continue
-    if (!isTaken && !term.is_released) held.set(key, { state: 'lost', ...term })
+    const isLost = !isTaken && !term.is_released && term.side !== 'receiver'
+    if (isLost) held.set(key, { state: 'lost', ...term })
     else {
       const endMs = (state === 'shortened' && until_ms) || time.nowMs + shorteningDelayMs
       const next: Term = { state: 'shortened', ...term, until_ms: endMs }

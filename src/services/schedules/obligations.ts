@@ -117,6 +117,15 @@ export class Obligations {
       await this.release({ volumes: [volume], isSelected })
   }
 
+  /** Gives up what a deleted mirror provided for these volumes. */
+  async releaseMirror({ name, volumes }: { name: string; volumes: string[] }): Promise<void> {
+    const isSelected = (term: Term) => term.side === 'sender' && term.schedule === name
+    const state = await this.#cluster.state()
+    // The incomplete copies of a secondary are deleted with it.
+    const left = volumes.filter(one => volumeNamed(state, one))
+    if (left.length > 0) await this.release({ volumes: left, isSelected })
+  }
+
   /** After a correction that `state` lacks, the present time would not fit its deadlines. */
   async #timeOf(state: ClusterState): Promise<number> {
     const { time_ms, steps } = await this.#cluster.time()

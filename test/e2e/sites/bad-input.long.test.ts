@@ -153,6 +153,7 @@ test('a paused destination refuses points, and its own retention deletes them', 
   )
   await b.run('mirror resume m')
   await b.run('mirror set m --every 1s --keep 1s')
+  await b.run('schedule release db --confirm db')
   await a.sync('m')
   const [older, newer] = [await a.sync('m'), await a.sync('m')]
   await until('the expiry', async () => !(await b.snapshotsOf('db')).includes(older))

@@ -53,6 +53,7 @@ async function createMirror(run: Run, name: string, from: NetPeer, to: NetPeer[]
     async () => (await api.call('mirror.show', { params })).last_point,
   )
   await api.call('mirror.set', { params, body: { keep } })
+  await api.call('named_schedule.release', { body: { volumes: [name], dry_run: false } })
 }
 
 /** A chore that sends a point of a volume in use to the second cluster. */

@@ -30,6 +30,11 @@ export class Mirrors implements Workload {
     for (const name of volumes) await stage.createVolume(first, name)
     const body = { ...params, volumes, remote: 'b', every_ms: stage.plan.periodMs }
     await stage.require(first, 'mirror.create', { body })
+    const keep = [{ period_ms: body.every_ms, count: 3 }]
+    await stage.world.settle()
+    await stage.require(this.#otherThan(first), 'mirror.set', { params, body: { keep } })
+    await stage.require(this.#otherThan(first), 'named_schedule.release', { body: { volumes } })
+    this.#checker.keepCounts.set(this.#otherThan(first), 3)
   }
 
   beginRound(): void {
@@ -38,7 +43,7 @@ export class Mirrors implements Workload {
 
   actions() {
     const stage = this.#stage
-    const { dice, plan } = stage
+    const { dice } = stage
     const any = dice.pick(this.#sides)
     const primary = [any, ...this.#sides].find(one => roleOf(one) === 'primary') ?? any
     const other = this.#otherThan(primary)
@@ -49,7 +54,6 @@ export class Mirrors implements Workload {
       await stage.world.outside.sleep(dice.pick([100, 1_500, 5_000]))
       await promote(other, false)
     }
-    const keep = [{ period_ms: plan.periodMs, count: dice.between(1, 2) }]
     return [
       switchOver,
       switchOver,
@@ -60,8 +64,9 @@ export class Mirrors implements Workload {
       () => stage.call(primary, 'mirror.sync', { params }),
       () => stage.call(primary, 'mirror.new_point', { params }),
       () => stage.call(any, dice.pick(['mirror.pause', 'mirror.resume'] as const), { params }),
-      () => stage.call(any, 'mirror.set', { params, body: { keep, auto_yield: dice.chance(0.7) } }),
+      () => this.#setRetention(any),
       () => this.#rollBack(primary),
+      ...(stage.has('careless') ? [() => this.#slowDown(primary)] : []),
     ]
   }
 
@@ -82,6 +87,8 @@ export class Mirrors implements Workload {
     }
     return [
       [/shoal mirror promote m --force/, promote],
+      [/mirror it as often as before/, side => this.#setInterval(side, 1)],
+      [/to apply it now: shoal schedule release (\w+)/, (side, name) => this.#release(side, name)],
       [/shoal remote add/, side => this.#addRemote(side)],
       [/shoal mirror demote \S+ --force/, resync],
       [/(there: )?shoal mirror set \S+ --no-pause/, resume],
@@ -107,6 +114,33 @@ export class Mirrors implements Workload {
       await stage.call(side, 'remote.add', {
         body: { name: other.name, urls, token, replace: true },
       })
+  }
+
+  async #setRetention(side: Cluster): Promise<void> {
+    const { dice, plan } = this.#stage
+    const { keepCounts } = this.#checker
+    const count = dice.between(1, 3)
+    const body = { keep: [{ period_ms: plan.periodMs, count }], auto_yield: dice.chance(0.7) }
+    keepCounts.set(side, Math.min(count, keepCounts.get(side) ?? 0))
+    await this.#stage.call(side, 'mirror.set', { params, body })
+  }
+
+  #setInterval(side: Cluster, periods: number) {
+    const body = { every_ms: periods * this.#stage.plan.periodMs }
+    return this.#stage.call(side, 'mirror.set', { params, body })
+  }
+
+  /** Sets a longer interval, and does not accept the loss. */
+  async #slowDown(side: Cluster): Promise<void> {
+    if (roleOf(side) !== 'primary') return
+    this.#checker.keepCounts.delete(side)
+    await this.#setInterval(side, 30)
+  }
+
+  /** Accepts a shorter retention, but no longer interval. */
+  async #release(side: Cluster, volume: string): Promise<void> {
+    if ((await this.#setInterval(side, 1)).outcome === 'done')
+      await this.#stage.call(side, 'named_schedule.release', { body: { volumes: [volume] } })
   }
 
   async #rollBack(side: Cluster): Promise<void> {

@@ -8,6 +8,8 @@ import { type ClusterView, deadlineMs, type Ledger } from './ledger.ts'
 
 /** The checker of the one mirror between two clusters. */
 export class MirrorChecker {
+  /** The least number of intervals for which the operator has asked each side to keep a point. */
+  readonly keepCounts = new Map<ClusterView, number>()
   readonly #referee: Referee
   readonly #ledger: Ledger
   readonly #sides: readonly ClusterView[]
@@ -41,6 +43,7 @@ export class MirrorChecker {
     if (was.role === 'yielding' && now.role === 'secondary') this.#checkSaved(side)
     if (command.type === 'delete_snapshots' && countDiverged(before) > countDiverged(after))
       this.#checkSaved(side)
+    if (was.role === 'secondary') this.#checkRetention(side, before)
     if (now.role === 'primary' && theirs.role === 'primary' && !this.#isForced)
       this.#referee.fail('two-primaries', 'both sides are primaries, and none was forced')
     if (step?.step === 'abandon') this.#hasCommonPoint = false
@@ -64,6 +67,21 @@ export class MirrorChecker {
       this.#referee.fail(
         'mirror-owed',
         `${other.name} is ${formatDuration(ageMs)} behind ${side.name}`,
+      )
+  }
+
+  /** However old they are, a secondary keeps the points of as many intervals as its retention says. */
+  #checkRetention(side: ClusterView, before: ClusterState): void {
+    const received = (state: ClusterState) =>
+      pointsOf(state).filter(one => one.name.startsWith('mirror-'))
+    const [earlier, left] = [received(before), received(side.state)]
+    if (left.length >= earlier.length) return
+    const periodsOf = (points: typeof left) =>
+      new Set(points.map(one => Math.floor(one.created_ms / this.#everyMs))).size
+    if (periodsOf(left) < Math.min(periodsOf(earlier), this.keepCounts.get(side) ?? 0))
+      this.#referee.fail(
+        'point-retention',
+        `${side.name} has points of only ${periodsOf(left)} intervals`,
       )
   }
 

@@ -243,4 +243,72 @@ test('one list has named and own schedules, and a listed volume is followed thro
   await failure(schedule('7d', { only: ['other'] }), 'unsupported')
 })
 
+async function createMirror(role: 'primary' | 'secondary', keep = '7d'): Promise<void> {
+  const copy = { name: 'copy', size_bytes: 2 ** 20, block_size: 512, policy: 1 }
+  const tiers = parseRetention(keep, dayMs).map((one): [number, number] => [
+    one.period_ms,
+    one.count,
+  ])
+  const [key, partner] = ['1'.repeat(32), '2'.repeat(32)]
+  fixture.data.apply({
+    ...{ type: 'create_mirror', name: 'm', key, partner, partner_name: 'far' },
+    volumes:
+      role === 'primary' ? { role, volumes: [state().volumes[0]!.id] } : { role, volumes: [copy] },
+    settings: { every_ms: dayMs, limit: null, keep: tiers, is_paused: false },
+  })
+  await pass(0)
+}
+
+const params = { name: 'm' }
+const mirrorLosses = {
+  'a file without it': () =>
+    fixture.api.call('mirror.delete', { params, query: { keep_owed: true } }),
+  'a longer interval': () =>
+    fixture.api.call('mirror.set', { params, body: { every_ms: 2 * dayMs } }),
+  'a swap of names': () => rename('db', 'db-bad').then(() => create('db')),
+}
+for (const [name, lose] of Object.entries(mirrorLosses)) {
+  test(`a mirror stays owed after ${name}`, async () => {
+    await createMirror('primary')
+    assert.equal(codes(), [])
+    await lose()
+    await pass(400)
+    assert.equal(codes(), ['protection_lost'])
+    assert.is((await release('db'))[0]!.copies, 'recovery points to cluster far every 1d')
+    assert.equal(codes(), [])
+  })
+}
+
+test("a mirror without a first point is late, and an admin's deletion is a confirmation", async () => {
+  await createMirror('primary')
+  await pass(3)
+  assert.is(scheduleFindings(state(), state().time_ms)[0]!.code, 'mirror_late')
+  await fixture.api.call('mirror.delete', { params })
+  assert.equal(scheduleFindings(state(), state().time_ms), [])
+})
+
+test('a secondary keeps the points of the calendar, and a shorter retention waits', async () => {
+  await createMirror('secondary', '2d,2w,2mo')
+  const points = Array.from({ length: 200 }, (_, id) => ({
+    ...{ id, name: `mirror-${id}`, identity: `${id}`.padStart(32, '0'), state: 'sealed' },
+    ...{ created_ms: startMs - ((200 - id) * dayMs) / 2, expires_ms: 1, locked_until_ms: null },
+  }))
+  const kept = () => {
+    const now = structuredClone(state())
+    now.volumes[1]!.tree.snapshots = points as never
+    const { snapshots } = planHousekeeping(now, now.time_ms).expire[0]!
+    const left = points.filter(one => !snapshots.includes(one.id))
+    return left.map(one => new Date(one.created_ms).toISOString().slice(5, 10))
+  }
+  // The 19th and the 26th of December 2089 are Mondays.
+  const calendar = ['11-01', '12-01', '12-19', '12-26', '12-30', '12-31']
+  assert.equal(kept(), calendar)
+  await fixture.api.call('mirror.set', { params, body: { keep: parseRetention('1d', dayMs) } })
+  await record()
+  await pass(6)
+  assert.equal([codes(), kept()], [['protection_shortened'], calendar])
+  await pass(1)
+  assert.equal([codes(), kept()], [[], ['12-31']])
+})
+
 test.run()

@@ -96,7 +96,7 @@ export const mirrors = defineKind({
   }),
   remove: ({ name }, { api }) => ({
     risk: `end mirror ${name}, and delete any incomplete copies on this side`,
-    run: () => api.call('mirror.delete', { params: { name } }),
+    run: () => api.call('mirror.delete', { params: { name }, query: { keep_owed: true } }),
   }),
 })
 

@@ -31,7 +31,11 @@ export function scheduleFindings(state: ClusterState, nowMs: number): Finding[] 
   const inState = (wanted: string) => all.filter(one => one.state === wanted)
   const late = (kind: string) => inState('overdue').filter(one => one.kind === kind)
   const lost = inState('lost')
-  const release = `give it its label or its schedule back; or, to accept the loss: shoal schedule release ${lost[0]?.volume}`
+  const repair =
+    lost[0]?.kind === 'mirror'
+      ? 'mirror it as often as before'
+      : 'give it its label or its schedule back'
+  const release = `${repair}; or, to accept the loss: shoal schedule release ${lost[0]?.volume}`
   return [
     ...finding({ code: 'protection_lost' }, lost, release),
     ...shorteningFindings(state, owed),
@@ -39,6 +43,7 @@ export function scheduleFindings(state: ClusterState, nowMs: number): Finding[] 
     ...finding({ code: 'schedule_failed' }, inState('failing')),
     ...finding({ code: 'snapshot_late' }, late('snapshot')),
     ...finding({ code: 'backup_late' }, late('backup')),
+    ...finding({ code: 'mirror_late' }, late('mirror')),
   ]
 }
 

@@ -3,7 +3,8 @@
 // cluster rejects a name that is taken, and the deletion of a locked or attached snapshot.
 
 import { timingInUtc } from '../../../common/calendar.ts'
-import { keptSnapshots } from '../../../common/retention.ts'
+import { mutant } from '../../../common/mutants.ts'
+import { keptPoints, keptSnapshots } from '../../../common/retention.ts'
 import {
   type ClusterState,
   isActive,
@@ -16,9 +17,9 @@ import { precedesStep } from '../../../state/documents/time-steps.ts'
 import { isTransferExport } from '../../../state/exports/transfer-exports.ts'
 import { isLocked } from '../../../state/locks.ts'
 import { hasKeptSnapshots } from '../../../state/lookups.ts'
-import { heldSnapshots, reservedVolumes } from '../../../state/sites.ts'
+import { heldSnapshots, memberIdentity, reservedVolumes, volumeById } from '../../../state/sites.ts'
 import { longestLockMs } from '../../cluster/projects/records.ts'
-import { snapshotTerms, type Term } from '../../schedule-rules/obligations.ts'
+import { pointTerms, snapshotTerms, type Term } from '../../schedule-rules/obligations.ts'
 import { isOfOwnSchedule, scheduledPrefix } from '../../schedule-rules/own-schedules.ts'
 
 /** A group of this age is overdue. No request waits for one that long. */
@@ -52,6 +53,7 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
   const receiving = reservedVolumes(state)
   for (const { volume } of state.exports.filter(isTransferExport)) receiving.add(volume)
   const held = heldSnapshots(state)
+  for (const key of retainedPoints(state)) held.add(key)
   for (const volume of state.volumes.filter(one => isActive(one) || hasKeptSnapshots(one))) {
     const pending = volume.tree.snapshots.find(one => one.state === 'pending')
     // A volume that is receiving a stream holds only a part of it.
@@ -71,6 +73,20 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
     plan.nextMs = Math.min(plan.nextMs, ...deadlines(volume, nowMs).filter(ms => ms > nowMs))
   }
   return plan
+}
+
+/** Returns `VOLUME_ID/IDENTITY` for each snapshot that the retention of a secondary keeps beyond its expiry. */
+function retainedPoints(state: ClusterState): string[] {
+  if (mutant('PointsExpireByAge')) return []
+  return state.sites.mirrors.flatMap(mirror => {
+    const points = snapshotsOf(volumeById(state, mirror.volumes[0]!)).filter(
+      one => one.expires_ms !== null && one.name.startsWith('mirror-'),
+    )
+    const kept = new Set(pointTerms(state, mirror).flatMap(term => keptPoints(points, term)))
+    return [...kept].flatMap(({ identity }) =>
+      mirror.volumes.map((id, index) => `${id}/${memberIdentity(identity, index)}`),
+    )
+  })
 }
 
 /**
