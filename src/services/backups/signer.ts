@@ -1,6 +1,6 @@
 // Authenticates the manifests, the notes and the marker of a target (decision 0118). Its secret is derived
 // from the target's key, so a new cluster needs nothing else to check them.
-import { createHmac, hkdfSync, timingSafeEqual } from 'node:crypto'
+import { createHmac, createSecretKey, hkdfSync, type KeyObject, timingSafeEqual } from 'node:crypto'
 
 /** The last field of a signed JSON text. The code covers all bytes before it. */
 const macField = /,\n {2}"mac": "([0-9a-f]{64})"\n\}\n$/
@@ -10,13 +10,15 @@ const macFieldBytes = 80
 export class Signer {
   /** Without a key, any writer can compute the codes. */
   readonly hasKey: boolean
-  readonly #secret: Buffer
+  readonly #secret: KeyObject
 
   /** `key` is the age identity of an encrypted target. Its public part does not reveal the secret. */
   constructor(key: Buffer | null) {
     this.hasKey = key !== null
     const material = key ?? Buffer.alloc(32)
-    this.#secret = Buffer.from(hkdfSync('sha256', material, '', 'shoal-backup-mac-1', 32))
+    this.#secret = createSecretKey(
+      Buffer.from(hkdfSync('sha256', material, '', 'shoal-backup-mac-1', 32)),
+    )
   }
 
   /** Returns `value` as JSON, with a last field `mac` if the target has a key. */

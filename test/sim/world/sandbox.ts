@@ -1,9 +1,10 @@
 // Redirects what the product takes from Node.js and from the addon to the simulation: timers, clocks,
 // random numbers, the key file, file servers, and the classes that move volume data. Each replacement
 // applies only to code that runs in a simulated process, so the test runner keeps the originals.
-import { createHash } from 'node:crypto'
+import crypto, { createHash } from 'node:crypto'
 import { promises as files } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
+import os from 'node:os'
 import { AwsV4Signer } from 'aws4fetch'
 import { systemRandom } from '../../../src/common/random.ts'
 import { publicKeyOfSeed } from '../../../src/gossip/membership/keys.ts'
@@ -52,6 +53,9 @@ export function installSandbox(): void {
   replace(systemRandom, 'fraction', process => process.random.fraction())
   replace(files, 'open', async (_, path: string) => openKeyFile(path))
   replace(files, 'readFile', async (_, path: string) => readKernelFile(path))
+  replace(os, 'networkInterfaces', () => ({}))
+  remember(crypto, 'hkdfSync', (...args) => args.map(textOf).join())
+  remember(crypto, 'createPrivateKey', input => textOf((input as { key: Buffer }).key))
   syncBuiltinESMExports()
   // A signature is computed on another thread, and the simulated bucket checks none.
   replace(AwsV4Signer.prototype, 'sign', async function (this: AwsV4Signer) {
@@ -77,6 +81,25 @@ function replace<T extends object>(owner: T, name: keyof T, simulated: Replaceme
     return new.target ? Reflect.construct(real, args) : real.apply(this, args)
   }
   owner[name] = either as T[keyof T]
+}
+
+/** Caches the results of a pure function that each job calls with the same few keys. */
+function remember<T extends object>(
+  owner: T,
+  name: keyof T,
+  keyOf: (...args: unknown[]) => string,
+) {
+  const real = owner[name] as (...args: unknown[]) => unknown
+  const results = new Map<string, unknown>()
+  replace(owner, name, (_, ...args) => {
+    const key = keyOf(...args)
+    if (!results.has(key)) results.set(key, real(...args))
+    return results.get(key)
+  })
+}
+
+function textOf(value: unknown): string {
+  return value instanceof Uint8Array ? Buffer.from(value).toString('hex') : String(value)
 }
 
 function timeoutSignal(process: Process, ms: number): AbortSignal {

@@ -1,10 +1,12 @@
 // Applies commands with the real state machine in the addon, which takes and returns the state as JSON.
 // That form lacks the counters of the IDs, so this module keeps them: a real cluster never reuses an ID.
+import { deepStrictEqual } from 'node:assert'
 import type { Command, Outcome } from '../../../src/data/command.ts'
 import type { DryRunResult } from '../../../src/data/protocol.ts'
 import type { ClusterState, VolumeRecord } from '../../../src/data/state.ts'
 import { native } from '../../../src/native.ts'
 import { makeVolume } from '../../helpers/fixtures/cluster-fixture.ts'
+import { excerptFor } from './excerpt.ts'
 
 type Counters = Record<'volume' | 'lineage' | 'layer' | 'snapshot' | 'export', number>
 
@@ -13,6 +15,14 @@ const counters = ['volume', 'lineage', 'layer', 'snapshot', 'export'] as const
 const countersUsedBy: Partial<Record<Command['type'], readonly (keyof Counters)[]>> = {
   begin_snapshots: ['layer', 'snapshot'],
   change_backup: [],
+  change_verification: [],
+  confirm_time: [],
+  mark_backup: [],
+  purge_done: [],
+  rename_volume: [],
+  suspend_expiry: [],
+  update_peer: [],
+  open_snapshot: ['volume', 'lineage'],
   change_mirror: ['layer', 'snapshot', 'export'],
   create_export: ['export'],
   delete_export: [],
@@ -22,6 +32,8 @@ const countersUsedBy: Partial<Record<Command['type'], readonly (keyof Counters)[
   report_service: [],
   write_documents: [],
 }
+/** A sample of the commands, and each rejected one, must have the same result on the whole state. */
+const comparedOneIn = 53
 /** No real volume has this ID. */
 const spareId = 0
 
@@ -33,7 +45,19 @@ export class StateMachine {
   apply(state: ClusterState, command: Command, nowMs: number): [ClusterState, Outcome] {
     const [used, present] = [this.#used, countersOf(state)]
     for (const key of counters) used[key] = Math.max(used[key], present[key])
-    const lost = (countersUsedBy[command.type] ?? counters).filter(key => used[key] > present[key])
+    // The first command fills in the fields that the fixture omits.
+    const excerpt = state.authority && excerptFor(state, command)
+    if (!excerpt) return this.#run(state, command, nowMs)
+    const [part, outcome] = this.#run(excerpt.part, command, nowMs)
+    const result: [ClusterState, Outcome] = [excerpt.merge(part), outcome]
+    if ('rejected' in outcome || nowMs % comparedOneIn === 0)
+      deepStrictEqual(result, this.#run(state, command, nowMs))
+    return result
+  }
+
+  #run(state: ClusterState, command: Command, nowMs: number): [ClusterState, Outcome] {
+    const [used, present] = [this.#used, countersOf(state)]
+    const lost = countersFor(command).filter(key => used[key] > present[key])
     // The state machine reads only the ID of the last event, and its time grows with its input.
     const events = state.events.slice(-1).map(one => ({ ...one, message: '', subject: '' }))
     const input = { ...state, time_ms: Math.max(state.time_ms, nowMs), events }
@@ -90,6 +114,11 @@ export class StateMachine {
     input.volumes = [...input.volumes, volume]
     return id
   }
+}
+
+function countersFor(command: Command): readonly (keyof Counters)[] {
+  if (command.type === 'batch') return command.commands.flatMap(countersFor)
+  return countersUsedBy[command.type] ?? counters
 }
 
 function countersOf({ volumes, readers, exports, services, iscsi }: ClusterState): Counters {
