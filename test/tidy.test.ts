@@ -1,4 +1,5 @@
 // Checks the conventions of the repository that no compiler or linter checks.
+
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 import { suite } from 'uvu'
@@ -18,6 +19,7 @@ import { routes } from '../src/api/contract.ts'
 import { loadCommands } from '../src/cli/main.ts'
 import { healthCodes } from '../src/common/health-codes.ts'
 import { mutants } from '../src/common/mutants.ts'
+import { allCommands, ofDataSimulator, rare, unsimulated } from './sim/commands.ts'
 import { circles } from './tidy/circles.ts'
 import { forbidden, importsOf } from './tidy/imports.ts'
 import { countRustFields, countRustMethods, countTypescriptMethods } from './tidy/methods.ts'
@@ -279,6 +281,17 @@ tidy(
     assert.equal([...new Set(names)].sort(), Object.keys(mutants).sort())
   },
 )
+
+tidy("the listed commands exist, and those of the data plane's simulator are in its code", () => {
+  const all = allCommands()
+  const listed = [...rare, ...ofDataSimulator, ...Object.values(unsimulated).flat()]
+  none(listed.filter((type, at) => !all.has(type) || listed.indexOf(type) < at))
+  const code = rust
+    .filter(({ path }) => /crates\/(sim|local|meta)\/src/.test(path) && !path.includes('tests'))
+    .map(file => file.lines.join('\n').split('mod tests {')[0])
+    .join()
+  none(ofDataSimulator.filter(type => !code.includes(`Command::${all.get(type)} {`)))
+})
 
 tidy('type names avoid the terms that the glossary excludes', () => {
   const declared = /^(?:export )?(?:abstract )?(?:class|interface|type|enum) (\w+)/

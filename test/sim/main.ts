@@ -1,6 +1,8 @@
 // The command `scripts/control-sim`. It runs a range of seeds, or replays one with its trace.
+
 import { parseArgs } from 'node:util'
 import { type Mutant, mutants } from '../../src/common/mutants.ts'
+import { missingCommands } from './commands.ts'
 import { rounds } from './plan.ts'
 import { type Result, runSeed } from './run.ts'
 
@@ -10,7 +12,7 @@ const usage = `usage: scripts/control-sim --seed N | --seeds FIRST..LAST [OPTION
   --mutant NAME   activate a mutant of src/common/mutants.ts
   --for SECONDS   start no further seed after this time
   --keep-going    continue after a failure
-  --commands      list the commands that were accepted`
+  --commands      list the commands that were accepted, and fail if one is missing`
 
 const text = { type: 'string' } as const
 const flag = { type: 'boolean' } as const
@@ -56,6 +58,10 @@ function report(): void {
   )
   const counts = [...commands].map(([type, all]) => [type, all.reduce((n, one) => n + one[1], 0)])
   if (values.commands) for (const one of counts.sort()) console.log(one.join(' '))
+  for (const type of values.commands ? missingCommands(commands.keys()) : []) {
+    console.log(`FAILED: no seed has proposed ${type}`)
+    process.exitCode = 1
+  }
   const failed = sum(one => (one.violation ? 1 : 0))
   const figures = [
     `${failed} of ${results.length} failed`,

@@ -6,7 +6,7 @@ import { Dice } from '../helpers/dice.ts'
 /** What the operator does. */
 export const workloads = ['backups', 'snapshots', 'mirrors', 'shares', 'services'] as const
 /** What else happens. See docs/internals/control-simulator.md. */
-export const features = ['faults', 'clocks', 'hostile', 'careless', 'tenant'] as const
+export const features = ['faults', 'clocks', 'hostile', 'careless', 'tenant', 'chores'] as const
 
 export type WorkloadName = (typeof workloads)[number]
 export type Feature = (typeof features)[number]
@@ -43,6 +43,7 @@ const shares: Record<Feature, number> = {
   hostile: 0.3,
   careless: 0.3,
   tenant: 0.15,
+  chores: 0.15,
 }
 
 /** @throws Error for an unknown name in `options.with`. */
@@ -58,11 +59,14 @@ export function planOf(seed: number, options: Options): Plan {
   }
   const workload = dice.pick(named.length > 0 ? named : [...workloads, 'backups' as const])
   const periodMs = dice.pick([1, 24, 24, 7 * 24]) * hourMs
+  // Newer features are drawn last, so that the recorded seeds keep their start.
+  const first = features.slice(0, 5).filter(has)
+  const startMs = Date.UTC(2030, 0, 1) + dice.below(365 * 24 * hourMs)
   return {
     workload,
-    features: new Set(features.filter(has)),
+    features: new Set([...first, ...features.slice(5).filter(has)]),
     rounds: options.rounds,
     periodMs: ['shares', 'services'].includes(workload) ? 0 : periodMs,
-    startMs: Date.UTC(2030, 0, 1) + dice.below(365 * 24 * hourMs),
+    startMs,
   }
 }

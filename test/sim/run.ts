@@ -1,12 +1,14 @@
 // Runs one seed. In each round, faults begin and end, applications write, time passes and the actors send
 // requests. Once the work has settled, a status of OK must mean that every promise holds. At the end the
 // faults are repaired, and the operator follows the findings until there is none.
+
 import { brokenInvariants } from '../../src/common/invariant.ts'
 import { activateMutant } from '../../src/common/mutants.ts'
 import type { Command } from '../../src/data/command.ts'
 import { Dice } from '../helpers/dice.ts'
 import { followAdvice } from './actors/advice.ts'
 import { Backups } from './actors/backups.ts'
+import { Chores } from './actors/chores.ts'
 import { Faults } from './actors/faults.ts'
 import { Mirrors } from './actors/mirrors.ts'
 import { Services } from './actors/services.ts'
@@ -56,6 +58,9 @@ export async function runSeed(
   const crash = (thrown: unknown) => world.fail('crash', (thrown as Error).stack ?? `${thrown}`)
   const run = new Run(new Stage(world, plan, dice))
   const broken = (error: unknown) => world.fail('invariant', (error as Error).stack!)
+  // Most errors are expected ones, and a replay shows the stack of the others.
+  const { stackTraceLimit } = Error
+  if (!trace) Error.stackTraceLimit = 0
   activateMutant(options.mutant ?? null)
   brokenInvariants.subscribe(broken)
   process.on('unhandledRejection', crash)
@@ -64,6 +69,7 @@ export async function runSeed(
   process.off('unhandledRejection', crash)
   brokenInvariants.unsubscribe(broken)
   activateMutant(null)
+  Error.stackTraceLimit = stackTraceLimit
   const { violation, commands, nowMs } = world
   return { plan, violation, commands, checks: run.checks, elapsedMs: nowMs - plan.startMs }
 }
@@ -75,12 +81,14 @@ class Run {
   readonly #workload: Workload
   readonly #faults: Faults
   readonly #tenant: Tenant | null
+  readonly #chores: Chores | null
 
   constructor(stage: Stage) {
     this.#stage = stage
     this.#workload = new workloadTypes[stage.plan.workload](stage)
     this.#faults = new Faults(stage)
     this.#tenant = stage.has('tenant') ? new Tenant(stage, stage.world.clusters[0]!) : null
+    this.#chores = stage.has('chores') ? new Chores(stage, stage.world.clusters[0]!) : null
   }
 
   async play(): Promise<void> {
@@ -95,6 +103,7 @@ class Run {
     world.trace('round', () => 'the faults end')
     this.#faults.repairAll()
     await world.settle()
+    await this.#chores?.cleanUp()
     await this.#workload.drill?.()
     await this.#clearFindings()
   }
@@ -105,12 +114,12 @@ class Run {
     this.#workload.beginRound()
     const strides = [0.02, 0.5, 1, 1, 1, 1, 1, 1, 1, dice.between(3, 20)]
     world.skip(Math.round((dice.pick(strides) + dice.below(100) / 5_000) * plan.periodMs))
-    const tenant = this.#tenant?.playRound()
+    const others = [this.#tenant?.playRound(), this.#chores?.playRound()]
     for (let count = dice.pick([0, 0, 1, 1, 2]); count > 0; count--) {
       await world.outside.sleep(dice.pick([0, 200, 500, 2_000]) + dice.below(100))
       await dice.pick(this.#workload.actions())()
     }
-    await tenant
+    await Promise.all(others)
     await world.settle()
     const isAttentive = dice.chance(0.3)
     for (const cluster of world.clusters) {

@@ -85,7 +85,7 @@ export class Faults {
     })
     const outside = [
       ...[...world.buckets.values()]
-        .slice(-1)
+        .filter(one => one.observers.length > 0)
         .map(one =>
           setting(`bucket ${one.name} is ${kind}`, one, { fault: kind }, { fault: null }),
         ),

@@ -1,11 +1,9 @@
 // Runs the control plane's simulator: short seeds, the repeatability of a trace, and the mutants. The cases
 // share a file, because the first seeds of a process take several times as long as the others.
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Mutant } from '../../../src/common/mutants.ts'
-import { packageRoot } from '../../../src/common/version.ts'
+import { missingCommands, rare } from '../../sim/commands.ts'
 import { rounds, workloads } from '../../sim/plan.ts'
 import { commandLine, findDetection, recordedSeeds } from '../../sim/recorded-seeds.ts'
 import { runSeed } from '../../sim/run.ts'
@@ -13,7 +11,7 @@ import { runSeed } from '../../sim/run.ts'
 const test = suite('control simulator')
 const shortSeeds = 200
 
-test(`${shortSeeds} short seeds pass, and propose the commands that its page lists`, async () => {
+test(`${shortSeeds} short seeds pass, and propose every command that is not listed`, async () => {
   const options = { with: [], rounds: rounds.short }
   const accepted = new Set<string>()
   let checks = 0
@@ -27,12 +25,7 @@ test(`${shortSeeds} short seeds pass, and propose the commands that its page lis
     checks += result.checks
   }
   assert.ok(checks >= 2 * shortSeeds, 'the status is seldom OK, so the promises are not checked')
-  const page = readFileSync(join(packageRoot, 'docs/internals/control-simulator.md'), 'utf8')
-  const listed = /^\| In every run of `npm test` \|(.*)/m.exec(page)![1]!.match(/\w+/g)!
-  assert.equal(
-    listed.filter(type => !accepted.has(type)),
-    [],
-  )
+  assert.equal(missingCommands([...accepted, ...rare]), [], 'see test/sim/commands.ts')
 })
 
 async function traceOf(seed: number, workload: string): Promise<string[]> {
