@@ -235,7 +235,7 @@ export class BackupWriter {
     await cluster.propose(backupStep(job, { step: 'finish', identity: run.identity }))
   }
 
-  /** Returns false if the run has yielded to a queued snapshot, which is older than its own would be. */
+  /** Returns false if the run has ended, or has yielded to a queued snapshot that is older than its own. */
   async #takeSnapshot(
     job: BackupJobRecord,
     { name, identity, request }: BackupRun,
@@ -244,6 +244,10 @@ export class BackupWriter {
     const { cluster } = this.#context
     await cluster.catchUp()
     const state = await cluster.state()
+    // A peer that was cut off may have planned a run that another has finished since.
+    let hasEnded = state.sites.backups.every(one => one.current?.identity !== identity)
+    if (mutant('EndedRunContinues')) hasEnded = false
+    if (hasEnded) return false
     const volume = volumeById(state, job.volume)
     if (snapshotWith(volume, identity)) return true
     const pending = volume.tree.snapshots.find(one => one.state === 'pending')

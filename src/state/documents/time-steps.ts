@@ -1,5 +1,6 @@
 // The operator's last step of the cluster time (docs/internals/time.md, rule T7). It moves the times of the
 // copies by any outage that it includes too, so an earlier copy may be older than it seems.
+import { mutant } from '../../common/mutants.ts'
 import { Collection } from '../../data/documents.ts'
 import type { ClusterState } from '../../data/state.ts'
 
@@ -8,6 +9,7 @@ export const timeSteps = new Collection<{ steps: number; time_ms: number }>('tim
 
 /** Returns whether the cluster time `timeMs` lies before the operator's last step. */
 export function precedesStep(state: ClusterState, timeMs: number): boolean {
+  if (mutant('StepIgnored')) return false
   const last = timeSteps.get(state, 'last')
   if (!last) return false
   const isApplied = last.steps <= state.clock.steps && last.time_ms <= state.time_ms
