@@ -14,8 +14,6 @@ export interface PartContent {
   blocks: [index: number, value: number][]
 }
 
-/** The bytes that a block adds to a part, so that the size of a backup follows its data. */
-const storedBlockBytes = 200
 const encryption = /^age:\w+:/
 
 /** Returns the text of an object, whatever key has encrypted it. */
@@ -65,6 +63,7 @@ export class SimObject implements BucketObject {
       const end =
         blocks.length < left.length ? left[blocks.length]![0] * blockBytes : connection.size
       const part: PartContent = { identity: origin.to, start, end, blocks }
+      const { storedBlockBytes } = this.#process.peer.cluster.world
       const content = this.setText(
         JSON.stringify(part) + ' '.repeat(blocks.length * storedBlockBytes),
       )

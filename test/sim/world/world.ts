@@ -38,6 +38,8 @@ export class World implements Referee {
   readonly commands = new Map<Command['type'], number>()
   /** Whether the clusters reach each other. */
   isLinkUp = true
+  /** The bytes that a block adds to a part, so that the size of a backup follows its data. */
+  storedBlockBytes = 200
   violation: Violation | null = null
   readonly #trace: ((line: string) => void) | null
   #busyUntilMs = 0
@@ -89,6 +91,11 @@ export class World implements Referee {
         this.fail('livelock', `the work has not settled after ${eventsPerSettleMax} events`)
     }
     this.#countdowns = []
+  }
+
+  /** Like `skip`, up to the true time `timeMs`. */
+  advanceTo(timeMs: number): void {
+    this.skip(timeMs - this.nowMs)
   }
 
   /** Lets `ms` pass at once. The idle loops would only have found that nothing is due yet. */
