@@ -61,7 +61,10 @@ interface Candidate {
   spare: number
 }
 
-/** Returns one `pg_join` command with all joins that may start now, or none. */
+/**
+ * Returns one `pg_join` command with all joins that may start now, if any. It also cancels the joins of
+ * excluded peers for which another member waits.
+ */
 export function planJoins(
   state: ClusterState,
   presentDisks: ReadonlySet<number>,
@@ -70,13 +73,16 @@ export function planJoins(
 ): Command[] {
   const load = new JoinLoad(state, limits)
   const excluded = excludedDisks(state)
+  const isKept = (disk: number) => !excluded.has(disk)
   const candidates = state.policies
     .flatMap(policy =>
       policy.pgs.flatMap((pg): Candidate[] => {
         // The flapping backoff and a pause apply only to PGs that have enough replicas as they are.
+        // Those of excluded peers do not count, because the heads may be waiting for their eviction.
         const inSync = countInSync(pg)
         const spare = inSync - dataShards(policy)
-        const hasEnough = spare > 0 && inSync >= policy.min_in_sync
+        const kept = excluded.size === 0 ? inSync : countUsable(pg, isKept)
+        const hasEnough = kept > dataShards(policy) && kept >= policy.min_in_sync
         if (state.tasks.is_rebuild_paused && hasEnough && inSync < width(policy)) return []
         const mayJoin = (disk: number) =>
           presentDisks.has(disk) &&
@@ -84,19 +90,30 @@ export function planJoins(
           !(delayed.suspended.has(disk) && isNewMember(pg, disk)) &&
           !(excluded.has(disk) && inSync >= policy.min_in_sync) &&
           !(hasEnough && delayed.flapping.has(disk))
-        const disk = joinersOf(policy, pg, presentDisks).find(mayJoin)
+        // An excluded peer may reach no source, and would keep the other members from joining.
+        const mayYield = pg.joining !== null && !isKept(pg.joining.disk)
+        const vacated = mayYield ? { ...pg, joining: null } : pg
+        const joiners = joinersOf(policy, vacated, presentDisks).filter(mayJoin)
+        const disk = joiners.find(isKept) ?? (mayYield ? undefined : joiners[0])
         return disk === undefined ? [] : [{ policy: policy.id, pg, disk, spare }]
       }),
     )
     .sort((a, b) => a.spare - b.spare || a.policy - b.policy || a.pg.index - b.pg.index)
-    .filter(one => load.admit(one.pg, one.disk))
-  if (candidates.length === 0) return []
-  const items = candidates.map(({ policy, pg, disk }) => ({
+  const cancels = candidates.flatMap(({ policy, pg }) => cancelOf(policy, pg))
+  const admitted = candidates.filter(one => !one.pg.joining && load.admit(one.pg, one.disk))
+  if (admitted.length === 0) return cancels
+  const items = admitted.map(({ policy, pg, disk }) => ({
     pg: { policy, index: pg.index },
     disk,
     expected: pg.epoch,
   }))
-  return [{ type: 'pg_join', items }]
+  return [...cancels, { type: 'pg_join', items }]
+}
+
+/** Returns the command that cancels the PG's join, if it has one. */
+function cancelOf(policy: number, { index, epoch, joining }: PgRecord): Command[] {
+  if (joining === null) return []
+  return [{ type: 'pg_cancel_join', pg: { policy, index }, disk: joining.disk, expected: epoch }]
 }
 
 /**
@@ -110,12 +127,11 @@ export function planCancels(
 ): Command[] {
   return state.policies.flatMap(policy =>
     policy.pgs.flatMap((row): Command[] => {
-      const { index, epoch, joining } = row
+      const { joining } = row
       if (joining === null) return []
       const isSuspended = suspended.has(joining.disk) && isNewMember(row, joining.disk)
       if (presentDisks.has(joining.disk) && !isSuspended) return []
-      const pg = { policy: policy.id, index }
-      return [{ type: 'pg_cancel_join', pg, disk: joining.disk, expected: epoch }]
+      return cancelOf(policy.id, row)
     }),
   )
 }

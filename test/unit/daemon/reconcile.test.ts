@@ -463,7 +463,30 @@ reconcile('an excluded peer joins only PGs that cannot be written without it', (
   state.faults.exclusions = [{ peer: 3, cause: 'partition', others: [1] }]
   const none = new Set<number>()
   const delayed = { withoutRoom: none, flapping: none, suspended: none }
-  assert.equal(joinsOf(planJoins(state, new Set([1, 2, 3]), delayed, limits)), [[1, 3]])
+  assert.equal(joinsOf(planJoins(state, new Set([1, 3]), delayed, limits)), [[1, 3]])
+  assert.equal(joinsOf(planJoins(state, new Set([1, 2, 3]), delayed, limits)), [[1, 2]])
+})
+
+reconcile('the join of an excluded peer is cancelled once another member can join', () => {
+  const state = threePeers()
+  const pg = { ...makePg(0, [1, 3, 2], [1]), joining: { disk: 3, join_at: 2 } }
+  state.policies[0]!.pgs = [pg]
+  state.faults.exclusions = [{ peer: 3, cause: 'partition', others: [1, 2] }]
+  const none = new Set<number>()
+  const delayed = { withoutRoom: none, flapping: none, suspended: none }
+  const plan = (present: number[]) =>
+    planJoins(state, new Set(present), delayed, limits).map(command => command.type)
+  assert.equal([plan([1, 3]), plan([1, 2, 3])], [[], ['pg_cancel_join']])
+})
+
+reconcile('neither a backoff nor a pause delays the replacement of an excluded replica', () => {
+  const state = threePeers()
+  state.policies[0]!.pgs = [makePg(0, [1, 2, 3], [1, 3])]
+  state.faults.exclusions = [{ peer: 3, cause: 'partition', others: [1, 2] }]
+  state.tasks.is_rebuild_paused = true
+  const none = new Set<number>()
+  const delayed = { withoutRoom: none, flapping: new Set([2]), suspended: none }
+  assert.equal(joinsOf(planJoins(state, new Set([1, 2, 3]), delayed, limits)), [[0, 2]])
 })
 
 reconcile('no member joins from a last replica that lost writes', () => {
