@@ -1,20 +1,27 @@
 // Measures how long client I/O stalls during faults. It runs four peers, three of them with a disk,
 // in network namespaces on this machine, and needs root. Usage: `npm run bench:stalls -- --trials
-// 50 [--case NAME,...] [--explain MS]`
+// 50 [--case NAME,...] [--explain MS]`. The cases of `flapping.ts` run only if they are named, and
+// `--baseline DIR` compares them with the built checkout in DIR.
+import { resolve } from 'node:path'
 import { parseArgs } from 'node:util'
+import { packageRoot } from '../../../src/common/version.ts'
 import { StallBench } from './bench.ts'
 import { type Case, cases, type Sample } from './cases.ts'
+import { flappingCases, measureFlapping } from './flapping.ts'
 
 const { values } = parseArgs({
   options: {
-    trials: { type: 'string', default: '50' },
+    trials: { type: 'string' },
+    seconds: { type: 'string', default: '300' },
+    baseline: { type: 'string' },
     case: { type: 'string' },
     explain: { type: 'string' },
   },
 })
-const trials = Number(values.trials)
-const keys = cases.map(one => one.key)
-const wanted = values.case?.split(',') ?? keys
+const trials = Number(values.trials ?? 50)
+const explainMs = Number(values.explain ?? Number.POSITIVE_INFINITY)
+const keys = [...cases, ...flappingCases].map(one => one.key)
+const wanted = values.case?.split(',') ?? cases.map(one => one.key)
 
 async function main(): Promise<void> {
   const unknown = wanted.find(key => !keys.includes(key))
@@ -22,7 +29,10 @@ async function main(): Promise<void> {
     console.error(`error: there is no case "${unknown}"\nnext:  choose from ${keys.join(', ')}`)
     process.exit(2)
   }
-  const chosen = wanted.map(key => cases.find(one => one.key === key)!)
+  const flapping = flappingCases.filter(one => wanted.includes(one.key))
+  if (flapping.length > 0) await compareFlapping(flapping)
+  const chosen = wanted.flatMap(key => cases.filter(one => one.key === key))
+  if (chosen.length === 0) return
   const rows = chosen.map(one => ({ ...one, samples: [] as Sample[] }))
   for (const [networks, group] of Map.groupBy(rows, row => row.networks ?? 1))
     await measureAll(group, networks)
@@ -32,9 +42,26 @@ async function main(): Promise<void> {
     console.log(`| ${name}${partsOf(samples)} | ${trials} | ${figures(samples)} | ${aim} |`)
 }
 
+/** Prints one row for each trial, with the stalled milliseconds of both builds. */
+async function compareFlapping(rows: typeof flappingCases): Promise<void> {
+  const seconds = Number(values.seconds)
+  // npm starts a script in the repository, and not where the user is.
+  const baseline = values.baseline && resolve(process.env.INIT_CWD ?? '', values.baseline)
+  console.log(`| stalled in ${seconds} s | baseline | this build | ratio | aim |`)
+  console.log('|---|--:|--:|--:|--:|')
+  for (const { name, peers, aim } of rows) {
+    const measure = (root: string) => measureFlapping({ peers, root, seconds, explainMs })
+    for (let trial = 0; trial < Number(values.trials ?? 1); trial++) {
+      const beforeMs = baseline ? await measure(baseline) : undefined
+      const nowMs = await measure(packageRoot)
+      const ratio = beforeMs ? (nowMs / beforeMs).toFixed(2) : ''
+      console.log(`| ${name} | ${beforeMs ?? ''} | ${nowMs} | ${ratio} | ${aim} |`)
+    }
+  }
+}
+
 /** Runs the trials of `rows` on one cluster with this number of switches. */
 async function measureAll(rows: (Case & { samples: Sample[] })[], networks: number): Promise<void> {
-  const explainMs = Number(values.explain ?? Number.POSITIVE_INFINITY)
   const bench = new StallBench({ explainMs, networks })
   try {
     await bench.up()

@@ -7,8 +7,6 @@ import { until } from '../until.ts'
 import { blockBytes, NbdSocket, type Outcome } from './nbd-socket.ts'
 
 const progressWrites = 50
-/** The pause between writes leaves the processors to the peers. */
-const pauseMs = 10
 
 /** A load on a new volume of `bytes`, which compares every read with a model of the content. */
 export class ReconnectingLoad {
@@ -21,10 +19,11 @@ export class ReconnectingLoad {
   #writes = 0
   #connections = 0
 
-  constructor(uri: string, bytes: number, seed: number) {
+  /** The pause between writes leaves the processors to the peers. */
+  constructor(uri: string, bytes: number, seed: number, pauseMs = 10) {
     this.#uri = uri
     this.#model = Buffer.alloc(bytes)
-    this.#running = this.#run(seed).catch(thrown => {
+    this.#running = this.#run(seed, pauseMs).catch(thrown => {
       this.#failure = thrown
     })
   }
@@ -54,7 +53,7 @@ export class ReconnectingLoad {
     return `${this.#writes} writes over ${this.#connections} connections`
   }
 
-  async #run(seed: number): Promise<void> {
+  async #run(seed: number, pauseMs: number): Promise<void> {
     const random = seededRandom(seed)
     const below = (bound: number) => Math.floor(random.fraction() * bound)
     const blocks = this.#model.length / blockBytes - 8
