@@ -83,6 +83,12 @@ test('with a witness, the site that was kept loses no replica while it is slow',
     assert.equal((await net.outOfSync('v', 'p5')).sort(), east)
   }
   await load.waitForProgress()
+  // A longer stall costs p3 its replicas. The excluded peers must not keep it from its resync.
+  process.kill(pids[0]!, 'SIGSTOP')
+  await untilOutOfSync([...east, 'p3'])
+  process.kill(pids[0]!, 'SIGCONT')
+  await untilOutOfSync(east)
+  await load.waitForProgress()
   net.heal()
   await other.waitForProgress()
   await other.stop()

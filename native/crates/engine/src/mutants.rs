@@ -449,8 +449,16 @@ pub enum Mutant {
     VotersRaceUnranked,
     /// A slow or lossy side is excluded although the others have less current data.
     BetterSideExcluded,
-    /// The reports of an excluded peer evict a slow peer of the side that was kept.
-    ExcludedReportsCount,
+    /// A slow peer of the side that was kept is evicted in favour of the excluded replicas.
+    ExcludedReplicasCount,
+    /// A bad port that fails again is excluded only once a head has reported it.
+    RelapseAwaitsReport,
+    /// A peer that may only be slow is evicted from a PG that cannot be written without it.
+    NeededReplicaEvictedEarly,
+    /// The side that was kept stays so after it has lost its current data.
+    ChoiceNeverRevised,
+    /// An excluded peer takes the place of a joiner that is not excluded.
+    ExcludedPeerJoinsFirst,
     /// A gateway sends a write although its session is not fresh (rule G5).
     WriteWithoutPing,
     /// A session's freshness counts from the answer to a ping, not from its sending (rule G5).
@@ -504,7 +512,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 221] = [
+    pub const ALL: [Self; 225] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -720,7 +728,11 @@ impl Mutant {
         Self::ContinuationWithoutBranch,
         Self::VotersRaceUnranked,
         Self::BetterSideExcluded,
-        Self::ExcludedReportsCount,
+        Self::ExcludedReplicasCount,
+        Self::RelapseAwaitsReport,
+        Self::NeededReplicaEvictedEarly,
+        Self::ChoiceNeverRevised,
+        Self::ExcludedPeerJoinsFirst,
         Self::LevelRaisedEarly,
         Self::LevelOfAbsentPeerTrusted,
         Self::CommandAboveLevel,

@@ -163,7 +163,13 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::RecordNotRepaired, "tie-breaker", 5),
     (Mutant::TwoSitesKeepMajority, "tie-breaker,sites", 0),
     (Mutant::LostZoneKeepsVotes, "sites,outages", 0),
-    (Mutant::ExcludedReportsCount, "sites,outages", 3),
+    (Mutant::NeededReplicaEvictedEarly, "sites,outages", 3),
+    (Mutant::ExcludedReplicasCount, "sites,outages", 3),
+    (Mutant::ExcludedPeerJoinsFirst, "sites,outages", 1),
+    (Mutant::ChoiceNeverRevised, "sites,outages", 6),
+    (Mutant::OldCredentialsProposed, "tie-breaker", 18),
+    (Mutant::BetterSideExcluded, "sites,outages", 7),
+    (Mutant::RelapseAwaitsReport, "paths", 115),
 ];
 
 /// Simulates one seed with this mutant, or with none.
@@ -257,8 +263,6 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::ZoneDivided,
     Mutant::ZoneLinkTakenForPort,
     Mutant::AskingLeaderIgnored,
-    Mutant::OldCredentialsProposed,
-    Mutant::BetterSideExcluded,
     Mutant::LevelRaisedEarly,
     Mutant::LevelOfAbsentPeerTrusted,
     Mutant::CommandAboveLevel,

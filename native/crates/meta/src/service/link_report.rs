@@ -59,6 +59,11 @@ impl LinkReporter {
         has_changed
     }
 
+    /// Returns whether an impaired link is down, on which the leader decides with the next report.
+    pub fn has_relapse(&self) -> bool {
+        self.report.impaired.iter().any(|peer| self.report.unreachable.contains(peer))
+    }
+
     /// Handles the request of the leader `from`. A peer without a vote learns of a new leader by it, and
     /// need not try the unreachable voters first.
     pub fn request<S: LogStore>(&mut self, cx: &mut Context<S>, from: PeerId) {

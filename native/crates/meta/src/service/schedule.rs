@@ -96,6 +96,7 @@ impl<S: LogStore> MetaService<S> {
         self.leader().is_some()
             && receives_updates
             && !self.leadership.eviction.is_busy(self.is_leader())
+            && !self.link_reporter.has_relapse()
             && self.proposals.is_empty()
             && self.reads.is_empty()
     }

@@ -193,7 +193,12 @@ fn evictions(state: &ClusterState, presence: &Presence) -> Vec<Command> {
 fn cancels(state: &ClusterState, present: &BTreeSet<DiskId>) -> Vec<Command> {
     let records = state.tables().values().flat_map(|table| table.records());
     let away = records.filter_map(|record| {
-        let joining = record.joining.filter(|j| !present.contains(&j.disk))?;
+        let is_waiting =
+            |disk| !record.is_in_sync(disk) && present.contains(&disk) && !joins_last(state, disk);
+        let must_yield =
+            |disk| joins_last(state, disk) && record.members.iter().any(|one| is_waiting(one.disk));
+        let joining =
+            record.joining.filter(|j| !present.contains(&j.disk) || must_yield(j.disk))?;
         let (pg, disk, expected) = (record.pg, joining.disk, record.epoch);
         Some(Command::PgCancelJoin { pg, disk, expected })
     });
@@ -215,11 +220,18 @@ fn joins(state: &ClusterState, present: &BTreeSet<DiskId>) -> Option<Command> {
                 && present.contains(&m.disk)
                 && !is_held_out(state, record, m.disk)
         };
-        let disk = record.members.iter().find(out)?.disk;
+        let disks = record.members.iter().filter(out).map(|member| member.disk);
+        let disk = disks.min_by_key(|disk| joins_last(state, *disk))?;
         Some(JoinItem { pg: record.pg, disk, expected: record.epoch })
     });
     let items: Vec<JoinItem> = items.collect();
     (!items.is_empty()).then_some(Command::PgJoin { items })
+}
+
+/// An excluded peer may reach no source, and would keep the other members from joining.
+fn joins_last(state: &ClusterState, disk: DiskId) -> bool {
+    mutant!(ExcludedPeerJoinsFirst => return false);
+    state.faults().exclusion_of(state.disks()[&disk].peer).is_some()
 }
 
 /// Returns whether the disk's peer is excluded, and the PG can be written without it.

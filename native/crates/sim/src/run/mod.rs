@@ -127,6 +127,9 @@ impl Simulation {
         cx.counts.reserved_writes = self.cluster.checks.reservations.checked_writes;
         cx.counts.repaired_chunks = self.cluster.checks.audits.repaired_chunks;
         if cx.plan.has_tie_breaker && cx.plan.sites.is_none() && cx.is_running() {
+            if cx.rng.percent(25) {
+                self.try_rotation(cx);
+            }
             self.try_split(cx);
         }
     }

@@ -1,12 +1,13 @@
 //! The trials of the feature `tie-breaker` (`docs/internals/tie-breaker.md`). A healthy pair of servers or
 //! sites meets one fault alone, which the seed selects. Two servers are also split after the final checks.
 
-use shoal_meta::state::{ClusterState, Command, TieBreaker};
+use shoal_meta::hex::Hex;
+use shoal_meta::state::{ClusterState, Command, Resealed, TieBreaker};
 
 use super::Simulation;
 use crate::checks::{find_unhandled_split, leads_alone};
-use crate::cluster::{CHECK_INTERVAL_US, storage_record};
-use crate::context::{Context, VolumeRecord};
+use crate::cluster::CHECK_INTERVAL_US;
+use crate::context::{Context, VolumeRecord, id_of};
 
 /// The time within which a voter continues alone, including the delay of the worse side.
 const TIE_BREAK_US: u64 = 9_000_000;
@@ -168,16 +169,48 @@ impl Simulation {
         victim
     }
 
-    /// The operator lets both servers continue, the first of which is sometimes down meanwhile. The other
-    /// checkers know only one history, so this ends the run.
-    pub(super) fn try_split(&mut self, cx: &mut Context) {
-        self.await_that("the operator does not become the tie-breaker", cx, |cx| {
+    /// The winner rotates the authority while the loser is away, whose return must not undo that. The model
+    /// of the storage knows only the first credentials, so no claim may follow.
+    pub(super) fn try_rotation(&mut self, cx: &mut Context) {
+        self.pass(PATH_FAULTS_END_US, cx);
+        self.await_open_generation(cx);
+        cut_link(cx.plan.halves(), cx);
+        self.await_that("neither voter continues alone", cx, |cx| cx.voters().len() == 1);
+        self.pass(TIE_BREAK_US, cx);
+        let (winner, key) = (cx.voters()[0], Hex([60; 32]));
+        let resealed = vec![Resealed { old: "old".into(), new: "new".into() }];
+        for command in [
+            Command::AnnounceAuthority { key, ca: "ca".into() },
+            Command::HoldNextAuthority { peer: id_of(winner), key, is_held: true },
+            Command::SwitchAuthority { key, resealed, endpoints: vec![] },
+        ] {
+            self.cluster.propose(winner, command, cx);
+            self.pass(1_000_000, cx);
+        }
+        cx.net.unblock_all();
+        self.await_open_generation(cx);
+        let breaker = cx.newest(|state| Some(state.tie_break()?.breaker.clone())).flatten();
+        let is_new = matches!(breaker, Some(TieBreaker::Storage { sealed, .. }) if sealed == "new");
+        if !is_new && cx.is_running() {
+            cx.fail("the tie-breaker has its credentials from before the rotation".to_owned());
+        }
+        cx.counts.add_fault("rotation during an absence");
+    }
+
+    fn await_open_generation(&mut self, cx: &mut Context) {
+        self.await_that("no generation is open", cx, |cx| {
             let is_open =
                 |state: &ClusterState| state.tie_break().is_some_and(|one| one.generation.is_open);
             [0, 1].into_iter().all(|peer| cx.read(peer, is_open) == Some(true))
         });
+    }
+
+    /// The operator lets both servers continue, the first of which is sometimes down meanwhile. The other
+    /// checkers know only one history, so this ends the run.
+    pub(super) fn try_split(&mut self, cx: &mut Context) {
+        self.await_open_generation(cx);
         let current = cx.newest(|state| state.tie_break().cloned()).flatten().expect("it is set");
-        assert_eq!(current.breaker, storage_record());
+        assert_ne!(current.breaker, TieBreaker::Operator);
         let (breaker, expected) = (Some(TieBreaker::Operator), current.generation.number);
         self.cluster.propose_anywhere(Command::SetTieBreaker { breaker, expected }, cx);
         self.pass(PATH_FAULTS_END_US, cx);
@@ -210,7 +243,7 @@ impl Simulation {
     }
 }
 
-fn cut_link([one, other]: [Vec<u64>; 2], cx: &mut Context) {
+pub(super) fn cut_link([one, other]: [Vec<u64>; 2], cx: &mut Context) {
     cx.note(|| "fault: the link between the two halves".to_owned());
     for (a, b) in one.iter().flat_map(|a| other.iter().map(move |b| (*a, *b))) {
         let networks = 0..cx.net.paths.networks;

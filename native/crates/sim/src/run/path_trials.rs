@@ -29,6 +29,8 @@ const STABLE_US: u64 = 13_000_000;
 const OUTAGES: u64 = 7;
 const OUTAGES_TOLERATED: u64 = 4;
 const OUTAGE_US: u64 = 3_000_000;
+/// The time in which a port that fails for the second time is excluded.
+const RELAPSE_US: u64 = 1_600_000;
 
 /// What the checks of one trial compare with.
 pub(super) struct Baseline {
@@ -162,17 +164,26 @@ impl Simulation {
     fn try_bad_port(&mut self, cx: &mut Context) -> &'static str {
         let peers: Vec<u64> = (0..cx.admitted_peers).collect();
         let leader = cx.leader().expect("the cluster has served");
-        let victim = [(leader + cx.rng.range(1, cx.admitted_peers)) % cx.admitted_peers];
+        // No other peer could take the place of an only voter.
+        let nearest = u64::from(cx.voters().len() == 1);
+        let victim = [(leader + cx.rng.range(nearest, cx.admitted_peers)) % cx.admitted_peers];
         let mut baseline = Baseline::new(cx);
+        // The heartbeats to a voter reveal each outage, and among three peers so do the idle probes.
+        let is_observed = peers.len() == 3 && cx.voters().len() == 3;
         for outage in 0..OUTAGES {
             cx.note(|| format!("fault: outage {outage} of peer {}", victim[0]));
             let cuts = cuts_between(&victim, &peers, cx);
             cx.net.paths.cuts.extend(cuts);
+            let cut_us = cx.now_us;
             for duration_us in [OUTAGE_US, 4_000_000] {
                 self.watch(duration_us, cx, |_, cx| {
                     baseline.observe(cx);
                     if !baseline.has_evicted_only(&victim) {
                         return Some(format!("{:?} were evicted for {victim:?}", baseline.evicted));
+                    }
+                    let is_due = outage > 1 || outage == 1 && cx.now_us >= cut_us + RELAPSE_US;
+                    if is_due && is_observed && !is_excluded(victim[0], cx) {
+                        return Some(format!("{victim:?} is not excluded in outage {outage}"));
                     }
                     if outage > OUTAGES_TOLERATED { find_needless_join(&victim, cx) } else { None }
                 });
@@ -278,7 +289,7 @@ fn merit_without(peers: &[u64], cx: &Context) -> (usize, usize, usize) {
     (writable.count(), readable.count(), owners.filter(|(peer, _)| !peers.contains(peer)).count())
 }
 
-fn is_excluded(peer: u64, cx: &Context) -> bool {
+pub(super) fn is_excluded(peer: u64, cx: &Context) -> bool {
     cx.newest(|state| state.faults().exclusion_of(id_of(peer)).is_some()) == Some(true)
 }
 

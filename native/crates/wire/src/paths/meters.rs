@@ -119,7 +119,7 @@ impl ProbeTimes {
 }
 
 /// A link is intermittent after this many outages within the window, until it has been quiet.
-const OUTAGES_MIN: usize = 3;
+const OUTAGES_MIN: usize = 2;
 const OUTAGES_WINDOW_US: u64 = 60_000_000;
 const OUTAGES_QUIET_US: u64 = 20_000_000;
 

@@ -18,13 +18,15 @@ use super::reports::FailureReports;
 use super::sides::{Severed, choose_losers, may_exclude};
 use super::store_checks::{Loss, StoreChecks};
 use super::zones::{is_in_lost_zone, is_zone_link_at_fault, sever_zones};
-use crate::ranking::needed_by_policy;
+use crate::ranking::{Merit, needed_by_policy};
 use crate::service::leader::Leader;
 use crate::service::link_report::REPEAT_MS;
 use crate::service::{LinkReport, ServiceMessage};
 
 /// How long the links of an excluded peer must be good before it is readmitted.
 const READMIT_AFTER_MS: u64 = 10_000;
+/// An impaired link that is still down in the next report has lost more than a packet.
+const RELAPSE_MS: u64 = REPEAT_MS * 5 / 6;
 /// The interval between two searches for replicas to evict, unless the map changes.
 const EVICT_INTERVAL_MS: u64 = 2_000;
 
@@ -110,17 +112,49 @@ impl Exclusions {
         if self.proposal.is_some() {
             return;
         }
-        let kept = present.into_iter().filter(|peer| !is_excluded(leader, *peer)).collect();
+        let kept = present.iter().copied().filter(|peer| !is_excluded(leader, *peer)).collect();
         let mut exclusions = current.clone();
         exclusions.retain(|one| !self.may_readmit(one.peer, &kept, leader.now.boot_ms));
         if exclusions.len() == current.len() {
             exclusions.extend(self.find_new(leader, &kept, reports));
         }
-        if exclusions.len() != current.len() {
-            self.proposal = Some(leader.outbox.propose(Command::SetExclusions { exclusions }));
-        } else if !current.is_empty() {
-            self.evict(leader, checks);
+        if exclusions.len() == current.len() {
+            if current.is_empty() || !self.is_search_due(leader) {
+                return;
+            }
+            match self.revise(leader, &present, reports) {
+                Some(revised) => exclusions = revised,
+                None => return self.evict(leader, checks),
+            }
         }
+        self.proposal = Some(leader.outbox.propose(Command::SetExclusions { exclusions }));
+    }
+
+    fn is_search_due(&self, leader: &Leader<'_>) -> bool {
+        self.searched.is_none_or(|(at_ms, epoch)| {
+            epoch != leader.state.map_epoch() || leader.now.boot_ms >= at_ms + EVICT_INTERVAL_MS
+        })
+    }
+
+    /// Chooses the side again, and returns all exclusions if that keeps more current data. The side that was
+    /// kept can lose its replicas before those of the other are evicted, and both would then block.
+    fn revise(
+        &self,
+        leader: &Leader<'_>,
+        present: &BTreeSet<PeerId>,
+        reports: &FailureReports,
+    ) -> Option<Vec<Exclusion>> {
+        mutant!(ChoiceNeverRevised => return None);
+        let kept_by = |exclusions: &[Exclusion]| -> BTreeSet<PeerId> {
+            present - &exclusions.iter().map(|one| one.peer).collect()
+        };
+        let current = &leader.state.faults().exclusions;
+        let mut revised = current.clone();
+        revised
+            .retain(|one| one.cause != ExclusionCause::Partition || !present.contains(&one.peer));
+        revised.extend(self.choose_side(leader, &kept_by(&revised), reports)?);
+        let data = |kept: BTreeSet<_>| Merit::of(leader.state, |peer| kept.contains(&peer)).data;
+        (data(kept_by(&revised)) > data(kept_by(current))).then_some(revised)
     }
 
     /// Asks the peers that others cannot reach for a report, which shows that they are running.
@@ -129,9 +163,13 @@ impl Exclusions {
             return;
         }
         self.ask_at_ms = leader.now.boot_ms + REPEAT_MS;
-        let unreachable: BTreeSet<PeerId> = self.links.down().map(|(_, to)| to).collect();
+        let mut asked: BTreeSet<PeerId> = self.links.down().map(|(_, to)| to).collect();
+        // A bad port needs a second observer, whose link may be idle.
+        if self.links.relapses().any(|(_, to, _)| !self.bad_ports.contains_key(&to)) {
+            asked.extend(&leader.state.voters().voters);
+        }
         let own = leader.config.peer;
-        for peer in unreachable.intersection(present).filter(|peer| **peer != own) {
+        for peer in asked.intersection(present).filter(|peer| **peer != own) {
             leader.send(*peer, ServiceMessage::LinksWanted {});
         }
     }
@@ -147,23 +185,25 @@ impl Exclusions {
         now_ms >= *faulty_ms + READMIT_AFTER_MS
     }
 
-    /// Returns the further peers to exclude. A faulty link that stalls no head costs no replica.
+    /// Returns the further peers to exclude. A link that fails once and stalls no head costs no replica.
     fn find_new(
         &self,
         leader: &Leader<'_>,
         kept: &BTreeSet<PeerId>,
         reports: &FailureReports,
     ) -> Vec<Exclusion> {
-        let with_owner = |(reporter, disk)| Some((reporter, leader.state.disks().get(&disk)?.peer));
-        let mut stalls: BTreeSet<_> = reports.stalls().filter_map(with_owner).collect();
-        stalls.retain(|(reporter, owner)| kept.contains(reporter) && kept.contains(owner));
+        let stalls = stalls_among(leader, kept, reports);
         // The tie-break that has just begun this term was a stall too, unless the peer had shut down.
         let has_failed = |peer: &PeerId| {
             let has_left = leader.state.maintenance().left.contains_key(peer);
             leads_alone(leader) && leader.is_settling() && !has_left
         };
-        let mut suspects =
-            stalls.iter().map(|(_, owner)| *owner).chain(kept.iter().copied().filter(has_failed));
+        let relapses = self.links.relapses().filter(|(from, to, down_ms)| {
+            kept.contains(from) && kept.contains(to) && *down_ms >= RELAPSE_MS
+        });
+        let mut suspects = (stalls.iter().map(|(_, owner)| *owner))
+            .chain(relapses.map(|(_, to, _)| to))
+            .chain(kept.iter().copied().filter(has_failed));
         let with_bad_port = suspects.find_map(|peer| self.bad_ports.get_key_value(&peer));
         if let Some((&peer, others)) = with_bad_port
             && may_exclude(leader.state, kept, &[peer].into())
@@ -188,11 +228,21 @@ impl Exclusions {
             };
             return silent.iter().map(exclude).collect();
         }
+        self.choose_side(leader, kept, reports).unwrap_or_default()
+    }
+
+    /// Returns the losers among the `kept` peers, if a head waits for a link between them that stays down.
+    fn choose_side(
+        &self,
+        leader: &Leader<'_>,
+        kept: &BTreeSet<PeerId>,
+        reports: &FailureReports,
+    ) -> Option<Vec<Exclusion>> {
         let is_lasting = |&(reporter, owner): &(PeerId, PeerId)| {
             self.links.is_settled(reporter, owner) && !self.links.may_be_returning(reporter, owner)
         };
-        if !stalls.iter().any(is_lasting) {
-            return Vec::new();
+        if !stalls_among(leader, kept, reports).iter().any(is_lasting) {
+            return None;
         }
         let mut severed = Severed::new();
         for (a, b) in self.links.down() {
@@ -205,13 +255,12 @@ impl Exclusions {
             sever_zones(leader.state, kept, &mut severed);
         }
         let is_usable = |peer| kept.contains(&peer);
-        let losers = choose_losers(leader.state, leader.config.peer, &severed, is_usable);
-        let losers = losers.unwrap_or_default();
+        let losers = choose_losers(leader.state, leader.config.peer, &severed, is_usable)?;
         let exclude = |peer: &PeerId| {
             let others = severed[peer].difference(&losers).copied().collect();
             Exclusion { peer: *peer, cause: ExclusionCause::Partition, others }
         };
-        losers.iter().map(exclude).collect()
+        Some(losers.iter().map(exclude).collect())
     }
 
     /// Returns the silent peers of the zones whose voters are all silent. Probes and leases would prove
@@ -227,11 +276,6 @@ impl Exclusions {
     /// Evicts the excluded peers from the PGs in which the others have enough replicas for a write.
     fn evict(&mut self, leader: &mut Leader<'_>, checks: &mut StoreChecks) {
         let (state, now_ms) = (leader.state, leader.now.boot_ms);
-        let is_fresh =
-            |(at_ms, epoch)| epoch == state.map_epoch() && now_ms < at_ms + EVICT_INTERVAL_MS;
-        if self.searched.is_some_and(is_fresh) {
-            return;
-        }
         let since_ms = *self.evicting_since_ms.get_or_insert(now_ms);
         let owner_of = |disk: DiskId| state.disks()[&disk].peer;
         let leaves = |disk| state.faults().exclusion_of(owner_of(disk)).is_some();
@@ -258,6 +302,17 @@ impl Exclusions {
     }
 }
 
+/// Returns each of `peers` whose heads wait for a disk of another, with that disk's owner.
+fn stalls_among(
+    leader: &Leader<'_>,
+    peers: &BTreeSet<PeerId>,
+    reports: &FailureReports,
+) -> BTreeSet<(PeerId, PeerId)> {
+    let with_owner = |(reporter, disk)| Some((reporter, leader.state.disks().get(&disk)?.peer));
+    let stalls = reports.stalls().filter_map(with_owner);
+    stalls.filter(|(reporter, owner)| peers.contains(reporter) && peers.contains(owner)).collect()
+}
+
 /// Returns whether the leader is the only voter of a cluster with a tie-breaker.
 fn leads_alone(leader: &Leader<'_>) -> bool {
     mutant!(FlappingVoterReturns => return false);
@@ -266,11 +321,4 @@ fn leads_alone(leader: &Leader<'_>) -> bool {
 
 fn is_excluded(leader: &Leader<'_>, peer: PeerId) -> bool {
     leader.state.faults().exclusion_of(peer).is_some()
-}
-
-/// Returns whether `reporter` is on a side that has lost against that of `owner`, which still holds a lease.
-/// Its reports would let a slow machine reverse that decision.
-pub fn has_lost_against(leader: &Leader<'_>, reporter: PeerId, owner: PeerId) -> bool {
-    mutant!(ExcludedReportsCount => return false);
-    is_excluded(leader, reporter) && !is_excluded(leader, owner) && !leader.is_expired(owner)
 }

@@ -202,6 +202,23 @@ pub(super) fn losses_with(
     target: Target,
     needed: impl Fn(PolicyId) -> usize,
 ) -> Vec<Loss> {
+    losses_among(state, target, needed, |_| true)
+}
+
+/// The same for a `target` that is only slow, which is better than too few replicas. Those of excluded
+/// peers cannot take its place, or a slow machine would reverse the choice of a side.
+pub(super) fn losses_of_slow(state: &ClusterState, target: Target) -> Vec<Loss> {
+    mutant!(ExcludedReplicasCount => return losses_with(state, target, needed_by_policy(state)));
+    let is_kept = |disk| state.faults().exclusion_of(state.disks()[&disk].peer).is_none();
+    losses_among(state, target, needed_by_policy(state), is_kept)
+}
+
+fn losses_among(
+    state: &ClusterState,
+    target: Target,
+    needed: impl Fn(PolicyId) -> usize,
+    counts: impl Fn(DiskId) -> bool,
+) -> Vec<Loss> {
     let is_target = |disk: DiskId| match target {
         Target::Disk(id) => disk == id,
         Target::Peer(id) => state.disks().get(&disk).is_some_and(|disk| disk.peer == id),
@@ -214,7 +231,12 @@ pub(super) fn losses_with(
             return None;
         }
         Some(if leaving.any(|disk| record.has_valid_data(*disk)) {
-            Loss::of(state, record, is_target, needed(record.pg.policy))
+            Loss::of(
+                state,
+                record,
+                |disk| is_target(disk) || !counts(disk),
+                needed(record.pg.policy),
+            )
         } else {
             Loss::harmless(record)
         })

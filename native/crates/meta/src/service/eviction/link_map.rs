@@ -70,6 +70,17 @@ impl LinkMap {
             .flat_map(|(from, series)| series.unreachable.keys().map(|to| (*from, *to)))
     }
 
+    /// Iterates over the impaired links that are down, as in [`Self::down`], and for how many ms they have been.
+    pub fn relapses(&self) -> impl Iterator<Item = (PeerId, PeerId, u64)> {
+        self.reports.iter().flat_map(|(from, series)| {
+            let down = series.unreachable.iter().filter(|(to, _)| {
+                mutant!(RelapseAwaitsReport => return false);
+                series.impaired.contains(to)
+            });
+            down.map(|(to, since_ms)| (*from, *to, series.last_ms - since_ms))
+        })
+    }
+
     fn down_since_ms(&self, a: PeerId, b: PeerId) -> Option<u64> {
         let since_ms = |from, to| self.reports.get(&from)?.unreachable.get(&to).copied();
         since_ms(a, b).into_iter().chain(since_ms(b, a)).min()

@@ -22,7 +22,7 @@ use shoal_engine::insync::{
     Evidence, ISOLATION_TIMEOUT_MS, Probe, RemovalReason as EngineReason, Verdict, decide_removal,
     isolated_reporter,
 };
-use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId};
+use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId, mutant};
 
 pub use self::guard::Decision;
 pub use self::zones::is_in_lost_zone;
@@ -30,17 +30,20 @@ pub use self::zones::is_in_lost_zone;
 pub use self::zones::sever_zones;
 
 use self::cut_off::CutOffRecorder;
-use self::exclusions::{Exclusions, has_lost_against};
-use self::guard::{Guard, losses_with};
+use self::exclusions::Exclusions;
+use self::guard::{Guard, losses_of_slow, losses_with};
 use self::reports::FailureReports;
 use self::session_expiry::{ExpiredPeers, mark_unresponsive_disk};
 use self::slow_disks::SlowDisks;
-use self::store_checks::StoreChecks;
+use self::store_checks::{Loss, StoreChecks};
 use crate::service::leader::Leader;
 use crate::service::{LinkReport, Output, ReportKind, ServiceMessage};
 use shoal_local::{Sources, alternative_sources};
 use shoal_state::hex::ProposalId;
 use shoal_state::{ClusterState, Command, Proposal, RemovalReason, Target};
+
+/// A peer whose probes have timed out for this long, or whose lease has been over, is no longer taken for slow.
+const STALL_MS_MAX: u64 = 5_000;
 
 /// A proposal that waits for the results of probes.
 #[derive(Debug)]
@@ -200,15 +203,10 @@ impl Eviction {
             return self.evaluate_unfit_store(leader, disk);
         }
         let owner = state.disks()[&disk].peer;
-        let (now_ms, retry_ms) = (leader.now.boot_ms, leader.config.retry_ms);
         match self.verdict(leader, disk, owner) {
             Verdict::Remove(reason) if is_too_early(leader, reason) => {}
             Verdict::Remove(reason) => self.evict(leader, (disk, owner), reason.into()),
-            Verdict::Wait => {
-                if self.reports.case_mut(disk).try_probe(now_ms, retry_ms) {
-                    leader.outbox.push(Output::Probe { disk, peer: owner });
-                }
-            }
+            Verdict::Wait => self.probe(leader, disk, owner),
             Verdict::BlameReporter(reporter) => self.blame(leader, disk, reporter),
             // Treat the disk like one that its owner reports as slow.
             Verdict::RemoveIfRedundant => {
@@ -219,6 +217,12 @@ impl Eviction {
         }
     }
 
+    fn probe(&mut self, leader: &mut Leader<'_>, disk: DiskId, owner: PeerId) {
+        if self.reports.case_mut(disk).try_probe(leader.now.boot_ms, leader.config.retry_ms) {
+            leader.outbox.push(Output::Probe { disk, peer: owner });
+        }
+    }
+
     fn evict(
         &mut self,
         leader: &mut Leader<'_>,
@@ -226,13 +230,27 @@ impl Eviction {
         reason: RemovalReason,
     ) {
         let whole_peer = reason == RemovalReason::SessionLapsed;
+        let target = if whole_peer { Target::Peer(owner) } else { Target::Disk(disk) };
+        let case = self.reports.case(disk);
+        // Like a slow disk, a machine that may only be slow stays in the PGs whose writes need it.
+        let may_be_slow = reason != RemovalReason::StoreOut
+            && !case.is_refused_or_failing_for(STALL_MS_MAX)
+            && !leader.sessions.is_expired(owner, leader.now.boot_ms.saturating_sub(STALL_MS_MAX));
+        mutant!(NeededReplicaEvictedEarly => let may_be_slow = false);
+        let losses = if may_be_slow {
+            losses_of_slow(leader.state, target)
+        } else {
+            losses_with(leader.state, target, |_| 1)
+        };
+        let evictable = self.evictable_pgs(leader, losses, case.since_ms());
+        if may_be_slow && evictable.is_none() {
+            return self.probe(leader, disk, owner);
+        }
         if reason == RemovalReason::LeaderProbe {
             leader.sessions.mark_gone(owner);
         }
-        let target = if whole_peer { Target::Peer(owner) } else { Target::Disk(disk) };
         // Wait if probes are outstanding or no other replica is serving.
-        let since_ms = self.reports.case(disk).since_ms();
-        let Some(only) = self.evictable_pgs(leader, target, since_ms) else { return };
+        let Some(only) = evictable else { return };
         if whole_peer {
             // Otherwise a resync would start immediately, and writes would wait for the dead peer again.
             self.expired_peers.mark_down(leader);
@@ -241,18 +259,16 @@ impl Eviction {
         self.reports.case_mut(disk).set_proposal(id);
     }
 
-    /// Returns the `only` argument for evicting `target`, or `None` if it cannot be evicted from
-    /// any PG yet.
+    /// Returns the `only` argument of an eviction, or `None` if no PG can bear its loss yet.
     ///
     /// A PG in which no other replica is serving is skipped. An eviction gains nothing there, and
     /// the remaining member may be the one that never returns.
     fn evictable_pgs(
         &mut self,
         leader: &mut Leader<'_>,
-        target: Target,
+        losses: Vec<Loss>,
         since_ms: u64,
     ) -> Option<Option<Vec<(PgId, PgEpoch)>>> {
-        let losses = losses_with(leader.state, target, |_| 1);
         let count = losses.len();
         let safe = self.store_checks.safe_pgs(leader, losses, since_ms)?;
         match safe.len() {
@@ -308,10 +324,6 @@ impl Eviction {
         };
         let mut cut_off: BTreeSet<PeerId> = isolated_reporter(&evidence).into_iter().collect();
         let mut counted = reports.clone();
-        // A refused probe proves a fault, whereas one that times out may have met a slow machine.
-        if evidence.probe != Probe::Refused {
-            counted.retain(|report| !has_lost_against(leader, report.reporter, owner));
-        }
         if matches!(evidence.probe, Probe::Unknown | Probe::Reached) {
             let is_lasting = evidence.reported_for_ms >= ISOLATION_TIMEOUT_MS;
             let exclusions = &self.exclusions;

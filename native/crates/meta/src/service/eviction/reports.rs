@@ -80,6 +80,13 @@ impl Case {
         if is_recent && !is_refused { Probe::Unknown } else { probe }
     }
 
+    /// Returns whether the latest probe was refused, or all have failed for `duration_ms`.
+    pub fn is_refused_or_failing_for(&self, duration_ms: u64) -> bool {
+        let Some((at_ms, probe)) = self.probe else { return false };
+        probe == Probe::Refused
+            || self.failing_since_ms.is_some_and(|since_ms| at_ms >= since_ms + duration_ms)
+    }
+
     /// Returns whether another probe is due, and if so records that it starts now.
     pub fn try_probe(&mut self, now_ms: u64, retry_ms: u64) -> bool {
         let interval_ms = if self.refused_since_ms.is_some() { REFUSED_RETRY_MS } else { retry_ms };

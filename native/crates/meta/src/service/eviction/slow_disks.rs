@@ -6,9 +6,8 @@ use std::collections::BTreeMap;
 use shoal_state::{Command, MemberState, RemovalReason, Target};
 use shoal_types::DiskId;
 
-use super::guard::losses_with;
+use super::guard::losses_of_slow;
 use super::store_checks::StoreChecks;
-use crate::ranking::needed_by_policy;
 use crate::service::leader::Leader;
 
 /// The lifetime of a report. Owners repeat theirs four times per second.
@@ -77,8 +76,7 @@ impl SlowDisks {
         for disk in self.due(in_use, leader.now.boot_ms) {
             let slow = self.seen.get_mut(&disk).expect("a disk that is due is tracked");
             let (target, reason) = (Target::Disk(disk), RemovalReason::StoreOut);
-            // A slow replica is better than too few replicas.
-            let losses = losses_with(state, target, needed_by_policy(state));
+            let losses = losses_of_slow(state, target);
             match checks.safe_pgs(leader, losses, slow.since_ms) {
                 // The disk is due again when the probes have finished.
                 None => slow.removed_ms = None,

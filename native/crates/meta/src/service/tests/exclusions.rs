@@ -305,5 +305,19 @@ fn the_side_that_has_lost_does_not_evict_a_slow_peer_of_the_other() {
         }
         in_sync(&cluster, 3) < 4
     };
-    assert_eq!(without_and_with(Mutant::ExcludedReportsCount, evicts), [false, true]);
+    assert_eq!(without_and_with(Mutant::NeededReplicaEvictedEarly, evicts), [false, true]);
+}
+
+#[test]
+fn a_bad_port_that_fails_again_is_excluded_without_a_report_of_a_head() {
+    let excludes = || {
+        let mut cluster = cluster_with_head(2, level::NEWEST);
+        set_links(&mut cluster, 1, &[], &[3]);
+        set_links(&mut cluster, 2, &[3], &[3]);
+        cluster.run_ms(200);
+        assert_eq!(excluded(&cluster), [], "one packet may have been lost");
+        cluster.run_ms(600);
+        excluded(&cluster) == [(3, ExclusionCause::BadPort)]
+    };
+    assert_eq!(without_and_with(Mutant::RelapseAwaitsReport, excludes), [true, false]);
 }

@@ -16,7 +16,7 @@ const FAULT_US_MAX: u64 = 12_000_000;
 /// Returns the storage of every simulated cluster.
 pub fn storage_record() -> TieBreaker {
     let place = BackupPlace::Directory { path: "/share".into() };
-    TieBreaker::Storage { id: Hex([1; 8]), place, sealed: String::new() }
+    TieBreaker::Storage { id: Hex([1; 8]), place, sealed: "old".into() }
 }
 
 #[derive(Default)]

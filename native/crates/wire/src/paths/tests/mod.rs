@@ -235,7 +235,7 @@ fn a_link_is_faulty_only_if_no_path_and_no_relay_is_good() {
         model.repair();
         model.run(5 * S);
         assert_eq!(faulty(&model).unreachable, []);
-        assert_eq!(faulty(&model).impaired.is_empty(), outage < 3);
+        assert_eq!(faulty(&model).impaired.is_empty(), outage < 2);
     }
     model.run(100 * S);
     model.cut(&paths[0]);
