@@ -120,6 +120,9 @@ before(test, async () => {
   await createVolume(api(), 'v', 32 * mib, 'drives')
   uri = (await exportAt(api(), 'v', { limitMs: hangGuardMs })).uri
   await qemuIo(uri, 'write -P 7 8M 24M')
+  // A resync repeats the writes above the disk's watermark (protocol.md, rule 21). An idle head sends
+  // that only after a delay, but the next write to each extent carries it.
+  await qemuIo(uri, ...[8, 12, 16, 20, 24, 28].map(at => `write -P 7 ${at}M 4k`))
   await waitUntilHealed()
 })
 test.after(async () => {
