@@ -19,7 +19,7 @@ export function makeProgram(root = packageRoot): GuestProgram {
   const node = (...args: string[]) =>
     execFileSync(join(root, 'bin/with-node'), args, { cwd: root, stdio: 'inherit' })
   const compiler = join(root, 'node_modules/typescript/bin/tsc')
-  node(compiler, '-p', 'tsconfig.build.json', '--outDir', join(dir, 'dist'))
+  node(compiler, '-p', 'tsconfig.build.json', '--noCheck', '--outDir', join(dir, 'dist'))
   for (const name of ['bin', 'package.json']) {
     cpSync(join(root, name), join(dir, name), { recursive: true })
   }

@@ -35,17 +35,18 @@ fio_verify() {
 
 # load FILE ARGS...: repeats fio_verify in the background until `stop_load`, which fails if any pass
 # failed.
-load() {
+load() { repeat_in_background fio_verify "$@"; }
+repeat_in_background() {
   rm -f /run/enough
   : >/run/passes
-  (while [ ! -e /run/enough ]; do fio_verify "$@"; echo pass; done) >/run/passes 2>&1 &
+  (while [ ! -e /run/enough ]; do "$@"; echo pass; done) >/run/passes 2>&1 &
   fio_pid=$!
 }
 check_load() { kill -0 $fio_pid 2>/dev/null || die "I/O failed: $(cat /run/passes)"; }
 stop_load() {
   touch /run/enough
   wait $fio_pid || die "I/O failed: $(cat /run/passes)"
-  echo "$(grep -c '^pass$' /run/passes) passes of fio"
+  echo "$(grep -c '^pass$' /run/passes) passes of the load"
 }
 
 # Prints the I/O errors that the kernel has logged since boot, or since `reset_io_errors`.

@@ -168,6 +168,8 @@ check_return() {
 
 late_start() {
   step "systemd gives up on the volumes"
+  # Polling is expensive under emulation.
+  sleep 80
   for unit in app srv-db srv-lv srv-secret; do eventually has_given_up $unit; done
   eventually has_finding mount_missing
   refused touch /srv/kept/lost

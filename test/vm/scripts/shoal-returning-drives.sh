@@ -1,4 +1,4 @@
-# Runs a peer with three replicas on QEMU's NVMe drives, and makes them fail while fio verifies a volume.
+# Runs a peer with three replicas on QEMU's NVMe drives, and makes them fail under a verified load.
 # After the setup, it sends Shoal only queries. SHOAL_VM_PROGRAM is a directory with the packaged bin/shoal.
 . "$SHOAL_ROOT/test/vm/scripts/common.sh"
 
@@ -12,7 +12,7 @@ controller() { dirname "$(grep -l "^$1" /sys/class/nvme/*/serial)"; }
 namespace() { ls -d "$(controller "$1")"/nvme*n*; }
 drive() { echo "/dev/$(basename "$(namespace "$1")")"; }
 has_passes() { sleep 1; check_load; [ "$(grep -c '^pass$' /run/passes)" -ge "$1" ]; }
-continues() { until_true 300 has_passes $(($(grep -c '^pass$' /run/passes) + 2)) || die "I/O hangs"; }
+continues() { until_true 300 has_passes $(($(grep -c '^pass$' /run/passes) + 5)) || die "I/O hangs"; }
 heals() { expect status '"health":"ok"'; continues; }
 data_pid() { cut -d ' ' -f 1 /var/lib/shoal/run/data.pid; }
 is_stuck() { sleep 1; grep -q '^State:.D' /proc/"$1"/task/*/status; }
@@ -28,6 +28,19 @@ pull() {
 # limit SERIAL RATE: at two bytes per second, the daemon's commands to the drive hang in the kernel.
 limit() { echo "$(cat "$(namespace "$1")/dev") rbps=$2 wbps=$2" >/run/cgroup/shoal/io.max; }
 
+# One pass of the load, for which starting fio would be too slow. Each slot is compared just before it is
+# overwritten, so a fault can lie between a write and its check. Consecutive slots lie in different extents.
+pass=0
+rewrite_slot() {
+  pass=$((pass + 1))
+  slot=$((pass % 4 * 256 + pass / 4 % 4))
+  [ ! -e /run/slot.$slot ] || check_slot $slot
+  printf "%04095d\n" $pass $slot $pass $slot >/run/slot.$slot
+  dd if=/run/slot.$slot of=/dev/shoal/v bs=4k seek=$((slot * 4)) oflag=direct status=none
+  sleep 0.3
+}
+check_slot() { dd if=/dev/shoal/v bs=16k skip="$1" count=1 iflag=direct status=none | cmp - "/run/slot.$1"; }
+
 modprobe ublk_drv
 mkdir -p /var/lib/shoal /run/cgroup
 mount -t tmpfs tmpfs /var/lib/shoal
@@ -35,7 +48,7 @@ mount -t cgroup2 none /run/cgroup
 echo +io >/run/cgroup/cgroup.subtree_control
 mkdir /run/cgroup/shoal
 limit a max
-printf '[data]\nlease = "10s"\n[gossip]\nenabled = false\n' >/var/lib/shoal/shoal.toml
+printf '[data]\nlease = "10s"\npoll_us = 0\n[gossip]\nenabled = false\n' >/var/lib/shoal/shoal.toml
 sh -c 'echo $$ >/run/cgroup/shoal/cgroup.procs && exec "$0" daemon run --name p1' \
   "$SHOAL_VM_PROGRAM/bin/shoal" >/run/daemon.log 2>&1 &
 until_true 600 grep -q '"ready"' /run/daemon.log || die "the daemon did not start"
@@ -48,9 +61,8 @@ done
 post policies '{"name":"three","copies":3,"failure_domain":"disk","pg_count":4}'
 post volumes '{"name":"v","size":16777216,"policy":"three"}'
 post devices '{"volume":"v"}'
-fio_verify /dev/shoal/v --offset=8M --size=128k
-# The load is light, because every request is emulated.
-load /dev/shoal/v --size=64k --iodepth=4 --rate_iops=10
+fio_verify /dev/shoal/v --offset=9M --size=128k
+repeat_in_background rewrite_slot
 heals
 
 step "a drive hangs, and the data process is killed twice"
@@ -100,7 +112,8 @@ for serial in a b c; do limit $serial max; done
 heals
 
 stop_load
-fio_verify /dev/shoal/v --offset=8M --size=128k --verify_only
+for file in /run/slot.*; do check_slot "${file#*.}"; done
+fio_verify /dev/shoal/v --offset=9M --size=128k --verify_only
 if dmesg | grep 'I/O error, dev ublkb'; then die "the volume has returned errors"; fi
 if shows events/recent 'store_rebuilt\|disk_failing'; then die "a passing fault was taken for damage"; fi
 step "done"
