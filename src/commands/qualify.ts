@@ -14,8 +14,8 @@ import { parsePositiveDuration } from '../common/duration.ts'
 import { ShoalError } from '../common/errors.ts'
 import { exitCode } from '../common/exit-code.ts'
 
-/** The time after which the drill regards a peer as silent, and asks again. */
-const pollTimeoutMs = 5_000
+/** The drill asks again after this time. Asking sooner would pile requests up on a slow peer. */
+const pollTimeoutMs = 15_000
 const runtimeMsMax = 600_000
 
 type Values = Interfaces.InferredFlags<typeof Qualify.flags & typeof Qualify.baseFlags>

@@ -130,7 +130,7 @@ export class DrillRun {
 
   /** Leads the operator through the fault, and returns whether the policy has healed afterwards. */
   async #guide(): Promise<boolean> {
-    const { api, note, policy } = this.#session
+    const { api, note } = this.#session
     const [inject, restore] = instructions[this.#request.fault](this.#targets[0]!.name)
     const disks = await api.call('disk.list')
     const records = [...this.#records.values()]
@@ -157,9 +157,19 @@ export class DrillRun {
       records.every(one => one.confirmedMs > hitMs) && (fault !== 'drive' || (await isDriveBack()))
     await this.#require('the return of all peers and disks', operatorMs, isBack)
     note('waiting for the resync')
-    const hasHealed = async () =>
-      (await quick.call('policy.show', { params: { name: policy.name } })).state === 'ok'
-    return this.#await(recoveryMs, hasHealed)
+    return this.#await(recoveryMs, () => this.#hasHealed())
+  }
+
+  /** After the loss of all servers, nothing was evicted, so the policy is `ok` before any store serves. */
+  async #hasHealed(): Promise<boolean> {
+    const { quick } = this.#request
+    const params = { name: this.#session.policy.name }
+    if ((await quick.call('policy.show', { params })).state !== 'ok') return false
+    for (const [peer, volume] of this.#volumes) {
+      const served = await quick.onPeer(peer.name).call('device.list')
+      if (!served.some(one => one.volume === volume && one.state === 'active')) return false
+    }
+    return true
   }
 
   async #record(peer: Peer): Promise<void> {

@@ -2,6 +2,7 @@
 // take the real data path, on scratch volumes (docs/internals/qualify.md).
 import type { Reply } from '../../api/contract.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
+import { retry } from '../../common/retry.ts'
 import { formatSize } from '../../common/units.ts'
 import {
   type BusyThread,
@@ -23,6 +24,8 @@ const linkLoads: LoadName[] = ['single_write', 'small_write', 'large_write']
 const extentsMax = 64
 /** The scratch data takes at most this share of the space that is left on any disk. */
 const spaceShare = 0.25
+/** How long a disk may take to report its space. */
+const measuredMs = 60_000
 /** A larger cluster tests only the links between neighbours, which still covers every port. */
 const allLinksPeersMax = 5
 
@@ -79,9 +82,9 @@ export class Ladder {
   /** Leaves its scratch volumes to the caller. @throws ShoalError `no_space`, and the errors of a load. */
   async climb(): Promise<void> {
     const { api, peers, policy, note } = this.#session
-    const disks = (await api.call('capacity.show')).disks.filter(one => one.state !== 'out')
+    const disks = await retry('unavailable', () => this.#measuredDisks(), measuredMs, 1_000)
     const extentBytes = policy.blocks_per_extent * 4096
-    const room = Math.min(...disks.map(one => one.available ?? Infinity)) * spaceShare
+    const room = Math.min(...disks.map(one => one.available!)) * spaceShare
     this.#extents = Math.min(extentsMax, Math.floor(room / extentBytes / (peers.length + 1)))
     if (this.#extents < 1) {
       throw new ShoalError('no_space', 'a disk has too little space for the test', {
@@ -92,7 +95,7 @@ export class Ladder {
     const usual = { min_in_sync: null, class: null, pg_count: null, dry_run: false }
     await api.call('policy.create', { body: { ...single, ...usual } })
     const size = 4 * extentsMax * disks.length * extentBytes
-    const loader = peers.find(peer => this.#drives.some(one => one.peer === peer.id && one.disk))!
+    const loader = peers.find(peer => disks.some(one => one.peer === peer.name))!
     const volume = await createScratch(loader, 'volume', policy.name, size)
     const layout = await api.call('volume.layout', { params: { name: volume } })
     const steps = await this.#partSteps(size, layout)
@@ -107,6 +110,18 @@ export class Ladder {
     await this.#bench(loader, rungOf('head'))
     note(`[${steps.length + 2}/${steps.length + 2}] measuring the block device`)
     if (await this.#attach(loader, volume)) await this.#run({ ...whole, rung: rungOf('device') })
+  }
+
+  /** A disk whose free space is unknown could be filled. */
+  async #measuredDisks(): Promise<Reply<'capacity.show'>['disks']> {
+    const { api, signal } = this.#session
+    signal.throwIfAborted()
+    const disks = (await api.call('capacity.show')).disks.filter(one => one.state !== 'out')
+    const silent = disks.find(one => one.available === null)
+    if (!silent) return disks
+    throw new ShoalError('unavailable', `disk ${silent.id} does not report its free space`, {
+      next: `shoal disk show ${silent.id}`,
+    })
   }
 
   /** Gives each peer a volume with one replica, and returns the steps for the drives and the links. */

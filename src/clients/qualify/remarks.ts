@@ -42,6 +42,12 @@ export function driveRemarks(drives: readonly Drive[], ladder: readonly Rung[]):
   return [...new Map(all.map(one => [one.message, one])).values()]
 }
 
+/** Reports a disk whose file system reveals no drive, such as tmpfs or NFS. */
+export function unknownDriveRemark(disk: number, peer: number): Remark {
+  const message = `no drive was found beneath disk ${disk} on peer ${peer}, so its write cache was not checked`
+  return remark('warn', message, drillAdvice)
+}
+
 function settingRemarks(drive: Drive): Remark[] {
   const name = `the drive of ${driveName(drive)}`.replace('the drive of the unused', 'the unused')
   const found: Remark[] = []
@@ -148,15 +154,26 @@ function replicaRemark({ disk, peer, state, blocks, lost }: DrillReport['replica
 }
 
 /** Returns the sentence that ends a drill without errors. */
-export function concludeDrill({ writers, replicas }: DrillReport): Report['conclusion'] {
-  const writes = writers.reduce((sum, one) => sum + one.acknowledged, 0)
-  const longest = Math.max(0, ...writers.flatMap(one => one.stalls.map(stall => stall.ms)))
-  const checked = replicas.filter(one => one.state === 'checked').length
+export function concludeDrill(drill: DrillReport): Report['conclusion'] {
+  const writes = drill.writers.reduce((sum, one) => sum + one.acknowledged, 0)
+  const checked = drill.replicas.filter(one => one.state === 'checked').length
   const disks = checked === 1 ? '1 disk was' : `${checked} disks were`
-  const stall =
-    longest === 0 ? 'no write stalled' : `the longest stall took ${(longest / 1000).toFixed(1)} s`
+  const clauses = [
+    `None of ${writes} acknowledged writes was lost`,
+    ...(checked > 0 ? [`${disks} checked before any resync`] : []),
+    ...describeStalls(drill),
+  ]
   return {
-    message: `None of ${writes} acknowledged writes was lost, ${disks} checked before any resync, and ${stall}.`,
+    message: `${new Intl.ListFormat('en').format(clauses)}.`,
     next: 'repeat the drill with the other faults and peers',
   }
+}
+
+/** The writer of a target waits for the operator, or has ended, so it says nothing about the cluster. */
+function describeStalls({ writers, targets }: DrillReport): string[] {
+  const others = writers.filter(one => !targets.some(target => target.peer === one.peer))
+  if (others.length === 0) return []
+  const longest = Math.max(0, ...others.flatMap(one => one.stalls.map(stall => stall.ms)))
+  if (longest === 0) return ['the other peers did not stall']
+  return [`the other peers stalled for at most ${(longest / 1000).toFixed(1)} s`]
 }

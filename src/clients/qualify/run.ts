@@ -6,7 +6,13 @@ import { programVersion } from '../../common/version.ts'
 import { chooseTargets, type DrillRequest, DrillRun } from './drill.ts'
 import { Ladder } from './ladder.ts'
 import { concludeLadder } from './limits.ts'
-import { concludeDrill, drillRemarks, driveRemarks, verificationRemarks } from './remarks.ts'
+import {
+  concludeDrill,
+  drillRemarks,
+  driveRemarks,
+  unknownDriveRemark,
+  verificationRemarks,
+} from './remarks.ts'
 import { type Remark, type Report, resultOf } from './report.ts'
 import { listPeers, refuseOtherRun, removeScratch, type Session } from './scratch.ts'
 
@@ -85,10 +91,11 @@ export async function qualifyCluster(request: QualifyRequest): Promise<Report> {
 /** A repair would distort the results, and must not be slowed down by them. */
 async function refuseUnsettled({ api, policy }: Session): Promise<void> {
   const { peers, tasks } = await api.call('status.show')
+  const isGrowing = policy.follows_disks && policy.pg_count < policy.pg_count_wanted
   const reasons = [
     ...peers.filter(one => one.state === 'down').map(one => `${one.name} is down`),
     ...(policy.state === 'ok' ? [] : [`policy ${policy.name} is ${policy.state}`]),
-    ...(policy.pg_count < policy.pg_count_wanted ? ['its placement groups are being split'] : []),
+    ...(isGrowing ? ['its placement groups are being split'] : []),
     ...tasks.filter(one => one.kind !== 'scrub').map(one => `a ${one.kind} is running`),
   ]
   if (reasons.length === 0) return
@@ -99,10 +106,11 @@ async function refuseUnsettled({ api, policy }: Session): Promise<void> {
 }
 
 /** Describes each peer, and runs its doctor. The messages of those checks have names, so they are omitted. */
-async function survey({ peers, note }: Session) {
+async function survey({ api, peers, note }: Session) {
   note('checking the machines and their drives')
+  const disks = (await api.call('disk.list')).filter(one => one.state !== 'out')
   const found = await Promise.all(
-    peers.map(async ({ id, api }) => {
+    peers.map(async ({ id, name, api }) => {
       const [{ boot: _, drives, ...machine }, { checks }] = await Promise.all([
         api.call('qualify.machine'),
         api.call('doctor.show'),
@@ -111,10 +119,13 @@ async function survey({ peers, note }: Session) {
       const subjects = [...new Set(failed.map(one => one.name.replace(/ of .*/, '')))]
       const message = `shoal doctor on peer ${id} has findings about: ${subjects.join(', ')}`
       const remark: Remark = { severity: 'warn', message, next: 'run shoal doctor on that peer' }
+      const unknown = disks
+        .filter(disk => disk.peer === name && !drives.some(one => one.disk === disk.id))
+        .map(disk => unknownDriveRemark(disk.id, id))
       return {
         peer: { id, ...machine, kernel: /^[\d.]*/.exec(machine.kernel)![0] },
         drives: drives.map(drive => ({ ...drive, peer: id })),
-        remarks: subjects.length > 0 ? [remark] : [],
+        remarks: subjects.length > 0 ? [...unknown, remark] : unknown,
       }
     }),
   )

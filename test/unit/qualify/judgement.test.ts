@@ -3,9 +3,11 @@
 import { test } from 'uvu'
 import * as assert from 'uvu/assert'
 import { DrillRecord } from '../../../src/clients/qualify/drill-record.ts'
+import { Ladder } from '../../../src/clients/qualify/ladder.ts'
 import { concludeLadder } from '../../../src/clients/qualify/limits.ts'
-import { drillRemarks, driveRemarks } from '../../../src/clients/qualify/remarks.ts'
+import { concludeDrill, drillRemarks, driveRemarks } from '../../../src/clients/qualify/remarks.ts'
 import type { DrillReport, Measurement, Report, Rung } from '../../../src/clients/qualify/report.ts'
+import type { Session } from '../../../src/clients/qualify/scratch.ts'
 import { countLost } from '../../../src/services/qualify/drill-plan.ts'
 
 function measured(per_second: number, more: Partial<Measurement> = {}): Measurement {
@@ -68,6 +70,15 @@ test('a drive is not blamed for the busy core of its peer', () => {
   assert.is(conclusionOf({ volume: slow }), 'the latency of each request.')
 })
 
+test('the ladder writes nothing until every disk has reported its space', async () => {
+  const replies = [null, 4096].map(available => ({ disks: [{ id: 1, state: 'in', available }] }))
+  const api = { call: async () => replies.shift() }
+  const { signal } = new AbortController()
+  const session = { api, signal, peers: [], policy: { blocks_per_extent: 1024 } }
+  const ladder = new Ladder(session as unknown as Session, [], 1)
+  assert.is((await ladder.climb().catch(thrown => thrown)).code, 'no_space')
+})
+
 function remarksOn(changes: Partial<Report['drives'][number]>, single: Measurement): string {
   const kind = { model: '', is_rotational: false, is_zoned: false, has_log: false }
   const cache = { is_flushed: true, has_fua: false, cache: 'on' } as const
@@ -125,6 +136,21 @@ test('a drill that has checked nothing does not pass', () => {
   assert.equal([severities('checked'), severities('checked', false)], [[], ['warn']])
   for (const state of ['running', 'missed', 'unreadable'] as const)
     assert.equal(severities(state), ['error'])
+})
+
+test('the conclusion of a drill has only the stalls of the peers that were not its target', () => {
+  const rest = { acknowledged: 50, errors: 0, per_second: [], read_back: null }
+  const writers = [2_000, 60_000].map((ms, at) => ({
+    ...rest,
+    peer: at + 1,
+    stalls: [{ at_ms: 0, ms }],
+  }))
+  const conclude = (fault: DrillReport['fault'], ...peers: number[]) => {
+    const targets = peers.map(peer => ({ peer, has_rebooted: true }))
+    return concludeDrill({ fault, targets, writers, replicas: [], scrub: null }).message
+  }
+  assert.match(conclude('cable', 2), 'the other peers stalled for at most 2.0 s.')
+  assert.is(conclude('all', 1, 2), 'None of 100 acknowledged writes was lost.')
 })
 
 test.run()
