@@ -1,7 +1,6 @@
 // Runs the drill of `shoal qualify`. Killing a peer stands for a power cut, and an earlier image of its disk
 // for a drive that has ignored flushes.
-import { execFileSync, spawn } from 'node:child_process'
-import { once } from 'node:events'
+import { execFileSync } from 'node:child_process'
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -10,7 +9,8 @@ import type { Report } from '../../../src/clients/qualify/report.ts'
 import { before } from '../../helpers/before.ts'
 import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
-import { runShoal, shoalPath } from '../../helpers/run-shoal.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
+import { QualifyRun, replicaStates } from '../../helpers/scenarios/qualify-run.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('qualify: drills')
@@ -20,50 +20,21 @@ before(test, () => cluster.up('--no-volume').then(() => undefined))
 test.after(() => cluster.down())
 
 /** Starts the command once the cluster is at rest, and waits until it asks for the fault. */
-async function startDrill(...args: string[]) {
-  await cluster.waitForCluster('three voters', 'p1', one => one.may_fail === 1)
+async function startDrill(...args: string[]): Promise<QualifyRun> {
   await cluster.waitHealthy()
-  await until(
-    'the end of all tasks',
-    async () => (await api().call('status.show')).tasks.length === 0,
-  )
-  const env = { ...process.env, SHOAL_SERVER: cluster.peer('p1').server }
-  const child = spawn(shoalPath, ['qualify', '--json', '--drill', ...args], { env })
-  const output = { stdout: '', stderr: '' }
-  for (const name of ['stdout', 'stderr'] as const)
-    child[name].on('data', chunk => {
-      output[name] += chunk
-    })
-  const closed = once(child, 'close')
-  const prompt = async (text: string) => {
-    await until(text, () => output.stderr.includes(text) || child.exitCode !== null)
-    assert.match(output.stderr, text)
-  }
-  const finish = async () => {
-    const [code] = await closed
-    assert.ok(output.stdout.includes('"drill"'), output.stderr + output.stdout)
-    return { code, report: JSON.parse(output.stdout) as Report }
-  }
-  await prompt('Writers are running')
-  return { child, closed, prompt, finish }
+  const server = ['--server', cluster.peer('p1').server]
+  const drill = await QualifyRun.start(api(), ...server, '--drill', ...args)
+  await drill.prompt('Writers are running')
+  return drill
 }
-
-const statesOf = ({ drill }: Report) =>
-  drill!.replicas.map(one => [one.peer, one.state, one.lost > 0])
 
 test('honest disks pass', async () => {
   const drill = await startDrill('server', '--target', 'p3')
   await cluster.killAtOnce('p3')
   await drill.prompt('Restore the power')
   await cluster.act('start', 'p3')
-  const { code, report } = await drill.finish()
-  assert.is(code, 0, JSON.stringify(report.remarks))
-  assert.equal(
-    statesOf(report)
-      .map(([, state]) => state)
-      .sort(),
-    ['checked', 'running', 'running'],
-  )
+  const report = await drill.finish('passes')
+  assert.equal(replicaStates(report).sort(), ['checked', 'running', 'running'])
   assert.ok(report.drill!.replicas.some(one => one.blocks >= 300))
   assert.ok(report.drill!.writers.every(one => one.read_back!.blocks >= 100))
   assert.match(JSON.stringify(report.remarks), 'did not lose its power')
@@ -81,8 +52,7 @@ test('a disk that has lost its last writes is named, although the cluster repair
   execFileSync('dd', [`if=${image}`, `of=${path}`, 'bs=4M', 'conv=notrunc', 'status=none'])
   await drill.prompt('Restore the power')
   await cluster.act('start', 'p2')
-  const { code, report } = await drill.finish()
-  assert.is(code, 1)
+  const report = await drill.finish('fails')
   assert.match(report.conclusion.message, new RegExp(`^Disk ${id} on peer \\d+ has lost \\d+ of`))
   assert.is(report.remarks.filter(one => one.severity === 'error').length, 1)
   assert.ok(report.drill!.writers.every(one => one.read_back!.lost === 0))
@@ -92,8 +62,7 @@ test('Ctrl-C removes the scratch volumes, and ends the drill on every peer', asy
   const drill = await startDrill('cable')
   const files = cluster.peers.map(peer => join(peer.dir, 'drill.json'))
   assert.ok(files.every(existsSync))
-  drill.child.kill('SIGINT')
-  assert.is((await drill.closed)[0], 130)
+  assert.is(await drill.interrupt(), 130)
   assert.not(files.some(existsSync))
   assert.equal(
     (await api().call('volume.list')).filter(one => one.state === 'ok'),

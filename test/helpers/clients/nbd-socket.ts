@@ -18,6 +18,7 @@ const optionReplyBytes = 20
 const replyBytes = 16
 const commandRead = 0
 const commandWrite = 1
+const commandFlush = 3
 const commandTrim = 4
 
 /**
@@ -102,6 +103,10 @@ export class NbdSocket {
   /** Writes one sector of 512 bytes. The volume must have that block size. */
   writeSector(sector: number, data: Buffer): Promise<Outcome> {
     return this.#send(commandWrite, (sector * data.length) / blockBytes, data)
+  }
+
+  flush(): Promise<Outcome> {
+    return this.#send(commandFlush, 0, null, 0)
   }
 
   close(): void {

@@ -1,7 +1,7 @@
 # One node of a cluster file system (test/vm/shared/node.ts). It starts the daemon, and then runs each
 # line from the third serial port as a script. The argument is the node's number.
 # SHOAL_VM_PROGRAM: a directory with bin/shoal, as packed; without it, no daemon runs.
-# SHOAL_VM_PACKAGES: the unpacked Debian packages of the cluster software. SHOAL_VM_FUNCTIONS: an
+# SHOAL_VM_PACKAGES: the unpacked Debian packages of the cluster software, if any. SHOAL_VM_FUNCTIONS: an
 # optional file with further functions.
 . "$SHOAL_ROOT/test/vm/scripts/daemon-lib.sh"
 
@@ -12,7 +12,7 @@ hang_guard=900
 show_failure() { :; }
 
 install_once() {
-  cp -an "$SHOAL_VM_PACKAGES/etc" "$SHOAL_VM_PACKAGES/var" /
+  [ -z "${SHOAL_VM_PACKAGES:-}" ] || cp -an "$SHOAL_VM_PACKAGES/etc" "$SHOAL_VM_PACKAGES/var" /
   rm -rf /var/lib/shoal
   mkdir /var/lib/shoal
   cat >/var/lib/shoal/shoal.toml <<END
@@ -34,7 +34,7 @@ END
 install_programs() {
   mkdir -p /run/usr/sbin
   [ -z "${SHOAL_VM_PROGRAM:-}" ] || ln -s "$SHOAL_VM_PROGRAM/bin/fence_shoal" /run/usr/sbin/
-  mount -t overlay -o "lowerdir=/run/usr:$SHOAL_VM_PACKAGES/usr:/usr" overlay /usr
+  mount -t overlay -o "lowerdir=/run/usr:${SHOAL_VM_PACKAGES:+$SHOAL_VM_PACKAGES/usr:}/usr" overlay /usr
   mount --bind "$SHOAL_VM_KERNEL/lib/modules" /lib/modules
   # The kernel loads modules on demand by running this program of the initramfs.
   mkdir /proc/1/root/sbin

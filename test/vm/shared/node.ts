@@ -2,6 +2,7 @@
 // the test over a serial port (scripts/cluster-node.sh). Its root disk survives a kill.
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
+import { existsSync, readFileSync, rmSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -22,6 +23,10 @@ export interface NodeOptions {
   env: Record<string, string>
   /** Replaces that script, for a machine that runs no peer. */
   script?: string
+  /** Options for QEMU that add devices. */
+  devices?: string[]
+  /** See `GuestOptions`. It suits only a machine whose clock need not agree with another peer's. */
+  isPaced?: boolean
 }
 
 /** One machine, which can be booted repeatedly. All its output is printed with its name. */
@@ -31,6 +36,7 @@ export class GuestNode {
   readonly lines: string[] = []
   readonly #options: NodeOptions
   readonly #image: string
+  readonly #pidFile: string
   #guest: ChildProcess | undefined
   #port: Socket | undefined
   /** Receives the exit code of the running command, or null if the guest has ended. */
@@ -40,6 +46,7 @@ export class GuestNode {
     this.name = `n${options.number}`
     this.#options = options
     this.#image = join(options.dir, `${this.name}.img`)
+    this.#pidFile = join(options.dir, `${this.name}.pid`)
     execFileSync('mkfs.ext4', ['-q', '-E', 'lazy_itable_init=0', this.#image, '512M'])
   }
 
@@ -49,16 +56,18 @@ export class GuestNode {
 
   /** Boots the machine, and waits until its daemon answers, if it has one. */
   async boot(): Promise<void> {
-    const { number, tap, dir, env, script } = this.#options
+    const { number, tap, dir, env, script, isPaced = false } = this.#options
     const socket = join(dir, `${this.name}.sock`)
     const devices = [
       `-netdev tap,id=net,ifname=${tap},script=no,downscript=no`,
       `-device virtio-net-pci,netdev=net,romfile=,mac=52:54:00:00:77:0${number}`,
       `-chardev socket,id=commands,path=${socket},server=on,wait=off`,
       '-device isa-serial,chardev=commands,index=2',
+      `-pidfile ${this.#pidFile}`,
+      ...(this.#options.devices ?? []),
     ]
     const sizes = { limitSeconds: 5_400, memoryMib: 1536, cpus: 1 }
-    const options = { ...sizes, devices, keptImage: this.#image, args: [`${number}`] }
+    const options = { ...sizes, isPaced, devices, keptImage: this.#image, args: [`${number}`] }
     const guest = spawn(runPath, runArguments(script ?? 'cluster-node', env, options), {
       env: { ...process.env, SHOAL_VM_FLAVOR: 'amd64' },
       stdio: ['ignore', 'pipe', 'inherit'],
@@ -89,6 +98,10 @@ export class GuestNode {
   /** Cuts the power, if the machine is running. */
   async kill(): Promise<void> {
     this.#port?.destroy()
+    // After any other signal, QEMU would flush its drives.
+    if (this.#guest && existsSync(this.#pidFile))
+      process.kill(Number(readFileSync(this.#pidFile, 'utf8')), 'SIGKILL')
+    rmSync(this.#pidFile, { force: true })
     if (this.#guest?.kill()) await once(this.#guest, 'exit')
   }
 
