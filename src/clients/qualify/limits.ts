@@ -47,6 +47,10 @@ export function limitOf(rungs: readonly Rung[], load: WriteLoad): Limit {
       'attach through ublk, and with more queues: shoal attach VOLUME --via ublk --queues 4'
     return { cause: 'the block device', next }
   }
+  // Small writes that reach the bandwidth of large ones have the same limit, however busy a thread is.
+  const large = rungs.find(one => one.kind === 'volume')!.results.large_write!
+  if (load === 'small_write' && volume.bytes_per_second > clearlyBelow * large.bytes_per_second)
+    return limitOf(rungs, 'large_write')
   const ceilings = ceilingsOf(rungs, load)
   const lowest = ceilings.toSorted((a, b) => a.rate - b.rate)[0]
   if (lowest && volume.per_second >= nearCeiling * lowest.rate)

@@ -70,6 +70,14 @@ test('a drive is not blamed for the busy core of its peer', () => {
   assert.is(conclusionOf({ volume: slow }), 'the latency of each request.')
 })
 
+test('a busy core is not blamed for small writes that fill a slow link', () => {
+  const busiest = { peer: 1, thread: 'io', running: 0.1, waiting: 0.8 }
+  const small = measured(231, { bytes_per_second: 231 * 4096, busiest })
+  const large = measured(1, { bytes_per_second: 2 ** 20 })
+  const rates = { volume: small, '1>3': small, 'volume large': large, '1>3 large': large }
+  assert.is(conclusionOf(rates), 'the link between peer 1 and peer 3.')
+})
+
 test('the ladder writes nothing until every disk has reported its space', async () => {
   const replies = [null, 4096].map(available => ({ disks: [{ id: 1, state: 'in', available }] }))
   const api = { call: async () => replies.shift() }
