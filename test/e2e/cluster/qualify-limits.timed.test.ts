@@ -33,7 +33,8 @@ test('a slow link', async () => {
 test('a throttled drive', async () => {
   const { path } = await net.peer('p1').api.call('disk.show', { params: { id: 2 } })
   await net.stop('p2')
-  const drive = await FaultyDisk.over(path, [], 30)
+  // One command commits many small writes, so a higher rate would hardly slow them down.
+  const drive = await FaultyDisk.over(path, [], 8)
   try {
     await net.start('p2')
     await assertLimit('disk 2 on peer 2')
