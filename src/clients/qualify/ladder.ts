@@ -24,8 +24,8 @@ const linkLoads: LoadName[] = ['single_write', 'small_write', 'large_write']
 const extentsMax = 64
 /** The scratch data takes at most this share of the space that is left on any disk. */
 const spaceShare = 0.25
-/** How long a disk may take to report its space. */
-const measuredMs = 60_000
+/** How long a disk may take to report its space, and a new volume to be served. */
+const readyMs = 60_000
 /** A larger cluster tests only the links between neighbours, which still covers every port. */
 const allLinksPeersMax = 5
 
@@ -82,7 +82,7 @@ export class Ladder {
   /** Leaves its scratch volumes to the caller. @throws ShoalError `no_space`, and the errors of a load. */
   async climb(): Promise<void> {
     const { api, peers, policy, note } = this.#session
-    const disks = await retry('unavailable', () => this.#measuredDisks(), measuredMs, 1_000)
+    const disks = await retry('unavailable', () => this.#measuredDisks(), readyMs, 1_000)
     const extentBytes = policy.blocks_per_extent * 4096
     const room = Math.min(...disks.map(one => one.available!)) * spaceShare
     this.#extents = Math.min(extentsMax, Math.floor(room / extentBytes / (peers.length + 1)))
@@ -203,12 +203,12 @@ export class Ladder {
       const { block_size, depth } = loads[load]
       const seconds = Math.ceil(this.#runtimeMs / 1000)
       const body = { rw: 'randwrite', block_size, depth, seconds } as const
-      const { requests, p50_us, p99_us, max_us, ...result } = await loader.api.call(
-        'volume.bench',
-        {
-          params: { name },
-          body,
-        },
+      const bench = () => loader.api.call('volume.bench', { params: { name }, body })
+      // Unlike the other loads, this one does not wait for the takeover of its new volume.
+      const { requests, p50_us, p99_us, max_us, ...result } = await retry(
+        'unavailable',
+        bench,
+        readyMs,
       )
       const sample = {
         requests,
