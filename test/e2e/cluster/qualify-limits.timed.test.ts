@@ -47,11 +47,13 @@ test('a throttled drive', async () => {
 
 test('a busy core', async () => {
   await net.stop('p2')
-  // The loop ends with the peer. They share a session, outside which a nice value may have no effect.
+  // The loop ends with the peer.
   const compete = 'while kill -0 $$; do :; done & exec "$@"'
   await net.start('p2', ['taskset', '--cpu-list', '0', 'sh', '-c', compete, 'sh'])
   await net.waitHealthy(120_000)
-  execFileSync('sh', ['-c', `renice -n 15 $(ls /proc/${net.pids('p2').data}/task)`])
+  // The data process has its own session, which Linux may schedule as a group (sched(7)).
+  const lower = 'renice -n 10 $(ls task) && if [ -e autogroup ]; then echo 10 >autogroup; fi'
+  execFileSync('sh', ['-c', lower], { cwd: `/proc/${net.pids('p2').data}` })
   await assertLimit('a busy core on peer 2')
 })
 
