@@ -1,13 +1,14 @@
-//! Records which parts of the topology map changed in which epoch.
+//! Records which parts of the topology map changed in which epoch, and which rows of a table at which
+//! log index.
 //!
-//! The log is not part of the snapshot. A caller that asks about an epoch before the snapshot has to
+//! The logs are not part of the snapshot. A caller that asks about an epoch before the snapshot has to
 //! read the whole map.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use shoal_types::{DiskId, MapEpoch, PeerId, PgId, PolicyId};
 
-use crate::limits::CHANGES_MAX;
+use crate::limits::{CHANGES_MAX, ROW_CHANGES_MAX};
 
 /// A part of the topology map that was changed or removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,5 +56,54 @@ impl ChangeLog {
         }
         let first = self.changes.partition_point(|(e, _)| *e <= epoch);
         Some(self.changes.range(first..).map(|(_, touched)| *touched).collect())
+    }
+}
+
+/// The keys of the most recently added, changed or removed rows of one table.
+#[derive(Clone, Debug)]
+pub struct RowLog<K> {
+    /// The rows that the current command has changed.
+    marked: BTreeSet<K>,
+    /// Each key with its log index, oldest first.
+    changes: VecDeque<(u64, K)>,
+    /// The log index of the newest change that was dropped.
+    dropped_until: u64,
+}
+
+impl<K> Default for RowLog<K> {
+    fn default() -> Self {
+        Self { marked: BTreeSet::new(), changes: VecDeque::new(), dropped_until: 0 }
+    }
+}
+
+impl<K: Clone + Ord> RowLog<K> {
+    /// Returns whether the current command had not marked the row yet.
+    pub fn mark(&mut self, key: K) -> bool {
+        self.marked.insert(key)
+    }
+
+    pub fn marked(&self) -> &BTreeSet<K> {
+        &self.marked
+    }
+
+    /// Logs the marked rows under the log index `index`.
+    pub fn commit(&mut self, index: u64) {
+        for key in std::mem::take(&mut self.marked) {
+            if self.changes.len() == ROW_CHANGES_MAX {
+                self.dropped_until = self.changes.pop_front().expect("the log is full").0;
+            }
+            self.changes.push_back((index, key));
+        }
+    }
+
+    pub fn has_changes_after(&self, index: u64) -> bool {
+        !self.marked.is_empty() || self.changes.back().is_some_and(|(at, _)| *at > index)
+    }
+
+    /// Returns the rows that changed after `index`, or `None` if the log does not reach back that far.
+    pub fn after(&self, index: u64) -> Option<BTreeSet<K>> {
+        let first = self.changes.partition_point(|(at, _)| *at <= index);
+        let committed = self.changes.range(first..).map(|(_, key)| key);
+        (index >= self.dropped_until).then(|| committed.chain(&self.marked).cloned().collect())
     }
 }

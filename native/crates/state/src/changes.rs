@@ -1,5 +1,7 @@
 //! Finds what has changed in the cluster state since an earlier moment. The supervisor and the
 //! control process use it to process a change without reading every volume and PG again.
+//!
+//! The tables that grow with the volumes log their changed rows. The rest of the state is the *outline*.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +11,10 @@ use shoal_types::{MapEpoch, PolicyId, VolumeId};
 use ts_rs::TS;
 
 use crate::view::VolumeView;
-use crate::{ClusterState, Event, PgJson, StateView, Touched};
+use crate::{
+    ClusterState, Command, Document, Event, Export, HeldName, LayerReport, NameClaim, PgJson,
+    SnapshotGroup, StateView, Touched,
+};
 
 /// A moment in the history of one copy of the state. A copy that was decoded from a snapshot has no
 /// history, and does not accept the cursors of the copy that it replaces.
@@ -22,6 +27,32 @@ pub struct StateCursor {
     event: u64,
 }
 
+impl StateCursor {
+    /// Returns the log index of the last entry that was applied at that moment.
+    pub fn index(&self) -> u64 {
+        self.index
+    }
+}
+
+/// A part of the state whose changes are tracked separately.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, TS)]
+#[serde(rename_all = "snake_case")]
+pub enum StateTable {
+    /// The peers, disks, policies and PGs, and everything else that is not listed below.
+    Outline,
+    /// The volumes, with their exports and the snapshots that are being taken.
+    Volumes,
+    /// The records that only control processes read.
+    Documents,
+    /// The event log.
+    Events,
+}
+
+impl StateTable {
+    /// Stands for a change whose extent is not known.
+    pub const ALL: [Self; 4] = [Self::Outline, Self::Volumes, Self::Documents, Self::Events];
+}
+
 /// The difference between two cluster states.
 #[derive(Clone, Debug, Serialize, TS)]
 pub struct StateChanges {
@@ -29,13 +60,26 @@ pub struct StateChanges {
     pub index: u64,
     /// The cluster time, in ms since the Unix epoch.
     pub time_ms: u64,
-    /// The new state with empty lists of volumes, readers, events and PGs. It is null if the only
-    /// changes are new volumes.
+    /// The new state, in which the lists that follow here are empty. It is null if only those changed.
     pub outline: Option<Box<StateView>>,
     /// The volumes and readers that were added or changed, by ascending ID.
     pub volumes: Vec<VolumeView>,
     /// The volumes and readers that no longer exist.
     pub removed_volumes: Vec<VolumeId>,
+    /// All groups of snapshots that are being taken.
+    pub snapshot_groups: Vec<SnapshotGroup>,
+    /// The exports that were added or changed, by ascending ID.
+    pub exports: Vec<Export>,
+    /// The IDs of the exports that no longer exist.
+    pub removed_exports: Vec<u64>,
+    /// The holds to remove, before `held_names` is appended.
+    pub released_names: Vec<NameClaim>,
+    /// The new or renewed holds, oldest first.
+    pub held_names: Vec<HeldName>,
+    /// The documents that were written, by ascending key.
+    pub documents: Vec<Document>,
+    /// The keys of the documents that no longer exist.
+    pub removed_documents: Vec<String>,
     /// The PGs that were added or changed, for each policy that has any.
     pub pgs: Vec<ChangedPgs>,
     /// The new events, oldest first.
@@ -53,6 +97,45 @@ pub struct ChangedPgs {
     pub pgs: Vec<PgJson>,
 }
 
+impl Command {
+    /// Returns whether the command leaves the outline alone, unless it calls `Journal::touch_outline`. Only
+    /// the frequent commands are listed, because a command that is missing merely costs time.
+    pub(crate) fn keeps_outline(&self) -> bool {
+        use Command::*;
+        match self {
+            Batch { commands } => commands.iter().all(Self::keeps_outline),
+            ReportLayers { report, .. } => {
+                use LayerReport::*;
+                matches!(
+                    report,
+                    Cut { .. } | Held { .. } | Missed { .. } | Merged { .. } | Progress { .. }
+                )
+            }
+            CreateVolume { .. }
+            | CloneSnapshot { .. }
+            | SetLabels { .. }
+            | PurgeDone { .. }
+            | Attach { .. }
+            | Detach { .. }
+            | CreateExport { .. }
+            | DeleteExport { .. }
+            | TakeHead { .. }
+            | ReleaseHead { .. }
+            | SetForwarder { .. }
+            | FenceAttachment { .. }
+            | ConfirmFences { .. }
+            | BeginSnapshots { .. }
+            | AbortSnapshots { .. }
+            | OpenSnapshot { .. }
+            | LayerPurged { .. }
+            | WriteDocuments { .. }
+            | RecordEvent { .. }
+            | RecordRequests { .. } => true,
+            _ => false,
+        }
+    }
+}
+
 impl ClusterState {
     /// Returns the cursor of the current state.
     pub fn cursor(&self) -> StateCursor {
@@ -68,14 +151,38 @@ impl ClusterState {
     /// Returns the volumes that may have been added, changed or removed since `cursor`, or `None`
     /// if that is not known.
     pub fn volumes_changed_since(&self, cursor: &StateCursor) -> Option<BTreeSet<VolumeId>> {
-        if self.continues(cursor) { self.volumes.changed_after(cursor.index) } else { None }
+        if self.continues(cursor) { self.volumes.log.after(cursor.index) } else { None }
     }
 
-    /// Returns whether every log entry since `cursor` created an empty volume or extended the
-    /// history. Such a volume concerns no head, device or disk until a later command uses it.
-    pub fn has_only_new_volumes(&self, cursor: &StateCursor) -> bool {
-        self.continues(cursor)
-            && self.journal.index() - cursor.index <= self.journal.trailing_creations()
+    /// Returns the volumes whose records or exports have changed since `cursor`, or `None` if the
+    /// outline may have changed too, which can concern any volume.
+    pub fn volumes_concerned_since(&self, cursor: &StateCursor) -> Option<BTreeSet<VolumeId>> {
+        if self.journal.outline_index() > cursor.index {
+            return None;
+        }
+        let mut volumes = self.volumes_changed_since(cursor)?;
+        volumes.extend(self.exports.log.after(cursor.index)?.into_iter().map(|(_, volume)| volume));
+        // A report changes the phase of a group, and not the records of its members.
+        volumes.extend(
+            self.snapshot_groups.values().flat_map(|group| &group.members).map(|one| one.volume),
+        );
+        Some(volumes)
+    }
+
+    /// Returns the tables that may have changed since `cursor`. The history of requests is in none.
+    pub fn tables_changed_since(&self, cursor: &StateCursor) -> Vec<StateTable> {
+        let has_changed = |table: &StateTable| match table {
+            _ if !self.continues(cursor) => true,
+            StateTable::Outline => self.journal.outline_index() > cursor.index,
+            StateTable::Volumes => {
+                self.volumes.log.has_changes_after(cursor.index)
+                    || self.exports.log.has_changes_after(cursor.index)
+                    || !self.snapshot_groups.is_empty()
+            }
+            StateTable::Documents => self.documents.log.has_changes_after(cursor.index),
+            StateTable::Events => self.journal.counters.event != cursor.event,
+        };
+        StateTable::ALL.into_iter().filter(has_changed).collect()
     }
 
     /// Returns the changes that turn the [view](Self::view) at `cursor` into the current one, or
@@ -84,15 +191,32 @@ impl ClusterState {
         let changed = self.volumes_changed_since(cursor)?;
         let present = changed.iter().filter_map(|id| self.volumes.get(id));
         let first_event = self.journal.events().partition_point(|event| event.id <= cursor.event);
+        let exports = self.exports.log.after(cursor.index)?;
+        let exports = || exports.iter().map(|(id, _)| *id);
+        let names = self.exports.name_log.after(cursor.index)?;
+        let held = self.exports.all_held_names();
+        let first_held = held.partition_point(|one| !names.contains(&one.claim));
+        let keys = self.documents.log.after(cursor.index)?;
         Some(StateChanges {
             index: self.journal.index(),
             time_ms: self.journal.time_ms(),
             pgs: self.pgs_changed_after(cursor.map_epoch)?,
-            outline: (!self.has_only_new_volumes(cursor)).then(|| Box::new(self.outline())),
+            outline: (self.journal.outline_index() > cursor.index)
+                .then(|| Box::new(self.outline())),
             volumes: present.map(|volume| VolumeView::new(volume, &self.placement)).collect(),
             removed_volumes: changed
                 .into_iter()
                 .filter(|id| !self.volumes.contains_key(id))
+                .collect(),
+            snapshot_groups: self.snapshot_groups.values().cloned().collect(),
+            exports: exports().filter_map(|id| self.exports.get(&id).cloned()).collect(),
+            removed_exports: exports().filter(|id| !self.exports.contains_key(id)).collect(),
+            released_names: names.into_iter().collect(),
+            held_names: held[first_held..].to_vec(),
+            documents: keys.iter().filter_map(|key| self.documents.get(key).cloned()).collect(),
+            removed_documents: keys
+                .into_iter()
+                .filter(|key| self.documents.get(key).is_none())
                 .collect(),
             events: self.journal.events().range(first_event..).cloned().collect(),
             event_count: self.journal.events().len(),

@@ -7,9 +7,9 @@ use shoal_types::{MapEpoch, PeerId, PolicyId, SnapshotId, VolumeId};
 
 use crate::hex::{ClusterId, PublicKey};
 use crate::{
-    Access, Alerts, Branch, ClockRecord, ClusterKeys, Counters, Disks, Documents, Event, Export,
-    Exports, Faults, Integrity, Invariants, Iscsi, Journal, Kind, Leases, Losses, Maintenance,
-    NewPeer, OutcomeCache, Peer, Peers, PgTable, Placement, Policy, RecoveryHistory,
+    Access, Alerts, Branch, ClockRecord, ClusterKeys, Counters, Disks, Documents, Event,
+    ExportRecords, Exports, Faults, Integrity, Invariants, Iscsi, Journal, Kind, Leases, Losses,
+    Maintenance, NewPeer, OutcomeCache, Peer, Peers, PgTable, Placement, Policy, RecoveryHistory,
     RecoveryInventory, RecoveryReview, Rejection, RequestHistory, RestoreProgress, Services, Sites,
     SnapshotGroup, StoredUnit, TaskControls, Touched, Volumes, Voters, check_name,
 };
@@ -281,7 +281,7 @@ impl ClusterState {
     }
 
     /// Returns all exports by ID.
-    pub fn exports(&self) -> &BTreeMap<u64, Export> {
+    pub fn exports(&self) -> &ExportRecords {
         &self.exports
     }
 

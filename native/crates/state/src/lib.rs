@@ -42,7 +42,7 @@ mod view;
 
 pub use apply::NewerDisk;
 pub use change_log::Touched;
-pub use changes::{StateChanges, StateCursor};
+pub use changes::{StateChanges, StateCursor, StateTable};
 pub use cluster::{ClusterState, Genesis};
 pub use command::{COMMANDS, Command};
 pub use command_arguments::{
@@ -128,12 +128,12 @@ pub use records::volume::{
 pub use records::voters::{ConfChange, Voters};
 pub use restricted_client::RestrictedClient;
 pub use table_delta::{PgMembers, TableDelta};
-pub use tables::{Access, Disks, Exports, Peers, Placement, Services, Volumes};
+pub use tables::{Access, Disks, ExportRecords, Exports, Peers, Placement, Services, Volumes};
 pub use validate::Invariants;
 pub use view::{StateView, state_json};
 
 // Shared by the submodules, but not exported.
-use change_log::ChangeLog;
+use change_log::{ChangeLog, RowLog};
 use outcome_cache::OutcomeCache;
 use records::clock::TimeStep;
 use records::disk::check_weight;

@@ -136,8 +136,8 @@ pub const CACHED_OUTCOME_BYTES_MAX: usize = 1 << 20;
 pub const PROPOSAL_BYTES_MAX: usize = 8 << 20;
 /// The number of map changes that are retained for computing deltas.
 pub const CHANGES_MAX: usize = 1 << 18;
-/// The number of changes of volumes that are remembered for deltas.
-pub const VOLUME_CHANGES_MAX: usize = 4_096;
+/// The number of changed rows that each table remembers, for readers that follow it incrementally.
+pub const ROW_CHANGES_MAX: usize = 4_096;
 /// The number of labels that one disk or volume has, or that one policy requires.
 pub const LABELS_MAX: usize = 32;
 /// The highest value of a concurrency limit for rebalancing.

@@ -48,7 +48,7 @@ impl<'a> RestrictedClient<'a> {
     /// index `index`. No I/O waits for any other change of its view.
     pub fn has_news_after(self, index: u64) -> bool {
         let volumes = self.state.volumes();
-        let Some(changed) = volumes.changed_after(index) else { return true };
+        let Some(changed) = volumes.log.after(index) else { return true };
         changed.iter().filter_map(|id| volumes.get(id)).any(|volume| {
             let is_fenced = volume.fencing.iter().any(|fence| fence.peer == self.peer.id);
             is_fenced || self.peer.rights_on(volume) > Rights::None

@@ -216,6 +216,10 @@ impl ClusterState {
         let volumes = self.volumes.values().map(|volume| VolumeView::new(volume, &self.placement));
         (view.volumes, view.readers) = volumes.partition(|view| view.volume.reader.is_none());
         view.events = self.journal.events().iter().cloned().collect();
+        view.snapshot_groups = self.snapshot_groups.values().cloned().collect();
+        view.exports = self.exports.values().cloned().collect();
+        view.held_names = self.exports.all_held_names().to_vec();
+        view.documents = self.documents.all().to_vec();
         for one in &mut view.policies {
             let records =
                 self.placement.table(one.policy.id).into_iter().flat_map(|table| table.records());
@@ -224,7 +228,7 @@ impl ClusterState {
         view
     }
 
-    /// Returns the view with empty lists of volumes, readers, events and PGs.
+    /// Returns the view without the rows that [`crate::StateChanges`] lists separately.
     pub(crate) fn outline(&self) -> StateView {
         let (maintenance, inventory) = (&self.maintenance, self.inventory());
         let down_peer = |(&peer, &since_ms)| DownPeer { peer, since_ms };
@@ -254,10 +258,10 @@ impl ClusterState {
                 .collect(),
             volumes: Vec::new(),
             readers: Vec::new(),
-            snapshot_groups: self.snapshot_groups.values().cloned().collect(),
-            exports: self.exports.values().cloned().collect(),
-            held_names: self.exports.all_held_names().to_vec(),
-            documents: self.documents.all().to_vec(),
+            snapshot_groups: Vec::new(),
+            exports: Vec::new(),
+            held_names: Vec::new(),
+            documents: Vec::new(),
             iscsi: self.iscsi.clone(),
             services: self.services.to_vec(),
             tokens: self.access.join_tokens().values().cloned().collect(),

@@ -88,10 +88,7 @@ impl AttachmentHandler<'_> {
     /// Removes the attachment `held` by force. Its exports are deleted. Its device is recorded as
     /// fenced until its peer detaches it.
     fn cut_attachment(&mut self, id: VolumeId, held: Attachment) {
-        self.exports.hold_export_names(self.journal, self.volumes, |export| {
-            (export.volume, export.peer) == (id, held.peer)
-        });
-        self.exports.remove_exports(|export| (export.volume, export.peer) == (id, held.peer));
+        self.exports.cut_exports(self.journal, self.volumes, (id, held.peer));
         let volume = self.volumes.volume_mut(id);
         remove_attachment(volume, held.peer);
         if held.via != Via::Export {
@@ -147,18 +144,17 @@ impl AttachmentHandler<'_> {
             let (peer, generation) = (held.peer, held.generation);
             return Err(Rejection::Attached { volume: id, peer, generation });
         }
-        let same = |e: &&Export| {
-            e.volume == id && e.peer == peer && e.endpoint == *endpoint && e.owner == *owner
-        };
-        if let Some(export) = self.exports.values().find(same).map(|export| export.id) {
+        let same = |e: &&Export| e.endpoint == *endpoint && e.owner == *owner;
+        let existing = self.exports.of_attachment(id, peer).find(same).map(|export| export.id);
+        if let Some(export) = existing {
             let generation = self.volumes.ensure_attachment(id, peer).generation;
             return Ok(Applied::Export { export, generation });
         }
         if self.exports.len() >= EXPORTS_MAX {
             return Err(Rejection::Limit { what: Kind::Export, max: EXPORTS_MAX as u64 });
         }
-        let own = self.exports.values().filter(|export| (export.volume, export.peer) == (id, peer));
-        if self.peers[&peer].is_restricted() && own.count() >= RESTRICTED_EXPORTS_MAX {
+        let own = self.exports.of_attachment(id, peer).count();
+        if self.peers[&peer].is_restricted() && own >= RESTRICTED_EXPORTS_MAX {
             return Err(Rejection::Limit {
                 what: Kind::Export,
                 max: RESTRICTED_EXPORTS_MAX as u64,

@@ -26,6 +26,9 @@ impl BatchHandler<'_> {
     pub(crate) fn apply(mut self, commands: &BatchedCommands) -> Outcome {
         // The volumes record their own changes, so that the cost does not grow with their number.
         let volumes = std::mem::take(&mut self.0.volumes);
+        // No command of a batch changes these two, which can take megabytes.
+        let unchanged =
+            (std::mem::take(&mut self.0.requests), std::mem::take(&mut self.0.outcomes));
         let mut before = self.0.clone();
         self.0.volumes = volumes;
         self.0.volumes.begin_batch();
@@ -37,6 +40,7 @@ impl BatchHandler<'_> {
             before.volumes = std::mem::take(&mut self.0.volumes);
             *self.0 = before;
         }
+        (self.0.requests, self.0.outcomes) = unchanged;
         outcome
     }
 

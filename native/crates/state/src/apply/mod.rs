@@ -51,11 +51,7 @@ impl ClusterState {
     /// # Panics
     /// If `index` does not directly follow [`Self::index`].
     pub fn apply(&mut self, index: u64, proposal: &Proposal) -> Outcome {
-        let is_creation = matches!(
-            proposal.command,
-            Command::CreateVolume { .. } | Command::RecordRequests { .. }
-        );
-        self.journal.begin_entry(index, proposal.time_ms, is_creation);
+        self.journal.begin_entry(index, proposal.time_ms, proposal.command.keeps_outline());
         if let Some(outcome) = self.outcomes.get(proposal.id) {
             return outcome;
         }
@@ -136,5 +132,7 @@ impl ClusterState {
         for removed in self.volumes.commit(self.journal.index()) {
             self.documents.forget_volume(removed);
         }
+        self.exports.commit(self.journal.index());
+        self.documents.log.commit(self.journal.index());
     }
 }

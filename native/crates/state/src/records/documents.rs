@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use shoal_types::VolumeId;
 use ts_rs::TS;
 
-use crate::codec::codec_struct;
+use crate::codec::{Codec, DecodeError, Reader, Writer, codec_struct};
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENTS_BYTES_MAX};
-use crate::{Applied, Fault, Kind, Outcome, Rejection, check_text};
+use crate::{Applied, Fault, Kind, Outcome, Rejection, RowLog, check_text};
 
 /// One record of the control processes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -40,15 +40,20 @@ pub struct DocumentWrite {
 }
 
 /// All documents, by ascending key.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct Documents {
     all: Vec<Document>,
+    pub(crate) log: RowLog<String>,
 }
 
 impl Documents {
     /// Returns all documents, by ascending key.
     pub fn all(&self) -> &[Document] {
         &self.all
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<&Document> {
+        self.position(key).ok().map(|at| &self.all[at])
     }
 
     /// Performs all writes at the log index `index`, or none.
@@ -70,7 +75,7 @@ impl Documents {
             if !keys.insert(&write.key) {
                 return Err(Rejection::Invalid { what, fault: Fault::Count });
             }
-            let old = self.position(&write.key).ok().map(|at| &self.all[at]);
+            let old = self.get(&write.key);
             let current = old.map_or(0, |old| old.version);
             if current != write.expected {
                 return Err(Rejection::Stale { what, expected: write.expected, current });
@@ -90,6 +95,7 @@ impl Documents {
         }
 
         for DocumentWrite { key, volume, body, .. } in writes.iter().cloned() {
+            self.log.mark(key.clone());
             let found = self.position(&key).inspect(|&at| drop(self.all.remove(at)));
             let (Ok(at) | Err(at)) = found;
             if let Some(body) = body {
@@ -101,7 +107,9 @@ impl Documents {
 
     /// Deletes the documents that belong to a volume.
     pub fn forget_volume(&mut self, volume: VolumeId) {
-        self.all.retain(|document| document.volume != Some(volume));
+        for document in self.all.extract_if(.., |document| document.volume == Some(volume)) {
+            self.log.mark(document.key);
+        }
     }
 
     fn position(&self, key: &str) -> Result<usize, usize> {
@@ -118,10 +126,25 @@ impl Document {
 impl From<Vec<Document>> for Documents {
     fn from(mut all: Vec<Document>) -> Self {
         all.sort_by(|a, b| a.key.cmp(&b.key));
-        Self { all }
+        Self { all, log: RowLog::default() }
     }
 }
 
-codec_struct!(Documents { all });
+impl Codec for Documents {
+    fn put(&self, out: &mut Writer) {
+        self.all.put(out);
+    }
+
+    fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self { all: Codec::get(reader)?, log: RowLog::default() })
+    }
+}
+
+impl PartialEq for Documents {
+    fn eq(&self, other: &Self) -> bool {
+        self.all == other.all
+    }
+}
+
 codec_struct!(Document { key, version, volume, body });
 codec_struct!(DocumentWrite { key, expected, volume, body });

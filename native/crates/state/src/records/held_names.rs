@@ -18,7 +18,7 @@ pub struct HeldName {
 }
 
 /// The use of a name for one volume or snapshot.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, TS)]
 pub struct NameClaim {
     /// What clients select by the name.
     pub kind: NameKind,
@@ -29,7 +29,7 @@ pub struct NameClaim {
 }
 
 /// A kind of name that clients use when they reconnect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum NameKind {
     /// The plain name of an NBD export, which is that of its volume or snapshot.

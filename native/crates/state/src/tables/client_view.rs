@@ -44,9 +44,10 @@ pub(crate) fn client_view(
     let volumes = granted.iter().map(|(id, volume)| (*id, volume_view(volume)));
     view.volumes = volumes.collect::<BTreeMap<_, _>>().into();
 
-    let own = state.exports.values().filter(|export| export.peer == client);
+    let own = state.exports.on_peer(client);
     let own = own.filter(|one| one.endpoint.tls().is_none() && granted.contains_key(&one.volume));
-    view.exports.records = own.map(|export| (export.id, export.clone())).collect();
+    view.exports.records =
+        own.map(|export| (export.id, export.clone())).collect::<BTreeMap<_, _>>().into();
     let held = state.exports.held_names.iter().filter(|held| {
         held.claim.kind == NameKind::Nbd && view.volumes.named(&held.claim.name).next().is_some()
     });

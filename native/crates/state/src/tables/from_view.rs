@@ -36,7 +36,8 @@ impl ClusterState {
             volumes: index(volumes, |one| (one.volume.id, one.volume.clone())).into(),
             snapshot_groups: index(&view.snapshot_groups, |group| (group.id, group.clone())),
             exports: Exports {
-                records: index(&view.exports, |export| (export.id, export.clone())),
+                records: index(&view.exports, |export| (export.id, export.clone())).into(),
+                name_log: Default::default(),
                 held_names: view.held_names,
             },
             units: index(&view.iscsi.targets, |target| (target.volume, Default::default())),

@@ -33,8 +33,8 @@ pub struct Journal {
     pub(super) touched: BTreeSet<Touched>,
     /// Identifies this copy of the state and its clones, by address.
     pub(super) origin: Arc<()>,
-    /// The number of most recent log entries that only created volumes or extended the history.
-    pub(super) trailing_creations: u64,
+    /// The log index of the last entry that may have changed the outline (`changes.rs`).
+    pub(super) outline_index: u64,
 }
 
 impl Journal {
@@ -83,8 +83,13 @@ impl Journal {
         &self.origin
     }
 
-    pub(crate) fn trailing_creations(&self) -> u64 {
-        self.trailing_creations
+    pub(crate) fn outline_index(&self) -> u64 {
+        self.outline_index
+    }
+
+    /// Records that the current entry may change the outline.
+    pub(crate) fn touch_outline(&mut self) {
+        self.outline_index = self.index;
     }
 
     pub(crate) fn changed_after(&self, epoch: MapEpoch) -> Option<BTreeSet<Touched>> {
@@ -97,18 +102,21 @@ impl Journal {
     }
 
     /// Moves to the next log entry, which was proposed at `time_ms`. The time never goes back.
-    pub(crate) fn begin_entry(&mut self, index: u64, time_ms: u64, is_creation: bool) {
+    pub(crate) fn begin_entry(&mut self, index: u64, time_ms: u64, keeps_outline: bool) {
         assert_eq!(index, self.index + 1, "entries are applied in order, each once");
         assert!(!self.has_touched(), "the previous command has closed its epoch");
         self.index = index;
         self.time_ms = self.time_ms.max(time_ms);
-        self.trailing_creations = if is_creation { self.trailing_creations + 1 } else { 0 };
+        if !keeps_outline {
+            self.touch_outline();
+        }
     }
 
     /// Starts a new map epoch if the current command has changed the map, and returns those parts.
     pub(crate) fn close_epoch(&mut self) -> BTreeSet<Touched> {
         let touched = std::mem::take(&mut self.touched);
         if !touched.is_empty() {
+            self.touch_outline();
             self.map_epoch = self.map_epoch.next();
             if touched.iter().any(|part| !matches!(part, Touched::Pg(_))) {
                 self.topology_epoch = self.map_epoch;

@@ -31,7 +31,7 @@ pub use access::Access;
 pub(crate) use access::check_certificate;
 pub(crate) use client_view::client_view;
 pub use disks::Disks;
-pub use exports::Exports;
+pub use exports::{ExportRecords, Exports};
 pub use journal::Journal;
 pub use peers::Peers;
 pub use placement::Placement;

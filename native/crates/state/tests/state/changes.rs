@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use shoal_local::{ChainCache, DeletedVolumes, volume_chains};
 use shoal_state::fixture::{Cluster, POLICY};
-use shoal_state::limits::VOLUME_CHANGES_MAX;
+use shoal_state::limits::ROW_CHANGES_MAX;
 use shoal_state::*;
 use shoal_types::rng::SeededRng;
 use shoal_types::{LayerId, VolumeId};
 
 use super::random::Generator;
 
-fn create(name: String) -> Command {
+pub fn create(name: String) -> Command {
     let (size_bytes, block_size, labels) = (4096, 512, [].into());
     Command::CreateVolume {
         name,
@@ -40,6 +40,19 @@ fn patch(old: &StateView, changes: StateChanges) -> StateView {
         let pgs: BTreeMap<_, _> = pgs.map(|pg| (pg.index, pg.clone())).collect();
         view.pgs = pgs.into_values().collect();
     }
+    new.snapshot_groups = changes.snapshot_groups;
+    let exports: BTreeMap<_, _> =
+        old.exports.iter().chain(&changes.exports).map(|one| (one.id, one.clone())).collect();
+    new.exports =
+        exports.into_values().filter(|one| !changes.removed_exports.contains(&one.id)).collect();
+    let kept = old.held_names.iter().filter(|one| !changes.released_names.contains(&one.claim));
+    new.held_names = kept.cloned().chain(changes.held_names).collect();
+    let documents: BTreeMap<_, _> =
+        old.documents.iter().chain(&changes.documents).map(|one| (&one.key, one.clone())).collect();
+    new.documents = documents
+        .into_values()
+        .filter(|one| !changes.removed_documents.contains(&one.key))
+        .collect();
     let events = [&old.events[..], &changes.events].concat();
     new.events = events[events.len() - changes.event_count..].to_vec();
     new
@@ -48,6 +61,18 @@ fn patch(old: &StateView, changes: StateChanges) -> StateView {
 fn check_indexes(state: &ClusterState) {
     let all = || state.volumes().values();
     assert!(state.volumes().busy().eq(all().filter(|volume| !volume.is_idle())));
+    assert!(state.volumes().purging().eq(all().filter(|volume| volume.awaits_purge())));
+    let exports = || state.exports().values();
+    assert!(
+        state
+            .tls_exports()
+            .map(|one| one.0)
+            .eq(exports().filter(|one| one.endpoint.tls().is_some()))
+    );
+    for Export { volume, peer, .. } in exports() {
+        let own = exports().filter(|one| (one.volume, one.peer) == (*volume, *peer));
+        assert!(state.exports().of_attachment(*volume, *peer).eq(own));
+    }
     for name in (0..6).map(|n| format!("v{n}")).chain(all().map(|volume| volume.name.clone())) {
         assert!(state.volumes().named(&name).eq(all().filter(|volume| volume.name == name)));
     }
@@ -61,7 +86,7 @@ fn layers_of(state: &ClusterState) -> Vec<LayerId> {
 
 #[test]
 fn deltas_and_indexes_agree_with_the_whole_state() {
-    for seed in 0..12 {
+    for seed in shoal_state::fixture::seeds(12) {
         let (mut generator, mut random) = (Generator::new(seed), SeededRng::new(seed));
         let mut cluster = Cluster::new(4);
         let (mut chains, mut deleted) = (ChainCache::default(), DeletedVolumes::default());
@@ -94,7 +119,7 @@ fn deltas_and_indexes_agree_with_the_whole_state() {
 fn the_delta_of_a_new_volume_holds_nothing_else() {
     let mut cluster = Cluster::new(3);
     let first = cluster.state.cursor();
-    for n in 0..VOLUME_CHANGES_MAX {
+    for n in 0..ROW_CHANGES_MAX {
         cluster.run(create(format!("many{n}"))).unwrap();
     }
     let cursor = cluster.state.cursor();
@@ -106,5 +131,5 @@ fn the_delta_of_a_new_volume_holds_nothing_else() {
     assert!(cluster.state.changes_since(&first).is_none(), "the log is bounded");
     let installed = ClusterState::decode(&cluster.state.encode()).unwrap();
     assert!(installed.changes_since(&cursor).is_none(), "a snapshot has no history");
-    assert!(!installed.has_only_new_volumes(&cluster.state.cursor()));
+    assert!(installed.volumes_concerned_since(&cluster.state.cursor()).is_none());
 }

@@ -9,6 +9,7 @@ mod changes;
 mod clock;
 mod codec;
 mod commands;
+mod costs;
 mod drivers;
 mod erasure;
 mod faults;

@@ -45,6 +45,7 @@ impl Sites {
         };
         if let Some(at) = self.mirrors.iter().position(is_sealed) {
             let mut mirror = self.mirrors[at].clone();
+            journal.touch_outline();
             mirror.state.sealed();
             self.store_mirror(journal, volumes, at, mirror);
         }

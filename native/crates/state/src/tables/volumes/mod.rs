@@ -11,29 +11,26 @@ mod snapshots;
 
 pub(crate) use lookups::placements;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
+use std::sync::Arc;
 
 use shoal_types::{SnapshotId, VolumeId};
 
 use crate::codec::{Codec, DecodeError, Reader, Writer};
-use crate::limits::VOLUME_CHANGES_MAX;
-use crate::{Conversion, Invariants, Peers, Placement, SnapshotGroup, Volume, ensure};
+use crate::{Conversion, Invariants, Peers, Placement, RowLog, SnapshotGroup, Volume, ensure};
 
-/// All volumes, tombstones and readers, by ID.
+/// All volumes, tombstones and readers, by ID. A clone shares the records until either is changed.
 #[derive(Clone, Debug, Default)]
 pub struct Volumes {
-    records: BTreeMap<VolumeId, Volume>,
-    /// The names of all records that are not in `uncommitted`.
-    names: BTreeSet<(String, VolumeId)>,
-    /// The records that are not [idle](Volume::is_idle), and those in `uncommitted`.
+    records: Arc<BTreeMap<VolumeId, Volume>>,
+    /// The names of all records that are not marked in `log`.
+    names: Arc<BTreeSet<(String, VolumeId)>>,
+    /// The records that are not [idle](Volume::is_idle), and the marked ones.
     busy: BTreeSet<VolumeId>,
-    /// The records that may have changed or been removed since the last commit.
-    uncommitted: BTreeSet<VolumeId>,
-    /// The most recent changes, each with its log index.
-    changes: VecDeque<(u64, VolumeId)>,
-    /// The log index of the newest change that was dropped from `changes`.
-    dropped_until: u64,
+    /// The records that [await a purge](Volume::awaits_purge), and the marked ones.
+    purging: BTreeSet<VolumeId>,
+    pub(crate) log: RowLog<VolumeId>,
     /// During a batch, each record that it may have changed, as it was before.
     before_batch: Option<BTreeMap<VolumeId, Option<Volume>>>,
 }
@@ -49,8 +46,15 @@ impl Deref for Volumes {
 impl From<BTreeMap<VolumeId, Volume>> for Volumes {
     fn from(records: BTreeMap<VolumeId, Volume>) -> Self {
         let names = records.iter().map(|(id, volume)| (volume.name.clone(), *id)).collect();
-        let busy = records.iter().filter(|(_, volume)| !volume.is_idle()).map(|(id, _)| *id);
-        Self { names, busy: busy.collect(), records, ..Self::default() }
+        let busy = records.values().filter(|one| !one.is_idle()).map(|one| one.id).collect();
+        let purging = records.values().filter(|one| one.awaits_purge()).map(|one| one.id).collect();
+        Self {
+            names: Arc::new(names),
+            busy,
+            purging,
+            records: Arc::new(records),
+            ..Self::default()
+        }
     }
 }
 
@@ -58,7 +62,7 @@ impl Volumes {
     /// Iterates over the records with this name, including tombstones and readers.
     pub fn named(&self, name: &str) -> impl Iterator<Item = &Volume> {
         let range = (name.to_owned(), VolumeId(0))..=(name.to_owned(), VolumeId(u64::MAX));
-        let ids = self.names.range(range).map(|(_, id)| id).chain(&self.uncommitted);
+        let ids = self.names.range(range).map(|(_, id)| id).chain(self.log.marked());
         ids.filter_map(|id| self.records.get(id)).filter(move |volume| volume.name == name)
     }
 
@@ -66,7 +70,7 @@ impl Volumes {
     pub fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Volume> {
         let names = self.names.range((prefix.to_owned(), VolumeId(0))..);
         let indexed = names.take_while(move |(name, _)| name.starts_with(prefix)).map(|(_, id)| id);
-        let records = indexed.chain(&self.uncommitted).filter_map(|id| self.records.get(id));
+        let records = indexed.chain(self.log.marked()).filter_map(|id| self.records.get(id));
         records.filter(move |volume| volume.name.starts_with(prefix))
     }
 
@@ -75,33 +79,30 @@ impl Volumes {
         self.busy.iter().filter_map(|id| self.records.get(id)).filter(|volume| !volume.is_idle())
     }
 
-    /// Returns the IDs that may have been added, changed or removed after log index `index`, or
-    /// `None` if the log of changes does not reach back that far.
-    pub fn changed_after(&self, index: u64) -> Option<BTreeSet<VolumeId>> {
-        let first = self.changes.partition_point(|(at, _)| *at <= index);
-        let committed = self.changes.range(first..).map(|(_, id)| id);
-        (index >= self.dropped_until).then(|| committed.chain(&self.uncommitted).copied().collect())
+    /// Iterates over the records that [await a purge](Volume::awaits_purge), in ID order.
+    pub fn purging(&self) -> impl Iterator<Item = &Volume> {
+        self.purging.iter().filter_map(|id| self.records.get(id)).filter(|one| one.awaits_purge())
     }
 
     /// Iterates over the IDs that the current command may have changed.
     pub(crate) fn uncommitted(&self) -> impl Iterator<Item = VolumeId> {
-        self.uncommitted.iter().copied()
+        self.log.marked().iter().copied()
     }
 
     pub(crate) fn get_mut(&mut self, id: &VolumeId) -> Option<&mut Volume> {
         self.mark(*id);
-        self.records.get_mut(id)
+        Arc::make_mut(&mut self.records).get_mut(id)
     }
 
     /// Adds a record under a new ID.
     pub(crate) fn add(&mut self, volume: Volume) -> &mut Volume {
         self.mark(volume.id);
-        self.records.entry(volume.id).or_insert(volume)
+        Arc::make_mut(&mut self.records).entry(volume.id).or_insert(volume)
     }
 
     pub(crate) fn remove(&mut self, id: &VolumeId) {
         self.mark(*id);
-        self.records.remove(id);
+        Arc::make_mut(&mut self.records).remove(id);
     }
 
     /// Scans all records, and returns those that `select` accepts for modification.
@@ -110,13 +111,13 @@ impl Volumes {
         select: impl Fn(&Volume) -> bool,
     ) -> impl Iterator<Item = &mut Volume> {
         self.mark_where(&select);
-        self.records.values_mut().filter(move |volume| select(volume))
+        Arc::make_mut(&mut self.records).values_mut().filter(move |volume| select(volume))
     }
 
     /// Scans all records, and removes those that `select` accepts.
     pub(crate) fn remove_where(&mut self, select: impl Fn(&Volume) -> bool) {
         self.mark_where(&select);
-        self.records.retain(|_, volume| !select(volume));
+        Arc::make_mut(&mut self.records).retain(|_, volume| !select(volume));
     }
 
     /// Scans all records, and marks those that `select` accepts as changed.
@@ -129,20 +130,20 @@ impl Volumes {
     /// those that were removed.
     pub(crate) fn commit(&mut self, index: u64) -> Vec<VolumeId> {
         let mut removed = Vec::new();
-        for id in std::mem::take(&mut self.uncommitted) {
+        for &id in self.log.marked() {
             let record = self.records.get(&id);
-            self.names.extend(record.map(|volume| (volume.name.clone(), id)));
+            Arc::make_mut(&mut self.names).extend(record.map(|volume| (volume.name.clone(), id)));
             if record.is_none() {
                 removed.push(id);
             }
             if record.is_none_or(Volume::is_idle) {
                 self.busy.remove(&id);
             }
-            if self.changes.len() == VOLUME_CHANGES_MAX {
-                self.dropped_until = self.changes.pop_front().expect("the log is full").0;
+            if !record.is_some_and(Volume::awaits_purge) {
+                self.purging.remove(&id);
             }
-            self.changes.push_back((index, id));
         }
+        self.log.commit(index);
         removed
     }
 
@@ -161,7 +162,7 @@ impl Volumes {
     pub(crate) fn undo_batch(&mut self) {
         for (id, record) in self.before_batch.take().expect("a batch has begun") {
             self.remove(&id);
-            self.records.extend(record.map(|volume| (id, volume)));
+            Arc::make_mut(&mut self.records).extend(record.map(|volume| (id, volume)));
         }
     }
 
@@ -210,10 +211,11 @@ impl Volumes {
         if let Some(before) = &mut self.before_batch {
             before.entry(id).or_insert_with(|| self.records.get(&id).cloned());
         }
-        if self.uncommitted.insert(id) {
+        if self.log.mark(id) {
+            self.purging.insert(id);
             self.busy.insert(id);
             if let Some(volume) = self.records.get(&id) {
-                self.names.remove(&(volume.name.clone(), id));
+                Arc::make_mut(&mut self.names).remove(&(volume.name.clone(), id));
             }
         }
     }

@@ -1,27 +1,30 @@
 //! The NBD exports, and the names that are held after a forced release (decision 0060). An export with
 //! TLS is an ordinary one of one peer, but shares its hosts with iSCSI.
 
-use std::collections::BTreeMap;
+mod records;
+
 use std::ops::Deref;
 
 use shoal_types::{PeerId, VolumeId};
 
+pub use self::records::ExportRecords;
 use crate::limits::{HELD_NAMES_MAX, NAME_HOLD_MS};
 use crate::{
     Applied, Endpoint, Export, ExportOwner, HeldName, HostAccess, Invariants, Iscsi, Journal, Kind,
-    NameClaim, Outcome, PortalReport, Rejection, TimeStep, Volumes, check_text, ensure,
+    NameClaim, Outcome, PortalReport, Rejection, RowLog, TimeStep, Volumes, check_text, ensure,
 };
 
 /// All NBD exports by ID, and the held names. Readers use it as a map of the exports.
 #[derive(Clone, Debug, Default)]
 pub struct Exports {
-    pub(super) records: BTreeMap<u64, Export>,
+    pub(super) records: ExportRecords,
     /// Oldest first. Those whose hold has ended are removed when the next one is added.
     pub(super) held_names: Vec<HeldName>,
+    pub(crate) name_log: RowLog<NameClaim>,
 }
 
 impl Deref for Exports {
-    type Target = BTreeMap<u64, Export>;
+    type Target = ExportRecords;
 
     fn deref(&self) -> &Self::Target {
         &self.records
@@ -34,7 +37,7 @@ impl Exports {
     }
 
     pub(crate) fn has_exports(&self, id: VolumeId, peer: PeerId) -> bool {
-        self.records.values().any(|export| export.volume == id && export.peer == peer)
+        self.of_attachment(id, peer).next().is_some()
     }
 
     /// Returns the ID of the new export.
@@ -48,16 +51,36 @@ impl Exports {
     ) -> u64 {
         journal.counters.export += 1;
         let (id, endpoint, owner) = (journal.counters.export, endpoint.clone(), owner.clone());
-        self.records.insert(id, Export { id, volume, peer, endpoint, owner });
+        self.records.insert(Export { id, volume, peer, endpoint, owner });
         id
     }
 
     pub(crate) fn take_export(&mut self, id: u64) -> Result<Export, Rejection> {
-        self.records.remove(&id).ok_or(Rejection::NotFound { what: Kind::Export, id })
+        self.records.remove(id).ok_or(Rejection::NotFound { what: Kind::Export, id })
     }
 
     pub(crate) fn remove_exports(&mut self, is_selected: impl Fn(&Export) -> bool) {
-        self.records.retain(|_, export| !is_selected(export));
+        let ids: Vec<u64> =
+            self.values().filter(|one| is_selected(one)).map(|one| one.id).collect();
+        ids.into_iter().for_each(|id| drop(self.records.remove(id)));
+    }
+
+    /// Deletes the exports of an attachment that ends by force, and holds their name.
+    pub(crate) fn cut_exports(
+        &mut self,
+        journal: &Journal,
+        volumes: &Volumes,
+        (volume, peer): (VolumeId, PeerId),
+    ) {
+        let ids: Vec<u64> = self.of_attachment(volume, peer).map(|export| export.id).collect();
+        self.hold_names_of(journal, volumes, &ids);
+        ids.into_iter().for_each(|id| drop(self.records.remove(id)));
+    }
+
+    /// Logs the changes of the current command under the log index `index`.
+    pub(crate) fn commit(&mut self, index: u64) {
+        self.records.log.commit(index);
+        self.name_log.commit(index);
     }
 
     /// Iterates over the claims whose hold has not ended, oldest first.
@@ -74,24 +97,31 @@ impl Exports {
     }
 
     pub(crate) fn reuse_name(&mut self, claim: &NameClaim) -> Outcome {
-        self.held_names.retain(|held| !held.claim.conflicts_with(claim));
+        self.release_names(|held| held.claim.conflicts_with(claim));
         Ok(Applied::Done)
     }
 
-    /// Holds the names of the selected exports, which are about to be deleted or renamed. The client
-    /// of a transfer does not reconnect.
+    /// Holds the names of the selected exports, which are about to be deleted or renamed.
     pub(crate) fn hold_export_names(
         &mut self,
         journal: &Journal,
         volumes: &Volumes,
         is_selected: impl Fn(&Export) -> bool,
     ) {
+        let ids: Vec<u64> =
+            self.values().filter(|one| is_selected(one)).map(|one| one.id).collect();
+        self.hold_names_of(journal, volumes, &ids);
+    }
+
+    /// The client of a transfer does not reconnect.
+    fn hold_names_of(&mut self, journal: &Journal, volumes: &Volumes, exports: &[u64]) {
         if journal.level() < 2 {
             return;
         }
-        let lasting = self.records.values().filter(|export| export.owner == ExportOwner::Operator);
-        let claims: Vec<NameClaim> = lasting
-            .filter(|export| is_selected(export))
+        let claims: Vec<NameClaim> = exports
+            .iter()
+            .map(|id| &self.records[id])
+            .filter(|export| export.owner == ExportOwner::Operator)
             .filter_map(|export| volumes.nbd_claim(export.volume))
             .collect();
         claims.into_iter().for_each(|claim| self.add_held_name(journal, claim));
@@ -99,16 +129,25 @@ impl Exports {
 
     fn add_held_name(&mut self, journal: &Journal, claim: NameClaim) {
         let now_ms = journal.expiry_time_ms();
-        self.held_names.retain(|held| now_ms < held.until_ms && held.claim != claim);
+        self.release_names(|held| now_ms >= held.until_ms || held.claim == claim);
         if self.held_names.len() >= HELD_NAMES_MAX {
-            self.held_names.remove(0);
+            self.name_log.mark(self.held_names.remove(0).claim);
         }
         let (since_ms, until_ms) =
             (journal.time_ms(), journal.time_ms().saturating_add(NAME_HOLD_MS));
+        self.name_log.mark(claim.clone());
         self.held_names.push(HeldName { claim, since_ms, until_ms });
     }
 
+    fn release_names(&mut self, is_selected: impl Fn(&HeldName) -> bool) {
+        for held in self.held_names.extract_if(.., |held| is_selected(held)) {
+            self.name_log.mark(held.claim);
+        }
+    }
+
     pub(crate) fn shift_holds(&mut self, step: TimeStep) {
+        // A delta appends the changed names, so marking only some would reorder them.
+        self.held_names.iter().for_each(|held| _ = self.name_log.mark(held.claim.clone()));
         let names = self.held_names.iter_mut();
         for held in names.filter(|held| step.moves_deadline(held.since_ms, held.until_ms)) {
             step.shift(&mut held.until_ms);
@@ -120,7 +159,7 @@ impl Exports {
 
     /// Returns the exports with TLS, each with its address and its hosts.
     pub fn tls_exports(&self) -> impl Iterator<Item = (&Export, &str, &[HostAccess])> {
-        self.records.values().filter_map(|export| {
+        self.records.with_tls().filter_map(|export| {
             export.endpoint.tls().map(|(address, access)| (export, address, access))
         })
     }
@@ -172,7 +211,7 @@ impl Exports {
             return Err(Rejection::NotFound { what: Kind::Export, id: volume.0 });
         }
         for (id, new) in changed {
-            if let Endpoint::NbdTls { access, .. } = self.endpoint_mut(id) {
+            if let Endpoint::NbdTls { access, .. } = self.records.endpoint_mut(id) {
                 *access = new;
             }
         }
@@ -192,7 +231,7 @@ impl Exports {
             return Err(Rejection::NotFound { what: Kind::Portal, id: peer.0 });
         }
         for id in ids {
-            if let Endpoint::NbdTls { error, .. } = self.endpoint_mut(id) {
+            if let Endpoint::NbdTls { error, .. } = self.records.endpoint_mut(id) {
                 error.clone_from(&report.error);
             }
         }
@@ -207,10 +246,6 @@ impl Exports {
                 Err(Rejection::InUse { what: Kind::Host, id: 0, by: Kind::Export, by_id: *by_id })
             }
         }
-    }
-
-    fn endpoint_mut(&mut self, export: u64) -> &mut Endpoint {
-        &mut self.records.get_mut(&export).expect("the export exists").endpoint
     }
 
     pub(crate) fn check(&self, journal: &Journal) -> Invariants {
