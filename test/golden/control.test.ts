@@ -190,7 +190,7 @@ function checkReplies([proposed, attached, detached]: unknown[]): void {
 }
 
 const expectedEvents: DataEvent[] = [
-  { event: 'state.changed', data: { index: 12, map_epoch: 5 } },
+  { event: 'state.changed', data: { index: 12, map_epoch: 5, tables: ['volumes'] } },
   { event: 'sessions.changed', data: {} },
   { event: 'head.changed', data: { volume: 'v', state: 'active' } },
   {

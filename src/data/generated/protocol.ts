@@ -43,6 +43,7 @@ import type {
   LossRecord,
   MapEpoch,
   MovementRecord,
+  NameClaim,
   PeerId,
   PeerRecord,
   PgEpoch,
@@ -272,6 +273,8 @@ export type CreatedExport = {
   export_id: number
   /** The path of the NBD socket. */
   socket: string
+  /** Whether clients can connect. Otherwise the export waits for an earlier head of the volume to stop. */
+  is_served?: boolean
 }
 
 /** A new join token. */
@@ -326,6 +329,8 @@ export type DataEvent =
         index: number
         /** The epoch of the topology map. */
         map_epoch: MapEpoch
+        /** What has changed since the previous event. */
+        tables: Array<StateTable>
       }
     }
   | { event: 'sessions.changed'; data: Empty }
@@ -428,6 +433,8 @@ export type DataMethods = {
   'volume.scrub': { params: VolumeParams; result: StartedScrub }
   /** Returns the space that a volume uses on the disks of all peers that reply within a second. */
   'volume.usage': { params: VolumeUsageParams; result: VolumeUsage }
+  /** Like `volume.usage`, with one query for many volumes. Peers below level 3 do not reply. */
+  'volume.usages': { params: VolumeUsagesParams; result: VolumeUsages }
   /** Counts the rows that a sample of a volume would occupy under an erasure-coded policy. */
   'volume.rows': { params: VolumeRowsParams; result: RowCount }
   /** Counts the blocks that stacks of a volume's layers would hold if each were merged. */
@@ -1568,15 +1575,26 @@ export type StateChanges = {
   index: number
   /** The cluster time, in ms since the Unix epoch. */
   time_ms: number
-  /**
-   * The new state with empty lists of volumes, readers, events and PGs. It is null if the only
-   * changes are new volumes.
-   */
+  /** The new state, in which the lists that follow here are empty. It is null if only those changed. */
   outline: StateView | null
   /** The volumes and readers that were added or changed, by ascending ID. */
   volumes: Array<VolumeRecord>
   /** The volumes and readers that no longer exist. */
   removed_volumes: Array<VolumeId>
+  /** All groups of snapshots that are being taken. */
+  snapshot_groups: Array<SnapshotGroup>
+  /** The exports that were added or changed, by ascending ID. */
+  exports: Array<ExportRecord>
+  /** The IDs of the exports that no longer exist. */
+  removed_exports: Array<number>
+  /** The holds to remove, before `held_names` is appended. */
+  released_names: Array<NameClaim>
+  /** The new or renewed holds, oldest first. */
+  held_names: Array<HeldName>
+  /** The documents that were written, by ascending key. */
+  documents: Array<DocumentRecord>
+  /** The keys of the documents that no longer exist. */
+  removed_documents: Array<string>
   /** The PGs that were added or changed, for each policy that has any. */
   pgs: Array<ChangedPgs>
   /** The new events, oldest first. */
@@ -1595,6 +1613,9 @@ export type StateDelta = {
 
 /** The result of `state.get`. */
 export type StateReply = ClusterState | StateDelta | UnchangedState
+
+/** A part of the state whose changes are tracked separately. */
+export type StateTable = 'outline' | 'volumes' | 'documents' | 'events'
 
 /** A copy of the cluster state. Lists are sorted by ID, and times are in ms of cluster time. */
 export type StateView = {
@@ -1980,6 +2001,21 @@ export type VolumeUsage = {
 export type VolumeUsageParams = {
   /** The volume to measure. */
   volume: VolumeRef
+}
+
+/** The space that several volumes use. */
+export type VolumeUsages = {
+  /**
+   * For each disk that has replied, and each volume that has data on it: the stored bytes before
+   * compression, and those that compression saves.
+   */
+  disks: { [key in DiskId]: { [key in VolumeId]: [number, number] } }
+}
+
+/** The parameters of `volume.usages`. */
+export type VolumeUsagesParams = {
+  /** The volumes to measure. */
+  volumes: Array<VolumeId>
 }
 
 /** The answer of another voter to a peer that reaches no leader. */

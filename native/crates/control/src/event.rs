@@ -2,7 +2,7 @@
 //! are not stored: a client that reconnects reads the current state instead.
 
 use serde::Serialize;
-use shoal_meta::state::{Severity, TieBreaker};
+use shoal_meta::state::{Severity, StateTable, TieBreaker};
 use shoal_types::{DiskId, MapEpoch};
 use ts_rs::TS;
 
@@ -21,6 +21,8 @@ pub enum Event {
         index: u64,
         /// The epoch of the topology map.
         map_epoch: MapEpoch,
+        /// What has changed since the previous event.
+        tables: Vec<StateTable>,
     },
     /// The leader changed, or this peer leads and the session of another peer changed its state.
     #[serde(rename = "sessions.changed")]

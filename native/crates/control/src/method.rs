@@ -123,6 +123,8 @@ methods! {
     "volume.scrub" => ScrubVolume(VolumeParams) -> StartedScrub;
     /// Returns the space that a volume uses on the disks of all peers that reply within a second.
     "volume.usage" => GetUsage(VolumeUsageParams) -> VolumeUsage;
+    /// Like `volume.usage`, with one query for many volumes. Peers below level 3 do not reply.
+    "volume.usages" => GetUsages(VolumeUsagesParams) -> VolumeUsages;
     /// Counts the rows that a sample of a volume would occupy under an erasure-coded policy.
     "volume.rows" => CountRows(VolumeRowsParams) -> RowCount;
     /// Counts the blocks that stacks of a volume's layers would hold if each were merged.

@@ -273,6 +273,14 @@ pub struct VolumeUsageParams {
     pub volume: VolumeRef,
 }
 
+/// The parameters of `volume.usages`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct VolumeUsagesParams {
+    /// The volumes to measure.
+    pub volumes: Vec<VolumeId>,
+}
+
 /// The parameters of `volume.rows`.
 #[derive(Clone, Debug, Deserialize, TS)]
 #[serde(deny_unknown_fields)]

@@ -220,6 +220,8 @@ pub enum Mutant {
     DeletedLayerKept,
     /// The heads of a peer's previous process are not released.
     OrphanedHeadsKept,
+    /// A change of a volume does not reach the heads of its clones.
+    ClonesNotReconciled,
     /// A block that other members declared lost overwrites the last good data.
     LostBlockOverwritesData,
     /// A cluster recovery does not skip PG epochs.
@@ -512,7 +514,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 225] = [
+    pub const ALL: [Self; 226] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -617,6 +619,7 @@ impl Mutant {
         Self::HealthyVoterRemovedFirst,
         Self::DeletedLayerKept,
         Self::OrphanedHeadsKept,
+        Self::ClonesNotReconciled,
         Self::LostBlockOverwritesData,
         Self::EpochsNotSkipped,
         Self::IdsNotSkipped,

@@ -5,10 +5,12 @@ use shoal_state::hex::ProcessNonce;
 use shoal_state::{ClusterState, Command, Volume};
 use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
 
+use crate::Scope;
+
 /// Returns the volumes whose head `me` has to run, for an attachment or a job, each with its
 /// attachment generation.
-pub fn attached_to(state: &ClusterState, me: PeerId) -> Vec<(VolumeId, u64)> {
-    let stored = state.volumes().busy().filter(|volume| !volume.is_tombstone());
+pub fn attached_to(state: &ClusterState, scope: &Scope, me: PeerId) -> Vec<(VolumeId, u64)> {
+    let stored = scope.busy(state).into_iter().filter(|volume| !volume.is_tombstone());
     stored.filter_map(|volume| Some((volume.id, volume.generation_of(me)?))).collect()
 }
 
@@ -33,11 +35,12 @@ pub fn is_fenced(volume: &Volume, me: Option<PeerId>, generation: u64) -> bool {
 /// head. `has` returns whether this process runs or is requesting the given head.
 pub fn orphaned_heads(
     state: &ClusterState,
+    scope: &Scope,
     me: PeerId,
     process: ProcessNonce,
     has: impl Fn(VolumeId, HeadEpoch) -> bool,
 ) -> Vec<Command> {
-    let orphaned = state.volumes().busy().filter_map(|volume| {
+    let orphaned = scope.busy(state).into_iter().filter_map(|volume| {
         let owner = volume.head.owner?;
         let elsewhere = volume.generation_of(me).is_none();
         let had = owner.process == process && has(volume.id, volume.head.epoch);
@@ -60,10 +63,11 @@ pub fn orphaned_heads(
 /// remains on this peer. Generations are not reused, so the commands cannot end a later attachment.
 pub fn detach_missing_devices(
     state: &ClusterState,
+    scope: &Scope,
     me: PeerId,
     is_here: impl Fn(VolumeId, u64) -> bool,
 ) -> Vec<Command> {
-    let fenced = state.volumes().busy().flat_map(|volume| {
+    let fenced = scope.busy(state).into_iter().flat_map(|volume| {
         let mine = volume.fenced.iter().filter(|fenced| fenced.peer == me);
         mine.map(|fenced| (volume.id, fenced.generation))
     });

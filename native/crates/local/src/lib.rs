@@ -16,6 +16,7 @@ mod locality;
 mod process_gate;
 mod reservations;
 mod resync_backoff;
+mod scope;
 mod sequencer;
 mod shared;
 mod sources;
@@ -37,6 +38,7 @@ pub use lifecycle::*;
 pub use locality::avoided_disks;
 pub use process_gate::{Admission, ProcessGate};
 pub use reservations::ReservationPlanner;
+pub use scope::Scope;
 pub use sequencer::{
     Action, HeadEntry, HeadKey, HeadSequencer, HeadState, Input, PeerView, Purpose,
     SequencerTiming, VolumeInput,

@@ -1,7 +1,7 @@
 //! Translates reports of stores and heads into cluster commands, and answers queries about the
 //! replicas of one disk. Rule numbers refer to `docs/internals/protocol.md`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::head::ReportReason;
 use shoal_engine::insync::PgRecord;
@@ -203,7 +203,7 @@ pub fn layers_to_purge(
     state: &ClusterState,
     disk: DiskId,
 ) -> impl Iterator<Item = (VolumeId, LayerId)> + '_ {
-    state.volumes().busy().flat_map(move |volume| {
+    state.volumes().purging().flat_map(move |volume| {
         let whole = awaits_purge_on(volume, disk).then(|| volume.tree.stored().rev());
         let dropped = volume
             .tree
@@ -223,7 +223,7 @@ pub fn must_purge_layer(state: &ClusterState, disk: DiskId, layer: LayerId) -> b
 /// Returns the command which reports that `disks` have purged `layer`, or `None` if the cluster
 /// expects no report about that layer.
 pub fn purge_report(state: &ClusterState, layer: LayerId, disks: Vec<DiskId>) -> Option<Command> {
-    state.volumes().busy().find_map(|volume| {
+    state.volumes().purging().find_map(|volume| {
         if volume.is_tombstone() {
             let is_root = volume.tree.root() == Some(layer);
             is_root.then(|| Command::PurgeDone { volume: volume.id, disks: disks.clone() })
@@ -254,6 +254,8 @@ pub struct DeletedVolumes {
     seen: (usize, u64),
     /// The state of the previous call.
     cursor: Option<StateCursor>,
+    /// The layers of each volume in that state.
+    layers_by_volume: BTreeMap<VolumeId, Vec<LayerId>>,
     volumes: BTreeSet<VolumeId>,
     layers: BTreeSet<LayerId>,
 }
@@ -292,26 +294,37 @@ impl DeletedVolumes {
             let layers = state.volumes().values().flat_map(Volume::stored_layers).collect();
             let volumes = state.volumes().keys().copied().collect();
             let cursor = Some(state.cursor());
-            *self = Self { incarnation, seen, cursor, volumes, layers };
+            let row = |volume: &Volume| (volume.id, volume.stored_layers().collect());
+            let layers_by_volume = state.volumes().values().map(row).collect();
+            *self = Self { incarnation, seen, cursor, layers_by_volume, volumes, layers };
         }
         found.volumes.retain(|volume| !self.volumes.contains(volume));
         found.layers.retain(|layer| !self.layers.contains(layer));
         found
     }
 
-    /// Remembers the volumes that were created since the previous call, provided that no other
-    /// volume has changed. Returns whether `self` then holds exactly what `state` does.
+    /// Remembers the volumes and layers that were created since the previous call, provided that none
+    /// was removed. Returns whether `self` then holds exactly what `state` does.
     fn add_created(&mut self, state: &ClusterState) -> bool {
         let cursor = self.cursor.replace(state.cursor());
         let Some(changed) = cursor.and_then(|cursor| state.volumes_changed_since(&cursor)) else {
             return false;
         };
-        let is_new = |id| !self.volumes.contains(id) && state.volumes().contains_key(id);
-        let has_no_others = self.volumes.len() + changed.len() == state.volumes().len();
-        if !has_no_others || !changed.iter().all(is_new) {
+        let has_lost_nothing = |id| {
+            let Some(volume) = state.volumes().get(id) else { return false };
+            let stored: BTreeSet<LayerId> = volume.stored_layers().collect();
+            self.layers_by_volume.get(id).into_iter().flatten().all(|layer| stored.contains(layer))
+        };
+        let added = changed.iter().filter(|id| !self.volumes.contains(id)).count();
+        let has_no_others = self.volumes.len() + added == state.volumes().len();
+        if !has_no_others || !changed.iter().all(has_lost_nothing) {
             return false;
         }
-        self.layers.extend(changed.iter().flat_map(|id| state.volumes()[id].stored_layers()));
+        for id in &changed {
+            let layers: Vec<LayerId> = state.volumes()[id].stored_layers().collect();
+            self.layers.extend(&layers);
+            self.layers_by_volume.insert(*id, layers);
+        }
         self.volumes.extend(changed);
         self.seen = (self.layers.len(), state.counters().layer);
         true

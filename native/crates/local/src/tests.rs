@@ -31,7 +31,7 @@ fn heads_of_an_earlier_process_are_released_once_attached_elsewhere() {
     cluster.attach(V, 1).unwrap();
     take(&mut cluster, 1, OLD);
     let orphans = |cluster: &Cluster, peer, process| {
-        orphaned_heads(&cluster.state, PeerId(peer), process, |_, _| true)
+        orphaned_heads(&cluster.state, &crate::Scope::All, PeerId(peer), process, |_, _| true)
     };
     assert_eq!(orphans(&cluster, 1, NEW), [], "still attached to this peer");
     cluster.ok(attach(V, 2, Some(1)));
@@ -53,18 +53,18 @@ fn a_head_that_the_owning_process_does_not_run_is_released() {
     let granted = cluster.state.volumes()[&V].head.epoch;
     let none = |_, _| false;
     assert_eq!(
-        orphaned_heads(&cluster.state, PeerId(1), OLD, none),
+        orphaned_heads(&cluster.state, &crate::Scope::All, PeerId(1), OLD, none),
         [],
         "still attached: the process retries"
     );
     cluster.ok(attach(V, 2, Some(1)));
     let has = |volume, epoch| (volume, epoch) == (V, granted);
     assert_eq!(
-        orphaned_heads(&cluster.state, PeerId(1), OLD, has),
+        orphaned_heads(&cluster.state, &crate::Scope::All, PeerId(1), OLD, has),
         [],
         "a running head releases itself"
     );
-    let found = orphaned_heads(&cluster.state, PeerId(1), OLD, none);
+    let found = orphaned_heads(&cluster.state, &crate::Scope::All, PeerId(1), OLD, none);
     cluster.ok(found[0].clone());
     assert_eq!(cluster.state.volumes()[&V].head.owner, None);
     take(&mut cluster, 2, NEW);
@@ -80,16 +80,16 @@ fn a_missing_fenced_device_is_detached_and_the_current_one_stays() {
     let held = cluster.state.volumes()[&V].attachments.clone();
     let first = |volume, generation| (volume, generation) == (V, 1);
     assert_eq!(
-        detach_missing_devices(&cluster.state, PeerId(1), first),
+        detach_missing_devices(&cluster.state, &crate::Scope::All, PeerId(1), first),
         [],
         "the device still exists"
     );
     let later = |volume, generation| (volume, generation) == (V, 3);
-    let found = detach_missing_devices(&cluster.state, PeerId(1), later);
+    let found = detach_missing_devices(&cluster.state, &crate::Scope::All, PeerId(1), later);
     assert_eq!(found, [Command::Detach { volume: V, peer: PeerId(1), generation: 1 }]);
     cluster.ok(found[0].clone());
     assert_eq!(
-        detach_missing_devices(&cluster.state, PeerId(1), |_, _| false),
+        detach_missing_devices(&cluster.state, &crate::Scope::All, PeerId(1), |_, _| false),
         [],
         "nothing left to do"
     );

@@ -96,6 +96,8 @@ pub struct Features {
     pub(crate) block_status: bool,
     /// Disks fail for a while, and their stores are reopened without a restart of their peers.
     pub(crate) passing_faults: bool,
+    /// The supervisors visit only the volumes that a change concerns, and have no timer for a full pass.
+    pub(crate) partial_passes: bool,
     /// Members do not verify their replicas after a start (rule 34). This only serves to detect
     /// mutants, because the resync of that rule repairs much of what they leave behind.
     pub(crate) no_verification: bool,
@@ -135,7 +137,7 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 14] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 15] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
@@ -151,6 +153,7 @@ impl Features {
             ("no-verification", &mut self.no_verification),
             ("tie-breaker", &mut self.tie_breaker),
             ("outages", &mut self.outages),
+            ("partial-passes", &mut self.partial_passes),
         ]
     }
 }

@@ -154,6 +154,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::CacheHitWithoutLease, "plain,cache", 321),
     (Mutant::CacheOutlivesMerge, "snapshots,cache", 1),
     (Mutant::ReopenedWithoutRecovery, "passing-faults", 11),
+    (Mutant::ClonesNotReconciled, "snapshots", 1),
     // These need two voters, or a second fault of two sites.
     (Mutant::ContinuationWithoutBranch, "tie-breaker", 1),
     (Mutant::VotersRaceUnranked, "tie-breaker", 0),

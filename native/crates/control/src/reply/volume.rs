@@ -29,6 +29,17 @@ pub struct CreatedExport {
     pub export_id: u64,
     /// The path of the NBD socket.
     pub socket: String,
+    /// Whether clients can connect. Otherwise the export waits for an earlier head of the volume to stop.
+    #[ts(as = "Option<bool>", optional)]
+    pub is_served: bool,
+}
+
+/// The space that several volumes use.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct VolumeUsages {
+    /// For each disk that has replied, and each volume that has data on it: the stored bytes before
+    /// compression, and those that compression saves.
+    pub disks: BTreeMap<DiskId, BTreeMap<VolumeId, (u64, i64)>>,
 }
 
 /// A process that uses a volume through a Unix socket of this peer.

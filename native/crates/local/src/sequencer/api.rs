@@ -6,7 +6,7 @@ use shoal_state::{ClusterState, Command, Outcome};
 use shoal_types::{HeadEpoch, PeerId, PgId, VolumeId};
 
 use super::HeadState;
-use crate::Ticket;
+use crate::{Scope, Ticket};
 
 /// Names a head or a forwarder within one process. Keys are not reused.
 pub type HeadKey = u64;
@@ -58,10 +58,10 @@ pub enum Purpose {
 #[derive(Clone, Debug)]
 pub enum Input {
     /// Creates, updates and closes heads and exports to match the state, which must be current.
-    Reconcile,
+    Reconcile(Scope),
     /// Sends each head the layers of the state. This must follow the reading of any view, and
     /// precede its delivery (`docs/internals/snapshots.md`, rule S9).
-    SendChains,
+    SendChains(Scope),
     /// Repeats the requests to the cluster that are due.
     Tick,
     /// Fences every head, because any write that this peer acknowledged from now on would be lost.

@@ -14,6 +14,7 @@ mod api;
 mod entry;
 #[cfg(test)]
 mod tests;
+mod worklist;
 
 use std::collections::BTreeMap;
 
@@ -24,14 +25,15 @@ use shoal_types::{HeadEpoch, PgId, VolumeId, mutant};
 pub use api::{Action, HeadKey, Input, PeerView, Purpose, SequencerTiming, VolumeInput};
 use entry::SharedEntry;
 pub use entry::{HeadEntry, HeadState};
+use worklist::Worklist;
 
-use super::ChainTracker;
 use super::heads::{
     attached_to, head_config, head_reads, is_fenced, is_taken_over, orphaned_heads,
 };
 use super::shared::{SharedAttachment, SharedInput, Step, Ticket, confirm_fences, is_restricted};
+use super::{ChainTracker, Scope};
 use shoal_state::hex::ProcessNonce;
-use shoal_state::{Applied, Command, Outcome, Rejection, Volume};
+use shoal_state::{Applied, ClusterState, Command, Outcome, Rejection, StateCursor, Volume};
 
 /// The heads and forwarders of one data process.
 #[derive(Debug)]
@@ -43,6 +45,7 @@ pub struct HeadSequencer {
     /// The number of releases of orphaned head epochs that are in flight.
     orphan_releases: u32,
     is_shutting_down: bool,
+    worklist: Worklist,
     actions: Vec<(VolumeId, Action)>,
 }
 
@@ -62,6 +65,7 @@ impl HeadSequencer {
             last_key: 0,
             orphan_releases: 0,
             is_shutting_down: false,
+            worklist: Worklist::default(),
             actions: Vec::new(),
         }
     }
@@ -76,20 +80,38 @@ impl HeadSequencer {
         self.entries.get(&volume).is_some_and(|entry| entry.head_key() == Some(key))
     }
 
+    /// Returns what the next pass must visit, if the previous one began at `since`.
+    pub fn scope(&self, state: &ClusterState, since: Option<&StateCursor>) -> Scope {
+        match since.and_then(|cursor| state.volumes_concerned_since(cursor)) {
+            // A recovery withholds the chains together with the views.
+            Some(changed) if !state.inventory().is_open => self.worklist.scope_of(&changed),
+            _ => Scope::All,
+        }
+    }
+
     /// Processes one input, and returns the actions for each volume.
     pub fn handle(&mut self, view: PeerView<'_>, input: Input) -> Vec<(VolumeId, Action)> {
         match input {
-            Input::Reconcile => self.reconcile(view),
-            Input::SendChains => self.volumes().into_iter().for_each(|v| self.send_chain(view, v)),
+            Input::Reconcile(scope) => self.reconcile(view, &scope),
+            Input::SendChains(scope) => {
+                scope.keys_of(&self.entries).into_iter().for_each(|v| self.send_chain(view, v))
+            }
             Input::Tick => self.tick(view),
             Input::FenceAll => self.volumes().into_iter().for_each(|v| self.fence(view, v)),
             Input::BeginShutdown => self.is_shutting_down = true,
             Input::Volume(volume, input) => self.on_volume_input(view, volume, input),
         }
+        for (volume, action) in &self.actions {
+            // Every pass repeats these two.
+            if !matches!(action, Action::Export(_) | Action::Unexport(_)) {
+                self.worklist.add(*volume);
+            }
+        }
         std::mem::take(&mut self.actions)
     }
 
     fn on_volume_input(&mut self, view: PeerView<'_>, volume: VolumeId, input: VolumeInput) {
+        self.worklist.add(volume);
         match input {
             VolumeInput::Close { drain_us } => self.close(view, volume, drain_us),
             VolumeInput::Answered(purpose, result) => self.on_answer(view, volume, purpose, result),
@@ -124,7 +146,7 @@ impl HeadSequencer {
             Purpose::Fence => self.emit(volume, Action::Reconcile),
             Purpose::Orphan => {
                 self.orphan_releases -= 1;
-                self.release_orphans(view);
+                self.release_orphans(view, &Scope::All);
             }
             Purpose::Shared(..) | Purpose::Other => {}
         }
@@ -148,31 +170,37 @@ impl HeadSequencer {
 
     // Following the cluster state.
 
-    fn reconcile(&mut self, view: PeerView<'_>) {
+    fn reconcile(&mut self, view: PeerView<'_>, scope: &Scope) {
         let (Some(me), Some(state)) = (view.me, view.state) else { return };
-        let attached: BTreeMap<VolumeId, u64> = attached_to(state, me).into_iter().collect();
+        self.worklist.begin_pass(scope);
+        let attached: BTreeMap<VolumeId, u64> = attached_to(state, scope, me).into_iter().collect();
         for (volume, generation) in &attached {
             self.follow_attachment(view, &state.volumes()[volume], *generation);
         }
         // Only the head of the current attachment serves an export.
-        let exports = state.exports().values().filter(|export| export.peer == me);
-        let exported: BTreeMap<VolumeId, u64> =
-            exports.filter_map(|e| Some((e.volume, *attached.get(&e.volume)?))).collect();
+        let is_exported = |volume: VolumeId, entry: &HeadEntry| {
+            attached.get(&volume) == Some(&entry.generation)
+                && state.exports().of_attachment(volume, me).next().is_some()
+        };
         // Exports end before their heads. Otherwise their clients would retry.
-        for (volume, entry) in &self.entries {
-            if exported.get(volume) != Some(&entry.generation) {
-                self.actions.push((*volume, Action::Unexport(entry.key)));
+        let volumes = scope.keys_of(&self.entries);
+        for &volume in &volumes {
+            if !is_exported(volume, &self.entries[&volume]) {
+                self.emit(volume, Action::Unexport(self.entries[&volume].key));
             }
         }
-        for volume in self.volumes().into_iter().filter(|volume| !attached.contains_key(volume)) {
+        for volume in volumes.into_iter().filter(|volume| !attached.contains_key(volume)) {
             self.end_attachment(view, volume);
         }
-        self.release_orphans(view);
-        self.acquire_released(view);
+        self.release_orphans(view, scope);
         // Withdrawing first has freed the names that new exports may take.
-        for (volume, entry) in &self.entries {
-            if exported.get(volume) == Some(&entry.generation) {
-                self.actions.push((*volume, Action::Export(entry.key)));
+        for volume in scope.keys_of(&self.entries) {
+            self.acquire_released(view, volume);
+            if is_exported(volume, &self.entries[&volume]) {
+                self.emit(volume, Action::Export(self.entries[&volume].key));
+            }
+            if let Some(record) = view.volume(volume) {
+                self.worklist.follow_ancestors(state, record);
             }
         }
     }
@@ -280,13 +308,13 @@ impl HeadSequencer {
 
     /// Repeats a refused request at once if the previous owner has released the head. Any other
     /// refusal waits for its retry, because it is itself a log entry that causes a reconciliation.
-    fn acquire_released(&mut self, view: PeerView<'_>) {
-        for volume in self.select(|entry| matches!(entry.state, HeadState::Refused { .. })) {
-            let head = view.volume(volume).map(|record| &record.head);
-            let has_changed = head != self.entries[&volume].requested_under.as_ref();
-            if has_changed && head.is_some_and(|head| head.owner.is_none()) {
-                self.acquire(view, volume);
-            }
+    fn acquire_released(&mut self, view: PeerView<'_>, volume: VolumeId) {
+        let (entry, head) =
+            (&self.entries[&volume], view.volume(volume).map(|record| &record.head));
+        let is_released =
+            head != entry.requested_under.as_ref() && head.is_some_and(|head| head.owner.is_none());
+        if is_released && matches!(entry.state, HeadState::Refused { .. }) {
+            self.acquire(view, volume);
         }
     }
 
@@ -454,7 +482,7 @@ impl HeadSequencer {
 
     /// Releases the head epochs that the cluster attributes to this peer but that no local head
     /// holds. This repeats until none is left.
-    fn release_orphans(&mut self, view: PeerView<'_>) {
+    fn release_orphans(&mut self, view: PeerView<'_>, scope: &Scope) {
         mutant!(OrphanedHeadsKept => return);
         let (Some(me), Some(state), 0) = (view.me, view.state, self.orphan_releases) else {
             return;
@@ -462,7 +490,7 @@ impl HeadSequencer {
         let is_held = |volume: VolumeId, head_epoch: HeadEpoch| {
             self.entries.get(&volume).is_some_and(|entry| entry.may_hold(head_epoch))
         };
-        for command in orphaned_heads(state, me, self.process, is_held) {
+        for command in orphaned_heads(state, scope, me, self.process, is_held) {
             let Command::ReleaseHead { volume, .. } = command else { continue };
             self.orphan_releases += 1;
             self.emit(volume, Action::Propose(Purpose::Orphan, command));

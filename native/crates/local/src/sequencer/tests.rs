@@ -27,7 +27,7 @@ impl Peer {
 
     fn granted() -> Self {
         let mut peer = Self::new();
-        peer.handle(Input::Reconcile);
+        peer.handle(Input::Reconcile(Scope::All));
         let grant = peer.grant();
         assert_eq!(peer.handle(grant), ["Head", "Changed", "Ready"]);
         peer
@@ -79,17 +79,17 @@ fn a_new_attachment_gets_a_head_after_the_old_one_has_stopped() {
     peer.cluster.ok(attach(V, 2, Some(1)));
     peer.cluster.ok(attach(V, 1, Some(2)));
     let fence = ["Head", "Changed", "FenceDevice"];
-    assert_eq!(peer.handle(Input::Reconcile), fence);
+    assert_eq!(peer.handle(Input::Reconcile(Scope::All)), fence);
     assert_eq!(peer.handle_volume(VolumeInput::Head(1, STOPPED))[3..], ["Propose"]);
     let replace = ["Remove", "Changed", "StartHead", "TakeHead"];
-    assert_eq!(peer.handle(Input::Reconcile), [&fence[..], &replace[..]].concat());
+    assert_eq!(peer.handle(Input::Reconcile(Scope::All)), [&fence[..], &replace[..]].concat());
     assert!(peer.handle_volume(VolumeInput::Head(1, STOPPED)).is_empty(), "its key is stale");
 }
 
 #[test]
 fn a_grant_for_a_fenced_head_is_released() {
     let mut peer = Peer::new();
-    assert_eq!(peer.handle(Input::Reconcile), ["StartHead", "TakeHead"]);
+    assert_eq!(peer.handle(Input::Reconcile(Scope::All)), ["StartHead", "TakeHead"]);
     let grant = peer.grant();
     peer.handle(Input::FenceAll);
     assert_eq!(peer.handle(grant), ["Propose"]);
@@ -99,16 +99,16 @@ fn a_grant_for_a_fenced_head_is_released() {
 #[test]
 fn a_refused_request_waits_for_its_retry_unless_the_head_was_released() {
     let mut peer = Peer::new();
-    peer.handle(Input::Reconcile);
+    peer.handle(Input::Reconcile(Scope::All));
     peer.handle_volume(VolumeInput::Answered(Purpose::Take(1), Err("held".into())));
-    assert!(peer.handle(Input::Reconcile).is_empty());
+    assert!(peer.handle(Input::Reconcile(Scope::All)).is_empty());
 }
 
 #[test]
 fn a_removed_peer_can_close_a_shared_volume() {
     let mut peer = Peer::new();
     peer.cluster.ok(Command::SetShared { volume: V, shared: true });
-    peer.handle(Input::Reconcile);
+    peer.handle(Input::Reconcile(Scope::All));
     assert!(peer.sequencer.entries()[&V].is_shared());
     peer.handle(Input::FenceAll);
     let removed = PeerView { me: Some(ME), state: None, now_us: 0 };

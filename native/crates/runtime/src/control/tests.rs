@@ -34,9 +34,10 @@ fn requests_are_answered_and_events_arrive() {
     let mut stream = UnixStream::connect(&path).unwrap();
     let reply = call(&mut stream, &json!({ "id": 3, "method": "hello", "params": { "a": 1 } }));
     assert_eq!(reply, json!({ "id": 3, "result": { "method": "hello", "params": { "a": 1 } } }));
-    server.broadcast(&Event::StateChanged { index: 9, map_epoch: MapEpoch(2) });
+    server.broadcast(&Event::StateChanged { index: 9, map_epoch: MapEpoch(2), tables: vec![] });
     let event: Value = serde_json::from_slice(&read_frame(&mut stream).unwrap().unwrap()).unwrap();
-    assert_eq!(event, json!({ "event": "state.changed", "data": { "index": 9, "map_epoch": 2 } }));
+    let data = json!({ "index": 9, "map_epoch": 2, "tables": [] });
+    assert_eq!(event, json!({ "event": "state.changed", "data": data }));
 }
 
 /// The process may exit right after the call, so the writer thread must have nothing left to do.

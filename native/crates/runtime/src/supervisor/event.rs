@@ -64,6 +64,8 @@ pub enum Followup {
     Reconcile,
     /// Reconciles all components, and then handles the event.
     ReconcileThen(Box<Event>),
+    /// Reconciles only what has changed in the state or in the heads, and then handles the event.
+    FollowChanges(Option<Box<Event>>),
     /// Ends the startup sync, and then handles the event. A proposal of this peer was applied
     /// locally, which proves as much as a read barrier does.
     MarkCurrentThen(Box<Event>),
@@ -77,6 +79,11 @@ impl Followup {
     /// Reconciles all components, and then handles `event`.
     pub fn reconcile_then(event: impl Into<Event>) -> Self {
         Self::ReconcileThen(Box::new(event.into()))
+    }
+
+    /// Reconciles what has changed, and then handles `event`.
+    pub fn follow_changes_then(event: impl Into<Event>) -> Self {
+        Self::FollowChanges(Some(Box::new(event.into())))
     }
 
     /// Reconciles all components before it replies, so that the caller's next request sees the

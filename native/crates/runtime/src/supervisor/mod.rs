@@ -47,8 +47,8 @@ use std::time::Duration;
 
 use shoal_control::Event as ControlEvent;
 use shoal_engine::head::{HeadCommand, ReportReason};
-use shoal_meta::local::{self, Resync, ResyncInput, VolumeInput};
-use shoal_meta::state::{ClusterState, InSyncItem, JoinItem, StateCursor};
+use shoal_meta::local::{self, Resync, ResyncInput, Scope, VolumeInput};
+use shoal_meta::state::{ClusterState, InSyncItem, JoinItem, StateCursor, StateTable};
 use shoal_types::{DiskId, MapEpoch};
 use shoal_wire::hello::Duplicate;
 use tracing::warn;
@@ -85,6 +85,9 @@ const TICK: Duration = Duration::from_millis(250);
 const IDLE_TICK: Duration = Duration::from_secs(1);
 /// The supervisor counts as idle after this long without an event.
 const IDLE_AFTER_MS: u64 = 10_000;
+/// A full pass follows this long after a partial one. It applies what the cluster time alone has
+/// changed, such as the end of a name's hold, and retries a socket that failed to open.
+const FULL_PASS_DELAY_MS: u64 = 10_000;
 
 /// The event loop of the data process and the components that it drives.
 pub struct Supervisor {
@@ -107,6 +110,7 @@ pub struct Supervisor {
     distributed_epoch: Option<MapEpoch>,
     /// The state that every component has been brought into agreement with.
     reconciled: Option<StateCursor>,
+    full_pass_at_ms: Option<u64>,
     must_exit: bool,
 }
 
@@ -131,6 +135,7 @@ impl Supervisor {
             memory: MemoryTrimmer::new(context.pool.clone()),
             distributed_epoch: None,
             reconciled: None,
+            full_pass_at_ms: None,
             must_exit: false,
             context,
         }
@@ -181,7 +186,7 @@ impl Supervisor {
                 let followup = self.heads.handle(event, &mut self.devices);
                 self.follow_up(followup);
             }
-            Event::Export(event) => volumes::exports::handle(&self.context, event),
+            Event::Export(event) => volumes::exports::handle(&self.context, event, &self.heads),
             Event::Integrity(event) => self.integrity.handle(event, self.disks.stores()),
             Event::Shutdown(event) => self.shutdown.handle(event, &self.heads, &mut self.disks),
             Event::Device(event) => {
@@ -216,6 +221,12 @@ impl Supervisor {
                 self.reconcile();
                 self.dispatch(*event);
             }
+            Followup::FollowChanges(event) => {
+                self.follow_changes();
+                if let Some(event) = event {
+                    self.dispatch(*event);
+                }
+            }
             Followup::MarkCurrentThen(event) => {
                 if !self.startup.is_current() {
                     self.on_startup_barrier(true);
@@ -228,6 +239,9 @@ impl Supervisor {
     }
 
     fn tick(&mut self) {
+        if self.full_pass_at_ms.is_some_and(|at_ms| at_ms <= clock::now_ms()) {
+            self.reconcile();
+        }
         self.heads.tick();
         self.disks.tick_stores(&mut self.startup);
         self.devices.tick(&mut self.heads);
@@ -268,25 +282,49 @@ impl Supervisor {
         context.io_placement.borrow_mut().tick(clock::now_us(), &context.io_threads, is_used);
     }
 
-    /// Reconciles after a change. New volumes concern only the stores' lists of volumes, so their
-    /// cost does not depend on the number of heads and devices.
-    fn on_state_changed(&mut self) {
+    /// Reconciles the volumes that have changed, or everything if that is not enough. The first call
+    /// covers all entries so far, so the queued notices of the later ones cost nothing.
+    fn follow_changes(&mut self) {
         let read = |state: &ClusterState| {
-            let since = self.reconciled.as_ref()?;
-            state.has_only_new_volumes(since).then(|| (state.index(), state.map_epoch()))
+            (
+                self.heads.scope(state, self.reconciled.as_ref()),
+                state.cursor(),
+                self.change_event(state),
+            )
         };
-        let Some(Some((index, map_epoch))) = self.context.meta.read(read) else {
+        let Some((scope @ Scope::Volumes(_), cursor, event)) = self.context.meta.read(read) else {
             return self.reconcile();
         };
-        self.disks.reconcile_purges();
-        self.context.broadcast(&ControlEvent::StateChanged { index, map_epoch });
+        if !self.startup.is_current() {
+            return self.reconcile();
+        }
+        self.disks.send_volume_settings();
+        if !matches!(&scope, Scope::Volumes(ids) if ids.is_empty()) {
+            self.heads.send_chains(scope.clone());
+            self.reconcile_volumes(&scope);
+        }
+        self.full_pass_at_ms.get_or_insert(clock::now_ms() + FULL_PASS_DELAY_MS);
+        if self.reconciled.as_ref().is_none_or(|last| last.index() != cursor.index()) {
+            self.context.broadcast(&event);
+        }
+        self.reconciled = Some(cursor);
+    }
+
+    /// Describes what has changed since the last pass.
+    fn change_event(&self, state: &ClusterState) -> ControlEvent {
+        let tables = match &self.reconciled {
+            Some(since) => state.tables_changed_since(since),
+            None => StateTable::ALL.into(),
+        };
+        ControlEvent::StateChanged { index: state.index(), map_epoch: state.map_epoch(), tables }
     }
 
     /// Brings every component into agreement with the cluster state. Idempotent.
     fn reconcile(&mut self) {
+        let version = self.context.meta.read(|s| (self.change_event(s), s.map_epoch(), s.cursor()));
         self.reconciled = None;
-        let version = self.context.meta.read(|s| (s.index(), s.map_epoch(), s.cursor()));
-        let Some((index, map_epoch, cursor)) = version else { return };
+        self.full_pass_at_ms = None;
+        let Some((event, map_epoch, cursor)) = version else { return };
         membership::update_incarnation(&self.context);
         membership::update_protocols(&self.context);
         let is_current = self.startup.poll();
@@ -306,15 +344,19 @@ impl Supervisor {
             // This follows the views, so that no thread redials a disk that has left the map.
             self.disks.stores().notify_disks_changed();
         }
-        self.heads.reconcile(&self.disks.stores().ids(), &mut self.devices);
-        self.devices.reconcile(&mut self.heads, &mut self.startup);
-        self.gateways.reconcile(&self.heads);
-        self.disks.reconcile_purges();
-        self.integrity.reconcile(self.disks.stores());
+        self.reconcile_volumes(&Scope::All);
         self.disks.reconcile_health();
         self.distributed_epoch = has_views.then_some(map_epoch);
         self.reconciled = Some(cursor);
-        self.context.broadcast(&ControlEvent::StateChanged { index, map_epoch });
+        self.context.broadcast(&event);
+    }
+
+    fn reconcile_volumes(&mut self, scope: &Scope) {
+        self.heads.reconcile(scope, &self.disks.stores().ids(), &mut self.devices);
+        self.devices.reconcile(scope, &mut self.heads, &mut self.startup);
+        self.gateways.reconcile(&self.heads);
+        self.disks.reconcile_purges();
+        self.integrity.reconcile(self.disks.stores());
     }
 
     /// Sends the PG views that changed since the last call to the stores and heads. Returns `false`
@@ -324,7 +366,7 @@ impl Supervisor {
         let views = self.context.meta.read(|state| local::views_to_publish(state, since)).flatten();
         let Some(views) = views else { return false };
         // The chains are read after the views, so they are at least as new.
-        self.heads.send_chains();
+        self.heads.send_chains(Scope::All);
         if !views.is_empty() {
             self.disks.send_views(&views);
             self.heads.send_views(&views);
@@ -366,7 +408,11 @@ impl Supervisor {
         self.membership.stop_as_clone(addresses);
         self.state_queries.answer_all();
         if let Some((index, map_epoch)) = version {
-            self.context.broadcast(&ControlEvent::StateChanged { index, map_epoch });
+            self.context.broadcast(&ControlEvent::StateChanged {
+                index,
+                map_epoch,
+                tables: StateTable::ALL.into(),
+            });
         }
     }
 
@@ -378,7 +424,7 @@ impl Supervisor {
 
     fn on_meta_notice(&mut self, notice: MetaNotice) {
         match notice {
-            MetaNotice::StateChanged => self.on_state_changed(),
+            MetaNotice::StateChanged => self.follow_changes(),
             MetaNotice::Lease { valid_until_us } => {
                 self.context.send_to_io_threads(|| VolumeMessage::Lease { valid_until_us }.into());
             }

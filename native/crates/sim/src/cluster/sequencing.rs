@@ -6,16 +6,17 @@ use std::collections::{BTreeMap, VecDeque};
 use shoal_engine::head::{HeadCommand, HeadConfig, HeadEvent, HeadTiming};
 use shoal_meta::hex::ProcessNonce;
 use shoal_meta::local::{
-    Action, HeadEntry, HeadKey, HeadSequencer, HeadState, Input, PeerView, Purpose,
+    Action, HeadEntry, HeadKey, HeadSequencer, HeadState, Input, PeerView, Purpose, Scope,
     SequencerTiming, VolumeInput,
 };
-use shoal_meta::state::Outcome;
+use shoal_meta::state::{ClusterState, Outcome, StateCursor};
 use shoal_types::{HeadEpoch, PgView, VolumeId};
 
 use super::SimCluster;
 use super::heads::Launch;
 use super::metadata::Notification;
 use super::shared::{excuse_endpoints, set_shared_head};
+use crate::checks::find_missed_volume;
 use crate::context::{Context, ServiceEvent, id_of};
 use crate::supervisor::Continuation;
 
@@ -37,6 +38,8 @@ pub struct LocalHeads {
     actions: VecDeque<(VolumeId, Action)>,
     is_executing: bool,
     must_reconcile: bool,
+    /// The state at the start of the last complete pass.
+    pub reconciled: Option<StateCursor>,
 }
 
 impl LocalHeads {
@@ -49,11 +52,17 @@ impl LocalHeads {
             actions: VecDeque::new(),
             is_executing: false,
             must_reconcile: false,
+            reconciled: None,
         }
     }
 
     pub fn entries(&self) -> &BTreeMap<VolumeId, HeadEntry> {
         self.sequencer.entries()
+    }
+
+    /// Returns what the supervisor would visit in its next pass.
+    pub fn scope(&self, state: Option<&ClusterState>) -> Scope {
+        state.map_or(Scope::All, |state| self.sequencer.scope(state, self.reconciled.as_ref()))
     }
 
     /// Returns the ID of a running head.
@@ -94,7 +103,14 @@ impl SimCluster {
         let (now_us, state) = (cx.local_us(peer), cx.nodes[peer].state());
         let heads = &mut self.processes[peer].heads;
         let view = PeerView { me: Some(id_of(peer)), state, now_us };
-        heads.actions.extend(heads.sequencer.handle(view, input));
+        let is_full_pass =
+            matches!(input, Input::Reconcile(Scope::All) | Input::SendChains(Scope::All));
+        let needed = if is_full_pass { heads.scope(state) } else { Scope::All };
+        let actions = heads.sequencer.handle(view, input);
+        if let Some(violation) = find_missed_volume(&needed, &heads.sequencer, &actions) {
+            cx.fail(violation);
+        }
+        heads.actions.extend(actions);
         // An action may cause further inputs, whose actions must not overtake the remaining ones.
         if std::mem::replace(&mut heads.is_executing, true) {
             return;

@@ -2,7 +2,7 @@
 //! its heads and members, and executes the steps that `crate::supervisor` returns.
 
 use shoal_engine::head::{HeadEvent, ReportReason};
-use shoal_meta::local::{self, Input, Restrictions, ResyncInput, VolumeInput};
+use shoal_meta::local::{self, Input, Restrictions, ResyncInput, Scope, VolumeInput};
 use shoal_meta::state::ClusterState;
 use shoal_types::{DiskId, PgView};
 
@@ -143,8 +143,15 @@ impl SimCluster {
         // once.
         let published_epoch = cx.read(peer, ClusterState::map_epoch);
         self.reopen_disks(peer, cx);
-        let published = self.sync_views(peer, cx);
-        self.sequence(peer, Input::Reconcile, cx);
+        let cursor = cx.read(peer, ClusterState::cursor);
+        let scope = if cx.plan.has_partial_passes {
+            self.processes[peer].heads.scope(cx.nodes[peer].state())
+        } else {
+            Scope::All
+        };
+        let published = self.sync_views(peer, &scope, cx);
+        self.sequence(peer, Input::Reconcile(scope), cx);
+        self.processes[peer].heads.reconciled = cursor;
         self.sync_deletions(peer, cx);
         self.sync_disk_states(peer, cx);
         self.processes[peer].published_epoch = if published { published_epoch } else { None };
@@ -152,12 +159,12 @@ impl SimCluster {
 
     /// Sends changed views to the members and heads. Returns `false` if views may not be published
     /// yet.
-    fn sync_views(&mut self, peer: u64, cx: &mut Context) -> bool {
+    fn sync_views(&mut self, peer: u64, scope: &Scope, cx: &mut Context) -> bool {
         let published_epoch = self.processes[peer].published_epoch;
         let views =
             cx.read(peer, |state| local::views_to_publish(state, published_epoch)).flatten();
         let Some(views) = views else { return false };
-        self.sequence(peer, Input::SendChains, cx);
+        self.sequence(peer, Input::SendChains(scope.clone()), cx);
         for disk in cx.plan.disks_of(peer) {
             self.send_views_to_disk(peer, disk, &views, cx);
         }

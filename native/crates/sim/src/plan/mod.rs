@@ -87,6 +87,8 @@ pub struct Plan {
     pub has_full_lifecycle: bool,
     /// The addition `passing-faults`, in a run with metadata services.
     pub reopens_stores: bool,
+    /// The addition `partial-passes`.
+    pub has_partial_passes: bool,
     /// The addition `batches`.
     pub batches_installs: bool,
     /// The present peer of each disk that the operator has moved.
@@ -176,6 +178,7 @@ impl Plan {
         plan.has_caches = features.cache;
         plan.writes_state_ahead =
             plan.scenario.recovers || (plan.scenario.services && features.calm);
+        plan.has_partial_passes = features.partial_passes;
         plan.batches_installs = features.batches;
         plan.aims_losses = features.aimed_losses && plan.scenario.weights.lost_voters > 0;
         plan.has_full_lifecycle = features.lifecycle && plan.scenario.services;
@@ -322,6 +325,7 @@ impl Plan {
             audits: false,
             has_full_lifecycle: false,
             reopens_stores: false,
+            has_partial_passes: false,
             batches_installs: false,
             moved_disks: BTreeMap::new(),
             peer_rollback_weight: 0,

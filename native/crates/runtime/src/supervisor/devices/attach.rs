@@ -81,7 +81,9 @@ impl Devices {
         let takeover = generation_to_fence(&self.context, volume, request.takeover);
         let command = Command::Attach { volume, peer, via, read_only, queues, takeover, options };
         self.context.propose(command, move |result| match applied(result) {
-            Ok(_) => Followup::reconcile_then(DeviceEvent::Attached { volume, responder }).into(),
+            Ok(_) => {
+                Followup::follow_changes_then(DeviceEvent::Attached { volume, responder }).into()
+            }
             Err(error) => Event::Reply(responder.prepare(Err(error))),
         });
     }

@@ -90,7 +90,7 @@ impl Devices {
             self.report_offline_detach(volume, generation);
         }
         self.scan.is_done = true;
-        self.reconcile(heads, startup);
+        self.reconcile(&local::Scope::All, heads, startup);
     }
 
     fn set_unidentified(&mut self, unidentified: Vec<String>) {
@@ -144,7 +144,10 @@ impl Devices {
         heads: &mut Heads,
     ) {
         let me = self.context.peer_id();
-        let attached = self.context.meta.read(|s| attached_devices(s, me?).remove(&volume));
+        let attached = self
+            .context
+            .meta
+            .read(|s| attached_devices(s, &local::Scope::All, me?).remove(&volume));
         let Some(entry) = self.entries.get_mut(&volume) else { return };
         if !matches!(entry.phase, Phase::Verifying) {
             return;
@@ -164,7 +167,12 @@ impl Devices {
     /// Clears the cluster's record of fenced devices that do not exist here, because the machine
     /// rebooted or they never came up. This waits until every device is identified and the head of
     /// the attachment has ended.
-    pub(super) fn report_vanished(&mut self, heads: &Heads, startup: &mut StartupSync) {
+    pub(super) fn report_vanished(
+        &mut self,
+        scope: &local::Scope,
+        heads: &Heads,
+        startup: &mut StartupSync,
+    ) {
         let Some(me) = self.context.peer_id() else { return };
         if !startup.poll() || !self.scan.is_done || !self.scan.unidentified.is_empty() {
             return;
@@ -175,8 +183,10 @@ impl Devices {
                 || head.is_some_and(|head| head.generation == generation)
                 || self.reporting_vanished.contains(&(volume, generation))
         };
-        let vanished =
-            self.context.meta.read(|state| local::detach_missing_devices(state, me, is_present));
+        let vanished = self
+            .context
+            .meta
+            .read(|state| local::detach_missing_devices(state, scope, me, is_present));
         for command in vanished.unwrap_or_default() {
             let Command::Detach { volume, generation, .. } = command else { continue };
             self.reporting_vanished.insert((volume, generation));

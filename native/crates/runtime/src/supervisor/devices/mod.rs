@@ -13,13 +13,14 @@ mod entry;
 mod grow;
 mod leftovers;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use shoal_control::reply::{ServeState, ServedDevice};
 use shoal_control::{ControlError, ErrorCode, Event as ControlEvent, Responder, params, reply};
+use shoal_meta::local::Scope;
 use shoal_meta::state::{ClusterState, Severity, Via, Volume};
 use shoal_types::{PeerId, VolumeId};
 use shoal_ublk::{Device, DeviceRecord};
@@ -101,7 +102,7 @@ pub enum DeviceEvent {
 /// The block devices of this peer.
 pub struct Devices {
     context: Rc<Context>,
-    entries: HashMap<VolumeId, DeviceEntry>,
+    entries: BTreeMap<VolumeId, DeviceEntry>,
     scan: ScanState,
     /// Whether the entries have been reconciled with a current cluster state.
     is_reconciled: bool,
@@ -129,7 +130,7 @@ impl Devices {
     pub fn new(context: Rc<Context>) -> Self {
         Self {
             context,
-            entries: HashMap::new(),
+            entries: BTreeMap::new(),
             scan: ScanState::default(),
             is_reconciled: false,
             early_waiters: Vec::new(),
@@ -197,7 +198,7 @@ impl Devices {
             DeviceEvent::VanishedReported { volume, generation, succeeded } => {
                 self.reporting_vanished.remove(&(volume, generation));
                 if !succeeded {
-                    self.report_vanished(heads, startup);
+                    self.report_vanished(&Scope::All, heads, startup);
                 }
             }
             DeviceEvent::OfflineDetachReported { volume, generation, result } => {
@@ -208,23 +209,25 @@ impl Devices {
     }
 
     /// Creates, updates and fences devices to match the attachments. Idempotent.
-    pub fn reconcile(&mut self, heads: &mut Heads, startup: &mut StartupSync) {
+    pub fn reconcile(&mut self, scope: &Scope, heads: &mut Heads, startup: &mut StartupSync) {
         let Some(me) = self.context.peer_id() else { return };
         if !self.scan.is_done {
             return;
         }
-        let Some(attached) = self.context.meta.read(|s| attached_devices(s, me)) else { return };
+        let Some(attached) = self.context.meta.read(|s| attached_devices(s, scope, me)) else {
+            return;
+        };
         if self.scan.unidentified.is_empty() {
             for (spec, via) in attached.values() {
                 let new = || DeviceEntry::new(spec.clone(), *via);
                 self.entries.entry(spec.volume).or_insert_with(new);
             }
         }
-        for volume in self.volumes() {
+        for volume in scope.keys_of(&self.entries) {
             self.follow_attachment(volume, attached.get(&volume).map(|(spec, _)| spec));
             self.advance(volume, heads);
         }
-        self.report_vanished(heads, startup);
+        self.report_vanished(scope, heads, startup);
         self.admit_early_waiters(startup);
     }
 
@@ -390,9 +393,13 @@ fn is_same_attachment(ours: &DeviceRequest, theirs: &DeviceRequest) -> bool {
 }
 
 /// Returns the devices that peer `me` should have.
-fn attached_devices(state: &ClusterState, me: PeerId) -> HashMap<VolumeId, (DeviceRequest, Via)> {
+fn attached_devices(
+    state: &ClusterState,
+    scope: &Scope,
+    me: PeerId,
+) -> HashMap<VolumeId, (DeviceRequest, Via)> {
     let incarnation = u64::from(state.incarnation());
-    let volumes = state.volumes().busy();
+    let volumes = scope.busy(state).into_iter();
     volumes.filter_map(|volume| Some((volume.id, device_of(volume, me, incarnation)?))).collect()
 }
 

@@ -352,11 +352,12 @@ impl Disks {
         self.reopen_outdated();
         self.open_listed();
         self.stores.update_resync_limits();
-        self.stores.update_compression();
         self.send_volume_settings();
     }
 
-    fn send_volume_settings(&mut self) {
+    /// Sends the stores what has changed in the settings of the volumes.
+    pub fn send_volume_settings(&mut self) {
+        self.stores.update_compression();
         self.context.meta.read(|state| self.settings.update(state, &self.stores));
     }
 

@@ -1,11 +1,11 @@
 //! Sends the stores what they need to know about volumes: the reservations of the thick ones, and the
 //! weights.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use shoal_meta::local::ReservationPlanner;
-use shoal_meta::state::ClusterState;
+use shoal_meta::state::{ClusterState, StateCursor, Volume};
 use shoal_types::{DiskId, Reservation, VolumeId};
 
 use super::Stores;
@@ -18,13 +18,17 @@ type Weights = Arc<BTreeMap<VolumeId, u16>>;
 pub(super) struct VolumeSettings {
     planner: ReservationPlanner,
     sent: HashMap<DiskId, (Vec<Reservation>, Weights)>,
-    /// The log index of the state from which that was derived.
-    index: u64,
+    /// The state from which that was derived.
+    cursor: Option<StateCursor>,
+    /// The volumes of that state that have any setting.
+    volumes: BTreeSet<VolumeId>,
+    /// Whether one of them has a plan, which lapses without a change of its record.
+    has_plans: bool,
 }
 
 impl VolumeSettings {
     pub fn index(&self) -> u64 {
-        self.index
+        self.cursor.as_ref().map_or(0, StateCursor::index)
     }
 
     pub fn on_store_opened(&mut self, disk: DiskId) {
@@ -34,7 +38,15 @@ impl VolumeSettings {
     /// Sends what has changed. This must precede the views of `state`, without which a store accepts no
     /// write (docs/internals/thick-volumes.md, rule T1).
     pub fn update(&mut self, state: &ClusterState, stores: &Stores) {
-        let volumes = || state.volumes().values();
+        let is_current = self.is_current(state, stores);
+        self.cursor = Some(state.cursor());
+        if is_current {
+            return;
+        }
+        self.volumes =
+            state.volumes().values().filter(|one| has_settings(one)).map(|one| one.id).collect();
+        let volumes = || self.volumes.iter().map(|id| &state.volumes()[id]);
+        self.has_plans = volumes().any(|volume| state.plan_of(volume).is_some());
         let weights: Weights =
             Arc::new(volumes().filter_map(|v| Some((v.id, v.weight?))).collect());
         let disks: Vec<DiskId> = stores.running().map(|(disk, _)| disk).collect();
@@ -48,6 +60,18 @@ impl VolumeSettings {
             }
             *sent = (rows, weights.clone());
         }
-        self.index = state.index();
     }
+
+    fn is_current(&self, state: &ClusterState, stores: &Stores) -> bool {
+        let changed = self.cursor.as_ref().and_then(|cursor| state.volumes_concerned_since(cursor));
+        let matters =
+            |id| self.volumes.contains(id) || state.volumes().get(id).is_some_and(has_settings);
+        !self.has_plans
+            && changed.as_ref().is_some_and(|ids| !ids.iter().any(matters))
+            && stores.running().all(|(disk, _)| self.sent.contains_key(&disk))
+    }
+}
+
+fn has_settings(volume: &Volume) -> bool {
+    volume.is_thick || volume.plan.is_some() || volume.weight.is_some()
 }

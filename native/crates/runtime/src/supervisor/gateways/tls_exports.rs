@@ -138,7 +138,7 @@ fn reports(
     peer: PeerId,
     errors: &BTreeMap<SocketAddr, String>,
 ) -> Vec<(Subject, Command)> {
-    let own = state.exports().values().filter(|export| export.peer == peer);
+    let own = state.tls_exports().map(|(export, ..)| export).filter(|export| export.peer == peer);
     own.filter_map(|export| {
         let Endpoint::NbdTls { address, error: known, .. } = &export.endpoint else { return None };
         let error = Some(errors.get(&address.parse().ok()?).cloned()).filter(|now| now != known)?;

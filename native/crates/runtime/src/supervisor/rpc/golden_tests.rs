@@ -77,7 +77,11 @@ fn answer(call: Call) {
 
 fn events() -> [ControlEvent; 6] {
     [
-        ControlEvent::StateChanged { index: 12, map_epoch: MapEpoch(5) },
+        ControlEvent::StateChanged {
+            index: 12,
+            map_epoch: MapEpoch(5),
+            tables: vec![shoal_meta::state::StateTable::Volumes],
+        },
         ControlEvent::SessionsChanged(Empty {}),
         ControlEvent::HeadChanged { volume: "v".into(), state: ServeState::Active },
         ControlEvent::StoreChanged(StoreChange {

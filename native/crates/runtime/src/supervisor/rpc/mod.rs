@@ -78,6 +78,7 @@ impl Supervisor {
             Request::Bench(params, to) => bench::start(context, &params, to, heads),
             Request::ScrubVolume(params, to) => integrity.scrub_volume(&params.volume, to),
             Request::GetUsage(params, to) => self.peer_queries.usage(&params, to, &reporter),
+            Request::GetUsages(of, to) => self.peer_queries.usages(of.volumes, to, &reporter),
             Request::GetPolicyUsage(_, to) => self.peer_queries.policies(to, &reporter),
             Request::CountRows(params, to) => self.peer_queries.rows(&params, to, &reporter),
             Request::CountStacks(params, to) => self.peer_queries.stacks(params, to, &reporter),

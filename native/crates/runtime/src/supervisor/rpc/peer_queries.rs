@@ -13,7 +13,7 @@ use shoal_types::{DiskId, LayerId, PeerId, PgId, PolicyId, VolumeId};
 
 use super::log_deltas::local_arrival;
 use super::network::local_paths;
-use super::status::{PoliciesOnDisks, Reporter, VolumeOnDisks, join_progress};
+use super::status::{PoliciesOnDisks, Reporter, VolumeOnDisks, VolumesOnDisks, join_progress};
 use crate::os::clock;
 use crate::supervisor::Context;
 use crate::supervisor::errors::no_cluster;
@@ -34,6 +34,8 @@ const UNANSWERED: u64 = u64::MAX;
 enum Query {
     /// The bytes that each disk stores of the volume with this ID.
     Usage(u64),
+    /// The same for several volumes.
+    Usages(Vec<VolumeId>),
     /// The index size of each store, and the space of each layer of the volume with this ID.
     Stores(Option<VolumeId>),
     /// The progress of the resyncs of returning replicas.
@@ -59,6 +61,7 @@ enum Query {
 /// A control request that waits for the replies to a query.
 enum Waiter {
     Usage(VolumeId, Responder<reply::VolumeUsage>),
+    Usages(Vec<VolumeId>, Responder<reply::VolumeUsages>),
     Stores(Option<VolumeId>, Responder<reply::StoreUsages>),
     Rows(VolumeId, PolicyId, Responder<reply::RowCount>),
     Stacks(Responder<reply::StackCounts>),
@@ -102,6 +105,22 @@ impl PeerQueries {
         };
         let peers = self.owners(|state| in_sync_disks(state, volume));
         self.send(peers, Query::Usage(volume.0), Waiter::Usage(volume, responder), reporter);
+    }
+
+    /// Handles `volume.usages`, which covers all disks.
+    pub fn usages(
+        &mut self,
+        volumes: Vec<VolumeId>,
+        responder: Responder<reply::VolumeUsages>,
+        reporter: &Reporter,
+    ) {
+        let peers = self.owners(|state| state.disks().keys().copied().collect());
+        self.send(
+            peers,
+            Query::Usages(volumes.clone()),
+            Waiter::Usages(volumes, responder),
+            reporter,
+        );
     }
 
     /// Handles `store.usage`, which covers the volume's in-sync disks, or else all disks.
@@ -264,6 +283,9 @@ impl PeerQueries {
             Ok(Query::Usage(volume)) => {
                 PeerMessage::reply(message.id, &reporter.volume_usage(VolumeId(volume)))
             }
+            Ok(Query::Usages(volumes)) => {
+                PeerMessage::reply(message.id, &reporter.volume_usages(&volumes))
+            }
             Ok(Query::Stores(volume)) => {
                 PeerMessage::reply(message.id, &reporter.store_usage(volume))
             }
@@ -302,6 +324,11 @@ impl PeerQueries {
                     let remote = parse_replies::<VolumeOnDisks>(replies).flatten();
                     let (written_bytes, compression) = split(reporter.volume_usage(volume), remote);
                     responder.answer(Ok(reply::VolumeUsage { written_bytes, compression }));
+                }
+                Waiter::Usages(volumes, responder) => {
+                    let mut disks = reporter.volume_usages(&volumes);
+                    disks.extend(parse_replies::<VolumesOnDisks>(replies).flatten());
+                    responder.answer(Ok(reply::VolumeUsages { disks }));
                 }
                 Waiter::Stores(volume, responder) => {
                     let mut disks = reporter.store_usage(volume);

@@ -29,6 +29,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// By disk: the bytes of a volume before compression, and the state of its compression.
 pub type VolumeOnDisks = BTreeMap<DiskId, (u64, reply::DiskCompression)>;
+/// See [`reply::VolumeUsages`].
+pub type VolumesOnDisks = BTreeMap<DiskId, BTreeMap<VolumeId, (u64, i64)>>;
 /// By disk: the bytes of each policy before compression, and those that compression saves.
 pub type PoliciesOnDisks = BTreeMap<DiskId, (BTreeMap<PolicyId, u64>, BTreeMap<PolicyId, i64>)>;
 
@@ -84,6 +86,25 @@ impl<'a> Reporter<'a> {
                 finished_requests: packed.get(&volume).copied().unwrap_or(0),
             };
             (disk, (usage.iter().map(|(_, blocks)| blocks * 4096).sum(), compression))
+        };
+        self.query_stores(&layers).into_iter().map(usage).collect()
+    }
+
+    /// Returns what each local disk stores of the volumes, with one request to each store.
+    pub fn volume_usages(&self, volumes: &[VolumeId]) -> VolumesOnDisks {
+        let owned = |&id| self.layers_of(id).into_iter().flatten().map(move |layer| (layer, id));
+        let (layers, owners): (Vec<LayerId>, Vec<VolumeId>) =
+            volumes.iter().flat_map(owned).unzip();
+        let usage = |(disk, StoreReport { usage, savings, .. })| {
+            let mut sums = BTreeMap::<VolumeId, (u64, i64)>::new();
+            for ((volume, (_, blocks)), cells) in owners.iter().zip(usage).zip(savings) {
+                if blocks != 0 || cells != 0 {
+                    let (bytes, saved) = sums.entry(*volume).or_default();
+                    *bytes += blocks * 4096;
+                    *saved += cells * 4096;
+                }
+            }
+            (disk, sums)
         };
         self.query_stores(&layers).into_iter().map(usage).collect()
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use shoal_meta::local::Scope;
 use shoal_meta::state::{ClusterState, Endpoint};
 use shoal_types::VolumeId;
 use tracing::warn;
@@ -28,12 +29,16 @@ pub struct ExportSockets {
 
 impl ExportSockets {
     /// Opens and closes sockets to match this peer's exports. One that fails to open is tried again
-    /// at the next call.
-    pub fn reconcile(&mut self, context: &Context) {
-        let Some(wanted) = context.meta.read(|state| wanted_sockets(context, state)) else {
+    /// by the next pass of its volume.
+    pub fn reconcile(&mut self, context: &Context, scope: &Scope) {
+        let Some(wanted) = context.meta.read(|state| wanted_sockets(context, state, scope)) else {
             return;
         };
-        for (volume, path) in self.open.extract_if(.., |id, path| wanted.get(id) != Some(path)) {
+        for volume in scope.keys_of(&self.open) {
+            if wanted.get(&volume) == self.open.get(&volume) {
+                continue;
+            }
+            let path = self.open.remove(&volume).expect("the socket is open");
             context.io_threads[0].send(IoMessage::Front(nbd::stop_listening_for(volume)));
             if let Err(error) = fs::remove_file(&path) {
                 warn!(%error, path = %path.display(), "failed to remove the socket of an export");
@@ -51,10 +56,14 @@ impl ExportSockets {
     }
 }
 
-fn wanted_sockets(context: &Context, state: &ClusterState) -> BTreeMap<VolumeId, PathBuf> {
-    let me = context.peer_id();
+fn wanted_sockets(
+    context: &Context,
+    state: &ClusterState,
+    scope: &Scope,
+) -> BTreeMap<VolumeId, PathBuf> {
+    let me = context.peer_id().unwrap_or_default();
     let mut wanted = BTreeMap::new();
-    for export in state.exports().values().filter(|export| Some(export.peer) == me) {
+    for export in scope.exports(state, me) {
         if let Endpoint::NbdUnix { path } = &export.endpoint
             && is_private(context, Path::new(path))
         {

@@ -17,17 +17,20 @@ use super::heads::Clients;
 use super::{Heads, export_sockets, generation_to_fence, vhost_sockets};
 use crate::supervisor::context::ProposalResult;
 use crate::supervisor::errors::{applied, no_cluster, unexpected_outcome};
-use crate::supervisor::{Context, Followup};
+use crate::supervisor::{Context, Event, Followup};
 use crate::threads::io::fronts::nbd::{Aliases, ExportIds};
 
 /// The results of the intermediate steps of an export request.
 pub enum ExportEvent {
     /// The attempt to take the volume from another peer has completed.
     Claimed { export: NewExport, result: ProposalResult },
+    /// The export with this ID exists, and the heads have followed that.
+    Reconciled { export: NewExport, export_id: u64 },
 }
 
 /// An export that is about to be proposed.
 pub struct NewExport {
+    volume: VolumeId,
     command: Command,
     socket: String,
     responder: Responder<reply::CreatedExport>,
@@ -54,7 +57,7 @@ pub fn create(
         Err(error) => return responder.answer(Err(error)),
     };
     let command = Command::CreateExport { volume, peer, endpoint, owner: ExportOwner::Operator };
-    let export = NewExport { command, socket, responder };
+    let export = NewExport { volume, command, socket, responder };
 
     let options = request.options;
     let has_options = options != AttachOptions::default();
@@ -110,27 +113,35 @@ fn check_can_listen(context: &Context, text: &str) -> Result<(), ControlError> {
     })
 }
 
-pub fn handle(context: &Context, event: ExportEvent) {
-    let ExportEvent::Claimed { export, result } = event;
-    match applied(result) {
-        Ok(_) => propose_export(context, export),
-        Err(error) => export.responder.answer(Err(error)),
+pub fn handle(context: &Context, event: ExportEvent, heads: &Heads) {
+    match event {
+        ExportEvent::Claimed { export, result } => match applied(result) {
+            Ok(_) => propose_export(context, export),
+            Err(error) => export.responder.answer(Err(error)),
+        },
+        ExportEvent::Reconciled {
+            export: NewExport { volume, socket, responder, .. },
+            export_id,
+        } => {
+            let is_served = heads.is_exported(volume);
+            responder.answer(Ok(reply::CreatedExport { export_id, socket, is_served }));
+        }
     }
 }
 
 fn propose_export(context: &Context, export: NewExport) {
-    let NewExport { command, socket, responder } = export;
-    context.propose(command, move |result| {
-        let reply = applied(result).and_then(|applied| match applied {
-            Applied::Export { export, .. } => {
-                Ok(reply::CreatedExport { export_id: export, socket })
+    context.propose(export.command.clone(), move |result| {
+        let error = match applied(result) {
+            Ok(Applied::Export { export: export_id, .. }) => {
+                let finish =
+                    Followup::follow_changes_then(ExportEvent::Reconciled { export, export_id });
+                // The caller may connect right after the reply, even if this process has just started.
+                return Followup::MarkCurrentThen(Box::new(finish.into()));
             }
-            other => Err(unexpected_outcome(&other)),
-        });
-        let is_created = reply.is_ok();
-        let finish = Followup::reconcile_and_reply(responder, reply);
-        // The caller may connect right after the reply, even if this process has just started.
-        if is_created { Followup::MarkCurrentThen(Box::new(finish.into())) } else { finish }
+            Ok(other) => unexpected_outcome(&other),
+            Err(error) => error,
+        };
+        Followup::follow_changes_then(Event::Reply(export.responder.prepare(Err(error))))
     });
 }
 
@@ -160,7 +171,8 @@ pub fn delete(
         return responder.answer(Err(ControlError::new(ErrorCode::Busy, message)));
     }
     context.propose(Command::DeleteExport { export }, move |result| {
-        Followup::reconcile_and_reply(responder, applied(result).map(|_| Empty {}))
+        let reply = responder.prepare(applied(result).map(|_| Empty {}));
+        Followup::follow_changes_then(Event::Reply(reply))
     });
 }
 
@@ -192,8 +204,8 @@ pub fn describe(
 
 /// The common socket serves a volume that has an export of any kind.
 fn export_ids(context: &Context, state: &ClusterState, volume: VolumeId) -> ExportIds {
-    let (me, mut ids) = (context.peer_id(), ExportIds::default());
-    let own = state.exports().values().filter(|one| one.volume == volume && Some(one.peer) == me);
+    let (me, mut ids) = (context.peer_id().unwrap_or_default(), ExportIds::default());
+    let own = state.exports().of_attachment(volume, me);
     for export in own.filter(|export| export.owner == ExportOwner::Operator) {
         ids.all.push(export.id);
         if let Endpoint::NbdUnix { path } = &export.endpoint {
@@ -219,7 +231,7 @@ pub fn is_read_only(state: &ClusterState, volume: &Volume, me: PeerId) -> bool {
 
 /// The empty name may have meant any export, including one that is not served at the moment.
 fn aliases(state: &ClusterState, me: PeerId, id: VolumeId, claim: &NameClaim) -> Aliases {
-    let is_only_export = state.exports().values().all(|one| one.peer != me || one.volume == id);
+    let is_only_export = state.exports().on_peer(me).all(|one| one.volume == id);
     let is_of_another = |held: &NameClaim| held.kind == NameKind::Nbd && held != claim;
     Aliases {
         has_plain_name: !state.held_names().any(|held| held.conflicts_with(claim)),

@@ -14,10 +14,10 @@ use shoal_engine::head::{AvoidedDisks, HeadConfig, HeadEvent};
 use shoal_engine::shared::{SharedTiming, SharedVolume};
 use shoal_meta::hex::Hex;
 use shoal_meta::local::{
-    Action, HeadEntry, HeadSequencer, HeadState, Input, PeerView, Purpose, SequencerTiming,
+    Action, HeadEntry, HeadSequencer, HeadState, Input, PeerView, Purpose, Scope, SequencerTiming,
     VolumeInput, avoided_disks, keys_of,
 };
-use shoal_meta::state::ClusterState;
+use shoal_meta::state::{ClusterState, StateCursor};
 use shoal_types::{DiskId, PgId, PgView, VolumeId};
 
 use super::export_sockets::ExportSockets;
@@ -166,12 +166,33 @@ impl Heads {
 
     /// Creates, updates and closes heads and exports to match the cluster state. New heads prefer
     /// `local_disks` for reads.
-    pub fn reconcile(&mut self, local_disks: &[DiskId], observer: &mut impl HeadObserver) {
+    pub fn reconcile(
+        &mut self,
+        scope: &Scope,
+        local_disks: &[DiskId],
+        observer: &mut impl HeadObserver,
+    ) {
         local_disks.clone_into(&mut self.local_disks);
-        self.send_avoided_disks();
-        self.sockets.reconcile(&self.context);
-        self.apply(Input::Reconcile, observer);
-        self.vhost_sockets.reconcile(&self.context, self.sequencer.entries());
+        if *scope == Scope::All {
+            self.send_avoided_disks();
+        }
+        self.sockets.reconcile(&self.context, scope);
+        self.apply(Input::Reconcile(scope.clone()), observer);
+        self.vhost_sockets.reconcile(&self.context, scope, self.sequencer.entries());
+        // Whether the empty name selects an export depends on the other volumes.
+        if let Some((volume, port)) = self.context.exports.only() {
+            self.export(volume, port);
+        }
+    }
+
+    /// See [`HeadSequencer::scope`].
+    pub fn scope(&self, state: &ClusterState, since: Option<&StateCursor>) -> Scope {
+        self.sequencer.scope(state, since)
+    }
+
+    /// Returns whether NBD clients can select the volume.
+    pub fn is_exported(&self, volume: VolumeId) -> bool {
+        self.get(volume).is_some_and(|entry| self.context.exports.has(PortKey(entry.key)))
     }
 
     fn send_avoided_disks(&mut self) {
@@ -217,8 +238,8 @@ impl Heads {
     }
 
     /// See [`Input::SendChains`].
-    pub fn send_chains(&mut self) {
-        self.apply(Input::SendChains, &mut Unobserved);
+    pub fn send_chains(&mut self, scope: Scope) {
+        self.apply(Input::SendChains(scope), &mut Unobserved);
     }
 
     /// Sends each view to the heads that use its policy.
@@ -284,10 +305,12 @@ impl Heads {
             match action {
                 Action::Ready => observer.on_head_ready(volume, self),
                 Action::FenceDevice(generation) => observer.on_head_fenced(volume, generation),
-                Action::Reconcile => followup = Followup::Reconcile,
+                Action::Reconcile => followup = Followup::FollowChanges(None),
                 Action::Closed(key) => {
-                    followup =
-                        self.waiters.remove(&key).map_or(Followup::Reconcile, Followup::Dispatch);
+                    followup = self
+                        .waiters
+                        .remove(&key)
+                        .map_or(Followup::FollowChanges(None), Followup::Dispatch);
                 }
                 other => self.execute(volume, other),
             }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use shoal_meta::local::HeadEntry;
+use shoal_meta::local::{HeadEntry, Scope};
 use shoal_meta::state::{ClusterState, Endpoint};
 use shoal_types::VolumeId;
 use shoal_vhost::{Attachment, Disk};
@@ -62,15 +62,22 @@ pub struct VhostSockets {
 
 impl VhostSockets {
     /// Opens, updates and closes sockets to match this peer's exports, whose heads are `entries`. A
-    /// socket that fails to open is tried again at the next call.
-    pub fn reconcile(&mut self, context: &Context, entries: &BTreeMap<VolumeId, HeadEntry>) {
-        let Some(wanted) = context.meta.read(|state| wanted_exports(context, state)) else {
+    /// socket that fails to open is tried again by the next pass of its volume.
+    pub fn reconcile(
+        &mut self,
+        context: &Context,
+        scope: &Scope,
+        entries: &BTreeMap<VolumeId, HeadEntry>,
+    ) {
+        let Some(wanted) = context.meta.read(|state| wanted_exports(context, state, scope)) else {
             return;
         };
         let identity = |export: &Wanted| (export.id, export.disk.attachment);
-        self.close_where(context, |volume, export| {
-            wanted.get(&volume).map(identity) != Some(identity(export))
-        });
+        for volume in scope.keys_of(&self.served) {
+            self.close_if(context, volume, |export| {
+                wanted.get(&volume).map(identity) != Some(identity(export))
+            });
+        }
         for (volume, export) in wanted {
             let generation = export.disk.attachment.generation;
             let entry = entries.get(&volume).filter(|entry| entry.generation == generation);
@@ -88,9 +95,7 @@ impl VhostSockets {
     /// Must precede the creation of a port, to which the front end would otherwise pass the parked
     /// requests of an earlier attachment.
     pub fn on_new_port(&mut self, context: &Context, volume: VolumeId, generation: u64) {
-        self.close_where(context, |other, export| {
-            other == volume && export.disk.attachment.generation != generation
-        });
+        self.close_if(context, volume, |export| export.disk.attachment.generation != generation);
     }
 
     fn serve(
@@ -119,8 +124,14 @@ impl VhostSockets {
         Ok(())
     }
 
-    fn close_where(&mut self, context: &Context, has_ended: impl Fn(VolumeId, &Wanted) -> bool) {
-        for (volume, served) in self.served.extract_if(.., |id, one| has_ended(*id, &one.export)) {
+    fn close_if(
+        &mut self,
+        context: &Context,
+        volume: VolumeId,
+        has_ended: impl Fn(&Wanted) -> bool,
+    ) {
+        for (_, served) in self.served.extract_if(volume..=volume, |_, one| has_ended(&one.export))
+        {
             served.send(context, vhost::withdraw(volume));
             let path = served.export.path;
             if let Err(error) = fs::remove_file(&path) {
@@ -130,10 +141,14 @@ impl VhostSockets {
     }
 }
 
-fn wanted_exports(context: &Context, state: &ClusterState) -> BTreeMap<VolumeId, Wanted> {
-    let me = context.peer_id();
+fn wanted_exports(
+    context: &Context,
+    state: &ClusterState,
+    scope: &Scope,
+) -> BTreeMap<VolumeId, Wanted> {
+    let me = context.peer_id().unwrap_or_default();
     let mut wanted = BTreeMap::new();
-    for export in state.exports().values().filter(|export| Some(export.peer) == me) {
+    for export in scope.exports(state, me) {
         if let Endpoint::VhostUser { path } = &export.endpoint
             && is_valid(context, Path::new(path))
             && let Some(volume) = state.volumes().get(&export.volume)

@@ -74,6 +74,10 @@ impl Table {
         {
             self.names.remove(&other.port);
         }
+        // The supervisor grants the empty name again after the second export has ended.
+        if self.by_name.len() == 2 {
+            self.by_name.values_mut().for_each(|target| target.aliases.is_default = false);
+        }
     }
 
     fn remove(&mut self, port: PortKey) -> bool {
@@ -119,6 +123,13 @@ impl ExportDirectory {
     pub fn volume_of(&self, port: PortKey) -> Option<VolumeId> {
         let table = self.read();
         Some(table.by_name.get(table.names.get(&port)?)?.volume)
+    }
+
+    /// Returns the volume and the port of the export, if there is exactly one.
+    pub fn only(&self) -> Option<(VolumeId, PortKey)> {
+        let by_name = &self.read().by_name;
+        let first = by_name.values().next()?;
+        (by_name.len() == 1).then_some((first.volume, first.port))
     }
 
     /// Returns whether the port is exported.
