@@ -255,7 +255,7 @@ export const configKeys = {
     max: '60s',
     doc:
       'Duration of the lease under which a peer serves volumes. A longer lease delays takeover ' +
-      'after the peer fails.',
+      'after the peer fails. A peer whose host refuses connections is waited for a quarter of it.',
   },
   'alert.settle_time': {
     kind: 'duration',

@@ -208,6 +208,12 @@ pub enum Mutant {
     LeaseUnconfirmed,
     /// A new leader does not wait for the leases of its predecessor to expire.
     OlderLeasesForgotten,
+    /// A head is taken from a peer that refuses connections, although its read lease is valid.
+    ReadLeaseNotAwaited,
+    /// The heads read for as long as their peer's session lasts.
+    ReadsUnderSession,
+    /// The leader ignores the long leases that were granted before the cluster reached level 3.
+    LongLeasesForgotten,
     /// A voter that lost its log votes again.
     LostLogVotes,
     /// A head is granted without checking the attachment's generation or peer.
@@ -514,7 +520,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 226] = [
+    pub const ALL: [Self; 229] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -613,6 +619,9 @@ impl Mutant {
         Self::FormerOwnerTrusted,
         Self::LeaseUnconfirmed,
         Self::OlderLeasesForgotten,
+        Self::ReadLeaseNotAwaited,
+        Self::ReadsUnderSession,
+        Self::LongLeasesForgotten,
         Self::LostLogVotes,
         Self::GenerationUnchecked,
         Self::GrantBeforeState,

@@ -148,7 +148,7 @@ pub(crate) fn services() -> Vec<ServiceMessage> {
         M::NotProposed { id, why: ProposeRefused::Rejected { outcome: Err(held) } },
         M::Read { request: 11 },
         M::ReadAnswer { request: 11, index: 12 },
-        M::Renew { sequence: 13, process, level: 1, wall_ms: 24 },
+        M::Renew { sequence: 13, process, level: 1, wall_ms: 24, is_urgent: false },
         M::Granted { sequence: 13, duration_ms: 4_000, applied: 14, time },
         M::EndSession { process },
         M::Report { disk, kind: ReportKind::StoreUnfit },

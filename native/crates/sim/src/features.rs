@@ -98,6 +98,8 @@ pub struct Features {
     pub(crate) passing_faults: bool,
     /// The supervisors visit only the volumes that a change concerns, and have no timer for a full pass.
     pub(crate) partial_passes: bool,
+    /// Heads read under the short lease of level 3, and a peer that refuses connections is not waited for.
+    pub(crate) read_leases: bool,
     /// Members do not verify their replicas after a start (rule 34). This only serves to detect
     /// mutants, because the resync of that rule repairs much of what they leave behind.
     pub(crate) no_verification: bool,
@@ -137,7 +139,7 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 15] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 16] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
@@ -154,6 +156,7 @@ impl Features {
             ("tie-breaker", &mut self.tie_breaker),
             ("outages", &mut self.outages),
             ("partial-passes", &mut self.partial_passes),
+            ("read-leases", &mut self.read_leases),
         ]
     }
 }

@@ -154,6 +154,8 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::CacheHitWithoutLease, "plain,cache", 321),
     (Mutant::CacheOutlivesMerge, "snapshots,cache", 1),
     (Mutant::ReopenedWithoutRecovery, "passing-faults", 11),
+    (Mutant::ReadLeaseNotAwaited, "read-leases", 129),
+    (Mutant::ReadsUnderSession, "read-leases", 1),
     (Mutant::ClonesNotReconciled, "snapshots", 1),
     // These need two voters, or a second fault of two sites.
     (Mutant::ContinuationWithoutBranch, "tie-breaker", 1),
@@ -199,6 +201,7 @@ const DETECTED_BY_WALK: &[Mutant] = &[
 /// Mutants that tests of the engine, the path table, the metadata service or `local` detect.
 const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::H6AcksAcrossEpochs,
+    Mutant::LongLeasesForgotten,
     Mutant::CurrentReplicaIgnored,
     Mutant::OldImageAccepted,
     Mutant::ReformatWithoutSources,

@@ -383,6 +383,11 @@ fn failed_stores_are_reopened_without_a_restart() {
 }
 
 #[test]
+fn seeds_with_read_leases_and_partial_passes_pass() {
+    run_seeds("snapshots,read-leases,partial-passes", sample(1..2, 200));
+}
+
+#[test]
 fn seeds_with_snapshots_pass() {
     assert!(run_seeds("snapshots", sample(1..4, 200)).to_string().contains("snapshot read"));
 }

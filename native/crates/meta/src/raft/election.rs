@@ -29,6 +29,15 @@ impl Elector<'_> {
         }
     }
 
+    /// Returns the ticks after which a follower campaigns if `leader` is known to be dead. The survivors
+    /// keep their order, and each has two ticks in which to win.
+    pub fn hurried_ticks(&self, term: u64, leader: PeerId, min: usize) -> usize {
+        let own = self.staggered(term, min);
+        let is_earlier =
+            |&&peer: &&PeerId| peer != leader && Self { peer, ..*self }.staggered(term, min) < own;
+        1 + 2 * self.voters.iter().filter(is_earlier).count()
+    }
+
     /// Spreads the voters over the range, in an order that rotates with the term. The result is
     /// never `min`, because the other voters might then still consider the leader alive and reject
     /// the vote.

@@ -480,6 +480,22 @@ impl<S: LogStore> RaftNode<S> {
         self.call(|raw| raw.report_unreachable(peer.0)).map(drop)
     }
 
+    /// Stops waiting for `peer`, if it leads. This node then grants pre-votes, and soon campaigns. A
+    /// leader that is alive keeps its term, unless a majority has given it up.
+    pub fn give_up_leader(&mut self, peer: PeerId) {
+        let Some(voters) = self.state().map(|state| &state.voters().voters) else { return };
+        // One of two voters cannot win, and the tie-breaker has its own timing.
+        if self.leader() != Some(peer) || voters.len() < 3 {
+            return;
+        }
+        let RaftConfig { seed, peer: me, election_ticks, .. } = self.config;
+        let left =
+            Elector { seed, peer: me, voters }.hurried_ticks(self.term(), peer, election_ticks);
+        let raft = &mut self.raw.raft;
+        let elapsed = raft.randomized_election_timeout().saturating_sub(left).max(election_ticks);
+        raft.election_elapsed = raft.election_elapsed.max(elapsed);
+    }
+
     /// Sends a round of heartbeats now. Does nothing unless this node is the leader.
     pub fn send_heartbeats(&mut self) -> Result<(), Fatal> {
         self.call(|raw| raw.ping()).map(drop)

@@ -29,6 +29,9 @@ pub struct ServiceConfig {
     pub report_age_ms: u64,
     /// Whether this peer, as the leader, chooses and replaces voters automatically.
     pub manages_voters: bool,
+    /// Whether read leases are used from cluster level 3 on. All peers must agree, so only a simulation of
+    /// the lower levels clears it.
+    pub has_read_leases: bool,
 }
 
 impl ServiceConfig {
@@ -45,6 +48,7 @@ impl ServiceConfig {
             follow_hold_ms: 5_000,
             report_age_ms: 5_000,
             manages_voters: true,
+            has_read_leases: true,
         }
     }
 }
@@ -109,6 +113,11 @@ pub enum Output {
         /// The disk to probe.
         disk: DiskId,
         /// The peer that owns it.
+        peer: PeerId,
+    },
+    /// Connect to a peer, and pass the result to [`super::MetaService::record_peer_probe`].
+    ProbePeer {
+        /// The peer whose connection has closed.
         peer: PeerId,
     },
     /// Create the tie-breaker's record of a generation with this peer's ID, unless it exists. Then read it,

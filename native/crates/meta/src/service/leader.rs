@@ -44,6 +44,17 @@ impl<'a> Leader<'a> {
         self.sessions.is_expired(peer, self.now.boot_ms)
     }
 
+    /// See [`SessionTable::may_depose`].
+    pub fn may_depose(&self, peer: PeerId) -> bool {
+        self.sessions.may_depose(peer, self.now.boot_ms)
+    }
+
+    /// Returns whether the peer is dead, and only its read lease delays a takeover. A request for one of
+    /// its volumes is then held, because a retry would come later than the end of that lease.
+    pub fn awaits_read_lease(&self, peer: PeerId) -> bool {
+        self.sessions.deposable_at_ms(peer).is_some() && !self.may_depose(peer)
+    }
+
     /// Returns whether this leader is so new that leases of an earlier one may still be valid.
     pub fn is_settling(&self) -> bool {
         self.sessions.is_settling(self.now.boot_ms)
@@ -113,7 +124,7 @@ impl<'a> Leader<'a> {
             Ok(TakeBasis::Own)
         } else if self.state.can_depose_at_once(volume) {
             Ok(TakeBasis::Confirmed)
-        } else if self.is_expired(owner.peer) {
+        } else if self.may_depose(owner.peer) {
             Ok(TakeBasis::LeaseOver)
         } else {
             let (peer, head_epoch) = (owner.peer, volume.head.epoch);

@@ -2,6 +2,8 @@
 //! manages the voters. [`Leadership`] owns their state, and resets it when a term begins or ends.
 //! `MetaService` passes it the requests that are addressed to the leader, and it redirects them on other peers.
 
+use std::collections::BTreeMap;
+
 use shoal_engine::insync::Probe;
 use shoal_state::hex::{ProcessNonce, ProposalId};
 use shoal_state::{ClusterState, Command, HeadOwner, Proposal, Rejection, TakeBasis};
@@ -28,6 +30,7 @@ pub struct OwnPeer<'a, S> {
 }
 
 /// A peer's request for the head of a volume (rule 11).
+#[derive(Clone, Copy, Debug)]
 pub struct HeadRequest {
     pub id: ProposalId,
     pub volume: VolumeId,
@@ -43,6 +46,8 @@ pub struct Leadership {
     pub eviction: Eviction,
     voters: VoterTracker,
     inventory: InventoryWait,
+    /// The requests that wait for the end of a dead owner's read lease, each with its sender.
+    held: BTreeMap<ProposalId, (PeerId, HeadRequest)>,
 }
 
 impl Leadership {
@@ -84,6 +89,9 @@ impl Leadership {
 
     /// Decides on the disks, the links, the inventory of a recovery and the voters.
     pub fn tick_members<S: LogStore>(&mut self, own: &mut OwnPeer<'_, S>) -> Result<(), Fatal> {
+        for (peer, request) in std::mem::take(&mut self.held).into_values() {
+            self.on_take_head(own, peer, request)?;
+        }
         self.evaluate_reports(own)?;
         self.retry_deferred(own)?;
         if let Some(mut leader) = Leader::of(own.cx, &mut self.sessions) {
@@ -193,8 +201,10 @@ impl Leadership {
         &mut self,
         own: &mut OwnPeer<'_, S>,
         peer: PeerId,
-        HeadRequest { id, volume, process, generation, expected }: HeadRequest,
+        request: HeadRequest,
     ) -> Result<(), Fatal> {
+        let HeadRequest { id, volume, process, generation, expected } = request;
+        self.held.remove(&id);
         let Some(leader) = Leader::of(own.cx, &mut self.sessions) else {
             self.redirect(own, peer, id);
             return Ok(());
@@ -204,6 +214,10 @@ impl Leadership {
         }
         let basis = match leader.check_takeover(peer, volume) {
             Ok(basis) => basis,
+            Err(Rejection::HeadHeld { peer: owner, .. }) if leader.awaits_read_lease(owner) => {
+                self.held.insert(id, (peer, request));
+                return Ok(());
+            }
             Err(rejection) => {
                 self.refuse(own, peer, id, ProposeRefused::Rejected { outcome: Err(rejection) });
                 return Ok(());

@@ -72,6 +72,8 @@ pub enum ServiceMessage {
         level: u32,
         /// The sender's wall clock, in ms since the Unix epoch.
         wall_ms: u64,
+        /// Whether the sender needs the grant at once, so that the leader must not wait for other renewals.
+        is_urgent: bool,
     },
     /// Grants a lease.
     Granted {
@@ -236,7 +238,7 @@ codec_enum!(ServiceMessage: u8 {
     4 => NotProposed { id, why },
     5 => Read { request },
     6 => ReadAnswer { request, index },
-    7 => Renew { sequence, process, level, wall_ms },
+    7 => Renew { sequence, process, level, wall_ms, is_urgent since 3 },
     8 => Granted { sequence, duration_ms, applied, time },
     9 => EndSession { process },
     10 => Report { disk, kind },

@@ -322,6 +322,7 @@ impl<S: LogStore> MetaService<S> {
             node.unreachable(peer)?;
         }
         self.leadership.sessions.record_disconnect(peer);
+        self.suspect(peer);
         self.following.forget(peer);
         self.restricted.forget_poll(peer);
         // A voter may return with an older log, which only a poll reveals to it.
@@ -443,9 +444,9 @@ impl<S: LogStore> MetaService<S> {
                 self.reads.answered(request, index);
                 self.poll_if_needed();
             }
-            M::Renew { sequence, process, level, wall_ms } => {
+            M::Renew { sequence, process, level, wall_ms, is_urgent } => {
                 self.clock.record_wall_clock(from, wall_ms, cx.now());
-                self.on_renew(from, sequence, process, level)?;
+                self.on_renew(from, sequence, process, level, is_urgent)?;
             }
             M::Granted { sequence, duration_ms, applied, time } => {
                 self.on_granted(from, sequence, duration_ms, applied, Some(time));
@@ -555,7 +556,7 @@ impl<S: LogStore> MetaService<S> {
             self.report_log_fault()?;
         }
         self.reads.finish(&mut self.cx);
-        self.lease.activate_grants(self.cx.applied_index());
+        self.activate_grants();
         // The other sources have recorded their entries already.
         self.arrivals.record(LogSource::Raft, &self.cx, &self.clock);
         let current = self.state().map(|state| (state.index(), state.map_epoch()));

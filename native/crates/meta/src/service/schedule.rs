@@ -76,8 +76,11 @@ impl<S: LogStore> MetaService<S> {
             self.lease.renewal_due_ms(),
             self.leadership.sessions.round_due_ms(),
             self.gossip.due_ms(),
+            self.leadership.sessions.dead.due_ms(),
         ];
-        let due = due.into_iter().filter(|at_ms| *at_ms > self.ticks.service_ms);
+        let sessions = &self.leadership.sessions;
+        let takeovers = sessions.dead.iter().filter_map(|peer| sessions.deposable_at_ms(peer));
+        let due = due.into_iter().chain(takeovers).filter(|at_ms| *at_ms > self.ticks.service_ms);
         // While a disk is reported, any message may decide its eviction, so each one warrants a
         // tick.
         let awake_ms = if self.leadership.eviction.has_reports() {

@@ -9,7 +9,7 @@ use shoal_types::PeerId;
 
 use super::metadata::{BarrierPurpose, is_delivered};
 use super::{SimCluster, storage_record};
-use crate::checks::find_split;
+use crate::checks::{find_deposed_lease, find_split};
 use crate::context::{Context, Service, ServiceEvent, id_of, number_of};
 use crate::supervisor::Continuation;
 
@@ -35,6 +35,9 @@ impl SimCluster {
             ServiceEvent::Message { from, .. } if !is_delivered(peer, from, cx) => {}
             ServiceEvent::Message { from, bytes } => {
                 self.receive_message(peer, from, &bytes, cx);
+                if cx.plan.has_read_leases {
+                    self.drive(peer, cx, MetaService::retry_with_new_leader);
+                }
                 let (now_ms, service) = (cx.now_of(peer).boot_ms, cx.nodes[peer].service.as_ref());
                 if service.is_some_and(|service| service.tick_schedule().is_due(now_ms)) {
                     self.tick_service(peer, cx);
@@ -46,6 +49,9 @@ impl SimCluster {
             ServiceEvent::Notifications => self.handle_notifications(peer, cx),
             ServiceEvent::Probed { disk, probe } => {
                 self.drive(peer, cx, |service, now| service.record_probe(disk, probe, now));
+            }
+            ServiceEvent::PeerProbed { other, probe } => {
+                self.drive(peer, cx, |service, now| service.record_peer_probe(other, probe, now));
             }
             ServiceEvent::Claim { generation } => self.meta.tie_breaker.claim(peer, generation, cx),
             ServiceEvent::Claimed { generation, winner } => self.drive(peer, cx, |service, now| {
@@ -104,7 +110,9 @@ impl SimCluster {
             Ok(()) => service.take_outputs(),
             Err(fatal) => return cx.fail(format!("metadata service of peer {peer}: {fatal}")),
         };
-        let until_ms = service.lease_until_ms();
+        let until_ms = service.read_lease_until_ms();
+        let has_new_state =
+            outputs.iter().any(|output| matches!(output, Output::StateChanged { .. }));
         for output in outputs {
             match output {
                 Output::SteppedDown => self.fence_all_heads(peer, cx),
@@ -117,6 +125,12 @@ impl SimCluster {
         }
         if cx.plan.has_tie_breaker
             && let Some(violation) = find_split(peer, cx)
+        {
+            cx.fail(violation);
+        }
+        if has_new_state
+            && cx.plan.has_read_leases
+            && let Some(violation) = find_deposed_lease(peer, cx)
         {
             cx.fail(violation);
         }

@@ -343,6 +343,11 @@ pub enum ServiceEvent {
         disk: DiskId,
         probe: Probe,
     },
+    /// The attempt to connect to a peer whose connection had closed has ended.
+    PeerProbed {
+        other: PeerId,
+        probe: Probe,
+    },
     /// A claim reaches the tie-breaker.
     Claim {
         generation: u64,
@@ -392,6 +397,7 @@ impl ServiceEvent {
             Self::Disconnected { from } => 3 + (from.0 << 8),
             Self::Notifications => 4,
             Self::Probed { disk, probe } => 5 + ((*probe as u64) << 4) + (disk.0 << 8),
+            Self::PeerProbed { other, probe } => 6 + ((*probe as u64) << 4) + (other.0 << 8),
             Self::Open { disk } => 7 + (disk.0 << 8),
             Self::BackoffEnded { disk } => 8 + (disk.0 << 8),
             Self::Retry => 9,

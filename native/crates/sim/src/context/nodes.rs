@@ -183,6 +183,7 @@ impl Context {
         let mut config = ServiceConfig::new(id_of(peer), nonce, seed);
         // The timeouts keep their production ratios to the lease duration.
         config.lease_ms = lease_ms;
+        config.has_read_leases = self.plan.has_read_leases;
         config.raft_tick_ms = (lease_ms / 40).max(5);
         config.retry_ms = lease_ms / 8;
         config.deadline_ms = lease_ms * 5 / 2;

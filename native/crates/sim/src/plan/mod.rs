@@ -89,6 +89,8 @@ pub struct Plan {
     pub reopens_stores: bool,
     /// The addition `partial-passes`.
     pub has_partial_passes: bool,
+    /// The addition `read-leases`.
+    pub has_read_leases: bool,
     /// The addition `batches`.
     pub batches_installs: bool,
     /// The present peer of each disk that the operator has moved.
@@ -179,6 +181,7 @@ impl Plan {
         plan.writes_state_ahead =
             plan.scenario.recovers || (plan.scenario.services && features.calm);
         plan.has_partial_passes = features.partial_passes;
+        plan.has_read_leases = features.read_leases;
         plan.batches_installs = features.batches;
         plan.aims_losses = features.aimed_losses && plan.scenario.weights.lost_voters > 0;
         plan.has_full_lifecycle = features.lifecycle && plan.scenario.services;
@@ -325,6 +328,7 @@ impl Plan {
             audits: false,
             has_full_lifecycle: false,
             reopens_stores: false,
+            has_read_leases: false,
             has_partial_passes: false,
             batches_installs: false,
             moved_disks: BTreeMap::new(),

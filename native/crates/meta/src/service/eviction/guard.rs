@@ -57,6 +57,12 @@ impl Guard<'_, '_> {
             {
                 Decision::Reply(Err(Rejection::Invalid { what: Kind::Peer, fault: Fault::State }))
             }
+            Command::Attach { volume, peer, takeover: None, .. } => {
+                let rival =
+                    self.leader.state.volumes().get(volume).and_then(|one| one.rival_of(*peer));
+                let must_wait = rival.is_some_and(|held| self.leader.awaits_read_lease(held.peer));
+                if must_wait { Decision::Defer } else { Decision::Proceed }
+            }
             _ => Decision::Proceed,
         }
     }

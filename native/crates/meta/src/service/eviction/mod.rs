@@ -187,7 +187,7 @@ impl Eviction {
         let Some(volume) = leader.state.volumes().get(volume) else { return };
         let is_needed = |disk| policies_on(leader.state, disk).any(|one| one == volume.policy);
         let is_lost = |holder| {
-            leader.is_expired(holder)
+            leader.may_depose(holder)
                 || self.reports.cut_off().any(|(from, disk)| from == holder && is_needed(disk))
         };
         *takeover = volume.rival_of(*peer).filter(|a| is_lost(a.peer)).map(|a| a.generation);
@@ -316,7 +316,7 @@ impl Eviction {
             reports: &reports,
             report_age_ms_max,
             reported_for_ms: case.last_report_ms().saturating_sub(case.since_ms()),
-            probe: case.conclusive_probe(now_ms, report_age_ms_max),
+            probe: case.conclusive_probe(now_ms, report_age_ms_max, leader.may_depose(owner)),
             prober: Some(leader.config.peer),
             possible_reporters: leader.trusted_peers().filter(alive).count(),
             serves_others: users_of(state, disk).any(|peer| !case.has_reporter(peer)),

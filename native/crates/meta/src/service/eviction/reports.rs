@@ -70,12 +70,14 @@ impl Case {
     }
 
     /// Returns the latest probe result, or `Unknown` if it has expired or if the probes have not
-    /// been failing for long enough.
-    pub fn conclusive_probe(&self, now_ms: u64, age_ms_max: u64) -> Probe {
+    /// been failing for long enough. One refusal suffices if the owner is known to be dead.
+    pub fn conclusive_probe(&self, now_ms: u64, age_ms_max: u64, is_owner_dead: bool) -> Probe {
         let Some((at, probe)) = self.probe.filter(|(at, _)| now_ms - at <= age_ms_max) else {
             return Probe::Unknown;
         };
-        let is_refused = self.refused_since_ms.is_some_and(|since| at - since >= PROBES_REFUSED_MS);
+        let is_refused = self
+            .refused_since_ms
+            .is_some_and(|since| is_owner_dead || at - since >= PROBES_REFUSED_MS);
         let is_recent = self.failing_since_ms.is_some_and(|since| now_ms - since < PROBES_FAIL_MS);
         if is_recent && !is_refused { Probe::Unknown } else { probe }
     }

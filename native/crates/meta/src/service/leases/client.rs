@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use shoal_engine::lease::Holder;
 use shoal_types::{PeerId, mutant};
 
+use super::read_leases::read_lease_ms;
 use crate::service::Now;
 
 /// The number of unanswered renewals for which a grant is still accepted.
@@ -25,6 +26,10 @@ struct Grant {
 #[derive(Debug, Default)]
 pub struct LeaseClient {
     holder: Holder,
+    /// The part of the session in which the heads may read.
+    reads: Holder,
+    /// Whether the latest renewal was made for the sake of the read lease.
+    pub(super) is_urgent: bool,
     /// When each unanswered renewal was sent, by sequence number.
     outstanding: BTreeMap<u64, u64>,
     /// The sequence number of the latest renewal.
@@ -45,6 +50,22 @@ impl LeaseClient {
         self.holder.valid_until_ms()
     }
 
+    /// Returns when the read lease expires, or 0 if there is none.
+    pub fn reads_until_ms(&self) -> u64 {
+        mutant!(ReadsUnderSession => return self.valid_until_ms());
+        self.reads.valid_until_ms()
+    }
+
+    /// Returns the part of a session of `duration_ms` that this peer must not let lapse.
+    pub(super) fn needed_ms(&self, duration_ms: u64) -> u64 {
+        if self.is_urgent { read_lease_ms(duration_ms) } else { duration_ms }
+    }
+
+    /// Has the next renewal start no later than `at_ms`.
+    pub(super) fn renew_by(&mut self, at_ms: u64) {
+        self.next_renewal_ms = self.next_renewal_ms.min(at_ms);
+    }
+
     /// See [`Holder::held_since_ms`].
     pub fn held_since_ms(&self, now_ms: u64, pause_ms: u64) -> Option<u64> {
         self.holder.held_since_ms(now_ms, pause_ms)
@@ -53,11 +74,13 @@ impl LeaseClient {
     /// Stops relying on the current lease. Renewals continue.
     pub fn invalidate(&mut self) {
         self.holder.end();
+        self.reads.end();
     }
 
     /// Ends the lease and all renewals.
     pub(super) fn release(&mut self) {
         self.holder.end();
+        self.reads.end();
         self.is_released = true;
     }
 
@@ -120,17 +143,20 @@ impl LeaseClient {
             return false;
         }
         self.pending_grants.push(Grant { index, sent_ms, duration_ms });
-        self.next_renewal_ms = next_renewal_ms(sent_ms, now, duration_ms);
+        self.next_renewal_ms = next_renewal_ms(sent_ms, now, self.needed_ms(duration_ms));
         self.redirects = 0;
         true
     }
 
     /// Extends the lease by the grants up to index `applied`. The state then shows every head that
     /// was reassigned before them.
-    pub fn activate_grants(&mut self, applied: u64) {
+    pub fn activate_grants(&mut self, applied: u64, has_read_leases: bool) {
         mutant!(GrantBeforeState => let applied = u64::MAX);
         for grant in self.pending_grants.extract_if(.., |grant| grant.index <= applied) {
             self.holder.record_grant(grant.sent_ms, grant.duration_ms);
+            let read_ms =
+                if has_read_leases { read_lease_ms(grant.duration_ms) } else { grant.duration_ms };
+            self.reads.record_grant(grant.sent_ms, read_ms);
         }
     }
 }

@@ -7,19 +7,23 @@
 //! so that a holder which has lost a head knows this first.
 
 mod client;
+mod dead_peers;
+mod read_leases;
 mod table;
 
 use std::collections::BTreeMap;
 
+use shoal_engine::insync::Probe;
 use shoal_types::{PeerId, mutant};
 
 pub use self::client::LeaseClient;
+use self::read_leases::{has_read_leases, needs_read_lease};
 pub use self::table::SessionTable;
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
 use crate::service::leader::Leader;
 use crate::service::reads::Purpose;
-use crate::service::{MetaService, Now, ServiceMessage, SessionState, TimeReport};
+use crate::service::{MetaService, Now, Output, ServiceMessage, SessionState, TimeReport};
 use shoal_state::ClusterState;
 use shoal_state::hex::ProcessNonce;
 
@@ -27,6 +31,11 @@ use shoal_state::hex::ProcessNonce;
 impl<S: LogStore> MetaService<S> {
     /// Returns the time on `CLOCK_BOOTTIME` until which local heads may serve reads without
     /// confirming them, or 0 if there is no lease.
+    pub fn read_lease_until_ms(&self) -> u64 {
+        self.lease.reads_until_ms()
+    }
+
+    /// Returns the time on `CLOCK_BOOTTIME` at which this peer's session ends, or 0 if it has none.
     pub fn lease_until_ms(&self) -> u64 {
         self.lease.valid_until_ms()
     }
@@ -46,20 +55,74 @@ impl<S: LogStore> MetaService<S> {
         self.settle()
     }
 
+    /// Delivers the result of an [`Output::ProbePeer`].
+    pub fn record_peer_probe(&mut self, peer: PeerId, probe: Probe, now: Now) -> Result<(), Fatal> {
+        self.cx.set_time(now);
+        let dead = &mut self.leadership.sessions.dead;
+        dead.on_probe(peer, probe, self.cx.now_ms(), 2 * self.cx.config.lease_ms);
+        if dead.contains(peer) {
+            self.ticks.tick_consensus(&mut self.cx)?;
+            if let Some(node) = &mut self.cx.replica.node {
+                node.give_up_leader(peer);
+            }
+            self.lease.renew_by(self.cx.now_ms() + self.cx.config.raft_tick_ms);
+        }
+        self.settle()
+    }
+
+    /// Probes a peer whose connection has closed. A restricted client neither probes nor is dialled.
+    pub(super) fn suspect(&mut self, peer: PeerId) {
+        let is_trusted = |peer| self.cx.is_member(peer) && self.cx.restricted(peer).is_none();
+        if has_read_leases(&self.cx.config, self.state())
+            && is_trusted(peer)
+            && is_trusted(self.peer())
+        {
+            self.leadership.sessions.dead.on_disconnected(peer, self.cx.now_ms());
+            self.probe_suspects();
+        }
+    }
+
+    fn probe_suspects(&mut self) {
+        for peer in self.leadership.sessions.dead.take_due(self.cx.now_ms()) {
+            self.cx.outbox.push(Output::ProbePeer { peer });
+        }
+    }
+
+    /// Puts the grants into effect that the state has caught up with.
+    pub(super) fn activate_grants(&mut self) {
+        let (config, state) = (&self.cx.config, self.cx.state());
+        self.leadership.sessions.read_leases.follow_level(config, state, self.cx.now_ms());
+        self.lease.activate_grants(self.cx.applied_index(), has_read_leases(config, state));
+    }
+
     pub(super) fn drive_sessions(&mut self) -> Result<(), Fatal> {
+        self.probe_suspects();
         let now_ms = self.cx.now_ms();
         let is_due = self.lease.renewal_due_ms() <= now_ms;
         if is_due && self.lease.is_unanswered() && self.cx.request_target().is_some() {
             self.cx.try_another_peer(self.lease.recipient());
         }
         if is_due && let Some(leader) = self.cx.request_target() {
-            let sequence = self.lease.begin_renewal(leader, now_ms, self.cx.config.retry_ms);
+            // A peer that does not vote finds the next leader through its renewals.
+            let expects_election =
+                self.leadership.sessions.dead.iter().any(|peer| self.cx.is_voter(peer));
+            let retry_ms = if expects_election {
+                self.cx.config.raft_tick_ms
+            } else {
+                self.cx.config.retry_ms
+            };
+            let is_urgent = expects_election || needs_read_lease(&self.cx.config, self.state());
+            self.lease.is_urgent = is_urgent;
+            let sequence = self.lease.begin_renewal(leader, now_ms, retry_ms);
             let (process, level) = (self.cx.config.process, shoal_state::level::supported());
             if leader == self.cx.config.peer {
-                self.on_renew(leader, sequence, process, level)?;
+                self.on_renew(leader, sequence, process, level, is_urgent)?;
             } else {
                 let wall_ms = self.cx.now().wall_ms;
-                self.cx.send(leader, ServiceMessage::Renew { sequence, process, level, wall_ms });
+                self.cx.send(
+                    leader,
+                    ServiceMessage::Renew { sequence, process, level, wall_ms, is_urgent },
+                );
                 self.local_log.report_loss(&mut self.cx, leader);
                 self.watchdog.report_silence(&mut self.cx, leader);
             }
@@ -94,13 +157,13 @@ impl<S: LogStore> MetaService<S> {
         }
         if self.lease.accept_grant(sequence, duration_ms, applied, self.cx.now()) {
             self.cx.leader_hint = Some(from).filter(|from| *from != self.cx.config.peer);
-            self.gossip.expect_for_grant(&self.cx, applied, duration_ms);
+            self.gossip.expect_for_grant(&self.cx, applied, self.lease.needed_ms(duration_ms));
             // That peer is the leader and is reachable, whereas the one being polled may be down.
             if self.following.waits_for_another_than(from) && self.should_poll() {
                 self.following.restart();
                 self.following.send_request(&mut self.cx);
             }
-            self.lease.activate_grants(self.cx.applied_index());
+            self.activate_grants();
         }
     }
 }
@@ -122,6 +185,7 @@ impl<S: LogStore> MetaService<S> {
         sequence: u64,
         process: ProcessNonce,
         level: u32,
+        is_urgent: bool,
     ) -> Result<(), Fatal> {
         if !self.is_leader() {
             self.cx.redirect(from);
@@ -130,7 +194,14 @@ impl<S: LogStore> MetaService<S> {
         if !self.cx.is_member(from) {
             return Ok(());
         }
-        self.leadership.sessions.add_renewal(from, sequence, process, level, self.cx.now_ms());
+        self.leadership.sessions.add_renewal(
+            from,
+            sequence,
+            process,
+            level,
+            is_urgent,
+            self.cx.now_ms(),
+        );
         self.begin_renewal_round()
     }
 

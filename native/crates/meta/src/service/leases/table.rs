@@ -8,6 +8,8 @@ use shoal_state::hex::{ProcessNonce, ProposalId};
 use shoal_state::limits::LEASE_MS_MAX;
 use shoal_types::{PeerId, mutant};
 
+use super::dead_peers::DeadPeers;
+use super::read_leases::ReadLeases;
 use crate::service::SessionState;
 
 /// The number of renewals that may wait for one round.
@@ -43,6 +45,9 @@ pub struct SessionTable {
     last_contact_ms: BTreeMap<PeerId, u64>,
     /// The peers that failed the leader's probes and have not renewed since.
     gone: BTreeSet<PeerId>,
+    pub read_leases: ReadLeases,
+    /// Every peer keeps this, so that a new leader knows the fate of its predecessor.
+    pub dead: DeadPeers,
 }
 
 impl SessionTable {
@@ -60,6 +65,7 @@ impl SessionTable {
     pub fn reset(&mut self, term: Option<u64>, now_ms: u64, served_since_ms: u64) {
         self.granter = term.map(|term| (term, Granter::new(now_ms, LEASE_MS_MAX)));
         self.led_since_ms = now_ms;
+        self.read_leases.reset(term.and(Some(now_ms)));
         self.served_since_ms = served_since_ms;
         self.settling_ms = None;
         self.bound_retry_ms = 0;
@@ -80,6 +86,7 @@ impl SessionTable {
             let since_ms = self.led_since_ms;
             mutant!(OlderLeasesForgotten => let since_ms = 0);
             granter.inherit(since_ms, longest_ms);
+            self.read_leases.inherit(since_ms, longest_ms);
         }
     }
 
@@ -99,6 +106,7 @@ impl SessionTable {
 
     pub fn record_contact(&mut self, peer: PeerId, now_ms: u64) {
         self.last_contact_ms.insert(peer, now_ms);
+        self.dead.on_contact(peer);
     }
 
     /// Makes the peer overdue at once. If it is alive, it reconnects with its next renewal.
@@ -143,6 +151,18 @@ impl SessionTable {
         self.granter.as_ref().is_some_and(|(_, granter)| granter.is_expired(peer, now_ms))
     }
 
+    /// Returns whether the peer's heads may be taken: its session has expired, or it is dead and its
+    /// read lease has.
+    pub fn may_depose(&self, peer: PeerId, now_ms: u64) -> bool {
+        self.is_expired(peer, now_ms)
+            || self.deposable_at_ms(peer).is_some_and(|at_ms| at_ms <= now_ms)
+    }
+
+    /// Returns when the read lease of a dead peer ends, or `None` for any other peer.
+    pub fn deposable_at_ms(&self, peer: PeerId) -> Option<u64> {
+        if self.dead.contains(peer) { self.read_leases.expires_at_ms(peer) } else { None }
+    }
+
     /// Returns the state of the peer's session and its expiry time, or `None` on a non-leader.
     pub(super) fn status(&self, peer: PeerId, now_ms: u64) -> Option<(SessionState, u64)> {
         let until_ms = self.granter.as_ref()?.1.expires_at_ms(peer);
@@ -184,9 +204,11 @@ impl SessionTable {
         sequence: u64,
         process: ProcessNonce,
         level: u32,
+        is_urgent: bool,
         now_ms: u64,
     ) {
-        let at_ms = now_ms + if self.can_wait(peer, process, now_ms) { BATCH_DELAY_MS } else { 0 };
+        let can_wait = !is_urgent && self.can_wait(peer, process, now_ms);
+        let at_ms = now_ms + if can_wait { BATCH_DELAY_MS } else { 0 };
         self.processes.insert(peer, process);
         self.levels.insert(peer, level);
         self.gone.remove(&peer);
@@ -227,6 +249,7 @@ impl SessionTable {
         };
         granter.set_duration(duration_ms);
         granter.grant(peer, now_ms);
+        self.read_leases.grant(peer, duration_ms, now_ms);
         true
     }
 

@@ -322,7 +322,7 @@ impl TestCluster {
                 }
                 Output::Key { seed } => drop(self.keys.insert(id, seed)),
                 Output::Blamed { disk } => self.blamed.push((id, disk)),
-                Output::SteppedDown | Output::ProbeLinks => {}
+                Output::SteppedDown | Output::ProbeLinks | Output::ProbePeer { .. } => {}
                 Output::CommandFailed { failure } => {
                     assert!(self.expects_failed_commands, "{}", failure.message());
                 }
@@ -355,7 +355,7 @@ impl TestCluster {
         let newest = newest.expect("some peer has a state");
         for (id, service) in &self.services {
             let Some(state) = service.state() else { continue };
-            if self.now_ms >= service.lease_until_ms() {
+            if self.now_ms >= service.read_lease_until_ms() {
                 continue;
             }
             for volume in state.volumes().values() {

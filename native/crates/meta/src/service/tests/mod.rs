@@ -4,6 +4,7 @@ mod basics;
 mod clock;
 mod cluster;
 mod cut_off;
+mod dead_peers;
 mod exclusions;
 mod failed_commands;
 mod following;

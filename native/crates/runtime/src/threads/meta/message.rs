@@ -3,6 +3,7 @@
 
 use std::sync::mpsc::SyncSender;
 
+use shoal_engine::insync::Probe;
 use shoal_meta::hex::{Hex, ProposalId};
 use shoal_meta::log_delta::DeltaVerdict;
 use shoal_meta::service::{Claim, NotAlone, ReportKind};
@@ -46,6 +47,8 @@ pub enum MetaMessage {
     Dialled { peer: PeerId, purpose: Purpose, result: Result<Box<Established>, DialError> },
     /// The leader's probe of a disk has finished.
     Probed { disk: DiskId, started_ms: u64, result: Result<(), DialError> },
+    /// The probe of a peer whose connection had closed has ended.
+    PeerProbed { peer: PeerId, probe: Probe },
     /// The leader's probe of another voter has finished.
     VoterProbed { round: u64, is_timeout: bool },
     /// Connections may belong on other paths.
@@ -74,7 +77,7 @@ pub enum MetaMessage {
 pub enum MetaNotice {
     /// The cluster state, or this peer's role in it, changed.
     StateChanged,
-    /// The session lease changed.
+    /// The read lease changed.
     Lease {
         /// The expiry on the boot clock, in microseconds; 0 if the lease has ended.
         valid_until_us: u64,

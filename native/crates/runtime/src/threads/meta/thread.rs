@@ -273,6 +273,7 @@ impl MetaThread {
             MetaMessage::Probed { disk, started_ms, result } => {
                 self.on_probed(disk, started_ms, result);
             }
+            MetaMessage::PeerProbed { peer, probe } => self.on_peer_probed(peer, probe),
             MetaMessage::VoterProbed { round, is_timeout } => {
                 self.on_voter_probed(round, is_timeout)
             }
@@ -550,11 +551,14 @@ impl MetaThread {
 
     /// Calls the service and executes its outputs. A fatal error exits the process.
     fn drive(&mut self, act: impl FnOnce(&mut Service) -> Result<(), Fatal>) {
-        let acted = self.shared.update(|slot| {
-            let service = slot.as_deref_mut()?;
-            let acted = act(service).map(|()| service.take_outputs());
-            Some(acted.map(|outputs| (outputs, service.lease_until_ms(), service.tick_schedule())))
-        });
+        let acted =
+            self.shared.update(|slot| {
+                let service = slot.as_deref_mut()?;
+                let acted = act(service).map(|()| service.take_outputs());
+                Some(acted.map(|outputs| {
+                    (outputs, service.read_lease_until_ms(), service.tick_schedule())
+                }))
+            });
         match acted {
             None => {
                 self.pace = TickSchedule { at_ms: clock::now_ms() + TICK_MS, awake_ms: u64::MAX }
@@ -596,6 +600,7 @@ impl MetaThread {
             }
             Output::StateChanged { .. } => (self.start.notify)(MetaNotice::StateChanged),
             Output::Probe { disk, peer } => self.probe(disk, peer),
+            Output::ProbePeer { peer } => self.probe_process(peer),
             Output::Claim { claim } => (self.start.notify)(MetaNotice::ClaimWanted(claim)),
             Output::ProbeLinks => self.start.dialer.paths().probe_all(),
             Output::KeyWanted { from } => (self.start.notify)(MetaNotice::KeyWanted { from }),
@@ -623,6 +628,23 @@ impl MetaThread {
             self.probe_peer(peer, Purpose::Replication(disk), done);
         }
         self.probe_voters(started_ms);
+    }
+
+    /// Finds out whether the peer's data process still accepts connections.
+    fn probe_process(&self, peer: PeerId) {
+        let inbox: Sender<MetaMessage> = self.inbox.sender();
+        self.probe_peer(peer, Purpose::Probe, move |result| {
+            let probe = match result {
+                Ok(()) => Probe::Reached,
+                Err(error) if error.is_refused => Probe::Refused,
+                Err(_) => Probe::Failed,
+            };
+            inbox.send(MetaMessage::PeerProbed { peer, probe });
+        });
+    }
+
+    fn on_peer_probed(&mut self, peer: PeerId, probe: Probe) {
+        self.drive(|service| service.record_peer_probe(peer, probe, now()));
     }
 
     fn probe_peer(

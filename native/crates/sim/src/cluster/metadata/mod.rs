@@ -233,6 +233,7 @@ impl Metadata {
                 self.notify(peer, Notification::StateChanged, cx);
             }
             Output::Probe { disk, .. } => probe(peer, disk, cx),
+            Output::ProbePeer { peer: other } => probe_peer(peer, other, cx),
             Output::ProbeLinks => PathEvent::ProbeAll.schedule(peer, 0, cx),
             Output::Blamed { .. } => cx.counts.blamed += 1,
             Output::Claim { claim } => self.tie_breaker.request(peer, claim.generation, cx),
@@ -349,4 +350,17 @@ fn probe(peer: u64, disk: DiskId, cx: &mut Context) {
     };
     let delay = cx.delay() * 2;
     cx.schedule_service_event(peer, delay, ServiceEvent::Probed { disk, probe });
+}
+
+/// Half of the partitions refuse connections, as a firewall may. The peer behind one is still alive.
+fn probe_peer(peer: u64, other: PeerId, cx: &mut Context) {
+    let number = number_of(other);
+    let probe = match (cx.net.is_connected(peer, number), cx.peers[number].alive) {
+        (true, false) => Probe::Refused,
+        (true, true) if cx.remaining_pause_us(number).is_none() => Probe::Reached,
+        (false, _) if cx.rng.percent(50) => Probe::Refused,
+        _ => Probe::Failed,
+    };
+    let delay = cx.delay() * 2;
+    cx.schedule_service_event(peer, delay, ServiceEvent::PeerProbed { other, probe });
 }

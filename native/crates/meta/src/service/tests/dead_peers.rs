@@ -1,0 +1,103 @@
+//! Tests of the failover from a peer that refuses connections. The cluster checks after every step that no
+//! deposed head has a read lease. Sessions last 4 s here, and read leases 1 s.
+
+use std::panic::catch_unwind;
+
+use shoal_engine::insync::Probe;
+use shoal_engine::mutants::{self, Mutant};
+use shoal_state::{Command, Rejection, fixture};
+use shoal_types::PeerId;
+
+use super::cluster::{TestCluster, V};
+
+/// Returns three voters, of which peer 1 leads and `owner` has the head.
+fn serving_on(owner: u64, level: u32) -> TestCluster {
+    let mut cluster = TestCluster::at_level(1, 3, level);
+    cluster.add_voter(2);
+    cluster.add_voter(3);
+    let generation = cluster.attach(owner, None);
+    cluster.take(owner, generation).unwrap();
+    cluster.run_ms(6_000);
+    cluster
+}
+
+/// Closes the connections of `observers` to `peer`, which keeps running as behind a firewall.
+fn close(cluster: &mut TestCluster, peer: u64, observers: &[u64], probe: Probe) {
+    for id in observers {
+        let now = cluster.now_of(*id);
+        let service = cluster.services.get_mut(id).unwrap();
+        service.disconnected(PeerId(peer), now).unwrap();
+        service.record_peer_probe(PeerId(peer), probe, now).unwrap();
+        cluster.collect(*id);
+    }
+}
+
+/// Moves the head from `owner` to peer 3 without a retry, and returns how long that takes.
+fn fail_over(cluster: &mut TestCluster, owner: u64) -> u64 {
+    let begun_ms = cluster.now_ms;
+    cluster.isolated = vec![owner];
+    close(cluster, owner, &[3 - owner, 3], Probe::Refused);
+    let generation = cluster.attach(3, None);
+    cluster.take(3, generation).unwrap();
+    cluster.now_ms - begun_ms
+}
+
+#[test]
+fn a_dead_peer_is_taken_over_after_its_read_lease() {
+    let elapsed_ms = fail_over(&mut serving_on(2, 3), 2);
+    assert!((600..1_400).contains(&elapsed_ms), "{elapsed_ms}");
+}
+
+#[test]
+fn a_dead_leader_is_replaced_without_an_election_timeout() {
+    let elapsed_ms = fail_over(&mut serving_on(1, 3), 1);
+    assert!((1_100..1_800).contains(&elapsed_ms), "{elapsed_ms}");
+}
+
+#[test]
+fn a_silent_peer_keeps_its_volume_for_its_session() {
+    let mut cluster = serving_on(2, 3);
+    cluster.isolated = vec![2];
+    close(&mut cluster, 2, &[1, 3], Probe::Failed);
+    cluster.run_ms(3_000);
+    let id = cluster.propose(3, fixture::attach(V, 3, None));
+    assert!(matches!(cluster.answer(id), Ok((_, Err(Rejection::Attached { .. })))));
+}
+
+#[test]
+fn one_voter_that_is_refused_causes_no_election() {
+    let mut cluster = serving_on(1, 3);
+    let term = cluster.services[&1].node().unwrap().term();
+    for observer in [2, 3] {
+        close(&mut cluster, 1, &[observer], Probe::Refused);
+        cluster.run_ms(2_000);
+    }
+    assert_eq!(cluster.services[&1].node().unwrap().term(), term);
+}
+
+#[test]
+fn only_a_peer_with_a_head_keeps_its_read_lease() {
+    let (mut cluster, mut has_lapsed) = (serving_on(2, 3), false);
+    for _ in 0..100 {
+        cluster.run_ms(50);
+        assert!(cluster.services[&2].read_lease_until_ms() > cluster.now_ms);
+        has_lapsed |= cluster.services[&3].read_lease_until_ms() <= cluster.now_ms;
+    }
+    assert!(has_lapsed);
+}
+
+#[test]
+fn a_lease_from_before_level_3_is_waited_for() {
+    let raise_and_fail_over = || {
+        let mut cluster = serving_on(2, 2);
+        cluster.settings.levels = [(1, 3), (2, 3), (3, 3)].into();
+        cluster.run_ms(3_000);
+        cluster.ok(1, Command::SetClusterLevel { level: 3 });
+        fail_over(&mut cluster, 2)
+    };
+    assert!(raise_and_fail_over() > 2_000);
+    mutants::enable(Some(Mutant::LongLeasesForgotten));
+    let result = catch_unwind(raise_and_fail_over);
+    mutants::enable(None);
+    assert!(result.is_err(), "the mutant is detected");
+}
