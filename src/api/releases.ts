@@ -8,6 +8,7 @@ import { currentBoot } from '../common/os/boot.ts'
 import type { Caller } from '../common/roles.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { attachedOn, attachmentOn, type ClusterState, type VolumeRecord } from '../data/state.ts'
+import { volumeNamed } from '../data/state-delta.ts'
 import type { Forwarder } from '../services/remote-api/forwarder.ts'
 import type { Exports } from '../services/volume/exports.ts'
 import { fence } from '../services/volume/sharing.ts'
@@ -107,13 +108,18 @@ export class Releases {
 
   /** Waits until a new attachment of `name` cannot inherit a transient one that is about to end. */
   async prepareAttach(name: string): Promise<void> {
-    if (this.#outdated(await this.#cluster.state()).some(one => one.name === name))
-      await this.endTransientAttachments()
+    const state = await this.#cluster.state()
+    const named = [volumeNamed(state, name), ...state.readers.filter(one => one.name === name)]
+    if (named.some(one => one && this.#isOutdated(one))) await this.endTransientAttachments()
   }
 
   #outdated(state: ClusterState): VolumeRecord[] {
-    const [self, boot] = [this.#init.selfId(), currentBoot()]
-    return attachedOn(state, self).filter(one => (attachmentOn(one, self)!.boot ?? boot) !== boot)
+    return attachedOn(state, this.#init.selfId()).filter(one => this.#isOutdated(one))
+  }
+
+  #isOutdated(volume: VolumeRecord): boolean {
+    const boot = attachmentOn(volume, this.#init.selfId())?.boot
+    return Boolean(boot) && boot !== currentBoot()
   }
 
   async #endOfEarlierBoots(): Promise<void> {

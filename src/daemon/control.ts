@@ -31,6 +31,7 @@ import { admission } from './admission.ts'
 import { listen } from './api/listener.ts'
 import { buildServices } from './api/services.ts'
 import { findGroup, setAccess } from './api/socket-access.ts'
+import { ChangeNotices } from './change-notices.ts'
 import { watchClients } from './client-watch.ts'
 import { dumpCluster } from './cluster-dump.ts'
 import { dataConfig, writeDataConfig } from './data-process/config.ts'
@@ -104,7 +105,7 @@ export class Control {
   #relay: LogRelay | undefined
   #stopMonitoring: (() => Promise<void>) | undefined
   #stopFloatingServices: (() => Promise<void>) | undefined
-  #watches: Loop[] = []
+  #watches: Pick<Loop, 'stop'>[] = []
 
   constructor(init: ControlInit) {
     this.#init = init
@@ -136,11 +137,12 @@ export class Control {
         this.peer.connected(hello)
       },
       onDisconnect: () => this.peer.disconnected(),
-      onEvent: event => this.#onEvent(cluster, event),
+      onEvent: event => this.#onEvent(notices, event),
       onStart: () => this.#prepareDataStart().then(() => services.drill.takeCensus(log)),
       onOutdated: this.#init.onOutdated,
     })
     const cluster = new ClusterPort(link, { clock, random, admission })
+    const notices: ChangeNotices = new ChangeNotices(loops, cluster, this.peer)
     const mounts = new StoppedMounts(cluster)
     const services: Services = buildServices({
       dumpCluster: () => dumpCluster(this.#apiSocket),
@@ -178,7 +180,7 @@ export class Control {
     const addresses = () => addressesOf(config)
     this.#watches = [watchAddresses({ loops, addresses, onChange }), mounts.start(loops)]
     this.#watches.push(watchLowSpace(loops, cluster, this.peer), this.#followChanges())
-    this.#watches.push(watchClients(loops, cluster, this.peer, services.handovers))
+    this.#watches.push(watchClients(loops, cluster, this.peer, services.handovers), notices)
   }
 
   /** Starts the parts that mount volumes on this machine. */
@@ -380,7 +382,7 @@ export class Control {
     return new GossipFeed({ ...parts, digestMs, health, findings, onView })
   }
 
-  #onEvent(cluster: ClusterPort, event: DataEvent): void {
+  #onEvent(notices: ChangeNotices, event: DataEvent): void {
     if (event.event === 'task') this.peer.tasks.update(event.data)
     else if (event.event === 'claim.wanted')
       void this.#sites?.tieBreaker.claim(event.data.generation, event.data.breaker)
@@ -390,8 +392,7 @@ export class Control {
       gossip.publishEvent({ kind: 'event', time_ms: clock.nowMs(), ...event.data })
     } else {
       if (event.event === 'state.changed') this.#relay?.wake()
-      cluster.invalidate()
-      this.peer.changed()
+      notices.receive(event)
     }
   }
 }

@@ -2,7 +2,13 @@
 // its volumes by name. A state is never modified: the next one shares the records that did not
 // change. `ClusterPort` applies the deltas.
 import type { StateChanges, StateDelta } from './protocol.ts'
-import { type ClusterState, isActive, type PolicyRecord, type VolumeRecord } from './state.ts'
+import {
+  type ClusterState,
+  isActive,
+  type NameClaim,
+  type PolicyRecord,
+  type VolumeRecord,
+} from './state.ts'
 
 type NameIndex = Map<string, VolumeRecord>
 
@@ -30,13 +36,44 @@ export function applyDelta(base: ClusterState, { status, changes }: StateDelta):
     ...(outline ? required : base),
     ...outline,
     ...status,
+    ...mergeRows(base, changes),
     index,
     time_ms,
-    policies: (outline ?? base).policies.map(policy => withPgs(policy, base, changes)),
+    policies: outline?.policies.map(policy => withPgs(policy, base, changes)) ?? base.policies,
     volumes: mergeVolumes(base.volumes, volumes, removed),
     readers: merge(base.readers, idOf, readers, removed),
     events: events.length > event_count ? events.slice(events.length - event_count) : events,
   }
+}
+
+function mergeRows(base: ClusterState, changes: StateChanges) {
+  return {
+    snapshot_groups: changes.snapshot_groups,
+    exports: merge(base.exports, one => one.id, changes.exports, changes.removed_exports),
+    held_names: mergeNames(base.held_names, changes),
+    documents: merge(
+      base.documents,
+      one => inByteOrder(one.key),
+      changes.documents,
+      changes.removed_documents.map(inByteOrder),
+    ),
+  }
+}
+
+/** The data process sorts keys by their UTF-8 bytes, and JavaScript compares UTF-16 units. */
+function inByteOrder(key: string): string {
+  return Buffer.from(key).toString('latin1')
+}
+
+function mergeNames(
+  known: ClusterState['held_names'],
+  { released_names, held_names }: StateChanges,
+) {
+  if (released_names.length === 0) return known
+  const released = Map.groupBy(released_names, one => one.owner)
+  const isReleased = ({ kind, name, owner }: NameClaim) =>
+    released.get(owner)?.some(one => one.kind === kind && one.name === name)
+  return known.filter(one => !isReleased(one.claim)).concat(held_names)
 }
 
 function withPgs(policy: PolicyRecord, base: ClusterState, changes: StateChanges): PolicyRecord {
@@ -65,10 +102,10 @@ function idOf(volume: VolumeRecord): number {
 }
 
 /** Returns the list `known`, which is sorted by `keyOf`, with items replaced, added and removed. */
-function merge<T>(known: T[], keyOf: (item: T) => number, changed: T[], removed: number[]): T[] {
+function merge<T, K>(known: T[], keyOf: (item: T) => K, changed: T[], removed: K[]): T[] {
   if (changed.length + removed.length === 0) return known
   const merged = known.slice()
-  const put = (key: number, ...items: T[]) => {
+  const put = (key: K, ...items: T[]) => {
     const at = lowerBound(merged, keyOf, key)
     const isPresent = at < merged.length && keyOf(merged[at]!) === key
     merged.splice(at, isPresent ? 1 : 0, ...items)
@@ -79,7 +116,7 @@ function merge<T>(known: T[], keyOf: (item: T) => number, changed: T[], removed:
 }
 
 /** Returns the position of the first item whose key is at least `key`. */
-function lowerBound<T>(sorted: readonly T[], keyOf: (item: T) => number, key: number): number {
+function lowerBound<T, K>(sorted: readonly T[], keyOf: (item: T) => K, key: K): number {
   let low = 0
   let high = sorted.length
   while (low < high) {

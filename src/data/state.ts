@@ -94,7 +94,8 @@ export function isIntact(volume: VolumeRecord): boolean {
 
 /** Returns the volumes and the snapshot readers that are attached or exported on a peer. */
 export function attachedOn(state: ClusterState, peer: number | null): VolumeRecord[] {
-  return [...state.volumes, ...state.readers].filter(one => attachmentOn(one, peer))
+  const isHere = (one: VolumeRecord) => isAttached(one) && attachmentOn(one, peer)
+  return state.volumes.filter(isHere).concat(state.readers.filter(isHere))
 }
 
 /** Returns the attachment of a volume on one peer, if there is one. */

@@ -182,6 +182,27 @@ function changingCommands(): ((state: ClusterState) => object)[] {
     () => ({ ...volume, name: 'b', labels: {} }),
     () => ({ type: 'purge_done', volume: 2, disks: [1] }),
     () => ({ type: 'record_event', severity: 'info', code: 'c', message: 'm', subject: 's' }),
+    ...[1, 3].flatMap(id => [
+      () => ({
+        type: 'create_export',
+        volume: id,
+        peer: 2,
+        endpoint: { type: 'nbd_unix', path: '/s' },
+        owner: { type: 'operator' },
+      }),
+      () => ({
+        type: 'write_documents',
+        writes: [{ key: `k/${9 - id}`, expected: 0, volume: null, body: '1' }],
+      }),
+      () => ({ type: 'hold_name', claim: { kind: 'nbd', name: 'n', owner: id } }),
+    ]),
+    () => ({ type: 'hold_name', claim: { kind: 'nbd', name: 'n', owner: 1 } }),
+    () => ({ type: 'reuse_name', claim: { kind: 'nbd', name: 'n', owner: 1 } }),
+    () => ({ type: 'delete_export', export: 1 }),
+    ({ documents: [first] }) => ({
+      type: 'write_documents',
+      writes: [{ key: first!.key, expected: first!.version, volume: null, body: null }],
+    }),
   ]
 }
 

@@ -66,6 +66,7 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   },
   'volume.scrub': { volume: 'v' },
   'volume.usage': { volume: 'v' },
+  'volume.usages': { volumes: [1, 2] },
   'device.list': {},
   'status.get': { elsewhere: true },
   'metrics.get': {},

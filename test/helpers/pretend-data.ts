@@ -116,7 +116,7 @@ export class PretendData {
 
   #publish(): void {
     const { index, map_epoch } = this.state!
-    this.emit({ event: 'state.changed', data: { index, map_epoch } })
+    this.emit({ event: 'state.changed', data: { index, map_epoch, tables: ['outline'] } })
   }
 
   #serve(socket: Socket): void {
@@ -301,6 +301,22 @@ export class PretendData {
     'volume.rows': () => ({ blocks: 0, rows: 0 }),
     'volume.stacks': () => ({ blocks: 0, visible: [], complete: [] }),
     'volume.usage': () => ({ written_bytes: { 1: 8192 } }),
+    'volume.usages': ({ volumes }) => {
+      const disks: Record<string, Record<number, [number, number]>> = {}
+      const usageOf =
+        this.overrides.get('volume.usage') ?? (this.#handlers['volume.usage'] as Handler)
+      for (const volume of volumes) {
+        const { written_bytes, compression } = usageOf({
+          volume,
+        }) as DataMethods['volume.usage']['result']
+        for (const [disk, bytes] of Object.entries(written_bytes))
+          disks[disk] = {
+            ...disks[disk],
+            [volume]: [bytes, compression?.[Number(disk)]?.saved_bytes ?? 0],
+          }
+      }
+      return { disks }
+    },
     'policy.usage': () => ({ disks: { 1: { 1: 8192 } } }),
     'store.usage': () => ({ disks: {} }),
     'device.list': () =>

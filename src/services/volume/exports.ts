@@ -9,7 +9,7 @@ import { ShoalError } from '../../common/errors.ts'
 import { labelsMax, serialLabel } from '../../common/labels.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { requireLevel2 } from '../../data/level.ts'
-import type { CreateExportParams, TlsExportParams } from '../../data/protocol.ts'
+import type { CreatedExport, CreateExportParams, TlsExportParams } from '../../data/protocol.ts'
 import {
   type ClusterState,
   type ExportRecord,
@@ -41,6 +41,7 @@ import {
 } from '../../state/exports/transfer-exports.ts'
 import { refuseUnlessOwner, workloadOf } from '../../state/exports/workloads.ts'
 import { isClientView } from '../../state/grants.ts'
+import { volumeWithId } from '../../state/lookups.ts'
 import { deleteTarget } from './iscsi/targets.ts'
 import { nbdUri } from './nbd-uri.ts'
 import { type ExportView, exportView, nvmeExportViews, targetAsExport } from './volume-view.ts'
@@ -134,10 +135,7 @@ export class Exports {
     refuseUnlessOwner(state, volume.id, self)
     const isVhost = settings.kind === 'vhost-user'
     const socket = this.#socketFor(state, volume, settings)
-    const here = lastingExports(state, volume.id).find(
-      one => one.peer === self && socketOf(one) === (settings.tls ? null : socket),
-    )
-    let created: { export_id: number; socket: string }
+    let created: CreatedExport
     try {
       created = await this.#request({
         volume: volumeName,
@@ -148,13 +146,14 @@ export class Exports {
         options: attachOptions(state, settings),
       })
     } catch (thrown) {
+      const here = lastingExports(state, volume.id).find(one => one.peer === self && socketOf(one) === (settings.tls ? null : socket))
       // An existing export is still served while there is no quorum.
       if (here && isUnavailable(thrown)) return exportView(state, here)
       throw thrown
     }
     this.#cluster.invalidate()
     if (settings.reuse_name) await reuseName(this.#cluster, nbdClaim(volume))
-    await this.#untilServed(created.export_id, volume.id, volumeName)
+    if (!created.is_served) await this.#untilServed(created.export_id, volume.id, volumeName)
     if (socket !== this.#init.socketPath) await this.#share(socket)
 
     const identity = { id: created.export_id, volume: volumeName, peer: peerName(state, self) }
@@ -348,7 +347,7 @@ function isUnavailable(thrown: unknown): boolean {
 }
 
 function holdOf(state: ClusterState, id: number): { name_held_until?: string } {
-  const volume = state.held_names.length > 0 && state.volumes.find(one => one.id === id)
+  const volume = state.held_names.length > 0 && volumeWithId(state, id)
   const name_held_until = volume && heldUntil(state, nbdClaim(volume))
   return name_held_until ? { name_held_until } : {}
 }

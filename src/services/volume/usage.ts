@@ -1,14 +1,18 @@
-// Measures the used space of many volumes, as for `shoal volume list`. Each measurement
-// is one request to the data process, which queries the peers that hold the volume.
+// Measures the used space of many volumes, as for `shoal volume list`. The data process queries
+// the other peers, once for each page of volumes, or below cluster level 3 for each volume.
 
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { VolumeUsages } from '../../data/protocol.ts'
 import type { ClusterState, VolumeRecord } from '../../data/state.ts'
-import type { Used } from '../cluster/capacity/used-space.ts'
-import { measuredUsage } from './volume-view.ts'
+import { afterCompression, type Used, usageEstimator } from '../cluster/capacity/used-space.ts'
+import { measuredUsage, usedBytes } from './volume-view.ts'
 
 const concurrency = 16
+/** A store counts a page without serving I/O meanwhile. */
+const pageVolumes = 1_000
+const pagesLevel = 3
 /** No measurement starts after this time, so that a list stays fast while a peer is silent. */
 const deadlineMs = 3_000
 
@@ -25,17 +29,66 @@ export function measureVolumes(
   state: ClusterState,
   volumes: readonly VolumeRecord[],
 ): Promise<ReadonlyMap<number, Used>> {
+  if (state.level >= pagesLevel) return measurePages(cluster, clock, state, volumes)
   return measureEach(clock, volumes, async volume => {
     const usage = await cluster.data.request('volume.usage', { volume: volume.id })
     return measuredUsage(state, volume, usage)
   })
 }
 
-/** Returns the results of `measure` by volume ID, without those that failed or came too late. */
-export async function measureEach<T>(
+async function measurePages(
+  cluster: ClusterPort,
   clock: Clock,
+  state: ClusterState,
   volumes: readonly VolumeRecord[],
-  measure: (volume: VolumeRecord) => Promise<T | null>,
+) {
+  const results = new Map<number, Used>()
+  const starts = Array.from({ length: Math.ceil(volumes.length / pageVolumes) }, (_, at) => ({
+    id: at * pageVolumes,
+  }))
+  await measureEach(clock, starts, async ({ id: start }) => {
+    const page = volumes.slice(start, start + pageVolumes)
+    const usageOf = pageUsage(
+      state,
+      await cluster.data.request('volume.usages', { volumes: page.map(one => one.id) }),
+    )
+    for (const volume of page) {
+      const used = usageOf(volume)
+      if (used) results.set(volume.id, used)
+    }
+  })
+  return results
+}
+
+/** Like `measuredUsage`, but it scans the PGs of each policy only once. */
+function pageUsage(
+  state: ClusterState,
+  { disks }: VolumeUsages,
+): (volume: VolumeRecord) => Used | null {
+  const hasReported = (disk: number) => disks[disk] !== undefined
+  const estimators = new Map(
+    state.policies.map(({ id }) => [id, usageEstimator(state, id, hasReported)]),
+  )
+  const reported = Object.keys(disks).map(Number)
+  return volume => {
+    const writtenOn = (disk: number) => disks[disk]![volume.id]?.[0] ?? 0
+    const savedOn = (disk: number) => disks[disk]![volume.id]?.[1] ?? 0
+    const estimate = estimators.get(volume.policy)
+    if (!volume.conversion && !reported.some(savedOn)) return estimate?.(writtenOn) ?? null
+    const written = Object.fromEntries(reported.map(disk => [disk, writtenOn(disk)]))
+    const measure = (bytes: Readonly<Record<string, number>>) =>
+      volume.conversion
+        ? usedBytes(state, volume, bytes)
+        : (estimate?.(disk => bytes[disk]!) ?? null)
+    return afterCompression(measure, written, savedOn)
+  }
+}
+
+/** Returns the results of `measure` by volume ID, without those that failed or came too late. */
+export async function measureEach<V extends { id: number }, T>(
+  clock: Clock,
+  volumes: readonly V[],
+  measure: (volume: V) => Promise<T | null>,
 ): Promise<ReadonlyMap<number, T>> {
   const results = new Map<number, T>()
   const endMs = clock.monotonicMs() + deadlineMs

@@ -92,6 +92,7 @@ export function volumeView(
 function lookupsOf(state: ClusterState) {
   return {
     exported: exportedVolumes(state),
+    exports: Map.groupBy(state.exports, one => one.volume),
     snapshotLimitOf: snapshotLimits(state),
     renamed: formerNames.all(state),
   }
@@ -128,7 +129,7 @@ function viewOf(
   volume: VolumeRecord,
   used: Used | null,
   stateOf: StateOf,
-  { exported, snapshotLimitOf, renamed }: ReturnType<typeof lookupsOf>,
+  { exported, exports, snapshotLimitOf, renamed }: ReturnType<typeof lookupsOf>,
 ): VolumeView {
   const attachments = volume.attachments.map(({ peer, via, read_only, generation, boot }) => ({
     peer: peerName(state, peer),
@@ -173,7 +174,7 @@ function viewOf(
     head: volume.head.owner && peerName(state, volume.head.owner.peer),
     fencing: volume.fencing.map(one => peerName(state, one.peer)),
     fenced: volume.fenced.map(one => peerName(state, one.peer)),
-    exports: exported.has(volume.id) ? exportsOf(state, volume.id) : [],
+    exports: exported.has(volume.id) ? exportsOf(state, volume.id, exports.get(volume.id)) : [],
     parent: parent && {
       snapshot: fullName(parent),
       deleted: parent.snapshot.state === 'deleted',
@@ -253,12 +254,16 @@ export function nvmeExportViews(state: ClusterState, services = state.services):
     }))
 }
 
-function exportsOf(state: ClusterState, volume: number): ExportView[] {
+function exportsOf(
+  state: ClusterState,
+  volume: number,
+  records: ExportRecord[] = [],
+): ExportView[] {
   const service = serviceOf(state, volume)
   if (service && !isWorkload(service)) return nvmeExportViews(state, [service])
   const target = targetOf(state, volume)
   if (target) return [targetAsExport(state, target)]
-  return state.exports.filter(one => one.volume === volume).map(one => exportView(state, one))
+  return records.map(one => exportView(state, one))
 }
 
 /** Like `usedBytes`, for a reply of the data process, and with the savings of compression. */

@@ -1,7 +1,9 @@
 // Lookups of the NBD exports that are served with TLS, and of their hosts' certificates
 // (docs/operating/nbd.md).
+
 import { parseHostPort } from '../../common/host-port.ts'
 import type { ClusterState, ExportEndpoint, ExportRecord, VolumeRecord } from '../../data/state.ts'
+import { volumeWithId } from '../lookups.ts'
 import { workloadsOf } from './workloads.ts'
 
 /** An export that is served over TCP with TLS. */
@@ -22,8 +24,7 @@ export function exportedRecord(
   state: ClusterState,
   { volume }: ExportRecord,
 ): VolumeRecord | undefined {
-  const isExported = (one: { id: number }) => one.id === volume
-  return state.volumes.find(isExported) ?? state.readers.find(isExported)
+  return volumeWithId(state, volume) ?? state.readers.find(one => one.id === volume)
 }
 
 /** Returns the name of the volume or the snapshot that an export serves. */

@@ -1,0 +1,46 @@
+// Passes the data process's notices of changes on to the loops of the control process. Most loops read
+// every volume, so a burst of changes of volumes must not wake them for each.
+import type { Loop, Loops } from '../common/loop.ts'
+import type { ClusterPort } from '../data/cluster-port.ts'
+import type { DataEvent } from '../data/protocol.ts'
+import type { PeerState } from './peer-state.ts'
+
+/** The first change of a burst is passed on at once, and the later ones at this interval. */
+const burstGapMs = 250
+
+/** Owns the timer that combines the changes of volumes, documents and events. */
+export class ChangeNotices {
+  readonly #cluster: ClusterPort
+  readonly #peer: PeerState
+  readonly #burst: Loop
+
+  constructor(loops: Loops, cluster: ClusterPort, peer: PeerState) {
+    this.#cluster = cluster
+    this.#peer = peer
+    const pass = () => {
+      peer.changed()
+      return Infinity
+    }
+    this.#burst = loops.create({
+      task: 'announce the changes',
+      pass,
+      retryMs: burstGapMs,
+      gapMs: burstGapMs,
+    })
+  }
+
+  /** Handles a change of the state, a head, a store or the sessions. */
+  receive({ event, data }: DataEvent): void {
+    if (event === 'head.changed') {
+      this.#burst.wake()
+      return
+    }
+    this.#cluster.invalidate()
+    if (event !== 'state.changed' || data.tables.includes('outline')) this.#peer.changed()
+    else if (data.tables.length > 0) this.#burst.wake()
+  }
+
+  stop(): void {
+    this.#burst.stop()
+  }
+}
