@@ -172,6 +172,7 @@ export const endpoints = {
   'device.detach': 'DELETE /v1/devices/:volume',
   'export.list': 'GET /v1/exports',
   'export.create': 'POST /v1/exports',
+  'export.move': 'POST /v1/export-moves',
   'export.delete': 'DELETE /v1/exports/:id',
   'export.delete_of_volume': 'DELETE /v1/volumes/:name/export',
   'volume.clients': 'GET /v1/volumes/:name/clients',

@@ -101,6 +101,27 @@ export const deviceRoutes = {
       return services.exports.create(body.volume, body.takeover === true, body)
     },
   ),
+  'export.move': define(
+    {
+      endpoint: 'POST /v1/export-moves',
+      role: 'operator',
+      summary:
+        "Move another peer's NBD and vhost-user exports on unix sockets to this peer, all or none",
+      body: Type.Object({
+        from: Name,
+        volumes: Type.Optional(
+          Type.Array(Name, { minItems: 1, description: 'default: all that can move' }),
+        ),
+        takeover: Type.Optional(Type.Boolean({ description: 'fence that peer if it is running' })),
+        dry_run: Flag('only list the exports that would move'),
+      }),
+      reply: Type.Object({
+        exports: Type.Array(ExportSchema),
+        skipped: Type.Array(Type.Object({ volume: Type.String(), reason: Type.String() })),
+      }),
+    },
+    ({ services, body }) => services.exports.move(body),
+  ),
   'export.delete': define(
     {
       endpoint: 'DELETE /v1/exports/:id',

@@ -1,6 +1,9 @@
 import { Args, Flags } from '@oclif/core'
+import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
-import { ShoalCommand } from '../../cli/base-command.ts'
+import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
+import type { ConfirmValues } from '../../cli/confirm.ts'
+import { confirmMove, describeMove } from '../../cli/export-moves.ts'
 import { createNvmeExport, nvmeFlags } from '../../cli/nvme-exports.ts'
 import { exportSettings } from '../../cli/observed.ts'
 import { attachmentFlags } from '../../cli/parse/driver-flags.ts'
@@ -25,6 +28,8 @@ export default class ExportCreate extends ShoalCommand {
     'With --vhost-user, one virtual machine on this peer uses the volume through shared memory, ' +
     'which is faster than NBD. The command prints the path of the socket. The machine needs ' +
     'QEMU 10.0 or newer, and its memory must be shared.\n\n' +
+    'With --from, this peer takes over all exports that another peer has on unix sockets, in one ' +
+    'step. The command prints their new addresses, and names the volumes that stay.\n\n' +
     'With --listen, NBD is served over TCP with TLS, to the named hosts only; see shoal host ' +
     'create --tls-dir. Never combine the NBD exports of a shared volume with multipath.\n\n' +
     'With --iscsi, several peers serve the volume at once as its gateways, and the command prints ' +
@@ -37,17 +42,36 @@ export default class ExportCreate extends ShoalCommand {
     '<%= config.bin %> export create db0 --nbd --json',
     '<%= config.bin %> export create db0@monday --nbd',
     '<%= config.bin %> export create vm0 --vhost-user',
+    '<%= config.bin %> export create --from p1',
     '<%= config.bin %> export create img --nbd --listen 10.0.0.1 --host kvm1',
     '<%= config.bin %> export create vm0 --iscsi --host esx1,esx2',
     '<%= config.bin %> export create db0 --nvme --host db1',
   ]
   static override args = {
-    volume: Args.string({ required: true, description: 'volume name, or VOLUME@SNAPSHOT' }),
+    volume: Args.string({ description: 'volume name, or VOLUME@SNAPSHOT; omitted with --from' }),
   }
   static override flags = {
     takeover: Flags.boolean({
       description: 'take the volume over from another peer, whose clients then get I/O errors',
     }),
+    from: Flags.string({
+      description: 'take over all exports that this other peer has on unix sockets',
+      helpValue: 'PEER',
+      exclusive: [
+        'nbd',
+        'vhost-user',
+        'iscsi',
+        'nvme',
+        'listen',
+        'own-socket',
+        'reuse-name',
+        'handover-from',
+        'transient',
+        'host',
+        'read-only-host',
+      ],
+    }),
+    ...confirmFlags,
     ...attachmentFlags,
     'own-socket': Flags.boolean({ description: 'use a socket that serves only this export' }),
     listen: Flags.string({
@@ -84,21 +108,24 @@ export default class ExportCreate extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ExportCreate)
     const { peer: peers = [], host: hosts = [], 'read-only-host': readers = [], ...server } = flags
+    if (flags.from !== undefined && args.volume === undefined && peers.length <= 1)
+      return this.#move(this.client({ ...server, peer: peers[0] }), flags.from, flags)
+    const volume = requireVolume(args.volume, flags.from)
     const reuse_name = flags['reuse-name']
-    await this.observe(() => exportSettings(this.client(server), args.volume))
+    await this.observe(() => exportSettings(this.client(server), volume))
     if (flags.nvme) {
-      const body = { volume: args.volume, hosts, peers, reuse_name }
+      const body = { volume, hosts, peers, reuse_name }
       const created = await createNvmeExport(this.client(server), body, flags)
       this.print(flags.json, created, () => formatNvmeConnect(created))
       if (hosts.length === 0)
-        this.note(`no host has access yet; next: shoal export set ${args.volume} --host NAME`)
+        this.note(`no host has access yet; next: shoal export set ${volume} --host NAME`)
       if (created.peers.length === 1) this.note('the export has one peer, and fails with it')
       return
     }
     if (flags.iscsi) {
       const access = { hosts, read_only_hosts: readers }
       const body = {
-        volume: args.volume,
+        volume,
         ...access,
         peers,
         target: flags.target ?? null,
@@ -107,13 +134,13 @@ export default class ExportCreate extends ShoalCommand {
       const target = await this.client(server).call('iscsi.create', { body })
       this.print(flags.json, target, () => target.uris.join('\n'))
       if (target.hosts.length === 0)
-        this.note(`no host has access yet; next: shoal export set ${args.volume} --host NAME`)
+        this.note(`no host has access yet; next: shoal export set ${volume} --host NAME`)
       if (target.paths.length === 1) this.note('the export has one gateway, and fails with it')
       return
     }
     if (flags.listen !== undefined && peers.length <= 1) {
       const access = { hosts, read_only_hosts: readers, takeover: flags.takeover === true }
-      const body = { volume: args.volume, listen: flags.listen, ...access, reuse_name }
+      const body = { volume, listen: flags.listen, ...access, reuse_name }
       const api = this.client({ ...server, peer: peers[0] })
       return this.#printTls(flags.json, await api.call('nbd.create', { body }), body)
     }
@@ -123,7 +150,7 @@ export default class ExportCreate extends ShoalCommand {
       })
     const created = await this.client({ ...server, peer: peers[0] }).call('export.create', {
       body: {
-        volume: args.volume,
+        volume,
         kind: flags['vhost-user'] ? 'vhost-user' : 'nbd',
         takeover: flags.takeover === true,
         handover_from: flags['handover-from'],
@@ -133,6 +160,20 @@ export default class ExportCreate extends ShoalCommand {
       },
     })
     this.#printNbd(flags.json, created)
+  }
+
+  async #move(
+    api: ApiClient,
+    from: string,
+    flags: ConfirmValues & { json: boolean; takeover?: boolean },
+  ): Promise<void> {
+    const move = flags.takeover
+      ? await confirmMove(api, from, flags)
+      : () => api.call('export.move', { body: { from, dry_run: false } })
+    const moved = await move()
+    const result = { ...moved, changed: moved.exports.length > 0 }
+    this.print(flags.json, result, () => moved.exports.map(one => one.uri).join('\n'))
+    this.note(describeMove(moved))
   }
 
   #printNbd(json: boolean, created: Reply<'export.create'>): void {
@@ -155,4 +196,13 @@ export default class ExportCreate extends ShoalCommand {
     if (created.peer_count > 1)
       this.note('never combine the exports of several peers with multipath, which corrupts data')
   }
+}
+
+function requireVolume(volume: string | undefined, from: string | undefined): string {
+  if (volume !== undefined && from === undefined) return volume
+  throw new ShoalError(
+    'usage',
+    'name either a volume, or with --from a peer whose exports move to one other',
+    { next: 'shoal export create --help' },
+  )
 }

@@ -1,23 +1,28 @@
 import { Args } from '@oclif/core'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
+import { confirmMove, describeMove, exportsToFlags } from '../../cli/export-moves.ts'
 import { peerSettings } from '../../cli/observed.ts'
 
 export default class PeerDrain extends ChangeCommand {
   static override summary = 'Move all data off the disks of a peer'
   static override description =
     'Works like shoal disk drain for every disk of the peer, including disks added later. ' +
-    'Volumes attached on the peer stay attached; detach them before removing the peer.'
+    'Volumes attached on the peer stay attached; detach them before removing the peer, or move ' +
+    'its exports with --exports-to.'
   static override examples = [
     '<%= config.bin %> peer drain p3 --dry-run',
     '<%= config.bin %> peer drain p3',
   ]
   static override args = { peer: Args.string({ required: true, description: 'peer name' }) }
-  static override flags = changeFlags
+  static override flags = { ...changeFlags, ...exportsToFlags }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PeerDrain)
     await this.observe(() => peerSettings(this.client(flags), [args.peer]))
     const change = { type: 'peer_state' as const, peer: args.peer, state: 'draining' as const }
+    const to = flags['exports-to']
+    const move = to && (await confirmMove(this.client({ ...flags, peer: to }), args.peer, flags))
     await this.change(change, flags, `peer ${args.peer} is draining`)
+    if (move) this.note(describeMove(await move(), flags['dry-run']))
   }
 }

@@ -1,6 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { confirmMove, describeMove, exportsToFlags } from '../../cli/export-moves.ts'
 import { peerSettings } from '../../cli/observed.ts'
 import { sleep } from '../../common/clock.ts'
 import { defaults } from '../../common/defaults.ts'
@@ -32,6 +33,7 @@ export default class PeerMaintenance extends ShoalCommand {
       default: defaults.maintenance,
       helpValue: 'DURATION',
     }),
+    ...exportsToFlags,
     force: Flags.boolean({ description: 'start even if it is not safe to stop the peer' }),
     wait: Flags.boolean({
       char: 'w',
@@ -46,11 +48,18 @@ export default class PeerMaintenance extends ShoalCommand {
     const api = this.client(flags)
     if (flags.wait && args.switch === 'on')
       throw new ShoalError('usage', '--wait applies only to off', { next: 'omit --wait' })
+    const to = flags['exports-to']
+    if (to && args.switch === 'off')
+      throw new ShoalError('usage', '--exports-to applies only to on', {
+        next: `to take exports back, on ${args.peer}: shoal export create --from PEER --takeover`,
+      })
+    const move = to && (await confirmMove(this.client({ ...flags, peer: to }), args.peer, flags))
     if (flags.wait) await this.#awaitResync(api, args.peer)
     await this.observe(() => peerSettings(api, [args.peer]))
     // This command often runs between an installation and the restart, and release 1.0 lacks the field.
     const body = { for_ms, ...(flags.force && { force: true }) }
     const peer = await api.call('peer.maintenance', { params, body })
+    if (move) this.note(describeMove(await move()))
     const mayStop = for_ms > 0 && !flags.force && peer.state !== 'down'
     const check = mayStop ? await api.call('peer.ok_to_stop', { params }) : null
     for (const reason of check?.reasons ?? []) this.note(`do not stop it yet: ${reason}`)

@@ -7,8 +7,9 @@ import { poll } from '../../common/clock.ts'
 import { coalesce } from '../../common/coalesce.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { labelsMax, serialLabel } from '../../common/labels.ts'
+import { proposeAll } from '../../data/batches.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { requireLevel2 } from '../../data/level.ts'
+import { requireLevel2, requireLevel3 } from '../../data/level.ts'
 import type { CreatedExport, CreateExportParams, TlsExportParams } from '../../data/protocol.ts'
 import {
   type ClusterState,
@@ -42,6 +43,7 @@ import {
 import { refuseUnlessOwner, workloadOf } from '../../state/exports/workloads.ts'
 import { isClientView } from '../../state/grants.ts'
 import { volumeWithId } from '../../state/lookups.ts'
+import { type MovePlan, type MoveRequest, planMove } from './export-moves.ts'
 import { deleteTarget } from './iscsi/targets.ts'
 import { nbdUri } from './nbd-uri.ts'
 import { type ExportView, exportView, nvmeExportViews, targetAsExport } from './volume-view.ts'
@@ -146,14 +148,16 @@ export class Exports {
         options: attachOptions(state, settings),
       })
     } catch (thrown) {
-      const here = lastingExports(state, volume.id).find(one => one.peer === self && socketOf(one) === (settings.tls ? null : socket))
+      const here = lastingExports(state, volume.id).find(
+        one => one.peer === self && socketOf(one) === (settings.tls ? null : socket),
+      )
       // An existing export is still served while there is no quorum.
       if (here && isUnavailable(thrown)) return exportView(state, here)
       throw thrown
     }
     this.#cluster.invalidate()
     if (settings.reuse_name) await reuseName(this.#cluster, nbdClaim(volume))
-    if (!created.is_served) await this.#untilServed(created.export_id, volume.id, volumeName)
+    if (!created.is_served) await this.#untilServed([volume])
     if (socket !== this.#init.socketPath) await this.#share(socket)
 
     const identity = { id: created.export_id, volume: volumeName, peer: peerName(state, self) }
@@ -167,6 +171,47 @@ export class Exports {
     }
   }
 
+  /**
+   * Moves another peer's exports on Unix sockets to this peer, all or none, and returns once they are served.
+   * A dry run returns them as they are now.
+   * @throws ShoalError `busy` while that peer has a lease, unless `takeover` fences it; `unsupported` below
+   *   cluster level 3; and as `planMove` and `create`.
+   */
+  async move(
+    request: MoveRequest,
+  ): Promise<{ exports: ExportView[]; skipped: MovePlan['skipped'] }> {
+    const [before, id] = [await this.#cluster.state(), this.#init.selfId()!]
+    requireLevel3(before, 'moves of many exports')
+    refuseIfPeerRemoved(before, id)
+    const socketFor = this.#socketFor.bind(this, before)
+    const { volumes, skipped, commands } = planMove(before, request, {
+      id,
+      socketFor,
+      socketDir: this.#init.socketDir,
+    })
+    const ids = new Set(volumes.map(one => one.id))
+    if (!request.dry_run) {
+      await proposeAll(this.#cluster, commands).catch(thrown => {
+        if (!isAttachedElsewhere(thrown)) throw thrown
+        throw new ShoalError(
+          'busy',
+          `${request.from} still holds its volumes, or another peer has just taken one`,
+          {
+            why: 'no volume was moved',
+            next: `if ${request.from} has just failed, retry in a few seconds; to disconnect its clients, add --takeover`,
+          },
+        )
+      })
+      await this.#untilServed(volumes)
+      await this.shareSockets()
+    }
+    const state = await this.#cluster.state()
+    return {
+      exports: state.exports.filter(one => ids.has(one.volume)).map(one => exportView(state, one)),
+      skipped,
+    }
+  }
+
   /** The default serial number contains the volume's ID. A restore changes that, but keeps the labels. */
   async #keepSerial(state: ClusterState, { id, labels, reader }: VolumeRecord): Promise<void> {
     const mayLabel =
@@ -177,17 +222,27 @@ export class Exports {
   }
 
   /** The export waits for the volume's previous head to stop, for example that of a flatten. */
-  async #untilServed(id: number, volume: number, name: string): Promise<void> {
+  async #untilServed(volumes: VolumeRecord[]): Promise<void> {
+    let waiting = volumes
     const isServed = await poll(serveTimeoutMs, servePollMs, async () => {
-      const served = await this.#listServed()
-      if (served.some(one => one.volume_id === volume && one.exported)) return true
-      if ((await this.#cluster.state()).exports.some(one => one.id === id)) return undefined
+      const served = new Set(
+        (await this.#listServed()).filter(one => one.exported).map(one => one.volume_id),
+      )
+      waiting = waiting.filter(one => !served.has(one.id))
+      if (waiting.length === 0) return true
+      const own = (await this.#cluster.state()).exports.filter(
+        one => one.peer === this.#init.selfId(),
+      )
+      const exported = new Set(own.map(one => one.volume))
+      const name = waiting.find(one => !exported.has(one.id))?.name
+      if (name === undefined) return undefined
       throw new ShoalError('conflict', `the export of ${name} ended before it was served`, {
         why: 'it was deleted, or another peer took the volume over',
         next: `shoal volume show ${name}`,
       })
     })
     if (isServed) return
+    const { name } = waiting[0]!
     throw new ShoalError('timeout', `the export of ${name} exists, but is not served yet`, {
       why: 'the previous head of the volume on this peer has not stopped',
       next: `check shoal status, then wait for it again: shoal export create ${name}`,

@@ -39,6 +39,15 @@ test('all volumes of a paused or partitioned peer are taken over', async () => {
   await many.verifyData()
 })
 
+test('one request moves all volumes from a running peer, and from a killed one', async () => {
+  await many.timed('moved from a running peer', () => many.move('p1', 'p2', true))
+  await net.kill('p2')
+  await many.timed('moved after a kill', () => many.move('p2', 'p1'))
+  await net.start('p2')
+  await net.waitHealthy(limitMs)
+  await many.verifyData()
+})
+
 test('all volumes are served again after every peer is killed', async () => {
   await Promise.all(net.names.map(name => net.kill(name)))
   await many.timed('writable after a restart of all', async () => {

@@ -1,10 +1,11 @@
 // Moves a volume away from a peer that is paused or dead. The old holder must not get another write
 // acknowledged.
-import { readdirSync, readFileSync } from 'node:fs'
+import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { openClient } from '../../helpers/clients/qemu-io.ts'
+import { apiOf, retry } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
@@ -67,6 +68,47 @@ test('the volume of a killed peer can be exported without --takeover once its le
   await demo.act('start', 'p2')
   await demo.waitHealthy()
   await expectAll(second.uri, 0x77, '4M')
+})
+
+test('one request moves all exports of a peer, and a running peer loses them only on request', async () => {
+  for (const [volume, flag] of [
+    ['own', '--own-socket'],
+    ['vm', '--vhost-user'],
+  ] as const) {
+    await demo.json('p3', 'volume', 'create', volume, '--size', '4MiB')
+    await demo.json('p3', 'export', 'create', volume, flag)
+  }
+  await demo.json('p3', 'snapshot', 'create', 'own@s')
+  await demo.json('p3', 'export', 'create', 'own@s')
+  const old = await openClient((await createAt('p3', 'demo')).uri)
+  const maintenance = ['peer', 'maintenance', 'p3', 'on', '--force', '--exports-to', 'p2']
+  assert.match(
+    (await demo.shoal('p2', 'export', 'create', '--from', 'p3')).stderr,
+    'p3 still holds',
+  )
+  assert.match(
+    (await demo.shoal('p2', ...maintenance)).stderr,
+    'disconnect the clients of 3 exports',
+  )
+  assert.is(await old.write(0, 0x77), true)
+
+  const { stderr } = await demo.shoal('p2', ...maintenance, '--confirm', 'p3')
+  assert.match(stderr, /3 exports moved\s+own@s stays/)
+  const all = await demo.json<{ volume: string; uri: string }[]>('p2', 'export', 'list')
+  await expectAll(all.find(one => one.volume === 'demo')!.uri, 0x77, '4M')
+  assert.is(await old.write(0, 0x88), false)
+  old.close()
+
+  await demo.act('kill', 'p2')
+  const body = { from: 'p2', volumes: ['demo', 'own', 'vm'], dry_run: false }
+  const move = () => apiOf(demo.peer('p1').server).call('export.move', { body })
+  const moved = await retry(hangGuardMs, move)
+  assert.equal(await move(), moved, 'the request can be repeated')
+  const [plain, own, vm] = moved.exports
+  await expectAll(plain!.uri, 0x77, '4M')
+  assert.match(own!.uri, 'nbd.d/own.sock')
+  await expectAll(own!.uri, 0, '4M')
+  assert.ok(vm!.uri.startsWith(demo.peer('p1').dir) && statSync(vm!.uri).isSocket())
 })
 
 /** Exports a volume at `peer`, retrying while the holder's lease is valid. */

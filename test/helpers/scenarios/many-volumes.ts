@@ -6,7 +6,7 @@ import type { ApiClient } from '../../../src/api/client.ts'
 import { History } from '../clients/history.ts'
 import { NbdSocket } from '../clients/nbd-socket.ts'
 import { exportAt, retry } from '../cluster/api.ts'
-import { NetCluster } from '../cluster/net-cluster.ts'
+import { NetCluster, type NetOptions } from '../cluster/net-cluster.ts'
 import { sleep } from '../sleep.ts'
 
 const concurrency = 16
@@ -18,15 +18,15 @@ export class ManyVolumes {
   readonly history = new History()
   readonly #names: string[]
 
-  constructor({ count, diskBytes }: { count: number; diskBytes: number }) {
-    this.net = new NetCluster({ peers: 3, diskBytes })
+  constructor({ count, ...options }: { count: number } & Partial<NetOptions>) {
+    this.net = new NetCluster({ peers: 3, ...options })
     this.#names = Array.from({ length: count }, (_, at) => `many${at}`)
   }
 
   /** Creates the volumes and uses them at p1, then kills p1 and uses them at p2. */
   async killAndTakeOver(beforeKill?: () => Promise<void>): Promise<void> {
     const { net } = this
-    await this.#create(net.peer('p1').api)
+    await this.create(net.peer('p1').api)
     await this.timed('exported and written', () => this.use('p1'))
     await beforeKill?.()
     await net.kill('p1')
@@ -36,14 +36,26 @@ export class ManyVolumes {
   /** Exports every volume at the peer `at`, and reads and writes it once. */
   async use(at: string): Promise<void> {
     const { api } = this.net.peer(at)
-    await this.#eachOf((name, block) => this.#useOne(api, name, block))
+    await this.#eachOf(async (name, block) =>
+      this.#useOne((await exportAt(api, name, { limitMs })).uri, block),
+    )
+  }
+
+  /** Like `use`, but one request moves all exports from the peer `from`. */
+  async move(from: string, to: string, takeover = false): Promise<void> {
+    const body = { from, volumes: this.#names, takeover, dry_run: false }
+    const { exports } = await retry(limitMs, () =>
+      this.net.peer(to).api.call('export.move', { body }),
+    )
+    const uris = new Map(exports.map(one => [one.volume, one.uri]))
+    await this.#eachOf((name, block) => this.#useOne(uris.get(name)!, block))
   }
 
   /** Runs `act` and prints its duration. */
   async timed(what: string, act: () => Promise<void>): Promise<void> {
     const startedAt = Date.now()
     await act()
-    console.log(`      ${this.#names.length} volumes ${what}: ${Date.now() - startedAt} ms`)
+    console.error(`      ${this.#names.length} volumes ${what}: ${Date.now() - startedAt} ms`)
   }
 
   /** Asserts that the history is linearizable and covers every volume. */
@@ -52,7 +64,8 @@ export class ManyVolumes {
     assert.is(blocks, this.#names.length)
   }
 
-  async #create(api: ApiClient): Promise<void> {
+  /** Creates the volumes, with one request each. */
+  async create(api: ApiClient): Promise<void> {
     const shape = { size: 2 ** 22, policy: 'default', block_size: 4096 } as const
     const create = async (name: string) => {
       await retry(limitMs, () => api.call('volume.create', { body: { name, ...shape } }))
@@ -60,8 +73,7 @@ export class ManyVolumes {
     await this.timed('created', () => this.#eachOf(create))
   }
 
-  async #useOne(api: ApiClient, volume: string, block: number): Promise<void> {
-    const { uri } = await exportAt(api, volume, { limitMs })
+  async #useOne(uri: string, block: number): Promise<void> {
     const end = Date.now() + limitMs
     for (;;) {
       const socket = await NbdSocket.open(uri)
@@ -71,7 +83,7 @@ export class ManyVolumes {
         socket.close()
         if (isDone) return
       }
-      assert.ok(Date.now() < end, `${volume} did not respond`)
+      assert.ok(Date.now() < end, `${uri} did not respond`)
       await sleep(100)
     }
   }

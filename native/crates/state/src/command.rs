@@ -1575,6 +1575,7 @@ impl Command {
             | SetAutomaticPolicy { policy: None } | UpdatePeer { .. } | SetDisk { .. } | SetDiskLabels { .. } | ChangeGrants { .. }
             | SetSettings { .. } | SetPreferredZone { .. } | SetMovement { .. } | SetMoveRates { .. } | SetPortal { .. }
             | UpdateHost { .. } | UpdateTarget { .. } | DeleteTarget { .. } | UpdateService { .. } | DeleteService { .. }
+            | Attach { .. } | CreateExport { .. }
             | HoldName { .. } | ReuseName { .. } | CreateMirror { .. } | ChangeMirror { .. } | SetBackupTarget { .. }
             | RemoveBackupTarget { .. } | ChangeVerification { .. } | RecordEvent { .. } => BatchRole::Plain,
             _ => BatchRole::Forbidden,

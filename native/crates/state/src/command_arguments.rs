@@ -26,6 +26,15 @@ impl TryFrom<Vec<Command>> for BatchedCommands {
     }
 }
 
+impl BatchedCommands {
+    /// Iterates over the commands that attach a volume, which the leader checks against the leases.
+    pub fn attachments_mut(&mut self) -> impl Iterator<Item = &mut Command> {
+        self.0
+            .iter_mut()
+            .filter(|one| matches!(one, Command::Attach { .. } | Command::CreateExport { .. }))
+    }
+}
+
 impl std::ops::Deref for BatchedCommands {
     type Target = [Command];
 

@@ -39,6 +39,10 @@ pub struct Guard<'a, 'b> {
 impl Guard<'_, '_> {
     pub fn examine(&mut self, from: PeerId, command: &mut Command) -> Decision {
         match command {
+            Command::Batch { commands } => {
+                let mut decisions = commands.attachments_mut().map(|one| self.examine(from, one));
+                decisions.find(|one| !matches!(one, Decision::Proceed)).unwrap_or(Decision::Proceed)
+            }
             Command::LeavePeer { peer, is_idle: false, .. } => self.guard_leaving(*peer),
             Command::AdoptDisk { disk, peer, .. } => self.guard_adoption(*disk, *peer),
             // The former owner of an adopted disk knows only a copy of its store, or none (rule 48).

@@ -1,0 +1,46 @@
+// Moves the exports of one peer to another, for `export create --from` and for the flag `--exports-to` of
+// the commands that take a peer out of service.
+import { Flags } from '@oclif/core'
+import type { ApiClient } from '../api/client.ts'
+import type { Reply } from '../api/contract.ts'
+import { confirmFlags } from './base-command.ts'
+import { type ConfirmValues, confirm } from './confirm.ts'
+
+type Move = Reply<'export.move'>
+
+/** The flags of a command that can move a peer's exports away. */
+export const exportsToFlags = {
+  'exports-to': Flags.string({
+    description:
+      "move the peer's exports on unix sockets to this peer, which disconnects their clients",
+    helpValue: 'PEER',
+  }),
+  ...confirmFlags,
+}
+
+/**
+ * Has the operator confirm the takeover of the exports of the peer `from` by that of `api`.
+ * @returns The function that moves exactly the confirmed ones, or only lists them in a dry run.
+ */
+export async function confirmMove(
+  api: ApiClient,
+  from: string,
+  flags: ConfirmValues & { 'dry-run'?: boolean },
+): Promise<() => Promise<Move>> {
+  const plan = await api.call('export.move', { body: { from, dry_run: true } })
+  const volumes = [...new Set(plan.exports.map(one => one.volume))]
+  if (volumes.length === 0 || flags['dry-run']) return async () => plan
+  await confirm(`disconnect the clients of ${countOf(plan)} on ${from}`, from, flags)
+  const body = { from, volumes, takeover: true, dry_run: false }
+  return async () => ({ ...(await api.call('export.move', { body })), skipped: plan.skipped })
+}
+
+/** Returns the notes for the operator. */
+export function describeMove(move: Move, isDryRun = false): string {
+  const stays = move.skipped.map(({ volume, reason }) => `${volume} stays, because ${reason}`)
+  return [`${countOf(move)} ${isDryRun ? 'would move' : 'moved'}`, ...stays].join('\n')
+}
+
+function countOf({ exports }: Move): string {
+  return exports.length === 1 ? '1 export' : `${exports.length} exports`
+}

@@ -1,0 +1,138 @@
+// Plans the move of another peer's exports to this one, as pure functions. `Exports.move` proposes the
+// plan as one batch, so that a failover of a thousand volumes is one request and either happens or not.
+import { basename, dirname } from 'node:path'
+import { ShoalError } from '../../common/errors.ts'
+import type { Command } from '../../data/command.ts'
+import {
+  attachedOn,
+  attachmentOn,
+  type ClusterState,
+  type ExportRecord,
+  type PeerRecord,
+  type VolumeRecord,
+} from '../../data/state.ts'
+import { attachOptions } from '../../state/exports/attach-options.ts'
+import { socketOf } from '../../state/exports/tls-exports.ts'
+import { isTransferExport } from '../../state/exports/transfer-exports.ts'
+import { findVolume } from '../../state/lookups.ts'
+
+/** The body of `POST /v1/export-moves`. */
+export interface MoveRequest {
+  /** The name of the peer that has the exports. */
+  from: string
+  /** The default is every volume of that peer that can move. */
+  volumes?: string[] | undefined
+  takeover?: boolean | undefined
+  dry_run?: boolean | undefined
+}
+
+/** The peer that takes the exports. */
+export interface Destination {
+  id: number
+  /** Returns the path that an export of this kind has there. */
+  socketFor: (
+    volume: VolumeRecord,
+    how: { kind: 'nbd' | 'vhost-user'; own_socket: boolean },
+  ) => string
+  /** The directory of the sockets that serve one export each. Its last part is the same on every peer. */
+  socketDir: string
+}
+
+/** What a move would do. */
+export interface MovePlan {
+  /** The volumes that the destination then exports. */
+  volumes: VolumeRecord[]
+  /** The volumes that stay on the other peer. */
+  skipped: { volume: string; reason: string }[]
+  commands: Command[]
+}
+
+/**
+ * A named volume that the destination already exports counts as moved, so a request can be repeated.
+ * @throws ShoalError `not_found`; `usage` if the peers are the same; `conflict` if a named volume cannot move.
+ */
+export function planMove(state: ClusterState, request: MoveRequest, to: Destination): MovePlan {
+  const source = findSource(state, request.from, to)
+  const exports = Map.groupBy(state.exports, one => one.volume)
+  const named =
+    request.volumes && [...new Set(request.volumes)].map(name => findVolume(state, name))
+  const plan: MovePlan = { volumes: [], skipped: [], commands: [] }
+  for (const volume of named ?? attachedOn(state, source.id)) {
+    const records = exports.get(volume.id) ?? []
+    const hasMoved = !attachmentOn(volume, source.id) && records.some(one => one.peer === to.id)
+    const reason = hasMoved ? null : obstacleOf(volume, records, source)
+    if (reason && named)
+      throw new ShoalError('conflict', `${volume.name} cannot move: ${reason}`, {
+        why: 'no volume was moved',
+        next: `shoal volume show ${volume.name}`,
+      })
+    if (reason) {
+      plan.skipped.push({ volume: volume.name, reason })
+      continue
+    }
+    plan.volumes.push(volume)
+    if (!hasMoved)
+      plan.commands.push(
+        attachCommand(state, volume, to, request.takeover === true),
+        ...records.map(one => exportCommand(volume, one, to)),
+      )
+  }
+  return plan
+}
+
+function findSource(state: ClusterState, name: string, to: Destination): PeerRecord {
+  const source = state.peers.find(one => one.name === name)
+  if (!source)
+    throw new ShoalError('not_found', `peer ${name} does not exist`, {
+      next: 'list the peers: shoal peer list',
+    })
+  if (source.id === to.id)
+    throw new ShoalError('usage', `the exports of ${name} cannot move to the same peer`, {
+      next: 'choose another peer as the destination',
+    })
+  return source
+}
+
+function obstacleOf(
+  volume: VolumeRecord,
+  exports: ExportRecord[],
+  source: PeerRecord,
+): string | null {
+  const held = attachmentOn(volume, source.id)
+  if (!held) return `${source.name} does not export it`
+  if (volume.reader !== null) return 'it is a snapshot, which any peer can export'
+  if (volume.shared) return 'it is shared'
+  if (held.via !== 'export') return 'it has a block device'
+  if (exports.length === 0) return `${source.name} does not export it`
+  if (exports.some(isTransferExport)) return 'a transfer uses it'
+  if (exports.some(one => socketOf(one) === null)) return 'it is exported over TCP'
+  return null
+}
+
+/** Without `takeover`, the leader accepts it only once the holder's lease has ended. */
+function attachCommand(
+  state: ClusterState,
+  volume: VolumeRecord,
+  to: Destination,
+  takeover: boolean,
+): Command {
+  const { generation, boot } = volume.attachments[0]!
+  return {
+    type: 'attach',
+    volume: volume.id,
+    peer: to.id,
+    via: 'export',
+    read_only: false,
+    queues: 0,
+    takeover: takeover ? generation : null,
+    options: attachOptions(state, { transient: Boolean(boot) }),
+  }
+}
+
+function exportCommand(volume: VolumeRecord, record: ExportRecord, to: Destination): Command {
+  const isVhost = record.endpoint.type === 'vhost_user'
+  const own_socket = basename(dirname(socketOf(record)!)) === basename(to.socketDir)
+  const path = to.socketFor(volume, { kind: isVhost ? 'vhost-user' : 'nbd', own_socket })
+  const endpoint = { type: isVhost ? 'vhost_user' : 'nbd_unix', path } as const
+  return { type: 'create_export', volume: volume.id, peer: to.id, endpoint, owner: record.owner }
+}
