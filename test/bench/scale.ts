@@ -12,11 +12,14 @@ import { WideClient } from '../helpers/cluster/wide-client.ts'
 import { sleep } from '../helpers/sleep.ts'
 import { buildRevision, resolveCommit } from './against/revision.ts'
 import { clusterCpuSeconds } from './io/costs.ts'
+import { measureFailover, measureRequests, measureStalls } from './many-volumes.ts'
 
 const usage = `usage: npm run bench:scale -- [OPTION...]
   --against REV   also measure that revision, and print the ratios
   --build-dir DIR build REV in DIR and keep it, or reuse the build there
-  --part NAME     measure only one of: form, client
+  --part NAME     measure only one of: form, client, failover, stalls, requests
+  --exports N,... the numbers of volumes that fail over (default: 200,1000)
+  --volumes N     the volumes among which the requests run (default: 10000)
   --peers N       the size of the cluster that is formed (default: 30)
   --threads N     the I/O threads and volumes of the client (default: 24)
   --disks N       the disks of each of the three peers that serve the client (default: 16)`
@@ -34,6 +37,8 @@ const { values: options } = parseArgs({
     // The checkout that a child process measures.
     root: { type: 'string' },
     part: { type: 'string' },
+    exports: { type: 'string', default: '200,1000' },
+    volumes: { type: 'string', default: '10000' },
     peers: { type: 'string', default: '30' },
     threads: { type: 'string', default: '24' },
     disks: { type: 'string', default: '16' },
@@ -107,15 +112,34 @@ function countDials(): number {
   return read('ActiveOpens') - read('AttemptFails')
 }
 
-const parts = { form: measureForming, client: measureClient }
+function withDemo(part: typeof measureForming) {
+  return (program: string) => {
+    const demo = new DemoCluster(program)
+    return part(demo, program).finally(() => demo.down())
+  }
+}
+
+async function measureFailovers(program: string): Promise<Figures> {
+  const figures: Figures = {}
+  for (const count of options.exports.split(','))
+    Object.assign(figures, await measureFailover(program, Number(count)))
+  return figures
+}
+
+const parts = {
+  form: withDemo(measureForming),
+  client: withDemo(measureClient),
+  failover: measureFailovers,
+  stalls: measureStalls,
+  requests: (program: string) => measureRequests(program, Number(options.volumes)),
+}
 
 async function measure(root: string): Promise<Figures> {
   const program = join(root, 'bin/shoal')
   const figures: Figures = {}
   for (const [name, part] of Object.entries(parts)) {
     if (options.part !== undefined && options.part !== name) continue
-    const demo = new DemoCluster(program)
-    Object.assign(figures, await part(demo, program).finally(() => demo.down()))
+    Object.assign(figures, await part(program))
   }
   // A later failure must not lose the figures of a long run.
   console.error(root, figures)

@@ -1,0 +1,148 @@
+// The parts of `npm run bench:scale` that concern volumes: the stall and the processor time of a failover,
+// and the cost of common requests among many volumes. Each runs three peers of the given program.
+import { createVolume, exportAt } from '../helpers/cluster/api.ts'
+import { NetCluster } from '../helpers/cluster/net-cluster.ts'
+import { ManyVolumes } from '../helpers/scenarios/many-volumes.ts'
+import { sleep } from '../helpers/sleep.ts'
+import { median } from './against/median.ts'
+import { clusterCpuSeconds } from './io/costs.ts'
+import { writeBlock } from './stalls/client.ts'
+
+type Figures = Record<string, number>
+
+const limitMs = 600_000
+const stallTrials = 5
+
+function optionsFor(program: string) {
+  return { peers: 3, diskBytes: 2 ** 32, programs: { p1: program, p2: program, p3: program } }
+}
+
+/** Returns the processor time of all running peers during `act`, and the elapsed time, in ms. */
+async function cost(net: NetCluster, act: () => Promise<unknown>) {
+  const pids = net.names
+    .map(name => net.pids(name))
+    .map(({ control, data }) => ({ pid: control, data_pid: data }))
+  const [before, begunMs] = [clusterCpuSeconds(pids), performance.now()]
+  await act()
+  return { cpu: (clusterCpuSeconds(pids) - before) * 1_000, elapsed: performance.now() - begunMs }
+}
+
+/** Kills the peer that serves `count` volumes, and reads and writes each of them on another. */
+export async function measureFailover(program: string, count: number): Promise<Figures> {
+  const many = new ManyVolumes({ count, ...optionsFor(program) })
+  const { net } = many
+  try {
+    await net.up()
+    await many.create(net.peer('p1').api)
+    await many.use('p1')
+    await net.kill('p1')
+    const single = await cost(net, () => many.use('p2'))
+    // A release without the request for many volumes has no better way.
+    let bulk = single
+    if ((await net.peer('p2').api.call('cluster.show')).level >= 3) {
+      await net.start('p1')
+      await net.waitHealthy(limitMs)
+      await net.kill('p2')
+      bulk = await cost(net, () => many.move('p2', 'p3'))
+    }
+    await many.verifyData()
+    return {
+      [`failover of ${count}, one request each: ms of CPU`]: single.cpu,
+      [`failover of ${count}, one request each: ms`]: single.elapsed,
+      [`failover of ${count}, one request: ms of CPU`]: bulk.cpu,
+      [`failover of ${count}, one request: ms`]: bulk.elapsed,
+    }
+  } finally {
+    await net.down()
+  }
+}
+
+/** Returns the median times from the kill of a head's peer until a write on another has completed. */
+export async function measureStalls(program: string): Promise<Figures> {
+  const net = new NetCluster({ ...optionsFor(program), resyncBackoff: false })
+  const [follower, leader] = [[] as number[], [] as number[]]
+  try {
+    await net.up()
+    await createVolume(net.peer('p1').api, 'moved', 2 ** 24)
+    while (leader.length < stallTrials) {
+      follower.push(await stallOnce(net, false))
+      leader.push(await stallOnce(net, true))
+    }
+  } finally {
+    await net.down()
+  }
+  console.error({ follower, leader })
+  return {
+    "stall, the head's peer is killed: ms": median(follower),
+    'stall, it was also the leader: ms': median(leader),
+  }
+}
+
+async function stallOnce(net: NetCluster, isLeader: boolean): Promise<number> {
+  await net.waitHealthy(limitMs)
+  const leader = await net.leader()
+  const from = net.names.find(name => (name === leader) === isLeader)!
+  const to = net.names.find(name => name !== from)!
+  await writeBlock((await exportAt(net.peer(from).api, 'moved', { takeover: true, limitMs })).uri)
+  // The period of the lease must not determine the result.
+  await sleep(2_500 + Math.random() * 800)
+  const begunMs = performance.now()
+  const killed = net.kill(from)
+  await writeBlock((await exportAt(net.peer(to).api, 'moved', { limitMs })).uri)
+  const stallMs = performance.now() - begunMs
+  await killed
+  await net.start(from)
+  return stallMs
+}
+
+/** Returns the processor time per request, in a series of requests, among `count` clones. */
+export async function measureRequests(program: string, count: number): Promise<Figures> {
+  const net = new NetCluster(optionsFor(program))
+  const figures: Figures = {}
+  const row = async (name: string, times: number, act: (at: number) => Promise<unknown>) => {
+    await sleep(3_000)
+    const { cpu } = await cost(net, async () => {
+      for (let at = 0; at < times; at++) await act(at)
+    })
+    figures[`among ${count}, ${name}: ms of CPU`] = cpu / times
+  }
+  try {
+    await net.up()
+    const { api } = net.peer('p1')
+    const snapshot = (name: string) =>
+      api.call('snapshot.create', {
+        body: { snapshots: [name], keep_ms: null, lock_ms: null, freeze: false },
+      })
+    await createVolume(api, 'image', 2 ** 22)
+    await snapshot('image@base')
+    for (let made = 0; made < count; made += 1_000) {
+      const names = Array.from(
+        { length: Math.min(1_000, count - made) },
+        (_, at) => `clone${made + at}`,
+      )
+      await api.call('volume.clone', {
+        params: { name: 'image@base' },
+        body: { names, policy: null },
+      })
+    }
+    const uris: string[] = []
+    await row('create', 100, at => createVolume(api, `new${at}`, 2 ** 22))
+    await row('export and write', 50, async at => {
+      uris.push((await exportAt(api, `new${at}`, { limitMs })).uri)
+      await writeBlock(uris[at]!)
+    })
+    await row('snapshot and write', 20, at =>
+      snapshot(`new${at}@s`).then(() => writeBlock(uris[at]!)),
+    )
+    await row('status', 20, () => api.call('status.show'))
+    await row('list', 4, async () => {
+      const all = await api.call('volume.list', { query: {} })
+      figures[`among ${count}, volumes listed with their usage`] = all.filter(
+        one => one.used !== null,
+      ).length
+    })
+    return figures
+  } finally {
+    await net.down()
+  }
+}
