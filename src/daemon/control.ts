@@ -156,7 +156,8 @@ export class Control {
     gossip.onMeasureIo(windowMs => services.stats.measureLocal(windowMs))
     this.#link = link
     this.#devices = services.devices
-    this.#grower = new Grower({ listDevices: () => services.devices.list(), loops, log })
+    const listDevices = () => services.devices.list({ only_devices: true })
+    this.#grower = new Grower({ listDevices, loops, log })
     this.#leaderLoops = new LeaderLoops({ ...this.#init, cluster, services, peer: this.peer })
     this.#maintenance = this.#makeMaintenance(cluster, services)
     this.#history = services.history

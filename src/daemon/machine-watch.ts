@@ -87,7 +87,7 @@ export class MachineWatch {
   async #pass(): Promise<number> {
     const { devices } = this.#init
     await devices.staleMappings.refresh()
-    const served = await devices.list().catch(thrown => {
+    const served = await devices.list({ only_devices: true }).catch(thrown => {
       if (isOutage(thrown)) return null
       throw thrown
     })

@@ -67,7 +67,7 @@ export class StoppedMounts {
 
   /** A share reports its own file system, and a fenced device has another remedy. */
   async #find(): Promise<StoppedMount[]> {
-    const served = await this.#cluster.data.request('device.list', {})
+    const served = await this.#cluster.data.request('device.list', { only_devices: true })
     const devices = served.filter(one => one.kind !== 'export' && one.state !== 'fenced')
     if (devices.length === 0) return []
     const [{ services }, table] = await Promise.all([this.#cluster.state(), ownMounts()])

@@ -5,7 +5,7 @@
 import type { Static } from 'typebox'
 import { isOutage, ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
-import type { ServedDevice } from '../data/protocol.ts'
+import type { ListDevicesParams, ServedDevice } from '../data/protocol.ts'
 import { attachmentOn, type ClusterState, type VolumeRecord } from '../data/state.ts'
 import { volumeNamed } from '../data/state-delta.ts'
 import type { Fstab } from '../filesystems/fstab.ts'
@@ -70,8 +70,8 @@ export class Devices {
     this.#loadDriver = init.loadDriver
   }
 
-  async list(): Promise<DeviceView[]> {
-    const served = await this.#cluster.data.request('device.list', {})
+  async list(filter: ListDevicesParams = {}): Promise<DeviceView[]> {
+    const served = await this.#cluster.data.request('device.list', filter)
     return Promise.all(served.map(one => this.#view(one)))
   }
 
@@ -192,7 +192,9 @@ export class Devices {
   }
 
   async #matchLinks(): Promise<void> {
-    const served = (await this.#cluster.data.request('device.list', {})).filter(isDevice)
+    const served = (await this.#cluster.data.request('device.list', { only_devices: true })).filter(
+      isDevice,
+    )
     for (const one of served) if (one.path === null) await this.#loadDriver(one.kind)
     const linked = served.filter(one => !hasLostPath(one) && !isSuperseded(one, served))
     for (const link of await this.#links.list()) {
@@ -208,13 +210,13 @@ export class Devices {
   }
 
   async #served(volume: string): Promise<ServedDevice | undefined> {
-    const served = await this.#cluster.data.request('device.list', {})
+    const served = await this.#cluster.data.request('device.list', { only_devices: true })
     const found = served.filter(one => [one.volume, one.path].includes(volume) && isDevice(one))
     return found.find(one => one.state !== 'fenced') ?? found[0]
   }
 
   async #refuseForeignLink(volume: string): Promise<void> {
-    const served = await this.#cluster.data.request('device.list', {})
+    const served = await this.#cluster.data.request('device.list', { only_devices: true })
     const device = await this.#foreignLink(volume, served)
     if (device === null) return
     throw new ShoalError('conflict', `${this.#links.path(volume)} already points to ${device}`, {
@@ -243,7 +245,8 @@ export class Devices {
 
   async #view(served: ServedDevice): Promise<DeviceView> {
     const path = served.path ?? ''
-    const isLinked = path !== '' && (await this.#links.read(served.volume)) === path
+    const isLinked =
+      isDevice(served) && path !== '' && (await this.#links.read(served.volume)) === path
     return {
       volume: served.volume,
       device: isLinked ? this.#links.path(served.volume) : path,

@@ -28,7 +28,7 @@ export interface Sweep {
 
 /** Returns the sweeps of all volumes, including retained ones. None runs in the recycle bin. */
 export function allSweeps(state: ClusterState): Sweep[] {
-  const volumes = state.volumes.filter(one => hasData(one) && !one.recycled)
+  const volumes = state.volumes.filter(one => maySweep(one) && hasData(one) && !one.recycled)
   return volumes.flatMap(volume => sweepsOf(state, volume))
 }
 
@@ -44,6 +44,10 @@ export function sweepAdvice(state: ClusterState, volume: VolumeRecord): string {
   const stall = describeStall(state, sweep)
   if (stall) return `the task ${sweep.id} is stalled because ${stall}`
   return `wait until that has finished: shoal task show ${sweep.id}`
+}
+
+function maySweep({ tree, conversion, parent }: VolumeRecord): boolean {
+  return tree.layers.length > 1 || Boolean(conversion || parent?.is_flattening)
 }
 
 /** Returns the volume's sweeps in the order in which its head runs them. */

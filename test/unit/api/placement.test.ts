@@ -218,7 +218,7 @@ api('a resync reports the bytes that it copies, not the size of the replica', as
   })
   const join = { policy: 1, index: 0, disk: 3, done: 4096, total: 12_288, running_ms: 1_000 }
   fixture.data.overrides.set('status.get', () => {
-    return { stores: [], heads: [], sessions: null, joins: [join], budget: {} }
+    return { stores: [], sessions: null, joins: [join], budget: {} }
   })
   const [resync, ...others] = await fixture.api.call('task.list')
   assert.equal(others, [])

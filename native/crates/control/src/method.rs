@@ -161,10 +161,10 @@ methods! {
     /// Decrypts the secrets that were sealed for this peer, and returns the key for sealing more.
     "secret.open" => OpenSecrets(OpenSecretsParams) -> OpenedSecrets;
     /// Lists the devices and exports of this peer. A volume that is both appears twice.
-    "device.list" => ListDevices(Empty) -> Vec<ServedDevice>;
+    "device.list" => ListDevices(ListDevicesParams) -> Vec<ServedDevice>;
     /// Lists the processes that use this peer's exports, and the fenced ones that keep trying.
     "client.list" => ListClients(Empty) -> Vec<LocalClient>;
-    /// Returns the status of this peer's stores, heads and joining members.
+    /// Returns the status of this peer's stores and joining members.
     "status.get" => GetStatus(GetStatusParams) -> DataStatus;
     /// Exchanges frames of data size with the other peers, and lists the paths that drop them.
     "net.check_mtu" => CheckMtu(Empty) -> Vec<NarrowPath>;

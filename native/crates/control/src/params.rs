@@ -434,6 +434,16 @@ pub struct DeleteExportParams {
     pub force: bool,
 }
 
+/// The parameters of `device.list`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct ListDevicesParams {
+    /// Whether to leave out the volumes that have no block device.
+    #[serde(default)]
+    #[ts(as = "Option<bool>", optional)]
+    pub only_devices: bool,
+}
+
 /// The parameters of `status.get`.
 #[derive(Clone, Debug, Deserialize, TS)]
 #[serde(deny_unknown_fields)]

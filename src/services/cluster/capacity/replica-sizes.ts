@@ -68,8 +68,12 @@ export function addTo(sums: Map<number, number>, key: number, amount: number): v
 
 function provisionedBytes(state: ClusterState): Map<number, number> {
   const sizes = new Map<number, number>()
-  for (const volume of state.volumes.filter(hasData))
-    for (const { policy } of placementsOf(volume)) addTo(sizes, policy, volume.size_bytes)
+  for (const volume of state.volumes) {
+    if (!hasData(volume)) continue
+    addTo(sizes, volume.policy, volume.size_bytes)
+    const other = volume.conversion && placementsOf(volume)[1]
+    if (other) addTo(sizes, other.policy, volume.size_bytes)
+  }
   return new Map(
     state.policies.map(policy => {
       const members = policy.pg_count * dataShards(policy)

@@ -351,13 +351,16 @@ function volumeCounts(
       effectivePolicyState(state, policy, presenceOf, availabilities[i]!.state),
     ]),
   )
-  const states = state.volumes
-    .filter(isActive)
-    .map(volume =>
-      cutOff.has(volume.id)
-        ? 'blocked'
-        : worstState(policiesReadBy(state, volume).map(id => ofPolicy.get(id)!)),
-    )
+  const active = state.volumes.filter(isActive)
+  const isHealthy =
+    cutOff.size === 0 &&
+    !ofPolicy.values().some(one => ['degraded', 'blocked', 'empty'].includes(one))
+  if (isHealthy) return { total: active.length, degraded: 0, blocked: 0 }
+  const states = active.map(volume =>
+    cutOff.has(volume.id)
+      ? 'blocked'
+      : worstState(policiesReadBy(state, volume).map(id => ofPolicy.get(id)!)),
+  )
   const count = (...wanted: PolicyState[]) => states.filter(one => wanted.includes(one)).length
   return { total: states.length, degraded: count('degraded'), blocked: count('blocked', 'empty') }
 }

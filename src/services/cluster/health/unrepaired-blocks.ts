@@ -25,7 +25,7 @@ function ofDisks(state: ClusterState) {
 
 function ofVolumes(state: ClusterState) {
   const scrubs = Map.groupBy(state.scrubs, scrub => scrub.volume)
-  const volumes = state.volumes.filter(one => !one.recycled)
+  const volumes = state.volumes.filter(one => scrubs.has(one.id) && !one.recycled)
   return volumes.flatMap(({ id, name }) => {
     const results = (scrubs.get(id) ?? []).flatMap(scrub => scrub.results)
     const left = results.filter(one => !one.is_superseded && one.result.postponed > 0)

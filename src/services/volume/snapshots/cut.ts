@@ -9,6 +9,7 @@ import type { Random } from '../../../common/random.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { CommandOf } from '../../../data/command.ts'
 import { type ClusterState, headPeer, peerName } from '../../../data/state.ts'
+import { volumeWithId } from '../../../state/lookups.ts'
 
 /** Reading the state is free until an event has invalidated the cached one. */
 const pollMs = 5
@@ -76,7 +77,7 @@ function isPending(state: ClusterState, group: number): boolean {
 }
 
 function isSealed(state: ClusterState, { snapshots }: Begin, group: number): boolean {
-  const volume = state.volumes.find(one => one.id === snapshots[0]?.volume)
+  const volume = volumeWithId(state, snapshots[0]!.volume)
   return volume?.tree.snapshots.some(one => one.id === group && one.state === 'sealed') === true
 }
 
@@ -85,7 +86,7 @@ export function describeDelay(state: ClusterState, group: number): string {
   const members = state.snapshot_groups.find(one => one.id === group)?.members ?? []
   const writing = members.filter(one => one.step === 'writing')
   const late = writing.find(one => one.is_detached) ?? writing[0]
-  const volume = state.volumes.find(one => one.id === late?.volume)
+  const volume = late && volumeWithId(state, late.volume)
   if (!volume) return 'a head restarted, or the volumes did not all pause their writes within 1 s'
   const peer = peerName(state, headPeer(volume))
   return `the head of ${volume.name} on ${peer} is not running, or cannot reach enough replicas`

@@ -55,6 +55,7 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
   const held = heldSnapshots(state)
   for (const key of retainedPoints(state)) held.add(key)
   for (const volume of state.volumes.filter(one => isActive(one) || hasKeptSnapshots(one))) {
+    if (volume.schedules.length + volume.tree.snapshots.length === 0) continue
     const pending = volume.tree.snapshots.find(one => one.state === 'pending')
     // A volume that is receiving a stream holds only a part of it.
     const due =

@@ -29,7 +29,9 @@ export function snapshotViews(
   state: ClusterState,
   volumes: readonly VolumeRecord[],
 ): SnapshotView[] {
-  const clones = Map.groupBy(state.volumes, one => one.parent?.snapshot)
+  const owners = new Set(volumes.map(one => one.id))
+  const children = state.volumes.filter(one => one.parent && owners.has(one.parent.volume))
+  const clones = Map.groupBy(children, one => one.parent?.snapshot)
   const cloneName = (one: VolumeRecord) => (isActive(one) ? one.name : `${one.name} (deleted)`)
   return volumes.flatMap(volume =>
     volume.tree.snapshots

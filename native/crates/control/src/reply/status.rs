@@ -5,7 +5,7 @@ use shoal_meta::service::SessionState;
 use shoal_types::{DiskId, PeerId, PgEpoch, PolicyId};
 use ts_rs::TS;
 
-use super::{LocalDisk, ServedDevice};
+use super::LocalDisk;
 
 /// A network path that drops the packets that TCP sends on it, but passes smaller ones.
 #[derive(Clone, Debug, Serialize, TS)]
@@ -21,8 +21,6 @@ pub struct NarrowPath {
 pub struct DataStatus {
     /// The disks of this peer.
     pub stores: Vec<LocalDisk>,
-    /// The heads on this peer, each described as an export.
-    pub heads: Vec<ServedDevice>,
     /// The lease sessions of all peers. Only the leader has them.
     pub sessions: Option<Vec<PeerSession>>,
     /// The joining members on this peer and, if requested, the resyncs on other peers.

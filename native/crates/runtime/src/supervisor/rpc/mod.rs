@@ -27,6 +27,7 @@ pub use peer_queries::PeerQueries;
 pub use state::StateQueries;
 pub use status::Reporter;
 
+use super::devices::Devices;
 use super::errors::{meta_error, no_cluster};
 use super::gateways::requests as iscsi;
 use super::keys::requests as keys;
@@ -95,7 +96,7 @@ impl Supervisor {
             Request::SetLowSpace(params, to) => to.answer(Ok(self.gateways.set_low_space(params))),
             Request::SealSecret(params, to) => to.answer(secrets::seal(&params)),
             Request::OpenSecrets(params, to) => to.answer(Ok(secrets::open(context, &params))),
-            Request::ListDevices(_, to) => to.answer(Ok(devices.list(reporter.head_lines()))),
+            Request::ListDevices(of, to) => to.answer(Ok(list_devices(&of, devices, &reporter))),
             Request::ListClients(_, to) => to.answer(Ok(clients::list(context))),
             Request::GetStatus(params, to) => self.peer_queries.status(&params, to, &reporter),
             Request::CheckMtu(_, to) => path_mtu::check(context, to),
@@ -151,6 +152,14 @@ fn hello(context: &Context, request: &params::HelloParams) -> Result<reply::Hell
         peer_id: context.peer_id(),
         cluster_id: context.trust.membership().map(|m| Hex(m.greeter.cluster)),
     })
+}
+
+fn list_devices(
+    request: &params::ListDevicesParams,
+    devices: &Devices,
+    reporter: &Reporter,
+) -> Vec<reply::ServedDevice> {
+    devices.list(reporter.head_lines(|volume| !request.only_devices || devices.has(volume)))
 }
 
 fn metrics(reporter: &Reporter) -> reply::Metrics {

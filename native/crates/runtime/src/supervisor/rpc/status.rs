@@ -201,8 +201,13 @@ impl<'a> Reporter<'a> {
         self.query_stores(&layers).into_iter().map(usage).collect()
     }
 
-    /// Returns one status line per head that serves clients.
-    pub fn head_lines(&self) -> Vec<ServedDevice> {
+    /// Returns one status line per wanted head that serves clients.
+    pub fn head_lines(&self, is_wanted: impl Fn(VolumeId) -> bool) -> Vec<ServedDevice> {
+        let wanted: Vec<_> =
+            self.heads.iter().filter(|(id, entry)| !entry.is_job && is_wanted(*id)).collect();
+        if wanted.is_empty() {
+            return Vec::new();
+        }
         let reports = self.heads.reports();
         let socket = &self.context.config.nbd_socket;
         let line = |(volume, entry): (VolumeId, &HeadEntry)| {
@@ -230,7 +235,7 @@ impl<'a> Reporter<'a> {
                 },
             }
         };
-        self.heads.iter().filter(|(_, entry)| !entry.is_job).map(line).collect()
+        wanted.into_iter().map(line).collect()
     }
 
     /// Returns the joining members on this peer's disks.
@@ -248,7 +253,6 @@ impl<'a> Reporter<'a> {
         let (bytes, wanted_bytes) = (self.stores.memory_bytes(), self.stores.wanted_memory_bytes());
         reply::DataStatus {
             stores: self.disk_list(),
-            heads: self.head_lines(),
             sessions: self.sessions(),
             joins,
             budget: reply::MemoryBudget { bytes, wanted_bytes },
