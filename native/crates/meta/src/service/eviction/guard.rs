@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use shoal_local::is_owned_elsewhere;
 use shoal_state::{
     Applied, ClusterState, Command, Fault, Kind, MemberState, Outcome, PgMembers, PgOutcome,
-    PgRefused, PgResult, Rejection, RemovalReason, Target,
+    PgRefused, PgResult, Rejection, RemovalReason, Target, Via,
 };
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId, mutant};
 
@@ -64,7 +64,9 @@ impl Guard<'_, '_> {
             Command::Attach { volume, peer, takeover: None, .. } => {
                 let rival =
                     self.leader.state.volumes().get(volume).and_then(|one| one.rival_of(*peer));
-                let must_wait = rival.is_some_and(|held| self.leader.awaits_read_lease(held.peer));
+                let must_wait = rival.is_some_and(|held| {
+                    held.via == Via::Export && self.leader.awaits_read_lease(held.peer)
+                });
                 if must_wait { Decision::Defer } else { Decision::Proceed }
             }
             _ => Decision::Proceed,

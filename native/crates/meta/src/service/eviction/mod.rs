@@ -40,7 +40,7 @@ use crate::service::leader::Leader;
 use crate::service::{LinkReport, Output, ReportKind, ServiceMessage};
 use shoal_local::{Sources, alternative_sources};
 use shoal_state::hex::ProposalId;
-use shoal_state::{ClusterState, Command, Proposal, RemovalReason, Target};
+use shoal_state::{Attachment, ClusterState, Command, Proposal, RemovalReason, Target, Via};
 
 /// A peer whose probes have timed out for this long, or whose lease has been over, is no longer taken for slow.
 const STALL_MS_MAX: u64 = 5_000;
@@ -191,11 +191,13 @@ impl Eviction {
         };
         let Some(volume) = leader.state.volumes().get(volume) else { return };
         let is_needed = |disk| policies_on(leader.state, disk).any(|one| one == volume.policy);
-        let is_lost = |holder| {
-            leader.may_depose(holder)
+        let is_lost = |&Attachment { peer: holder, via, .. }: &Attachment| {
+            // A block device outlives its data process, and its users wait for the restart.
+            leader.is_expired(holder)
+                || (via == Via::Export && leader.may_depose(holder))
                 || self.reports.cut_off().any(|(from, disk)| from == holder && is_needed(disk))
         };
-        *takeover = volume.rival_of(*peer).filter(|a| is_lost(a.peer)).map(|a| a.generation);
+        *takeover = volume.rival_of(*peer).filter(is_lost).map(|a| a.generation);
     }
 
     fn evaluate_disk(&mut self, leader: &mut Leader<'_>, disk: DiskId) {

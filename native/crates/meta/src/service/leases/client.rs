@@ -30,6 +30,8 @@ pub struct LeaseClient {
     reads: Holder,
     /// Whether the latest renewal was made for the sake of the read lease.
     pub(super) is_urgent: bool,
+    /// The sender of the latest grant.
+    pub(super) granter: Option<PeerId>,
     /// When each unanswered renewal was sent, by sequence number.
     outstanding: BTreeMap<u64, u64>,
     /// The sequence number of the latest renewal.

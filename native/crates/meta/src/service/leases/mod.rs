@@ -65,7 +65,9 @@ impl<S: LogStore> MetaService<S> {
             if let Some(node) = &mut self.cx.replica.node {
                 node.give_up_leader(peer);
             }
-            self.lease.renew_by(self.cx.now_ms() + self.cx.config.raft_tick_ms);
+            if self.lease.granter == Some(peer) {
+                self.lease.renew_by(self.cx.now_ms() + self.cx.config.raft_tick_ms);
+            }
         }
         self.settle()
     }
@@ -105,7 +107,7 @@ impl<S: LogStore> MetaService<S> {
         if is_due && let Some(leader) = self.cx.request_target() {
             // A peer that does not vote finds the next leader through its renewals.
             let expects_election =
-                self.leadership.sessions.dead.iter().any(|peer| self.cx.is_voter(peer));
+                self.lease.granter.is_some_and(|peer| self.leadership.sessions.dead.contains(peer));
             let retry_ms = if expects_election {
                 self.cx.config.raft_tick_ms
             } else {
@@ -156,6 +158,7 @@ impl<S: LogStore> MetaService<S> {
             self.clock.adopt(time, self.cx.now());
         }
         if self.lease.accept_grant(sequence, duration_ms, applied, self.cx.now()) {
+            self.lease.granter = Some(from);
             self.cx.leader_hint = Some(from).filter(|from| *from != self.cx.config.peer);
             self.gossip.expect_for_grant(&self.cx, applied, self.lease.needed_ms(duration_ms));
             // That peer is the leader and is reachable, whereas the one being polled may be down.

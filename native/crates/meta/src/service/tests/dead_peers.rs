@@ -5,7 +5,7 @@ use std::panic::catch_unwind;
 
 use shoal_engine::insync::Probe;
 use shoal_engine::mutants::{self, Mutant};
-use shoal_state::{Command, Rejection, fixture};
+use shoal_state::{Applied, Command, Rejection, fixture};
 use shoal_types::PeerId;
 
 use super::cluster::{TestCluster, V};
@@ -15,7 +15,9 @@ fn serving_on(owner: u64, level: u32) -> TestCluster {
     let mut cluster = TestCluster::at_level(1, 3, level);
     cluster.add_voter(2);
     cluster.add_voter(3);
-    let generation = cluster.attach(owner, None);
+    let Applied::Export { generation, .. } = cluster.ok(owner, fixture::export(V, owner)) else {
+        panic!("no export")
+    };
     cluster.take(owner, generation).unwrap();
     cluster.run_ms(6_000);
     cluster
@@ -62,6 +64,21 @@ fn a_silent_peer_keeps_its_volume_for_its_session() {
     cluster.run_ms(3_000);
     let id = cluster.propose(3, fixture::attach(V, 3, None));
     assert!(matches!(cluster.answer(id), Ok((_, Err(Rejection::Attached { .. })))));
+}
+
+#[test]
+fn a_block_device_waits_for_its_restart_unless_the_operator_takes_it_over() {
+    let mut cluster = serving_on(2, 3);
+    let Applied::Attached { generation } = cluster.ok(2, fixture::attach(V, 2, None)) else {
+        panic!("not attached")
+    };
+    cluster.isolated = vec![2];
+    close(&mut cluster, 2, &[1, 3], Probe::Refused);
+    let id = cluster.propose(3, fixture::attach(V, 3, None));
+    assert!(matches!(cluster.answer(id), Ok((_, Err(Rejection::Attached { .. })))));
+    let next = cluster.attach(3, Some(generation));
+    cluster.take(3, next).expect("the leader holds the request");
+    assert!(cluster.services[&2].lease_until_ms() > cluster.now_ms);
 }
 
 #[test]
