@@ -66,7 +66,6 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   },
   'volume.scrub': { volume: 'v' },
   'volume.usage': { volume: 'v' },
-  'volume.usages': { volumes: [1, 2] },
   'device.list': {},
   'status.get': { elsewhere: true },
   'metrics.get': {},
@@ -106,6 +105,7 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'cache.remove': {},
   'cluster.announce_authority': { seed: '07'.repeat(32), ca: 'pem' },
   'client.list': {},
+  'volume.usages': { volumes: [1, 2] },
 }
 
 const headerBytes = 4

@@ -60,7 +60,9 @@ export function planMove(state: ClusterState, request: MoveRequest, to: Destinat
   for (const volume of named ?? attachedOn(state, source.id)) {
     const records = exports.get(volume.id) ?? []
     const hasMoved = !attachmentOn(volume, source.id) && records.some(one => one.peer === to.id)
-    const reason = hasMoved ? null : obstacleOf(volume, records, source)
+    const reason = hasMoved
+      ? null
+      : (obstacleOf(volume, records, source) ?? socketObstacleOf(volume, records, to))
     if (reason && named)
       throw new ShoalError('conflict', `${volume.name} cannot move: ${reason}`, {
         why: 'no volume was moved',
@@ -107,6 +109,20 @@ function obstacleOf(
   if (exports.some(isTransferExport)) return 'a transfer uses it'
   if (exports.some(one => socketOf(one) === null)) return 'it is exported over TCP'
   return null
+}
+
+function socketObstacleOf(
+  volume: VolumeRecord,
+  exports: ExportRecord[],
+  to: Destination,
+): string | null {
+  try {
+    for (const record of exports) exportCommand(volume, record, to)
+    return null
+  } catch (thrown) {
+    if (thrown instanceof ShoalError) return thrown.message
+    throw thrown
+  }
 }
 
 /** Without `takeover`, the leader accepts it only once the holder's lease has ended. */

@@ -183,7 +183,8 @@ export class Exports {
     const [before, id] = [await this.#cluster.state(), this.#init.selfId()!]
     requireLevel3(before, 'moves of many exports')
     refuseIfPeerRemoved(before, id)
-    const socketFor = this.#socketFor.bind(this, before)
+    const own = { ...before, exports: before.exports.filter(one => one.peer === id) }
+    const socketFor = this.#socketFor.bind(this, own)
     const { volumes, skipped, commands } = planMove(before, request, {
       id,
       socketFor,

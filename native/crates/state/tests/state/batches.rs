@@ -78,10 +78,16 @@ fn a_rejected_batch_changes_nothing() {
 }
 
 #[test]
-fn a_batch_holds_no_command_that_the_leader_examines() {
+fn a_batch_holds_no_command_that_would_evade_the_leader() {
     let mut cluster = Cluster::new(3);
     let volume = cluster.create_volume("db");
-    for command in [fixture::attach(volume, 1, None), Command::ConfirmTime {}] {
+    let fence = Command::FenceAttachment {
+        volume,
+        generation: 1,
+        reason: FenceReason::LeaseOver,
+        head_epoch: None,
+    };
+    for command in [fence, Command::ConfirmTime {}] {
         let rejection = cluster.refused(batch(vec![create("new"), command]));
         assert_eq!(
             rejection,

@@ -32,6 +32,8 @@ impl Peer {
             let proposal = Proposal { id: cluster.fresh_id(), time_ms: 0, command };
             cluster.state.apply(cluster.state.index() + 1, &proposal).unwrap()
         };
+        let claim = NameClaim { kind: NameKind::Nbd, name: "deleted".into(), owner: u64::MAX };
+        apply(Command::HoldName { claim: claim.clone() });
         for n in 0..count {
             let Applied::Volume { volume, .. } = apply(super::changes::create(format!("v{n:05}")))
             else {
@@ -42,6 +44,11 @@ impl Peer {
             apply(fixture::export(volume, ME.0));
             apply(write_document(volume));
         }
+        assert_eq!(
+            cluster.state.held_names().next(),
+            Some(&claim),
+            "the takeovers displace only one another"
+        );
         let sequencer = HeadSequencer::new(Hex([1; 16]), SequencerTiming::default());
         let mut peer = Self { cluster, sequencer, costs: Vec::new() };
         // The second pass finds the new heads settled.

@@ -124,7 +124,22 @@ impl Exports {
             .filter(|export| export.owner == ExportOwner::Operator)
             .filter_map(|export| volumes.nbd_claim(export.volume))
             .collect();
-        claims.into_iter().for_each(|claim| self.add_held_name(journal, claim));
+        for claim in claims {
+            self.release_names(|held| {
+                journal.expiry_time_ms() >= held.until_ms || held.claim == claim
+            });
+            // A mass takeover must not displace the hold of a name that is free for another volume.
+            let is_in_use = |held: &HeldName| {
+                volumes.nbd_claim(VolumeId(held.claim.owner)).as_ref() == Some(&held.claim)
+            };
+            if journal.level() >= 3
+                && self.held_names.len() >= HELD_NAMES_MAX
+                && let Some(at) = self.held_names.iter().position(is_in_use)
+            {
+                self.name_log.mark(self.held_names.remove(at).claim);
+            }
+            self.add_held_name(journal, claim);
+        }
     }
 
     fn add_held_name(&mut self, journal: &Journal, claim: NameClaim) {

@@ -26,6 +26,12 @@ impl Deref for ExportRecords {
     }
 }
 
+impl PartialEq for ExportRecords {
+    fn eq(&self, other: &Self) -> bool {
+        self.by_id == other.by_id
+    }
+}
+
 impl From<BTreeMap<u64, Export>> for ExportRecords {
     fn from(by_id: BTreeMap<u64, Export>) -> Self {
         let by_place = by_id.iter().map(|(id, one)| (one.peer, one.volume, *id)).collect();
