@@ -14,6 +14,7 @@ import {
 import { attachOptions } from '../../state/exports/attach-options.ts'
 import { socketOf } from '../../state/exports/tls-exports.ts'
 import { isTransferExport } from '../../state/exports/transfer-exports.ts'
+import { workloadOf } from '../../state/exports/workloads.ts'
 import { findVolume } from '../../state/lookups.ts'
 
 /** The body of `POST /v1/export-moves`. */
@@ -62,7 +63,7 @@ export function planMove(state: ClusterState, request: MoveRequest, to: Destinat
     const hasMoved = !attachmentOn(volume, source.id) && records.some(one => one.peer === to.id)
     const reason = hasMoved
       ? null
-      : (obstacleOf(volume, records, source) ?? socketObstacleOf(volume, records, to))
+      : (obstacleOf(state, volume, records, source) ?? socketObstacleOf(volume, records, to))
     if (reason && named)
       throw new ShoalError('conflict', `${volume.name} cannot move: ${reason}`, {
         why: 'no volume was moved',
@@ -96,6 +97,7 @@ function findSource(state: ClusterState, name: string, to: Destination): PeerRec
 }
 
 function obstacleOf(
+  state: ClusterState,
   volume: VolumeRecord,
   exports: ExportRecord[],
   source: PeerRecord,
@@ -103,6 +105,7 @@ function obstacleOf(
   const held = attachmentOn(volume, source.id)
   if (!held) return `${source.name} does not export it`
   if (volume.reader !== null) return 'it is a snapshot, which any peer can export'
+  if (workloadOf(state, volume.id)) return 'it belongs to a service, which moves by itself'
   if (volume.shared) return 'it is shared'
   if (held.via !== 'export') return 'it has a block device'
   if (exports.length === 0) return `${source.name} does not export it`
