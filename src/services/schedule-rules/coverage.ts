@@ -74,6 +74,7 @@ export function coverageOf(
   state: ClusterState,
   nowMs: number,
   owed = obligationsAt(state, nowMs),
+  among = state.volumes,
 ): Coverage[] {
   const jobsOf = Map.groupBy(state.sites.backups, job => job.volume)
   const termsOf = ({ id }: VolumeRecord) => owed.get(id)?.terms ?? []
@@ -89,7 +90,7 @@ export function coverageOf(
     one => one.volume,
   )
   const mirrors = mirrorProtections(state, nowMs)
-  return protectableVolumes(state).map(volume => {
+  return protectableVolumes(state, among).map(volume => {
     const jobs = jobsOf.get(volume.id) ?? []
     const protections = [
       ...(named.get(volume) ?? []).map(one => one.protection),

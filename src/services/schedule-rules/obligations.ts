@@ -17,7 +17,7 @@ import { formerNames } from '../../state/documents/former-names.ts'
 import { volumeWithId } from '../../state/lookups.ts'
 import { backupJobId, urlOf } from '../../state/sites.ts'
 import { allSchedulesIn, type Schedule, snapshotsOfSchedule } from './own-schedules.ts'
-import { protectableVolumes } from './records.ts'
+import { concernedVolumes, protectableVolumes } from './records.ts'
 
 /** A shorter retention or lock takes effect after this time, so that an operator can react to its alert. */
 export const shorteningDelayMs = 7 * 86_400_000
@@ -71,13 +71,15 @@ export function obligationsAt(state: ClusterState, nowMs: number): Map<number, O
   if (state.level < 3) return new Map()
   const stored = [...obligations.all(state)].map(([id, one]) => [Number(id), one] as const)
   const all = new Map(stored.map(([id, one]) => [id, afterSteps(state, one)]))
-  const volumes = new Map(state.volumes.map(one => [one.id, one]))
   const holders = Map.groupBy(
     stored.flatMap(([id, { names }]) => names.map(name => ({ id, name }))),
     one => one.name,
   )
+  const concerned = concernedVolumes(state, one => all.has(one.id) || holders.has(one.name))
+  const volumes = new Map(concerned.map(one => [one.id, one]))
   const time = { nowMs, mayExpire: state.clock.suspended_ms === null }
-  const [protectable, termsOf] = [new Set(protectableVolumes(state)), currentTermsIn(state, nowMs)]
+  const protectable = new Set(protectableVolumes(state, concerned))
+  const termsOf = currentTermsIn(state, nowMs)
   for (const [id, one] of all) {
     const volume = volumes.get(id)
     if (!volume || !protectable.has(volume))

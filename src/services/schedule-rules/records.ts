@@ -61,9 +61,32 @@ export const namedSchedules = new Collection<NamedSchedule>('schedule')
 export const scheduleProgress = new Collection<ScheduleProgress>('schedule-progress')
 
 /** Returns the volumes that can be protected: not those that a mirror or a restore is writing. */
-export function protectableVolumes(state: ClusterState): VolumeRecord[] {
+export function protectableVolumes(state: ClusterState, among = state.volumes): VolumeRecord[] {
   const reserved = reservedVolumes(state)
-  return state.volumes.filter(one => isActive(one) && !reserved.has(one.id))
+  return among.filter(one => isActive(one) && !reserved.has(one.id))
+}
+
+/**
+ * Returns the volumes that a schedule or a mirror may cover, and those that `isOwed` selects. A cluster can
+ * have thousands of clones without either, which no pass should have to judge.
+ */
+export function concernedVolumes(
+  state: ClusterState,
+  isOwed: (volume: VolumeRecord) => boolean,
+): VolumeRecord[] {
+  const { backups, mirrors } = state.sites
+  const copied = new Set([
+    ...backups.map(one => one.volume),
+    ...mirrors.flatMap(one => one.volumes),
+  ])
+  const named = [...namedSchedules.all(state).values()]
+  return state.volumes.filter(
+    one =>
+      one.schedules.length > 0 ||
+      copied.has(one.id) ||
+      isOwed(one) ||
+      named.some(schedule => selects(state, schedule, one)),
+  )
 }
 
 /** Returns whether a volume has the labels, the policy and the project that a schedule asks for. */

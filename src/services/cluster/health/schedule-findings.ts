@@ -9,13 +9,19 @@ import {
   obligationsAt,
   volumeNameOf,
 } from '../../schedule-rules/obligations.ts'
-import { type NamedSchedule, namedSchedules, selects } from '../../schedule-rules/records.ts'
+import {
+  concernedVolumes,
+  type NamedSchedule,
+  namedSchedules,
+  selects,
+} from '../../schedule-rules/records.ts'
 import type { Finding } from './status.ts'
 
 /** Returns the findings at the cluster time `nowMs`. All volumes share one for each code. */
 export function scheduleFindings(state: ClusterState, nowMs: number): Finding[] {
   const owed = obligationsAt(state, nowMs)
-  const all = coverageOf(state, nowMs, owed).flatMap(({ volume, protections }) =>
+  const concerned = concernedVolumes(state, one => owed.has(one.id))
+  const all = coverageOf(state, nowMs, owed, concerned).flatMap(({ volume, protections }) =>
     protections.filter(one => !one.isJobFailure).map(one => ({ ...one, volume: volume.name })),
   )
   const problems = 'shoal schedule list --problems'
