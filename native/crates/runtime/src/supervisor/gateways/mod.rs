@@ -66,7 +66,7 @@ pub struct Gateways {
     views: BTreeMap<PortKey, UnitView>,
     proposed_at_ms: HashMap<Subject, u64>,
     /// Whether this peer has a lease, as far as the I/O threads know.
-    has_lease: bool,
+    is_cut_off: bool,
     /// The volumes that the control process has found to be low on space.
     low_on_space: BTreeSet<VolumeId>,
 }
@@ -81,7 +81,7 @@ impl Gateways {
             settled: None,
             views: BTreeMap::new(),
             proposed_at_ms: HashMap::new(),
-            has_lease: true,
+            is_cut_off: false,
             low_on_space: BTreeSet::new(),
             context,
         }
@@ -89,11 +89,12 @@ impl Gateways {
 
     /// Brings the gateway into agreement with the cluster state, which must be current. Idempotent.
     pub fn reconcile(&mut self, heads: &Heads) {
-        self.follow_lease();
+        let has_lease = self.context.meta.shared().is_reachable();
+        self.follow_lease(has_lease);
         let context = self.context.clone();
         let has_leader = context.meta.shared().leader().is_some();
         let mut follow = |state: &ClusterState, me| {
-            let reports = self.tls_exports.follow(&context, state, me);
+            let reports = self.tls_exports.follow(&context, state, me, has_lease);
             [reports, self.follow(state, me, has_leader, heads)].concat()
         };
         let passed = context.peer_id().and_then(|me| context.meta.read(|state| follow(state, me)));
@@ -121,14 +122,17 @@ impl Gateways {
         Empty {}
     }
 
-    /// Without a lease, the gateways have to prove that they can still serve (rule G17).
-    fn follow_lease(&mut self) {
-        let has_lease = self.context.meta.shared().is_reachable();
-        if has_lease == self.has_lease {
+    /// A peer that has no lease or is excluded has to prove that it can still serve (rule G17).
+    fn follow_lease(&mut self, has_lease: bool) {
+        let context = &self.context;
+        let is_excluded = |me| context.meta.read(|state| state.faults().exclusion_of(me).is_some());
+        let is_cut_off = !has_lease || context.peer_id().and_then(is_excluded) == Some(true);
+        self.tls_exports.follow_contact(context, is_cut_off);
+        if is_cut_off == self.is_cut_off {
             return;
         }
-        self.has_lease = has_lease;
-        let timeout_us = (!has_lease).then_some(self.context.config.lease_ms * 1_000);
+        self.is_cut_off = is_cut_off;
+        let timeout_us = is_cut_off.then_some(self.context.config.lease_ms * 1_000);
         self.context.send_to_io_threads(|| IoMessage::Front(iscsi::set_probe_timeout(timeout_us)));
     }
 

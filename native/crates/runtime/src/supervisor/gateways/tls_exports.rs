@@ -12,6 +12,7 @@ use shoal_types::{PeerId, VolumeId};
 use shoal_wire::trust::hosts::{self, Fingerprint};
 
 use super::Subject;
+use crate::os::clock;
 use crate::supervisor::Context;
 use crate::threads::io::IoMessage;
 use crate::threads::io::fronts::nbd::tls::{self, HostGrant, TlsExport, TlsTable};
@@ -21,8 +22,10 @@ pub(super) struct TlsExports {
     listeners: BTreeMap<SocketAddr, TcpListener>,
     /// The last certificate that the state has had. It has none while a new one is being issued.
     certificate: Option<String>,
-    /// The index of the state in the last pass, unless that has left something to retry.
-    settled: Option<u64>,
+    /// The index of the state and the lease in the last pass, unless that has left something to retry.
+    settled: Option<(u64, bool)>,
+    /// When the current lease period ends, while this peer is cut off.
+    period_ends_ms: Option<u64>,
 }
 
 impl TlsExports {
@@ -32,14 +35,17 @@ impl TlsExports {
         context: &Context,
         state: &ClusterState,
         me: PeerId,
+        has_lease: bool,
     ) -> Vec<(Subject, Command)> {
-        if self.settled == Some(state.index()) {
+        if self.settled == Some((state.index(), has_lease)) {
             return Vec::new();
         }
         let issued = state.access().certificate_of(me).map(str::to_owned);
         let is_renewed = issued.is_some() && issued != self.certificate;
         self.certificate = issued.or(self.certificate.take());
-        let exports = own_exports(state, me);
+        let mut exports = own_exports(state, me);
+        // The clients must be disconnected while this peer still has the address (rule W6).
+        exports.retain(|_, export| has_lease || !export.is_floating);
         let known = context.exports.tls.table();
         let config = match &known.config {
             Some(config) if !is_renewed && known.exports == exports => Ok(config.clone()),
@@ -52,8 +58,20 @@ impl TlsExports {
         let listening = self.listeners.keys().copied().collect();
         self.publish(context, TlsTable { exports, listening, config: config.ok() });
         let reports = reports(context, state, me, &errors);
-        self.settled = (errors.is_empty() && reports.is_empty()).then_some(state.index());
+        self.settled =
+            (errors.is_empty() && reports.is_empty()).then_some((state.index(), has_lease));
         reports
+    }
+
+    /// Lets the sessions check their progress once per lease period, while this peer is cut off.
+    pub(super) fn follow_contact(&mut self, context: &Context, is_cut_off: bool) {
+        let now_ms = clock::now_ms();
+        if self.period_ends_ms.take_if(|ends_ms| now_ms >= *ends_ms).is_some() {
+            context.exports.tls.count_cut_off_period();
+            context.send_to_io_threads(|| IoMessage::Front(tls::check_sessions()));
+        }
+        let ends_ms = self.period_ends_ms.unwrap_or(now_ms + context.config.lease_ms);
+        self.period_ends_ms = is_cut_off.then_some(ends_ms);
     }
 
     /// Stops serving, because this peer has no state.
@@ -113,9 +131,12 @@ impl TlsExports {
 fn own_exports(state: &ClusterState, me: PeerId) -> BTreeMap<VolumeId, TlsExport> {
     let own = state.tls_exports().filter(|(export, ..)| export.peer == me);
     own.filter_map(|(export, address, access)| {
-        let name = state.volumes().get(&export.volume)?.name.clone();
+        let volume = state.volumes().get(&export.volume)?;
+        // Only a service creates an export with TLS that ends with the boot.
+        let is_floating = volume.attachment_of(me).is_some_and(|held| held.boot.is_some());
+        let name = volume.name.clone();
         let (address, grants) = (address.parse().ok()?, grants_of(state, access));
-        Some((export.volume, TlsExport { name, address, grants }))
+        Some((export.volume, TlsExport { name, address, grants, is_floating }))
     })
     .collect()
 }

@@ -42,6 +42,8 @@ pub struct TlsExport {
     pub name: String,
     pub address: SocketAddr,
     pub grants: BTreeMap<Fingerprint, HostGrant>,
+    /// Whether its clients continue on another peer (docs/internals/failover.md, rule W6).
+    pub is_floating: bool,
 }
 
 #[derive(Debug, Default)]
@@ -64,6 +66,8 @@ impl TlsTable {
 #[derive(Debug, Default)]
 struct Activity {
     sessions: BTreeMap<u64, (VolumeId, IscsiSession)>,
+    /// The sessions that were closed because they stalled, and whose requests are still in flight.
+    stalled: BTreeMap<u64, VolumeId>,
     opened: u64,
     /// The number of connections that this peer has ended, by the label of the reason.
     closed: BTreeMap<&'static str, u64>,
@@ -76,6 +80,8 @@ pub struct TlsDirectory {
     table: Mutex<Arc<TlsTable>>,
     /// Counts the replacements of the table, so that a session notices one without a lock.
     version: AtomicU64,
+    /// Counts the lease periods for which this peer has been cut off.
+    cut_off_periods: AtomicU64,
     activity: Mutex<Activity>,
 }
 
@@ -95,6 +101,14 @@ impl TlsDirectory {
 
     pub(super) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
+    }
+
+    pub fn count_cut_off_period(&self) {
+        self.cut_off_periods.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn cut_off_periods(&self) -> u64 {
+        self.cut_off_periods.load(Ordering::Relaxed)
     }
 
     pub fn is_serving(&self, volume: VolumeId) -> bool {
@@ -182,6 +196,10 @@ impl Exports for Visitor {
     fn find(&self, name: &str) -> Result<Export, LookupError> {
         let target = self.directory.resolve(name).ok_or(LookupError::Unknown)?;
         let is_read_only = self.is_read_only(target.volume).ok_or(LookupError::Unknown)?;
+        // A client that reconnects would only wait again, behind its own earlier requests.
+        if lock(&self.directory.tls.activity).stalled.values().any(|of| *of == target.volume) {
+            return Err(LookupError::Unknown);
+        }
         let export = target.open_as(name)?;
         Ok(Export { read_only: export.read_only || is_read_only, ..export })
     }
@@ -194,8 +212,17 @@ pub(super) struct ListedSession {
     directory: Arc<ExportDirectory>,
 }
 
+impl ListedSession {
+    /// Refuses new sessions of the volume until this one is dropped, which waits for its requests.
+    pub(super) fn mark_stalled(&self) {
+        lock(&self.directory.tls.activity).stalled.insert(self.id, self.volume);
+    }
+}
+
 impl Drop for ListedSession {
     fn drop(&mut self) {
-        lock(&self.directory.tls.activity).sessions.remove(&self.id);
+        let mut activity = lock(&self.directory.tls.activity);
+        activity.sessions.remove(&self.id);
+        activity.stalled.remove(&self.id);
     }
 }

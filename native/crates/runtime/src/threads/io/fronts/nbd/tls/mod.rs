@@ -8,7 +8,7 @@ mod session;
 use std::net::TcpStream;
 use std::os::fd::{BorrowedFd, OwnedFd};
 
-use shoal_engine::client::OpResult;
+use shoal_engine::client::{ClientError, OpResult};
 use shoal_nbd::{Connection, Limits};
 use shoal_types::VolumeId;
 
@@ -31,7 +31,7 @@ pub fn set_listeners(listeners: Vec<OwnedFd>) -> FrontMessage {
     TlsFront::set_listeners(listeners)
 }
 
-/// Returns the message that closes the sessions which the directory no longer permits.
+/// Returns the message that closes the sessions which the directory no longer permits, or which stall.
 pub fn check_sessions() -> FrontMessage {
     TlsFront::revisit_clients()
 }
@@ -60,9 +60,11 @@ impl Protocol for NbdTls {
 
     fn next_event(&self, session: &mut TlsSession) -> Option<Event<PendingOp>> {
         session.check_access();
+        session.check_progress();
         let event = self.0.next_event(&mut session.plain)?;
-        if let Event::Opened { port, .. } = event {
-            session.open(port)?;
+        match event {
+            Event::Opened { port, .. } => session.open(port)?,
+            Event::Request(_) => session.count_request(),
         }
         Some(event)
     }
@@ -71,12 +73,27 @@ impl Protocol for NbdTls {
         &self,
         session: &mut TlsSession,
         op: PendingOp,
-        result: OpResult,
+        mut result: OpResult,
     ) -> (Completed, Option<Request<PendingOp>>) {
-        self.0.on_result(&mut session.plain, op, result)
+        if session.is_floating && matches!(result, Err(ClientError::Fenced)) {
+            session.hand_over();
+            result = Err(ClientError::Closed);
+        }
+        let (completed, next) = self.0.on_result(&mut session.plain, op, result);
+        session.count_result();
+        if next.is_some() {
+            session.count_request();
+        }
+        (completed, next)
     }
 
     fn on_change(&self, session: &mut TlsSession, change: VolumeChange) -> Reaction {
+        let has_ended =
+            matches!(change, VolumeChange::Disconnected { .. } | VolumeChange::Unexported { .. });
+        if session.is_floating && has_ended {
+            session.hand_over();
+            return Reaction::Close;
+        }
         self.0.on_change(&mut session.plain, change)
     }
 

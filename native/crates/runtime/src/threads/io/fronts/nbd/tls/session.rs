@@ -23,6 +23,8 @@ const RECEIVE_BYTES: usize = 128 << 10;
 /// The most plaintext that is encrypted for one send.
 const SEND_BYTES: usize = 256 << 10;
 const SEND_PARTS_MAX: usize = 128;
+/// For how many lease periods a client waits at a peer that is cut off. It exceeds a usual tie-break.
+const STALL_PERIODS_MAX: u64 = 10;
 
 /// Why a connection is ended: the label for the metrics, and the text for the log.
 type Failure = (&'static str, String);
@@ -40,6 +42,12 @@ pub struct TlsSession {
     listed: Option<ListedSession>,
     /// The version of the directory under which the session's access was last checked.
     checked_version: u64,
+    /// Whether the selected export is a floating one.
+    pub is_floating: bool,
+    /// The number of requests without a result.
+    waiting: u32,
+    /// The directory's `cut_off_periods` at the last result, or when the session last had no request.
+    progress_period: u64,
     input: Box<[u8]>,
     unprocessed: Range<usize>,
     output: Vec<u8>,
@@ -66,6 +74,9 @@ impl TlsSession {
             visitor: None,
             listed: None,
             checked_version: 0,
+            is_floating: false,
+            waiting: 0,
+            progress_period: 0,
             input: vec![0; RECEIVE_BYTES].into(),
             unprocessed: 0..0,
             output: Vec::new(),
@@ -81,6 +92,9 @@ impl TlsSession {
     pub fn open(&mut self, port: PortKey) -> Option<()> {
         let visitor = self.visitor.as_ref().expect("no export can be selected without TLS");
         self.listed = self.directory.volume_of(port).map(|volume| visitor.begin_session(volume));
+        let table = self.directory.tls.table();
+        let export = self.listed.as_ref().and_then(|listed| table.exports.get(&listed.volume));
+        self.is_floating = export.is_some_and(|export| export.is_floating);
         self.verify_access();
         (!self.has_failed).then_some(())
     }
@@ -92,6 +106,31 @@ impl TlsSession {
         if is_serving && self.checked_version != self.directory.tls.version() {
             self.verify_access();
         }
+    }
+
+    /// Ends the session if it has had no result for too long, while this peer was cut off.
+    pub fn check_progress(&mut self) {
+        let period = self.directory.tls.cut_off_periods();
+        if self.waiting == 0 {
+            self.progress_period = period;
+        } else if period - self.progress_period >= STALL_PERIODS_MAX {
+            self.listed.as_ref().expect("a request needs an export").mark_stalled();
+            self.fail(("cut_off", "this peer is cut off from the cluster".to_owned()));
+        }
+    }
+
+    pub fn count_request(&mut self) {
+        self.waiting += 1;
+    }
+
+    pub fn count_result(&mut self) {
+        self.waiting -= 1;
+        self.progress_period = self.directory.tls.cut_off_periods();
+    }
+
+    /// Ends the session without an error, so that the client resends its requests to the next peer.
+    pub fn hand_over(&mut self) {
+        self.fail(("withdrawn", "the export moves to another peer".to_owned()));
     }
 
     fn verify_access(&mut self) {
