@@ -23,7 +23,7 @@ function imageArguments(target: string, reconnectSeconds = 0): string[] {
   const common = `driver=nbd,export=${pathname.slice(1)},reconnect-delay=${reconnectSeconds}`
   if (!hasTls) return ['--image-opts', `${common},path=${searchParams.get('socket')}`]
   const credentials = `tls-creds-x509,id=tls,endpoint=client,dir=${searchParams.get('tls-certificates')}`
-  const image = `${common},host=${hostname},port=${port},tls-creds=tls`
+  const image = `${common},server.type=inet,server.host=${hostname},server.port=${port},server.keep-alive=on,tls-creds=tls`
   return ['--object', credentials, '--image-opts', image]
 }
 

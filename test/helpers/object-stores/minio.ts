@@ -14,14 +14,20 @@ const prefix = join(packageRoot, `.cache/minio-${version}`)
 /** The domain below which the server accepts virtual-hosted addresses. No resolver knows it. */
 export const minioDomain = 's3.test'
 
+/** Returns the path of the program, which it downloads if necessary. */
+export async function installMinio(): Promise<string> {
+  const program = join(prefix, 'bin/minio')
+  const channel = ['--override-channels', '-c', 'conda-forge']
+  if (!existsSync(program))
+    await tool('micromamba', 'create', '-qy', '-p', prefix, ...channel, `minio-server=${version}`)
+  return program
+}
+
 /** One server. `s3Account` is its root user. */
 export class MinioServer extends ObjectStore {
   /** `settings` are further variables of its environment. */
   async start(dir: string, settings: Record<string, string> = {}): Promise<void> {
-    const program = join(prefix, 'bin/minio')
-    const channel = ['--override-channels', '-c', 'conda-forge']
-    if (!existsSync(program))
-      await tool('micromamba', 'create', '-qy', '-p', prefix, ...channel, `minio-server=${version}`)
+    const program = await installMinio()
     mkdirSync(join(dir, 'data'), { recursive: true })
     await this.#issueCertificate(dir)
     this.port = (await findFreePorts(1, systemRandom))[0]!

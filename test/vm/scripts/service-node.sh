@@ -1,0 +1,39 @@
+# One server of test/vm/services/database.long.test.ts. It boots systemd with Shoal's own units, and then runs
+# each line from the third serial port as a script. SHOAL_VM_NUMBER is the number of the server.
+. "$SHOAL_ROOT/test/vm/scripts/systemd-lib.sh"
+
+install_all() {
+  ln -sf "$SHOAL_VM_PROGRAM/bin/shoal" /usr/local/bin/shoal
+  cp "$SHOAL_ROOT/systemd/"*.service $units
+  cp "$SHOAL_ROOT/systemd/"*.rules /etc/udev/rules.d/
+  echo "n$SHOAL_VM_NUMBER" >/etc/hostname
+  # An emulated peer would often miss the default lease. The other times of a fail-over scale with it.
+  rm /var/lib/shoal/shoal.toml
+  mkdir -p /etc/shoal
+  printf '[data]\nlease = "6s"\nio_threads = 1\nmemory = "128MiB"\n' >/etc/shoal/shoal.toml
+  # The test reads the output of its scripts from the console.
+  sed -i /ForwardToConsole/d /etc/systemd/journald.conf
+  systemctl --root=/ -q enable shoal
+}
+
+serve() {
+  mkdir -p /run/lock
+  stty -F /dev/ttyS2 raw -echo clocal
+  exec 3</dev/ttyS2
+  echo shoal-vm-done:0
+  set +e
+  while IFS= read -r line <&3; do
+    (set -e; eval "$(printf '%b' "$line")") </dev/null >/run/output 2>&1 3<&-
+    code=$?
+    cat /run/output
+    [ $code = 0 ] || journalctl -q -n 30 --no-pager | cut -c 1-300
+    echo "shoal-vm-done:$code"
+  done
+}
+
+if [ $# = 1 ]; then
+  modprobe -a virtio_net virtio_rng nvme
+  ip address add "10.0.0.$SHOAL_VM_NUMBER/24" dev eth0
+  ip link set eth0 up
+fi
+run_machine serve "${2:-}"
