@@ -11,6 +11,9 @@ install_all() {
   rm /var/lib/shoal/shoal.toml
   mkdir -p /etc/shoal
   printf '[data]\nlease = "6s"\nio_threads = 1\nmemory = "128MiB"\n' >/etc/shoal/shoal.toml
+  # The clocks of two guests cannot be paced, and under emulation the daemon can take minutes to start.
+  mkdir -p $units/service.d
+  printf '[Service]\nTimeoutSec=600\nWatchdogSec=0\n' >$units/service.d/slow.conf
   # The test reads the output of its scripts from the console.
   sed -i /ForwardToConsole/d /etc/systemd/journald.conf
   systemctl --root=/ -q enable shoal

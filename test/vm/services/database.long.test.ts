@@ -38,7 +38,7 @@ class GuestServer implements TestServer {
     execFileSync('sh', ['-ec', setUp, this.name, image])
     const devices = [
       `-drive if=none,id=disk,format=raw,cache=unsafe,file=${image}`,
-      `-device nvme,drive=disk,serial=${this.name} -pidfile ${this.#pidFile}`,
+      `-device nvme,drive=disk,serial=${this.name}`,
     ]
     const { SHOAL_VM_FILES = '', SHOAL_VM_PROGRAM = '' } = process.env
     const env = { SHOAL_VM_FILES, SHOAL_VM_PROGRAM, SHOAL_VM_NUMBER: `${number}` }
