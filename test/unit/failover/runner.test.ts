@@ -208,6 +208,9 @@ test('an owner waits for the former one, but reports its own failure for a while
   const one = new Recorded()
   one.behaviour.prepare = () => Promise.reject(new ShoalError('busy', 'attached on p1'))
   assert.is(await one.steps(80), 'starting')
+  const raced = new ShoalError('conflict', 'attached by p1', { data: { code: 'attached' } })
+  one.behaviour.prepare = () => Promise.reject(raced)
+  assert.is(await one.steps(8), 'starting')
   one.behaviour.prepare = () => Promise.reject(new ShoalError('io', 'mount failed'))
   assert.is(await one.steps(4), 'failed')
   delete one.behaviour.prepare

@@ -53,10 +53,10 @@ export function peerChange(current: string[] | undefined, wanted: string[] | und
   return { ...peers, enabled: null, force: false }
 }
 
-/** Returns the services. A daemon of release 1.1 has none, and lacks the route. */
+/** Returns the services. A daemon of release 1.1 lacks the route, and a project's token may not use it. */
 export function listServices(api: Pick<ApiClient, 'call'>) {
   return api.call('service.list').catch(thrown => {
-    if (['not_found', 'unsupported'].includes(toShoalError(thrown).code)) return []
+    if (['not_found', 'unsupported', 'denied'].includes(toShoalError(thrown).code)) return []
     throw thrown
   })
 }
