@@ -90,7 +90,7 @@ export default class Qualify extends ShoalCommand {
     if (flags.drive !== undefined) {
       this.localClient(flags)
       const { UnusedDrive } = await import('../clients/qualify/unused-drive.ts')
-      const drive = new UnusedDrive(flags.drive)
+      const drive = await UnusedDrive.open(flags.drive)
       await this.confirmDestructive(`overwrite parts of ${flags.drive}`, flags.drive, flags)
       return drive.qualify(common)
     }

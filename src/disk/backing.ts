@@ -14,6 +14,11 @@ export interface StackedDisk {
 /** The devices through which volumes are attached, or their exports are connected. */
 const volumeDevice = /^\/dev\/(ublkb|nbd)\d/
 
+/** Returns the layer that may be a volume, if there is one. */
+export function findVolumeDevice(layers: readonly Layer[]): Layer | undefined {
+  return layers.find(layer => volumeDevice.test(layer.path))
+}
+
 /**
  * Checks the `layers` of a new disk at `path`.
  * @throws ShoalError `refused` if it may be stored on a volume, or overlaps one of `disks`.
@@ -24,7 +29,7 @@ export function checkBacking(
   disks: readonly StackedDisk[],
 ): void {
   const next = 'choose another disk: shoal disk scan'
-  const volume = layers.find(layer => volumeDevice.test(layer.path))
+  const volume = findVolumeDevice(layers)
   if (volume) {
     const why =
       `it is stored on ${volume.path}, and ublk and nbd devices may be Shoal volumes; ` +

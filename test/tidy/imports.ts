@@ -126,7 +126,12 @@ const exceptions: Record<string, readonly string[]> = {
   'src/commands/detach.ts': ['ublk'],
   'src/commands/doctor.ts': ['services/doctor'],
   'src/commands/qualify.ts': ['clients/qualify'],
-  'src/clients/qualify/unused-drive.ts': ['disk/write-cache', 'native', 'services/qualify'],
+  'src/clients/qualify/unused-drive.ts': [
+    'disk/backing',
+    'disk/write-cache',
+    'native',
+    'services/qualify',
+  ],
   'src/commands/support-bundle.ts': ['clients/support'],
   'src/clients/demo/down.ts': ['ublk'],
 }

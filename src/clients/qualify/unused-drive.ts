@@ -1,11 +1,13 @@
 // Tests a drive of this machine that belongs to no cluster, for `shoal qualify --drive`. It needs no daemon.
-import { statSync } from 'node:fs'
+import { closeSync, openSync, readSync, statSync } from 'node:fs'
 import { ShoalError } from '../../common/errors.ts'
+import { type Layer, layersOf } from '../../common/os/device-stack.ts'
 import { systemRandom } from '../../common/random.ts'
+import { findVolumeDevice } from '../../disk/backing.ts'
 import { askDrive, drivesUnder } from '../../disk/write-cache.ts'
 import { native } from '../../native.ts'
 import { readFlushes } from '../../services/qualify/probes.ts'
-import { Workload } from '../../services/qualify/workload.ts'
+import { blockBytes, Workload } from '../../services/qualify/workload.ts'
 import { flushesBetween, measurementOf } from './ladder.ts'
 import { driveRemarks, verificationRemarks } from './remarks.ts'
 import { type LoadName, loads, type Report, type Rung } from './report.ts'
@@ -16,13 +18,29 @@ const regionsMax = 1024
 /** Both ends stay blank, so that no tool finds a signature there. */
 const marginBytes = 4 * regionBytes
 
+/** Returns whether the places of both superblocks hold only zeros. */
+function hasBlankEnds(path: string, size: number): boolean {
+  const [file, block] = [openSync(path, 'r'), Buffer.alloc(blockBytes)]
+  const isBlank = (position: number) =>
+    readSync(file, block, { position }) === blockBytes && block.every(byte => byte === 0)
+  try {
+    return isBlank(0) && isBlank(size - blockBytes)
+  } finally {
+    closeSync(file)
+  }
+}
+
 /** A blank drive, which is held exclusively for as long as this object exists. */
 export class UnusedDrive {
   readonly #path: string
   readonly #claim: { content(): { size: number; clusterId?: string; foreign?: string } }
 
   /** @throws ShoalError `refused` unless `path` is a block device that is blank and not in use. */
-  constructor(path: string) {
+  static async open(path: string): Promise<UnusedDrive> {
+    return new UnusedDrive(path, await layersOf(path))
+  }
+
+  private constructor(path: string, layers: Layer[]) {
     const refuse = (why: string) =>
       new ShoalError('refused', `${path} cannot be tested`, {
         why,
@@ -30,6 +48,9 @@ export class UnusedDrive {
       })
     if (!statSync(path, { throwIfNoEntry: false })?.isBlockDevice())
       throw refuse('it is no block device')
+    // A virtual machine does not hold its volume exclusively.
+    const volume = findVolumeDevice(layers)
+    if (volume) throw refuse(`${volume.path} may be a volume`)
     const { Eraser } = native()
     try {
       this.#claim = new Eraser(path)
@@ -40,6 +61,8 @@ export class UnusedDrive {
     if (clusterId !== undefined) throw refuse('it is a disk of a cluster')
     if (foreign !== undefined) throw refuse(`it holds ${foreign}`)
     if (size < 2 * marginBytes + regionBytes) throw refuse('it is too small')
+    if (!hasBlankEnds(path, size))
+      throw refuse('it holds a store of Shoal that is damaged, unfinished or of another release')
     this.#path = path
   }
 

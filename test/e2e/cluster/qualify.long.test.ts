@@ -81,6 +81,10 @@ test('an unused drive is tested only if it is blank and confirmed', async () => 
     const report: Report = JSON.parse((await qualify('--confirm', drive, '--json')).stdout)
     assert.ok(report.ladder[0]!.results.single_write!.flushes!.per_request >= 1)
     assert.not.equal(report.result, 'failed')
+    const { path } = (await api().call('disk.list'))[0]!
+    const damaged = execFileSync('head', ['-c', '4096', path]).fill(1, 100, 200)
+    writeFileSync(drive, damaged, { flag: 'r+', flush: true })
+    assert.match((await qualify('--confirm', drive)).stderr, 'a store of Shoal')
     execFileSync('mkfs.ext4', ['-q', drive])
     assert.match((await qualify('--confirm', drive)).stderr, 'it holds')
   } finally {
