@@ -73,8 +73,10 @@ export default class Qualify extends ShoalCommand {
     if (flags.html !== undefined) requireWritable(flags.html)
     const interrupt = new AbortController()
     // A second signal ends the process at once.
-    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'])
-      process.once(signal, () => interrupt.abort())
+    for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => interrupt.abort())
+    // The cleanup must outlast a closed pipe or terminal. Both the shell and Linux report a hangup.
+    process.on('SIGHUP', () => interrupt.abort())
+    process.stderr.on('error', () => interrupt.abort())
     const report = await this.#test(flags, interrupt.signal).catch(thrown => {
       if (!interrupt.signal.aborted) throw thrown
       return process.exit(exitCode.interrupted)

@@ -70,8 +70,9 @@ export class QualifyRun {
     return report
   }
 
-  /** Presses Ctrl-C, and returns the exit status. */
+  /** Presses Ctrl-C, which also ends a reader such as `tee`, and returns the exit status. */
   async interrupt(): Promise<number | null> {
+    this.#child.stderr!.destroy()
     this.#child.kill('SIGINT')
     await this.#closed
     return this.#child.exitCode
