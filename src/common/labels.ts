@@ -24,6 +24,9 @@ export const scheduleLabel = 'shoal.schedule'
 /** Marks a volume that `shoal qualify` has created, and may overwrite and delete. */
 export const scratchLabel = 'shoal.qualify'
 
+/** The names of those volumes begin with this. */
+export const scratchPrefix = 'shoal-qualify-'
+
 /** The labels by which a snapshot queues its own backup (src/state/backup-queue.ts). */
 export const backupLabels = {
   target: 'shoal.backup-target',
@@ -93,6 +96,11 @@ export function matchesLabels(labels: Labels, selectors: readonly string[]): boo
 /** Returns whether `labels` contain all of `wanted`, with equal values. */
 export function includesLabels(labels: Labels, wanted: Labels): boolean {
   return Object.entries(wanted).every(([key, value]) => labels[key] === value)
+}
+
+/** Returns whether a volume belongs to `shoal qualify`. A label alone can be copied, or set by a tenant. */
+export function isScratch({ name, labels }: { name: string; labels: Labels }): boolean {
+  return name.startsWith(scratchPrefix) && scratchLabel in labels
 }
 
 /** Formats labels as `a=1,b=2`. */

@@ -3,7 +3,7 @@
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { outageCodes, ShoalError, toShoalError } from '../../common/errors.ts'
-import { scratchLabel } from '../../common/labels.ts'
+import { isScratch, scratchLabel, scratchPrefix } from '../../common/labels.ts'
 import { retry } from '../../common/retry.ts'
 
 /** Has one replica, so that each extent of its volumes tests a single disk. */
@@ -37,12 +37,12 @@ export async function listPeers({ api }: Connected): Promise<Peer[]> {
   return all.map(({ id, name }) => ({ id, name, api: api.onPeer(name) }))
 }
 
-/** Returns the scratch volumes of any run, and the others. */
+/** Returns the scratch volumes of any run, and all others that have data, also in the recycle bin. */
 export async function listVolumes({ api }: Connected) {
   const all = await api.call('volume.list', { query: { usage: false, current: true } })
   const live = all.filter(one => !['deleted', 'deleting', 'retained'].includes(one.state))
-  const isScratch = (volume: (typeof all)[number]) => scratchLabel in volume.labels
-  return { scratch: live.filter(isScratch), others: live.filter(one => !isScratch(one)) }
+  const others = all.filter(one => one.state !== 'deleting' && !isScratch(one))
+  return { scratch: live.filter(isScratch), others }
 }
 
 /** @throws ShoalError `busy` if another run is under way, or was killed. */
@@ -65,7 +65,7 @@ export async function createScratch(
   policy: string,
   size: number,
 ): Promise<string> {
-  const name = `shoal-qualify-${purpose}-${peer.id}`
+  const name = `${scratchPrefix}${purpose}-${peer.id}`
   const body = {
     name,
     size,

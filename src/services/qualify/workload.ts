@@ -3,7 +3,7 @@
 import type { Static } from 'typebox'
 import { systemClock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
-import { scratchLabel } from '../../common/labels.ts'
+import { isScratch } from '../../common/labels.ts'
 import type { ClusterState, PgRecord, VolumeRecord } from '../../data/state.ts'
 import { type NativeWorkload, native } from '../../native.ts'
 import { pgOf } from '../../placement/index.ts'
@@ -91,7 +91,7 @@ export interface ScratchVolume {
 /** @throws ShoalError `not_found`; `refused` unless `shoal qualify` has created the volume. */
 export function findScratchVolume(state: ClusterState, name: string): ScratchVolume {
   const volume = findVolume(state, name)
-  if (volume.labels[scratchLabel] === undefined) {
+  if (!isScratch(volume)) {
     throw new ShoalError('refused', `${name} is not a scratch volume`, {
       why: 'the test would overwrite its data',
       next: 'run shoal qualify, which creates its own volumes',

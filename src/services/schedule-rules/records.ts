@@ -2,7 +2,7 @@
 // schedule stores a selector and no list of volumes, so everything here is a function of the cluster state.
 
 import type { Timing } from '../../common/calendar.ts'
-import { matchesLabels, scheduleLabel } from '../../common/labels.ts'
+import { isScratch, matchesLabels, scheduleLabel } from '../../common/labels.ts'
 import type { Command } from '../../data/command.ts'
 import { Collection, writeCommands } from '../../data/documents.ts'
 import {
@@ -95,6 +95,8 @@ export function selects(
   schedule: NamedSchedule,
   volume: VolumeRecord,
 ): boolean {
+  // A locked snapshot would prevent its removal, and a drill would stall the rest of its group.
+  if (isScratch(volume)) return false
   if (schedule.volume_ids?.includes(volume.id) === false) return false
   const hasPolicy = schedule.policy === null || schedule.policy === policyName(state, volume.policy)
   const matches = hasPolicy && matchesLabels(volume.labels, schedule.labels)

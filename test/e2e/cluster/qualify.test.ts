@@ -42,7 +42,8 @@ test('the ladder measures every part, and leaves neither volumes nor names', asy
 test('other volumes are neither overwritten, endangered nor cleaned up', async () => {
   const api = cluster.api()
   const small = { size: 2 ** 23, policy: null, block_size: 512 } as const
-  await api.call('volume.create', { body: { name: 'db', ...small } })
+  const labels = { [scratchLabel]: 'drill' }
+  await api.call('volume.create', { body: { name: 'db', ...small, labels } })
   await cluster.api('p3').call('export.create', { body: { volume: 'db', kind: 'nbd' } })
   const load = {
     disks: null,
@@ -60,9 +61,7 @@ test('other volumes are neither overwritten, endangered nor cleaned up', async (
     'cut this command off',
   )
 
-  await api.call('volume.create', {
-    body: { name: 'left', ...small, labels: { [scratchLabel]: 'drill' } },
-  })
+  await api.call('volume.create', { body: { name: 'shoal-qualify-drill-1', ...small, labels } })
   assert.match((await cluster.shoal('p1', 'qualify')).stderr, 'shoal qualify --clean')
   assert.equal(await cluster.json('p1', 'qualify', '--clean'), { schema_version: 1, removed: 1 })
   assert.equal(await volumeNames(), ['db'])

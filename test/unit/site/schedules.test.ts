@@ -2,7 +2,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { checkTiming, nextPeriodMs, periodAt, type Timing } from '../../../src/common/calendar.ts'
-import { scheduleLabel } from '../../../src/common/labels.ts'
+import { scheduleLabel, scratchLabel } from '../../../src/common/labels.ts'
 import { parseRetention } from '../../../src/common/retention.ts'
 import type { BackupJobRecord, VolumeRecord } from '../../../src/data/state.ts'
 import { scheduleFindings } from '../../../src/services/cluster/health/schedule-findings.ts'
@@ -292,6 +292,13 @@ test('a new key deletes no snapshot that a group backup or a lost block needs', 
   assert.is(why(), '')
   state.damage.push({ volume: a.id } as (typeof state.damage)[number])
   assert.match(why(), 'lost blocks')
+})
+
+test('no schedule selects a scratch volume, but the label alone ends no protection', () => {
+  const { b, c, settle } = world({ labels: [], group: true, lock_ms: dayMs })
+  for (const one of [b, c]) one.labels = { [scratchLabel]: 'drill' }
+  c.name = 'shoal-qualify-drill-1'
+  assert.equal(settle(0), ['a+b'])
 })
 
 test.run()
