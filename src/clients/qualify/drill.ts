@@ -72,19 +72,20 @@ async function refuseDanger(session: Session, fault: Fault, target: Peer): Promi
   const { api } = session
   const { others } = await listVolumes(session)
   if (others.length === 0) return
-  const params = { name: target.name }
-  const { ok, reasons } =
-    fault === 'all'
-      ? { ok: false, reasons: [`all replicas of ${others.length} volumes would lose their power`] }
-      : await api.call('peer.ok_to_stop', { params })
-  if (ok) return
-  throw new ShoalError('refused', 'the drill would endanger other volumes', {
-    why: reasons.join('; '),
-    next:
-      fault === 'all'
-        ? 'run it before the cluster has volumes, or test one server: shoal qualify --drill server'
-        : 'move them away, or choose another peer with --target',
-  })
+  const refuse = (why: string, next: string) =>
+    new ShoalError('refused', 'the drill would endanger other volumes', { why, next })
+  if (fault === 'all') {
+    throw refuse(
+      `all replicas of ${others.length} volumes would lose their power; the recycle bin counts too`,
+      'run it before the cluster has volumes, or test one server: shoal qualify --drill server',
+    )
+  }
+  const { ok, reasons } = await api.call('peer.ok_to_stop', { params: { name: target.name } })
+  if (!ok) throw refuse(reasons.join('; '), 'move them away, or choose another peer with --target')
+  // One of two voters hands over when it is stopped, but not when it loses its power or its cables.
+  const { voters, may_fail, safety } = await api.call('cluster.show')
+  if (fault !== 'drive' && voters.includes(target.name) && may_fail === 0)
+    throw refuse(safety, 'give the cluster a working tie-breaker, or a third peer')
 }
 
 /** Owns the writers' record and the loops that fill it. */

@@ -20,6 +20,7 @@ const logLatencyUsMax = 2_000
 const starvedShare = 0.3
 
 const drillAdvice = 'prove it with a power cut: shoal qualify --drill server'
+const policyAdvice = 'repeat the drill with a --policy that has replicas there'
 
 function remark(severity: Remark['severity'], message: string, next: string): Remark {
   return { severity, message, next }
@@ -138,6 +139,9 @@ export function drillRemarks({ fault, targets, writers, replicas, scrub }: Drill
       found.push(remark('warn', message, 'repeat the drill, and cut the power of the machine'))
     }
   }
+  const hasProvedNothing = fault !== 'cable' && replicas.every(one => one.blocks === 0)
+  if (hasProvedNothing && !found.some(one => one.severity === 'error'))
+    found.push(remark('error', 'the fault has hit no disk that the drill wrote to', policyAdvice))
   return found
 }
 
@@ -148,6 +152,8 @@ function replicaRemark({ disk, peer, state, blocks, lost }: DrillReport['replica
     return [remark('error', `${name} has lost ${lost} of ${blocks} acknowledged blocks`, replace)]
   if (state === 'unreadable')
     return [remark('error', `${name} was unreadable after the fault`, replace)]
+  if (state === 'checked' && blocks === 0)
+    return [remark('warn', `${name} received no write, so it was not tested`, policyAdvice)]
   if (state !== 'missed') return []
   const next = 'repeat the drill, and put a drive back only while the daemon of its peer is stopped'
   return [remark('error', `${name} could not be checked before its resync`, next)]
@@ -156,7 +162,7 @@ function replicaRemark({ disk, peer, state, blocks, lost }: DrillReport['replica
 /** Returns the sentence that ends a drill without errors. */
 export function concludeDrill(drill: DrillReport): Report['conclusion'] {
   const writes = drill.writers.reduce((sum, one) => sum + one.acknowledged, 0)
-  const checked = drill.replicas.filter(one => one.state === 'checked').length
+  const checked = drill.replicas.filter(one => one.blocks > 0).length
   const disks = checked === 1 ? '1 disk was' : `${checked} disks were`
   const clauses = [
     `None of ${writes} acknowledged writes was lost`,

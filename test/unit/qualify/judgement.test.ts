@@ -2,6 +2,7 @@
 // a replica must have after a drill.
 import { test } from 'uvu'
 import * as assert from 'uvu/assert'
+import { chooseTargets, type DrillRequest } from '../../../src/clients/qualify/drill.ts'
 import { DrillRecord } from '../../../src/clients/qualify/drill-record.ts'
 import { Ladder } from '../../../src/clients/qualify/ladder.ts'
 import { concludeLadder } from '../../../src/clients/qualify/limits.ts'
@@ -138,12 +139,63 @@ test('a drill that has checked nothing does not pass', () => {
       fault: 'server',
       targets: [{ peer: 2, has_rebooted }],
       writers: [],
-      replicas: [{ disk: 4, peer: 2, state, blocks: 0, lost: 0 }],
+      replicas: [{ disk: 4, peer: 2, state, blocks: state === 'checked' ? 9 : 0, lost: 0 }],
       scrub: { blocks: 1, bad: 0 },
     }).map(one => one.severity)
   assert.equal([severities('checked'), severities('checked', false)], [[], ['warn']])
   for (const state of ['running', 'missed', 'unreadable'] as const)
     assert.equal(severities(state), ['error'])
+})
+
+test('a disk outside of the tested policy has proved nothing', () => {
+  const severities = (...counts: number[]) =>
+    drillRemarks({
+      fault: 'server',
+      targets: [{ peer: 2, has_rebooted: true }],
+      writers: [],
+      replicas: counts.map((blocks, disk) => ({
+        disk,
+        peer: 2,
+        state: 'checked',
+        blocks,
+        lost: 0,
+      })),
+      scrub: { blocks: 1, bad: 0 },
+    }).map(one => one.severity)
+  assert.equal(
+    [severities(9, 0), severities(0), severities()],
+    [['warn'], ['warn', 'error'], ['error']],
+  )
+})
+
+/** Aims a drill at a pair that has one volume in `state`, and either of whose peers may be stopped. */
+function verdictOn(fault: DrillReport['fault'], state: string, may_fail: number): Promise<string> {
+  const replies: Record<string, unknown> = {
+    'cluster.show': { peer: 'p1', voters: ['p1', 'p2'], may_fail, safety: '' },
+    'disk.list': [],
+    'volume.list': [{ name: 'db', state, labels: {} }],
+    'peer.ok_to_stop': { ok: true, reasons: [] },
+  }
+  const api = { call: async (route: string) => replies[route] }
+  const session = { api, peers: [{ name: 'p1' }, { name: 'p2' }], policy: { copies: 2 } }
+  return chooseTargets(session as unknown as Session, { fault, target: 'p2' } as DrillRequest).then(
+    () => 'allowed',
+    thrown => thrown.code,
+  )
+}
+
+test('a pair with volumes needs its tie-breaker for a sudden fault', async () => {
+  for (const fault of ['server', 'cable'] as const) {
+    assert.is(await verdictOn(fault, 'ok', 0), 'refused')
+    assert.is(await verdictOn(fault, 'ok', 1), 'allowed')
+  }
+  assert.is(await verdictOn('drive', 'ok', 0), 'allowed')
+})
+
+test('a drill endangers neither the recycle bin nor retained snapshots', async () => {
+  for (const state of ['deleted', 'retained'])
+    assert.is(await verdictOn('all', state, 1), 'refused')
+  assert.is(await verdictOn('all', 'deleting', 1), 'allowed')
 })
 
 test('the conclusion of a drill has only the stalls of the peers that were not its target', () => {
