@@ -1,6 +1,7 @@
 // Lists the paths to which this peer makes durable writes. No record names a log device, so those are
 // found among the open files of the data process.
 import { readdir, readlink, realpath, stat } from 'node:fs/promises'
+import { responds } from '../common/os/unresponsive.ts'
 import type { DataPort } from '../data/client.ts'
 
 /** A path with its purpose. `disk` is the ID of a disk, and null for the other roles. */
@@ -32,20 +33,24 @@ export async function storagePaths(
   if (pid !== null && disks.some(disk => disk.stats.log_device_bytes)) {
     const cache = await data.request('cache.get', {})
     const others = [...disks, ...(cache ? [cache] : [])]
-    const known = await Promise.all(others.map(({ path }) => realpath(path).catch(() => path)))
-    for (const path of await openStorage(pid))
-      if (!known.includes(path)) paths.push({ role: 'log', disk: null, path })
+    const known = await Promise.all(others.map(({ path }) => resolveLinks(path)))
+    for (const path of await openStorage(pid, known)) paths.push({ role: 'log', disk: null, path })
   }
   return [...paths, { role: 'directory', disk: null, path: dir }]
 }
 
-/** Returns the block devices and the large files that a process has open, other than its logs. */
-async function openStorage(pid: number): Promise<Set<string>> {
+async function resolveLinks(path: string): Promise<string> {
+  return (await responds(path)) ? realpath(path).catch(() => path) : path
+}
+
+/** Returns the block devices and the large files that a process has open, other than its logs and `known`. */
+async function openStorage(pid: number, known: readonly string[]): Promise<Set<string>> {
   const found = new Set<string>()
   for (const fd of await readdir(`/proc/${pid}/fd`).catch(() => [])) {
     const path = await readlink(`/proc/${pid}/fd/${fd}`).catch(() => '')
     if (!path.startsWith('/') || volumeDevice.test(path) || /\/(log|meta)\/[^/]+$/.test(path))
       continue
+    if (known.includes(path) || path.startsWith('/memfd:') || !(await responds(path))) continue
     const file = await stat(path).catch(() => null)
     if (file?.isBlockDevice() || (file?.isFile() && file.size >= logBytesMin)) found.add(path)
   }
