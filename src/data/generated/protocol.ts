@@ -477,10 +477,10 @@ export type DataMethods = {
   /** Decrypts the secrets that were sealed for this peer, and returns the key for sealing more. */
   'secret.open': { params: OpenSecretsParams; result: OpenedSecrets }
   /** Lists the devices and exports of this peer. A volume that is both appears twice. */
-  'device.list': { params: Empty; result: Array<ServedDevice> }
+  'device.list': { params: ListDevicesParams; result: Array<ServedDevice> }
   /** Lists the processes that use this peer's exports, and the fenced ones that keep trying. */
   'client.list': { params: Empty; result: Array<LocalClient> }
-  /** Returns the status of this peer's stores, heads and joining members. */
+  /** Returns the status of this peer's stores and joining members. */
   'status.get': { params: GetStatusParams; result: DataStatus }
   /** Exchanges frames of data size with the other peers, and lists the paths that drop them. */
   'net.check_mtu': { params: Empty; result: Array<NarrowPath> }
@@ -507,8 +507,6 @@ export type DataMethods = {
 export type DataStatus = {
   /** The disks of this peer. */
   stores: Array<LocalDisk>
-  /** The heads on this peer, each described as an export. */
-  heads: Array<ServedDevice>
   /** The lease sessions of all peers. Only the leader has them. */
   sessions: Array<PeerSession> | null
   /** The joining members on this peer and, if requested, the resyncs on other peers. */
@@ -773,6 +771,12 @@ export type LatencyBucket = {
   bound_us: number | null
   /** The number of operations. */
   count: number
+}
+
+/** The parameters of `device.list`. */
+export type ListDevicesParams = {
+  /** Whether to leave out the volumes that have no block device. */
+  only_devices?: boolean
 }
 
 /** The parameters of `history.list`. */

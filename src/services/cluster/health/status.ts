@@ -354,7 +354,7 @@ function volumeCounts(
   const active = state.volumes.filter(isActive)
   const isHealthy =
     cutOff.size === 0 &&
-    !ofPolicy.values().some(one => ['degraded', 'blocked', 'empty'].includes(one))
+    ![...ofPolicy.values()].some(one => ['degraded', 'blocked', 'empty'].includes(one))
   if (isHealthy) return { total: active.length, degraded: 0, blocked: 0 }
   const states = active.map(volume =>
     cutOff.has(volume.id)
