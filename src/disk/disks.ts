@@ -173,10 +173,7 @@ export class Disks {
   async #refuseOwnDisk(path: string): Promise<void> {
     requireAbsolute(path)
     const own = (await this.#local()).find(disk => disk.path === path)
-    if (!own) return
-    throw new ShoalError('exists', `${path} is already a disk of this peer`, {
-      next: `shoal disk show ${own.disk_id}`,
-    })
+    if (own) throw ownDiskError(own)
   }
 
   /**
@@ -231,19 +228,24 @@ export class Disks {
   }
 
   /** The data process formats nothing but a blank drive, and only without `existing`. */
-  async #reopen({ disk_id: id, path }: LocalDisk, wanted: NewDisk): Promise<DiskView> {
+  async #reopen(own: LocalDisk, wanted: NewDisk): Promise<DiskView> {
+    const { disk_id: id, path } = own
     const existing = wanted.existing === true
+    const state = await this.#cluster.state(0)
+    const { class: diskClass, state: diskState } = findDisk(state, id)
+    // The rebuilt disk would be released at once, although the command had reported it as added.
+    if (!existing && diskState === 'out' && !state.given_up.includes(id)) {
+      throw new ShoalError('busy', `${path} still belongs to disk ${id}, which is being removed`, {
+        next: `repeat the command once shoal disk list no longer shows disk ${id}; or use the drive's name in /dev/disk/by-id`,
+      })
+    }
     if (!existing) await this.#checkBacking(path)
-    const { class: diskClass } = findDisk(await this.#cluster.state(), id)
     const consent = wanted.allow_data_loss && { allow_data_loss: true }
     const request = { path, size: null, class: diskClass, wipe: false, existing, ...consent }
     await this.#cluster.data.request('disk.add', request).catch(thrown => {
       const { code, message } = toShoalError(thrown)
       if (code === 'io') throw doesNotOpen(id, message)
-      if (code !== 'exists') throw thrown
-      throw new ShoalError('exists', `${path} is already a disk of this peer`, {
-        next: `shoal disk show ${id}; to open it again now: shoal disk add ${shellQuote(path)} --existing`,
-      })
+      throw code === 'exists' ? ownDiskError(own) : thrown
     })
     this.#cluster.invalidate()
     return this.show(id)
@@ -552,6 +554,21 @@ function diskView(known: ViewContext, disk: DiskRecord): DiskView {
 /** A disk keeps its class, its log device and its encryption when it is opened again or rebuilt. */
 function isPlain({ size, class: diskClass, log, encrypt, wipe }: NewDisk): boolean {
   return size === null && diskClass === null && log === undefined && !encrypt && !wipe
+}
+
+/** The path of a disk that does not serve may lead to its replacement. */
+function ownDiskError({ disk_id: id, path, state }: LocalDisk): ShoalError {
+  const add = `shoal disk add ${shellQuote(path)}`
+  const steps = [`shoal disk show ${id}`]
+  if (notServingStates.includes(state)) {
+    steps.push(
+      `to open it again now: ${add} --existing`,
+      `to rebuild it on a blank drive, with its settings: ${add}`,
+      'to add a used drive or change the settings, use its name in /dev/disk/by-id',
+    )
+  }
+  const next = steps.join('; ')
+  return new ShoalError('exists', `${path} is already a disk of this peer`, { next })
 }
 
 function doesNotOpen(id: number, why: string): ShoalError {

@@ -12,8 +12,16 @@ const removal = suite('removal of disks')
 
 /** Returns the disk service of peer `self`, with the stores of the given disks failed. */
 function disksOf(state: ClusterState, self: number, ...failed: number[]): Disks {
-  const data = { request: async () => [] }
-  const cluster = { state: async () => state, propose: async () => ({}), data }
+  const local = state.disks
+    .filter(disk => disk.peer === self && failed.includes(disk.id))
+    .map(({ id }) => ({ disk_id: id, path: `/dev/failed${id}`, state: 'failed', stats: {} }))
+  const data = { request: async (method: string) => (method === 'disk.list' ? local : null) }
+  const cluster = {
+    state: async () => state,
+    propose: async () => ({}),
+    invalidate: () => undefined,
+    data,
+  }
   const storeState = (id: number) => (failed.includes(id) ? 'failed' : 'open')
   return new Disks(cluster as unknown as ClusterPort, {
     grantDir: '/nonexistent',
@@ -44,6 +52,18 @@ removal('a peer that is still marked down can replace its own disk', async () =>
     disksOf(state, self, 3).remove(3, { force: true, allow_degraded: false })
   assert.is((await removed(3)).state, 'out')
   assert.match(String(await removed(1).catch(String)), 'too few replicas')
+})
+
+removal('a new drive rebuilds a disk that was given up, but not a removed one', async () => {
+  const state = settled()
+  state.disks[0]!.state = 'out'
+  const drive = { path: '/dev/failed1', size: null, class: null, wipe: false }
+  const disks = disksOf(state, 1, 1)
+  assert.match(String(await disks.add(drive).catch(String)), 'is being removed')
+  state.given_up.push(1)
+  assert.is((await disks.add(drive)).id, 1)
+  const refusal = await disks.add({ ...drive, encrypt: true }).catch(thrown => thrown)
+  assert.match(refusal.next, 'to rebuild it on a blank drive')
 })
 
 removal.run()
