@@ -51,6 +51,7 @@ export class MachineWatch {
       linkDir: config['device.link_dir'],
       mounter: new Mounter(new ApiClient(init.apiSocket), message => log.warn(message)),
       isMounting: async dir => (await this.#systemd?.isMounting(dir)) === true,
+      isHeldByDriver: volume => init.devices.isHeldByDriver(volume),
       onMount: () => this.wake(),
       clock,
       log,
@@ -115,7 +116,8 @@ export class MachineWatch {
       ([, { sinceMs, lookups }]) => nowMs - sinceMs >= (resumeAfterMs[lookups] ?? Infinity),
     )
     if (due.length === 0) return
-    const units = await this.#systemd.resume(due.map(([subject]) => subject))
+    const subjects = due.map(([subject]) => subject)
+    const units = await this.#systemd.resume(subjects, this.#mounts.addedDirs())
     for (const [, seen] of due) seen.lookups++
     if (units.length > 0) log.info({ units }, 'started the units that had waited for a volume')
   }

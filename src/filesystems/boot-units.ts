@@ -10,6 +10,9 @@ const properties = [
   ...['ConditionTimestampMonotonic', 'InactiveExitTimestampMonotonic'],
 ]
 
+/** In these modes, the operator has chosen not to start the default target. */
+const repairTargets = ['rescue.target', 'emergency.target']
+
 /** What systemd knows about a unit. */
 export interface Unit {
   id: string
@@ -19,6 +22,7 @@ export interface Unit {
   wants: string[]
   /** The kernel's name of a device that is present, or the directory of a mount; otherwise empty. */
   subject: string
+  isActive: boolean
   /** Whether it is inactive, has no job, and was never started since the boot. */
   isUntouched: boolean
 }
@@ -43,6 +47,7 @@ export function parseUnits(text: string): Unit[] {
         requires: [...list('Requires'), ...list('BindsTo')],
         wants: list('Wants'),
         subject: basename(field('SysFSPath')) || field('Where'),
+        isActive: field('ActiveState') === 'active',
         isUntouched: field('ActiveState') === 'inactive' && field('Job') === '' && !hasStarted,
       }
     })
@@ -52,12 +57,15 @@ export function parseUnits(text: string): Unit[] {
  * Returns the units that `target` pulls in, that have never started, and that require one of `subjects`,
  * directly or through others. A unit that the operator has stopped is thus left alone.
  * @param subjects The kernel's names of devices, and mount points.
+ * @param addedDirs The mount points that were added after the boot. Their users may not be set up yet.
  */
 export function abandonedUnits(
   units: readonly Unit[],
   target: string,
   subjects: readonly string[],
+  addedDirs: readonly string[] = [],
 ): string[] {
+  if (units.some(unit => unit.isActive && repairTargets.includes(unit.id))) return []
   const byName = new Map(units.flatMap(unit => unit.names.map(name => [name, unit] as const)))
   const named = (names: string[]) => names.flatMap(name => byName.get(name) ?? [])
   // A set's iterator also visits what is added meanwhile.
@@ -66,10 +74,15 @@ export function abandonedUnits(
     for (const other of named([...unit.requires, ...unit.wants])) wanted.add(other)
   const needs = units.flatMap(unit => named(unit.requires).map(needed => ({ unit, needed })))
   const needsByNeeded = Map.groupBy(needs, one => one.needed)
-  const affected = new Set(units.filter(unit => subjects.includes(unit.subject)))
-  for (const needed of affected)
-    for (const { unit } of needsByNeeded.get(needed) ?? []) affected.add(unit)
-  return [...affected]
+  const dependentsOf = (roots: readonly string[]) => {
+    const found = new Set(units.filter(unit => roots.includes(unit.subject)))
+    for (const needed of found)
+      for (const { unit } of needsByNeeded.get(needed) ?? []) found.add(unit)
+    return found
+  }
+  const added = dependentsOf(addedDirs)
+  return [...dependentsOf(subjects)]
+    .filter(unit => !added.has(unit))
     .filter(unit => wanted.has(unit) && unit.isUntouched && !unit.id.endsWith('.device'))
     .map(unit => unit.id)
 }
@@ -79,7 +92,7 @@ export interface Systemd {
   /** Returns whether it is about to mount `dir` itself. */
   isMounting(dir: string): Promise<boolean>
   /** Queues the start of the `abandonedUnits` of `subjects`, and returns their names. */
-  resume(subjects: readonly string[]): Promise<string[]>
+  resume(subjects: readonly string[], addedDirs: readonly string[]): Promise<string[]>
 }
 
 /** Returns systemd, or null if it does not run this machine. Its methods throw ShoalError `io`. */
@@ -91,9 +104,10 @@ export function findSystemd(): Systemd | null {
       const unit = (await run('systemd-escape', ['--path', '--suffix=mount', dir])).trim()
       return (await systemctl('show', '--property=Job', '--value', '--', unit)) !== ''
     },
-    async resume(subjects) {
+    async resume(subjects, addedDirs) {
       const shown = await systemctl('show', '--all', `--property=${properties.join()}`, '*')
-      const units = abandonedUnits(parseUnits(shown), await systemctl('get-default'), subjects)
+      const target = await systemctl('get-default')
+      const units = abandonedUnits(parseUnits(shown), target, subjects, addedDirs)
       // In this mode, a start never cancels another job, such as one of a shutdown.
       if (units.length > 0)
         await systemctl('start', '--no-block', '--job-mode=fail', '--', ...units)

@@ -109,6 +109,19 @@ export class Fstab {
   }
 
   /**
+   * Guards the link `device`, whose file system a guest or another machine is about to use.
+   * @throws ShoalError `conflict` if Shoal's entry would mount it on this machine too.
+   */
+  async refuseMounted(device: string): Promise<void> {
+    const entry = (await this.persistentMounts()).find(one => one.device === device)
+    if (!entry) return
+    throw new ShoalError('conflict', `${this.#path} mounts ${basename(device)} at ${entry.dir}`, {
+      why: 'a file system is destroyed if two machines mount it at once',
+      next: `remove the entry: shoal umount ${shellQuote(entry.dir)}`,
+    })
+  }
+
+  /**
    * Adds the entry, or replaces Shoal's entry for the same directory.
    * @throws ShoalError `conflict` if `device` is the kernel's node instead of the volume's link.
    */

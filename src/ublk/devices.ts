@@ -80,7 +80,7 @@ export class Devices {
    * attached read-only. Idempotent.
    * @throws ShoalError `not_found`; `busy` if another peer holds the volume; `unsupported` without
    *   a kernel driver; `conflict` if another daemon owns the link, /etc/fstab expects another volume
-   *   there, or this peer is being removed.
+   *   there or would mount a driver's volume, or this peer is being removed.
    */
   async attach(wanted: AttachRequest): Promise<DeviceView> {
     refuseIfPeerRemoved(await this.#cluster.state(), this.#selfId())
@@ -99,6 +99,9 @@ export class Devices {
     refuseUnlessOwner(state, volume.id, this.#selfId())
     await this.#refuseForeignLink(request.volume)
     await this.#fstab.refuseOtherVolume(this.#links.path(request.volume), servedBy(volume).id)
+    const excludesMount = volume.reader === null && isForDriver(options)
+    if (excludesMount && (await this.#served(request.volume))?.state !== 'active')
+      await this.#fstab.refuseMounted(this.#links.path(request.volume))
     await this.#loadDriver(request.via)
     const attached = await this.#cluster.data
       .request('volume.attach', request)
@@ -120,6 +123,13 @@ export class Devices {
         clients: 0,
       },
     )
+  }
+
+  /** Returns whether this peer has attached the volume `name` for a guest, a pod, a service or an export. */
+  async isHeldByDriver(name: string): Promise<boolean> {
+    const volume = volumeNamed(await this.#cluster.state(0), name)
+    const attachment = volume && attachmentOn(volume, this.#selfId())
+    return attachment ? isForDriver(attachment) : false
   }
 
   async #explain(thrown: unknown, { volume: name, takeover }: AttachRequest): Promise<never> {
@@ -276,6 +286,11 @@ async function rethrowWithHolders(thrown: unknown, device?: string | null): Prom
   const { code, message, next, data } = thrown
   const why = `it is held by ${holders.join(', ')}`
   throw new ShoalError(code, message, { why, next, data: { ...data, holders } })
+}
+
+/** Every driver makes its attachments transient, or hides their contents from the host. */
+function isForDriver({ boot, no_probe }: { boot?: unknown; no_probe?: unknown }): boolean {
+  return Boolean(boot || no_probe)
 }
 
 function isDevice(served: ServedDevice): boolean {

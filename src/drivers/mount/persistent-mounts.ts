@@ -5,7 +5,7 @@ import { basename, dirname, resolve } from 'node:path'
 import type { Reply } from '../../api/contract.ts'
 import { Backoff } from '../../common/backoff.ts'
 import type { Clock } from '../../common/clock.ts'
-import { toShoalError } from '../../common/errors.ts'
+import { ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import type { MachineFinding } from '../../common/machine-finding.ts'
 import { shellQuote } from '../../common/text/shell-quote.ts'
@@ -73,7 +73,9 @@ export interface PersistentMountsInit {
   fstab: Fstab
   /** The setting `device.link_dir`. Entries with other links belong to another daemon. */
   linkDir: string
-  mounter: Pick<Mounter, 'mountIf'>
+  mounter: Pick<Mounter, 'mountIf' | 'deviceOf'>
+  /** Returns whether a volume is attached for a guest, a pod, a service or an export. */
+  isHeldByDriver: (volume: string) => Promise<boolean>
   /** Returns whether the service manager is about to mount a directory itself. */
   isMounting: (dir: string) => Promise<boolean>
   /** Called after a mount, so that the next check follows soon. */
@@ -88,6 +90,8 @@ interface Progress {
   verdict: ReturnType<typeof assessMount>
   mountedGeneration: number | null
   needsSeal: boolean
+  /** The entry existed when the daemon started. */
+  isFromStart: boolean
   /** Its work runs beside the checks, because a mount blocks for as long as its volume does. */
   work: Promise<void> | null
   failure: (Obstacle & { count: number; retryAtMs: number }) | null
@@ -135,6 +139,13 @@ export class PersistentMounts {
       .map(one => one.entry.dir)
   }
 
+  /** Returns the directories of the entries that are newer than the daemon. No boot has waited for them. */
+  addedDirs(): string[] {
+    return this.#all()
+      .filter(one => !one.isFromStart)
+      .map(one => one.entry.dir)
+  }
+
   findings(): MachineFinding[] {
     return this.#all().flatMap(({ entry, verdict, failure }) => {
       if (verdict === 'mounted') return []
@@ -173,7 +184,14 @@ export class PersistentMounts {
     const isFromStart = this.#progress === null
     const mountedGeneration = isFromStart ? null : (device?.generation ?? null)
     const idle = { work: null, failure: null }
-    return { entry, verdict: 'due', mountedGeneration, needsSeal: isFromStart, ...idle }
+    return {
+      entry,
+      verdict: 'due',
+      mountedGeneration,
+      needsSeal: isFromStart,
+      isFromStart,
+      ...idle,
+    }
   }
 
   #startWork(progress: Progress): void {
@@ -200,13 +218,24 @@ export class PersistentMounts {
     const { mounter, isMounting, onMount, log } = this.#init
     const { id, dir, options } = entry
     if (await isMounting(dir)) return
-    const isWanted = async () =>
-      (await this.#entries()).some(one => keyOf(one) === keyOf(entry)) && !this.#isStopped
     const volume = basename(entry.device)
     const how = { mkfs: null, takeover: false, ownsAttachment: true }
-    await mounter.mountIf(isWanted, { volume, id, dir, options, ...how })
+    await mounter.mountIf(() => this.#isWanted(entry), { volume, id, dir, options, ...how })
     log.info({ volume, dir }, 'restored a persistent mount')
     onMount()
+  }
+
+  /** The entry and the attachment may have changed since the check. */
+  async #isWanted(entry: PersistentMount): Promise<boolean> {
+    const { mounter, isHeldByDriver } = this.#init
+    const volume = basename(entry.device)
+    if (!(await this.#entries()).some(one => keyOf(one) === keyOf(entry))) return false
+    if (await isHeldByDriver(volume)) {
+      throw new ShoalError('busy', 'it is attached for a guest, a pod, a service or an export', {
+        next: `delete its line in /etc/fstab, then: chattr -i ${shellQuote(entry.dir)}`,
+      })
+    }
+    return (await mounter.deviceOf(volume))?.state === 'active' && !this.#isStopped
   }
 
   #recordFailure(progress: Progress, thrown: unknown): void {

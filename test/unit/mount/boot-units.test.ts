@@ -53,4 +53,18 @@ test('a device starts its LUKS device and the mount on that', () => {
   assert.equal(abandoned('ublkb2'), [])
 })
 
+test('the users of a mount that was added after the boot are left to the operator', () => {
+  const started = abandonedUnits(units, 'multi-user.target', ['ublkb1'], ['/srv/secret'])
+  assert.equal(started, ['systemd-cryptsetup@secret.service'])
+  assert.equal(abandonedUnits(units, 'multi-user.target', ['/srv/db'], ['/srv/db']), [])
+})
+
+test('nothing is started in rescue mode', () => {
+  const started = (fields: Record<string, string>) => {
+    const all = [...units, ...parseUnits(shown('rescue.target', fields))]
+    return abandonedUnits(all, 'multi-user.target', ['/srv/db']).length
+  }
+  assert.equal([started(active), started({})], [0, 3])
+})
+
 test.run()

@@ -7,10 +7,13 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { systemClock } from '../../../src/common/clock.ts'
 import { createLog } from '../../../src/common/log.ts'
+import type { ClusterPort } from '../../../src/data/cluster-port.ts'
 import { Mounter } from '../../../src/drivers/mount/mounter.ts'
 import { assessMount, PersistentMounts } from '../../../src/drivers/mount/persistent-mounts.ts'
 import { Fstab } from '../../../src/filesystems/fstab.ts'
 import { sealMountPoint, unsealMountPoint } from '../../../src/filesystems/mount-point.ts'
+import { Devices } from '../../../src/ublk/devices.ts'
+import { DeviceLinks } from '../../../src/ublk/links.ts'
 import { before } from '../../helpers/before.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
 import { LoopVolumes, needLoopDevices } from '../../helpers/fixtures/loop-volumes.ts'
@@ -56,6 +59,7 @@ function startDaemon() {
     fstab: new Fstab(at('fstab')),
     linkDir: at('links'),
     mounter,
+    isHeldByDriver: volume => volumes.fixture.services.devices.isHeldByDriver(volume),
     isMounting: async () => world.isSystemdMounting,
     onMount: () => undefined,
     clock: { ...systemClock, monotonicMs: () => world.nowMs },
@@ -68,7 +72,7 @@ function startDaemon() {
     }
     return mounts.findings().map(one => one.message)
   }
-  return { world, settle }
+  return { world, settle, mounts }
 }
 
 test('a late volume is mounted, and its mount point rejects writes until then', async () => {
@@ -125,6 +129,45 @@ test('a mount that has failed is retried after a backoff', async () => {
   assert.is((await settle()).length, 1)
   world.nowMs += 5_000
   assert.equal(await settle(), [])
+})
+
+test('a volume that is attached for a guest is not mounted by a forgotten entry', async () => {
+  await persist('guest', at('guest'))
+  await attach('guest')
+  volumes.record('guest').attachments[0]!.no_probe = true
+  await createVolume(volumes.fixture.api, 'next-state', 2 ** 25)
+  assert.match(`${await startDaemon().settle()}`, 'attached for a guest')
+  assert.is(await mounter.volumeAt(at('guest')), null)
+})
+
+test('a volume with an entry is not attached for a driver, because systemd may mount it', async () => {
+  await persist('lent', at('lent'))
+  const state = async () => volumes.fixture.data.state
+  const cluster = { state, invalidate: () => undefined, data: { request: async () => [] } }
+  const devices = new Devices({
+    cluster: cluster as unknown as ClusterPort,
+    links: new DeviceLinks(at('links')),
+    fstab: new Fstab(at('fstab')),
+    selfId: () => 1,
+    loadDriver: () => Promise.reject(new Error('the checks have passed')),
+  })
+  const plain = { volume: 'lent', via: 'auto', read_only: false, queues: 0 } as const
+  const outcome = (more: object) =>
+    devices.attach({ ...plain, takeover: false, ...more }).then(String, String)
+  assert.match(await outcome({ no_probe: true }), 'mounts lent at')
+  assert.match(await outcome({ transient: true }), 'mounts lent at')
+  assert.match(await outcome({}), 'the checks have passed')
+})
+
+test('a volume that is detached after the check is not attached again', async () => {
+  await persist('left', at('left'))
+  await attach('left')
+  const devices = await volumes.fixture.api.call('device.list')
+  await mounter.unmount('left', at('left'))
+  const { mounts } = startDaemon()
+  await mounts.check(devices)
+  await mounts.idle()
+  assert.equal(volumes.record('left').attachments, [])
 })
 
 test('entries with noauto, and those of other daemons or of the operator, are ignored', async () => {
