@@ -19,20 +19,20 @@ export const exportsToFlags = {
 }
 
 /**
- * Has the operator confirm the takeover of the exports of the peer `from` by that of `api`.
+ * Has the operator confirm the takeover of the exports of the peer `from` by that of `to`.
  * @returns The function that moves exactly the confirmed ones, or only lists them in a dry run.
  */
 export async function confirmMove(
-  api: ApiClient,
   from: string,
+  to: ApiClient,
   flags: ConfirmValues & { 'dry-run'?: boolean },
 ): Promise<() => Promise<Move>> {
-  const plan = await api.call('export.move', { body: { from, dry_run: true } })
+  const plan = await to.call('export.move', { body: { from, dry_run: true } })
   const volumes = [...new Set(plan.exports.map(one => one.volume))]
   if (volumes.length === 0 || flags['dry-run']) return async () => plan
   await confirm(`disconnect the clients of ${countOf(plan)} on ${from}`, from, flags)
   const body = { from, volumes, takeover: true, dry_run: false }
-  return async () => ({ ...(await api.call('export.move', { body })), skipped: plan.skipped })
+  return async () => ({ ...(await to.call('export.move', { body })), skipped: plan.skipped })
 }
 
 /** Returns the notes for the operator. */

@@ -168,7 +168,7 @@ export default class ExportCreate extends ShoalCommand {
     flags: ConfirmValues & { json: boolean; takeover?: boolean },
   ): Promise<void> {
     const move = flags.takeover
-      ? await confirmMove(api, from, flags)
+      ? await confirmMove(from, api, flags)
       : () => api.call('export.move', { body: { from, dry_run: false } })
     const moved = await move()
     const result = { ...moved, changed: moved.exports.length > 0 }

@@ -21,7 +21,7 @@ export default class PeerDrain extends ChangeCommand {
     await this.observe(() => peerSettings(this.client(flags), [args.peer]))
     const change = { type: 'peer_state' as const, peer: args.peer, state: 'draining' as const }
     const to = flags['exports-to']
-    const move = to && (await confirmMove(this.client({ ...flags, peer: to }), args.peer, flags))
+    const move = to && (await confirmMove(args.peer, this.client({ ...flags, peer: to }), flags))
     await this.change(change, flags, `peer ${args.peer} is draining`)
     if (move) this.note(describeMove(await move(), flags['dry-run']))
   }

@@ -53,7 +53,7 @@ export default class PeerMaintenance extends ShoalCommand {
       throw new ShoalError('usage', '--exports-to applies only to on', {
         next: `to take exports back, on ${args.peer}: shoal export create --from PEER --takeover`,
       })
-    const move = to && (await confirmMove(this.client({ ...flags, peer: to }), args.peer, flags))
+    const move = to && (await confirmMove(args.peer, this.client({ ...flags, peer: to }), flags))
     if (flags.wait) await this.#awaitResync(api, args.peer)
     await this.observe(() => peerSettings(api, [args.peer]))
     // This command often runs between an installation and the restart, and release 1.0 lacks the field.

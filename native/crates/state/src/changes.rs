@@ -28,6 +28,23 @@ pub struct StateCursor {
 }
 
 impl StateCursor {
+    /// Returns the tables that may have changed between this moment and `state`.
+    /// The history of requests is in none.
+    pub fn changed_tables(&self, state: &ClusterState) -> Vec<StateTable> {
+        let has_changed = |table: &StateTable| match table {
+            _ if !state.continues(self) => true,
+            StateTable::Outline => state.journal.outline_index() > self.index,
+            StateTable::Volumes => {
+                state.volumes.log.has_changes_after(self.index)
+                    || state.exports.log.has_changes_after(self.index)
+                    || !state.snapshot_groups.is_empty()
+            }
+            StateTable::Documents => state.documents.log.has_changes_after(self.index),
+            StateTable::Events => state.journal.counters.event != self.event,
+        };
+        StateTable::ALL.into_iter().filter(has_changed).collect()
+    }
+
     /// Returns the log index of the last entry that was applied at that moment.
     pub fn index(&self) -> u64 {
         self.index
@@ -167,22 +184,6 @@ impl ClusterState {
             self.snapshot_groups.values().flat_map(|group| &group.members).map(|one| one.volume),
         );
         Some(volumes)
-    }
-
-    /// Returns the tables that may have changed since `cursor`. The history of requests is in none.
-    pub fn tables_changed_since(&self, cursor: &StateCursor) -> Vec<StateTable> {
-        let has_changed = |table: &StateTable| match table {
-            _ if !self.continues(cursor) => true,
-            StateTable::Outline => self.journal.outline_index() > cursor.index,
-            StateTable::Volumes => {
-                self.volumes.log.has_changes_after(cursor.index)
-                    || self.exports.log.has_changes_after(cursor.index)
-                    || !self.snapshot_groups.is_empty()
-            }
-            StateTable::Documents => self.documents.log.has_changes_after(cursor.index),
-            StateTable::Events => self.journal.counters.event != cursor.event,
-        };
-        StateTable::ALL.into_iter().filter(has_changed).collect()
     }
 
     /// Returns the changes that turn the [view](Self::view) at `cursor` into the current one, or

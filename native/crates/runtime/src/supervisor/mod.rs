@@ -313,7 +313,7 @@ impl Supervisor {
     /// Describes what has changed since the last pass.
     fn change_event(&self, state: &ClusterState) -> ControlEvent {
         let tables = match &self.reconciled {
-            Some(since) => state.tables_changed_since(since),
+            Some(since) => since.changed_tables(state),
             None => StateTable::ALL.into(),
         };
         ControlEvent::StateChanged { index: state.index(), map_epoch: state.map_epoch(), tables }
