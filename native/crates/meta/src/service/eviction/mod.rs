@@ -239,8 +239,9 @@ impl Eviction {
         let whole_peer = reason == RemovalReason::SessionLapsed;
         let target = if whole_peer { Target::Peer(owner) } else { Target::Disk(disk) };
         let case = self.reports.case(disk);
-        // Like a slow disk, a machine that may only be slow stays in the PGs whose writes need it.
+        // Once a side is chosen, a machine that may only be slow stays in the PGs whose writes need it.
         let may_be_slow = reason != RemovalReason::StoreOut
+            && !leader.state.faults().exclusions.is_empty()
             && !case.is_refused_or_failing_for(STALL_MS_MAX)
             && !leader.sessions.is_expired(owner, leader.now.boot_ms.saturating_sub(STALL_MS_MAX));
         mutant!(NeededReplicaEvictedEarly => let may_be_slow = false);
