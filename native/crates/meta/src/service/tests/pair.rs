@@ -149,13 +149,16 @@ fn after_both_have_stopped_either_starts_alone() {
 /// The cluster's own checker fails if the loser still reads under its lease when the winner has the head.
 fn take_head_from_loser() {
     let mut cluster = TestCluster::pair(3, storage(), 1);
+    // The read lease, a quarter of this, must outlast the tie-break.
     for id in [1, 2] {
-        cluster.settings.lease_ms.insert(id, 20_000);
+        cluster.settings.lease_ms.insert(id, 60_000);
         cluster.restart(id);
     }
     cluster.run_ms(25_000);
     let generation = cluster.attach(1, None);
     cluster.take(1, generation).unwrap();
+    // The renewals become frequent from the next one on.
+    cluster.run_ms(30_000);
     cluster.isolated = vec![1];
     cluster.tie_breaker.claims_lost = vec![1];
     cluster.await_alone(2);
