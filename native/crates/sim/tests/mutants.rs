@@ -132,7 +132,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::DistantSourceChosen, "sites", 0),
     (Mutant::SplitDecidedByLeadersZone, "sites", 14),
     (Mutant::PreferredZoneIgnored, "sites", 3),
-    (Mutant::BadPortIgnored, "paths", 17),
+    (Mutant::BadPortIgnored, "paths", 41),
     (Mutant::BadPortNeedsMajority, "erasure,paths,batches", 7_502_222),
     (Mutant::SideChosenWhileLinksReturn, "plain,paths,batches", 7_503_188),
     (Mutant::IdleLinksNotProbed, "reversals,calm,liveness,paths,lifecycle", 7_100_239),
