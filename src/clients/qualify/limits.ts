@@ -57,11 +57,30 @@ export function limitOf(rungs: readonly Rung[], load: WriteLoad): Limit {
     return lowest.rung.kind === 'link'
       ? linkLimit(lowest, ceilings)
       : driveLimit(lowest, rungs, load)
-  if (isBusy(volume.busiest)) return processorLimit(volume.busiest)
+  const thread = isBusy(volume.busiest) ? volume.busiest : threadNear(rungs, load, volume)
+  if (thread) return processorLimit(thread)
   return {
     cause: 'the latency of each request',
     next: 'keep more requests in flight, or spread the load over more volumes',
   }
+}
+
+/**
+ * Returns the thread that has held a drive or a link to about the rate of `volume`. Under the volume's load
+ * it also waits for the other replicas, and may not seem busy.
+ */
+function threadNear(
+  rungs: readonly Rung[],
+  load: WriteLoad,
+  volume: Measurement,
+): BusyThread | null {
+  const held = rungs.flatMap(({ results, share }) => {
+    const measured = results[load]
+    if (!measured || !share || !isBusy(measured.busiest)) return []
+    return { thread: measured.busiest, rate: measured.per_second / share }
+  })
+  const lowest = held.toSorted((a, b) => a.rate - b.rate)[0]
+  return lowest && volume.per_second >= clearlyBelow * lowest.rate ? lowest.thread : null
 }
 
 function isBusy(thread: BusyThread | null): thread is BusyThread {

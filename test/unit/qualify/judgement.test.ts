@@ -67,6 +67,7 @@ test('a drive is not blamed for the busy core of its peer', () => {
   const starved = measured(100, { busiest: { peer: 2, thread: 's', running: 0.1, waiting: 0.85 } })
   const rates = { volume: starved, d2: starved, '1>2': starved, '3>2': starved }
   assert.is(conclusionOf(rates), 'a busy core on peer 2.')
+  assert.is(conclusionOf({ ...rates, volume: slow }), 'a busy core on peer 2.')
   assert.is(conclusionOf({ device: slow }), 'the block device.')
   assert.is(conclusionOf({ volume: slow }), 'the latency of each request.')
 })
