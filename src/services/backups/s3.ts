@@ -37,6 +37,12 @@ interface Request {
   headers?: Record<string, string>
 }
 
+interface HttpRequest {
+  method: Request['method']
+  url: string
+  headers: Record<string, string>
+}
+
 type Place = Extract<BackupPlace, { type: 's3' }>
 
 /** How objects and versions are listed. `cursor` has the element of a page that each parameter repeats. */
@@ -144,6 +150,13 @@ export class S3Bucket implements Bucket, ExclusiveBucket {
     throw this.#error(request, reply)
   }
 
+  /** Returns the request with the headers of its signature, which is of version 4. */
+  async sign(request: HttpRequest, credentials: Credentials): Promise<HttpRequest> {
+    const scope = { service: 's3', region: this.#place.region }
+    const { url, headers } = await new AwsV4Signer({ ...credentials, ...request, ...scope }).sign()
+    return { method: request.method, url: url.href, headers: Object.fromEntries(headers) }
+  }
+
   async #pages(of: keyof typeof listings, prefix: string, more = {}): Promise<string[]> {
     const { end, cursor } = listings[of]
     const query: Record<string, string> = {
@@ -179,23 +192,17 @@ export class S3Bucket implements Bucket, ExclusiveBucket {
     object: BackupObject,
   ): Promise<ObjectStatus> {
     const path = key === undefined ? '' : `${this.#place.prefix}${key}`
-    const url = new URL(`${this.#url}${path.split('/').map(encodeURIComponent).join('/')}`)
-    url.search = String(new URLSearchParams(query))
+    const search = String(new URLSearchParams(query))
+    const url = `${this.#url}${path.split('/').map(encodeURIComponent).join('/')}`
     const request = {
       method,
-      url: url.href,
+      url: search === '' ? url : `${url}?${search}`,
       headers: { 'x-amz-content-sha256': emptySha256, ...headers },
-      service: 's3',
-      region: this.#place.region,
     }
     object.useConnections(this.#connections)
     for (let attempt = 1; ; attempt++) {
-      const signed = await new AwsV4Signer({ ...(await this.#credentials()), ...request }).sign()
-      const reply = await object.request(
-        method,
-        signed.url.href,
-        Object.fromEntries(signed.headers),
-      )
+      const signed = await this.sign(request, await this.#credentials())
+      const reply = await object.request(method, signed.url, signed.headers)
       const isLast = attempt === attemptsMax
       if ('status' in reply && (isLast || (reply.status < 500 && reply.status !== 429)))
         return reply

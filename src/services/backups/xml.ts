@@ -2,7 +2,15 @@
 
 /** Returns the content of each element of this name. */
 export function elements(xml: string, name: string): string[] {
-  return [...xml.matchAll(new RegExp(`<${name}>(.*?)</${name}>`, 'gs'))].map(match => match[1]!)
+  const [open, close] = [`<${name}>`, `</${name}>`]
+  const found: string[] = []
+  for (let start = xml.indexOf(open); start >= 0; ) {
+    const end = xml.indexOf(close, start)
+    if (end < 0) break
+    found.push(xml.slice(start + open.length, end))
+    start = xml.indexOf(open, end)
+  }
+  return found
 }
 
 const entities: Record<string, string> = { amp: '&', lt: '<', gt: '>', quot: '"', apos: "'" }

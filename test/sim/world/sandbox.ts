@@ -5,12 +5,11 @@ import crypto, { createHash } from 'node:crypto'
 import { promises as files } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import os from 'node:os'
-import { AwsV4Signer } from 'aws4fetch'
 import { systemRandom } from '../../../src/common/random.ts'
 import { publicKeyOfSeed } from '../../../src/gossip/membership/keys.ts'
 import { native } from '../../../src/native.ts'
 // The product imports this module on first use, which would take real time.
-import '../../../src/services/backups/s3.ts'
+import { S3Bucket } from '../../../src/services/backups/s3.ts'
 import { LocalServices } from '../../../src/services/failover/local-services.ts'
 import { SimObject } from './backup-object.ts'
 import { ControlProcess } from './control-process.ts'
@@ -56,11 +55,10 @@ export function installSandbox(): void {
   replace(os, 'networkInterfaces', () => ({}))
   remember(crypto, 'hkdfSync', (...args) => args.map(textOf).join())
   remember(crypto, 'createPrivateKey', input => textOf((input as { key: Buffer }).key))
+  remember(crypto, 'createSecretKey', textOf)
   syncBuiltinESMExports()
   // A signature is computed on another thread, and the simulated bucket checks none.
-  replace(AwsV4Signer.prototype, 'sign', async function (this: AwsV4Signer) {
-    return this
-  })
+  replace(S3Bucket.prototype, 'sign', async (_, request) => request)
   const locals = LocalServices.prototype
   replace(locals, 'leftovers', process => process.peer.shares.leftovers())
   replace(locals, 'open', (process, service) => process.peer.shares.open(process, service))
