@@ -102,6 +102,9 @@ function scopeOf(state: ClusterState, command: Command): Scope | undefined {
       return exporting(command)
     case 'delete_export':
       return state.exports.filter(one => one.id === command.export).map(exporting)[0]
+    case 'attach':
+    case 'confirm_fences':
+    case 'detach':
     case 'report_layers':
       return changing([command.volume])
     case 'begin_snapshots':

@@ -20,9 +20,31 @@ export class Heads {
     this.#isScheduled = true
     world.outside.after(world.dice.between(1, 15), () => {
       this.#isScheduled = false
-      const command = this.#cluster.leader && this.#nextCommand(this.#cluster.state)
-      if (command) this.#cluster.commit(command, 'data')
+      const cluster = this.#cluster
+      const command = cluster.leader && this.#nextCommand(cluster.state)
+      if (command) cluster.commit(command, 'data')
+      else for (const volume of cluster.state.volumes) this.#confirmFences(volume)
     })
+  }
+
+  /** Only the owner of the head may confirm a fence. The model keeps no owner, so it releases the head again. */
+  #confirmFences(record: VolumeRecord): void {
+    const { id: volume, fencing, attachments, head } = record
+    const cluster = this.#cluster
+    const holder = attachments.find(one => one.peer === headPeer(record))
+    if (fencing.length === 0 || !holder || !cluster.reaches(cluster.peer(holder.peer))) return
+    const owner = { volume, peer: holder.peer, process: '0'.repeat(32) }
+    const [head_epoch, generations] = [head.epoch + 1, fencing.map(one => one.generation)]
+    const { generation } = holder
+    const commands: Command[] = [
+      { type: 'take_head', ...owner, generation, expected: head.epoch, basis: 'free' },
+      { type: 'confirm_fences', volume, head_epoch, generations },
+      { type: 'release_head', ...owner, head_epoch },
+    ]
+    for (const command of commands) {
+      const outcome = cluster.commit(command, 'data')
+      if ('rejected' in outcome) throw new Error(`${command.type}: ${outcome.rejected.message}`)
+    }
   }
 
   #nextCommand(state: ClusterState): Command | undefined {
@@ -32,15 +54,6 @@ export class Heads {
       const report = isUp(headPeer(volume)) && (cutOf(state, volume) ?? mergeOf(volume))
       if (report)
         return { type: 'report_layers', volume: volume.id, head_epoch: volume.head.epoch, report }
-      if (volume.fencing.length > 0 && isUp(headPeer(volume))) {
-        const generations = volume.fencing.map(one => one.generation)
-        return {
-          type: 'confirm_fences',
-          volume: volume.id,
-          head_epoch: volume.head.epoch,
-          generations,
-        }
-      }
       const isDeleting = typeof volume.state === 'object'
       const disks = isDeleting ? (volume.state as Deleting).deleting.purge.filter(isServing) : []
       if (disks.length > 0) return { type: 'purge_done', volume: volume.id, disks }

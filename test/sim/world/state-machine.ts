@@ -13,15 +13,19 @@ type Counters = Record<'volume' | 'lineage' | 'layer' | 'snapshot' | 'export', n
 const counters = ['volume', 'lineage', 'layer', 'snapshot', 'export'] as const
 /** The counters that the frequent commands use. Any other command gets all, which takes longer. */
 const countersUsedBy: Partial<Record<Command['type'], readonly (keyof Counters)[]>> = {
+  attach: [],
   begin_snapshots: ['layer', 'snapshot'],
   change_backup: [],
   change_verification: [],
+  confirm_fences: [],
   confirm_time: [],
+  detach: [],
   mark_backup: [],
   purge_done: [],
   rename_volume: [],
   suspend_expiry: [],
   update_peer: [],
+  update_service: [],
   open_snapshot: ['volume', 'lineage'],
   change_mirror: ['layer', 'snapshot', 'export'],
   create_export: ['export'],
@@ -32,7 +36,7 @@ const countersUsedBy: Partial<Record<Command['type'], readonly (keyof Counters)[
   report_service: [],
   write_documents: [],
 }
-/** A sample of the commands, and each rejected one, must have the same result on the whole state. */
+/** A sample of the commands, and each that is rejected other than as stale, must have the same result on the whole state. */
 const comparedOneIn = 53
 /** No real volume has this ID. */
 const spareId = 0
@@ -50,7 +54,8 @@ export class StateMachine {
     if (!excerpt) return this.#run(state, command, nowMs)
     const [part, outcome] = this.#run(excerpt.part, command, nowMs)
     const result: [ClusterState, Outcome] = [excerpt.merge(part), outcome]
-    if ('rejected' in outcome || nowMs % comparedOneIn === 0)
+    const mayLackRecord = 'rejected' in outcome && outcome.rejected.code !== 'stale'
+    if (mayLackRecord || nowMs % comparedOneIn === 0)
       deepStrictEqual(result, this.#run(state, command, nowMs))
     return result
   }
