@@ -99,6 +99,8 @@ export class ProgramHost implements WorkloadHost {
   }
 
   async whyImpaired(): Promise<string | null> {
+    for (const { name, dir } of this.#mounts)
+      if (!(await mountAt(dir))) return `${name} has been unmounted from ${dir}`
     const faults = await Promise.all(this.#mounts.map(one => whyStopped(one.dir)))
     return faults.find(one => one !== null) ?? null
   }
@@ -157,7 +159,12 @@ export class ProgramHost implements WorkloadHost {
 
   /** The record may name any directory, so this unmounts only what `setUp` has mounted. */
   async tearDown(isDeviceGone: boolean): Promise<void> {
-    for (const { dir, marker } of this.#mounts.filter(one => existsSync(one.marker))) {
+    const own = this.#mounts.filter(one => existsSync(one.marker))
+    // If one mount stays in use, all devices are detached by force, which discards their dirty pages.
+    // A file system that has stopped fails the sync, and must still be unmounted.
+    for (const { dir } of isDeviceGone ? [] : own)
+      if (await mountAt(dir)) await run('sync', ['--file-system', dir]).catch(() => undefined)
+    for (const { dir, marker } of own) {
       const isMounted = await mountAt(dir)
       if (isMounted && isDeviceGone) await run('umount', ['--lazy', dir])
       else if (isMounted) await retry('busy', () => unmount(dir))
