@@ -1,4 +1,5 @@
 // Runs the real guard process on a workload that is only a file (rule W2).
+import { execFileSync } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -6,7 +7,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { systemClock as clock } from '../../../src/common/clock.ts'
 import { readPidFile } from '../../../src/common/os/process-identity.ts'
-import { Guard } from '../../../src/services/failover/workloads/guard.ts'
+import { controls, Guard } from '../../../src/services/failover/workloads/guard.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { until } from '../../helpers/until.ts'
 
@@ -77,6 +78,17 @@ test('a workload whose guard has died can still be killed', async () => {
   await guard.kill()
   await reaches('stopped')
   assert.not(has('alive'))
+})
+
+test('a unit that would outlive its kill is refused', () => {
+  const inspect = (type: string, trigger: string) => {
+    const shown = `Type=${type}\nTriggeredBy=${trigger}\nLoadState=loaded\nActiveState=inactive`
+    const script = `systemctl() { echo "$0"; }\n${controls.unit}inspect`
+    return execFileSync('sh', ['-c', script, shown], { encoding: 'utf8' })
+  }
+  assert.is(inspect('forking', ''), '')
+  assert.match(inspect('oneshot', ''), 'cannot be watched or killed')
+  assert.match(inspect('simple', 'app.socket'), 'mask that')
 })
 
 test.run()

@@ -14,9 +14,11 @@ import type { RunState } from './workload-server.ts'
 export const controls = {
   unit: `show() { systemctl show --value -p "$1" -- "$target"; }
 inspect() {
-  case $(systemctl show -p LoadState,ActiveState,UnitFileState -- "$target") in
+  case $(systemctl show -p LoadState,ActiveState,UnitFileState,Type,TriggeredBy -- "$target") in
     '') echo 'systemd does not answer' ;;
     *=not-found*|*=masked*|*=bad-setting*) echo "systemd cannot load $target" ;;
+    *Type=oneshot*) echo "$target has Type=oneshot, so what it starts cannot be watched or killed" ;;
+    *TriggeredBy=[![:space:]]*) echo "$(show TriggeredBy) can start $target outside the cluster; mask that" ;;
     *=enabled*) echo "$target starts at boot; systemctl disable --now $target" ;;
     *=inactive*|*=failed*) ;;
     *) echo "$target runs outside the cluster; systemctl stop $target" ;;
