@@ -96,7 +96,7 @@ export class Devices {
     const options = attachOptions(state, wanted)
     const request = { volume: wanted.volume, via, read_only, queues, takeover, options }
     refuseIfReceiving(state, volume)
-    refuseUnlessOwner(state, volume.id, this.#selfId())
+    refuseUnlessOwner(state, volume.id, this.#selfId(), wanted)
     await this.#refuseForeignLink(request.volume)
     await this.#fstab.refuseOtherVolume(this.#links.path(request.volume), servedBy(volume).id)
     const excludesMount = volume.reader === null && isForDriver(options)

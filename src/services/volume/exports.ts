@@ -134,7 +134,7 @@ export class Exports {
     const self = this.#init.selfId()
     const volumeName = volume.name
     refuseIfReceiving(state, volume)
-    refuseUnlessOwner(state, volume.id, self)
+    refuseUnlessOwner(state, volume.id, self, settings)
     const isVhost = settings.kind === 'vhost-user'
     const socket = this.#socketFor(state, volume, settings)
     let created: CreatedExport

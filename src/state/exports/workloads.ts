@@ -131,10 +131,20 @@ export async function refuseIfClaimed(command: Command, read: () => Promise<Clus
   }
 }
 
-/** @throws ShoalError `busy` if the volume belongs to a workload that `peer` does not own. */
-export function refuseUnlessOwner(state: ClusterState, volume: number, peer: number | null): void {
+/**
+ * Guards an attach or an export. Those of a workload and of its libvirt hook are transient, so any other
+ * would add a second writer, even on the owner.
+ * @throws ShoalError `busy` if the volume belongs to a workload, and the request is not from that.
+ */
+export function refuseUnlessOwner(
+  state: ClusterState,
+  volume: number,
+  peer: number | null,
+  { transient }: { transient?: boolean | undefined },
+): void {
   const workload = workloadOf(state, volume)
-  if (workload && workload.owner !== peer) throw claimedError(state, volume, workload, 'deleted')
+  if (!workload || (transient && workload.owner === peer)) return
+  throw claimedError(state, volume, workload, 'deleted')
 }
 
 function refuseIfAdmitted(state: ClusterState, host: string): void {

@@ -104,7 +104,7 @@ export class ShareHost {
   async #attach({ port }: ControlProcess, volume: number): Promise<void> {
     const { cluster, id: peer } = this.#peer
     const state = await port.state()
-    refuseUnlessOwner(state, volume, peer)
+    refuseUnlessOwner(state, volume, peer, { transient: true })
     const [held] = state.volumes.find(one => one.id === volume)!.attachments
     if (held?.peer === peer) return
     const takeover = held && !cluster.peer(held.peer)!.hasLease ? held.generation : null

@@ -11,6 +11,7 @@ import {
 } from '../../../data/state.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
 import { refuseIfReceiving } from '../../../state/exports/transfer-exports.ts'
+import { refuseUnlessOwner } from '../../../state/exports/workloads.ts'
 import { findSnapshot, findVolume } from '../../../state/lookups.ts'
 import { scheduledPrefix } from '../../schedule-rules/own-schedules.ts'
 
@@ -79,6 +80,8 @@ export function findTarget(state: ClusterState, target: Target, from: string) {
       next: 'receive the full stream first',
     })
   }
+  // Even while a workload is disabled, the leader fences every attachment of its volumes.
+  refuseUnlessOwner(state, volume.id, null, {})
   const { identities } = target
   if (identities) refuseReceived(volume, identities.to)
   else refuseScheduledName(volume, target.to)
