@@ -40,6 +40,8 @@ export interface Workload extends Omit<FloatingService, 'settings' | 'assigned_m
   claims: number
   /** The peers on which its last start has failed. One that is barred does not try again (rule W4). */
   failures: { peer: number; error: string; is_barred: boolean }[]
+  /** Whether a candidate has ever been removed from the cluster. */
+  has_lost_peer?: true
 }
 
 /** By name. */
@@ -54,7 +56,9 @@ export function workloadsOf(state: ClusterState): Workload[] {
     const candidates = one.settings.candidates.filter(({ peer }) =>
       state.peers.some(({ id }) => id === peer),
     )
-    return withSettings(one, { ...one.settings, candidates })
+    const hasLost = candidates.length < one.settings.candidates.length
+    const record: Workload = hasLost ? { ...one, has_lost_peer: true } : one
+    return withSettings(record, { ...one.settings, candidates })
   })
   parsed.set(state, { index: state.index, all })
   return all

@@ -6,6 +6,7 @@ import {
   candidateState,
   failedStartOn,
   isServed,
+  isWorkload,
   reportOf,
   type Service,
   serviceCommand,
@@ -13,6 +14,7 @@ import {
   serviceTitle,
 } from '../../../state/exports/services.ts'
 import { shareRecordOf } from '../../../state/exports/share-records.ts'
+import { isTrusted } from '../../../state/grants.ts'
 import { reservedVolumes } from '../../../state/sites.ts'
 import type { Finding } from './status.ts'
 
@@ -43,6 +45,14 @@ function damageFinding(state: ClusterState, service: Service): Finding | undefin
   }
 }
 
+/** Returns a peer that could be added to a workload which a removal has left without a standby. */
+function substituteFor(state: ClusterState, service: Service): string | undefined {
+  const { candidates } = service.settings
+  if (!isWorkload(service) || !service.has_lost_peer || candidates.length > 1) return undefined
+  const able = state.peers.filter(one => one.state === 'in' && !one.witness && isTrusted(one))
+  return able.find(one => one.id !== candidates[0]?.peer)?.name
+}
+
 function serviceFinding(state: ClusterState, service: Service): Finding | undefined {
   const title = serviceTitle(state, service)
   if (!service.settings.is_enabled) {
@@ -55,9 +65,14 @@ function serviceFinding(state: ClusterState, service: Service): Finding | undefi
     return error ? [`${peerName(state, peer)}: ${error}`] : []
   })
   const hasFailed = service.settings.candidates.some(({ peer }) => failedStartOn(service, peer))
-  const next = hasFailed
-    ? `correct the cause, then: ${serviceCommand(state, service, 'set')} --enable`
-    : serviceCommand(state, service, 'show')
+  const set = serviceCommand(state, service, 'set')
+  let next = serviceCommand(state, service, 'show')
+  const substitute = substituteFor(state, service)
+  if (substitute !== undefined) {
+    faults.push('a peer of it was removed from the cluster')
+    next = `${set} --add-peer ${substitute}`
+  }
+  if (hasFailed) next = `correct the cause, then: ${set} --enable`
   const down = service.settings.candidates.filter(
     ({ peer }) => candidateState(state, service, peer) === 'down',
   )

@@ -11,6 +11,7 @@ import {
   replacements,
   replacementTaskId,
 } from '../../../state/documents/replacements.ts'
+import { type Workload, workloadsOf, workloadWrite } from '../../../state/exports/workloads.ts'
 import { countReplicas } from '../../../state/holdings.ts'
 import { explainLock } from '../../../state/locks.ts'
 import { findPeer, type Peers } from '../membership/peers.ts'
@@ -95,7 +96,10 @@ export class Replacements {
     for (const replacement of replacements.all(state).values()) {
       const progress = progressOf(state, replacement)
       const guard = write(state, replacement.old, replacement)
+      const [inherited] = inheritedWorkloads(state, replacement.old, replacement.successor)
       if (!progress) await this.#cluster.propose(write(state, replacement.old, undefined))
+      else if (inherited)
+        await proposeAll(this.#cluster, [guard, addPeer(state, inherited, replacement.successor)])
       else if (progress.step.type === 'drain')
         await proposeAll(this.#cluster, [guard, updatePeer(replacement.old, { state: 'draining' })])
       // This command cannot be part of a batch. It needs no guard, because a cancellation does not undo it.
@@ -111,6 +115,21 @@ export class Replacements {
 
 function write(state: ClusterState, old: number, value: Replacement | undefined): Command {
   return { type: 'write_documents', writes: [replacements.write(state, `${old}`, value)] }
+}
+
+/** Returns the workloads that the old peer may run, and its working successor may not yet. */
+function inheritedWorkloads(state: ClusterState, old: number, successor: number): Workload[] {
+  if (!state.peers.some(one => one.id === successor && one.state === 'in')) return []
+  return workloadsOf(state).filter(({ settings }) => {
+    const peers = settings.candidates.map(one => one.peer)
+    return peers.includes(old) && !peers.includes(successor)
+  })
+}
+
+function addPeer(state: ClusterState, old: Workload, peer: number): Command {
+  const candidates = [...old.settings.candidates, { peer, portal: null, slot: 0 }]
+  const next = { ...old, settings: { ...old.settings, candidates } }
+  return { type: 'write_documents', writes: [workloadWrite(state, old, next)] }
 }
 
 function planStart(state: ClusterState, name: string, successorName: string) {
@@ -137,6 +156,8 @@ function planStart(state: ClusterState, name: string, successorName: string) {
   }
   const verb = old.state === 'down' ? 'rebuild' : 'move'
   if (replicas > 0) effects.push(`${verb} the ${replicas} replicas or shards of ${name} elsewhere`)
+  for (const { settings } of inheritedWorkloads(state, old.id, successor.id))
+    effects.push(`make ${successor.name} a peer of the service ${settings.protocol.name}`)
   const volumes = volumesToMove(state, old)
   if (volumes !== '') effects.push(`wait until you have moved the clients of ${volumes}`)
   return { commands, effects: [...effects, `permanently remove ${name}`] }
