@@ -31,12 +31,13 @@ export function withMaintenance(
 ): Finding[] {
   const peers = state.peers.filter(peer => isInMaintenance(peer, nowMs))
   if (peers.length === 0) return findings
-  const isOnlyCause = lacksOnly(state, new Set(peers.map(peer => peer.id)), presenceOf)
+  const planned = new Set(peers.map(peer => peer.id))
+  const isOnlyCause = lacksOnly(state, planned, presenceOf)
   const isExplained = ({ health, code }: Finding) =>
     isOnlyCause &&
     health === 'warn' &&
     (consequences.has(code) || (code === 'single_voter' && Boolean(state.tie_break))) &&
-    (code !== 'service_degraded' || !hasServerError(state))
+    (code !== 'service_degraded' || !hasServerError(state, planned))
   const next = `none: it follows from the maintenance of ${peers.map(one => one.name).join(', ')}`
   return [
     ...findings.map(one => (isExplained(one) ? { ...one, next, planned: true } : one)),
@@ -71,8 +72,12 @@ function lacksOnly(state: ClusterState, planned: ReadonlySet<number>, presenceOf
   )
 }
 
-function hasServerError(state: ClusterState): boolean {
+/** A daemon that is stopped reports that as an error, so a `planned` peer counts only while it serves. */
+function hasServerError(state: ClusterState, planned: ReadonlySet<number>): boolean {
   return allServices(state).some(service =>
-    service.settings.candidates.some(({ peer }) => reportOf(service, peer)?.error),
+    service.settings.candidates.some(({ peer }) => {
+      const report = reportOf(service, peer)
+      return report?.error && (report.phase === 'serving' || !planned.has(peer))
+    }),
   )
 }

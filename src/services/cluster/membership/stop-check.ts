@@ -14,6 +14,7 @@ import {
   pgsOf,
 } from '../../../data/state.ts'
 import { fragileClients } from '../../../state/documents/flagged-clients.ts'
+import { workloadsOf } from '../../../state/exports/workloads.ts'
 import { describeLoss } from '../../../state/holdings.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
 
@@ -54,6 +55,7 @@ export function okToRestart(state: ClusterState, peer: PeerRecord, seen: Observa
   const fragile = peer.state === 'down' ? [] : (fragileClients.get(state, `${peer.id}`) ?? [])
   const reasons = [
     ...okToStop(state, peer, seen, true).reasons,
+    ...workloadReasons(state, peer),
     ...fragile.map(
       ({ pid, name, volume }) =>
         `process ${pid} (${name}) uses ${volumeWithId(state, volume)?.name ?? 'a volume'}, and has a ` +
@@ -132,6 +134,17 @@ function migrationReasons(state: ClusterState, peer: PeerRecord): string[] {
   return state.volumes
     .filter(volume => volume.is_handing_over && own.some(one => one.volume === volume.id))
     .map(volume => `the virtual machine that uses ${volume.name} is migrating`)
+}
+
+/** A daemon that is stopped kills a unit or a domain whose own stop is slow. NBD clients only reconnect. */
+function workloadReasons(state: ClusterState, peer: PeerRecord): string[] {
+  if (peer.state === 'down') return []
+  return workloadsOf(state)
+    .filter(one => one.holder?.peer === peer.id && one.settings.protocol.kind !== 'nbd')
+    .map(one => one.settings.protocol.name)
+    .map(
+      name => `service ${name} would be stopped; first: shoal service set ${name} --serve-on PEER`,
+    )
 }
 
 /** The clients of a volume on the peer lose it, even if other peers share it. */

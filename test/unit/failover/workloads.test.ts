@@ -1,0 +1,108 @@
+// Tests how the other operations of a cluster treat a workload, against the real state machine.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { withMaintenance } from '../../../src/services/cluster/health/maintenance-findings.ts'
+import { serviceFindings } from '../../../src/services/cluster/health/service-findings.ts'
+import {
+  newWorkload,
+  type Workload,
+  workloadsOf,
+  workloadWrite,
+} from '../../../src/state/exports/workloads.ts'
+import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+
+const test = suite('workloads and other operations')
+const reported = { epoch: 0, revision: 1, error: null, size_bytes: 0, sealing_key: '' }
+let fixture: ApiFixture
+
+const current = async () => workloadsOf(await fixture.cluster.state())[0]!
+
+async function write(record: Workload): Promise<void> {
+  const writes = [workloadWrite(await fixture.cluster.state(), record, record)]
+  await fixture.cluster.propose({ type: 'write_documents', writes })
+}
+
+/** Records a service that p1 runs. */
+async function serve(peers: number[]): Promise<void> {
+  const parts = { volumes: [{ id: 1, name: 'db', dir: null }], address: null, access: [] }
+  const record = newWorkload('1'.repeat(32), {
+    candidates: peers.map(peer => ({ peer, portal: null, slot: 0 })),
+    is_enabled: true,
+    protocol: { type: 'workload', name: 'vm', kind: 'domain', target: 'vm', ...parts },
+  })
+  record.reports.push({ ...reported, peer: 1, phase: 'serving' })
+  await write({ ...record, owner: 1, holder: { peer: 1, hold_ms: 10_000 } })
+}
+
+test.before.each(async () => {
+  fixture = await startApi(data => {
+    data.state = { ...threePeers(), level: 3, volumes: [makeVolume(1, 'db')] }
+    data.selfId = 1
+  })
+  await serve([1, 2])
+})
+
+test.after.each(() => fixture.close())
+
+test('its volume gets no second user on the peer that runs it', async () => {
+  const { api } = fixture
+  const device = { volume: 'db', via: 'auto', read_only: false, queues: 0 } as const
+  for (const use of [
+    () => api.call('device.attach', { body: device }),
+    () => api.call('export.create', { body: { volume: 'db', kind: 'nbd' } }),
+  ])
+    assert.is((await failure(use(), 'busy')).message, 'db belongs to the service vm')
+})
+
+test('its volume receives no stream while it is disabled', async () => {
+  const record = await current()
+  await write({ ...record, settings: { ...record.settings, is_enabled: false } })
+  const target = { volume: 'db', from: 'a', to: 'b', size: 4096 }
+  const { signal } = new AbortController()
+  await failure(fixture.services.transfers.receive(target as never, signal), 'busy')
+})
+
+test('the daemon that runs it is not safe to restart', async () => {
+  const check = (name: string) =>
+    fixture.api.call('peer.ok_to_stop', { params: { name }, query: { restart: true } })
+  assert.match((await check('p1')).reasons.join(), 'service vm would be stopped')
+  assert.equal((await check('p2')).reasons, [])
+})
+
+test('the successor of a replaced peer may run it', async () => {
+  const { replacements } = fixture.services
+  const { effects } = await replacements.begin('p2', 'p3', false)
+  await replacements.pass()
+  const peers = (await current()).settings.candidates.map(one => one.peer)
+  assert.equal(peers, [1, 2, 3])
+  assert.ok(effects.includes('make p3 a peer of the service vm'))
+})
+
+test('the removal of its standby from the cluster stays a finding', async () => {
+  const advice = async () => serviceFindings(await fixture.cluster.state()).map(one => one.next)
+  await serve([1, 4])
+  await write(await current())
+  assert.equal(await advice(), ['shoal service set vm --add-peer p2'])
+  const record = await current()
+  const candidates = [1, 2].map(peer => ({ peer, portal: null, slot: 0 }))
+  await write({ ...record, settings: { ...record.settings, candidates } })
+  assert.equal(await advice(), [])
+  await serve([1])
+  assert.equal(await advice(), [], 'the operator has chosen a single peer')
+})
+
+test('a standby that is stopped during its maintenance sends no alert', async () => {
+  const record = await current()
+  const stopped = { ...reported, peer: 2, phase: 'unfit', error: 'its daemon was stopped' } as const
+  await write({ ...record, reports: [...record.reports, stopped] })
+  const isPlanned = async (peer: number) => {
+    const state = structuredClone(await fixture.cluster.state())
+    state.peers[peer - 1]!.maintenance_until_ms = 1
+    const seen = { nowMs: 0, presenceOf: () => 'up' as const }
+    return withMaintenance(state, serviceFindings(state), seen)[0]!.planned === true
+  }
+  assert.equal([await isPlanned(2), await isPlanned(3)], [true, false])
+})
+
+test.run()
