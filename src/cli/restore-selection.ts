@@ -199,6 +199,7 @@ export type SavedVolume = Reply<'backup_target.configuration'>['volumes'][number
 /**
  * Returns the backup from which each volume of the cluster `writer` is rebuilt, by its name. That is its newest
  * intact one under any name, or that of the last complete group if the loss has interrupted a later one.
+ * It is damaged or unconfirmed only if the volume has no other.
  */
 export function chooseForCluster(
   all: readonly Backup[],
@@ -221,24 +222,53 @@ export function chooseForCluster(
   const histories = new Map(volumes.map(one => [one.name, backupsOf(one)]))
   const isIntact = (one: Backup) => one.state === 'ok'
   const isWhole = (one: Backup) => groups.isComplete(one) && groups.membersOf(one).every(isIntact)
+  // Retention also leaves a group incomplete, when it keeps only the backup of a volume that has left it.
+  const hasContinued = (member: Backup, torn: Backup) =>
+    byId
+      .get(volumeKey(member))!
+      .filter(one => one.snapshot_id! > torn.snapshot_id!)
+      .some(one => (one.group_size ? isWhole(one) : isIntact(one)))
   const fallbacks = new Set(
     [...histories.values()].flatMap(own => {
       const isTorn = own.at(-1)?.group_size && !isWhole(own.at(-1)!)
       const last = isTorn ? own.findLast(isWhole) : undefined
-      return last ? groups.membersOf(last) : []
+      const members = last ? groups.membersOf(last) : []
+      return members.some(one => hasContinued(one, own.at(-1)!)) ? [] : members
     }),
+  )
+  const lastByName = new Map(
+    all.filter(one => one.cluster_id === writer).map(one => [one.volume, one]),
   )
   return new Map(
     [...histories].flatMap(([name, own]) => {
-      const backup = own.findLast(one => fallbacks.has(one)) ?? own.findLast(isIntact) ?? own.at(-1)
-      if (!backup) return []
+      const last = lastByName.get(name)
+      // Only its name links such a backup to the volume.
+      const isDoubtful = last?.state === 'unconfirmed' || last?.taken_at === null
+      const newest = isDoubtful ? last : own.at(-1)
+      if (!newest) return []
+      const backup =
+        own.findLast(one => fallbacks.has(one)) ?? own.findLast(isIntact) ?? own.at(-1) ?? newest
       const hasLeftGroup = !isWhole(backup) && own.some(one => one.group_size)
       const warning =
-        backup !== own.at(-1)
-          ? `${own.at(-1)!.name} is newer, but is damaged or belongs to no complete group`
+        backup !== newest
+          ? `${newest.name} is newer, but ${isIntact(newest) ? 'belongs to no complete group' : `is ${newest.state}`}`
           : hasLeftGroup &&
             `${backup.name} is not of one instant with the other volumes of its group`
       return [[name, { backup, ...(warning && { warning }) }] as const]
     }),
+  )
+}
+
+/** Returns the newest backup of each history of the cluster `writer` that none of its `volumes` continues. */
+export function backupsOfDeleted(
+  all: readonly Backup[],
+  writer: string,
+  volumes: readonly SavedVolume[],
+): Backup[] {
+  const ids = new Set(volumes.map(one => one.id))
+  const continued = new Set(volumes.map(one => `${one.name}/${one.lineage}`))
+  const own = all.filter(one => one.cluster_id === writer && one.state === 'ok')
+  return [...latestByVolumeId(own).values()].filter(
+    one => !ids.has(one.volume_id!) && !continued.has(`${one.volume}/${one.lineage}`),
   )
 }

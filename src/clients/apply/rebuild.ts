@@ -3,6 +3,7 @@
 // without its secret.
 import type { ApiClient } from '../../api/client.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
+import type { Labels } from '../../common/labels.ts'
 import type { Table } from './fields.ts'
 import { type Inventory, nameOf, parseFile } from './file.ts'
 import { isSingle, type Kind } from './kind.ts'
@@ -16,6 +17,13 @@ export interface Rebuilt {
   name: string
   state: 'created' | 'exists' | 'planned' | 'skipped'
   why: string | null
+}
+
+/** The keys of a saved volume that decide where its data goes, and which schedules and drivers find it. */
+export interface VolumeEntry {
+  policy?: string
+  encrypt?: boolean
+  labels?: Labels
 }
 
 /** These settings describe the machines of the lost cluster. */
@@ -50,6 +58,11 @@ export class Rebuild {
       const why = toShoalError(thrown).message
       this.#unreadable.push({ kind: section, name: '', state: 'skipped', why })
     }
+  }
+
+  /** Returns the saved volumes by name. */
+  volumes(): Map<string, VolumeEntry> {
+    return new Map(this.#saved.get(volumeKind)!.map(one => [one.name as string, one]))
   }
 
   /** Creates what the volumes need, such as their policies and projects. */

@@ -53,6 +53,8 @@ test('a cluster saves its configuration after its backups', async () => {
   for (const name of ['early', 'deleted']) await old.backUp(name, 'nas')
   await old.api.call('volume.delete', { params: { name: 'deleted' } })
   await old.api.call('volume.rename', { params: { name: 'early' }, body: { name: 'solo' } })
+  await old.run('policy set default --rename main')
+  await old.run('volume label solo tier=gold csi.name=claim')
   for (const volume of ['data', 'scratch'])
     await old.api.call('export.create', { body: { volume, kind: 'nbd' } })
   await old.run('schedule add --volume solo --every 1d --keep 7d')
@@ -74,7 +76,8 @@ test('a dry run shows the volumes with their ages, and changes nothing', async (
   assert.match(plan, /\nsolo +nas\/early@\S+ +\d\w+ +1MiB +planned/)
   assert.match(plan, /\nscratch .* no backup/)
   assert.match(plan, /\nschedule +shop +planned/)
-  assert.not.match(plan, 'nas/deleted')
+  assert.not.match(plan, /\ndeleted /)
+  assert.match(plan, /deleted volumes are not restored: nas\/deleted@\S+\n/)
   assert.equal([await namesIn(fresh), await fresh.api.call('named_schedule.list')], [[], []])
 })
 
@@ -82,6 +85,7 @@ test('no schedule starts before its volumes are back, and an empty volume does n
   await createVolume(fresh.api, 'solo', MiB)
   const wal = join(nas, 'data/wal')
   renameSync(wal, `${wal}.away`)
+  const plan = await fresh.run('backup restore nas --cluster --dry-run')
   const report = await fresh.run('backup restore nas --cluster', exitCode.failed)
   assert.match(report, /\ndata .* restored\nwal .* failed: .*damaged/)
   assert.match(report, /\nsolo .* another volume has this name/)
@@ -89,6 +93,7 @@ test('no schedule starts before its volumes are back, and an empty volume does n
   renameSync(`${wal}.away`, wal)
   await fresh.run('backup verify nas/wal')
   await fresh.api.call('volume.delete', { params: { name: 'solo' } })
+  assert.match(plan, /\nwal .* failed: .*damaged/)
 })
 
 test('repeating the command completes the cluster', async () => {
@@ -138,6 +143,17 @@ test('a group is rolled back entirely or not at all', async () => {
   await failHalfway()
   await until('the rollback', async () => (await restores()).length === 0)
   for (const name of ['data', 'wal'] as const) await fresh.assertContent(name, images[name])
+})
+
+test('a volume has the policy and the labels that it got after its last backup', async () => {
+  const { policy, labels } = await fresh.api.call('volume.show', { params: { name: 'solo' } })
+  assert.equal([policy, labels], ['main', { tier: 'gold', 'csi.name': 'claim' }])
+})
+
+test('a volume without a backup gets its export once the operator has created it', async () => {
+  await createVolume(fresh.api, 'scratch', MiB)
+  const plan = await fresh.run('backup restore nas --cluster --dry-run')
+  assert.match(plan, /\nnbd_export +scratch\S+ +planned/)
 })
 
 test.run()

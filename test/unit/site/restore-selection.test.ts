@@ -162,4 +162,31 @@ test('a rebuild takes the last complete group, follows a rename, and passes over
   assert.is(found().at(-1), 'e e@5')
 })
 
+function rebuilt(all: Backup[], names: string): string[] {
+  const volumes = [...names].map(name => ({ name, id: name.charCodeAt(0), lineage: '' }))
+  return [...chooseForCluster(all, 'c', volumes).values()].map(({ backup, warning }) =>
+    [backup.name, warning?.split(' ')[0] ?? []].flat().join(' '),
+  )
+}
+
+test('a volume that has left its group does not set the others back in a rebuild', () => {
+  // Retention has deleted a@2 and b@2, and has kept the monthly group.
+  const earlier = backups('a@1 b@1 c@1 c@2', { group_size: 3 })
+  const later = backups('a@8 b@8', { group_size: 2 })
+  assert.equal(rebuilt([...earlier, ...later], 'abc'), ['a@8', 'b@8', 'c@2 c@2'])
+  assert.equal(rebuilt([...earlier, ...backups('a@8')], 'ac'), ['a@8 a@8', 'c@2 c@2'])
+  const interrupted = [...later, ...backups('b@9'), ...backups('a@10', { group_size: 2 })]
+  assert.equal(rebuilt([...earlier, ...interrupted], 'abc'), ['a@8 a@10', 'b@8 b@9', 'c@2 c@2'])
+})
+
+test('a rebuild reports a newer backup that is unconfirmed, or whose manifest is damaged', () => {
+  const unreadable = { volume_id: null, snapshot_id: null, lineage: null, taken_at: null }
+  for (const fields of [{ state: 'damaged', ...unreadable }, { state: 'unconfirmed' }] as const) {
+    assert.equal(rebuilt([...backups('a@1'), ...backups('a@2', fields)], 'a'), ['a@1 a@2'])
+    assert.equal(rebuilt([...backups('a@1', fields), ...backups('a@2')], 'a'), ['a@2'])
+  }
+  // The rebuild refuses it, instead of taking the volume for one that was never backed up.
+  assert.equal(rebuilt(backups('a@1', { state: 'unconfirmed' }), 'a'), ['a@1'])
+})
+
 test.run()
