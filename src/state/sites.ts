@@ -162,3 +162,8 @@ export function urlOf(place: BackupPlace): string {
     ? `file://${place.path}`
     : `s3://${place.bucket}/${place.prefix}`.slice(0, -1)
 }
+
+/** Returns the server of a bucket, or null for Amazon and for a directory. */
+export function endpointOf(place: BackupPlace): string | null {
+  return place.type === 's3' ? place.endpoint : null
+}

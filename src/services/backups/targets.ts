@@ -12,21 +12,23 @@ import {
   type BackupPlace,
   type BackupTargetRecord,
   type ClusterState,
+  isActive,
   isEncrypted,
 } from '../../data/state.ts'
 import { backupJobs, queuedSnapshots } from '../../state/backup-queue.ts'
 import { upkeeps } from '../../state/documents/backup-records.ts'
 import { projects } from '../../state/documents/projects.ts'
-import { urlOf, volumeById } from '../../state/sites.ts'
+import { endpointOf, urlOf, volumeById } from '../../state/sites.ts'
 import { checkCertificates } from '../credentials/certificates.ts'
 import type { SiteContext } from '../jobs/job.ts'
 import { lockInForceMs } from '../schedule-rules/obligations.ts'
-import { namedSchedules } from '../schedule-rules/records.ts'
+import { backupSchedulesIn, namedSchedules, scheduleProgress } from '../schedule-rules/records.ts'
 import { refuseLongLock } from '../volume/snapshots/guards.ts'
 import { parseAgeKey } from './age-key.ts'
 import { Archive } from './archive.ts'
 import { type Bucket, DirectoryBucket } from './bucket.ts'
 import { FindingLog } from './findings.ts'
+import type { BackupId } from './layout.ts'
 import type { S3Access, S3Bucket } from './s3.ts'
 import type { TargetSchema } from './schemas.ts'
 import { LockedBucket, PastBucket, pastError } from './versions.ts'
@@ -119,15 +121,47 @@ export class Targets {
     if (replaced) refuseUnfitReplacement(state, replaced, target)
     const bucket = viewOf(await connect(place, own), target, this.#context.clock)
     if (bucket instanceof LockedBucket) await bucket.prove()
-    await checkContent(new Archive(name, bucket, keyOf(own)), wanted)
+    const archive = new Archive(name, bucket, keyOf(own))
+    await checkContent(archive, wanted)
+    const isSame = replaced && urlOf(replaced.place) === urlOf(place)
+    const hasMoved = replaced && !(isSame && endpointOf(replaced.place) === endpointOf(place))
+    const moved = hasMoved ? await archive.manifests.names('manifests/') : null
     await secrets.store(own, sealed =>
       cluster.propose({ type: 'set_backup_target', target: { ...target, sealed } }),
     )
     if (replaced) await this.#reportShorterLock(replaced, target)
     // A peer of release 1.1 leaves the documents of a target that it removes.
-    const isSame = replaced && urlOf(replaced.place) === urlOf(place)
     if (!isSame) await new FindingLog(cluster, name).forget()
+    if (moved) await this.#replaceLeftBackups(name, moved)
     return targetView(await cluster.state(), target)
+  }
+
+  /**
+   * Makes the schedules back up at once after a target has moved to a place that has only the backups `found`.
+   * A job forgets its last backup if that was left behind. Level 1 waits for the next interval.
+   */
+  async #replaceLeftBackups(target: string, found: readonly BackupId[]): Promise<void> {
+    const { cluster } = this.#context
+    const state = await cluster.state()
+    const [names, namedOf] = [new Set(found.map(one => one.snapshot)), backupSchedulesIn(state)]
+    // A running backup starts again in the new place by itself.
+    const jobs = state.sites.backups
+      .filter(job => job.target === target && !job.current && job.base && !names.has(job.base.name))
+      .filter(
+        job => isActive(volumeById(state, job.volume)) && (job.schedule || namedOf(job).length > 0),
+      )
+    if (state.level < 2 || jobs.length === 0) return
+    for (const { volume } of jobs)
+      await cluster.propose({ type: 'change_backup', volume, target, change: { step: 'release' } })
+    for (const { name, group } of new Set(jobs.flatMap(namedOf)))
+      if (group) await scheduleProgress.update(cluster, name, () => undefined)
+    await cluster.propose({
+      type: 'record_event',
+      severity: 'warn',
+      code: 'backup_missing',
+      subject: `backup target ${target}`,
+      message: `backup target ${target} has moved without its newest backups, so full ones are taken`,
+    })
   }
 
   async #reportShorterLock(
@@ -377,10 +411,6 @@ export function credentialsOf(
   throw new ShoalError('usage', 'an S3 target needs credentials', {
     next: 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass --credentials-file or --peer-credentials',
   })
-}
-
-function endpointOf(place: BackupPlace): string | null {
-  return place.type === 's3' ? place.endpoint : null
 }
 
 function targetView(state: ClusterState, target: BackupTargetRecord): TargetView {

@@ -15,7 +15,7 @@ import {
 import { lineageOf } from '../../state/documents/backup-records.ts'
 import { formerNames } from '../../state/documents/former-names.ts'
 import { volumeWithId } from '../../state/lookups.ts'
-import { backupJobId, urlOf } from '../../state/sites.ts'
+import { backupJobId, endpointOf, urlOf } from '../../state/sites.ts'
 import { allSchedulesIn, type Schedule, snapshotsOfSchedule } from './own-schedules.ts'
 import { concernedVolumes, protectableVolumes } from './records.ts'
 
@@ -45,6 +45,8 @@ export interface Term extends Timing {
   lock_ms: number | null
   /** The address of a target with a lock. */
   url?: string
+  /** Its server, unless that is Amazon's. The locks on an earlier server are no longer extended. */
+  endpoint?: string
   /** Since when a current term has had no copy. */
   pending_ms?: number
   until_ms?: number
@@ -206,10 +208,11 @@ function currentTermsIn(state: ClusterState, nowMs: number) {
     schedulesOf(volume).map(one => {
       const { target, every_ms, at, time_zone, keep, keep_min } = one
       const record = state.sites.targets.find(({ name }) => name === target)
+      const endpoint = record && endpointOf(record.place)
       const term: Term = {
         ...{ state: 'current', schedule: one.isOwn ? null : one.name, target },
         ...{ every_ms, at, time_zone, keep, keep_min, lock_ms: record?.lock_ms ?? one.lock_ms },
-        ...(record?.lock_ms && { url: urlOf(record.place) }),
+        ...(record?.lock_ms && { url: urlOf(record.place), ...(endpoint && { endpoint }) }),
       }
       if (hasCopy(one, volume)) return term
       const waiting = old.find(other => other.target === target && other.pending_ms !== undefined)
@@ -267,7 +270,8 @@ function isKept(term: Omit<Term, 'state'>, others: readonly Term[]): boolean {
   const keepers = same.length > 0 ? same : others
   const tiers = keepers.flatMap(one => one.keep)
   const keepMinOf = ({ keep_min }: Pick<Term, 'keep_min'>) => keep_min ?? defaultKeepMin
-  const locksAsLong = (one: Term) => (one.lock_ms ?? 0) >= term.lock_ms! && one.url === term.url
+  const locksAsLong = (one: Term) =>
+    (one.lock_ms ?? 0) >= term.lock_ms! && one.url === term.url && one.endpoint === term.endpoint
   return (
     !keepsLess(term.keep, tiers) &&
     keepers.some(one => keepMinOf(one) >= keepMinOf(term)) &&

@@ -159,6 +159,17 @@ test('an admin can skip the delay only for copies without a lock', async () => {
   assert.equal([codes(), keptDays(), lockDays()], [[], 2, 0])
 })
 
+test('a locked target that moves to a bucket of the same name on another server is a warning', async () => {
+  await setLock(14 * dayMs)
+  await schedule('30d')
+  const moveTo = (endpoint: string | null) =>
+    fixture.mutate(now => Object.assign(now.sites.targets[0]!.place, { endpoint }))
+  await moveTo('https://other.example.com')
+  assert.equal(codes(), ['protection_shortened'])
+  await moveTo(null)
+  assert.equal(codes(), [])
+})
+
 test('only the locked backups of a deleted volume stay owed, for the length of their retention', async () => {
   for (const [lockMs, counts] of [
     [null, [0, 0, 0]],
