@@ -70,7 +70,13 @@ import {
   keptBackups,
   type RetentionRules,
 } from './retention.ts'
-import { type BackupSelector, refuseUncertainNewest, select, warningAbout } from './selection.ts'
+import {
+  type BackupSelector,
+  continuesIn,
+  refuseUncertainNewest,
+  select,
+  warningAbout,
+} from './selection.ts'
 import { labelAndScheduleCommands, restoredSettings, type SavedSettings } from './settings.ts'
 import { findTarget, refuseUnfit, type Targets } from './targets.ts'
 import type { TestRestores } from './test-restores.ts'
@@ -580,7 +586,9 @@ export class Backups {
     const named = await archive.catalog(checkName('volume', selector.volume))
     const isMeant = (one: Entry) =>
       !one.isVoid && (selector.snapshot ?? one.snapshot) === one.snapshot
-    const all = named.some(isMeant) ? named : await this.#formerOf(archive, selector.volume)
+    const isSettled = selector.snapshot !== null && named.some(isMeant)
+    const former = isSettled ? [] : await this.#formerOf(archive, selector.volume)
+    const all = named.some(isMeant) && !continuesIn(named, former) ? named : former
     return { archive, all, id: select(selector, all) }
   }
 

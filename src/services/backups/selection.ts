@@ -5,7 +5,15 @@ import { ShoalError } from '../../common/errors.ts'
 import { displacedBackup } from '../../common/lineage.ts'
 import { mutant } from '../../common/mutants.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
-import { type BackupId, clusterTag, fullName, hasSeveralWriters, idOf, timeIn } from './layout.ts'
+import {
+  type BackupId,
+  clusterTag,
+  fullName,
+  hasSeveralWriters,
+  idOf,
+  timeIn,
+  writerOf,
+} from './layout.ts'
 import { originOfBackup } from './lineages.ts'
 
 /** Selects the backups of a volume in a target, or one of them. */
@@ -80,6 +88,17 @@ export function displacedIn(catalog: readonly Entry[]): BackupId | undefined {
   // A backup that may be forged must not take the name over.
   const confirmed = catalog.filter(isConfirmed)
   return displacedBackup(confirmed.map(one => ({ ...originOfBackup(one), ...idOf(one) })))
+}
+
+/**
+ * Returns whether the volume of the newest backup in `catalog` has later ones among `former`, which are
+ * under its other names. That happens when it gets an earlier name back.
+ */
+export function continuesIn(catalog: readonly Entry[], former: readonly Entry[]): boolean {
+  const [last, other] = [catalog.findLast(isConfirmed), former.findLast(isConfirmed)]
+  if (!last || !other || displacedIn(catalog)) return false
+  const volumeOf = (one: Entry) => `${writerOf(one.chain)}/${one.manifest!.volume_id}`
+  return volumeOf(last) === volumeOf(other) && other.chain > last.chain
 }
 
 /** Returns what the operator should know about the choice of `chosen`, if anything. */
