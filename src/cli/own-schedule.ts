@@ -101,7 +101,8 @@ function checkOwn(wanted: Wanted): string {
   })
 }
 
-function retentionOf({ every_ms, keep: [first, ...tiers], keep_min }: Wanted) {
+/** Returns the retention of a schedule as the routes for backups take it. */
+export function retentionOf({ every_ms, keep: [first, ...tiers], keep_min }: Wanted) {
   const keep_ms = first!.period_ms * first!.count
   return { every_ms, keep_ms, tiers, ...(keep_min !== null && { keep_min }) }
 }

@@ -1,8 +1,10 @@
 import { Args, Flags } from '@oclif/core'
+import type { ApiClient } from '../../api/client.ts'
+import type { Reply } from '../../api/contract.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { formatAction, formatTiming } from '../../cli/format/schedules.ts'
 import { abbreviate } from '../../cli/format/snapshots.ts'
-import { OwnSchedule } from '../../cli/own-schedule.ts'
+import { OwnSchedule, retentionOf } from '../../cli/own-schedule.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { limitFlag, parseLimit } from '../../cli/parse/site-flags.ts'
 import { parsePositiveDuration } from '../../common/duration.ts'
@@ -16,9 +18,9 @@ export default class ScheduleAdd extends ShoalCommand {
     'matches, and then at the start of each interval. The first duration of --keep keeps ' +
     'everything, and each further one the first of each day, week or month. The command replaces ' +
     'a schedule of the same name, and asks first if existing snapshots or backups would then be ' +
-    'deleted early. That takes effect after 7 days.\n\n' +
-    "Without a name, the schedule is one volume's own. That works at every cluster level and with " +
-    'a token that has a prefix, but only in UTC and without --at, --group and --freeze.\n\n' +
+    'deleted early. A shorter retention takes effect after 7 days, and a first one at once.\n\n' +
+    "Without a name, the schedule is one volume's own. That works at every cluster level, and for " +
+    'snapshots with a token that has a prefix, but only in UTC and without --at, --group and --freeze.\n\n' +
     'With --group, all volumes are captured at one instant, or none is. With --freeze, their ' +
     'mounted file systems are flushed first. A virtual machine does that through its QEMU guest ' +
     'agent, and its disks are captured at one instant. Where a freeze is not possible, the ' +
@@ -132,6 +134,7 @@ export default class ScheduleAdd extends ShoalCommand {
         ? new OwnSchedule(api, body).set(dry_run)
         : api.call('named_schedule.set', { body: { ...body, name, dry_run } })
     const plan = await send(true)
+    plan.shortens.push(...(await this.#losingUnscheduled(api, plan)))
     const risk = describeShortening(plan.shortens)
     if (risk && isDryRun) this.note(`needs a confirmation: this would ${risk}`)
     else if (risk) await this.confirmDestructive(risk, name ?? plan.volumes[0]!, flags)
@@ -146,5 +149,29 @@ export default class ScheduleAdd extends ShoalCommand {
     if (isDryRun && name === undefined && set.target !== null && !flags.json)
       this.log(await new OwnSchedule(api, body).preview(set.target))
     if (isDryRun) this.note('dry run: nothing was changed')
+  }
+
+  /** Returns the volumes whose backups no schedule has expired so far, and of which `plan` would expire some. */
+  async #losingUnscheduled(api: ApiClient, plan: Reply<'named_schedule.set'>): Promise<string[]> {
+    const { target, volumes } = plan
+    if (target === null) return []
+    const jobs = (await api.call('backup.status')).backups
+      .filter(one => one.target === target && one.last && volumes.includes(one.volume))
+      .filter(one => !one.schedule && one.named_schedules.length === 0)
+    const losing: string[] = []
+    for (const { volume } of jobs) {
+      const rows = await api.call('backup.preview_retention', {
+        body: { volume, target, ...retentionOf(plan) },
+      })
+      const expiring = new Set(
+        rows.filter(one => (one.kept_as ?? 'base') === 'base').map(one => one.name),
+      )
+      const kept = await api.call('backup.list', {
+        params: { name: target },
+        query: { volume, kept: true },
+      })
+      if (kept.some(one => expiring.has(one.name))) losing.push(volume)
+    }
+    return losing
   }
 }
