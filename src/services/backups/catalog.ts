@@ -31,7 +31,10 @@ export interface Entry extends BackupId {
   /** Only a holder of the target's key can have written it. */
   isSigned: boolean
   doubt: Doubt | null
-  /** It is only a name: the bucket keeps every version, and none is a manifest of the time that it shows. */
+  /**
+   * It is only a name: no version is a manifest of the time that it shows, and either the bucket keeps every
+   * version, or a backup has its position. Deleting it as damaged would delete that backup.
+   */
   isVoid: boolean
   /** No damage is known in it, or in a backup that it builds on. */
   isIntact: boolean
@@ -86,6 +89,7 @@ export function catalogOf(
   const byIdentity = new Map<string, Entry>()
   const signedSeries = new Set<string>()
   const lineages = lineagesOf(records)
+  const takenAt = new Set(records.filter(one => one.manifest).map(one => positionKey(one.id)))
   return records.map(record => {
     const { id, manifest, isSigned, versions } = record
     const texts = (notesAt.get(positionKey(id)) ?? []).map(note => note.text)
@@ -105,7 +109,10 @@ export function catalogOf(
       lineage: lineages.get(record) ?? null,
       versions,
       isSigned,
-      ...standingOf(record, view, signedSeries.has(seriesKey(id))),
+      ...standingOf(record, view, {
+        followsSigned: signedSeries.has(seriesKey(id)),
+        isTaken: takenAt.has(positionKey(id)),
+      }),
       isIntact,
       isPinned: texts.includes('pinned'),
       verifiedMs: isVerified ? Math.min(checkedMs, base.verifiedMs!) : null,
@@ -140,10 +147,11 @@ function lineagesOf(records: readonly ManifestRecord[]): Map<ManifestRecord, str
 function standingOf(
   { manifest, versions, isSigned, isDisputed, refusal }: ManifestRecord,
   { keepsVersions = false, asOfMs = Infinity }: View,
-  followsSigned: boolean,
+  { followsSigned, isTaken }: { followsSigned: boolean; isTaken: boolean },
 ): Pick<Entry, 'doubt' | 'isVoid'> {
   if (refusal && keepsVersions) return { doubt: 'withheld', isVoid: false }
-  if (!manifest && !isDisputed) return { doubt: null, isVoid: keepsVersions }
+  if (!manifest && !isDisputed)
+    return { doubt: null, isVoid: keepsVersions || (isTaken && !refusal) }
   const isDatedLater = versions.every(one => one.isLate)
   const isTakenLater = manifest ? Date.parse(manifest.taken_at) > asOfMs : isDatedLater
   if (isDatedLater || isTakenLater) return { doubt: 'late', isVoid: isDatedLater && isTakenLater }
