@@ -90,6 +90,12 @@ export class Archive {
     return (await this.#survey(volume, [])).lost
   }
 
+  /** Notes a lost backup as deleted, with those before it in its chain that are gone too. */
+  async acceptLoss(lost: Position): Promise<void> {
+    const left = (await this.backups(lost.volume)).findLast(one => one.chain === lost.chain)
+    await this.notes.add({ ...lost, sequence: (left?.sequence ?? -1) + 1 }, 'deleted')
+  }
+
   async #survey(volume: string | null, damaged: readonly Position[]) {
     const folder = volume === null ? '' : `${volume}/`
     const records = await this.manifests.read(`manifests/${folder}`)
@@ -167,8 +173,11 @@ export class Archive {
 
   /** Returns the chains of `all`, and those that an abandoned attempt has left without a manifest. */
   async chains(volume: string, all: readonly BackupId[]): Promise<string[]> {
-    const folders = await this.bucket.folders(`data/${volume}/`)
-    return [...new Set([...all.map(one => one.chain), ...folders])]
+    const known = new Set(all.map(one => one.chain))
+    const others = (await this.bucket.folders(`data/${volume}/`)).filter(one => !known.has(one))
+    // Some servers keep listing the folder of a deleted chain.
+    const objects = await inParallel(others, chain => this.bucket.list(`data/${volume}/${chain}/`))
+    return [...known, ...others.filter((_, at) => objects[at]!.length > 0)]
   }
 
   /** Returns the texts of the trusted notes of a chain's backups, by their sequence. */

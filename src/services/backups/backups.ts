@@ -42,6 +42,7 @@ import type { Archive, Chain } from './archive.ts'
 import { backupDueMs, backupStep, isSuspended } from './backup-writer.ts'
 import type { Entry } from './catalog.ts'
 import { DamageLog } from './damage.ts'
+import { refuseInUse, refuseKept } from './deletion-guards.ts'
 import { refuseUnrecordedEnd, schedulesIn } from './expiry.ts'
 import { FindingLog } from './findings.ts'
 import { FormerChains, formerBackups, writtenBackups } from './history.ts'
@@ -55,7 +56,6 @@ import {
   hasSeveralWriters,
   idOf,
   isFrom,
-  type Position,
   writerOf,
 } from './layout.ts'
 import { knownCatalog, Pins } from './pins.ts'
@@ -374,6 +374,8 @@ export class Backups {
     const former = volume === null ? [] : await this.#formerOf(archive, volume)
     const all = [...former, ...catalog].filter(one => !one.isVoid)
     if (former.length > 0) all.sort(byPosition)
+    // The advice for damage begins with this list, which also works without a leader.
+    await new DamageLog(this.#context.cluster, archive).forgetDeleted(all).catch(() => undefined)
     const [lockEnds, expired] = [await archive.lockEnds(all), expiredBackups(all)]
     return all.map((entry, at) => {
       const { manifest, doubt, isIntact, isPinned, verifiedMs, restoredMs } = entry
@@ -436,8 +438,11 @@ export class Backups {
         next: `find the unwanted full backups with "shoal backup list ${target}/${volume}", and delete each with its chain: shoal backup delete ${target}/${volume}@SNAPSHOT`,
       })
     }
-    const log = new DamageLog(cluster, archive)
+    const [log, findings] = [new DamageLog(cluster, archive), new FindingLog(cluster, target)]
     await log.forgetDeleted()
+    const isPresent = all.some(one => one.snapshot === snapshot)
+    const lost = isPresent ? [] : await findings.acceptLosses(archive, selector, isDryRun)
+    if (lost.length > 0) return lost
     const chains = await archive.chains(volume, catalog)
     const starts =
       snapshot === null && chains.length > 0
@@ -451,7 +456,7 @@ export class Backups {
       for (const start of starts) await new FormerChains(cluster, archive).deleteFrom(start)
     }
     await log.forgetDeleted()
-    if (!isDryRun) await new FindingLog(cluster, target).recheck(archive, volume)
+    if (!isDryRun) await findings.recheck(archive, volume)
     return deleted.map(id => fullName(target, id))
   }
 
@@ -679,23 +684,6 @@ function savedSettings({ links }: Chain, areRequired: boolean): SavedSettings {
   })
 }
 
-async function refuseKept(archive: Archive, start: Position, all: Entry[]): Promise<void> {
-  const endMs = await archive.lockedUntil(start)
-  if (endMs !== null) {
-    const message = `these backups of ${start.volume} are locked until ${isoTime(endMs)}`
-    throw new ShoalError('refused', message, {
-      why: `backup target ${archive.name} is immutable`,
-      next: `wait until then; the locks are extended while a schedule keeps the backups or they are owed, which ends with: shoal schedule release ${start.volume}`,
-    })
-  }
-  const pinned = all.find(one => isFrom(one, start) && one.isPinned)
-  if (!pinned) return
-  const name = fullName(archive.name, pinned)
-  throw new ShoalError('refused', `backup ${name} is pinned, and would be deleted`, {
-    next: `shoal backup pin ${name} --remove`,
-  })
-}
-
 /** The fields of level 2 stay unset unless they are used, so that level 1 accepts the schedule. */
 function rulesOf({ every_ms, keep_ms, tiers = [], keep_min }: Retention): RetentionRules {
   return {
@@ -712,26 +700,6 @@ function scheduleView({ tiers, keep_min, ...rest }: BackupSchedule): ScheduleVie
     tiers: (tiers ?? []).map(([period_ms, count]) => ({ period_ms, count })),
     keep_min: keep_min ?? defaultKeepMin,
   }
-}
-
-function refuseInUse(state: ClusterState, { target, volume }: BackupSelector): void {
-  const { backups, restores } = state.sites
-  const writer = backups.find(
-    one => one.target === target && one.current && volumeById(state, one.volume).name === volume,
-  )
-  const user =
-    writer ??
-    restores.find(
-      ({ source, is_done }) => !is_done && source.target === target && source.volume === volume,
-    )
-  if (!user) return
-  throw new ShoalError(
-    'busy',
-    `a backup of ${volume} is being ${writer ? 'written' : 'restored'}`,
-    {
-      next: `wait for it, or abandon it: shoal backup cancel ${volumeById(state, user.volume).name}`,
-    },
-  )
 }
 
 function rangeView([offset, length]: Range) {

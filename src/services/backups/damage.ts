@@ -4,7 +4,7 @@ import { mutant } from '../../common/mutants.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, DamagedBackup } from '../../data/state.ts'
 import type { Archive, Chain } from './archive.ts'
-import { isDamageNote, manifestPrefix, type Position } from './layout.ts'
+import { isDamageNote, isFrom, manifestPrefix, type Position } from './layout.ts'
 
 /** Returns the backups in a target in which this cluster has found damage. */
 export function damagedIn({ sites }: ClusterState, target: string): DamagedBackup[] {
@@ -62,11 +62,11 @@ export class DamageLog {
     return notes.some(isDamageNote) || this.#isRecorded(await this.#cluster.state(), at)
   }
 
-  /** Drops the records of backups that no longer exist. */
-  async forgetDeleted(): Promise<void> {
+  /** Drops the records of backups that no longer exist. Those that are `listed` do. */
+  async forgetDeleted(listed: readonly Position[] = []): Promise<void> {
     if (mutant('DamageOutlivesDeletion')) return
     for (const backup of damagedIn(await this.#cluster.state(), this.#archive.name))
-      if (!(await this.#exists(backup)))
+      if (!listed.some(one => isFrom(one, backup)) && !(await this.#exists(backup)))
         await this.#cluster.propose({ type: 'mark_backup', backup, is_damaged: false })
   }
 

@@ -122,6 +122,8 @@ export async function expireBackups(
     }
   }
   if (count > 0) await reportExpiry(cluster, archive, volume, `${count} of the ${own.length}`)
+  // An earlier deletion may have been interrupted before this step.
+  await new DamageLog(cluster, archive).forgetDeleted()
   if (refusals.length > 0) throw refusals[0]
 }
 
@@ -133,7 +135,6 @@ async function reportExpiry(cluster: ClusterPort, archive: Archive, volume: stri
     subject: `backup target ${archive.name}`,
     message: `retention has deleted ${share} backups of ${volume} in ${archive.name}`,
   })
-  await new DamageLog(cluster, archive).forgetDeleted()
 }
 
 /**

@@ -77,6 +77,26 @@ export class FindingLog implements Reporter {
     }))
   }
 
+  /**
+   * If `snapshot` is reported as missing, accepts the loss of all such backups of `volume`, and returns their
+   * names. A name that no volume has gets no new backup, which would otherwise end the warning.
+   */
+  async acceptLosses(
+    archive: Archive,
+    { volume, snapshot }: { volume: string; snapshot: string | null },
+    isDryRun: boolean,
+  ): Promise<string[]> {
+    const { missing } = targetFindings.get(await this.#cluster.state(), this.#target) ?? none
+    const own = missing.filter(one => one.volume === volume)
+    if (own.every(one => one.snapshot !== snapshot)) return []
+    const lost = await archive.lost(volume)
+    if (!isDryRun) {
+      for (const one of lost) await archive.acceptLoss(one)
+      await this.recheck(archive, volume)
+    }
+    return [...new Set([...own, ...lost].map(one => fullName(this.#target, one)))]
+  }
+
   /** Deletes the documents of a target that has been removed. */
   async forget(): Promise<void> {
     await transact(this.#cluster, state => [

@@ -11,6 +11,7 @@ import { Archive } from '../../../src/services/backups/archive.ts'
 import { DirectoryBucket, Extensions, type Locks } from '../../../src/services/backups/bucket.ts'
 import type { Entry } from '../../../src/services/backups/catalog.ts'
 import { Configurations } from '../../../src/services/backups/configurations.ts'
+import { manifestKey } from '../../../src/services/backups/layout.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { goldenKey, unpackGoldenTarget } from '../../helpers/fixtures/golden-backups.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
@@ -52,6 +53,22 @@ test('the right key is accepted after release 1.0 has marked the target with a w
 
 test('an empty directory is no target, because it may not be mounted', async () => {
   await failure(open(null).marker.check(false), 'not_found')
+})
+
+test('junk at the position of a backup is not listed, so nothing advises its deletion', async () => {
+  unpackGoldenTarget('plain', dir)
+  const before = await open(null).backups('gold')
+  const junk = manifestKey({ ...before[0]!, snapshot: 'backup-20300101-000000-1' })
+  writeFileSync(join(dir, junk), 'x')
+  assert.is((await open(null).catalog('gold')).length, before.length + 1)
+  assert.equal(await open(null).backups('gold'), before)
+})
+
+test('the empty folder of a deleted chain is not deleted again with each backup', async () => {
+  for (const chain of ['empty', 'abandoned'])
+    mkdirSync(join(dir, 'data/db', chain), { recursive: true })
+  writeFileSync(join(dir, 'data/db/abandoned/part'), 'x')
+  assert.equal(await open(null).chains('db', []), ['abandoned'])
 })
 
 test('a chain that release 1.0 has marked is damaged until it is verified', async () => {

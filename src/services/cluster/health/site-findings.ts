@@ -139,6 +139,13 @@ function reuseNotice(name: string): Finding {
   }
 }
 
+function stepAfterLoss(state: ClusterState, target: string, volume: string, snapshot: string) {
+  const verify = `shoal backup verify ${target}/${volume}`
+  if (state.volumes.some(one => one.name === volume))
+    return `put them back or take a new backup, and run: ${verify}`
+  return `put them back and run "${verify}", or accept the loss: shoal backup delete ${target}/${volume}@${snapshot}`
+}
+
 function readerFindings(state: ClusterState, target: string): Finding[] {
   const { rejected = [], missing = [], withheld = [] } = targetFindings.get(state, target) ?? {}
   const lost = new Map(missing.map(one => [one.volume, one.snapshot]))
@@ -147,7 +154,7 @@ function readerFindings(state: ClusterState, target: string): Finding[] {
       health: 'warn',
       code: 'backup_missing',
       message: `backups of ${volume} have disappeared from ${target}, such as ${snapshot}`,
-      next: `check who can delete objects there, and the expiry rules; then put them back or take a new backup, and run: shoal backup verify ${target}/${volume}`,
+      next: `check who can delete objects there, and the expiry rules; then ${stepAfterLoss(state, target, volume, snapshot)}`,
     }),
   )
   for (const { key, message, next } of withheld.slice(0, 1)) {
