@@ -144,11 +144,15 @@ export class Backups implements Workload, BackupPromises {
       await this.#stage.world.settle()
     }
     const deleteDamaged = async (_: Cluster, volume: string) => {
-      for (const { snapshot } of (await listed(volume)).filter(one => one.state === 'damaged')) {
+      const damaged = (await listed(volume)).filter(one => one.state === 'damaged')
+      for (const { snapshot, pinned } of damaged) {
         const backup = this.#checker.stored.all.find(
           one => one.capture.name === snapshot && one.manifest.volume === volume,
         )
-        if (backup && this.pins.has(snapshot)) await this.#pin(backup)
+        if (pinned) {
+          this.pins.delete(snapshot)
+          await this.#call('backup.pin', { body: { target, volume, snapshot, pinned: false } })
+        }
         if (backup) await this.#delete(backup)
         else await this.#call('backup.delete', { body: { target, volume, snapshot } })
       }
@@ -159,6 +163,11 @@ export class Backups implements Workload, BackupPromises {
     }
     return [
       [/delete those objects/, async () => this.#intruder.removeForgeries() || this.#leaveBucket()],
+      // A target that still has an intact backup must stay usable.
+      [
+        /choose another prefix/,
+        async () => this.#checker.stored.all.some(one => one.isIntact) || this.#leaveBucket(),
+      ],
       [
         /shoal backup cancel ([\w-]+)/,
         (_, volume) => this.#call('backup.cancel', { body: { volume } }),
@@ -167,6 +176,11 @@ export class Backups implements Workload, BackupPromises {
       [/shoal backup create ([\w-]+)/, backUp],
       [/shoal schedule release ([\w~-]+)/, (_, name) => this.#release(name)],
       [/delete those that "shoal backup list vault\/([\w-]+)"/, deleteDamaged],
+      [
+        /accept the loss: shoal backup delete vault\/([\w-]+)@(\S+)/,
+        (_, volume, snapshot) =>
+          this.#call('backup.delete', { body: { target, volume, snapshot } }),
+      ],
       [/shoal backup verify vault(?:\/([\w-]+))?/, verify],
     ]
   }

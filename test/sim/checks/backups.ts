@@ -46,6 +46,8 @@ export class BackupChecker {
   readonly #referee: Referee
   readonly #ledger: Ledger
   readonly #promises: BackupPromises
+  /** For each restored volume, the volumes whose history it continues (decision 0119). */
+  readonly #ancestors = new Map<number, number[]>()
 
   constructor(referee: Referee, ledger: Ledger, promises: BackupPromises) {
     this.stored = new StoredBackups(referee, ledger)
@@ -85,9 +87,10 @@ export class BackupChecker {
     if (!command.change.is_done || command.change.missing.length > 0 || in_place?.result) return
     const volume = after.volumes.find(one => one.id === command.volume)!
     const content = cluster.storage.content(after, volume)
-    const wanted = this.stored.all.find(
+    const { content: wanted, volume: origin } = this.stored.all.find(
       one => one.capture.name === source.snapshot && one.manifest.volume === source.volume,
-    )?.capture.content
+    )!.capture
+    this.#ancestors.set(volume.id, [...this.#historyOf(volume.id), ...this.#historyOf(origin)])
     if (content !== wanted)
       this.#referee.fail('restore-differs', `${volume.name} has ${content} instead of ${wanted}`)
   }
@@ -162,6 +165,10 @@ export class BackupChecker {
     return this.#referee.nowMs < knownFromMs
   }
 
+  #historyOf(volume: number): number[] {
+    return this.#ancestors.get(volume) ?? [volume]
+  }
+
   #retentionOf(volume: number): Retention | undefined {
     return this.#promises.retentions
       .get(volume)
@@ -183,7 +190,7 @@ export class BackupChecker {
   ): string | null {
     // A newer backup with damage that the cluster cannot know of counts as one.
     const newer = this.stored.all.filter(
-      one => one.capture.volume === volume && one.capture.order > order,
+      one => this.#historyOf(one.capture.volume).includes(volume) && one.capture.order > order,
     )
     const count = newer.filter(one => one.isIntact || one.damage).length
     if (count < retention.keepMin) return `only ${count} newer ones exist`

@@ -40,6 +40,8 @@ export class StoredBackups {
   /** The genuine versions that exist: of parts by their digest, and of manifests by `nameOf`. */
   readonly #versions = new Map<string, Set<Version>>()
   readonly #names = new Map<Version, string>()
+  /** How the last version of each name was lost. A part can be lost just before its manifest is written. */
+  readonly #losses = new Map<string, Damage | undefined>()
 
   constructor(referee: Referee, ledger: Ledger) {
     this.#referee = referee
@@ -53,6 +55,7 @@ export class StoredBackups {
     const manifest: Manifest | null = key.startsWith('data/') ? null : JSON.parse(plainText(body))
     const name = manifest ? nameOf(manifest, manifest.identity) : digestOf(body)
     this.#names.set(version, name)
+    this.#losses.delete(name)
     this.#versions.set(name, (this.#versions.get(name) ?? new Set()).add(version))
     return manifest ? this.#complete(manifest) : undefined
   }
@@ -63,6 +66,7 @@ export class StoredBackups {
     if (name === undefined) return []
     this.#versions.get(name)!.delete(version)
     if (this.#versions.get(name)!.size > 0) return []
+    this.#losses.set(name, damage)
     const hit = this.all.filter(one => this.#namesOf(one).includes(name))
     const lost = hit.filter(one => one.isIntact)
     for (const backup of hit) {
@@ -88,6 +92,7 @@ export class StoredBackups {
     const known = find(manifest.identity)
     const backup = known ?? { manifest, capture, base, isIntact: false, damage: base?.damage }
     if (!known) this.all.push(backup)
+    for (const part of Object.values(manifest.parts)) backup.damage ??= this.#losses.get(part)
     backup.isIntact = this.#namesOf(backup).every(name => this.#versions.get(name)?.size)
     const content = backup.isIntact ? contentOf(this.#blocksOf(backup)) : capture.content
     if (content !== capture.content) {

@@ -27,7 +27,7 @@ export class Heads {
     })
   }
 
-  /** Only the owner of the head may confirm a fence. The model keeps no owner, so it releases the head again. */
+  /** Only the head's owner may confirm a fence. The model keeps no owner, so it releases the head. */
   #confirmFences(record: VolumeRecord): void {
     const { id: volume, fencing, attachments, head } = record
     const cluster = this.#cluster

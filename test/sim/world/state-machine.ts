@@ -36,7 +36,7 @@ const countersUsedBy: Partial<Record<Command['type'], readonly (keyof Counters)[
   report_service: [],
   write_documents: [],
 }
-/** A sample of the commands, and each that is rejected other than as stale, must have the same result on the whole state. */
+/** A sample of the commands, and each rejection but a stale one, is compared with the whole state. */
 const comparedOneIn = 53
 /** No real volume has this ID. */
 const spareId = 0
