@@ -219,8 +219,8 @@ test('after a year, the list has exactly the days, Mondays and months of its tim
   ] as const) {
     const { listed, stored, uploaded } = simulateYear(first, zone, 1)
     assert.equal(listed, calendar)
-    // Release 1.1 stores at least 1,250 bytes.
-    assert.ok(stored <= 625 && uploaded <= 625, `${stored} stored, ${uploaded} uploaded`)
+    // Release 1.1 stores at least 1,233 bytes.
+    assert.ok(stored <= 616 && uploaded <= 616, `${stored} stored, ${uploaded} uploaded`)
   }
 })
 
