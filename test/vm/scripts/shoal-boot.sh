@@ -32,6 +32,7 @@ has_finding() { api status | grep -q "\"$1\""; }
 lacks_finding() { api status >/run/status && ! grep -q "\"$1\"" /run/status; }
 has_started() { [ "$(grep -c started /srv/kept/starts)" = "$1" ]; }
 has_given_up() { journalctl -q -o cat _PID=1 | grep -q "Dependency failed for $1"; }
+is_inactive() { ! systemctl is-active -q "$1"; }
 is_lvm_idle() { ! systemctl is-active 'lvm-activate-*' | grep -q '^activ'; }
 luks_format() {
   cryptsetup luksFormat -q --luks2-keyslots-size 1M --pbkdf pbkdf2 --pbkdf-force-iterations 1000 \
@@ -192,8 +193,11 @@ after_power_failure() {
   shoal umount /srv/kept
   check rmdir /srv/kept
   step "the daemon is stopped before the shutdown"
-  umount /srv/db /srv/hand /srv/lv /srv/secret
+  # systemd may notice a plain umount late, and would then repeat it when it closes the mapping.
+  systemctl stop srv-secret.mount
   systemctl stop systemd-cryptsetup@secret
+  umount /srv/db /srv/hand /srv/lv
+  for name in db hand lv; do eventually is_inactive srv-$name.mount; done
   udevadm settle
   systemctl stop shoal
   check ls /dev/ublkb*
