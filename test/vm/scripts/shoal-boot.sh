@@ -84,6 +84,12 @@ first_boot() {
   for name in db lvm vm-1; do new_volume $name 64 ublk; done
   new_volume hand 64 nbd
 
+  step "shoal qualify does not take a blank volume for an unused drive"
+  for name in vm-1 hand; do
+    refused shoal qualify --drive /dev/shoal/$name --confirm /dev/shoal/$name
+    check grep 'may be a volume' /run/refused.log
+  done
+
   step "partitions follow the table"
   printf ',8M\n,\n' | sfdisk -q /dev/shoal/lvm
   eventually test -e /dev/shoal/lvm-part2
