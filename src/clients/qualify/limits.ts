@@ -8,6 +8,11 @@ const busyShare = 0.85
 const clearlyBelow = 0.7
 /** A volume below this share of a ceiling is not held back by it. */
 const nearCeiling = 0.5
+/**
+ * A slow drive can fall to this share of its rate in another load. It completes few requests, and shares
+ * its time with the folds of earlier writes.
+ */
+const driveSpread = 0.25
 
 /** What limits a load, as it completes "writes are limited by", and the next step. */
 export interface Limit {
@@ -17,7 +22,6 @@ export interface Limit {
 
 interface Ceiling {
   rung: Rung
-  measured: Measurement
   /** Requests per second of the volume. */
   rate: number
 }
@@ -56,7 +60,7 @@ export function limitOf(rungs: readonly Rung[], load: WriteLoad): Limit {
   if (lowest && volume.per_second >= nearCeiling * lowest.rate)
     return lowest.rung.kind === 'link'
       ? linkLimit(lowest, ceilings)
-      : driveLimit(lowest, rungs, load)
+      : driveLimit(lowest.rung, rungs, load)
   const thread = isBusy(volume.busiest) ? volume.busiest : threadNear(rungs, load, volume)
   if (thread) return processorLimit(thread)
   return {
@@ -87,32 +91,45 @@ function isBusy(thread: BusyThread | null): thread is BusyThread {
   return thread !== null && thread.running + thread.waiting >= busyShare
 }
 
-/**
- * A rung has no ceiling of its own if a thread was its limit, and a link has none if the disks at its end
- * were.
- */
+/** A part has no ceiling if a thread was its limit. */
 function ceilingsOf(rungs: readonly Rung[], load: WriteLoad): Ceiling[] {
-  const rateOfDisksOn = (peer: number | undefined) => {
-    const drives = rungs.filter(one => one.kind === 'drive' && one.peer === peer && one.share)
-    const total = drives.reduce((sum, one) => sum + one.share!, 0)
-    // The load is spread by the shares, so the disk with the least reserve sets the pace.
-    return Math.min(...drives.map(one => (one.results[load]!.per_second * total) / one.share!))
-  }
   return rungs.flatMap(rung => {
     const measured = rung.results[load]
     if (!measured || !rung.share || isBusy(measured.busiest)) return []
-    const isOwnLimit =
-      rung.kind === 'drive' || measured.per_second < clearlyBelow * rateOfDisksOn(rung.to)
-    return isOwnLimit ? { rung, measured, rate: measured.per_second / rung.share } : []
+    const part = rung.kind === 'link' ? partThatHeld(rung, rungs, load) : rung
+    if (!part || isBusy(part.results[load]!.busiest)) return []
+    return { rung: part, rate: measured.per_second / rung.share }
   })
 }
 
-function driveLimit({ rung, measured, rate }: Ceiling, rungs: readonly Rung[], load: WriteLoad) {
+/**
+ * The load of a link also writes to the disks at its end. Returns the link or one of those, or null if
+ * the load has only confirmed their rate.
+ */
+function partThatHeld(link: Rung, rungs: readonly Rung[], load: WriteLoad): Rung | null {
+  const drives = rungs.filter(one => one.kind === 'drive' && one.peer === link.to && one.share)
+  // The load is spread by the shares, so the disk with the least reserve sets the pace.
+  const slowest = drives.toSorted((a, b) => rateOf(a, load) - rateOf(b, load))[0]
+  if (!slowest) return link
+  const ofDisks = rateOf(slowest, load) * drives.reduce((sum, one) => sum + one.share!, 0)
+  const ofLink = link.results[load]!.per_second
+  if (ofLink >= clearlyBelow * ofDisks) return null
+  const back = rungs.find(one => one.peer === link.to && one.to === link.peer)?.results[load]
+  const hasCarriedMore = back !== undefined && ofDisks < clearlyBelow * back.per_second
+  return hasCarriedMore && ofLink >= driveSpread * ofDisks ? slowest : link
+}
+
+/** Returns the requests per second of the volume at which a drive gets as many as in its own load. */
+function rateOf(drive: Rung, load: WriteLoad): number {
+  return drive.results[load]!.per_second / drive.share!
+}
+
+function driveLimit(rung: Rung, rungs: readonly Rung[], load: WriteLoad): Limit {
   const others = rungs.filter(one => one.kind === 'drive' && one !== rung && one.share)
-  const rates = others.map(one => one.results[load]!.per_second / one.share!)
-  const isOutlier = rates.length === 0 || rate < clearlyBelow * median(rates)
+  const rates = others.map(one => rateOf(one, load))
+  const isOutlier = rates.length === 0 || rateOf(rung, load) < clearlyBelow * median(rates)
   const drive = isOutlier ? nameOf(rung) : 'the drives'
-  if ((measured.flushes?.time_share ?? 0) >= nearCeiling) {
+  if ((rung.results[load]!.flushes?.time_share ?? 0) >= nearCeiling) {
     const next = 'use drives with power-loss protection, or add a log device that has it'
     return { cause: `the flushes of ${drive}`, next }
   }

@@ -19,7 +19,9 @@ test.after(() => net.down())
 
 async function assertLimit(cause: string): Promise<void> {
   const run = await QualifyRun.start(net.peer('p1').api, ...localFlags(net), '--runtime', '500ms')
-  const { conclusion, remarks } = await run.finish('passes')
+  const { conclusion, remarks, ladder } = await run.finish('passes')
+  // The conclusion also depends on the threads, which the printed report omits.
+  console.log(JSON.stringify(ladder))
   assert.is(conclusion.message, `Writes are limited by ${cause}.`)
   assert.match(JSON.stringify(remarks), 'no drive was found beneath disk 1 on peer 1')
 }

@@ -53,6 +53,20 @@ test('a slow drive is named, although the links to it are as slow', () => {
   assert.is(conclusionOf({}), 'the drives.')
 })
 
+test('a slow drive is named, although its rate varies from one load to the next', () => {
+  const withLinksAt = (rate: number) => {
+    const behind = measured(rate)
+    return conclusionOf({ d2: slow, volume: behind, '1>2': behind, '3>2': behind })
+  }
+  for (const rate of [140, 71, 69, 45, 30]) assert.is(withLinksAt(rate), 'disk 2 on peer 2.')
+  assert.is(withLinksAt(10), 'the network port of peer 2.')
+  const link = measured(60)
+  assert.is(
+    conclusionOf({ d2: slow, '3>2': slow, volume: link, '1>2': link, '2>1': link }),
+    'the link between peer 1 and peer 2.',
+  )
+})
+
 test('a slow link, a slow port and a slow network are distinguished', () => {
   assert.is(conclusionOf(allSlow('volume', '1>3', '3>1')), 'the link between peer 1 and peer 3.')
   assert.is(conclusionOf(allSlow('volume', '1>3', '3>1', '2>3')), 'the network port of peer 3.')
