@@ -87,7 +87,10 @@ export class DemoCluster {
     const isDefault = this.program === shoalPath && !args.includes('--timeout')
     const timeout = isDefault ? ['--timeout', '100s'] : []
     const all = ['demo', 'up', '--dir', this.dir, ...size, ...timeout, ...args, '--json']
-    const result = parseOutput(await runShoal(all, { program: this.program })) as UpResult
+    const ran = await runShoal(all, { program: this.program })
+    // `down` deletes the logs, which are the only evidence of a rare failure.
+    if (ran.code !== 0) console.error(await logTails(this.dir))
+    const result = parseOutput(ran) as UpResult
     this.peers = result.peers
     this.uri = result.volume?.uri ?? ''
     return result
@@ -250,6 +253,10 @@ export class DemoCluster {
 async function waitForExit(pids: number[]): Promise<void> {
   const haveExited = () => pids.every(pid => !identifyProcess(pid)) || undefined
   if (!(await poll(hangGuardMs, 10, haveExited))) throw new Error(`processes ${pids} did not exit`)
+}
+
+function logTails(dir: string): Promise<string> {
+  return tool('sh', '-c', 'tail -n 20 "$0"/*/log/*.log || true', dir)
 }
 
 function parseOutput(ran: CommandResult): unknown {
