@@ -63,6 +63,9 @@ export function limitOf(rungs: readonly Rung[], load: WriteLoad): Limit {
       : driveLimit(lowest.rung, rungs, load)
   const thread = isBusy(volume.busiest) ? volume.busiest : threadNear(rungs, load, volume)
   if (thread) return processorLimit(thread)
+  const isSlowDrive = lowest?.rung.kind === 'drive' && isSlowerThanMost(lowest.rung, rungs, load)
+  if (isSlowDrive && volume.per_second >= driveSpread * lowest.rate)
+    return driveLimit(lowest.rung, rungs, load)
   return {
     cause: 'the latency of each request',
     next: 'keep more requests in flight, or spread the load over more volumes',
@@ -124,10 +127,14 @@ function rateOf(drive: Rung, load: WriteLoad): number {
   return drive.results[load]!.per_second / drive.share!
 }
 
-function driveLimit(rung: Rung, rungs: readonly Rung[], load: WriteLoad): Limit {
+function isSlowerThanMost(rung: Rung, rungs: readonly Rung[], load: WriteLoad): boolean {
   const others = rungs.filter(one => one.kind === 'drive' && one !== rung && one.share)
   const rates = others.map(one => rateOf(one, load))
-  const isOutlier = rates.length === 0 || rateOf(rung, load) < clearlyBelow * median(rates)
+  return rates.length === 0 || rateOf(rung, load) < clearlyBelow * median(rates)
+}
+
+function driveLimit(rung: Rung, rungs: readonly Rung[], load: WriteLoad): Limit {
+  const isOutlier = isSlowerThanMost(rung, rungs, load)
   const drive = isOutlier ? nameOf(rung) : 'the drives'
   if ((rung.results[load]!.flushes?.time_share ?? 0) >= nearCeiling) {
     const next = 'use drives with power-loss protection, or add a log device that has it'

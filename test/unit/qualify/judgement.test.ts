@@ -60,6 +60,9 @@ test('a slow drive is named, although its rate varies from one load to the next'
   }
   for (const rate of [140, 71, 69, 45, 30]) assert.is(withLinksAt(rate), 'disk 2 on peer 2.')
   assert.is(withLinksAt(10), 'the network port of peer 2.')
+  const parts = allSlow('d2', '1>2', '3>2')
+  assert.is(conclusionOf({ ...parts, volume: measured(40) }), 'disk 2 on peer 2.')
+  assert.is(conclusionOf({ volume: measured(400) }), 'the latency of each request.')
   const link = measured(60)
   assert.is(
     conclusionOf({ d2: slow, '3>2': slow, volume: link, '1>2': link, '2>1': link }),
