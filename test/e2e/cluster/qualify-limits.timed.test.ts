@@ -1,5 +1,6 @@
 // Slows down one part of a cluster at a time. The ladder of `shoal qualify` must name that part.
 import { execFileSync } from 'node:child_process'
+import { getPriority } from 'node:os'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
@@ -26,12 +27,6 @@ async function assertLimit(cause: string): Promise<void> {
   assert.match(JSON.stringify(remarks), 'no drive was found beneath disk 1 on peer 1')
 }
 
-test('a slow link', async () => {
-  const links = new LinkFaults(net)
-  links.limitRate('p3', 10)
-  await assertLimit('the network port of peer 3').finally(() => links.repair())
-})
-
 test('a throttled drive', async () => {
   const { path } = await net.peer('p1').api.call('disk.show', { params: { id: 2 } })
   await net.stop('p2')
@@ -54,9 +49,21 @@ test('a busy core', async () => {
   await net.start('p2', ['taskset', '--cpu-list', '0', 'sh', '-c', compete, 'sh'])
   await net.waitHealthy(120_000)
   // The data process has its own session, which Linux may schedule as a group (sched(7)).
-  const lower = 'renice -n 10 $(ls task) && if [ -e autogroup ]; then echo 10 >autogroup; fi'
-  execFileSync('sh', ['-c', lower], { cwd: `/proc/${net.pids('p2').data}` })
-  await assertLimit('a busy core on peer 2')
+  const lower = 'renice -n $0 $(ls task) && if [ -e autogroup ]; then echo 10 >autogroup; fi'
+  execFileSync('sh', ['-c', lower, `${getPriority() + 10}`], {
+    cwd: `/proc/${net.pids('p2').data}`,
+  })
+  await assertLimit('a busy core on peer 2').finally(async () => {
+    await net.stop('p2')
+    await net.start('p2')
+  })
+})
+
+// This is last, because the cluster may exclude the slow peer for minutes.
+test('a slow link', async () => {
+  const links = new LinkFaults(net)
+  links.limitRate('p3', 10)
+  await assertLimit('the network port of peer 3').finally(() => links.repair())
 })
 
 test.run()
