@@ -75,6 +75,7 @@ export async function qualifyCluster(request: QualifyRequest): Promise<Report> {
       ...verificationRemarks(rungs),
       ...driveRemarks(anonymous, rungs),
       ...ladder.remarks,
+      ...(await degradationRemarks(session)),
     )
     const conclusion = concludeLadder(rungs)
     return finishReport({ ...base, remarks, conclusion, ladder: rungs, drill: null })
@@ -103,6 +104,14 @@ async function refuseUnsettled({ api, policy }: Session): Promise<void> {
     why: [...new Set(reasons)].join('; '),
     next: 'wait until shoal status is OK and shows no task',
   })
+}
+
+/** The loads can get a slow part evicted, and the volume is then faster than with all of its replicas. */
+async function degradationRemarks({ api, policy }: Session): Promise<Remark[]> {
+  const { state } = await api.call('policy.show', { params: { name: policy.name } })
+  if (state === 'ok') return []
+  const message = `the policy is ${state} after the test, so the volume may have been measured with fewer replicas`
+  return [{ severity: 'warn', message, next: 'see the cause: shoal status' }]
 }
 
 /** Describes each peer, and runs its doctor. The messages of those checks have names, so they are omitted. */
