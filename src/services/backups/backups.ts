@@ -376,6 +376,11 @@ export class Backups {
     if (former.length > 0) all.sort(byPosition)
     // The advice for damage begins with this list, which also works without a leader.
     await new DamageLog(this.#context.cluster, archive).forgetDeleted(all).catch(() => undefined)
+    // Without a backup, a verification consists of this list.
+    if (all.length === 0)
+      await new FindingLog(this.#context.cluster, target)
+        .recheck(archive, null)
+        .catch(() => undefined)
     const [lockEnds, expired] = [await archive.lockEnds(all), expiredBackups(all)]
     return all.map((entry, at) => {
       const { manifest, doubt, isIntact, isPinned, verifiedMs, restoredMs } = entry

@@ -28,6 +28,17 @@ test(`${shortSeeds} short seeds pass, and propose every command that is not list
   assert.equal(missingCommands([...accepted, ...rare]), [], 'see test/sim/commands.ts')
 })
 
+test('the seeds that have found faults in backups pass', async () => {
+  const hostile = ['backups', 'hostile', 'careless']
+  for (const [seed, options] of [
+    [5, { with: [], rounds: 12 }],
+    [141, { with: hostile, rounds: 12 }],
+    [1043, { with: hostile, rounds: 5 }],
+    [940100, { with: hostile, rounds: 4 }],
+  ] as const)
+    assert.equal((await runSeed(seed, options)).violation, null, commandLine(seed, options))
+})
+
 async function traceOf(seed: number, workload: string): Promise<string[]> {
   const lines: string[] = []
   const options = { with: [workload, 'faults', 'clocks'], rounds: 3 }
