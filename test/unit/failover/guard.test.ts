@@ -14,7 +14,8 @@ import { until } from '../../helpers/until.ts'
 const test = suite('guard')
 const control = `start() { : >asked; while [ -e slow ]; do sleep 0.05; done; : >alive; }
 has_ended() { [ ! -e alive ]; }
-is_gone() { has_ended; }
+is_gone() { has_ended && [ ! -e blocked ]; }
+sleep() { : >"slept-$1"; command sleep "$1"; }
 terminate() { rm -f alive; : >killed; }
 explain() { echo status 3; }
 `
@@ -59,6 +60,16 @@ test('a start that completes after the kill is killed too', async () => {
   rmSync(join(runDir, 'slow'))
   await reaches('stopped')
   assert.equal([has('returned'), has('alive')], [true, false])
+})
+
+test('the kill of a process that waits for its volume is repeated less often', async () => {
+  await start()
+  await reaches('running')
+  writeFileSync(join(runDir, 'blocked'), '')
+  await guard.kill()
+  await until('a pause of half the hold time', () => has('slept-0.25'))
+  assert.is(guard.state, 'ending')
+  rmSync(join(runDir, 'blocked'))
 })
 
 test('the next control process finds the workload, and learns of its exit', async () => {

@@ -61,10 +61,11 @@ is_gone() { has_ended; }
 /**
  * The guard itself starts the workload, so that a control process that was paused cannot do that late.
  * `deadline` is in the hundredths of a second of /proc/uptime. A start that is in flight at the deadline may
- * still take effect, so the kill is repeated until it has returned.
+ * still take effect, so the kill is repeated until it has returned. A killed process that waits for its
+ * volume remains while the peer is cut off, and systemd logs every kill, so later ones are less frequent.
  */
 const guardScript = `cd "$1" || exit
-target=$2 interval=$3
+target=$2 interval=$3 backoff=$4 kills=0
 is_permitted() {
   read -r now _ </proc/uptime && read -r end <deadline || return
   left=$((end - \${now%.*}\${now#*.}))
@@ -91,7 +92,8 @@ while :; do
   [ -e returned ] && settled=true || settled=false
   terminate
   $settled && is_gone && break
-  sleep 0.2
+  $settled && kills=$((kills + 1))
+  if [ $kills -le 10 ]; then sleep 0.2; else sleep "$backoff"; fi
 done
 rm engaged
 kill -KILL 0
@@ -167,7 +169,8 @@ export class Guard {
   /** In a scope of its own, the guard survives a kill or a freeze of the daemon's whole unit. */
   async #spawn(): Promise<void> {
     const { control, target, runDir, holdMs } = this.#init
-    const shell = ['sh', this.#path('guard'), runDir, target, String(holdMs / 10_000)] as const
+    const seconds = [holdMs / 10_000, holdMs / 2_000].map(String)
+    const shell = ['sh', this.#path('guard'), runDir, target, ...seconds] as const
     const scope = ['systemd-run', '--scope', '--quiet', '-p', 'DefaultDependencies=no'] as const
     const hasSystemd = process.getuid?.() === 0 && existsSync('/run/systemd/system')
     await this.#process.start({
