@@ -1,7 +1,8 @@
 // Bundles the CLI with oclif, because finding and compiling their 250 modules takes several times
 // longer than starting Node.js. A command then loads one shared file and a few small ones.
 // The daemon has a bundle of its own without oclif, which saves memory.
-// Usage: scripts/bundle-cli.ts [DIR]   The bundle goes to DIR/dist/bundle; the default is the repository.
+// Usage: scripts/bundle-cli.ts [DIR [DAEMON]]   The bundle goes to DIR/dist/bundle; the default is the
+// repository. A test can name another entry point for the daemon.
 import { readdirSync, realpathSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join, relative } from 'node:path'
@@ -11,6 +12,7 @@ import { getManifest } from '../src/cli/manifest-cache.ts'
 import { packageRoot } from '../src/common/version.ts'
 
 const root = realpathSync(process.argv[2] ?? packageRoot)
+const daemonEntry = process.argv[3] ?? 'src/cli/daemon-main.ts'
 const out = join(root, 'dist/bundle')
 const commandDir = join(packageRoot, 'src/commands')
 /** With their imports, these are the modules that nearly every command loads: main.cjs. */
@@ -121,7 +123,7 @@ await runSample(cli.main)
 writeFileSync(join(out, 'main.bytecode'), script.createCachedData())
 const manifest = getManifest(await cli.loadCommands(root, 'bundle'))
 writeFileSync(join(out, 'oclif.manifest.json'), JSON.stringify(manifest))
-await bundleForDaemon('src/cli/daemon-main.ts', 'daemon.cjs')
+await bundleForDaemon(daemonEntry, 'daemon.cjs')
 await bundleForDaemon('src/placement/plan-worker.ts', 'plan-worker.cjs')
 await bundleForDaemon('src/filesystems/guest-guard.ts', 'guest-guard.cjs')
 // These come last, because they mark the bundles as complete.

@@ -13,8 +13,11 @@ export interface GuestProgram {
   remove(): void
 }
 
-/** Compiles the checkout `root` into a temporary directory. Its native parts must have been built. */
-export function makeProgram(root = packageRoot): GuestProgram {
+/**
+ * Compiles the checkout `root` into a temporary directory. Its native parts must have been built.
+ * @param daemon Replaces the entry point of the daemon. It is a path in the checkout.
+ */
+export function makeProgram(root = packageRoot, daemon?: string): GuestProgram {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-program-'))
   const node = (...args: string[]) =>
     execFileSync(join(root, 'bin/with-node'), args, { cwd: root, stdio: 'inherit' })
@@ -30,6 +33,6 @@ export function makeProgram(root = packageRoot): GuestProgram {
     cpSync(join(root, name), join(dir, name))
   symlinkSync(join(root, 'node_modules'), join(dir, 'node_modules'))
   for (const script of ['scripts/manifest.ts', 'scripts/bundle-cli.ts'].filter(has))
-    node(join(root, script), dir)
+    node(join(root, script), dir, ...(daemon ? [daemon] : []))
   return { dir, remove: () => rmSync(dir, { recursive: true, force: true }) }
 }

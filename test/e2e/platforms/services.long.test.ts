@@ -3,6 +3,8 @@
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { packageRoot } from '../../../src/common/version.ts'
+import { holdTimeMs } from '../../../src/services/failover/plan.ts'
 import { before } from '../../helpers/before.ts'
 import { type OpenClient, openClient } from '../../helpers/clients/qemu-io.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
@@ -13,12 +15,17 @@ import { requireRoot } from '../../helpers/require-root.ts'
 import { NamespaceServer } from '../../helpers/services/namespace-server.ts'
 import { type Fault, faults, isolate, TwoServers } from '../../helpers/services/two-servers.ts'
 import { sleep } from '../../helpers/sleep.ts'
+import { makeProgram } from '../../vm/program.ts'
 
 requireRoot('running systemd and libvirt')
 await isolate(() => {
   installedProgram('libvirt-daemon', '/usr/sbin/libvirtd')
   installedProgram('libvirt-clients', '/usr/bin/virsh')
   installedProgram('libnbd-bin', '/usr/bin/nbdfuse')
+  // From its sources, a daemon can take longer than the hold time to restart.
+  const program = makeProgram(packageRoot, 'test/helpers/services/loop-device-daemon.ts')
+  process.on('exit', program.remove)
+  process.env.SHOAL_TEST_PROGRAM = program.dir
 })
 const test = suite('services')
 const pair = new TwoServers((number, dir) => new NamespaceServer(number, dir), 2_000)
@@ -106,6 +113,21 @@ test('a domain starts, and cannot be started by hand on the standby', async () =
     ${codeBlocks('services.md', 'Virtual machines')[0]!.trim()} --peer ${owner.name}`)
   await n1.run(`shoal service set vm0 --add-peer ${other.name}`)
   assert.match(await other.run('! virsh start vm0 2>&1'), 'belongs to the service vm0')
+})
+
+test('a daemon that restarts after a crash keeps all three running', async () => {
+  const [owner] = await pair.settle()
+  const processes = () => owner.run('pgrep -ox postgres; pgrep qemu-system')
+  const starts = () => owner.log.split('this peer serves a service').length
+  const [running, started] = [await processes(), starts()]
+  await whileWriting(async () => {
+    await owner.run('systemctl kill --kill-whom=main -s KILL shoal')
+    await pair.until('the new daemon', async () => starts() >= started + 3)
+    // Every deadline that the former daemon has set passes in this time.
+    await sleep(holdTimeMs(2_000))
+  })
+  assert.is(await processes(), running)
+  assert.is((await pair.settle())[0], owner)
 })
 
 for (const [name, fault] of Object.entries({ ...faults, ...daemonFaults }))

@@ -3,32 +3,34 @@
 import { execFileSync, spawn } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { packageRoot } from '../../../src/common/version.ts'
 import { tool } from '../cluster/demo-cluster.ts'
-import { shoalPath } from '../run-shoal.ts'
 import { until } from '../until.ts'
 import type { TestServer } from './two-servers.ts'
 
 /** PostgreSQL does not start while it can see the process of a paused server. */
 const namespaces = ['--net', '--mount', '--uts', '--ipc', '--pid']
 
+/** The packaged program, whose daemon is loop-device-daemon.ts. */
+const programs = `${process.env.SHOAL_TEST_PROGRAM}/bin`
+
 const install = `rm -rf /etc/systemd/user /etc/shoal /etc/libvirt
   mkdir -p /etc/systemd/user /etc/shoal /etc/libvirt/hooks/qemu.d
   cp /lib/systemd/system/postgresql@.service /etc/systemd/user/
   cat >/etc/systemd/user/shoal.service <<END
 [Service]
-ExecStart=${shoalPath} daemon run
-Environment=PATH=$PATH NODE_OPTIONS=--import=/etc/shoal/load.mjs SHOAL_NO_BUNDLE=1
+ExecStart=${programs}/shoal daemon run
+Environment=PATH=$PATH
+Restart=always
+RestartSec=1
 KillMode=process
 StandardOutput=append:$0/daemon.log
 END
-  echo "if (process.argv[2] === 'daemon') await import('${join(packageRoot, 'test/helpers/services/export-devices-preload.ts')}')" >/etc/shoal/load.mjs
   printf '[data]\\nio_threads = 1\\nmemory = "128MiB"\\n[device]\\nlink_dir = "/run/links"\\n' >/etc/shoal/shoal.toml
   printf '[Service]\\nType=notify\\nExecStart=/usr/sbin/libvirtd\\nKillMode=process\\n' >/etc/systemd/user/libvirtd.service
   echo 'auth_unix_rw="none"' >/etc/libvirt/libvirtd.conf
   printf '%s\\n' 'user="root"' 'group="root"' 'security_driver="none"' 'cgroup_controllers=[]' \\
     'namespaces=[]' 'stdio_handler="file"' remember_owner=0 >/etc/libvirt/qemu.conf
-  printf '#!/bin/sh\\nexec ${shoalPath} libvirt-hook --link-dir /run/links -- "$@"\\n' >/etc/libvirt/hooks/qemu.d/shoal
+  printf '#!/bin/sh\\nexec ${programs}/shoal libvirt-hook --link-dir /run/links -- "$@"\\n' >/etc/libvirt/hooks/qemu.d/shoal
   chmod +x /etc/libvirt/hooks/qemu.d/shoal
   id libvirt-qemu >/dev/null 2>&1 || useradd -r libvirt-qemu`
 
@@ -93,7 +95,7 @@ export class NamespaceServer implements TestServer {
 
   run(script: string): Promise<string> {
     const enter = ['-t', `${this.#pid}`, ...namespaces]
-    return tool('nsenter', ...enter, 'sh', '-ec', `PATH=${packageRoot}/bin:$PATH\n${script}`)
+    return tool('nsenter', ...enter, 'sh', '-ec', `PATH=${programs}:$PATH\n${script}`)
   }
 
   setPaused(isPaused: boolean): void {

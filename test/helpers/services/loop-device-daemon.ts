@@ -1,4 +1,4 @@
-// Gives a daemon block devices on a kernel without ublk. Loaded with `--import`, it turns an attach into
+// The entry point of a daemon that has block devices on a kernel without ublk. It turns an attach into
 // a real export with nbdfuse and a loop device on top, so replication and fencing are real. Like a real
 // device, that survives the control process.
 import { execFile } from 'node:child_process'
@@ -7,6 +7,8 @@ import { promisify } from 'node:util'
 import { DataClient, type DataPort } from '../../../src/data/client.ts'
 import type { DataMethods, ServedDevice } from '../../../src/data/protocol.ts'
 import { Exports } from '../../../src/services/volume/exports.ts'
+
+export * from '../../../src/cli/daemon-main.ts'
 
 type Device = ServedDevice & { export_id: number }
 
