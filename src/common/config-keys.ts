@@ -199,8 +199,8 @@ export const configKeys = {
     min: '1s',
     max: '10m',
     doc:
-      'Time without gossip after which a peer is displayed as unreachable. This affects only ' +
-      'status output, never membership.',
+      'Time without gossip after which a peer is displayed as unreachable. Its shares and ' +
+      'services then move to another peer. This never affects membership.',
   },
   'data.io_threads': {
     kind: 'count',

@@ -1,6 +1,6 @@
 // A timeout-based failure detector that works from connection events and received digests
 // (docs/internals/formats/gossip.md, section 5). `ClusterGossip` feeds it. Its results affect
-// status output and never membership.
+// the status and the fail-over of services, and never membership.
 
 /** The estimated liveness of a member. */
 export type Presence = 'unknown' | 'up' | 'suspect' | 'down'
