@@ -8,6 +8,7 @@ import { text } from 'node:stream/consumers'
 import * as assert from 'uvu/assert'
 import type { Reply } from '../../../src/api/contract.ts'
 import { poll } from '../../../src/common/clock.ts'
+import { exitCode } from '../../../src/common/exit-code.ts'
 import { tool } from '../cluster/demo-cluster.ts'
 import { installedProgram } from '../debian.ts'
 import { codeBlocks } from '../guide.ts'
@@ -42,9 +43,17 @@ export const faults = {
   },
 } satisfies Record<string, Fault>
 
-const programs = '/usr/lib/postgresql/15/bin'
+const curl = 'curl -fsS --unix-socket /var/lib/shoal/run/shoal.sock'
+/** Under emulation, the default of 128 PGs takes five minutes to resync. */
+const fewGroups = `${curl} -X DELETE http://shoal/v1/policies/default
+  shoal policy create default --replicas 2 --groups 4`
+/** pgbench has at least 100,000 by itself, which take minutes to write and to recover in a guest. */
+const accounts = 1_000
+
+/** The directory of PostgreSQL's programs. */
+export const programs = '/usr/lib/postgresql/15/bin'
 const database =
-  'host=10.0.0.50 user=postgres password=test sslmode=disable connect_timeout=10 keepalives_idle=2 keepalives_interval=2 keepalives_count=100'
+  'host=10.0.0.50 user=postgres password=test sslmode=disable connect_timeout=60 tcp_user_timeout=60000 keepalives_idle=2 keepalives_interval=2'
 const sql = async (query: string) =>
   (await tool(`${programs}/psql`, '-XAtc', query, database)).trim()
 
@@ -71,6 +80,7 @@ export class TwoServers<S extends TestServer> {
   readonly dir = mkdtempSync(join(tmpdir(), 'shoal-services-'))
   readonly servers: [S, S]
   readonly #bucket = new MinioServer()
+  readonly #script = join(this.dir, 'transaction.sql')
   readonly #pollMs: number
 
   /** A wait ends after 150 times `pollMs`. */
@@ -79,7 +89,7 @@ export class TwoServers<S extends TestServer> {
     this.#pollMs = pollMs
   }
 
-  async up(): Promise<void> {
+  async up({ isEmulated = false } = {}): Promise<void> {
     const [first, second] = this.servers
     this.#bucket.host = '10.0.0.253'
     await this.#bucket.start(join(this.dir, 'bucket'))
@@ -91,8 +101,11 @@ export class TwoServers<S extends TestServer> {
     await second.run(
       `echo ${token.trim().split('\n').at(-1)} | ${enter!.replace('/dev/nvme1n1', second.disk)}`,
     )
+    if (isEmulated) await first.run(fewGroups)
+    // An emulated peer can miss the time limit of its first check. `settle` waits for a later one.
+    const orLate = isEmulated ? `|| [ $? = ${exitCode.unreachable} ]` : ''
     await first.run(`umask 077; echo '${s3AccountFile}' >/run/account
-      ${tieBreaker!.trim()} ${this.#bucket.flags} --credentials-file /run/account`)
+      ${tieBreaker!.trim()} ${this.#bucket.flags} --credentials-file /run/account ${orLate}`)
   }
 
   async down(): Promise<void> {
@@ -117,9 +130,7 @@ export class TwoServers<S extends TestServer> {
   }
 
   #curl(server: S, path: string): Promise<string> {
-    return server.run(
-      `curl -fsS --unix-socket /var/lib/shoal/run/shoal.sock http://shoal/${path}; echo`,
-    )
+    return server.run(`${curl} http://shoal/${path}; echo`)
   }
 
   async status(server: S): Promise<Reply<'status.show'>> {
@@ -156,14 +167,17 @@ export class TwoServers<S extends TestServer> {
   }
 
   async startDatabase(): Promise<void> {
-    const [allow, create] = codeBlocks('services.md', 'Run PostgreSQL')
+    const [allow, create, password] = codeBlocks('services.md', 'Run PostgreSQL')
     await Promise.all(this.servers.map(one => one.run(allow!)))
     console.log(await this.servers[0].run(create!.replace('100GiB', '256MiB')))
     const [owner] = await this.settle()
-    await owner.run(
-      `cd /; runuser -u postgres -- ${programs}/psql -c "alter user postgres password 'test'"`,
-    )
-    await tool(`${programs}/pgbench`, '-i', '-q', '-I', 'dtgp', database)
+    await owner.run(`printf 'test\\ntest\\n' | ${password}`)
+    await tool(`${programs}/pgbench`, '-i', '-q', '-I', 'dtp', database)
+    await sql(`insert into pgbench_branches values (1, 0);
+      insert into pgbench_tellers select generate_series(1, 10), 1, 0;
+      insert into pgbench_accounts select generate_series(1, ${accounts}), 1, 0, ''`)
+    const save = `${programs}/pgbench --show-script tpcb-like 2>&1 | sed s/100000/${accounts}/ >"$0"`
+    await tool('sh', '-c', save, this.#script)
   }
 
   /**
@@ -173,7 +187,8 @@ export class TwoServers<S extends TestServer> {
   async underLoad(interrupt: () => Promise<void>): Promise<void> {
     const count = async () => Number(await sql('select count(*) from pgbench_history'))
     const before = await count()
-    const bench = spawn(`${programs}/pgbench`, ['-n', '-T', '3600', '-R', '30', database])
+    const args = ['-n', '-f', this.#script, '-T', '3600', '-R', '30', database]
+    const bench = spawn(`${programs}/pgbench`, args)
     const summary = text(bench.stdout)
     try {
       await this.until('some transactions', async () => (await count()) > before + 50)
