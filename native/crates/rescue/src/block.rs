@@ -27,7 +27,7 @@ impl Block {
         let content = match state {
             BlockState::Absent | BlockState::Pass => Content::Absent,
             BlockState::Zero => Content::Zero,
-            BlockState::Data { data, .. } => Content::Data(data),
+            BlockState::Data { data, .. } => Content::Data(data.into()),
             BlockState::Lost { .. } => return Self::missing(Cause::Corrupt),
         };
         Self { content, doubt }

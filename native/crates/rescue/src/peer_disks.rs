@@ -55,7 +55,7 @@ impl PeerDisks {
         let layers = LayerSet::from_ranges(ranges).expect("the layers ascend");
         let found = store.read(Scope { volume, pg, layers: &layers }, blocks);
         let content = found.into_iter().map(|stored| match stored.state {
-            BlockState::Data { data, .. } => Some(data),
+            BlockState::Data { data, .. } => Some(data.into()),
             BlockState::Lost { .. } => None,
             BlockState::Absent | BlockState::Zero | BlockState::Pass => zeros.clone(),
         });

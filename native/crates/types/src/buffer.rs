@@ -3,6 +3,7 @@
 //! The front ends, the wire protocol and the store share these buffers, so that a payload travels
 //! from the socket to the disk without being copied.
 
+mod block_bytes;
 mod pool;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ use std::sync::Weak;
 
 use bytes::Bytes;
 
+pub use block_bytes::BlockBytes;
 pub use pool::BufferPool;
 use pool::PoolInner;
 

@@ -30,7 +30,7 @@ pub mod split;
 pub mod store_op;
 
 pub use backoff::Backoff;
-pub use buffer::AlignedBuf;
+pub use buffer::{AlignedBuf, BlockBytes};
 pub use chain::{LayerSet, Presence};
 pub use epoch::{ChainEpoch, HeadEpoch, MapEpoch, PgEpoch, Seq, Version};
 pub use erasure::Layout;

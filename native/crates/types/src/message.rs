@@ -9,7 +9,9 @@ use bytes::Bytes;
 
 use crate::chain::{ChainQuery, ChainRequest};
 use crate::erasure::{ShardRow, ShardWrite};
-use crate::{ChainEpoch, DiskId, HeadEpoch, LayerId, PgEpoch, PgId, Presence, Version, VolumeId};
+use crate::{
+    BlockBytes, ChainEpoch, DiskId, HeadEpoch, LayerId, PgEpoch, PgId, Presence, Version, VolumeId,
+};
 
 /// The receiver's role in the PG, according to the sender's view (rules 4 and 5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -138,7 +140,7 @@ impl Body {
         match self {
             Self::Data { data, crcs, .. } => {
                 let bytes = index * crate::BLOCK_BYTES..(index + 1) * crate::BLOCK_BYTES;
-                BlockState::Data { data: data.slice(bytes), crc: crcs[index] }
+                BlockState::Data { data: BlockBytes::within(data, bytes), crc: crcs[index] }
             }
             Self::Zero { .. } | Self::Clear { .. } => BlockState::Zero,
             Self::Pass { .. } => BlockState::Pass,
@@ -168,7 +170,7 @@ pub enum BlockState {
     /// The block holds data.
     Data {
         /// The stored bytes.
-        data: Bytes,
+        data: BlockBytes,
         /// Their [`block_crc`](crate::checksum::block_crc).
         crc: u32,
     },
@@ -182,7 +184,7 @@ pub enum BlockState {
 
 impl BlockState {
     /// Returns the stored bytes, if the block has any.
-    pub fn data(&self) -> Option<&Bytes> {
+    pub fn data(&self) -> Option<&BlockBytes> {
         if let Self::Data { data, .. } = self { Some(data) } else { None }
     }
 }

@@ -13,7 +13,7 @@ mod request;
 pub(crate) mod tests;
 
 use bytes::Bytes;
-use shoal_types::{DiskId, Reply, Request};
+use shoal_types::{BlockBytes, DiskId, Reply, Request};
 
 pub use crate::cursor::Malformed;
 use crate::frame::{Frame, Header, Kind, Outgoing, TooLong};
@@ -124,12 +124,12 @@ impl<'a> Blocks<'a> {
     }
 
     /// Returns the next `bytes` bytes without copying them.
-    pub(crate) fn take(&mut self, bytes: usize) -> Result<Bytes, CodecError> {
+    pub(crate) fn take(&mut self, bytes: usize) -> Result<BlockBytes, CodecError> {
         let end = self.at + bytes;
         if end > self.payload.len() {
             return Err(CodecError::PayloadBytes { expected: end as u64, got: self.payload.len() });
         }
-        let data = self.payload.slice(self.at..end);
+        let data = BlockBytes::within(self.payload, self.at..end);
         self.at = end;
         Ok(data)
     }

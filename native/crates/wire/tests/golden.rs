@@ -57,7 +57,7 @@ fn entry() -> EntryInfo {
 }
 
 fn state() -> BlockState {
-    BlockState::Data { data: Bytes::from(vec![0; BLOCK_BYTES]), crc: 0xcccc_cccc }
+    BlockState::Data { data: Bytes::from(vec![0; BLOCK_BYTES]).into(), crc: 0xcccc_cccc }
 }
 
 fn write(body: Body, role: Role) -> Request {

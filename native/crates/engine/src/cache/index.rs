@@ -128,8 +128,8 @@ impl Hit {
             Entry::Zero => Some(BlockState::Zero),
             Entry::Data { crc, .. } => {
                 let data = contents.split_to(BLOCK_BYTES);
-                mutant!(CacheChecksumIgnored => return Some(BlockState::Data { data, crc }));
-                (crc_of(block, &data) == crc).then_some(BlockState::Data { data, crc })
+                mutant!(CacheChecksumIgnored => return Some(BlockState::Data { data: data.into(), crc }));
+                (crc_of(block, &data) == crc).then_some(BlockState::Data { data: data.into(), crc })
             }
         };
         self.0.iter().map(state).collect()
@@ -219,7 +219,7 @@ impl CacheIndex {
                 BlockState::Data { data, crc } => {
                     let Some(slot) = self.slots.begin_fill() else { continue };
                     self.stats.written_blocks += 1;
-                    add_write(&mut writes, slot, data);
+                    add_write(&mut writes, slot, data.into());
                     Entry::Data { slot, crc }
                 }
                 BlockState::Pass | BlockState::Lost { .. } => continue,

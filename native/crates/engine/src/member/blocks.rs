@@ -107,7 +107,7 @@ pub fn state_for_lost_block(own: VersionedBlocks, lost_crc: u32) -> BlockState {
 pub fn body_of(state: BlockState) -> Body {
     match state {
         BlockState::Data { data, crc } => {
-            Body::Data { data, crcs: vec![crc], encoding: Encoding::PLAIN }
+            Body::Data { data: data.into(), crcs: vec![crc], encoding: Encoding::PLAIN }
         }
         BlockState::Zero | BlockState::Absent => Body::Zero { blocks: 1 },
         BlockState::Pass => Body::Pass { blocks: 1 },

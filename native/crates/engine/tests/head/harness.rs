@@ -157,5 +157,5 @@ pub fn extents(request: &Request, held: &[u64]) -> Option<Reply> {
 pub fn data(block: u64, byte: u8) -> BlockState {
     let data = Bytes::from(vec![byte; 4096]);
     let crc = checksum::block_crc(LAYER, block, &data);
-    BlockState::Data { data, crc }
+    BlockState::Data { data: data.into(), crc }
 }

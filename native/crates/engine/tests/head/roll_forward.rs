@@ -40,7 +40,7 @@ fn taken_over(others: &(Vec<EntryInfo>, Version)) -> Harness {
 fn assert_rolls(harness: &mut Harness, fill: u8) {
     assert_eq!(harness.sent_to(), [A, B, C]);
     let is_it = |body: &Body| match (body, data(0, fill)) {
-        (Body::Data { data, .. }, BlockState::Data { data: wanted, .. }) => *data == wanted,
+        (Body::Data { data, .. }, BlockState::Data { data: wanted, .. }) => **data == *wanted,
         _ => false,
     };
     assert!(harness.sent.iter().all(|(_, _, r)| matches!(r, Request::Write(w) if is_it(&w.body))));

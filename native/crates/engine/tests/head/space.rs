@@ -121,7 +121,7 @@ fn a_write_that_another_member_refuses_is_undone() {
     assert_eq!(zeros, (vec![A, B, C], Version::new(4, 4)), "zeros need a new version");
     let data = bytes::Bytes::from(vec![7; 4096]);
     let crc = checksum::block_crc(LAYER, 1, &data);
-    let data = undone_at_the_second_try(BlockState::Data { data, crc });
+    let data = undone_at_the_second_try(BlockState::Data { data: data.into(), crc });
     assert_eq!(data, (vec![A, B, C], Version::new(4, 4)), "data needs a new version");
 }
 
@@ -151,7 +151,7 @@ fn refused_with_same_data() -> Harness {
     let mut harness = refused_by(A);
     let data = bytes::Bytes::from(vec![9; 4096]);
     let crc = checksum::block_crc(LAYER, 1, &data);
-    let held = BlockState::Data { data, crc };
+    let held = BlockState::Data { data: data.into(), crc };
     harness.answer_all(|_| Some(Reply::Blocks { blocks: vec![held.clone()] }));
     assert_eq!(harness.sent_to(), [A, B, C], "a duplicate may have found space");
     harness.answer_by_disk(|disk, r| if disk == A { no_space(r) } else { written_with_free(r, 0) });
@@ -261,7 +261,7 @@ fn a_block_that_becomes_readable_again_is_not_lost() {
     }
     let data = bytes::Bytes::from(vec![7; 4096]);
     let crc = checksum::block_crc(LAYER, 1, &data);
-    let old = BlockState::Data { data: data.clone(), crc };
+    let old = BlockState::Data { data: data.clone().into(), crc };
     harness.answer_all(|_| Some(Reply::Blocks { blocks: vec![old.clone()] }));
     let encoding = message::Encoding::PLAIN;
     expect_write(&mut harness, 1, &Body::Data { data, crcs: vec![crc], encoding });

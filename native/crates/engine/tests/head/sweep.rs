@@ -117,7 +117,7 @@ impl Volume {
             }
             let data = Bytes::from(vec![7; 4096]);
             let crc = checksum::block_crc(self.stored.0, block, &data);
-            (self.corrupt != Some(block)).then_some(BlockState::Data { data, crc })
+            (self.corrupt != Some(block)).then_some(BlockState::Data { data: data.into(), crc })
         };
         (first..first + u64::from(count)).map(state).collect()
     }

@@ -14,7 +14,7 @@ fn chunk(byte: u8, seq: u64) -> Chunk {
     let data = Bytes::from(vec![byte; 4096]);
     let crc = checksum::block_crc(LAYER, 8, &data);
     let mut blocks = vec![(Version::ZERO, PgEpoch::ZERO, BlockState::Absent); 32];
-    blocks[8] = (Version::new(3, seq), PgEpoch(5), BlockState::Data { data, crc });
+    blocks[8] = (Version::new(3, seq), PgEpoch(5), BlockState::Data { data: data.into(), crc });
     blocks
 }
 

@@ -107,7 +107,7 @@ impl Harness {
 fn copy(byte: u8) -> Reply {
     let data = Bytes::from(vec![byte; 4096]);
     let crc = checksum::block_crc(LAYER, BLOCK, &data);
-    let state = BlockState::Data { data, crc };
+    let state = BlockState::Data { data: data.into(), crc };
     let (version, stamp) = (Version::new(3, 1), PgEpoch(1));
     Reply::CopyBlocks { blocks: vec![CopyBlock { version, stamp, state }] }
 }

@@ -212,8 +212,8 @@ fn a_restarted_joiner_does_not_claim_to_hold_nothing() {
 fn a_lost_write_keeps_local_data_that_matches_the_checksum() {
     let data = bytes::Bytes::from(vec![1u8; 4096]);
     let crc = checksum::block_crc(LAYER, 8, &data);
-    let older = BlockState::Data { data: data.clone(), crc: crc ^ 1 };
-    for (own, kept) in [(BlockState::Data { data, crc }, true), (older, false)] {
+    let older = BlockState::Data { data: data.clone().into(), crc: crc ^ 1 };
+    for (own, kept) in [(BlockState::Data { data: data.into(), crc }, true), (older, false)] {
         let mut harness = Harness::new(true);
         let intact = write(6, 8, Role::InSync);
         let lost = message::WriteRequest { body: Body::Lost { crc }, ..intact.clone() };

@@ -40,7 +40,7 @@ fn a_resync_starts_with_leftovers_and_preserves_live_writes() {
         let data = Bytes::from(vec![byte; 4096]);
         let crc = checksum::block_crc(LAYER, at, &data);
         let (version, stamp) = (Version::new(2, 2), PgEpoch(2));
-        message::CopyBlock { version, stamp, state: BlockState::Data { data, crc } }
+        message::CopyBlock { version, stamp, state: BlockState::Data { data: data.into(), crc } }
     };
     harness.answer(Reply::CopyBlocks { blocks: vec![block(3, 8)] });
     assert!(harness.ops.is_empty(), "block 8 was written live: no copy overwrites it");
@@ -293,7 +293,7 @@ fn a_joiner_serves_repair_reads_to_its_source_and_stores_lost_blocks() {
 fn data_of(block: u64, fill: u8) -> BlockState {
     let data = Bytes::from(vec![fill; 4096]);
     let crc = checksum::block_crc(LAYER, block, &data);
-    BlockState::Data { data, crc }
+    BlockState::Data { data: data.into(), crc }
 }
 
 fn crc_of(state: &BlockState) -> u32 {
@@ -508,7 +508,7 @@ fn a_copy_with_a_wrong_checksum_fails_the_resync() {
     let entry = message::CopyEntry { volume, layer, block: 0, mask: 1, stamp };
     harness.answer(Reply::CopyList { entries: vec![entry], more: false });
     let data = Bytes::from(vec![1; 4096]);
-    let state = BlockState::Data { data, crc: 1 };
+    let state = BlockState::Data { data: data.into(), crc: 1 };
     let copied = message::CopyBlock { version: Version::new(1, 1), stamp, state };
     harness.answer(Reply::CopyBlocks { blocks: vec![copied] });
     assert!(harness.ops.is_empty());

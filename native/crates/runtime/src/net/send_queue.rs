@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn a_small_message_overtakes_only_the_queued_messages_of_other_flows() {
         let (mut queue, mut frames) = (SendQueue::default(), Outgoing::new());
-        let block = BlockState::Data { data: Bytes::from(vec![1; BLOCK_BYTES]), crc: 0 };
+        let block = BlockState::Data { data: Bytes::from(vec![1; BLOCK_BYTES]).into(), crc: 0 };
         for (flow, wire_id, blocks) in [(1, 1, 64), (1, 2, 64), (1, 3, 64), (1, 4, 1), (2, 5, 1)] {
             let message = Message::Reply(Reply::Blocks { blocks: vec![block.clone(); blocks] });
             queue.push(flow, Addressed { disk: DiskId(1), wire_id, message }, &mut frames);

@@ -195,7 +195,7 @@ pub fn check_block(volume: VolumeId, (pg, layer, block): BlockKey, read: Replica
     let mut first = None;
     for (disk, state) in read {
         let content = match state {
-            Ok(BlockState::Data { data, .. }) => Some(data),
+            Ok(BlockState::Data { data, .. }) => Some(data.into()),
             Ok(BlockState::Zero) if !is_bottom => Some(bytes::Bytes::new()),
             Ok(BlockState::Zero | BlockState::Absent | BlockState::Pass) => None,
             Ok(state @ BlockState::Lost { .. }) => {

@@ -83,7 +83,7 @@ impl Image {
                 Ok(StoreReply::Done)
             }
             StoreOp::Repair { pg, layer, block, data, crc, .. } => {
-                let state = BlockState::Data { data: data.clone(), crc: *crc };
+                let state = BlockState::Data { data: data.clone().into(), crc: *crc };
                 self.repair(&(*pg, *layer, *block), state);
                 Ok(StoreReply::Done)
             }
@@ -375,7 +375,7 @@ impl Image {
             Body::Zero { .. } | Body::Clear { .. } => BlockState::Zero,
             Body::Data { data, crcs, .. } => {
                 let data = data.slice(i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES);
-                BlockState::Data { data, crc: crcs[i] }
+                BlockState::Data { data: data.into(), crc: crcs[i] }
             }
             Body::Pass { .. } => BlockState::Pass,
             Body::Lost { crc } => BlockState::Lost { crc: *crc },

@@ -149,7 +149,7 @@ impl ModelStore {
             {
                 let mut bytes = data.to_vec();
                 bytes[77] ^= 0x20;
-                *data = Bytes::from(bytes);
+                *data = Bytes::from(bytes).into();
             }
         }
         Ok(StoreReply::Blocks(blocks))

@@ -25,7 +25,7 @@ use bytes::Bytes;
 
 use shoal_types::checksum::block_crc_before;
 use shoal_types::message::BlockState;
-use shoal_types::{BLOCK_BYTES, LayerId, PgId, StoreError, StoreOp, StoreReply};
+use shoal_types::{BLOCK_BYTES, BlockBytes, LayerId, PgId, StoreError, StoreOp, StoreReply};
 
 use crate::context::{Context, IoUse};
 use crate::index::{Image, IndexedBlock, NotCached, PackedPiece, Pins, Place, Stamp};
@@ -575,7 +575,7 @@ impl Read {
 fn locate_dirty(block: &DirtyBlock) -> (Stamp, Fetch) {
     let fetch = match &block.content {
         Content::Inline { data, crc } => {
-            Fetch::State(BlockState::Data { data: data.clone(), crc: *crc })
+            Fetch::State(BlockState::Data { data: data.clone().into(), crc: *crc })
         }
         Content::Direct { cell, crc } => Fetch::Cell { cell: *cell, crc: Some(*crc) },
         Content::Zero => Fetch::State(BlockState::Zero),
@@ -614,7 +614,7 @@ fn verify(read: &mut Read) -> Option<u64> {
             let at = part.first + i;
             let Fetch::Cell { crc, .. } = read.blocks[at] else { continue };
             let block = read.request.block + at as u64;
-            let bytes = data.slice(i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES);
+            let bytes = BlockBytes::within(data, i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES);
             let next = &data[(i + 1) * BLOCK_BYTES..];
             let sum = block_crc_before(read.request.layer, block, &bytes, next);
             match crc.filter(|crc| sum == *crc) {

@@ -26,7 +26,17 @@ pub struct PageCrcs(Vec<CellCrc>);
 
 impl PageCrcs {
     fn search(&self, cell: u64) -> Result<usize, usize> {
-        self.0.binary_search_by_key(&((cell % CRC_PAGE_CELLS) as u16), |one| one.at)
+        let at = (cell % CRC_PAGE_CELLS) as u16;
+        // Large writes leave no gaps, so the position usually follows from the last cell.
+        let Some(behind) = self.0.last().and_then(|last| { last.at }.checked_sub(at)) else {
+            return Err(self.0.len());
+        };
+        let guess = self.0.len().saturating_sub(usize::from(behind) + 1);
+        if self.0[guess].at == at {
+            Ok(guess)
+        } else {
+            self.0.binary_search_by_key(&at, |one| one.at)
+        }
     }
 }
 

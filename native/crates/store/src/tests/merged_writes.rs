@@ -29,7 +29,7 @@ fn copy(chunk: u64) -> StoreOp {
             block,
             version,
             stamp: PgEpoch(1),
-            state: BlockState::Data { data, crc: crcs[0] },
+            state: BlockState::Data { data: data.into(), crc: crcs[0] },
         }
     };
     StoreOp::Copy {

@@ -353,7 +353,7 @@ fn copy_run(layer: LayerId, item: CopyItem) -> Result<PendingRun, StoreError> {
             if data.len() != BLOCK_BYTES {
                 return Err(StoreError::Unsupported);
             }
-            PendingBody::Data { data, crcs: vec![crc] }
+            PendingBody::Data { data: data.into(), crcs: vec![crc] }
         }
         BlockState::Lost { crc } => lost_body(layer, item.block, crc),
     };

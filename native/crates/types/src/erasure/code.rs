@@ -59,7 +59,7 @@ impl Layout {
         Some(if block[..] == ZEROS[..BLOCK_BYTES] {
             BlockState::Zero
         } else {
-            BlockState::Data { data: block.freeze(), crc: 0 }
+            BlockState::Data { data: block.freeze().into(), crc: 0 }
         })
     }
 
@@ -137,7 +137,11 @@ fn sample_row(layout: Layout) -> Vec<BlockState> {
     let data: Vec<Option<Bytes>> =
         (0..layout.data.into()).map(|shard| Some(block(shard))).collect();
     let parity = layout.encode(&data, BLOCK_BYTES);
-    data.into_iter().flatten().chain(parity).map(|data| BlockState::Data { data, crc: 0 }).collect()
+    data.into_iter()
+        .flatten()
+        .chain(parity)
+        .map(|data| BlockState::Data { data: data.into(), crc: 0 })
+        .collect()
 }
 
 #[cfg(test)]

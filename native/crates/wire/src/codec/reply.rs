@@ -5,7 +5,7 @@ use bytes::Bytes;
 use shoal_types::erasure::{MESSAGE_ROWS_MAX, PendingShard, ShardRow};
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::{CopyBlock, CopyEntry, InstallOutcome};
-use shoal_types::{BlockState, HeadEpoch, PgEpoch, Presence, Refusal, Reply};
+use shoal_types::{BlockBytes, BlockState, HeadEpoch, PgEpoch, Presence, Refusal, Reply};
 
 use super::CodecError;
 use super::fields::{
@@ -47,12 +47,18 @@ field_struct!(PendingShard, BLOCK_BYTES_MIN => { version, stamp, state });
 field_struct!(ShardRow, BLOCK_BYTES_MIN + 1, at most MESSAGE_ROWS_MAX => { committed, pending });
 field_enum!(Presence { ABSENT => Absent, ZERO => Zero, DATA => Data });
 
-/// Passes a reply's block data to `push`, in the order that the meta section lists the blocks.
+/// Passes a reply's block data to `push`, in the order that the meta section lists the blocks. Blocks
+/// that are adjacent in memory form one run, so that they share TLS records.
 pub fn payload(reply: &Reply, mut push: impl FnMut(&Bytes)) {
+    let mut run: Option<BlockBytes> = None;
     let mut state = |state: &BlockState| {
         if let BlockState::Data { data, .. } = state {
             assert_eq!(data.len(), shoal_types::BLOCK_BYTES, "block data must be one block long");
-            push(data);
+            if !run.as_mut().is_some_and(|run| run.try_append(data))
+                && let Some(ended) = run.replace(data.clone())
+            {
+                push(&ended.into());
+            }
         }
     };
     match reply {
@@ -62,6 +68,9 @@ pub fn payload(reply: &Reply, mut push: impl FnMut(&Bytes)) {
         Reply::CopyBlocks { blocks } => blocks.iter().for_each(|block| state(&block.state)),
         Reply::Shards { rows, .. } => rows.iter().flat_map(states).for_each(state),
         _ => (),
+    }
+    if let Some(last) = run {
+        push(&last.into());
     }
 }
 

@@ -183,7 +183,7 @@ fn get_body(input: &mut Input<'_>, blocks: u32) -> Result<Body, CodecError> {
         }
         DATA => {
             let encoding = plain_encoding(input)?;
-            let data = input.data.take(blocks as usize * BLOCK_BYTES)?;
+            let data = input.data.take(blocks as usize * BLOCK_BYTES)?.into();
             let crcs = (0..blocks).map(|_| input.meta.u32()).collect::<Result<_, _>>()?;
             Ok(Body::Data { data, crcs, encoding })
         }

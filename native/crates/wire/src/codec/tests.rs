@@ -71,7 +71,7 @@ fn state(rng: &mut SeededRng) -> BlockState {
         2 => BlockState::Lost { crc: rng.next_u64() as u32 },
         _ => {
             let data = Bytes::from(rng.bytes(BLOCK_BYTES));
-            BlockState::Data { data, crc: rng.next_u64() as u32 }
+            BlockState::Data { data: data.into(), crc: rng.next_u64() as u32 }
         }
     }
 }

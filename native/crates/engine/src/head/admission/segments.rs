@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use shoal_types::{BLOCK_BYTES, BlockState, Presence};
 
 use crate::head::api::Segment;
@@ -18,19 +19,28 @@ pub(super) fn of(sub: SubRequest, bytes: &Range<u64>) -> Vec<Segment> {
     }
 }
 
+/// Blocks that are adjacent in memory become one segment.
 fn of_blocks(found: Vec<BlockState>, first_block: u64, bytes: &Range<u64>) -> Vec<Segment> {
-    let mut segments: Vec<Segment> = Vec::with_capacity(found.len());
-    for (block, state) in (first_block..).zip(found) {
+    let mut segments = Vec::new();
+    let mut blocks = (first_block..).zip(found).peekable();
+    while let Some((block, state)) = blocks.next() {
         let base = block * BLOCK_BYTES as u64;
-        let from = bytes.start.saturating_sub(base) as usize;
-        let to = (bytes.end - base).min(BLOCK_BYTES as u64) as usize;
+        let wanted = |len: usize| {
+            bytes.start.saturating_sub(base) as usize..len.min((bytes.end - base) as usize)
+        };
         match (state, segments.last_mut()) {
-            (BlockState::Data { data, .. }, _) => {
-                segments.push(Segment::Data(data.slice(from..to)));
+            (BlockState::Data { data: mut run, .. }, _) => {
+                while let Some((_, BlockState::Data { data, .. })) = blocks.peek()
+                    && run.try_append(data)
+                {
+                    blocks.next();
+                }
+                let run = Bytes::from(run);
+                segments.push(Segment::Data(run.slice(wanted(run.len()))));
             }
             (BlockState::Lost { .. }, _) => unreachable!("a read never returns a lost block"),
-            (_, Some(Segment::Zeros(len))) => *len += to - from,
-            (_, _) => segments.push(Segment::Zeros(to - from)),
+            (_, Some(Segment::Zeros(len))) => *len += wanted(BLOCK_BYTES).len(),
+            (_, _) => segments.push(Segment::Zeros(wanted(BLOCK_BYTES).len())),
         }
     }
     segments

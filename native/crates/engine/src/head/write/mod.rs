@@ -507,7 +507,7 @@ pub(super) fn body_of(state: BlockState, is_bottom: bool) -> Body {
     mutant!(AbsentRolledAsZero => let is_bottom = true);
     match state {
         BlockState::Data { data, crc } => {
-            Body::Data { data, crcs: vec![crc], encoding: Encoding::PLAIN }
+            Body::Data { data: data.into(), crcs: vec![crc], encoding: Encoding::PLAIN }
         }
         BlockState::Absent | BlockState::Pass if !is_bottom => Body::Pass { blocks: 1 },
         BlockState::Zero | BlockState::Absent | BlockState::Pass => Body::Zero { blocks: 1 },

@@ -35,7 +35,7 @@ pub fn encode(
     let new_buffer = || AlignedBuf::with_capacity(count * BLOCK_BYTES);
     let new_shard = |shard| match rows.clone().find_map(|row| data_of(row, shard)) {
         None => DataShard::Empty,
-        Some(data) if count == 1 => DataShard::Shared(data.clone()),
+        Some(data) if count == 1 => DataShard::Shared(data.clone().into()),
         Some(_) => DataShard::Gathered(new_buffer()),
     };
     let mut data: Vec<_> = (0..width).map(new_shard).collect();
@@ -94,7 +94,7 @@ mod tests {
                 1 => BlockState::Zero,
                 _ => {
                     let data = (0..BLOCK_BYTES as u64).map(|at| (at * block + at / 7) as u8);
-                    BlockState::Data { data: data.collect(), crc: 0 }
+                    BlockState::Data { data: data.collect::<Bytes>().into(), crc: 0 }
                 }
             };
             let blocks: Vec<_> = layout.blocks_of(rows.clone()).map(state).collect();
@@ -102,7 +102,7 @@ mod tests {
                 let block =
                     |row| layout.block_at(row, shard).and_then(|at| state(at).data().cloned());
                 rows.clone().find_map(block)?;
-                let bytes = |row| block(row).unwrap_or(Bytes::from_static(&ZEROS));
+                let bytes = |row| block(row).map_or(Bytes::from_static(&ZEROS), Bytes::from);
                 Some(rows.clone().flat_map(bytes).collect())
             };
             let shards: Vec<Option<Bytes>> = (0..data).map(gather).collect();

@@ -64,11 +64,11 @@ impl WriteScheme for ErasureCoded {
             *block = match patch {
                 Patch::Zeros { .. } if len == BLOCK_BYTES => BlockState::Zero,
                 Patch::Data { data, .. } if len == BLOCK_BYTES && chain.key == LayerKey::Plain => {
-                    state(buffer::slice_or_copy(data, bytes))
+                    state(buffer::slice_or_copy(data, bytes).into())
                 }
-                Patch::Zeros { .. } => state(apply(Patch::Zeros { at, len })),
+                Patch::Zeros { .. } => state(apply(Patch::Zeros { at, len }).into()),
                 Patch::Data { data, .. } => {
-                    state(apply(Patch::Data { at, data: data.slice(bytes) }))
+                    state(apply(Patch::Data { at, data: data.slice(bytes) }).into())
                 }
             };
             siblings.remove(index);
@@ -83,7 +83,7 @@ impl WriteScheme for ErasureCoded {
         let content = match &sub.work {
             Work::Raw(data) => {
                 let block =
-                    |at| BlockState::Data { data: data.slice(at..at + BLOCK_BYTES), crc: 0 };
+                    |at| BlockState::Data { data: data.slice(at..at + BLOCK_BYTES).into(), crc: 0 };
                 let blocks: Vec<BlockState> =
                     (0..data.len()).step_by(BLOCK_BYTES).map(block).collect();
                 encode_rows(layout, sub.layer, rows.clone(), &blocks, 0)

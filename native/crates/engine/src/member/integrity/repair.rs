@@ -196,7 +196,7 @@ impl Repairs {
                     cover!("repair from another replica");
                     let source =
                         if in_sync { RepairSource::InSync } else { RepairSource::Unconfirmed };
-                    let op = StoreOp::Repair { pg, layer, block, data, crc, source };
+                    let op = StoreOp::Repair { pg, layer, block, data: data.into(), crc, source };
                     outbox.submit(Job::Repair(RepairOffer { at, has_alternatives: true }), op);
                     return;
                 }
@@ -236,7 +236,7 @@ impl Repairs {
             let overlay = volumes.owner(layer).map(|volume| replica.overlay(volume, row, 1));
             return match overlay.and_then(|overlay| overlay.get(layer, row)) {
                 Some(BlockState::Data { data, .. }) => {
-                    offer_shard(at, data, RepairSource::InSync, outbox)
+                    offer_shard(at, data.into(), RepairSource::InSync, outbox)
                 }
                 _ => self.finish(at, RepairOutcome::Postponed, outbox),
             };
@@ -264,7 +264,7 @@ impl Repairs {
         match gather.own_shard(at.block, &gather.shards_at(at.block, gather.watermark)) {
             Some(BlockState::Data { data, .. }) => {
                 cover!("shards: repair by decoding");
-                offer_shard(at, data, source, outbox);
+                offer_shard(at, data.into(), source, outbox);
             }
             Some(_) => offer_shard(at, Bytes::from_static(&[0; BLOCK_BYTES]), source, outbox),
             None => {

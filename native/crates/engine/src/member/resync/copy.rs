@@ -183,7 +183,7 @@ impl Copier {
             let CopyBlock { version, stamp, mut state } = copied;
             // Copy the data, so that it does not pin the buffer of the unwanted blocks around it.
             if is_sparse && let BlockState::Data { data, .. } = &mut state {
-                *data = AlignedBuf::from_slice(data).freeze();
+                *data = AlignedBuf::from_slice(data).freeze().into();
             }
             items.push(CopyItem { block, version, stamp, state });
         }

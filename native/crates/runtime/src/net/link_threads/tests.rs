@@ -136,7 +136,7 @@ impl Rig {
                 assert_eq!(block, self.received[conn]);
                 self.received[conn] += 1;
                 let data = Bytes::from(vec![block as u8; BLOCK_BYTES]);
-                let blocks = vec![BlockState::Data { data, crc: 0 }; blocks as usize];
+                let blocks = vec![BlockState::Data { data: data.into(), crc: 0 }; blocks as usize];
                 self.stores.send_reply(conn, DISK, 0, wire_id, Reply::Blocks { blocks });
             }
         }

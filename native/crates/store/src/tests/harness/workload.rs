@@ -260,7 +260,7 @@ impl Workload {
                     if self.with_lost_blocks && crc.is_multiple_of(4) {
                         BlockState::Lost { crc }
                     } else {
-                        BlockState::Data { data: Bytes::from(bytes), crc }
+                        BlockState::Data { data: Bytes::from(bytes).into(), crc }
                     }
                 }
             };

@@ -101,7 +101,7 @@ fn reads_fail_until_matching_data_repairs_it() {
         assert_eq!(fixture.repair(fill(5), true), BAD, "other bytes");
         assert_eq!(fixture.repair(fill(4), false), Ok(StoreReply::Done), "matching data");
         let crc = crc_of(4);
-        let found = vec![BlockState::Data { data: Bytes::from(fill(4)), crc }];
+        let found = vec![BlockState::Data { data: Bytes::from(fill(4)).into(), crc }];
         assert_eq!(fixture.read(), Ok(StoreReply::Blocks(found)));
     }
 }
@@ -118,7 +118,7 @@ fn a_decoded_shard_replaces_a_lost_one_only_if_that_has_no_checksum() {
         assert_eq!(fixture.repair(fill(5), true), BAD, "the row may be changing");
         assert_eq!(fixture.repair_from(fill(5), decoded(7)), BAD, "the row is older");
         assert_eq!(fixture.repair_from(fill(5), decoded(8)), Ok(StoreReply::Done));
-        let found = vec![BlockState::Data { data: Bytes::from(fill(5)), crc: crc_of(5) }];
+        let found = vec![BlockState::Data { data: Bytes::from(fill(5)).into(), crc: crc_of(5) }];
         assert_eq!(fixture.read(), Ok(StoreReply::Blocks(found)));
     }
 }
@@ -141,7 +141,7 @@ fn reads_do_not_count_as_disk_failures() {
 fn corrupt_cell_counts_once() {
     for (rots, failures) in [(true, (0, 1)), (false, (1, 1))] {
         let mut fixture = Fixture::new(crc_of(4));
-        fixture.copy(BlockState::Data { data: Bytes::from(fill(4)), crc: crc_of(4) });
+        fixture.copy(BlockState::Data { data: Bytes::from(fill(4)).into(), crc: crc_of(4) });
         fixture.fold();
         let cell = fixture.cell();
         if rots {
@@ -173,7 +173,7 @@ fn original_write_restores_the_data() {
         origin: Default::default(),
     });
     fixture.fold();
-    let found = vec![BlockState::Data { data: Bytes::from(fill(4)), crc: crc_of(4) }];
+    let found = vec![BlockState::Data { data: Bytes::from(fill(4)).into(), crc: crc_of(4) }];
     assert_eq!(fixture.read(), Ok(StoreReply::Blocks(found)));
 }
 
@@ -184,7 +184,7 @@ fn intact_neighbor_is_not_overwritten() {
     let mut fixture = Fixture::new(crc_of(4));
     let (volume, pg, layer, version, stamp) =
         (VOLUME, pg_of(BLOCK), LAYER, Version::new(3, 9), PgEpoch(4));
-    let intact = BlockState::Data { data: Bytes::from(fill(4)), crc: crc_of(4) };
+    let intact = BlockState::Data { data: Bytes::from(fill(4)).into(), crc: crc_of(4) };
     let states = [(BLOCK, intact.clone()), (BLOCK + 1, BlockState::Lost { crc: 1 })];
     let item = |(block, state)| CopyItem { block, version, stamp, state };
     let items = states.into_iter().map(item).collect();

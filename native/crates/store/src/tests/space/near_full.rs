@@ -168,7 +168,7 @@ fn copy(b: &mut FullStore, block: u64, blocks: u64) -> StoreOp {
                     else {
                         unreachable!("data of one block")
                     };
-                    BlockState::Data { data, crc: crcs[0] }
+                    BlockState::Data { data: data.into(), crc: crcs[0] }
                 }
             };
             CopyItem { block, version, stamp: PgEpoch(1), state }
