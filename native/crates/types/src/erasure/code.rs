@@ -1,10 +1,11 @@
 //! The Reed-Solomon code. Parity shard j is the sum of 2^(i·j) × data shard i, in GF(2^8) with the
 //! polynomial 0x11d. ISA-L's `gf_gen_rs_matrix` gives the same matrix.
 
+use std::cell::RefCell;
 use std::sync::{LazyLock, OnceLock};
 
 use bytes::Bytes;
-use rusty_erasure::{Coder, Matrix};
+use rusty_erasure::{Coder, DecodePlan, Matrix};
 
 use super::{DATA_SHARDS, Layout, MESSAGE_ROWS_MAX, PARITY_SHARDS};
 use crate::{AlignedBuf, BLOCK_BYTES, BlockState};
@@ -12,6 +13,14 @@ use crate::{AlignedBuf, BLOCK_BYTES, BlockState};
 static CODERS: [[OnceLock<Coder>; 4]; 11] = [const { [const { OnceLock::new() }; 4] }; 11];
 static ZEROS: LazyLock<Vec<u8>> =
     LazyLock::new(|| vec![0; MESSAGE_ROWS_MAX as usize * BLOCK_BYTES]);
+
+/// A scheme, the mask of the shards that are present, and the shard to compute.
+type Erasure = (Layout, u32, u8);
+
+thread_local! {
+    /// All rows of an extent lack the same shards, so they share the inverted matrix.
+    static LAST_PLAN: RefCell<Option<(Erasure, DecodePlan)>> = const { RefCell::new(None) };
+}
 
 impl Layout {
     /// Returns the m parity shards of k data shards of `len` bytes each. `None` is a shard of zeros.
@@ -54,8 +63,7 @@ impl Layout {
             return Some(BlockState::Zero);
         }
         let mut block = AlignedBuf::zeroed(BLOCK_BYTES);
-        let decoded = self.coder().recover(&inputs, &[shard.into()], &mut [&mut block[..]]);
-        decoded.expect("any k shards of a supported scheme are independent");
+        self.recover(&inputs, shard, &mut block);
         Some(if block[..] == ZEROS[..BLOCK_BYTES] {
             BlockState::Zero
         } else {
@@ -73,6 +81,19 @@ impl Layout {
         spare.iter().all(|(shard, bytes)| {
             self.decode(&basis, *shard).is_some_and(|state| bytes_of(&state) == Some(bytes))
         })
+    }
+
+    fn recover(self, inputs: &[Option<&[u8]>], shard: u8, block: &mut [u8]) {
+        let present = inputs.iter().map(Option::is_some);
+        let key = (self, present.clone().fold(0, |mask, one| mask << 1 | u32::from(one)), shard);
+        LAST_PLAN.with_borrow_mut(|last| {
+            last.take_if(|(of, _)| *of != key);
+            let (_, plan) = last.get_or_insert_with(|| {
+                let plan = self.coder().decode_plan(&present.collect::<Vec<_>>(), &[shard.into()]);
+                (key, plan.expect("any k shards of a supported scheme are independent"))
+            });
+            self.coder().recover_with(plan, inputs, &mut [block]).expect("each shard is one block");
+        });
     }
 
     fn coder(self) -> &'static Coder {
