@@ -11,6 +11,7 @@ use crate::io::{DiskIo, IoId, IoKind, Output};
 use crate::ondisk::codec::Seal;
 use crate::ondisk::layout::{CELL_BYTES, Layout};
 use crate::ondisk::packed_piece::PieceCodec;
+use crate::ondisk::superblock::Superblock;
 use crate::params::{Budget, Identity};
 use crate::state::State;
 use crate::stats::Stats;
@@ -20,6 +21,8 @@ pub(crate) struct Context {
     /// The raw superblock, so that a repair preserves fields that only a newer version understands.
     pub superblock: Bytes,
     pub layout: Layout,
+    /// The size of the disk when the store was opened. The layout is smaller if the store has not grown into it.
+    pub found_cells: u64,
     pub seal: Seal,
     pub start_id: u64,
     pub budget: Budget,
@@ -30,6 +33,13 @@ pub(crate) struct Context {
     pub codec: PieceCodec,
     pub counters: Stats,
     pub out: Outbox,
+}
+
+impl Context {
+    /// Returns whether the superblock permits the formats of cluster level 3.
+    pub fn is_upgraded(&self) -> bool {
+        Superblock::is_upgraded(&self.superblock)
+    }
 }
 
 /// The purpose of a disk command, which determines the part that receives its completion.
@@ -53,8 +63,8 @@ pub(crate) enum IoUse {
     Check(usize),
     /// Part of the cluster state.
     Map,
-    /// A superblock copy of a growth.
-    Growth,
+    /// A copy of a new superblock.
+    Superblock,
     /// A discard of free cells.
     Discard,
     /// One part of a read.

@@ -45,7 +45,7 @@ pub enum GrowError {
     /// The root is too full for the references of more checksum pages.
     #[error("its metadata tables are too full")]
     TablesFull,
-    /// Another growth or a scrub is accessing the superblocks.
+    /// Another growth, an upgrade or a scrub is accessing the superblocks.
     #[error("its superblocks are being checked or written")]
     Busy,
     /// The store is fenced.

@@ -23,7 +23,6 @@ mod cipher;
 mod context;
 mod error;
 mod format;
-mod growth;
 mod index;
 mod io;
 mod log;
@@ -40,6 +39,7 @@ mod state;
 mod state_backup;
 mod stats;
 mod store;
+mod superblock_update;
 mod task;
 #[cfg(test)]
 mod tests;

@@ -56,7 +56,7 @@ pub(crate) struct Metadata<'a> {
     pub cx: &'a mut Context,
     pub checkpoints: &'a mut Checkpointer,
     pub backup: &'a mut StateBackup,
-    pub is_growing: bool,
+    pub is_superblock_changing: bool,
 }
 
 /// The next step of a check.
@@ -268,8 +268,10 @@ impl Metadata<'_> {
     /// Returns whether the part is still in use. A checkpoint may have replaced it during the read.
     fn is_current(&self, part: MetadataPart) -> bool {
         match part {
-            // A repair could overwrite the superblock of a growth with the old one.
-            MetadataPart::Superblock { .. } | MetadataPart::SuperblockRewrite => !self.is_growing,
+            // A repair could overwrite a new superblock with the old one.
+            MetadataPart::Superblock { .. } | MetadataPart::SuperblockRewrite => {
+                !self.is_superblock_changing
+            }
             MetadataPart::Root { generation, .. } => generation == self.root().generation,
             MetadataPart::IndexPage { page, image } => {
                 self.cx.state.index.page(page).is_some_and(|(_, now)| now == image)

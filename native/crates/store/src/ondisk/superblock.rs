@@ -1,7 +1,7 @@
 //! The format of the superblock, which occupies the first and the last cell of the disk
 //! (docs/internals/formats/store.md, "Superblock").
 //!
-//! Only formatting and growth write it, apart from the repair of a corrupt copy. A log device has a
+//! Only formatting, growth and the upgrade write it, apart from the repair of a corrupt copy. A log device has a
 //! label instead, which names its store.
 
 use std::ffi::OsStr;
@@ -31,7 +31,9 @@ pub const CHUNK_BLOCKS: u32 = shoal_types::geometry::CHUNK_BLOCKS_DEFAULT;
 /// CRC-32/AUTOSAR over the stored bytes, then layer and block.
 const CHECKSUM_AUTOSAR: u16 = 2;
 /// The incompatible features that this version supports.
-const INCOMPAT_KNOWN: u64 = INCOMPAT_SPACED | INCOMPAT_AUTOSAR | INCOMPAT_PACKED;
+const INCOMPAT_KNOWN: u64 = INCOMPAT_INITIAL | INCOMPAT_RENAMED;
+/// Those of a new store.
+const INCOMPAT_INITIAL: u64 = INCOMPAT_SPACED | INCOMPAT_AUTOSAR | INCOMPAT_PACKED;
 /// Incompatible feature, always set: index entries may have spaced pieces.
 const INCOMPAT_SPACED: u64 = 1;
 /// Incompatible feature, always set: blocks use `CHECKSUM_AUTOSAR`. Without it, an older version would
@@ -39,6 +41,10 @@ const INCOMPAT_SPACED: u64 = 1;
 const INCOMPAT_AUTOSAR: u64 = 2;
 /// Incompatible feature, always set: index entries may have packed pieces.
 const INCOMPAT_PACKED: u64 = 4;
+/// Incompatible feature, set at cluster level 3: the data log may have renamed runs.
+const INCOMPAT_RENAMED: u64 = 8;
+/// The offset of the lowest byte of the incompatible features.
+const INCOMPAT_AT: usize = 16;
 /// The read-only-compatible features that this version supports.
 const READ_ONLY_KNOWN: u64 = 0;
 /// Compatible feature: the disk has slots for the cluster state.
@@ -114,7 +120,7 @@ impl Superblock {
         out.put_u32_le(0);
         out.put_u16_le(FORMAT_MAJOR);
         out.put_u16_le(FORMAT_MINOR);
-        out.put_u64_le(INCOMPAT_KNOWN);
+        out.put_u64_le(INCOMPAT_INITIAL);
         out.put_u64_le(READ_ONLY_KNOWN);
         out.put_u64_le(self.compat_features);
         self.identity.encode(&mut out);
@@ -141,6 +147,17 @@ impl Superblock {
         out[DEVICE_CELLS_AT..][..8].copy_from_slice(&layout.device_cells.to_le_bytes());
         out[CELLS_LENGTH_AT..][..8].copy_from_slice(&layout.cells.cells.to_le_bytes());
         sealed(out)
+    }
+
+    /// Returns the valid superblock `image` with the feature bit of cluster level 3.
+    pub(crate) fn upgraded(image: &[u8]) -> Bytes {
+        let mut out = image.to_vec();
+        out[INCOMPAT_AT] |= INCOMPAT_RENAMED as u8;
+        sealed(out)
+    }
+
+    pub(crate) fn is_upgraded(image: &[u8]) -> bool {
+        image[INCOMPAT_AT] & INCOMPAT_RENAMED as u8 != 0
     }
 
     /// Encodes the superblock as a store of format 1.`minor` without incompatible features.

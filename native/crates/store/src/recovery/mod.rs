@@ -119,6 +119,7 @@ async fn load_store(disk: &Disk, params: &Params, cut_logs: CutLogs) -> Outcome 
         identity,
         superblock: superblock_image,
         layout,
+        found_cells: params.device_bytes / CELL_BYTES,
         seal,
         start_id: params.start_id,
         budget: params.budget,

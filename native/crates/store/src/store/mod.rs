@@ -8,7 +8,7 @@
 //! - `Logs` are the data log and the metadata log.
 //! - `Reader` answers reads and lists, and `IndexReads` loads the index pages that any part needs.
 //! - `Background` schedules folds, purges, packs and checkpoints.
-//! - `Discards`, `MetadataCheck`, `Growth` and `StateBackup` run beside them.
+//! - `Discards`, `MetadataCheck`, `SuperblockUpdate` and `StateBackup` run beside them.
 //! - `Context` holds what all parts consult.
 
 mod commit;
@@ -28,7 +28,6 @@ use crate::background::discard::Discards;
 use crate::background::metadata_check::{CheckStep, Metadata, MetadataCheck};
 use crate::context::{Context, IoUse};
 use crate::error::GrowError;
-use crate::growth::Growth;
 use crate::io::{IoError, IoId, Output};
 use crate::log::Logs;
 use crate::params::Budget;
@@ -39,6 +38,7 @@ use crate::read::{BlockRun, ReadMode, Reader, Request};
 use crate::records::root::RootHeader;
 use crate::space::Reservations;
 use crate::state_backup::{MapOrder, MapRefused, StateBackup};
+use crate::superblock_update::SuperblockUpdate;
 use crate::write::admission::Admission;
 use crate::write::change::{check_range, prepare};
 use crate::write::direct::DirectWrites;
@@ -63,7 +63,8 @@ pub struct Store {
     pub(crate) background: Background,
     pub(crate) discards: Discards,
     check: Option<MetadataCheck>,
-    growth: Option<Growth>,
+    update: Option<SuperblockUpdate>,
+    is_upgrade_due: bool,
     backup: StateBackup,
 }
 
@@ -84,7 +85,8 @@ impl Store {
             index_reads: IndexReads::default(),
             discards: Discards::default(),
             check: None,
-            growth: None,
+            update: None,
+            is_upgrade_due: false,
             backup,
         }
     }
@@ -164,6 +166,12 @@ impl Store {
 
     /// Advances all parts until none makes progress, or a time slice has been used.
     fn step(&mut self) {
+        // Recovery looks for the second superblock at the end of the disk, and needs it if the first is torn.
+        let fills_disk = self.cx.layout.device_cells >= self.cx.found_cells;
+        if self.is_upgrade_due && fills_disk && !self.is_superblock_busy() {
+            self.is_upgrade_due = false;
+            self.update = (!self.cx.is_upgraded()).then(|| SuperblockUpdate::upgrade(&mut self.cx));
+        }
         loop {
             let commit = self.step_queue();
             if self.admission.is_starved() {
@@ -248,7 +256,9 @@ impl Store {
             IoUse::Job => self.background.on_job_io(),
             IoUse::Checkpoint(pages) => self.background.checkpoints.running().on_write(pages, cx),
             IoUse::Map => self.backup.on_write(cx),
-            IoUse::Growth => self.growth = self.growth.take().expect("it is running").on_write(cx),
+            IoUse::Superblock => {
+                self.update = self.update.take().expect("it is running").on_write(cx)
+            }
         }
     }
 
@@ -260,7 +270,8 @@ impl Store {
 
     fn run_check(&mut self, step: impl FnOnce(&mut MetadataCheck, Metadata<'_>) -> CheckStep) {
         let Self { cx, background: Background { checkpoints, .. }, backup, .. } = self;
-        let metadata = Metadata { cx, checkpoints, backup, is_growing: self.growth.is_some() };
+        let metadata =
+            Metadata { cx, checkpoints, backup, is_superblock_changing: self.update.is_some() };
         match step(self.check.as_mut().expect("a check is running"), metadata) {
             CheckStep::Wait => {}
             CheckStep::Done => self.check = None,
@@ -397,11 +408,22 @@ impl Store {
         if self.is_fenced() {
             return Err(GrowError::Fenced);
         }
-        if self.growth.is_some() || self.check.iter().any(MetadataCheck::is_at_superblocks) {
+        if self.is_superblock_busy() {
             return Err(GrowError::Busy);
         }
-        self.growth = Growth::begin(device_bytes, self.admission.capacity(), &mut self.cx)?;
+        self.update =
+            SuperblockUpdate::grow(device_bytes, self.admission.capacity(), &mut self.cx)?;
         Ok(())
+    }
+
+    /// Permits the formats of cluster level 3, which the store uses once its superblocks say so. Release 1.1
+    /// can then no longer open it. On an enlarged disk, this waits for [`Self::grow`]. Idempotent.
+    pub fn upgrade(&mut self) {
+        self.is_upgrade_due = true;
+    }
+
+    fn is_superblock_busy(&self) -> bool {
+        self.update.is_some() || self.check.iter().any(MetadataCheck::is_at_superblocks)
     }
 
     /// Saves the cluster state in the background, unless the disk already has one at least as new.

@@ -180,9 +180,9 @@ impl Store {
         self.backup.unsaved()
     }
 
-    /// Returns whether a growth has started, and has neither finished nor failed.
+    /// Returns whether a growth or an upgrade has started, and has neither finished nor failed.
     pub fn is_growing(&self) -> bool {
-        self.growth.is_some() && !self.is_fenced()
+        self.update.is_some() && !self.is_fenced()
     }
 
     /// Returns the size in bytes to which this store can grow.
