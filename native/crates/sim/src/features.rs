@@ -100,6 +100,8 @@ pub struct Features {
     pub(crate) partial_passes: bool,
     /// Heads read under the short lease of level 3, and a peer that refuses connections is not waited for.
     pub(crate) read_leases: bool,
+    /// The production stores are upgraded to the formats of level 3 while they serve.
+    pub(crate) store_upgrade: bool,
     /// Members do not verify their replicas after a start (rule 34). This only serves to detect
     /// mutants, because the resync of that rule repairs much of what they leave behind.
     pub(crate) no_verification: bool,
@@ -139,7 +141,7 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 16] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 17] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
@@ -157,6 +159,7 @@ impl Features {
             ("outages", &mut self.outages),
             ("partial-passes", &mut self.partial_passes),
             ("read-leases", &mut self.read_leases),
+            ("store-upgrade", &mut self.store_upgrade),
         ]
     }
 }

@@ -523,3 +523,9 @@ fn two_processes_give_the_same_trace() {
         assert!(first == second, "the traces of seed {seed} differ");
     }
 }
+
+/// Every seed of `compression` has production stores, and some are erasure-coded.
+#[test]
+fn seeds_with_upgraded_stores_pass() {
+    run_seeds("compression,store-upgrade", sample(2..3, 200));
+}

@@ -5,6 +5,7 @@
 //! checkpoints advance its tail.
 
 use bytes::Bytes;
+use shoal_types::mutant;
 
 use crate::context::{Context, IoUse};
 use crate::io::IoKind;
@@ -51,11 +52,13 @@ pub(crate) struct Log {
     formed: LogPoint,
     /// The writes of that batch that have not completed.
     writes_left: usize,
+    /// The LSN of the latest batch whose replay needs earlier ones.
+    tied_lsn: Option<u64>,
 }
 
 impl Log {
     pub fn new(kind: LogKind, region: Region, tail: LogPoint, head: LogPoint) -> Self {
-        Self { kind, region, tail, head, formed: head, writes_left: 0 }
+        Self { kind, region, tail, head, formed: head, writes_left: 0, tied_lsn: None }
     }
 
     /// Returns the start of a new log, which is never LSN 0. `previous` is the last known position
@@ -80,6 +83,19 @@ impl Log {
     /// Returns the LSN after the last batch, whether that is durable or in flight.
     pub fn formed_end(&self) -> u64 {
         self.formed.lsn
+    }
+
+    /// Records that the replay of the next batch needs earlier ones.
+    pub fn tie_next_batch(&mut self) {
+        assert!(!self.is_busy(), "a batch is being formed");
+        self.tied_lsn = Some(self.head.lsn);
+    }
+
+    /// Returns where a fold that begins now cuts the log: at the durable end, unless the batch in flight
+    /// cannot be replayed on its own (rule 10).
+    pub fn cut(&self) -> LogPoint {
+        mutant!(CutBeforeRename => return self.head);
+        if self.tied_lsn == Some(self.head.lsn) { self.formed } else { self.head }
     }
 
     /// Returns whether a batch is in flight.

@@ -58,6 +58,12 @@ pub enum Mutant {
     MovedCellReleased,
     /// A commit takes over a cell that the running fold is moving to the index.
     FoldedCellMoved,
+    /// A commit renames a shard whose record the running fold removes from the log.
+    RenamedAcrossCut,
+    /// A fold cuts the log between a shard and the batch in flight that renames it.
+    CutBeforeRename,
+    /// A fold does not wait until the batch before its cut is durable.
+    FoldBeforeDurable,
     /// A planned read ignores the ops on its blocks that are not durable yet.
     PlannedReadOvertakes,
     /// The pack job frees the old cells before the new entry is durable.

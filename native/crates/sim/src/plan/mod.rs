@@ -91,6 +91,8 @@ pub struct Plan {
     pub has_partial_passes: bool,
     /// The addition `read-leases`.
     pub has_read_leases: bool,
+    /// The addition `store-upgrade`.
+    pub upgrades_stores: bool,
     /// The addition `batches`.
     pub batches_installs: bool,
     /// The present peer of each disk that the operator has moved.
@@ -182,6 +184,7 @@ impl Plan {
             plan.scenario.recovers || (plan.scenario.services && features.calm);
         plan.has_partial_passes = features.partial_passes;
         plan.has_read_leases = features.read_leases;
+        plan.upgrades_stores = features.store_upgrade;
         plan.batches_installs = features.batches;
         plan.aims_losses = features.aimed_losses && plan.scenario.weights.lost_voters > 0;
         plan.has_full_lifecycle = features.lifecycle && plan.scenario.services;
@@ -329,6 +332,7 @@ impl Plan {
             has_full_lifecycle: false,
             reopens_stores: false,
             has_read_leases: false,
+            upgrades_stores: false,
             has_partial_passes: false,
             batches_installs: false,
             moved_disks: BTreeMap::new(),

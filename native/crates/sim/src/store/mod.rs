@@ -79,6 +79,7 @@ impl SimStore {
             let mut store =
                 ProductionStore::new(disk, plan.scenario.device_bytes, plan.encrypts_disks);
             store.pack_percent = plan.pack_percent;
+            store.may_upgrade = plan.upgrades_stores;
             Self::Production(Box::new(store))
         } else {
             Self::Model(Box::new(ModelStore::new(disk, plan.capacity)))

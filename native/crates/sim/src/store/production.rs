@@ -67,6 +67,7 @@ pub struct ProductionStore {
     rng: SeededRng,
     /// See [`crate::plan::Plan::pack_percent`].
     pub pack_percent: u64,
+    pub may_upgrade: bool,
     /// What the pack job wrote before the store was last closed.
     packed_bytes: u64,
     /// The key of an encrypted disk, and the cipher of its current store.
@@ -96,6 +97,7 @@ impl ProductionStore {
             last_position: 0,
             rng: SeededRng::new(disk.0),
             pack_percent: 0,
+            may_upgrade: false,
             packed_bytes: 0,
             key: is_encrypted.then(|| Key::new(&std::array::from_fn(|at| at as u8 ^ disk.0 as u8))),
             cipher: None,
@@ -289,6 +291,9 @@ impl ProductionStore {
         self.open_store().tick(now_ms);
         if rng.permille(5) {
             self.open_store().fold();
+        }
+        if self.may_upgrade && rng.percent(5) {
+            self.open_store().upgrade();
         }
         if self.pack_percent > 0 {
             self.pack(rng);

@@ -1,9 +1,10 @@
 //! The records of the data log (docs/internals/formats/store.md, "Records of the data log").
 //!
-//! Records are idempotent: replaying the log in order from any point at or before the tail produces
+//! Records are idempotent: replaying the log in order from the tail or any earlier one produces
 //! the same state.
 
 use bytes::BufMut;
+use shoal_types::erasure::AREA_BLOCKS;
 use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
 
 use crate::index::Stamp;
@@ -33,6 +34,8 @@ pub enum RunBody {
     Inline { crcs: Vec<u32> },
     /// The blocks are in consecutive cells, which were durable before this record was written.
     Direct { cell: u64, crcs: Vec<u32> },
+    /// The blocks are those that earlier inline runs have put into the pending area of the same rows.
+    Renamed { crcs: Vec<u32> },
     /// The blocks read as zeros.
     Zero,
     /// The blocks read as the layer below.
@@ -67,6 +70,7 @@ mod tag {
     pub const ZERO: u8 = 3;
     pub const ABSENT: u8 = 4;
     pub const PASS: u8 = 13;
+    pub const RENAMED: u8 = 15;
 }
 
 impl Run {
@@ -74,6 +78,7 @@ impl Run {
         out.put_u8(match self.body {
             RunBody::Inline { .. } => tag::INLINE,
             RunBody::Direct { .. } => tag::DIRECT,
+            RunBody::Renamed { .. } => tag::RENAMED,
             RunBody::Zero => tag::ZERO,
             RunBody::Pass => tag::PASS,
             RunBody::Absent => tag::ABSENT,
@@ -86,7 +91,9 @@ impl Run {
         if let RunBody::Direct { cell, .. } = self.body {
             put_cell(cell, out);
         }
-        if let RunBody::Inline { crcs } | RunBody::Direct { crcs, .. } = &self.body {
+        if let RunBody::Inline { crcs } | RunBody::Direct { crcs, .. } | RunBody::Renamed { crcs } =
+            &self.body
+        {
             assert_eq!(crcs.len(), usize::from(self.count), "one checksum per block");
             // codec u8, cipher u8, stored_len u16: plain, for the whole run.
             out.put_slice(&[0, 0, 0, 16]);
@@ -105,6 +112,7 @@ impl Run {
         let body = match kind {
             tag::INLINE => RunBody::Inline { crcs: decode_crcs(r, count)? },
             tag::DIRECT => RunBody::Direct { cell: get_cell(r)?, crcs: decode_crcs(r, count)? },
+            tag::RENAMED if end <= AREA_BLOCKS => RunBody::Renamed { crcs: decode_crcs(r, count)? },
             tag::ZERO => RunBody::Zero,
             tag::PASS => RunBody::Pass,
             tag::ABSENT => RunBody::Absent,

@@ -2,6 +2,7 @@
 //! reads no index page.
 
 use bytes::Bytes;
+use shoal_types::erasure::Area;
 use shoal_types::{BLOCK_BYTES, mutant};
 
 use crate::error::{Damage, RecoveryError};
@@ -160,8 +161,12 @@ impl Replay {
             let at = BlockAt { pg: run.pg, space, tree: row.tree, layer, block: run.block + i };
             // A slice would keep the whole read-ahead window alive, but the memory budget counts
             // only the block.
-            let content =
-                Content::of_run(run, i as usize, |bytes| Bytes::copy_from_slice(&inline[bytes]));
+            let copy = |bytes: std::ops::Range<usize>| Bytes::copy_from_slice(&inline[bytes]);
+            let content = if let RunBody::Renamed { crcs } = &run.body {
+                self.pending_shard(at, crcs[i as usize]).ok_or(damaged(Damage::Record { lsn }))?
+            } else {
+                Content::of_run(run, i as usize, copy)
+            };
             let has_cell = self.state.has_cell(at);
             let reserves = matches!(content, Content::Inline { .. }) && has_cell != Ok(true);
             let frees = reserves && has_cell.is_err();
@@ -169,6 +174,17 @@ impl Replay {
             self.state.put_dirty(row.volume, at, block);
         }
         Ok(())
+    }
+
+    /// Returns the pending shard of a row, if the log so far holds one with this checksum.
+    fn pending_shard(&self, row: BlockAt, expected: u32) -> Option<Content> {
+        // A replay may restore the row of a purged PG only after it has skipped the shard's record.
+        if self.state.tables.is_dead(row.pg) {
+            return Some(Content::Absent);
+        }
+        let at = row.with(Area::Pending.address(row.block));
+        let content = &self.state.dirty.get(at.key(), at.bit())?.content;
+        matches!(content, Content::Inline { crc, .. } if *crc == expected).then(|| content.clone())
     }
 
     /// Claims the cells of direct writes. A block whose cell the index already owns was folded

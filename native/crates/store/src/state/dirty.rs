@@ -25,10 +25,10 @@ pub enum Content {
 }
 
 impl Content {
-    /// Returns the content of block `i` of a run. `inline` provides the data if that is in the batch.
+    /// Returns the content of block `i` of a run. `inline` provides the data if that is in the log.
     pub fn of_run(run: &Run, i: usize, inline: impl FnOnce(Range<usize>) -> Bytes) -> Self {
         match &run.body {
-            RunBody::Inline { crcs } => {
+            RunBody::Inline { crcs } | RunBody::Renamed { crcs } => {
                 Self::Inline { data: inline(i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES), crc: crcs[i] }
             }
             RunBody::Direct { cell, crcs } => Self::Direct { cell: cell + i as u64, crc: crcs[i] },

@@ -14,7 +14,7 @@ use crate::state::dirty::FoldScope;
 use crate::write::admission::{Verdict, refusal_of};
 use crate::write::apply::{Applier, Draft};
 use crate::write::change::{Change, Room};
-use crate::write::shard_move::take_pending_cells;
+use crate::write::shard_move::{rename_logged_shard, take_pending_cells};
 
 impl Store {
     pub(super) fn enqueue(&mut self, token: u64, change: Change) {
@@ -110,6 +110,9 @@ impl Store {
                     direct.write(op, cx);
                     break;
                 }
+            }
+            if cx.is_upgraded() && rename_logged_shard(&mut op.change, fold, &cx.state) {
+                logs.data.tie_next_batch();
             }
             let reserved = cx.state.dirty.reserved() + admission.release(op);
             let mut applier = Applier { state: &mut cx.state, draft: &mut draft, lsn, fold };

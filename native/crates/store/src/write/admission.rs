@@ -12,7 +12,7 @@ use crate::log::{Log, Logs};
 use crate::ondisk::batch::header_cells;
 use crate::write::apply::Draft;
 use crate::write::capacity::{CHUNKS_PER_PAGE, Capacity, GROWTH_CELLS, soft_reserve};
-use crate::write::change::{Assign, Change, DIRECT_BLOCKS_MIN, PendingBody, Room};
+use crate::write::change::{Assign, Change, PendingBody, Room};
 use crate::write::queue::PendingOp;
 use crate::write::shard_move::moved_run;
 use crate::write::space_reservation::releases_cells;
@@ -194,7 +194,7 @@ impl Admission {
         let fits_batch = !bypasses_log && data_blocks <= log.batch_cells_max() / 2;
         // With a log device, a direct write would delay the ops behind it by a seek.
         let prefers_log = cx.layout.pages.is_some() && fits_batch && assign.room != Room::Resync;
-        let direct = (data_blocks >= DIRECT_BLOCKS_MIN && !prefers_log) || bypasses_log;
+        let direct = (data_blocks >= assign.direct_blocks_min() && !prefers_log) || bypasses_log;
         if direct && data_blocks <= free && moved_run(assign).is_some() {
             // `take_pending_cells` decides whether the data has to be written at all.
             op.need = data_blocks;

@@ -201,6 +201,10 @@ impl Applier<'_> {
                 inline = data.slice(range.start * BLOCK_BYTES..range.end * BLOCK_BYTES);
                 RunBody::Inline { crcs: crcs[range].to_vec() }
             }
+            PendingBody::Renamed { data, crcs } => {
+                inline = data.slice(range.start * BLOCK_BYTES..range.end * BLOCK_BYTES);
+                RunBody::Renamed { crcs: crcs[range].to_vec() }
+            }
             PendingBody::Direct { cell, crcs } => {
                 let cell = cell + part.start;
                 self.state.space.pin(self.lsn, cell, part.end - part.start);
@@ -241,7 +245,7 @@ impl Applier<'_> {
             }
         }
         self.draft.push(&DataRecord::Run(record));
-        if !inline.is_empty() {
+        if matches!(run.body, PendingBody::Data { .. }) {
             self.draft.data_cells += u64::from(count);
             self.draft.data.push(inline);
         }

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use shoal_types::checksum::{block_crc, run_crcs};
+use shoal_types::erasure::Area;
 use shoal_types::message::{BlockState, Body, Encoding};
 use shoal_types::split::PgSplit;
 use shoal_types::store_op::Assignment;
@@ -21,6 +22,8 @@ use crate::state::tables::{PG_BYTES, Tables};
 
 /// Writes of at least this many blocks (64 KiB) go directly to cells instead of through the log.
 pub const DIRECT_BLOCKS_MIN: u64 = 16;
+/// The same for a shard (32 KiB), which is only a part of a client's write.
+const DIRECT_SHARD_BLOCKS_MIN: u64 = 8;
 /// Maximum number of blocks in one `StoreOp::Copy`.
 const COPY_ITEMS_MAX: usize = RUN_BLOCKS_MAX as usize;
 /// Upper bound of the record bytes per block.
@@ -111,6 +114,11 @@ pub enum PendingBody {
         cell: u64,
         crcs: Vec<u32>,
     },
+    /// The log already holds the data, as the pending shard of the same rows.
+    Renamed {
+        data: Bytes,
+        crcs: Vec<u32>,
+    },
     Zero {
         blocks: u32,
     },
@@ -139,7 +147,9 @@ impl PendingRun {
 
     pub fn blocks(&self) -> u64 {
         match &self.body {
-            PendingBody::Data { crcs, .. } | PendingBody::Direct { crcs, .. } => crcs.len() as u64,
+            PendingBody::Data { crcs, .. }
+            | PendingBody::Direct { crcs, .. }
+            | PendingBody::Renamed { crcs, .. } => crcs.len() as u64,
             PendingBody::Zero { blocks }
             | PendingBody::Pass { blocks }
             | PendingBody::Absent { blocks }
@@ -160,6 +170,12 @@ impl Assign {
     /// Returns whether the data must go directly to cells, because it includes lost blocks.
     pub fn bypasses_log(&self) -> bool {
         self.runs.iter().any(|run| run.is_lost)
+    }
+
+    /// Returns the number of blocks from which the data goes directly to cells.
+    pub fn direct_blocks_min(&self) -> u64 {
+        let is_shard = self.runs.iter().any(|run| Area::of(run.block) == Some(Area::Pending));
+        if is_shard { DIRECT_SHARD_BLOCKS_MIN } else { DIRECT_BLOCKS_MIN }
     }
 
     pub fn data_runs(&self) -> impl Iterator<Item = &PendingRun> {

@@ -1,11 +1,12 @@
-//! Commits a large pending shard without writing its data again (docs/internals/store.md, "Pending
+//! Commits a pending shard without writing its data again (docs/internals/store.md, "Pending
 //! shards").
 //!
 //! The commit writes a run and removes the same run from the pending area. If that run was a direct
-//! write and no fold has taken it, the commit's record names the same cells.
+//! write and no fold has taken it, the commit's record names the same cells. If it is in the part of
+//! the log that no fold has taken, the record renames it.
 
 use shoal_types::erasure::Area;
-use shoal_types::mutant;
+use shoal_types::{BLOCK_BYTES, mutant};
 
 use crate::state::dirty::{Content, FoldScope};
 use crate::state::{BlockAt, State};
@@ -59,4 +60,28 @@ fn movable_blocks(
         (crc == *expected && !is_owned).then_some((at, cell, crc))
     };
     (run.block..).zip(crcs).map(movable).collect()
+}
+
+/// Lets a commit refer to the data of its pending shard in the log, and returns whether it can. The op must
+/// then be applied at once, and no fold may cut the log before its batch (rule 10).
+pub(crate) fn rename_logged_shard(change: &mut Change, fold: FoldScope, state: &State) -> bool {
+    let Change::Assign(assign) = change else { return false };
+    let Some(PendingRun { block, body: PendingBody::Data { data, crcs }, .. }) = moved_run(assign)
+    else {
+        return false;
+    };
+    let Some(origin) = state.tables.locate(assign.pg, assign.layer, 0) else { return false };
+    let is_logged = |(row, bytes): (u64, &[u8])| {
+        let at = origin.with(Area::Pending.address(row));
+        state.dirty.get(at.key(), at.bit()).is_some_and(|dirty| {
+            let stays_in_log = dirty.lsn >= fold.cut.lsn;
+            mutant!(RenamedAcrossCut => let stays_in_log = true);
+            stays_in_log && matches!(&dirty.content, Content::Inline { data, .. } if data == bytes)
+        })
+    };
+    let is_renamed = (*block..).zip(data.chunks(BLOCK_BYTES)).all(is_logged);
+    if is_renamed {
+        assign.runs[0].body = PendingBody::Renamed { data: data.clone(), crcs: crcs.clone() };
+    }
+    is_renamed
 }

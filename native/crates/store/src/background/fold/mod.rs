@@ -80,9 +80,7 @@ pub(super) struct Fold {
 impl Fold {
     /// Starts a fold, or returns `None` if the data log is empty.
     pub fn begin(data_log: &Log, cx: &Context) -> Option<Self> {
-        // Cut at the durable end. Everything before it is in the dirty map, and the batch in flight
-        // lies after it.
-        let cut = data_log.head();
+        let cut = data_log.cut();
         (cut != data_log.tail()).then(|| Self {
             phase: Phase::Planning,
             scope: FoldScope { cut, next: Key::MIN },
@@ -107,7 +105,10 @@ impl Fold {
         logs: &mut Logs,
         cx: &mut Context,
     ) -> Step {
-        if logs.meta.is_busy() {
+        // Only durable blocks may overwrite their cells.
+        let awaits_cut = logs.data.head().lsn < self.scope.cut.lsn;
+        mutant!(FoldBeforeDurable => let awaits_cut = false);
+        if awaits_cut || logs.meta.is_busy() {
             return Step::Wait;
         }
         match self.phase {

@@ -1,11 +1,14 @@
 //! Enumerates crash states exhaustively: every short sequence of actions, a power cut before every
 //! disk completion, and every combination of kept, lost and torn unstable writes.
 
+use shoal_types::erasure::Area;
 use shoal_types::message::Body;
 use shoal_types::rng::SeededRng;
-use shoal_types::{LayerId, PgEpoch, StoreOp, Version, VolumeId};
+use shoal_types::store_op::Assignment;
+use shoal_types::{LayerId, PgEpoch, Raise, StoreOp, Version, VolumeId};
 
 use super::random_crashes::Crashes;
+use crate::index::Key;
 use crate::mutants::{Mutant, enable};
 use crate::tests::harness::disk::Disk;
 use crate::tests::harness::effort;
@@ -35,6 +38,13 @@ enum Action {
     DeleteUpper,
     WriteSecondUnit,
     Pack,
+    Upgrade,
+    /// Logs a pending shard for one existing and one new row.
+    Stage,
+    /// Commits the shard that was staged last.
+    Commit,
+    RaiseEpoch,
+    DropPg,
 }
 
 const ACTIONS: [Action; 6] = [
@@ -53,6 +63,43 @@ const LAYERED_ACTIONS: [Action; 5] =
 /// The actions on a compressed volume. Sequences with `Pack` start with one packed unit and one plain one.
 const PACKING_ACTIONS: [Action; 5] =
     [Action::Pack, Action::Write, Action::Discard, Action::Checkpoint, Action::Delete];
+
+/// The actions on an erasure-coded volume. Sequences with `Commit` start upgraded, and with a pending shard.
+const SHARD_ACTIONS: [Action; 4] =
+    [Action::Stage, Action::Commit, Action::Fold, Action::Checkpoint];
+const SHARD_ROW: u64 = 15;
+
+/// Returns the op that stages a shard from `SHARD_ROW` on.
+fn stage(seq: u64, rows: u64) -> Assignment {
+    let version = Version::new(1, seq);
+    let body = data(LAYER, SHARD_ROW, &(100 * seq..).take(rows as usize).collect::<Vec<_>>());
+    Assignment {
+        volume: VOLUME,
+        pg: pg_of(SHARD_ROW),
+        layer: LAYER,
+        head_epoch: version.head_epoch,
+        version,
+        stamp: PgEpoch(1),
+        watermark: None,
+        removals: Vec::new(),
+        writes: vec![(Area::Pending.address(SHARD_ROW), body)],
+        is_reserved: false,
+        origin: Default::default(),
+    }
+}
+
+fn commit_last_shard(rig: &mut Rig) {
+    let staged = rig.ops.iter().rev().find_map(|(op, _)| match op {
+        StoreOp::Assign(staged) if staged.removals.is_empty() => Some(staged.clone()),
+        _ => None,
+    });
+    let staged = staged.expect("a shard was staged");
+    let (address, body) = staged.writes[0].clone();
+    let (removals, writes) = (vec![(address, body.blocks())], vec![(SHARD_ROW, body)]);
+    rig.submit(StoreOp::Assign(
+        Assignment { removals, writes, is_reserved: true, ..*staged }.into(),
+    ));
+}
 
 impl Action {
     fn begin(self, rig: &mut Rig) {
@@ -90,6 +137,14 @@ impl Action {
             Self::DeleteUpper => rig.submit(StoreOp::DeleteLayer { layer: UPPER }),
             Self::WriteSecondUnit => rig.submit(write(16, data(LAYER, 16, &blocks(16)))),
             Self::Pack => rig.store.pack_now(VOLUME),
+            Self::RaiseEpoch => rig.submit(StoreOp::Raise(Raise {
+                pgs: vec![(pg_of(SHARD_ROW), PgEpoch(2))],
+                ..Raise::default()
+            })),
+            Self::DropPg => rig.submit(StoreOp::DropPg { pg: pg_of(SHARD_ROW) }),
+            Self::Upgrade => rig.store.upgrade(),
+            Self::Stage => rig.submit(StoreOp::Assign(stage(seq, 2).into())),
+            Self::Commit => commit_last_shard(rig),
         }
         rig.drain();
     }
@@ -160,6 +215,12 @@ fn cut_everywhere(actions: &[Action], together: usize, depth: Depth, crashes: &m
     if actions.iter().any(|action| matches!(action, Action::Pack)) {
         pack_first_unit(&mut rig, &mut rng);
     }
+    if actions.iter().any(|action| matches!(action, Action::Commit)) {
+        for action in [Action::Upgrade, Action::Stage] {
+            action.begin(&mut rig);
+            rig.settle(&mut rng);
+        }
+    }
     let (earlier, last) = actions.split_at(actions.len() - together);
     for action in earlier {
         action.begin(&mut rig);
@@ -229,6 +290,71 @@ fn all_crash_states_of_an_encrypted_disk_keep_acknowledged_writes() {
     };
     let states = enumerate(actions, depth(Medium::Encrypted)).unwrap_or_else(|why| panic!("{why}"));
     eprintln!("{states} crash states");
+}
+
+#[test]
+fn all_crash_states_of_shards_keep_acknowledged_writes() {
+    for actions in [&SHARD_ACTIONS[..], &[Action::Upgrade]] {
+        let states = enumerate(actions, depth(Medium::Plain)).unwrap_or_else(|why| panic!("{why}"));
+        eprintln!("{states} crash states");
+    }
+}
+
+#[test]
+fn the_commit_of_a_shard_in_a_purged_pg_is_replayed() {
+    let actions = [Action::RaiseEpoch, Action::Commit, Action::DropPg, Action::Checkpoint];
+    let mut crashes = Crashes::default();
+    cut_everywhere(&actions, 1, depth(Medium::Plain), &mut crashes);
+    assert_eq!(crashes.failure, None);
+}
+
+/// No crash shows this, because the pace of a fold nearly always keeps its writes behind that batch too.
+#[test]
+fn a_fold_takes_no_block_while_the_batch_before_its_cut_is_in_flight() {
+    for mutant in [None, Some(Mutant::FoldBeforeDurable)] {
+        let rng = &mut SeededRng::new(1);
+        let mut rig = prepared(false, Medium::Plain, rng);
+        for action in [Action::Upgrade, Action::Stage] {
+            action.begin(&mut rig);
+            rig.settle(rng);
+        }
+        enable(mutant);
+        Action::Commit.begin(&mut rig);
+        Action::Fold.begin(&mut rig);
+        rig.drain();
+        enable(None);
+        let scope = rig.store.background.fold_scope().expect("the fold has begun");
+        assert_eq!(scope.next != Key::MIN, mutant.is_some());
+    }
+}
+
+#[test]
+fn enumeration_catches_a_cut_between_a_shard_and_its_commit() {
+    for mutant in [Mutant::RenamedAcrossCut, Mutant::CutBeforeRename] {
+        enable(Some(mutant));
+        let outcome = enumerate(&[Action::Commit, Action::Fold], depth(Medium::Plain));
+        enable(None);
+        assert!(outcome.is_err(), "{mutant:?} was not caught");
+    }
+}
+
+#[test]
+fn a_commit_writes_its_shard_again_only_if_that_is_small_and_the_store_is_not_upgraded() {
+    for (rows, is_upgraded, data_cells) in [(2, false, 2), (2, true, 0), (8, false, 0)] {
+        let rng = &mut SeededRng::new(1);
+        let mut rig = prepared(false, Medium::Plain, rng);
+        if is_upgraded {
+            Action::Upgrade.begin(&mut rig);
+        }
+        rig.submit(StoreOp::Assign(stage(9, rows).into()));
+        rig.settle(rng);
+        let cells =
+            |rig: &Rig| (rig.store.stats().committed_bytes + rig.store.stats().direct_bytes) / 4096;
+        let before = cells(&rig);
+        Action::Commit.begin(&mut rig);
+        rig.settle(rng);
+        assert_eq!(cells(&rig) - before, 1 + data_cells, "{rows} rows, upgraded: {is_upgraded}");
+    }
 }
 
 /// Packs while the disk discards whatever becomes free, and cuts power at every point.

@@ -15,7 +15,7 @@ use crate::tests::harness::workload::Workload;
 
 /// Maximum nesting of crashes during recovery.
 const DEPTH: u32 = 3;
-/// The seeds from this one on stage and commit shards.
+/// The seeds from this one on stage and commit shards, and all but every third upgrade the store.
 const FIRST_SHARD_SEED: u64 = 1_000_000;
 /// The seeds from this one on have a log device, and the odd ones also discard their free space.
 const FIRST_DEVICE_SEED: u64 = 500_000;
@@ -96,6 +96,9 @@ fn run(seed: u64, steps: u64, crashes: &mut Crashes) {
         rig.disk.lags = seed % 4 == 1;
         if seed >= FIRST_DEVICE_SEED && seed % 2 == 1 {
             rig.store.cx.budget.discard_rate = u64::MAX;
+        }
+        if seed >= FIRST_SHARD_SEED && seed % 3 != 2 {
+            rig.store.upgrade();
         }
         if rig.outstanding() < busy {
             let op = workload.next(&mut rng);
