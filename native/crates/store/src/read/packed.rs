@@ -1,12 +1,12 @@
 //! The part of the read path that concerns compression: reads of packed blocks, and the reads of the
 //! pack job.
 //!
-//! A packed piece is read and decompressed as a whole. Its blocks are then verified like any others,
-//! so a piece that was freed and reused during the read causes a restart.
+//! A packed piece is read as a whole, and the frames with the requested blocks are decompressed. Those are then
+//! verified like any others, so a piece that was freed and reused during the read causes a restart.
 
 use bytes::Bytes;
 use shoal_types::checksum::block_crc;
-use shoal_types::{BLOCK_BYTES, BlockState};
+use shoal_types::{BLOCK_BYTES, BlockBytes, BlockState};
 
 use super::{BlockRun, Fetch, Read, ReadMode, Reader, Request};
 use crate::context::{Context, IoUse, Outbox};
@@ -38,14 +38,21 @@ impl Read {
         for (fetched, cells) in &self.pieces {
             // `on_piece` has recorded a piece that could not be read.
             let Some(cells) = cells else { continue };
-            let blocks = cx.codec.unpack(cells, fetched.blocks(), cx.seal);
+            let rank = |block: u64| fetched.rank((block % CHUNK) as usize);
+            let all = (self.request.block..).zip(&self.blocks);
+            let mut ranks =
+                all.filter(|(_, one)| one.piece() == Some(*fetched)).map(|(block, _)| rank(block));
+            let first = ranks.next().expect("a block needs the piece");
+            let wanted = first..ranks.last().unwrap_or(first) + 1;
+            let blocks = cx.codec.unpack(cells, fetched.blocks(), wanted, cx.seal);
             for (block, fetch) in (self.request.block..).zip(&mut self.blocks) {
                 let Fetch::Packed { piece, crc } = *fetch else { continue };
                 if piece != *fetched {
                     continue;
                 }
-                let from = piece.rank((block % CHUNK) as usize) * BLOCK_BYTES;
-                let data = blocks.as_ref().map(|all| all.slice(from..from + BLOCK_BYTES));
+                let from = (rank(block) - first) * BLOCK_BYTES;
+                let data =
+                    blocks.as_ref().map(|all| BlockBytes::within(all, from..from + BLOCK_BYTES));
                 match data.filter(|data| block_crc(self.request.layer, block, data) == crc) {
                     Some(data) => *fetch = Fetch::State(BlockState::Data { data, crc }),
                     None => bad = bad.or(Some(block)),
@@ -83,7 +90,7 @@ impl Reader {
 
     pub(super) fn end_unit(&mut self, request: Request, blocks: Vec<Fetch>, cx: &mut Context) {
         let intact = blocks.into_iter().filter_map(|fetch| match fetch {
-            Fetch::State(BlockState::Data { data, crc }) => Some((data, crc)),
+            Fetch::State(BlockState::Data { data, crc }) => Some((data.into(), crc)),
             _ => None,
         });
         let intact: Vec<_> = intact.collect();

@@ -179,11 +179,40 @@ fn packed_piece() {
     let blocks: Vec<u8> = (0..3 * 4096).map(|at| (at / 100) as u8).collect();
     let (mut codec, seal) = (PieceCodec::default(), Seal::new(&UUID));
     if !path("packed-piece").exists() {
-        golden("packed-piece", &codec.pack(&blocks, seal).expect("it is compressible"));
+        golden("packed-piece", &codec.pack(&blocks, 3, seal).expect("it is compressible"));
     }
     let stored = std::fs::read(path("packed-piece")).expect("a golden file");
-    assert_eq!(codec.unpack(&stored, 3, seal), Some(blocks.into()));
-    assert_eq!((codec.unpack(&stored, 2, seal), codec.unpack(&stored, 4, seal)), (None, None));
+    assert_eq!(codec.unpack(&stored, 3, 0..3, seal), Some(blocks.into()));
+    assert_eq!(
+        (codec.unpack(&stored, 2, 0..2, seal), codec.unpack(&stored, 4, 0..1, seal)),
+        (None, None)
+    );
+}
+
+#[test]
+fn any_blocks_of_a_piece_with_several_frames() {
+    let blocks: Vec<u8> = (0..14 * 4096).map(|at| (at / 100) as u8).collect();
+    let (mut codec, seal) = (PieceCodec::default(), Seal::new(&UUID));
+    if !path("packed-frames").exists() {
+        golden("packed-frames", &codec.pack(&blocks, 4, seal).expect("it is compressible"));
+    }
+    let stored = std::fs::read(path("packed-frames")).expect("a golden file");
+    for (start, end) in (0..14).flat_map(|start| (start + 1..=14).map(move |end| (start, end))) {
+        assert!(
+            codec.unpack(&stored, 14, start..end, seal).unwrap()
+                == blocks[start * 4096..end * 4096]
+        );
+    }
+}
+
+#[test]
+fn renamed_run() {
+    let DataRecord::Run(inline) = data_records().remove(0) else { panic!("not a run") };
+    let record =
+        DataRecord::Run(Run { count: 2, body: RunBody::Renamed { crcs: vec![1, 2] }, ..inline });
+    let mut bytes = Vec::new();
+    record.encode(&mut bytes);
+    assert_eq!(DataRecord::decode(&mut Reader::new(&golden("renamed-run", &bytes))), Some(record));
 }
 
 #[test]

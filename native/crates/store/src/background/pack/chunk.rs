@@ -8,6 +8,7 @@ use crate::index::entry::bits;
 use crate::index::packed::{UNIT_BLOCKS, UNITS};
 use crate::index::{ChunkKey, Encoded, Entry, Key, KeyRange, PackedPiece, PageSummary, Place};
 use crate::ondisk::layout::CELL_BYTES;
+use crate::ondisk::packed_piece::FRAME_BLOCKS;
 use crate::read::BlockRun;
 use crate::records::meta_record::{CellChanges, EntryChange};
 use crate::space::{Space, Stream};
@@ -128,7 +129,9 @@ impl ChunkPack {
         let old_cells = u64::from((self.entry.cell_mask() & mask).count_ones())
             + (old_piece.end - old_piece.start);
         let plain = blocks.iter().map(|(data, _)| &data[..]).collect::<Vec<_>>().concat();
-        let packed = cx.codec.pack(&plain, cx.seal);
+        let framed = cx.is_upgraded().then(|| cx.codec.pack(&plain, FRAME_BLOCKS, cx.seal));
+        // One frame also finds repetitions that lie further apart.
+        let packed = framed.flatten().or_else(|| cx.codec.pack(&plain, UNIT_BLOCKS, cx.seal));
         let is_packed = packed.is_some();
         let data = packed.unwrap_or_else(|| plain.into());
         let count = data.len() as u64 / CELL_BYTES;
