@@ -220,6 +220,11 @@ impl Links {
         }
     }
 
+    /// Returns the store on `disk`, if it is in this process.
+    pub fn local_store(&self, disk: DiskId) -> Option<&StorePort> {
+        self.locals.get(&disk)
+    }
+
     /// Reports the reply of a local store, or the result of a read that bypassed its thread.
     pub fn on_local_reply(
         &mut self,

@@ -23,6 +23,9 @@ pub trait LocalStore: Send + Sync {
     fn plan_read(&self, _request: &Request, _now_us: u64) -> Option<DirectRead> {
         None
     }
+
+    /// Offers the verified checksum page of such a read to the store's cache.
+    fn cache_checksums(&self, _read: &CellRead, _page: &[u8]) {}
 }
 
 /// A request to a local store. Its reply repeats `owner` and `request_id`.
@@ -57,8 +60,8 @@ pub struct DiskRead {
 
 impl DiskRead {
     /// Builds the reply from the bytes that were read. Returns `None` if a checksum fails.
-    pub fn finish(&self, data: Bytes) -> Option<Reply> {
-        Some(read_reply(self.cells.verify(data)?, self.chain_layer))
+    pub fn finish(&self, data: Bytes, page: &[u8]) -> Option<Reply> {
+        Some(read_reply(self.cells.verify(data, page)?, self.chain_layer))
     }
 }
 

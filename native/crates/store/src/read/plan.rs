@@ -6,12 +6,15 @@
 
 use bytes::Bytes;
 use shoal_types::checksum::block_crc_before;
-use shoal_types::{BLOCK_BYTES, BlockState, LayerId, mutant};
+use shoal_types::{BLOCK_BYTES, BlockBytes, BlockState, LayerId, mutant};
 
 use super::{BlockRun, Fetch};
-use crate::ondisk::layout::CELL_BYTES;
-use crate::state::State;
-use crate::write::change::check_range;
+use crate::context::Context;
+use crate::index::Image;
+use crate::ondisk::codec::Seal;
+use crate::ondisk::layout::{CELL_BYTES, LOG_DEVICE_OFFSET};
+use crate::state::crc_table::CrcTable;
+use crate::write::change::{DIRECT_BLOCKS_MIN, check_range};
 use crate::write::queue::CommitQueue;
 
 /// The result of [`Store::plan_read`](crate::Store::plan_read).
@@ -23,13 +26,16 @@ pub enum ReadPlan {
     OnDisk(CellRead),
 }
 
-/// One disk read, and the checksums that its result must have.
+/// One read of data, and the checksums that its result must have or the page that holds them.
 #[derive(Debug)]
 pub struct CellRead {
     cell: u64,
     layer: LayerId,
     block: u64,
-    crcs: Vec<u32>,
+    /// `None` stands for the checksum in `page`.
+    crcs: Vec<Option<u32>>,
+    page: Option<Image>,
+    seal: Seal,
 }
 
 impl CellRead {
@@ -43,21 +49,52 @@ impl CellRead {
         self.crcs.len() * BLOCK_BYTES
     }
 
-    /// Converts the bytes that were read to blocks. Returns `None` if any fails its checksum.
+    /// Returns the position of the checksum page that must be read too, in bytes. It has the size of a block.
+    pub fn page_offset(&self) -> Option<u64> {
+        self.page.map(|image| image.cell * CELL_BYTES)
+    }
+
+    /// Converts the bytes that were read to blocks. Returns `None` if any fails its checksum, or if `page` is
+    /// needed and fails its own.
     ///
     /// # Panics
     /// If `data` is shorter than [`Self::bytes`].
-    pub fn verify(&self, mut data: Bytes) -> Option<Vec<BlockState>> {
-        let verified = |(block, &crc)| {
-            let bytes = data.split_to(BLOCK_BYTES);
-            let is_intact = block_crc_before(self.layer, block, &bytes, &data) == crc;
+    pub fn verify(&self, data: Bytes, page: &[u8]) -> Option<Vec<BlockState>> {
+        if self.page.is_some_and(|image| self.seal.sum(page) != image.crc) {
+            return None;
+        }
+        let verified = |(block, crc): (u64, &Option<u32>)| {
+            let crc = crc.unwrap_or_else(|| CrcTable::stored(self.cell + block - self.block, page));
+            let end = (block + 1 - self.block) as usize * BLOCK_BYTES;
+            let bytes = BlockBytes::within(&data, end - BLOCK_BYTES..end);
+            let is_intact = block_crc_before(self.layer, block, &bytes, &data[end..]) == crc;
             is_intact.then_some(BlockState::Data { data: bytes, crc })
         };
         (self.block..).zip(&self.crcs).map(verified).collect()
     }
 }
 
-impl State {
+impl Context {
+    /// See [`Store::cache_checksums`](crate::Store::cache_checksums).
+    pub fn cache_checksums(&mut self, read: &CellRead, page: &[u8]) {
+        let crcs = &mut self.state.crcs;
+        // A checkpoint may have replaced the page, and dropped the newer checksums from the overlay.
+        if read.page.is_some() && crcs.page(CrcTable::page_number(read.cell)) == read.page {
+            let is_sequential = read.crcs.len() as u64 >= DIRECT_BLOCKS_MIN;
+            (read.cell..)
+                .take(read.crcs.len())
+                .for_each(|cell| crcs.fill(cell, page, is_sequential));
+        }
+    }
+
+    /// Returns the checksum page of `count` cells, if it is only one and is on the same device.
+    fn checksum_page(&self, cell: u64, count: u64) -> Option<Image> {
+        let number = CrcTable::page_number(cell);
+        let image = self.state.crcs.page(number)?;
+        let is_one = number == CrcTable::page_number(cell + count - 1);
+        (is_one && image.cell * CELL_BYTES < LOG_DEVICE_OFFSET).then_some(image)
+    }
+
     /// See [`Store::plan_read`](crate::Store::plan_read).
     pub fn plan_read(&self, run: BlockRun, queue: &CommitQueue) -> Option<ReadPlan> {
         let (pg, layer, block, blocks) = run;
@@ -68,7 +105,7 @@ impl State {
         if must_wait {
             return None;
         }
-        let tables = &self.tables;
+        let tables = &self.state.tables;
         let at = tables
             .locate(pg, layer, block)
             .filter(|at| !tables.is_lost(at.keys_of_all_layers(count)))?;
@@ -76,22 +113,29 @@ impl State {
         let mut crcs = Vec::new();
         let mut first = None;
         let mut is_plain = true;
-        self.look_up_run(at, count, |_, fetch| match fetch {
-            Fetch::State(BlockState::Pass) => states.push(BlockState::Absent),
-            Fetch::State(state) => states.push(state),
-            Fetch::Cell { cell, crc: Some(crc) }
-                if cell == *first.get_or_insert(cell) + crcs.len() as u64 =>
-            {
-                crcs.push(crc)
-            }
-            Fetch::Cell { .. } | Fetch::Packed { .. } => is_plain = false,
-        })
-        .ok()?;
+        self.state
+            .look_up_run(at, count, |_, fetch| match fetch {
+                Fetch::State(BlockState::Pass) => states.push(BlockState::Absent),
+                Fetch::State(state) => states.push(state),
+                Fetch::Cell { cell, crc }
+                    if cell == *first.get_or_insert(cell) + crcs.len() as u64 =>
+                {
+                    crcs.push(crc)
+                }
+                Fetch::Cell { .. } | Fetch::Packed { .. } => is_plain = false,
+            })
+            .ok()?;
         match first {
             _ if !is_plain => None,
             None => Some(ReadPlan::InMemory(states)),
             Some(cell) => {
-                states.is_empty().then_some(ReadPlan::OnDisk(CellRead { cell, layer, block, crcs }))
+                let page = if crcs.contains(&None) {
+                    Some(self.checksum_page(cell, count)?)
+                } else {
+                    None
+                };
+                let read = CellRead { cell, layer, block, crcs, page, seal: self.seal };
+                states.is_empty().then_some(ReadPlan::OnDisk(read))
             }
         }
     }

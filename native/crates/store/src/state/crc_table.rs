@@ -67,8 +67,12 @@ impl CrcTable {
 
     /// Returns the checksum of `cell`, given the verified current image of its page.
     pub fn get_with(&self, cell: u64, image: &[u8]) -> u32 {
-        let stored = image.as_chunks().0[(cell % CRC_PAGE_CELLS) as usize];
-        self.changed(cell).unwrap_or(u32::from_le_bytes(stored))
+        self.changed(cell).unwrap_or_else(|| Self::stored(cell, image))
+    }
+
+    /// Returns the checksum that an image of its page has for `cell`.
+    pub fn stored(cell: u64, image: &[u8]) -> u32 {
+        u32::from_le_bytes(image.as_chunks().0[(cell % CRC_PAGE_CELLS) as usize])
     }
 
     pub fn set(&mut self, cell: u64, crc: u32) {

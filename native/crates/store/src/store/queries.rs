@@ -190,10 +190,15 @@ impl Store {
         self.cx.layout.device_bytes_max()
     }
 
+    /// Caches the checksums of a planned read. `page` must have passed [`CellRead::verify`](crate::CellRead::verify).
+    pub fn cache_checksums(&mut self, read: &crate::CellRead, page: &[u8]) {
+        self.cx.cache_checksums(read, page);
+    }
+
     /// Plans the equivalent of `StoreOp::Read`.
     ///
-    /// Returns `None` if that op is needed: it would fail or wait for a write, a checksum or an
-    /// index page is not cached, or the blocks are neither all in memory nor all in consecutive cells.
+    /// Returns `None` if that op is needed: it would fail or wait for a write, an index page is not cached, the
+    /// missing checksums are not in one page on the disk, or the blocks are neither all in memory nor all in consecutive cells.
     pub fn plan_read(
         &mut self,
         pg: PgId,
@@ -202,7 +207,7 @@ impl Store {
         blocks: u32,
     ) -> Option<ReadPlan> {
         let run = (pg, layer, block, blocks);
-        if self.is_fenced() { None } else { self.cx.state.plan_read(run, &self.queue) }
+        if self.is_fenced() { None } else { self.cx.plan_read(run, &self.queue) }
     }
 
     /// Returns the layer to which `StoreOp::Resolve` would resolve all of these blocks, if there is

@@ -14,6 +14,8 @@ use crate::tests::harness::workload::{BLOCKS, Workload, pg_of};
 struct Outcomes {
     from_memory: u32,
     from_disk: u32,
+    /// Those of them that also read their checksums.
+    with_page: u32,
     /// Reads whose cells had changed, and which the caller would repeat.
     stale: u32,
     wrong: u32,
@@ -31,13 +33,18 @@ fn plan(rig: &mut Rig, durable: &Model, layer: LayerId, rng: &mut SeededRng) -> 
     Some((plan, (block..block + blocks).map(visible).collect()))
 }
 
-fn execute(rig: &Rig, (plan, expected): Planned, outcomes: &mut Outcomes) {
+fn execute(rig: &mut Rig, (plan, expected): Planned, outcomes: &mut Outcomes) {
     let (blocks, count) = match plan {
         ReadPlan::InMemory(blocks) => (Some(blocks), &mut outcomes.from_memory),
-        ReadPlan::OnDisk(cells) => (
-            cells.verify(rig.disk.read(cells.offset(), cells.bytes() as u64)),
-            &mut outcomes.from_disk,
-        ),
+        ReadPlan::OnDisk(cells) => {
+            let page = cells.page_offset().map(|at| rig.disk.read(at, 4096)).unwrap_or_default();
+            let blocks = cells.verify(rig.disk.read(cells.offset(), cells.bytes() as u64), &page);
+            if blocks.is_some() && !page.is_empty() {
+                outcomes.with_page += 1;
+                rig.store.cache_checksums(&cells, &page);
+            }
+            (blocks, &mut outcomes.from_disk)
+        }
     };
     let Some(blocks) = blocks else { return outcomes.stale += 1 };
     *count += 1;
@@ -71,7 +78,7 @@ fn run(seed: u64, outcomes: &mut Outcomes) {
             rig.settle(&mut rng);
         }
         for read in planned.extract_if(.., |_| rng.one_in(20)) {
-            execute(&rig, read, outcomes);
+            execute(&mut rig, read, outcomes);
         }
     }
 }
@@ -81,7 +88,15 @@ fn a_planned_read_returns_the_acknowledged_data_or_fails_its_checksum() {
     let mut outcomes = Outcomes::default();
     (0..3 * effort()).for_each(|seed| run(seed, &mut outcomes));
     assert_eq!(outcomes.wrong, 0, "{outcomes:?}");
-    assert!(outcomes.from_memory.min(outcomes.from_disk).min(outcomes.stale) > 0, "{outcomes:?}");
+    assert!(
+        outcomes
+            .from_memory
+            .min(outcomes.from_disk - outcomes.with_page)
+            .min(outcomes.with_page)
+            .min(outcomes.stale)
+            > 0,
+        "{outcomes:?}"
+    );
 }
 
 #[test]

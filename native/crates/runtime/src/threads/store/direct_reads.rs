@@ -12,7 +12,7 @@ use std::ptr::NonNull;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use shoal_engine::member::{ApprovedRead, Member, ReadLayers};
-use shoal_store::{ReadPlan, Store};
+use shoal_store::{CellRead, ReadPlan, Store};
 use shoal_types::Request;
 
 use super::StoreMessage;
@@ -135,6 +135,16 @@ impl LocalStore for Borrower {
         let read = plan(member.approve_read(request)?, store, file)?;
         slot.reads += u64::from(matches!(read, DirectRead::Disk(_)));
         Some(read)
+    }
+
+    /// Does nothing while the store thread is awake.
+    fn cache_checksums(&self, read: &CellRead, page: &[u8]) {
+        if let Ok(mut slot) = self.slot.try_lock()
+            && let Some(loan) = &mut slot.loan
+        {
+            // SAFETY: as in `plan_read`.
+            unsafe { loan.store.as_mut() }.cache_checksums(read, page);
+        }
     }
 }
 

@@ -78,11 +78,12 @@ impl Network {
         match tag {
             Tag::PeerRecv(conn) => self.conns.own.on_recv(conn, result, &mut self.conn_events),
             Tag::PeerSend(conn) => self.conns.own.on_send(conn, result),
-            Tag::DirectRead(key) => match self.direct_reads.finish(key, result) {
-                (disk, Ok(reply)) => {
+            Tag::DirectRead(key) => match self.direct_reads.finish(key, result, &self.links) {
+                None => {}
+                Some((disk, Ok(reply))) => {
                     self.links.on_local_reply(now_us, disk, reply, &mut self.link_events);
                 }
-                (disk, Err(request)) => self.send_to_store(disk, request),
+                Some((disk, Err(request))) => self.send_to_store(disk, request),
             },
             Tag::Cache(_) => unreachable!("the volumes pass this to the cache"),
             Tag::Front(_) => unreachable!("the event loop passes this to a front end"),
