@@ -217,8 +217,8 @@ export const configKeys = {
     min: 0,
     max: 8,
     doc:
-      'Number of threads that a heavily loaded I/O thread starts, to encrypt and send its requests ' +
-      'to other peers. 0 disables them. Default: 0 below 6 cores, 2 below 16 cores, otherwise 3.',
+      'Number of threads that a heavily loaded I/O thread or disk starts, to encrypt and carry its traffic ' +
+      'with other peers. 0 disables them. Default: 0 below 6 cores, 2 below 16 cores, otherwise 3.',
   },
   'data.confine': {
     kind: 'flag',

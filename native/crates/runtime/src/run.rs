@@ -213,7 +213,7 @@ fn start_io_threads(context: &mut Context) -> io::Result<()> {
             pool: context.pool.clone(),
             links: Links::new(port, context.book.clone(), context.dialer.clone()),
             link_threads: LinkThreadSettings {
-                io_thread: index,
+                lender: index.to_string(),
                 count: context.config.link_threads.into(),
                 counters: context.link_threads.clone(),
                 warnings: warnings.clone(),

@@ -324,6 +324,8 @@ impl PeerConns {
     /// Continues a departed connection under a reserved key.
     pub(super) fn arrive(&mut self, key: usize, mut conn: PeerConn) {
         conn.is_departing = false;
+        // `close_revoked` misses a connection that is between two threads.
+        conn.close_if_revoked();
         self.outstanding += conn.outstanding();
         assert!(self.conns[key].replace(conn).is_none(), "the key was only reserved");
         self.touched.push(key);

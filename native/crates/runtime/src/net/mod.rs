@@ -2,7 +2,7 @@
 //!
 //! [`Dialer`] and [`Listener`] authenticate connections on short-lived threads. A ring thread then
 //! drives them through its [`PeerConns`], and reaches stores by disk ID through its [`Links`].
-//! A busy I/O thread lends its connections to link threads ([`LendingConns`]).
+//! A busy I/O thread or store thread lends its connections to link threads ([`LendingConns`]).
 //! [`Paths`] decides over which network each connection runs.
 
 mod address_book;

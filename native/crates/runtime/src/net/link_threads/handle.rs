@@ -1,4 +1,4 @@
-//! An I/O thread's handle of one of its link threads. It batches the orders, and watches the thread.
+//! A lender's handle of one of its link threads. It batches the orders, and watches the thread.
 
 use std::{io, thread};
 
@@ -6,7 +6,7 @@ use super::load::WINDOW_US;
 use super::thread::{Order, UpdatePort, run};
 use crate::ring::{Sender, mailbox};
 
-/// A thread counts as stalled once it has not answered for this many windows of the I/O thread. Unlike
+/// A thread counts as stalled once it has not answered for this many windows of the lender. Unlike
 /// elapsed time, these do not advance while the whole process is paused.
 const STALLED_WINDOWS: u64 = 500_000 / WINDOW_US;
 /// After this many, it has hung. A head reports a disk as overdue after twice that time.
@@ -18,8 +18,9 @@ pub(super) struct Handle {
     /// The orders of this event-loop iteration.
     orders: Vec<Order>,
     pub state: State,
-    /// The number of connections that the thread has.
+    /// The numbers of connections and of tasks that the thread has.
     pub loans: usize,
+    pub tasks: usize,
     /// For how many windows a ping has been unanswered, if one is.
     silent_windows: Option<u64>,
 }
@@ -42,7 +43,14 @@ impl Handle {
     }
 
     pub fn new(sender: Sender<Order>) -> Self {
-        Self { sender, orders: Vec::new(), state: State::Starting, loans: 0, silent_windows: None }
+        Self {
+            sender,
+            orders: Vec::new(),
+            state: State::Starting,
+            loans: 0,
+            tasks: 0,
+            silent_windows: None,
+        }
     }
 
     /// Queues an order until [`Self::flush`].
@@ -62,7 +70,7 @@ impl Handle {
         self.silent_windows = None;
     }
 
-    /// Checks a thread that is starting or has connections. Call it once per window. Returns true if its
+    /// Checks a thread that is starting or has work. Call it once per window. Returns true if its
     /// start has just become overdue.
     ///
     /// # Panics
@@ -76,8 +84,10 @@ impl Handle {
             }
             return self.state == State::Late;
         }
+        if !self.has_work() {
+            return false;
+        }
         match &mut self.silent_windows {
-            _ if self.loans == 0 => {}
             Some(windows) => {
                 *windows += 1;
                 assert!(*windows < HUNG_WINDOWS, "a link thread has hung");
@@ -88,6 +98,10 @@ impl Handle {
             }
         }
         false
+    }
+
+    pub fn has_work(&self) -> bool {
+        self.loans + self.tasks > 0
     }
 
     pub fn is_stalled(&self) -> bool {

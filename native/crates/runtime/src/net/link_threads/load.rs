@@ -1,4 +1,4 @@
-//! Decides whether an I/O thread has enough traffic with remote stores for link threads to pay off.
+//! Decides whether a thread has enough traffic with other peers for link threads to pay off.
 //!
 //! The hop to a link thread adds two wakeups to a round trip, which only requests that overlap others can
 //! hide. A request therefore counts only behind others, and the rate of such requests decides. A backlog
@@ -21,7 +21,7 @@ const HIGH_COST_MIN: u32 = 1_024;
 /// The load stays high while each window has this cost.
 const STILL_HIGH_COST_MIN: u32 = HIGH_COST_MIN / 4;
 
-/// The recent traffic of one I/O thread.
+/// The recent traffic of one thread.
 #[derive(Default)]
 pub struct Load {
     window_end_us: u64,
@@ -61,12 +61,14 @@ impl Load {
     }
 }
 
-/// Returns about how many blocks a head's request and its reply carry together.
+/// Returns about how many blocks a request and its reply carry together.
 pub fn blocks_of(request: &Request) -> u32 {
     match request {
         Request::Write(write) => write.body.data_blocks(),
         Request::WriteShard(write) => write.body.as_ref().map_or(0, Body::data_blocks),
         Request::Read { blocks, .. }
+        | Request::CopyRead { blocks, .. }
+        | Request::ReadShards { rows: blocks, .. }
         | Request::Chain(ChainRequest { query: ChainQuery::Read { blocks, .. }, .. }) => *blocks,
         _ => 0,
     }

@@ -1,5 +1,5 @@
-//! Lets a busy I/O thread lend its connections to link threads, which then do their TLS and TCP
-//! (docs/decisions/0103-busy-connections-move-to-link-threads.md).
+//! Lets a busy I/O thread or store thread lend its connections to link threads, which then do their TLS and TCP
+//! (docs/decisions/0103-busy-connections-move-to-link-threads.md). They also run its tasks.
 //!
 //! A connection moves as a whole, with its queues and its timers, while it has no operation on a ring. It
 //! keeps its key, so [`Links`](super::Links) dials, replaces and closes it wherever it runs. It returns when
@@ -16,13 +16,13 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use shoal_types::fast_hash::FastMap;
-use shoal_types::{DiskId, PeerId, Request};
+use shoal_types::{DiskId, PeerId, Reply, Request};
 use tracing::warn;
 
 use handle::{Handle, State};
 use load::Load;
 pub use thread::LinkThreadUpdate;
-use thread::{Order, Report, UpdatePort};
+use thread::{Order, Outbound, Report, UpdatePort};
 
 use super::conn::PeerConn;
 use super::conns::Connections;
@@ -36,12 +36,14 @@ use crate::warnings::Warnings;
 const LINGER_US: u64 = 60_000_000;
 /// Under a high load, a thread that failed to start is tried again at this interval.
 const RETRY_US: u64 = 60_000_000;
+/// The limits of the [`Load`] are those of a head, which has this many requests for each one that a store sees.
+const REMOTE_REPLICAS: usize = 2;
 
-/// The link threads that one I/O thread may start. The default is none.
+/// The link threads that one I/O thread or store thread may start. The default is none.
 #[derive(Default)]
 pub struct LinkThreadSettings {
-    /// The index of the I/O thread, for the names of its link threads.
-    pub io_thread: usize,
+    /// Identifies the lending thread in the names of its link threads.
+    pub lender: String,
     pub count: usize,
     pub counters: Arc<LinkThreadCounters>,
     pub warnings: Warnings,
@@ -52,26 +54,29 @@ pub struct LinkThreadSettings {
 pub struct LinkThreadCounters {
     connections: AtomicU64,
     requests: AtomicU64,
+    tasks: AtomicU64,
 }
 
 impl LinkThreadCounters {
     pub fn render(&self, out: &mut Exposition) {
-        let help = "Connections to remote disks that link threads carry.";
+        let help = "Connections between peers and disks that link threads carry.";
         out.add("shoal_link_thread_connections", help, "", self.connections.load(Relaxed));
-        let help = "Requests to remote disks that were passed to link threads.";
+        let help = "Requests to remote disks, and replies of local ones, that were passed to link threads.";
         out.add("shoal_link_thread_requests_total", help, "", self.requests.load(Relaxed));
+        let help = "Reads of encrypted volumes that link threads have decrypted.";
+        out.add("shoal_link_thread_decryptions_total", help, "", self.tasks.load(Relaxed));
     }
 }
 
-/// What the I/O thread knows of a connection that is on a link thread.
+/// What the lender knows of a connection that is on a link thread.
 struct Loan {
     thread: usize,
     peer: PeerId,
     origin: Origin,
     /// The number of requests without a reply, including those in `held`.
     outstanding: usize,
-    /// Once the connection has been asked to return, the requests that wait for it.
-    held: Option<Vec<(DiskId, LocalRequest)>>,
+    /// Once the connection has been asked to return, the messages that wait for it.
+    held: Option<Vec<Outbound>>,
     ending: Option<Ending>,
 }
 
@@ -83,9 +88,10 @@ enum Ending {
     Closed,
 }
 
-/// The connections of an I/O thread, of which those to stores may be on its link threads.
+/// The connections of an I/O thread or a store thread, of which those to and from stores may be on its link threads.
 pub struct LendingConns {
-    /// The connections that this thread drives. One is lent only after [`Connections::send_request`].
+    /// The connections that this thread drives. One is lent only after [`Connections::send_request`] or
+    /// [`Self::on_request`].
     pub own: PeerConns,
     settings: LinkThreadSettings,
     port: UpdatePort,
@@ -95,6 +101,8 @@ pub struct LendingConns {
     loans: FastMap<usize, Loan>,
     /// The sum of the loans' outstanding requests.
     lent_outstanding: usize,
+    /// The requests that a store has received and not answered, whose senders may be local.
+    pub unanswered: usize,
     /// The loans that have closed. As in [`PeerConns`], only `flush` frees a key.
     closed: Vec<usize>,
     /// The requests that `flush` has yet to add to the counters.
@@ -119,6 +127,7 @@ impl LendingConns {
             threads: None,
             loans: FastMap::default(),
             lent_outstanding: 0,
+            unanswered: 0,
             closed: Vec::new(),
             uncounted: 0,
             needed_us: 0,
@@ -129,6 +138,11 @@ impl LendingConns {
     /// Returns whether connections are lent as soon as they are used.
     pub fn is_loaded(&self) -> bool {
         self.load.is_high()
+    }
+
+    /// Returns whether any connection is on a link thread.
+    pub fn has_loans(&self) -> bool {
+        !self.loans.is_empty()
     }
 
     /// Returns whether a connection is on a link thread that has stalled.
@@ -157,7 +171,7 @@ impl LendingConns {
             if threads.get(index).is_some_and(|thread| thread.state != State::Failed) {
                 continue;
             }
-            let name = format!("link-{}-{index}", self.settings.io_thread);
+            let name = format!("link-{}-{index}", self.settings.lender);
             match Handle::start(name, index, self.port.clone()) {
                 Ok(thread) if index < threads.len() => threads[index] = thread,
                 Ok(thread) => threads.push(thread),
@@ -197,9 +211,13 @@ impl LendingConns {
         if !self.load.is_high() || self.is_starting() {
             return None;
         }
+        self.least_used(|thread| thread.loans)
+    }
+
+    fn least_used(&self, work: fn(&Handle) -> usize) -> Option<usize> {
         let is_usable = |thread: &Handle| thread.state == State::Running && !thread.is_stalled();
         let usable = self.threads().iter().enumerate().filter(|(_, thread)| is_usable(thread));
-        usable.min_by_key(|(_, thread)| thread.loans).map(|(index, _)| index)
+        usable.min_by_key(|(_, thread)| work(thread)).map(|(index, _)| index)
     }
 
     fn lend(&mut self, key: usize, conn: Box<PeerConn>, thread: usize) {
@@ -231,6 +249,7 @@ impl LendingConns {
             match report {
                 Report::Event(event) => self.on_event(event, events),
                 Report::Returned(key, conn) => self.on_returned(key, *conn),
+                Report::TaskDone => self.thread(update.thread).tasks -= 1,
                 // The answer to a last ping may arrive after the threads were dropped.
                 Report::Alive | Report::Failed(_) if update.thread >= self.threads().len() => {}
                 Report::Alive => self.thread(update.thread).on_alive(),
@@ -260,8 +279,8 @@ impl LendingConns {
     fn on_returned(&mut self, key: usize, conn: PeerConn) {
         let Loan { held, ending, .. } = self.end_loan(key);
         self.own.arrive(key, conn);
-        for (disk, local) in held.expect("the connection was asked to return") {
-            self.own.send_request(key, disk, local.owner, local.request_id, local.request);
+        for message in held.expect("the connection was asked to return") {
+            message.send(&mut self.own, key);
         }
         // The order to end it may have reached the link thread too late.
         match ending {
@@ -281,6 +300,65 @@ impl LendingConns {
         true
     }
 
+    /// Returns the thread that should take work now, and starts the threads when they are first needed.
+    fn find_borrower(&mut self) -> Option<usize> {
+        if self.load.is_high() && self.threads.is_none() {
+            self.start_threads();
+        }
+        self.borrower()
+    }
+
+    fn count_load(&mut self, blocks: u32, outstanding: usize) {
+        if self.settings.count > 0 {
+            self.load.on_request(blocks, outstanding);
+        }
+    }
+
+    fn send(&mut self, conn: usize, message: Outbound) {
+        match self.loans.get_mut(&conn) {
+            None => message.send(&mut self.own, conn),
+            Some(Loan { held: Some(held), .. }) => held.push(message),
+            Some(&mut Loan { thread, .. }) => {
+                self.uncounted += 1;
+                self.thread(thread).push(Order::Send(conn, message));
+            }
+        }
+    }
+
+    /// Records a request that a store has received while `unanswered` others were in it.
+    pub fn on_request(&mut self, conn: usize, request: &Request, unanswered: usize) {
+        self.count_load(load::blocks_of(request), REMOTE_REPLICAS * unanswered);
+        // The connection may be lent already, or may have closed after this request.
+        if self.own.origin(conn).is_some() && self.find_borrower().is_some() {
+            self.own.depart(conn);
+        }
+    }
+
+    /// Like [`PeerConns::send_reply`].
+    pub fn send_reply(&mut self, conn: usize, disk: DiskId, flow: u64, wire_id: u64, reply: Reply) {
+        self.send(conn, Outbound::Reply { disk, flow, wire_id, reply });
+    }
+
+    /// Returns the link thread that should [`run`](Self::run) a task which processes `blocks` while `others`
+    /// requests are in flight, or `None` if the caller should.
+    pub fn thread_for_task(&mut self, blocks: u32, others: usize) -> Option<usize> {
+        self.count_load(blocks, others);
+        self.find_borrower()?;
+        self.least_used(|thread| thread.loans + thread.tasks)
+    }
+
+    pub fn run(&mut self, thread: usize, task: Box<dyn FnOnce() + Send>) {
+        self.thread(thread).tasks += 1;
+        self.settings.counters.tasks.fetch_add(1, Relaxed);
+        self.thread(thread).push(Order::Run(task));
+    }
+
+    /// Closes the connections to peers that have left the cluster.
+    pub fn close_revoked(&mut self) {
+        self.own.close_revoked();
+        self.threads.iter_mut().flatten().for_each(|thread| thread.push(Order::CloseRevoked));
+    }
+
     /// Closes every connection.
     pub fn close_all(&mut self) {
         self.own.close_all();
@@ -290,7 +368,7 @@ impl LendingConns {
     }
 
     fn needs_threads(&self) -> bool {
-        self.load.is_high() || !self.loans.is_empty() || self.is_starting()
+        self.load.is_high() || self.threads().iter().any(Handle::has_work) || self.is_starting()
     }
 
     /// Runs the timers. Call it in each event-loop iteration, after the completions.
@@ -300,7 +378,7 @@ impl LendingConns {
     pub fn tick(&mut self, now_us: u64, events: &mut Vec<ConnEvent>) {
         self.own.tick(now_us, events);
         let needs_threads = self.needs_threads();
-        if !self.load.advance(now_us, self.outstanding()) {
+        if !self.load.advance(now_us, self.outstanding() + REMOTE_REPLICAS * self.unanswered) {
             return;
         }
         if needs_threads {
@@ -362,26 +440,13 @@ impl Connections for LendingConns {
     }
 
     fn send_request(&mut self, conn: usize, disk: DiskId, owner: u64, id: u64, request: Request) {
-        if self.settings.count > 0 {
-            self.load.on_request(load::blocks_of(&request), self.outstanding());
-        }
-        let Some(loan) = self.loans.get_mut(&conn) else {
-            self.own.send_request(conn, disk, owner, id, request);
-            if self.load.is_high() && self.threads.is_none() {
-                self.start_threads();
-            } else if self.borrower().is_some() {
-                self.own.depart(conn);
-            }
-            return;
-        };
-        loan.outstanding += 1;
-        self.lent_outstanding += 1;
-        let (thread, local) = (loan.thread, LocalRequest { owner, request_id: id, request });
-        if let Some(held) = &mut loan.held {
-            held.push((disk, local));
-        } else {
-            self.uncounted += 1;
-            self.thread(thread).push(Order::Send(conn, disk, local));
+        self.count_load(load::blocks_of(&request), self.outstanding());
+        self.send(conn, Outbound::Request(disk, LocalRequest { owner, request_id: id, request }));
+        if let Some(loan) = self.loans.get_mut(&conn) {
+            loan.outstanding += 1;
+            self.lent_outstanding += 1;
+        } else if self.find_borrower().is_some() {
+            self.own.depart(conn);
         }
     }
 

@@ -1,12 +1,12 @@
-//! The event loop of a link thread. It drives the connections that its I/O thread has lent to it, executes
+//! The event loop of a link thread. It drives the connections that its lender has passed to it, executes
 //! that thread's [`Order`]s in sequence, and answers with [`Report`]s. Both name a connection by the key
-//! that it has on the I/O thread.
+//! that it has on the lender.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_types::DiskId;
 use shoal_types::fast_hash::FastMap;
+use shoal_types::{DiskId, Reply};
 
 use crate::allocator::release_memory;
 use crate::net::conn::PeerConn;
@@ -20,7 +20,10 @@ const RING_ENTRIES: u32 = 256;
 /// A message to a link thread. One that names a connection is ignored if that has closed or returned.
 pub(super) enum Order {
     Take(usize, Box<PeerConn>),
-    Send(usize, DiskId, LocalRequest),
+    Send(usize, Outbound),
+    /// Runs a task, and answers with [`Report::TaskDone`].
+    Run(Box<dyn FnOnce() + Send>),
+    CloseRevoked,
     Close(usize),
     Reset(usize),
     /// Requests [`Report::Returned`]. The connection may close instead.
@@ -31,6 +34,25 @@ pub(super) enum Order {
     Stop,
 }
 
+/// A message for the other end of a connection.
+pub(super) enum Outbound {
+    Request(DiskId, LocalRequest),
+    Reply { disk: DiskId, flow: u64, wire_id: u64, reply: Reply },
+}
+
+impl Outbound {
+    pub fn send(self, conns: &mut PeerConns, conn: usize) {
+        match self {
+            Self::Request(disk, LocalRequest { owner, request_id, request }) => {
+                conns.send_request(conn, disk, owner, request_id, request);
+            }
+            Self::Reply { disk, flow, wire_id, reply } => {
+                conns.send_reply(conn, disk, flow, wire_id, reply)
+            }
+        }
+    }
+}
+
 /// A message from a link thread.
 pub(super) enum Report {
     /// The thread has started, or has received a ping.
@@ -38,6 +60,7 @@ pub(super) enum Report {
     /// The thread could not start.
     Failed(std::io::Error),
     Event(ConnEvent),
+    TaskDone,
     Returned(usize, Box<PeerConn>),
 }
 
@@ -47,7 +70,7 @@ pub struct LinkThreadUpdate {
     pub(super) reports: Vec<Report>,
 }
 
-/// Delivers updates to the I/O thread.
+/// Delivers updates to the lender.
 pub(super) type UpdatePort = Arc<dyn Fn(LinkThreadUpdate) + Send + Sync>;
 
 /// Runs the link thread with this index until [`Order::Stop`].
@@ -83,7 +106,7 @@ struct LinkThread {
     inbox: Mailbox<Order>,
     port: UpdatePort,
     conns: PeerConns,
-    /// The key in `conns` for each key of the I/O thread, and the reverse.
+    /// The key in `conns` for each key of the lender, and the reverse.
     own_keys: FastMap<usize, usize>,
     lender_keys: FastMap<usize, usize>,
     events: Vec<ConnEvent>,
@@ -125,11 +148,12 @@ impl LinkThread {
                 self.lender_keys.insert(own, key);
                 assert!(self.own_keys.insert(key, own).is_none(), "a connection is lent once");
             }
-            Order::Send(key, disk, LocalRequest { owner, request_id, request }) => {
-                self.with(key, |conns, own| {
-                    conns.send_request(own, disk, owner, request_id, request)
-                });
+            Order::Send(key, message) => self.with(key, |conns, own| message.send(conns, own)),
+            Order::Run(task) => {
+                task();
+                self.reports.push(Report::TaskDone);
             }
+            Order::CloseRevoked => self.conns.close_revoked(),
             Order::Close(key) => self.with(key, PeerConns::close),
             Order::Reset(key) => self.with(key, PeerConns::reset),
             Order::Return(key) => self.with(key, PeerConns::depart),

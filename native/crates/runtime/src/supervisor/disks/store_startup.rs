@@ -35,7 +35,9 @@ use super::rollback_detection::LogMarks;
 use super::store_entry::{Medium, MediumSizes, Serving};
 use super::{log_device, media};
 use crate::disk::{DeviceId, DiskCipher, DiskFile, DiskKind, probe_disk};
-use crate::net::{AddressBook, Dialer, LinkMessage, Links, ReplyPort};
+use crate::net::{
+    AddressBook, Dialer, LendingConns, LinkMessage, LinkThreadSettings, Links, ReplyPort,
+};
 use crate::os::clock;
 use crate::ring::Tag;
 use crate::ring::{Mailbox, Reactor, Sender, mailbox};
@@ -70,6 +72,7 @@ pub(super) struct StoreStartup {
     pub local_stores: Vec<(DiskId, Sender<StoreMessage>)>,
     pub pool: BufferPool,
     pub poll_us: u64,
+    pub link_threads: LinkThreadSettings,
     pub peer_throttle: PeerThrottle,
 }
 
@@ -371,6 +374,8 @@ impl StoreStartup {
             let link = LinkMessage::Local { disk: other, store: Some(Arc::new(store)) };
             sender.send(StoreMessage::Link(link));
         }
+        let updates = sender.clone();
+        let deliver = move |update| updates.send(StoreMessage::LinkThread(update));
         let port: ReplyPort = Arc::new(move |message| sender.send(StoreMessage::Link(message)));
         let events = self.events.clone();
         let thread = StoreThread::new(StoreParts {
@@ -382,6 +387,7 @@ impl StoreStartup {
             member: Member::new(member_config(disk), state),
             reactor,
             inbox,
+            conns: LendingConns::new(self.link_threads, deliver),
             links: Links::new(port, self.book, self.dialer),
             direct_reads,
             poll_us: self.poll_us,

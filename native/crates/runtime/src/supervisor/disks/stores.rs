@@ -28,13 +28,15 @@ use super::outage::{Cause, Symptom};
 use super::rollback_detection::LogMarkWriter;
 use super::store_entry::{Medium, MediumSizes, Serving, StoreEntry};
 use super::store_startup::StoreStartup;
-use crate::net::{LinkMessage, StorePort};
+use crate::net::{LinkMessage, LinkThreadSettings, StorePort};
 use crate::os::clock;
 use crate::ring::Sender;
 use crate::supervisor::Context;
+use crate::supervisor::event::Event;
 use crate::supervisor::keys::MissingKey;
 use crate::threads::io::IoMessage;
 use crate::threads::store::{PeerThrottle, PolicyWidth, StoreMessage, ThrottleSettings};
+use crate::warnings::Warnings;
 
 /// The longest wait for the threads of closing stores.
 const CLOSE_TIMEOUT_MS: u64 = 3_000;
@@ -170,6 +172,7 @@ impl Stores {
             return self.on_failed(disk, "the cluster state does not list it".to_owned());
         };
         let others = self.running().filter(|(other, _)| *other != disk);
+        let events = self.context.events.clone();
         let startup = StoreStartup {
             disk,
             peer,
@@ -186,6 +189,12 @@ impl Stores {
             local_stores: others.map(|(other, sender)| (other, sender.clone())).collect(),
             pool: self.context.pool.clone(),
             poll_us: self.context.config.poll_us.into(),
+            link_threads: LinkThreadSettings {
+                lender: format!("d{}", disk.0),
+                count: self.context.config.link_threads.into(),
+                counters: self.context.link_threads.clone(),
+                warnings: Warnings::new(move |warning| events.post(Event::Warning(warning))),
+            },
             peer_throttle: self.peer_throttle.clone(),
         };
         let builder = thread::Builder::new().name(format!("store-{disk}"));

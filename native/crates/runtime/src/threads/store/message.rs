@@ -21,7 +21,7 @@ use super::row_sample::RowSample;
 use super::scrubs::{ScrubProgress, ScrubRequest, ScrubResult, ScrubTiming};
 use super::stack_counts::StackQuery;
 use crate::disk::Shrinkage;
-use crate::net::{Established, LinkMessage, LocalRequest, LocalStore, ReplyPort};
+use crate::net::{Established, LinkMessage, LinkThreadUpdate, LocalRequest, LocalStore, ReplyPort};
 use crate::ring::Sender;
 
 /// A request or event for a store thread.
@@ -82,6 +82,10 @@ pub enum StoreMessage {
     ListContents,
     /// A message for the links through which this store reads from other stores.
     Link(LinkMessage),
+    /// The requests and events of one of this store's link threads.
+    LinkThread(LinkThreadUpdate),
+    /// The cluster has reached level 3, so the store may use the formats of that level.
+    Upgrade,
     /// Stops all writes permanently, because the supervisor has found a fault.
     Fence,
     /// Closes the connections to peers that have left the cluster.

@@ -1,6 +1,7 @@
 //! The store thread, of which the supervisor starts one per disk. It owns the disk, the store, the
 //! member that guards the store, and the connections of the heads that write to it. A write is
-//! received, decrypted, logged and acknowledged without leaving the thread.
+//! received, decrypted, logged and acknowledged without leaving the thread, unless a heavy load makes
+//! link threads worthwhile.
 
 mod compression;
 mod direct_reads;
@@ -66,7 +67,7 @@ pub(crate) use scrubs::{ScrubRequest, ScrubResult, ScrubTiming, scrub_interval_m
 pub(crate) use stack_counts::StackQuery;
 
 use crate::disk::DiskFile;
-use crate::net::{ConnEvent, Links, LocalReply, LocalRequest};
+use crate::net::{ConnEvent, LendingConns, Links, LocalReply, LocalRequest};
 use crate::os::clock;
 use crate::ring::Tag;
 use crate::ring::{BusyPoll, Completion, Mailbox, Reactor};
@@ -118,6 +119,7 @@ pub(crate) struct StoreParts {
     pub member: Member,
     pub reactor: Reactor<Tag>,
     pub inbox: Mailbox<StoreMessage>,
+    pub conns: LendingConns,
     pub links: Links,
     pub direct_reads: DirectReads,
     /// How long the thread may poll instead of sleeping, in microseconds.
@@ -139,7 +141,7 @@ impl StoreThread {
             inbox: parts.inbox,
             commands: DiskCommands::new(parts.file, parts.pool, parts.check),
             health: DiskHealth::default(),
-            network: Network::new(parts.links),
+            network: Network::new(parts.conns, parts.links),
             routes: Routes::default(),
             scheduler: Scheduler::default(),
             write_ahead: WriteAhead::default(),
@@ -193,7 +195,10 @@ impl StoreThread {
         if !(self.store.is_idle() || self.store.is_fenced() || self.commands.has_held_writes()) {
             return false;
         }
-        if self.reactor.in_flight() > 0 || self.commands.is_discarding() {
+        if self.reactor.in_flight() > 0
+            || self.network.conns.has_loans()
+            || self.commands.is_discarding()
+        {
             self.network.conns.close_all();
             return false;
         }
@@ -221,7 +226,11 @@ impl StoreThread {
 
     fn tick(&mut self) {
         self.store.tick(self.now_us / 1_000);
+        self.network.conns.unanswered = self.routes.len();
         self.network.tick(self.now_us, &mut self.reactor);
+        if self.network.conns.is_loaded() {
+            self.busy_poll.on_deep_queue(self.now_us);
+        }
         self.health.tick(&self.store, self.now_us, |notice| (self.notices)(self.disk, notice));
         self.tick_commands();
         self.tick_verification();
@@ -246,7 +255,7 @@ impl StoreThread {
                 self.on_disk_completion(op, device, issued_us, result)
             }
             Tag::PeerRecv(conn) => self.network.on_received(conn, result),
-            Tag::PeerSend(conn) => self.network.conns.on_send(conn, result),
+            Tag::PeerSend(conn) => self.network.conns.own.on_send(conn, result),
             Tag::Disk(_) | Tag::DirectRead(_) | Tag::Cache(_) | Tag::Front(_) => {
                 unreachable!("a store thread has only timed disk commands and peer connections")
             }
@@ -334,6 +343,8 @@ impl StoreThread {
             StoreMessage::Link(message) => {
                 self.network.on_message(message, self.now_us, &mut self.reactor);
             }
+            StoreMessage::LinkThread(update) => self.network.on_link_thread_update(update),
+            StoreMessage::Upgrade => self.store.upgrade(),
             StoreMessage::Fence => self.fence(),
             StoreMessage::MembersChanged => self.network.conns.close_revoked(),
             StoreMessage::Report { layers, answer } => _ = answer.send(self.report(&layers)),
@@ -602,7 +613,7 @@ impl StoreThread {
             packed: self.compression.finished(&self.store),
             joins: self.resyncs.running(&self.member),
             scrub: self.scrubs.progress(clock::now_us()),
-            connections: self.network.conns.len(),
+            connections: self.network.conns.own.len(),
         }
     }
 }

@@ -5,11 +5,13 @@ use shoal_engine::member::MemberEvent;
 use shoal_types::DiskId;
 
 use super::resync_throttle::PendingRequest;
-use crate::net::{ConnEvent, Established, LinkEvent, LinkMessage, Links, PeerConns};
+use crate::net::{
+    ConnEvent, Established, LendingConns, LinkEvent, LinkMessage, LinkThreadUpdate, Links,
+};
 use crate::ring::{Reactor, Tag};
 
 pub(super) struct Network {
-    pub conns: PeerConns,
+    pub conns: LendingConns,
     links: Links,
     /// The events that the thread has yet to pass to [`Self::on_conn_event`].
     pub conn_events: Vec<ConnEvent>,
@@ -17,21 +19,25 @@ pub(super) struct Network {
 }
 
 impl Network {
-    pub fn new(links: Links) -> Self {
-        Self { conns: PeerConns::new(), links, conn_events: Vec::new(), link_events: Vec::new() }
+    pub fn new(conns: LendingConns, links: Links) -> Self {
+        Self { conns, links, conn_events: Vec::new(), link_events: Vec::new() }
     }
 
     /// Takes over a connection that another peer has made to this store.
     pub fn adopt(&mut self, established: Established, reactor: &mut Reactor<Tag>) {
-        self.conns.adopt(established, reactor, &mut self.conn_events);
+        self.conns.own.adopt(established, reactor, &mut self.conn_events);
     }
 
     pub fn on_received(&mut self, conn: usize, result: i32) {
-        self.conns.on_recv(conn, result, &mut self.conn_events);
+        self.conns.own.on_recv(conn, result, &mut self.conn_events);
     }
 
     pub fn on_message(&mut self, message: LinkMessage, now_us: u64, reactor: &mut Reactor<Tag>) {
         self.links.on_message(now_us, message, &mut self.conns, reactor, &mut self.link_events);
+    }
+
+    pub fn on_link_thread_update(&mut self, update: LinkThreadUpdate) {
+        self.conns.on_update(update, &mut self.conn_events);
     }
 
     /// Returns the event unless it belongs to a link.

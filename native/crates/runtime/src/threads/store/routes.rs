@@ -19,7 +19,7 @@ pub enum Route {
     Remote {
         conn: usize,
         wire_id: u64,
-        /// The request's volume, or 0 if it has none. These share the connection fairly.
+        /// The request's flow, or 0 if it has none. These share the connection fairly.
         flow: u64,
     },
     /// The requester's connection has closed.
@@ -43,6 +43,11 @@ impl Routes {
     /// Stores a route, and returns the token that the member attaches to its reply.
     pub fn insert(&mut self, route: Route) -> ReplyTo {
         ReplyTo(self.routes.insert(Unanswered { route, is_client_io: false }) as u64)
+    }
+
+    /// Returns the number of unanswered requests.
+    pub fn len(&self) -> usize {
+        self.routes.len()
     }
 
     /// Records that the unanswered request `to` is a client's read or write.
