@@ -1,5 +1,6 @@
 // Runs verified I/O through link threads while a peer dies and returns, and checks the placement of
 // volumes on I/O threads.
+import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'
@@ -25,14 +26,15 @@ test.after(async () => {
 })
 
 const api = () => apiOf(demo.peer('p1').server)
-const metric = async (series: string) => readExposition(await api().text('/metrics')).get(series)
+const metric = async (series: string, peer = 'p1') =>
+  readExposition(await apiOf(demo.peer(peer).server).text('/metrics')).get(series)
 
-async function waitForLent(count: number, load?: Load): Promise<void> {
+async function waitForLent(count: number, load?: Load, peer = 'p1'): Promise<void> {
   const isReached = async () => {
     load?.assertRunning()
-    return (await metric('shoal_link_thread_connections{}')) === count || undefined
+    return (await metric('shoal_link_thread_connections{}', peer)) === count || undefined
   }
-  assert.ok(await poll(hangGuardMs, 50, isReached), `link threads do not have ${count} connections`)
+  assert.ok(await poll(hangGuardMs, 50, isReached), `${peer} has not lent ${count} connections`)
 }
 
 test('verified I/O continues through the death and the return of a peer', async () => {
@@ -40,6 +42,7 @@ test('verified I/O continues through the death and the return of a peer', async 
   const load = Load.verified(demo.uri, untilStopped, deep)
   try {
     await waitForLent(2, load)
+    await waitForLent(1, load, 'p2')
     await demo.act('kill', 'p3')
     await load.waitForProgress(api(), 'demo')
     await waitForLent(1, load)
@@ -53,7 +56,7 @@ test('verified I/O continues through the death and the return of a peer', async 
 })
 
 test('the connections return, and a lone request bypasses the link threads', async () => {
-  await waitForLent(0)
+  for (const { name } of demo.peers) await waitForLent(0, undefined, name)
   const passed = await metric('shoal_link_thread_requests_total{}')
   assert.ok(passed! > 0)
   await qemuIo(demo.uri, 'write -P 7 0 4k', 'read -P 7 0 4k')
@@ -66,6 +69,30 @@ test('a second volume gets the other I/O thread, although its ID has the same pa
   await qemuIo(uri, 'write -P 8 0 4k', 'read -P 8 0 4k')
   const threadOf = (name: string) => metric(`shoal_volume_io_thread{volume="${name}"}`)
   assert.equal([await threadOf('demo'), await threadOf('second')].sort(), [0, 1])
+})
+
+test('link threads decrypt large reads, and a small read finds the same data', async () => {
+  await demo.json('p1', 'key', 'create', '--recovery-file', join(demo.dir, 'recovery-key'))
+  await demo.json('p1', 'volume', 'create', 'secret', '--size=16MiB', '--encrypt')
+  const { uri } = await exportAt(api(), 'secret', { limitMs: hangGuardMs })
+  const deep = ['--rw=write', '--bs=256k', '--iodepth=32', '--size=8M']
+  const load = Load.verified(uri, untilStopped, deep)
+  try {
+    const hasDecrypted = async () => {
+      load.assertRunning()
+      return (await metric('shoal_link_thread_decryptions_total{}'))! >= 32 || undefined
+    }
+    assert.ok(await poll(hangGuardMs, 50, hasDecrypted))
+    await load.stop()
+  } finally {
+    load.kill()
+  }
+  const afterHole = [
+    'read -P 9 -s 64k -l 128k 9M 256k',
+    'read -P 0 -l 64k 9M 256k',
+    'read -P 9 9280k 4k',
+  ]
+  await qemuIo(uri, 'write -P 9 9280k 128k', ...afterHole)
 })
 
 test.run()

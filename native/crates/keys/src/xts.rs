@@ -4,8 +4,8 @@ use std::ptr::{NonNull, null, null_mut};
 use std::sync::Mutex;
 
 use aws_lc_sys as lc;
-use shoal_types::BLOCK_BYTES;
 use shoal_types::cipher::{BlockCipher, KeyId};
+use shoal_types::{AlignedBuf, BLOCK_BYTES};
 
 use crate::{KEY_BYTES, Key};
 
@@ -43,14 +43,16 @@ impl Context {
         context
     }
 
-    fn apply(&mut self, number: u64, unit: &mut [u8]) {
+    /// # Safety
+    /// One block must be readable at `from` and writable at `to`. They must be the same, or not overlap.
+    unsafe fn apply(&mut self, number: u64, from: *const u8, to: *mut u8) {
         let tweak = u128::from(number).to_le_bytes();
-        let (raw, bytes, len) = (self.0.as_ptr(), unit.as_mut_ptr(), unit.len() as i32);
+        let (raw, len) = (self.0.as_ptr(), BLOCK_BYTES as i32);
         let mut written = 0;
         // SAFETY: the tweak has 16 bytes, and XTS writes as many bytes as it reads, also in place.
         let is_done = unsafe {
             lc::EVP_CipherInit_ex(raw, null(), null_mut(), null(), tweak.as_ptr(), -1) == 1
-                && lc::EVP_CipherUpdate(raw, bytes, &mut written, bytes, len) == 1
+                && lc::EVP_CipherUpdate(raw, to, &mut written, from, len) == 1
         };
         assert!(is_done && written == len, "AES-XTS failed");
     }
@@ -75,12 +77,38 @@ impl Xts {
     }
 
     fn apply(&self, direction: Direction, first_block: u64, blocks: &mut [u8]) {
-        assert!(blocks.len().is_multiple_of(BLOCK_BYTES), "only whole blocks are encrypted");
+        let (len, start) = (blocks.len(), blocks.as_mut_ptr());
+        // SAFETY: both pointers are that of the slice.
+        unsafe { self.apply_raw(direction, first_block, start, start, len) }
+    }
+
+    fn append(&self, direction: Direction, first_block: u64, blocks: &[u8], out: &mut AlignedBuf) {
+        let (len, end) = (blocks.len(), out.len() + blocks.len());
+        let to = out.spare_mut()[..len].as_mut_ptr().cast();
+        // SAFETY: the two slices have `len` bytes, and the cipher initializes all of the second.
+        unsafe {
+            self.apply_raw(direction, first_block, blocks.as_ptr(), to, len);
+            out.set_len(end);
+        }
+    }
+
+    /// # Safety
+    /// `len` bytes must be readable at `from` and writable at `to`. They must be the same, or not overlap.
+    unsafe fn apply_raw(
+        &self,
+        direction: Direction,
+        first_block: u64,
+        from: *const u8,
+        to: *mut u8,
+        len: usize,
+    ) {
+        assert!(len.is_multiple_of(BLOCK_BYTES), "only whole blocks are encrypted");
         let idle = || self.idle[direction as usize].lock().expect("a panic aborts the process");
         let taken = idle().pop();
         let mut context = taken.unwrap_or_else(|| Context::new(&self.key.secret, direction));
-        for (number, block) in (first_block..).zip(blocks.chunks_exact_mut(BLOCK_BYTES)) {
-            context.apply(number, block);
+        for (number, at) in (first_block..).zip((0..len).step_by(BLOCK_BYTES)) {
+            // SAFETY: the block lies within the caller's `len` bytes.
+            unsafe { context.apply(number, from.add(at), to.add(at)) };
         }
         idle().push(context);
     }
@@ -97,6 +125,14 @@ impl BlockCipher for Xts {
 
     fn decrypt(&self, first_block: u64, blocks: &mut [u8]) {
         self.apply(Direction::Decrypt, first_block, blocks);
+    }
+
+    fn encrypt_into(&self, first_block: u64, blocks: &[u8], out: &mut AlignedBuf) {
+        self.append(Direction::Encrypt, first_block, blocks, out);
+    }
+
+    fn decrypt_into(&self, first_block: u64, blocks: &[u8], out: &mut AlignedBuf) {
+        self.append(Direction::Decrypt, first_block, blocks, out);
     }
 }
 

@@ -5,6 +5,8 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use crate::AlignedBuf;
+
 /// Identifies a key without revealing it: the first bytes of its hash.
 pub type KeyId = [u8; 8];
 
@@ -21,6 +23,20 @@ pub trait BlockCipher: Send + Sync {
 
     /// Reverses [`Self::encrypt`], and panics like it.
     fn decrypt(&self, first_block: u64, blocks: &mut [u8]);
+
+    /// Like [`Self::encrypt`], but appends the result to `out`, which must have room for it.
+    fn encrypt_into(&self, first_block: u64, blocks: &[u8], out: &mut AlignedBuf) {
+        let start = out.len();
+        out.extend_from_slice(blocks);
+        self.encrypt(first_block, &mut out[start..]);
+    }
+
+    /// Like [`Self::decrypt`], but appends the result to `out`, which must have room for it.
+    fn decrypt_into(&self, first_block: u64, blocks: &[u8], out: &mut AlignedBuf) {
+        let start = out.len();
+        out.extend_from_slice(blocks);
+        self.decrypt(first_block, &mut out[start..]);
+    }
 }
 
 /// A shared [`BlockCipher`]. It is compared and printed by the ID of its key.

@@ -223,6 +223,17 @@ pub enum HeadCommand {
         /// The latency breakdown of the request.
         trace: OpTrace,
     },
+    /// Like `Complete`, for a read whose result the driver has yet to decrypt.
+    Decrypt {
+        /// The `op_id` of the [`HeadEvent::Request`].
+        op_id: u64,
+        /// The verified ciphertext.
+        read: super::EncryptedRead,
+        /// The latency breakdown of the request.
+        trace: OpTrace,
+        /// The number of other requests that the head has in flight.
+        others: usize,
+    },
     /// Asks the leader to consider evicting a disk. The head repeats the report while the reason
     /// persists.
     ReportUnreachable {

@@ -24,6 +24,7 @@ mod alarm;
 mod api;
 mod chain;
 mod context;
+mod encrypted_read;
 mod layers;
 mod lost;
 mod read;
@@ -58,6 +59,7 @@ pub use chain::{
     Ancestor, Chain, ChainReport, CutOrder, CutPhase, LayerKey, LostPgs, Placement, RateLimits,
     Stall, SweepTask,
 };
+pub use encrypted_read::EncryptedRead;
 
 /// The state machine that orders and replicates the I/O of one volume.
 ///
@@ -414,12 +416,9 @@ impl Head {
     /// Removes a sub-request, and passes its result to its owner.
     fn finish(&mut self, key: Key, result: Result<(), ClientError>) {
         let (subs, cx) = (&mut self.subs, &mut self.cx);
-        let mut sub = subs.remove(key, cx);
+        let sub = subs.remove(key, cx);
         match sub.owner {
             Owner::Op { .. } => {
-                if result.is_ok() && matches!(sub.work, Work::Read) {
-                    cx.keys.decrypt_read(sub.block, &mut sub.fetched().found, cx.layers.chain());
-                }
                 subs.unlock(&sub, cx);
                 self.writer.on_finished(&sub, cx);
                 self.admission.finish_part(sub, result, subs, cx);

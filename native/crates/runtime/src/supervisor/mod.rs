@@ -479,7 +479,10 @@ impl Supervisor {
             | HeadCommand::Fenced { .. } => {
                 self.dispatch(VolumeEvent::Input(volume, VolumeInput::Head(key, command)).into());
             }
-            HeadCommand::Send { .. } | HeadCommand::Cache(_) | HeadCommand::Complete { .. } => {
+            HeadCommand::Send { .. }
+            | HeadCommand::Cache(_)
+            | HeadCommand::Complete { .. }
+            | HeadCommand::Decrypt { .. } => {
                 unreachable!("the I/O thread executes these commands")
             }
         }

@@ -108,6 +108,10 @@ impl SimCluster {
                     cx.head_event_soon(id, HeadEvent::Cache(event));
                 }
             }
+            HeadCommand::Decrypt { op_id, read, trace, .. } => {
+                let complete = HeadCommand::Complete { op_id, result: Ok(read.decrypt()), trace };
+                self.execute_head_command(id, peer, complete, cx);
+            }
             HeadCommand::Complete { op_id, result, .. } if is_snapshot_read(op_id) => {
                 self.checks.on_snapshot_read(op_id, result, cx)
             }

@@ -182,7 +182,7 @@ impl Admission {
         let Owner::Op { op: key, part } = sub.owner else { unreachable!("not a client's") };
         let op = self.ops.get_mut(key).expect("the request outlives its sub-requests");
         op.record_times(&sub.times, cx.pgs[sub.pg].id);
-        op.finish_part(part, sub, result);
+        op.finish_part(part, sub, result, cx);
         if op.open > 0 {
             return;
         }
@@ -201,7 +201,7 @@ impl Admission {
         let op = self.ops.remove(key).expect("a request completes only once");
         assert!(op.open == 0, "a request completes after its sub-requests");
         let class = op.class;
-        env.emit(op.into_completion());
+        env.emit(op.into_completion(self.ops.len()));
         if let OpClass::Write { generation } = class {
             let mut flushes = Vec::new();
             self.flushes.write_done(generation, &mut flushes);

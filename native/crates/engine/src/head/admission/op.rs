@@ -2,11 +2,16 @@
 
 use std::ops::Range;
 
-use shoal_types::PgId;
+use shoal_types::{BLOCK_BYTES, PgId};
 
 use super::{Effect, segments};
 use crate::head::api::{ClientError, ClientReply, HeadCommand, OpTrace, Segment};
-use crate::head::sub_request::{SubRequest, Times};
+use crate::head::context::Context;
+use crate::head::encrypted_read::EncryptedRead;
+use crate::head::sub_request::{SubRequest, Times, Work};
+
+/// The driver decrypts the parts of a read from this size on (64 KiB).
+const DEFERRED_BLOCKS_MIN: u32 = 16;
 
 /// Determines the reply to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +40,7 @@ pub(super) struct Op {
     /// The first error of a sub-request.
     error: Option<ClientError>,
     /// For a read, the result of each part.
-    parts: Vec<Vec<Segment>>,
+    read: EncryptedRead,
 }
 
 impl Op {
@@ -49,7 +54,7 @@ impl Op {
             listed_under: 0,
             trace: OpTrace { arrived_us: now_us, ..OpTrace::default() },
             error: None,
-            parts: Vec::new(),
+            read: EncryptedRead::default(),
         }
     }
 
@@ -60,23 +65,42 @@ impl Op {
         self.open = parts - holes.len() as u32;
         self.trace.sub_requests += self.open;
         if self.class == OpClass::Read {
-            self.parts.resize_with(parts as usize, Vec::new);
-            holes.into_iter().for_each(|(part, hole)| self.parts[part as usize].push(hole));
+            self.read.parts.resize_with(parts as usize, Vec::new);
+            holes.into_iter().for_each(|(part, hole)| self.read.parts[part as usize].push(hole));
         }
     }
 
     pub(super) fn finish_part(
         &mut self,
         part: u32,
-        sub: SubRequest,
+        mut sub: SubRequest,
         result: Result<(), ClientError>,
+        cx: &Context,
     ) {
         assert!(self.open > 0, "more sub-requests have ended than were created");
         self.open -= 1;
         if let Err(error) = result {
             self.error.get_or_insert(error);
         } else if self.class == OpClass::Read {
-            self.parts[part as usize] = segments::of(sub, &self.bytes);
+            if matches!(sub.work, Work::Read) {
+                self.decrypt_or_defer(part as usize, &mut sub, cx);
+            }
+            self.read.parts[part as usize] = segments::of(sub, &self.bytes);
+        }
+    }
+
+    fn decrypt_or_defer(&mut self, part: usize, sub: &mut SubRequest, cx: &Context) {
+        let chain = cx.layers.chain();
+        let Some(cipher) = cx.keys.get(chain.key) else { return };
+        let is_aligned = |at: u64| at.is_multiple_of(BLOCK_BYTES as u64);
+        if sub.blocks >= DEFERRED_BLOCKS_MIN
+            && is_aligned(self.bytes.start)
+            && is_aligned(self.bytes.end)
+        {
+            let blocks = sub.block..sub.block + u64::from(sub.blocks);
+            self.read.encrypted.push((part, blocks, cipher.clone()));
+        } else {
+            cx.keys.decrypt_read(sub.block, &mut sub.fetched().found, chain);
         }
     }
 
@@ -105,14 +129,18 @@ impl Op {
         }
     }
 
-    pub(super) fn into_completion(mut self) -> HeadCommand {
+    /// `others` is the number of requests that remain in flight.
+    pub(super) fn into_completion(self, others: usize) -> HeadCommand {
         let result = match (self.error, self.class) {
             (Some(error), _) => Err(error),
-            (None, OpClass::Read) if self.parts.len() == 1 => {
-                Ok(ClientReply::Read(self.parts.swap_remove(0)))
-            }
+            (None, OpClass::Read) if self.read.encrypted.is_empty() => Ok(self.read.decrypt()),
             (None, OpClass::Read) => {
-                Ok(ClientReply::Read(self.parts.into_iter().flatten().collect()))
+                return HeadCommand::Decrypt {
+                    op_id: self.id,
+                    read: self.read,
+                    trace: self.trace,
+                    others,
+                };
             }
             (None, OpClass::Write { .. }) => Ok(ClientReply::Written),
             (None, OpClass::Flush) => Ok(ClientReply::Flushed),

@@ -5,12 +5,13 @@
 //! sub-requests that wait for them.
 
 use bytes::Bytes;
-use shoal_types::cipher::{Cipher, is_hole};
-use shoal_types::{AlignedBuf, BLOCK_BYTES, BlockState, mutant};
+use shoal_types::cipher::Cipher;
+use shoal_types::{AlignedBuf, BLOCK_BYTES, BlockBytes, BlockState, mutant};
 
 use crate::common::Key;
 use crate::cover::cover;
 use crate::head::chain::{Chain, LayerKey};
+use crate::head::encrypted_read::decrypt_block;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Keys {
@@ -45,8 +46,8 @@ impl Keys {
     /// Encrypts a client's whole blocks, of which the first has the number `first` (rule K1).
     pub(crate) fn encrypt_write(&self, first: u64, data: Bytes, chain: &Chain) -> Bytes {
         let Some(cipher) = self.get(chain.key) else { return data };
-        let mut blocks = AlignedBuf::from_slice(&data);
-        cipher.encrypt(first, &mut blocks);
+        let mut blocks = AlignedBuf::with_capacity(data.len());
+        cipher.encrypt_into(first, &data, &mut blocks);
         blocks.freeze()
     }
 
@@ -76,12 +77,13 @@ impl Keys {
         let mut buffer = AlignedBuf::with_capacity(found.len() * BLOCK_BYTES);
         for (block, data) in data_blocks(first, found) {
             let at = buffer.len();
-            buffer.extend_from_slice(data);
-            self.decrypt(from, block, &mut buffer[at..]);
+            decrypt_block(self.get(from), block, data, &mut buffer);
             self.encrypt(to, block, &mut buffer[at..]);
         }
-        let mut converted = buffer.freeze();
-        data_blocks(first, found).for_each(|(_, data)| *data = converted.split_to(BLOCK_BYTES));
+        let converted = buffer.freeze();
+        for (at, (_, data)) in (0..).step_by(BLOCK_BYTES).zip(data_blocks(first, found)) {
+            *data = BlockBytes::within(&converted, at..at + BLOCK_BYTES);
+        }
     }
 
     /// Applies a patch to the stored content `old` of the block with the number `block`.
@@ -96,8 +98,8 @@ impl Keys {
         mutant!(PatchOnCiphertext => let key = LayerKey::Plain);
         let mut bytes = match old {
             BlockState::Data { data, .. } => {
-                let mut bytes = AlignedBuf::from_slice(data);
-                self.decrypt(key, block, &mut bytes);
+                let mut bytes = AlignedBuf::with_capacity(BLOCK_BYTES);
+                decrypt_block(self.get(key), block, data, &mut bytes);
                 bytes
             }
             BlockState::Absent | BlockState::Pass | BlockState::Zero => {
@@ -116,17 +118,8 @@ impl Keys {
         }
     }
 
-    /// Decrypts one block. Erasure coding stores and rebuilds holes as zeros (rule K2).
-    fn decrypt(&self, key: LayerKey, block: u64, bytes: &mut [u8]) {
-        let Some(cipher) = self.get(key) else { return };
-        mutant!(ZeroBlockDecrypted => return cipher.decrypt(block, bytes));
-        if !is_hole(bytes) {
-            cipher.decrypt(block, bytes);
-        }
-    }
-
     /// Returns the cipher of a key that `missing` has checked; `None` for plaintext.
-    fn get(&self, key: LayerKey) -> Option<&Cipher> {
+    pub(crate) fn get(&self, key: LayerKey) -> Option<&Cipher> {
         let cipher = self.find(key);
         assert!(cipher.is_some() || key == LayerKey::Plain, "a request started without its key");
         cipher
@@ -138,7 +131,10 @@ impl Keys {
 }
 
 /// Iterates over the blocks that have data, each with its number.
-fn data_blocks(first: u64, blocks: &mut [BlockState]) -> impl Iterator<Item = (u64, &mut Bytes)> {
+fn data_blocks(
+    first: u64,
+    blocks: &mut [BlockState],
+) -> impl Iterator<Item = (u64, &mut BlockBytes)> {
     (first..).zip(blocks).filter_map(|(block, state)| match state {
         BlockState::Data { data, .. } => Some((block, data)),
         _ => None,

@@ -3,6 +3,7 @@
 
 use std::sync::mpsc::SyncSender;
 
+use shoal_engine::client::ClientReply;
 use shoal_engine::head::HeadStatus;
 use shoal_types::VolumeId;
 
@@ -23,6 +24,8 @@ pub enum IoMessage {
     Link(LinkMessage),
     /// The replies and events of one of this thread's link threads.
     LinkThread(LinkThreadUpdate),
+    /// The result of a read that a link thread has decrypted.
+    Decrypted { number: u64, reply: ClientReply },
     /// A request of one I/O thread that uses the link of another.
     SharedLink(SharedLinkMessage),
     /// A message for one front end.

@@ -200,6 +200,7 @@ impl IoThread {
             message,
             IoMessage::Link(_)
                 | IoMessage::LinkThread(_)
+                | IoMessage::Decrypted { .. }
                 | IoMessage::SharedLink(_)
                 | IoMessage::FrontData(_)
         ) {
@@ -215,6 +216,7 @@ impl IoThread {
             }
             IoMessage::Link(message) => self.volumes.on_link_message(message, &mut self.context),
             IoMessage::LinkThread(update) => self.volumes.on_link_thread_update(update),
+            IoMessage::Decrypted { number, reply } => self.volumes.on_decrypted(number, reply),
             IoMessage::SharedLink(message) => self.volumes.on_shared_link_message(message),
             IoMessage::Front(message) | IoMessage::FrontData(message) => {
                 self.fronts.on_message(message, &mut self.context, self.volumes.ports());
@@ -251,6 +253,8 @@ impl IoThread {
         self.submit_requests();
         self.empty_intake();
         self.volumes.close(port, self.context.now_us);
+        self.complete_requests();
+        self.volumes.finish_decryptions();
         self.complete_requests();
         self.volumes.remove(port);
         self.announce(VolumeChange::Removed { port });

@@ -6,6 +6,7 @@
 //! other place that measures a request.
 
 mod cache;
+mod decryptions;
 mod direct_reads;
 mod heads;
 mod network;
@@ -17,7 +18,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use shoal_engine::cache::CacheEvent;
-use shoal_engine::client::{ClientError, ClientOp};
+use shoal_engine::client::{ClientError, ClientOp, ClientReply};
 use shoal_engine::head::{AvoidedDisks, HeadCommand, HeadEvent, HeadStatus, OpTrace, ReportReason};
 use shoal_engine::shared::{GatewayRequest, SharedEvent, Verdict};
 pub use shoal_meta::local::HeadKey;
@@ -26,6 +27,7 @@ use shoal_types::{PgView, VolumeId};
 
 pub use cache::CacheDevice;
 use cache::CacheIo;
+use decryptions::{Decryption, Decryptions};
 pub use heads::NewHead;
 use heads::{HeadTable, Requester};
 use network::Network;
@@ -105,8 +107,9 @@ pub struct Volumes {
     shared: SharedVolumes,
     network: Network,
     cache: CacheIo,
-    /// The requests that were submitted to a port that does not exist.
-    refused: VecDeque<Finished>,
+    decryptions: Decryptions,
+    /// The requests that were decrypted, or were submitted to a port that does not exist.
+    finished: VecDeque<Finished>,
     notices: HeadSink,
     slow: Arc<SlowLog>,
     lease_until_us: u64,
@@ -122,10 +125,11 @@ impl Volumes {
         Self {
             ports: Ports::default(),
             heads: HeadTable::default(),
+            decryptions: Decryptions::new(parts.inbox.clone()),
             shared: SharedVolumes::new(parts.inbox),
             cache: CacheIo::new(parts.pool.clone()),
             network: Network::new(conns, parts.links, parts.shared_links, parts.pool),
-            refused: VecDeque::new(),
+            finished: VecDeque::new(),
             notices: parts.notices,
             slow: parts.slow,
             lease_until_us: 0,
@@ -167,14 +171,14 @@ impl Volumes {
 
     fn refuse(&mut self, port: PortKey, op_id: u64) {
         let verdict = Verdict::Done(Err(ClientError::Closed));
-        self.refused.push_back(Finished { port, op_id, verdict, trace: OpTrace::default() });
+        self.finished.push_back(Finished { port, op_id, verdict, trace: OpTrace::default() });
     }
 
     /// Executes the commands of heads and forwarders until a client request finishes, and returns that
     /// request. Returns `None` once no command remains.
     pub fn run(&mut self, context: &mut IoContext) -> Option<Finished> {
-        if let Some(refused) = self.refused.pop_front() {
-            return Some(refused);
+        if let Some(finished) = self.finished.pop_front() {
+            return Some(finished);
         }
         loop {
             while let Some((key, command)) = self.heads.next_command() {
@@ -232,6 +236,26 @@ impl Volumes {
                     self.heads.dispatch(now_us, key, HeadEvent::Cache(event));
                 }
             }
+            HeadCommand::Decrypt { op_id, read, trace, others } => {
+                let (conns, others) = (&mut self.network.conns, others + self.decryptions.len());
+                // The admission of a shared volume must have all results before its head is dropped.
+                if let Requester::Clients(port) = self.heads.requester(key)
+                    && let Some(thread) = conns.thread_for_task(read.blocks(), others)
+                {
+                    conns.run(
+                        thread,
+                        self.decryptions.start(Decryption { port, op_id, read, trace }),
+                    );
+                    self.record_trace(port, &trace);
+                } else {
+                    let result = Ok(read.decrypt());
+                    return self.execute(
+                        key,
+                        HeadCommand::Complete { op_id, result, trace },
+                        context,
+                    );
+                }
+            }
             HeadCommand::Complete { op_id, result, trace } => match self.heads.requester(key) {
                 Requester::Clients(port) => {
                     self.record_trace(port, &trace);
@@ -252,6 +276,15 @@ impl Volumes {
             command => (self.notices)(HeadNotice { key, volume: self.heads.volume(key), command }),
         }
         None
+    }
+
+    pub fn on_decrypted(&mut self, number: u64, reply: ClientReply) {
+        self.finished.extend(self.decryptions.finish(number, reply));
+    }
+
+    /// Makes [`Self::run`] return the reads that link threads are decrypting, without waiting for those.
+    pub fn finish_decryptions(&mut self) {
+        self.finished.extend(self.decryptions.finish_all());
     }
 
     fn record_trace(&self, port: PortKey, trace: &OpTrace) {
@@ -447,7 +480,7 @@ impl Volumes {
 
     /// Returns whether no event, command or result is queued.
     pub fn is_settled(&self) -> bool {
-        self.refused.is_empty()
+        self.finished.is_empty()
             && self.network.is_settled()
             && self.heads.is_settled()
             && self.shared.is_settled()
