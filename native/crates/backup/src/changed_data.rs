@@ -15,7 +15,7 @@ pub(crate) struct ChangedData<'a> {
     changes: Changes,
     range: Range<u64>,
     totals: Totals,
-    /// The ranges to deliver, in order. Each one with data has a read in flight.
+    /// The ranges to deliver, in order. Each one with data has its reads in flight.
     queue: VecDeque<Change>,
 }
 
@@ -107,7 +107,10 @@ impl<'a> ChangedData<'a> {
                 let mut length = end - offset;
                 if !change.is_zero {
                     length = length.min(REQUEST_BYTES_MAX - offset % REQUEST_BYTES_MAX);
-                    self.client.start_read(offset, length as u32)?;
+                    let step = self.job.read_bytes();
+                    for at in (0..length).step_by(step as usize) {
+                        self.client.start_read(offset + at, step.min(length - at) as u32)?;
+                    }
                 }
                 self.queue.push_back(Change { offset, length, ..change });
                 offset += length;
@@ -127,8 +130,11 @@ impl<'a> ChangedData<'a> {
                 consume(change, &[])?;
                 continue;
             }
-            let read = self.client.complete()?.expect("each range with data has a read");
-            consume(change, &read.data)?;
+            let mut data = self.client.complete()?.expect("each range with data has a read").data;
+            while (data.len() as u64) < change.length {
+                data.extend(self.client.complete()?.expect("the reads cover the range").data);
+            }
+            consume(change, &data)?;
             let (done, total) = self.job.progress();
             self.job.set_progress(done + change.length, total);
         }

@@ -17,6 +17,7 @@ const OPEN_ATTEMPTS_MAX: u32 = 3_000;
 /// The number of requests in flight. A background job leaves most of the disks' queues to clients.
 const DEPTH: usize = 32;
 const BACKGROUND_DEPTH: usize = 4;
+const LIMITED_READ_BYTES: u64 = 128 << 10;
 
 /// An NBD export of this peer.
 #[derive(Clone, Debug)]
@@ -87,6 +88,11 @@ impl Job {
 
     pub(crate) fn set_position(&self, position: u64) {
         self.state().position = position;
+    }
+
+    /// Returns the size of the reads. A job with a limit needs no speed, and a client then waits less for one.
+    pub(crate) fn read_bytes(&self) -> u64 {
+        if self.limit.is_some() { LIMITED_READ_BYTES } else { crate::REQUEST_BYTES_MAX }
     }
 
     pub(crate) fn depth(&self) -> usize {

@@ -103,6 +103,13 @@ pub enum Access {
     Head(HeadEpoch),
     /// The sender reads a sealed snapshot. The member must know no newer chain epoch (rule S8).
     Snapshot(ChainEpoch),
+    /// Like `Snapshot`, but names the sender. Peers below cluster level 3 do not understand it.
+    Descendant {
+        /// The chain epoch of the snapshot's volume.
+        epoch: ChainEpoch,
+        /// The clone, or the reader of the snapshot, whose head sends the request.
+        reader: VolumeId,
+    },
 }
 
 /// A query about some layers of a volume in one PG.

@@ -7,7 +7,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::chain::{ChainQuery, ChainRequest};
+use crate::chain::{Access, ChainQuery, ChainRequest};
 use crate::erasure::{ShardRow, ShardWrite};
 use crate::{
     BlockBytes, ChainEpoch, DiskId, HeadEpoch, LayerId, PgEpoch, PgId, Presence, Version, VolumeId,
@@ -514,6 +514,16 @@ impl Request {
             | Self::CopyRead { .. }
             | Self::Compare { .. }
             | Self::Digest { .. } => None,
+        }
+    }
+
+    /// Returns the volume whose share of a disk or a link the request uses (docs/internals/fair-sharing.md).
+    pub fn flow(&self) -> Option<VolumeId> {
+        match self {
+            Self::Chain(ChainRequest { access: Access::Descendant { reader, .. }, .. }) => {
+                Some(*reader)
+            }
+            _ => self.volume(),
         }
     }
 

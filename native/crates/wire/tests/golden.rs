@@ -389,3 +389,13 @@ fn shard_messages() {
     ];
     check("wire-shards.txt", &lines);
 }
+
+#[test]
+fn frames_of_level_3() {
+    let access = Access::Descendant { epoch: ChainEpoch(10), reader: VolumeId(11) };
+    let (volume, pg, pg_epoch) = (VolumeId(1), PgId::new(2, 3), PgEpoch(4));
+    let (layers, query) = (LayerSet::single(LayerId(5)), ChainQuery::Read { block: 6, blocks: 7 });
+    let request = Request::Chain(ChainRequest { volume, pg, pg_epoch, access, layers, query });
+    let frame = header_and_meta(|out| encode_request(out, 8, DiskId(9), &request).expect("fits"));
+    check("wire-frames-level-3.txt", &[("request-chain-descendant", frame)]);
+}

@@ -29,9 +29,15 @@ use window::Windows;
 
 /// The weight of a volume that has none.
 const DEFAULT_WEIGHT: u16 = 100;
+/// In place of a weight, this marks the reader of a backup, a mirror or another transfer.
+pub const JOB: u16 = 0;
+/// While a client is active, a job has one request in the store, or as many as cost this much (256 KiB).
+const JOB_COST_MAX: u64 = 2 * (32 + REQUEST_COST);
+/// A client counts as active for this long after its request was admitted.
+const CLIENT_ACTIVE_US: u64 = 20_000;
 /// The cost of a request beside its data, in blocks.
 const REQUEST_COST: u64 = 4;
-/// A merge or a flatten is charged this multiple of its cost.
+/// A merge, a flatten or a job is charged this multiple of its cost.
 const SWEEP_FACTOR: u64 = 4;
 /// A volume is light if it sends at most this many requests before it has none in the store.
 const LIGHT_REQUESTS_MAX: u64 = 4;
@@ -45,7 +51,7 @@ pub struct Scheduler {
     contention: Contention,
     /// The volumes that have requests queued or in the window.
     flows: FastMap<VolumeId, Flow>,
-    /// Those with a queue, by whether they have a request in the window, and then by their start tag.
+    /// Those with a queue, by their share of the window, and then by their start tag.
     backlog: BTreeSet<Turn>,
     /// The start tag of the queued request that was admitted last.
     virtual_time: u64,
@@ -53,15 +59,28 @@ pub struct Scheduler {
     running: FastMap<u64, Running>,
     running_cost: u64,
     next_scan_us: u64,
+    /// Until when a client is active, unless `pop` has seen that time pass.
+    client_until_us: Option<u64>,
     windows: Windows,
 }
 
-type Turn = (bool, u64, VolumeId);
+type Turn = (Share, u64, VolumeId);
+
+/// What a flow has in the window.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Share {
+    Nothing,
+    Some,
+    /// A job has as much as it may.
+    Full,
+}
 
 #[derive(Default)]
 struct Flow {
     queue: VecDeque<(ReplyTo, Request)>,
     running: u32,
+    running_cost: u64,
+    is_job: bool,
     /// The number of reads and writes that have entered the window.
     admitted: u64,
     /// The virtual time at which the next request starts.
@@ -70,7 +89,17 @@ struct Flow {
 
 impl Flow {
     fn turn(&self, volume: VolumeId) -> Option<Turn> {
-        (!self.queue.is_empty()).then_some((self.running > 0, self.tag, volume))
+        let (_, next) = self.queue.front()?;
+        Some((self.share(cost_of(next)), self.tag, volume))
+    }
+
+    /// `cost` is that of the next request.
+    fn share(&self, cost: u64) -> Share {
+        match self.running {
+            0 => Share::Nothing,
+            _ if self.is_job && cost > 0 && self.running_cost + cost > JOB_COST_MAX => Share::Full,
+            _ => Share::Some,
+        }
     }
 }
 
@@ -94,7 +123,7 @@ impl Scheduler {
 
     /// Returns the request if it may go to the store now. Otherwise [`Self::pop`] returns it later.
     pub fn submit(&mut self, to: ReplyTo, request: Request, now_us: u64) -> Option<Request> {
-        let Some(volume) = request.volume() else { return Some(request) };
+        let Some(volume) = request.flow() else { return Some(request) };
         let cost = cost_of(&request);
         if cost > 0 {
             self.contention.on_request(volume.0, now_us);
@@ -102,13 +131,13 @@ impl Scheduler {
         if self.backlog.is_empty() && now_us >= self.contention.until_us() {
             return Some(request);
         }
-        let (is_queued, is_running) = self
+        let (is_queued, share) = self
             .flows
             .get(&volume)
-            .map_or((false, false), |f| (!f.queue.is_empty(), f.running > 0));
+            .map_or((false, Share::Nothing), |f| (!f.queue.is_empty(), f.share(cost)));
         mutant!(SchedulerReorders => let is_queued = is_queued && cost > 0);
-        let has_room = self.backlog.is_empty() && self.fits(cost, now_us);
-        if !is_queued && (cost == 0 || !is_running || has_room) {
+        let has_room = self.backlog.is_empty() && self.fits(cost, now_us) && share != Share::Full;
+        if !is_queued && (cost == 0 || share == Share::Nothing || has_room) {
             self.admit(to, volume, &request, now_us);
             return Some(request);
         }
@@ -124,7 +153,12 @@ impl Scheduler {
     pub fn pop(&mut self, now_us: u64) -> Option<(ReplyTo, Request)> {
         self.backlog.first()?;
         self.release_overdue(now_us);
-        let &(is_running, tag, volume) = self.backlog.first()?;
+        let &(share, tag, volume) = self.backlog.first()?;
+        self.client_until_us.take_if(|until_us| now_us >= *until_us);
+        if share == Share::Full && self.client_until_us.is_some() {
+            return None;
+        }
+        let is_running = share != Share::Nothing;
         let cost = cost_of(&self.flows[&volume].queue[0].1);
         let is_full = !self.fits(cost, now_us);
         if is_full && is_running && cost > 0 && now_us < self.contention.until_us() {
@@ -161,7 +195,12 @@ impl Scheduler {
 
     /// Returns when to call [`Self::pop`], even if no request has completed.
     pub fn due_us(&self) -> Option<u64> {
-        (!self.backlog.is_empty()).then(|| self.next_scan_us.min(self.contention.until_us()))
+        let due_us = self.next_scan_us.min(self.contention.until_us());
+        let (share, ..) = self.backlog.first()?;
+        match (share, self.client_until_us) {
+            (Share::Full, Some(release_us)) => Some(release_us.min(due_us)),
+            _ => Some(due_us),
+        }
     }
 
     fn fits(&mut self, cost: u64, now_us: u64) -> bool {
@@ -174,13 +213,20 @@ impl Scheduler {
             return;
         }
         let weight = self.weights.get(&volume).copied().unwrap_or(DEFAULT_WEIGHT);
-        let charged = if is_sweep(request) { cost * SWEEP_FACTOR } else { cost };
+        let is_job = weight == JOB;
+        if !is_job {
+            self.client_until_us = Some(now_us + CLIENT_ACTIVE_US);
+        }
+        let weight = if is_job { DEFAULT_WEIGHT } else { weight };
+        let charged = if is_job || is_sweep(request) { cost * SWEEP_FACTOR } else { cost };
         let (now, has_rivals) = (self.virtual_time, !self.backlog.is_empty());
         self.change(volume, |flow| {
             // What a volume has used while no other one waited is not held against it.
             let start = if has_rivals || !flow.queue.is_empty() { flow.tag.max(now) } else { now };
             flow.tag = start + (charged << 10) / u64::from(weight);
             flow.admitted += 1;
+            flow.is_job = is_job;
+            flow.running_cost += cost;
             flow.running += 1;
         });
         self.running_cost += cost;
@@ -189,7 +235,10 @@ impl Scheduler {
 
     fn release(&mut self, running: &Running) {
         self.running_cost -= running.cost;
-        self.change(running.volume, |flow| flow.running -= 1);
+        self.change(running.volume, |flow| {
+            flow.running -= 1;
+            flow.running_cost -= running.cost;
+        });
     }
 
     fn release_overdue(&mut self, now_us: u64) {

@@ -1,6 +1,7 @@
 //! Runs the scheduler before a modelled disk that serves requests in order, at a fixed rate.
 
-use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId};
+use shoal_types::chain::Access;
+use shoal_types::{ChainEpoch, HeadEpoch, LayerId, PgEpoch, PgId};
 
 use super::*;
 
@@ -101,4 +102,43 @@ fn requests_without_a_reply_do_not_block_later_ones() {
         order.extend(std::iter::from_fn(|| scheduler.pop(now_us.max(3))).map(|(to, _)| to.0));
     }
     assert_eq!(order.iter().filter(|to| **to < 100).collect::<Vec<_>>(), [&2, &3]);
+}
+
+/// Returns a read of a snapshot of volume 1, by the head of `reader`.
+fn snapshot_read(reader: u64, blocks: u32) -> Request {
+    let access = Access::Descendant { epoch: ChainEpoch(1), reader: VolumeId(reader) };
+    let (volume, pg, pg_epoch) = (VolumeId(1), PgId::new(1, 0), PgEpoch(1));
+    let (layers, query) = (Default::default(), ChainQuery::Read { block: 0, blocks });
+    Request::Chain(ChainRequest { volume, pg, pg_epoch, access, layers, query })
+}
+
+#[test]
+fn a_job_has_at_most_256_kib_in_the_store_beside_the_client_of_its_volume() {
+    let mut scheduler = Scheduler::default();
+    scheduler.set_weights(Arc::new([(VolumeId(2), JOB)].into()));
+    let (mut in_store, mut done) = (VecDeque::new(), 0);
+    for step in 1..2_000 {
+        // The disk is so fast that the window would hold all reads of the job.
+        let now_us = step * 20;
+        assert!(scheduler.submit(ReplyTo(0), read(1, 0, 1), now_us).is_some());
+        for to in (0..2).map(|at| ReplyTo(2 * step + at)) {
+            in_store.extend(scheduler.submit(to, snapshot_read(2, 32), now_us).map(|_| to));
+        }
+        in_store.extend(std::iter::from_fn(|| scheduler.pop(now_us)).map(|(to, _)| to));
+        assert!(in_store.len() <= 2, "{} reads in step {step}", in_store.len());
+        scheduler.on_completed(ReplyTo(0), now_us + 10);
+        scheduler.on_completed(in_store.pop_front().expect("the job is not starved"), now_us + 10);
+        done += 1;
+    }
+    let alone = std::iter::from_fn(|| scheduler.pop(1_000_000)).count();
+    assert_eq!(in_store.len() + alone, done, "without the client, nothing waits");
+}
+
+#[test]
+fn a_clone_does_not_wait_for_the_reads_of_another_clone_of_its_image() {
+    let mut scheduler = Scheduler::default();
+    scheduler.submit(ReplyTo(100), snapshot_read(3, 1), 1);
+    let busy = (0..32).filter_map(|at| scheduler.submit(ReplyTo(at), snapshot_read(2, 256), 2));
+    assert_eq!(busy.count(), 1);
+    assert!(scheduler.submit(ReplyTo(101), snapshot_read(3, 1), 3).is_some());
 }

@@ -6,7 +6,8 @@
 
 use shoal_meta::codec::DecodeError;
 use shoal_meta::level;
-use shoal_types::{Refusal, Reply};
+use shoal_types::chain::{Access, ChainRequest};
+use shoal_types::{Refusal, Reply, Request};
 use shoal_wire::hello::{Greeter, HelloRefusal, PROTOCOL_LOWEST};
 
 fn protocol_of(level: u32) -> u16 {
@@ -36,6 +37,17 @@ pub fn for_protocol(reply: Reply, protocol: u16) -> Reply {
     }
 }
 
+/// Like [`for_protocol`], for a request.
+pub fn request_for_protocol(mut request: Request, protocol: u16) -> Request {
+    if let Request::Chain(ChainRequest { access, .. }) = &mut request
+        && let Access::Descendant { epoch, .. } = *access
+        && protocol < protocol_of(3)
+    {
+        *access = Access::Snapshot(epoch);
+    }
+    request
+}
+
 /// Returns the error that names the cluster's level, if `refusal` shows that this build is too old.
 pub fn outdated_by(refusal: HelloRefusal) -> Option<DecodeError> {
     let HelloRefusal::NoCommonProtocol { lowest, .. } = refusal else { return None };
@@ -45,7 +57,8 @@ pub fn outdated_by(refusal: HelloRefusal) -> Option<DecodeError> {
 
 #[cfg(test)]
 mod tests {
-    use shoal_types::PeerId;
+    use shoal_types::chain::ChainQuery;
+    use shoal_types::{ChainEpoch, PeerId, PgEpoch, PgId, VolumeId};
     use shoal_wire::hello::{PROTOCOL_HIGHEST, Purpose, negotiate};
     use shoal_wire::trust::PeerClass;
 
@@ -59,6 +72,21 @@ mod tests {
         let hello = greeter(1, dialer).hello(Purpose::Meta);
         let greeting = negotiate(&greeter(2, acceptor), &hello, &PeerClass::Member(PeerId(1)))?;
         Ok(greeting.protocol)
+    }
+
+    #[test]
+    fn a_peer_of_level_2_is_not_sent_the_reader_of_a_snapshot() {
+        let read = |access| {
+            let (volume, pg, pg_epoch) = (VolumeId(1), PgId::new(1, 0), PgEpoch(1));
+            let (layers, query) = (Default::default(), ChainQuery::Read { block: 0, blocks: 1 });
+            Request::Chain(ChainRequest { volume, pg, pg_epoch, access, layers, query })
+        };
+        let named = read(Access::Descendant { epoch: ChainEpoch(4), reader: VolumeId(2) });
+        assert_eq!(request_for_protocol(named.clone(), protocol_of(3)), named);
+        assert_eq!(
+            request_for_protocol(named, protocol_of(2)),
+            read(Access::Snapshot(ChainEpoch(4)))
+        );
     }
 
     #[test]

@@ -38,7 +38,7 @@ field_enum!(Request {
 }, else Kind::Request);
 field_struct!(PgInstall, 25, at most INSTALL_PGS_MAX as u32 => { id, pg, pg_epoch, role });
 field_struct!(ChainRequest, 1 => { volume, pg, pg_epoch, access, layers, query });
-field_enum!(Access { 0 => Head(epoch), 1 => Snapshot(epoch) });
+field_enum!(Access { 0 => Head(epoch), 1 => Snapshot(epoch), 2 => Descendant { epoch, reader } });
 field_enum!(ChainQuery {
     1 => Read { block, blocks },
     2 => Allocation { block, blocks },

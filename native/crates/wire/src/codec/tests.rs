@@ -192,9 +192,10 @@ pub(crate) fn request(which: u64, rng: &mut SeededRng) -> Request {
             Request::Extents { volume, pg, layer, blocks_per_extent, head_epoch, pg_epoch, after }
         }
         12 => {
-            let access =
-                [Access::Head(head_epoch), Access::Snapshot(ChainEpoch(rng.wide() as u32))]
-                    [rng.below(2) as usize];
+            let epoch = ChainEpoch(rng.wide() as u32);
+            let descendant = Access::Descendant { epoch, reader: VolumeId(!volume.0) };
+            let access = [Access::Head(head_epoch), Access::Snapshot(epoch), descendant]
+                [rng.below(3) as usize];
             let layers = LayerSet::select((1..9).map(|id| (LayerId(id), id == 4 || rng.one_in(2))));
             let query = match rng.below(3) {
                 0 => ChainQuery::Read { block, blocks },

@@ -61,7 +61,8 @@ fn chain_request(sub: &SubRequest, cx: &Context) -> Option<Request> {
             // The old layer of a reversal is being written, so only the head may read it (rule E19).
             let is_own = ancestor.layers.highest().is_some_and(|layer| cx.layers.is_live(layer));
             let head = Access::Head(cx.grant.head_epoch);
-            (ancestor.volume, if is_own { head } else { Access::Snapshot(ancestor.epoch) })
+            let descendant = Access::Descendant { epoch: ancestor.epoch, reader: cx.grant.volume };
+            (ancestor.volume, if is_own { head } else { descendant })
         }
     };
     let (block, blocks) = pg.scheme.reads().stored_range(sub, pg);

@@ -271,8 +271,9 @@ pub(super) fn check<'a>(
                 return Err(Refusal::Deleted);
             }
         }
-        Access::Snapshot(epoch) if volumes.chain_epochs().admits(volume, epoch) => {}
-        Access::Snapshot(_) => {
+        Access::Snapshot(epoch) | Access::Descendant { epoch, .. }
+            if volumes.chain_epochs().admits(volume, epoch) => {}
+        Access::Snapshot(_) | Access::Descendant { .. } => {
             cover!("stale chain refused");
             return Err(Refusal::StaleChain);
         }

@@ -408,7 +408,8 @@ impl StoreThread {
         for event in events.drain(..) {
             match self.network.on_conn_event(event, self.now_us) {
                 Some(ConnEvent::Request { conn, wire_id, request }) => {
-                    let flow = request.volume().map_or(0, |volume| volume.0);
+                    self.network.conns.on_request(conn, &request, self.routes.len());
+                    let flow = request.flow().map_or(0, |volume| volume.0);
                     let to = self.routes.insert(Route::Remote { conn, wire_id, flow });
                     self.on_request(to, request);
                 }

@@ -44,7 +44,7 @@ impl Ports {
         let Some(scheduling) = &mut self.port(disk).scheduling else {
             return Some(MemberEvent::Request { to, request });
         };
-        if let Some(volume) = request.volume() {
+        if let Some(volume) = request.flow() {
             scheduling.waiting.entry(volume).or_default().push_back(to);
         }
         if let Some(request) = scheduling.scheduler.submit(to, request, now_us) {
@@ -81,7 +81,7 @@ impl Ports {
         cx: &mut Context,
     ) -> MemberEvent {
         let scheduling = self.port(disk).scheduling.as_mut().expect("the member has a scheduler");
-        if let Some(volume) = request.volume()
+        if let Some(volume) = request.flow()
             && scheduling.waiting.get_mut(&volume).and_then(VecDeque::pop_front) != Some(to)
         {
             cx.fail(format!("the scheduler of {disk} reorders the requests of volume {volume}"));
