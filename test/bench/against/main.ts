@@ -10,8 +10,9 @@ import { packageRoot } from '../../../src/common/version.ts'
 import { makeProgram } from '../../vm/program.ts'
 import { comparisonHeading, withSection } from '../io/page.ts'
 import { buildRevision, resolveCommit } from './revision.ts'
+import type { Sizes } from './setup.ts'
 import { compare, type Round, renderComparison } from './table.ts'
-import { runWorkloads, type Sizes, type Workload, workloads } from './workloads.ts'
+import { runWorkloads, type Workload, workloads } from './workloads.ts'
 
 const allRows = Object.keys(workloads) as Workload[]
 const usage = `usage: npm run bench -- --against REV [OPTION...]

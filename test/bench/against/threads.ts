@@ -30,6 +30,12 @@ export function watchThreads(peers: readonly PeerInfo[]) {
   }
 }
 
+/** Returns the processor time in µs of the running threads of these processes whose names match. */
+export function threadsUs(pids: readonly number[], names = /./): number {
+  const threads = pids.flatMap(pid => [...readThreads(pid).values()])
+  return threads.reduce((sum, { name, us }) => sum + (names.test(name) ? us : 0), 0)
+}
+
 function readThreads(pid: number): Threads {
   const threads: Threads = new Map()
   for (const id of readdirSync(`/proc/${pid}/task`)) {

@@ -11,40 +11,20 @@ import { isHealthy } from '../../helpers/cluster/health.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { clusterCpuSeconds } from '../io/costs.ts'
 import { measure, type Shape } from '../io/fio-result.ts'
+import {
+  measureChecksumMisses,
+  measureCodes,
+  measureEncrypted,
+  measurePacked,
+  measureRemoteRead,
+} from './data-costs.ts'
 import { median } from './median.ts'
 import { measureMemory, measureRestart } from './processes.ts'
-import { watchThreads } from './threads.ts'
-
-/** The sizes of a run. */
-export interface Sizes {
-  volumeBytes: number
-  /** The duration of the writes at depth 32. */
-  sustainedSeconds: number
-  /** The duration of the other fio workloads. */
-  seconds: number
-  /** The number of volumes beside which creation is measured again. */
-  volumes: number
-}
+import { createFilled, measureIo, quarter, type Setup, type Sizes, volumeName } from './setup.ts'
 
 /** The figures of one build in one round, by the keys that `rows` in ./table.ts uses. */
 export type Sample = Record<string, number>
 
-interface Setup {
-  demo: DemoCluster
-  /** The checkout that is measured. */
-  root: string
-  /** The NBD export of the filled volume. */
-  uri: string
-  /** When that volume had been filled, by `performance.now()`. */
-  filledMs: number
-  /** That of a second one, once a workload has created it. */
-  lightUri?: string
-  /** That of an erasure-coded one, likewise. */
-  codedUri?: string
-  sizes: Sizes
-}
-
-const volumeName = 'bench'
 /** The longest time that a scrub or a rebuild may take. */
 const limitMs = 3_600_000
 const pollMs = 100
@@ -71,12 +51,18 @@ export const workloads = {
   'coded-read-32': (setup: Setup) => measureCoded(setup, 'randread'),
   'coded-read-1m': (setup: Setup) => measureCoded(setup, 'read', 8, 2 ** 20),
   'coded-write-32': (setup: Setup) => measureCoded(setup, 'randwrite'),
+  encrypted: measureEncrypted,
+  packed: measurePacked,
+  codes: measureCodes,
+  misses: measureChecksumMisses,
   snapshots: measureSnapshots,
   'neighbour-4k': (setup: Setup) => measureNeighbour(setup, 4096, 128),
   'neighbour-1m': (setup: Setup) => measureNeighbour(setup, 2 ** 20, 32),
   restore: measureRestore,
   rebuild: measureRebuild,
   create: measureCreation,
+  // Its client stays a member, so the cluster is not healthy afterwards.
+  'remote-read-1m': measureRemoteRead,
 }
 
 export type Workload = keyof typeof workloads
@@ -91,9 +77,10 @@ export async function runWorkloads(roots: string[], names: Workload[], sizes: Si
     return { demo, root, sizes, uri: '', filledMs: 0, sample: {} as Sample }
   })
   const needsData = (name: Workload) =>
-    !['memory', 'restart', 'version', 'create'].includes(name) && !name.startsWith('new-')
+    !['memory', 'restart', 'version', 'create', 'codes', 'misses'].includes(name) &&
+    !name.startsWith('new-')
   // The volumes of the earlier workloads still exist when a restore adds two more.
-  const volumesPerDisk = names.includes('restore') && names.length > 1 ? 3.5 : 2.5
+  const volumesPerDisk = names.includes('restore') && names.length > 1 ? 4 : 2.5
   const diskBytes = Math.max(2 ** 29, volumesPerDisk * sizes.volumeBytes)
   const disks = names.some(needsData) ? ['--disk-size', `${diskBytes}`, '--fill-disks'] : []
   try {
@@ -118,28 +105,6 @@ export async function runWorkloads(roots: string[], names: Workload[], sizes: Si
   }
 }
 
-/** Returns the URI of the new volume's export. */
-async function createFilled(demo: DemoCluster, bytes: number, name = volumeName, policy?: string) {
-  const api = apiOf(demo.peer('p1').server)
-  await createVolume(api, name, bytes, policy)
-  const { uri } = await exportAt(api, name, { limitMs: hangGuardMs })
-  const job = ['--name=fill', '--rw=write', '--bs=1M', '--iodepth=4', `--size=${bytes}`]
-  await tool('fio', ...job, '--ioengine=nbd', `--uri=${uri}`)
-  return uri
-}
-
-async function measureIo(setup: Setup, rw: Shape['rw'], depth: number, blockBytes = 4096) {
-  const { demo, uri, sizes } = setup
-  const seconds = rw === 'randwrite' && depth === 32 ? sizes.sustainedSeconds : sizes.seconds
-  const shape = { name: rw, rw, blockBytes, depth }
-  const before = clusterCpuSeconds(demo.peers)
-  const threadTimes = watchThreads(demo.peers)
-  const target = ['--ioengine=nbd', `--uri=${uri}`]
-  const { iops, p99_us, ops } = await measure(shape, target, seconds, sizes.volumeBytes)
-  const cpu_us = ((clusterCpuSeconds(demo.peers) - before) * 1e6) / ops
-  return { iops, p99_us, cpu_us, ...threadTimes(ops) }
-}
-
 /** Runs at depth 1 once the work that follows the start of a cluster has ended. */
 async function measureSettled(setup: Setup, rw: Shape['rw']) {
   await setup.demo.waitHealthy()
@@ -158,11 +123,6 @@ async function measureNew(setup: Setup, rw: Shape['rw']) {
   } finally {
     await demo.down()
   }
-}
-
-/** Returns the setup for a second volume of a quarter of the size. */
-function quarter(setup: Setup, uri: string): Setup {
-  return { ...setup, uri, sizes: { ...setup.sizes, volumeBytes: setup.sizes.volumeBytes / 4 } }
 }
 
 async function measureCoded(setup: Setup, rw: Shape['rw'], depth = 32, blockBytes = 4096) {
@@ -284,6 +244,8 @@ async function measureRebuild({ demo, sizes }: Setup) {
   truncateSync(path, 0)
   truncateSync(path, size)
   await demo.act('start', 'p3')
+  // Releases before 1.2 format a blank disk unasked, and refuse this.
+  await demo.shoal('p3', 'disk', 'add', path)
   // The cluster appears healthy until it notices that the disk is blank.
   const copiedBytes = async () => (await ownDisk()).stats?.direct_bytes ?? 0
   const isFilled = async () => (await copiedBytes()) >= 0.9 * sizes.volumeBytes

@@ -91,9 +91,13 @@ export class WideClient {
     return Number(new RegExp(`^${field}:\\s*(\\d+)`, 'm').exec(text)?.[1] ?? 0)
   }
 
+  dataPid(): number {
+    return readPidFile(this.#paths.dataPid)!.pid
+  }
+
   /** Returns the number of sockets that the data process has open. */
   sockets(): number {
-    const dir = `/proc/${readPidFile(this.#paths.dataPid)!.pid}/fd`
+    const dir = `/proc/${this.dataPid()}/fd`
     const targets = readdirSync(dir).map(fd => orEmpty(() => readlinkSync(join(dir, fd))))
     return targets.filter(target => target.startsWith('socket:')).length
   }
