@@ -2,6 +2,7 @@
 //! peers, the session lease and the leader's eviction decisions. The service (crate `meta`) makes
 //! all decisions; this thread supplies its clock, connections and log directory.
 
+mod barriers;
 mod cluster_file;
 mod handle;
 mod link_check;

@@ -20,6 +20,7 @@ use shoal_wire::hello::Purpose;
 use shoal_wire::identity::PublicKey;
 use shoal_wire::paths::FaultyLinks;
 
+use super::barriers::Barriers;
 use super::handle::{Done, MetaError, MetaShared, Proposed, Service};
 use super::link_check::LinkCheck;
 use super::peer_message::PeerMessage;
@@ -54,8 +55,7 @@ pub struct MetaThread {
     /// The connections for peer queries and their replies.
     queries: MetaPeers,
     proposals: HashMap<ProposalId, Vec<Done<Proposed>>>,
-    barriers: HashMap<u64, Done<()>>,
-    next_barrier: u64,
+    barriers: Barriers<Done<()>>,
     lease_until_ms: u64,
     pace: TickSchedule,
     events: Vec<ConnEvent>,
@@ -92,8 +92,7 @@ impl MetaThread {
             peers,
             queries,
             proposals: HashMap::new(),
-            barriers: HashMap::new(),
-            next_barrier: 1,
+            barriers: Barriers::new(),
             lease_until_ms: 0,
             pace: TickSchedule::default(),
             events: Vec::new(),
@@ -334,7 +333,7 @@ impl MetaThread {
         self.proposals.drain().flat_map(|(_, waiting)| waiting).for_each(|done| {
             done(Err(error.clone()));
         });
-        self.barriers.drain().for_each(|(_, done)| done(Err(error.clone())));
+        self.barriers.drain().for_each(|done| done(Err(error.clone())));
         let cache = &mut self.cache;
         if let Some(Err(error)) = self.shared.read_final_state(|state| cache.save_final(state)) {
             tracing::warn!(%error, "failed to cache the cluster state");
@@ -435,10 +434,7 @@ impl MetaThread {
         if self.shared.update(|slot| slot.is_none()) {
             return done(Err(self.shared.absence_error()));
         }
-        let token = self.next_barrier;
-        self.next_barrier += 1;
-        self.barriers.insert(token, done);
-        self.drive(|service| service.barrier(token, now()));
+        self.barriers.add(done);
     }
 
     fn offer_delta(&mut self, bytes: &[u8]) -> DeltaVerdict {
@@ -460,6 +456,9 @@ impl MetaThread {
             if !events.is_empty() {
                 self.batched(|thread| events.into_iter().for_each(|e| thread.on_event(e)));
                 self.drive(|service| service.retry_with_new_leader(now()));
+            }
+            if let Some(token) = self.barriers.start_due(clock::now_ms()) {
+                self.drive(|service| service.barrier(token, now()));
             }
             self.conns.flush(&mut self.reactor, &mut self.events);
             if self.events.is_empty() {
@@ -594,7 +593,7 @@ impl MetaThread {
                 }
             }
             Output::Barrier { token, result } => {
-                if let Some(done) = self.barriers.remove(&token) {
+                for done in self.barriers.finish(token) {
                     done(result.map_err(MetaError::Unavailable));
                 }
             }
