@@ -26,7 +26,8 @@ impl RaftConfig {
     pub fn new(peer: PeerId, seed: u64) -> Self {
         Self {
             peer,
-            election_ticks: 10,
+            // A pause of one second can begin just before a heartbeat is due, and must cause no election.
+            election_ticks: 15,
             heartbeat_ticks: 4,
             seed,
             compact_entries: 8_192,

@@ -184,6 +184,10 @@ impl Context {
         // The timeouts keep their production ratios to the lease duration.
         config.lease_ms = lease_ms;
         config.has_read_leases = self.plan.has_read_leases;
+        if !self.plan.has_read_leases {
+            // The election timeout of release 1.1.
+            config.raft.election_ticks = 10;
+        }
         config.raft_tick_ms = (lease_ms / 40).max(5);
         config.retry_ms = lease_ms / 8;
         config.deadline_ms = lease_ms * 5 / 2;

@@ -93,6 +93,22 @@ fn one_voter_that_is_refused_causes_no_election() {
 }
 
 #[test]
+fn a_leader_that_is_silent_for_a_second_keeps_its_term() {
+    for phase_ms in (0..800).step_by(50) {
+        let mut cluster = TestCluster::at_level(1, 3, 3);
+        cluster.add_voter(2);
+        cluster.add_voter(3);
+        cluster.run_ms(2_000 + phase_ms);
+        let paused = cluster.services.remove(&1).unwrap();
+        let term = paused.node().unwrap().term();
+        cluster.run_ms(1_000);
+        cluster.services.insert(1, paused);
+        cluster.run_ms(3_000);
+        assert_eq!(cluster.services[&2].node().unwrap().term(), term, "at {phase_ms} ms");
+    }
+}
+
+#[test]
 fn only_a_peer_with_a_head_keeps_its_read_lease() {
     let (mut cluster, mut has_lapsed) = (serving_on(2, 3), false);
     for _ in 0..100 {
