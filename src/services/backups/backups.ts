@@ -458,7 +458,11 @@ export class Backups {
     const deleted = all.filter(id => starts.some(one => isFrom(id, one)))
     if (!isDryRun) {
       await this.#replaceNewest(target, deleted)
-      for (const start of starts) await new FormerChains(cluster, archive).deleteFrom(start)
+      for (const start of starts) {
+        const isAfterLoss = await log.followsRecordedLoss(start, all)
+        await new FormerChains(cluster, archive).deleteFrom(start)
+        if (isAfterLoss) await archive.acceptLoss(start)
+      }
     }
     await log.forgetDeleted()
     if (!isDryRun) await findings.recheck(archive, volume)

@@ -62,6 +62,16 @@ export class DamageLog {
     return notes.some(isDamageNote) || this.#isRecorded(await this.#cluster.state(), at)
   }
 
+  /**
+   * Returns whether the predecessor of a backup is not among those `present`, and has been reported as damaged.
+   * Deleting that backup then accepts the loss. One that was never reported must still raise `backup_missing`.
+   */
+  async followsRecordedLoss(at: Position, present: readonly Position[]): Promise<boolean> {
+    const sequence = at.sequence - 1
+    const isGone = !present.some(one => one.chain === at.chain && one.sequence === sequence)
+    return sequence >= 0 && isGone && this.has({ ...at, sequence })
+  }
+
   /** Drops the records of backups that no longer exist. Those that are `listed` do. */
   async forgetDeleted(listed: readonly Position[] = []): Promise<void> {
     if (mutant('DamageOutlivesDeletion')) return

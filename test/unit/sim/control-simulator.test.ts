@@ -35,6 +35,7 @@ test('the seeds that have found faults in backups pass', async () => {
     [141, { with: hostile, rounds: 12 }],
     [1043, { with: hostile, rounds: 5 }],
     [940100, { with: hostile, rounds: 4 }],
+    [940718, { with: hostile, rounds: 4 }],
   ] as const)
     assert.equal((await runSeed(seed, options)).violation, null, commandLine(seed, options))
 })
