@@ -5,6 +5,7 @@
 import { type ShoalError, toShoalError } from '../../common/errors.ts'
 import { layersOf } from '../../common/os/device-stack.ts'
 import { statDisk } from '../../common/os/unresponsive.ts'
+import type { DataPort } from '../../data/client.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { isRestricted } from '../../state/grants.ts'
 import { tryLinks, tryMachine } from './attempts.ts'
@@ -40,7 +41,7 @@ export async function runDoctor(init: DoctorInit): Promise<Check[]> {
   const checks = machineChecks(machine, await tryMachine(init.dir), init.config['data.confine'])
   const warning = init.self.addressWarning
   if (warning) checks.push(finding('warn', 'network', warning, 'see net.listen in shoal.toml(5)'))
-  const dataFailure = await tryDataProcess(init.cluster)
+  const dataFailure = await tryDataProcess(init.cluster.data)
   if (dataFailure) return sortBySeverity([...checks, dataFailure])
   checks.push(checkVersions(init))
   const self = init.selfId()
@@ -62,9 +63,9 @@ export async function runMachineChecks(dir: string): Promise<Check[]> {
 }
 
 /** Returns a finding if the data process does not respond. Its last log line is often the cause. */
-async function tryDataProcess(cluster: ClusterPort): Promise<Check | undefined> {
+async function tryDataProcess(data: DataPort): Promise<Check | undefined> {
   try {
-    await cluster.data.request('device.list', {})
+    await data.request('device.list', {})
     return undefined
   } catch (thrown) {
     const { message, why, next } = toShoalError(thrown)
