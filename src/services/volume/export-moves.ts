@@ -8,10 +8,13 @@ import {
   attachmentOn,
   type ClusterState,
   type ExportRecord,
+  isEncrypted,
   type PeerRecord,
   type VolumeRecord,
 } from '../../data/state.ts'
 import { attachOptions } from '../../state/exports/attach-options.ts'
+import { targetOf } from '../../state/exports/iscsi.ts'
+import { serviceOf } from '../../state/exports/services.ts'
 import { socketOf } from '../../state/exports/tls-exports.ts'
 import { isTransferExport } from '../../state/exports/transfer-exports.ts'
 import { workloadOf } from '../../state/exports/workloads.ts'
@@ -21,7 +24,7 @@ import { findVolume } from '../../state/lookups.ts'
 export interface MoveRequest {
   /** The name of the peer that has the exports. */
   from: string
-  /** The default is every volume of that peer that can move. */
+  /** The default is every volume of that peer that can move, and whose export is not transient. */
   volumes?: string[] | undefined
   takeover?: boolean | undefined
   dry_run?: boolean | undefined
@@ -63,7 +66,9 @@ export function planMove(state: ClusterState, request: MoveRequest, to: Destinat
     const hasMoved = !attachmentOn(volume, source.id) && records.some(one => one.peer === to.id)
     const reason = hasMoved
       ? null
-      : (obstacleOf(state, volume, records, source) ?? socketObstacleOf(volume, records, to))
+      : (obstacleOf(state, volume, records, source) ??
+        destinationObstacleOf(state, volume, records, to) ??
+        (named ? null : driverObstacleOf(volume)))
     if (reason && named)
       throw new ShoalError('conflict', `${volume.name} cannot move: ${reason}`, {
         why: 'no volume was moved',
@@ -106,6 +111,9 @@ function obstacleOf(
   if (!held) return `${source.name} does not export it`
   if (volume.reader !== null) return 'it is a snapshot, which any peer can export'
   if (workloadOf(state, volume.id)) return 'it belongs to a service, which moves by itself'
+  if (serviceOf(state, volume.id)) return 'its share or NVMe export moves by itself'
+  if (targetOf(state, volume.id)) return 'it is exported over iSCSI'
+  if (volume.is_handing_over) return 'a live migration is moving it'
   if (volume.shared) return 'it is shared'
   if (held.via !== 'export') return 'it has a block device'
   if (exports.length === 0) return `${source.name} does not export it`
@@ -114,11 +122,20 @@ function obstacleOf(
   return null
 }
 
-function socketObstacleOf(
+/** No driver would release it on the destination, where it would keep its guest from starting elsewhere. */
+function driverObstacleOf(volume: VolumeRecord): string | null {
+  return volume.attachments[0]!.boot ? 'its export is transient, and follows its guest' : null
+}
+
+function destinationObstacleOf(
+  state: ClusterState,
   volume: VolumeRecord,
   exports: ExportRecord[],
   to: Destination,
 ): string | null {
+  const peer = state.peers.find(one => one.id === to.id)
+  if (isEncrypted(volume) && peer?.witness)
+    return `it is encrypted, and the witness ${peer.name} has no key`
   try {
     for (const record of exports) exportCommand(volume, record, to)
     return null
