@@ -44,17 +44,21 @@ function parseRate(text: string): number {
 
 /** A command that changes where data is placed. */
 export abstract class ChangeCommand extends ShoalCommand {
-  /** Applies `change` and prints `successMessage`. With --dry-run, only prints the plan. */
+  /**
+   * Applies `change` and prints `successMessage`. With --dry-run, only prints the plan.
+   * @param finish Runs after the change, and returns further fields of the JSON result.
+   */
   protected async change(
     change: Change,
     flags: ChangeValues & { 'allow-short'?: boolean },
     successMessage: string,
+    finish?: () => Promise<object>,
   ): Promise<void> {
-    if (flags['dry-run']) return this.preview(change, flags)
+    if (flags['dry-run']) return this.preview(change, flags, await finish?.())
     const allow_short = flags['allow-short'] ?? false
     const body = { change, allow_short, bytes_per_second: parseRate(flags.rate) }
     const plan = await this.client(flags).call('placement.change', { body })
-    this.print(flags.json, plan, () => successMessage)
+    this.print(flags.json, { ...plan, ...(await finish?.()) }, () => successMessage)
     for (const warning of formatWarnings(plan)) this.note(warning)
     if (plan.moved === 0) return
     const time = formatEstimate(plan.seconds)
@@ -65,10 +69,10 @@ export abstract class ChangeCommand extends ShoalCommand {
   }
 
   /** Prints the data movement that `change` would cause. */
-  protected async preview(change: Change, flags: ChangeValues): Promise<void> {
+  protected async preview(change: Change, flags: ChangeValues, fields?: object): Promise<void> {
     const body = { change, bytes_per_second: parseRate(flags.rate) }
     const plan = await this.client(flags).call('placement.plan', { body })
-    this.print(flags.json, plan, () => formatPlan(plan))
+    this.print(flags.json, { ...plan, ...fields }, () => formatPlan(plan))
     this.note('dry run: nothing was changed')
   }
 }

@@ -3,10 +3,12 @@
 import { Flags } from '@oclif/core'
 import type { ApiClient } from '../api/client.ts'
 import type { Reply } from '../api/contract.ts'
+import { ShoalError } from '../common/errors.ts'
 import { confirmFlags } from './base-command.ts'
 import { type ConfirmValues, confirm } from './confirm.ts'
 
-type Move = Reply<'export.move'>
+/** The result of a move. */
+export type Move = Reply<'export.move'>
 
 /** The flags of a command that can move a peer's exports away. */
 export const exportsToFlags = {
@@ -33,6 +35,28 @@ export async function confirmMove(
   await confirm(`disconnect the clients of ${countOf(plan)} on ${from}`, from, flags)
   const body = { from, volumes, takeover: true, dry_run: false }
   return async () => ({ ...(await to.call('export.move', { body })), skipped: plan.skipped })
+}
+
+/**
+ * Like `confirmMove`, for `--exports-to`.
+ * @throws ShoalError `conflict` if that peer is about to stop too.
+ */
+export async function confirmExportsTo(
+  from: string,
+  to: { name: string; api: ApiClient },
+  flags: ConfirmValues & { 'dry-run'?: boolean },
+): Promise<() => Promise<Move>> {
+  const { name, api } = to
+  if (name !== from && (await api.call('peer.show', { params: { name } })).maintenance_until)
+    throw new ShoalError('conflict', `${name} is in maintenance, and may be stopped at any time`, {
+      next: `choose another peer, or first: shoal peer maintenance ${name} off`,
+    })
+  return confirmMove(from, api, flags)
+}
+
+/** Returns the addresses of the exports, one per line. */
+export function formatAddresses({ exports }: Move): string {
+  return exports.map(one => one.uri).join('\n')
 }
 
 /** Returns the notes for the operator. */

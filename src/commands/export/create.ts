@@ -3,7 +3,7 @@ import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import type { ConfirmValues } from '../../cli/confirm.ts'
-import { confirmMove, describeMove } from '../../cli/export-moves.ts'
+import { confirmMove, describeMove, formatAddresses } from '../../cli/export-moves.ts'
 import { createNvmeExport, nvmeFlags } from '../../cli/nvme-exports.ts'
 import { exportSettings } from '../../cli/observed.ts'
 import { attachmentFlags } from '../../cli/parse/driver-flags.ts'
@@ -70,6 +70,11 @@ export default class ExportCreate extends ShoalCommand {
         'host',
         'read-only-host',
       ],
+    }),
+    'dry-run': Flags.boolean({
+      char: 'n',
+      description: 'with --from, only list the exports that would move',
+      dependsOn: ['from'],
     }),
     ...confirmFlags,
     ...attachmentFlags,
@@ -165,15 +170,16 @@ export default class ExportCreate extends ShoalCommand {
   async #move(
     api: ApiClient,
     from: string,
-    flags: ConfirmValues & { json: boolean; takeover?: boolean },
+    flags: ConfirmValues & { json: boolean; takeover?: boolean; 'dry-run'?: boolean },
   ): Promise<void> {
+    const dry_run = flags['dry-run'] === true
     const move = flags.takeover
       ? await confirmMove(from, api, flags)
-      : () => api.call('export.move', { body: { from, dry_run: false } })
+      : () => api.call('export.move', { body: { from, dry_run } })
     const moved = await move()
-    const result = { ...moved, changed: moved.exports.length > 0 }
-    this.print(flags.json, result, () => moved.exports.map(one => one.uri).join('\n'))
-    this.note(describeMove(moved))
+    const result = { ...moved, changed: !dry_run && moved.exports.length > 0 }
+    this.print(flags.json, result, () => formatAddresses(moved))
+    this.note(describeMove(moved, dry_run))
   }
 
   #printNbd(json: boolean, created: Reply<'export.create'>): void {

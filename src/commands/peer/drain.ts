@@ -1,6 +1,12 @@
 import { Args } from '@oclif/core'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { confirmMove, describeMove, exportsToFlags } from '../../cli/export-moves.ts'
+import {
+  confirmExportsTo,
+  describeMove,
+  exportsToFlags,
+  formatAddresses,
+  type Move,
+} from '../../cli/export-moves.ts'
 import { peerSettings } from '../../cli/observed.ts'
 
 export default class PeerDrain extends ChangeCommand {
@@ -18,11 +24,26 @@ export default class PeerDrain extends ChangeCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(PeerDrain)
-    await this.observe(() => peerSettings(this.client(flags), [args.peer]))
+    let moved: Move | undefined
+    await this.observe(async () => [
+      await peerSettings(this.client(flags), [args.peer]),
+      moved?.exports ?? [],
+    ])
     const change = { type: 'peer_state' as const, peer: args.peer, state: 'draining' as const }
     const to = flags['exports-to']
-    const move = to && (await confirmMove(args.peer, this.client({ ...flags, peer: to }), flags))
-    await this.change(change, flags, `peer ${args.peer} is draining`)
-    if (move) this.note(describeMove(await move(), flags['dry-run']))
+    const move =
+      to &&
+      (await confirmExportsTo(
+        args.peer,
+        { name: to, api: this.client({ ...flags, peer: to }) },
+        flags,
+      ))
+    await this.change(change, flags, `peer ${args.peer} is draining`, async () => {
+      moved = move ? await move() : undefined
+      return { export_move: moved }
+    })
+    if (!moved) return
+    this.note(describeMove(moved, flags['dry-run']))
+    if (!flags.json) this.print(false, moved, () => formatAddresses(moved!))
   }
 }

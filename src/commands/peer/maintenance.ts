@@ -1,7 +1,12 @@
 import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { confirmMove, describeMove, exportsToFlags } from '../../cli/export-moves.ts'
+import {
+  confirmExportsTo,
+  describeMove,
+  exportsToFlags,
+  formatAddresses,
+} from '../../cli/export-moves.ts'
 import { peerSettings } from '../../cli/observed.ts'
 import { sleep } from '../../common/clock.ts'
 import { defaults } from '../../common/defaults.ts'
@@ -53,21 +58,29 @@ export default class PeerMaintenance extends ShoalCommand {
       throw new ShoalError('usage', '--exports-to applies only to on', {
         next: `to take exports back, on ${args.peer}: shoal export create --from PEER --takeover`,
       })
-    const move = to && (await confirmMove(args.peer, this.client({ ...flags, peer: to }), flags))
+    const move =
+      to &&
+      (await confirmExportsTo(
+        args.peer,
+        { name: to, api: this.client({ ...flags, peer: to }) },
+        flags,
+      ))
     if (flags.wait) await this.#awaitResync(api, args.peer)
     await this.observe(() => peerSettings(api, [args.peer]))
     // This command often runs between an installation and the restart, and release 1.0 lacks the field.
     const body = { for_ms, ...(flags.force && { force: true }) }
     const peer = await api.call('peer.maintenance', { params, body })
-    if (move) this.note(describeMove(await move()))
+    const moved = move ? await move() : undefined
+    if (moved) this.note(describeMove(moved))
     const mayStop = for_ms > 0 && !flags.force && peer.state !== 'down'
     const check = mayStop ? await api.call('peer.ok_to_stop', { params }) : null
     for (const reason of check?.reasons ?? []) this.note(`do not stop it yet: ${reason}`)
-    this.print(flags.json, peer, () =>
+    this.print(flags.json, { ...peer, export_move: moved }, () =>
       peer.maintenance_until === null
         ? `${peer.name} is not in maintenance`
         : `${peer.name} is in maintenance until ${peer.maintenance_until}`,
     )
+    if (moved && !flags.json) this.print(false, moved, () => formatAddresses(moved))
   }
 
   async #awaitResync(api: ApiClient, name: string): Promise<void> {

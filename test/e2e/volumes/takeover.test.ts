@@ -90,10 +90,18 @@ test('one request moves all exports of a peer, and a running peer loses them onl
     (await demo.shoal('p2', ...maintenance)).stderr,
     'disconnect the clients of 3 exports',
   )
+  const planned = await demo.shoal('p2', 'export', 'create', '--from', 'p3', '--dry-run')
+  assert.match(planned.stderr, '3 exports would move')
+  const drain = ['peer', 'drain', 'p3', '--exports-to', 'p2', '--dry-run']
+  const { export_move } = await demo.json<{ export_move: { exports: unknown[] } }>('p2', ...drain)
+  assert.is(export_move.exports.length, 3)
   assert.is(await old.write(0, 0x77), true)
 
-  const { stderr } = await demo.shoal('p2', ...maintenance, '--confirm', 'p3')
+  const { stdout, stderr } = await demo.shoal('p2', ...maintenance, '--confirm', 'p3')
   assert.match(stderr, /3 exports moved\s+own@s stays/)
+  assert.match(stdout, 'p2/run/nbd.d/own.sock')
+  const back = await demo.shoal('p2', 'peer', 'drain', 'p2', '--exports-to', 'p3')
+  assert.match(back.stderr, 'p3 is in maintenance')
   const all = await demo.json<{ volume: string; uri: string }[]>('p2', 'export', 'list')
   await expectAll(all.find(one => one.volume === 'demo')!.uri, 0x77, '4M')
   assert.is(await old.write(0, 0x88), false)
