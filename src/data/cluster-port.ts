@@ -2,7 +2,7 @@
 // data process. It owns a copy of the state, which it updates with deltas, and translates rejected
 // commands into errors for the operator.
 
-import type { Clock } from '../common/clock.ts'
+import { type Clock, sleep, systemClock } from '../common/clock.ts'
 import { type ErrorCode, ShoalError } from '../common/errors.ts'
 import type { Random } from '../common/random.ts'
 import type { DataPort } from './client.ts'
@@ -46,6 +46,8 @@ export class ClusterPort {
   readonly #random: Random
   readonly #admission: Admission | undefined
   readonly #fetches = new Set<Promise<ClusterState>>()
+  /** The waits of `until`, which the next change ends. */
+  readonly #waits = new Set<AbortController>()
   #cached: { state: ClusterState; readAtMs: number } | undefined
   #reading: Promise<ClusterState> | undefined
   /** The most recent state received, regardless of its age. */
@@ -68,6 +70,26 @@ export class ClusterPort {
     this.#generation++
     this.#cached = undefined
     this.#reading = undefined
+    for (const wait of this.#waits) wait.abort()
+  }
+
+  /**
+   * Like `poll`, for a `probe` that depends on the cluster state, and changes nothing. It runs after each
+   * change, and when the cached state has become too old, because a lost data process sends no event.
+   */
+  async until<T>(timeoutMs: number, probe: () => Promise<T | undefined>): Promise<T | undefined> {
+    const endMs = systemClock.monotonicMs() + timeoutMs
+    for (;;) {
+      const generation = this.#generation
+      const result = await probe()
+      const leftMs = endMs - systemClock.monotonicMs()
+      if (result !== undefined || leftMs <= 0) return result
+      if (generation !== this.#generation) continue
+      const wait = new AbortController()
+      this.#waits.add(wait)
+      await sleep(Math.min(leftMs, defaultMaxAgeMs), wait.signal)
+      this.#waits.delete(wait)
+    }
   }
 
   /** Drops everything known about the cluster. Call it when this peer has left the cluster. */

@@ -6,7 +6,6 @@ import type { Stats } from 'node:fs'
 import { readFile, realpath, rm, stat, truncate } from 'node:fs/promises'
 import { basename, isAbsolute } from 'node:path'
 import type { Static } from 'typebox'
-import { poll } from '../common/clock.ts'
 import { type DiskHealth, unknownHealth, wearOutDate } from '../common/disk-health.ts'
 import { checkDiskSize } from '../common/disk-size.ts'
 import { type ErrorCode, ShoalError, toShoalError } from '../common/errors.ts'
@@ -49,7 +48,6 @@ const definiteFailures: readonly ErrorCode[] = ['no_space', 'io', 'bad_request',
 
 /** How long `resize` waits for the cluster to record the new size. */
 const resizeRecordedMs = 10_000
-const pollMs = 50
 
 /** Parameters of `shoal disk add`. A null `class` is detected from the device. */
 export interface NewDisk {
@@ -370,7 +368,7 @@ export class Disks {
       throw thrown
     })
     // Without a leader this times out, and the data process keeps proposing the size.
-    await poll(resizeRecordedMs, pollMs, async () => {
+    await this.#cluster.until(resizeRecordedMs, async () => {
       return findDisk(await this.#cluster.state(0), id).size_bytes === resized.size || undefined
     })
     return { ...(await this.show(id)), ...resized }

@@ -138,8 +138,6 @@ export function jobExport({ selfId, socketPath }: SiteContext, id: string): JobE
   return { peer: selfId()!, endpoint: { type: 'nbd_unix', path: socketPath }, transfer: id }
 }
 
-const sealPollMs = 20
-
 /**
  * Waits until the snapshots that a command has begun are sealed. The leader aborts them after a minute.
  * @throws ShoalError `unavailable` if they were aborted.
@@ -150,11 +148,13 @@ export async function awaitSealed(cluster: ClusterPort, applied: Applied, signal
     state.snapshot_groups.some(one => one.id === applied.group)
   let state = await cluster.state()
   let last = state
-  for (; isPending(state); state = await cluster.state()) {
+  await cluster.until(Infinity, async () => {
+    state = await cluster.state()
+    if (!isPending(state)) return true
     signal.throwIfAborted()
     last = state
-    await sleep(sealPollMs)
-  }
+    return undefined
+  })
   if (state.volumes.some(one => one.tree.snapshots.some(({ id }) => id === applied.group))) return
   throw new ShoalError('unavailable', 'the snapshots could not be taken', {
     why: describeDelay(last, applied.group),

@@ -3,7 +3,7 @@
 // processes distribute the new key and delete the old one.
 
 import type { Static } from 'typebox'
-import { poll, systemClock } from '../../common/clock.ts'
+import { systemClock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -23,7 +23,6 @@ export type Reseal = (state: ClusterState, nextSeed: Uint8Array) => Promise<Rese
 
 /** How long a step waits for the keys to arrive, which takes about a second. */
 const distributionMs = 15_000
-const pollMs = 100
 
 /** The service for the rotation. `begin` and `finish` must run on a voter. */
 export class AuthorityRotation {
@@ -66,7 +65,7 @@ export class AuthorityRotation {
       await this.#cluster.data.request('cluster.announce_authority', { seed, ca })
       this.#cluster.invalidate()
     }
-    await poll(distributionMs, pollMs, async () => {
+    await this.#cluster.until(distributionMs, async () => {
       return isDistributed(await this.#cluster.state()) || undefined
     })
     return this.show()

@@ -3,7 +3,6 @@
 // refusals. It also lists and deletes iSCSI exports, which `iscsi/` creates.
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { poll } from '../../common/clock.ts'
 import { coalesce } from '../../common/coalesce.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { labelsMax, serialLabel } from '../../common/labels.ts'
@@ -49,7 +48,6 @@ import { nbdUri } from './nbd-uri.ts'
 import { type ExportView, exportView, nvmeExportViews, targetAsExport } from './volume-view.ts'
 
 const serveTimeoutMs = 30_000
-const servePollMs = 10
 /** The size of `sun_path`, without its terminating zero (unix(7)). */
 const socketPathBytesMax = 107
 
@@ -225,7 +223,7 @@ export class Exports {
   /** The export waits for the volume's previous head to stop, for example that of a flatten. */
   async #untilServed(volumes: VolumeRecord[]): Promise<void> {
     let waiting = volumes
-    const isServed = await poll(serveTimeoutMs, servePollMs, async () => {
+    const isServed = await this.#cluster.until(serveTimeoutMs, async () => {
       const served = new Set(
         (await this.#listServed()).filter(one => one.exported).map(one => one.volume_id),
       )

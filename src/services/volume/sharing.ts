@@ -1,7 +1,6 @@
 // Implements `shoal volume set --shared` and `shoal volume fence`
 // (docs/internals/shared-volumes.md). The volume service calls these functions.
 
-import { poll } from '../../common/clock.ts'
 import { formatDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -17,8 +16,6 @@ export interface FenceRequest {
   if_attached: boolean
   timeout_ms: number
 }
-
-const pollMs = 20
 
 /**
  * Checks that several attachments at once can be allowed or forbidden.
@@ -75,7 +72,7 @@ export async function awaitFences(
     names = fencing.map(one => one.name).join(', ')
     return fencing.length === 0 || undefined
   }
-  if (await poll(timeoutMs, pollMs, isComplete)) return
+  if (await cluster.until(timeoutMs, isComplete)) return
   const limit = formatDuration(timeoutMs)
   throw new ShoalError('timeout', `writes of ${peer.name} to ${names} may still take effect`, {
     why: `its attachment has ended, but no head confirmed within ${limit} that its writes have too`,

@@ -40,6 +40,28 @@ port('reuses the previous state object while its tag is unchanged', async () => 
   assert.equal(requests, [{}, { known: 'a' }, { known: 'a' }, { known: 'b' }])
 })
 
+port('a wait follows each change without a timer, also one during its probe', async () => {
+  const now = { tag: 'a' }
+  const { cluster } = makePort(now)
+  const change = (tag: string) => {
+    now.tag = tag
+    cluster.invalidate()
+  }
+  const seen: string[] = []
+  const wait = cluster.until(Infinity, async () => {
+    const { tag } = await cluster.state()
+    seen.push(tag)
+    if (tag === 'b') change('c')
+    return tag === 'c' ? tag : undefined
+  })
+  await new Promise(setImmediate)
+  change('b')
+  await new Promise(setImmediate)
+  assert.equal([...new Set(seen)], ['a', 'b', 'c'])
+  assert.is(await wait, 'c')
+  assert.is(await cluster.until(0, async () => undefined), undefined)
+})
+
 port('a backlog of changes causes few requests, and no caller gets an outdated state', async () => {
   const now = { tag: '' }
   const { requests, cluster } = makePort(now)

@@ -1,7 +1,7 @@
 // The operations that all floating services have in common. Each changes the cluster state, and then
 // waits for the reports of the candidates (docs/internals/failover.md).
 
-import { poll, sleep } from '../../../common/clock.ts'
+import { sleep } from '../../../common/clock.ts'
 import { type ErrorCode, ShoalError } from '../../../common/errors.ts'
 import { parseHostPort } from '../../../common/host-port.ts'
 import { systemRandom } from '../../../common/random.ts'
@@ -47,7 +47,6 @@ import type { Sessions } from './view.ts'
 /** The limit of the cluster state. */
 const candidatesMax = 8
 const defaultCandidateCount = 3
-const pollMs = 50
 const refusalCodes: ErrorCode[] = ['unsupported', 'conflict', 'not_found', 'usage']
 
 /** A service, and the state that has it. */
@@ -405,7 +404,7 @@ export class Lifecycle {
       const found = await this.#current(volume)
       return isDone(found) ? found : undefined
     }
-    return (await poll(limitMs, pollMs, probe)) ?? this.#current(volume)
+    return (await this.cluster.until(limitMs, probe)) ?? this.#current(volume)
   }
 }
 

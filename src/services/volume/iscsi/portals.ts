@@ -3,7 +3,6 @@
 
 import { isIP } from 'node:net'
 import type { Static } from 'typebox'
-import { poll } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { parseHostPort } from '../../../common/host-port.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
@@ -15,7 +14,6 @@ import type { PortalSchema } from './schemas.ts'
 
 const defaultPort = 3260
 const reportTimeoutMs = 15_000
-const pollMs = 20
 
 /** A portal as the API shows it. It is `pending` until its peer has tried to listen. */
 export type PortalView = Static<typeof PortalSchema>
@@ -65,7 +63,7 @@ export async function setPortal(cluster: ClusterPort, name: string, text: string
   await cluster.propose({ type: 'set_portal', peer: peer.id, address })
   const waitMs = peer.state === 'down' ? 0 : reportTimeoutMs
   const current = async () => portalOf(await cluster.state(), peer.id)?.report ?? undefined
-  const report = (await poll(waitMs, pollMs, current)) ?? null
+  const report = (await cluster.until(waitMs, current)) ?? null
   if (!report?.error) return portalView(before, { peer: peer.id, address, report })
   const previous = portalOf(before, peer.id)?.address ?? null
   await cluster.propose({ type: 'set_portal', peer: peer.id, address: previous })

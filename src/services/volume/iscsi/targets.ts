@@ -321,7 +321,7 @@ export async function clearReservations(cluster: ClusterPort, name: string): Pro
   }
   const after = await poll(clearTimeoutMs, pollMs, async () => {
     if (!(await changed())) await cluster.data.request('iscsi.clear', { volume })
-    return poll(clearRepeatMs, pollMs, changed)
+    return cluster.until(clearRepeatMs, changed)
   })
   if (!after) {
     throw new ShoalError('timeout', `no gateway has cleared the reservations of ${name} yet`, {

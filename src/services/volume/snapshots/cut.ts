@@ -11,8 +11,6 @@ import type { CommandOf } from '../../../data/command.ts'
 import { type ClusterState, headPeer, peerName } from '../../../data/state.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
 
-/** Reading the state is free until an event has invalidated the cached one. */
-const pollMs = 5
 /** Each attempt adds a layer that must be merged later, so attempts become ever less frequent. */
 const backoff = new Backoff(50, 2_000)
 
@@ -45,7 +43,9 @@ export async function cutGroup(
   for (let attempt = 1; mayWait(); attempt++) {
     const group = await begin(cluster, command)
     if (group !== null) {
-      while (isPending(await cluster.state(), group) && mayWait()) await sleep(pollMs)
+      const hasEnded = async () =>
+        !isPending(await cluster.state(), group) || !mayWait() || undefined
+      await cluster.until(endMs - clock.monotonicMs(), hasEnded)
       const last = await cluster.state()
       why = describeDelay(last, group)
       if (isPending(last, group)) await cluster.propose({ type: 'abort_snapshots', group })
