@@ -238,6 +238,27 @@ cli('--yes fails instead of prompting on a terminal', async ({ fixture }) => {
   assert.match(stdout, 'run the command again with --confirm db')
 })
 
+cli('cluster upgrade asks on a terminal, but not in a script', async () => {
+  for (const isScript of [false, true]) {
+    const old = await startApi(data => {
+      data.state = { ...threePeers(), level: 1, level_newest: 2 }
+      data.selfId = 1
+    })
+    const show = () => old.api.call('cluster.show')
+    const command = `${shoalPath} cluster upgrade --server unix:${old.api.socketPath}`
+    const answer = (text: string) =>
+      promisify(execFile)('sh', ['-c', `echo ${text} | script -qc "$0" /dev/null`, command])
+    try {
+      await (isScript ? shoal(old, 'cluster', 'upgrade', '--confirm', 'other') : answer('no'))
+      assert.is((await show()).level, 1)
+      await (isScript ? shoal(old, 'cluster', 'upgrade') : answer((await show()).name))
+      assert.is((await show()).level, 2)
+    } finally {
+      await old.close()
+    }
+  }
+})
+
 cli('a number that is both a volume name and an export ID is refused', async ({ fixture }) => {
   const create = async (name: string) => {
     await fixture.api.call('volume.create', { body: { name, size: 4096 } as never })
