@@ -1,12 +1,12 @@
 // Regenerates docs/internals/long-tests.md, after a long test was added or a note in the journal was edited.
 // With --pending, it instead lists the long tests that have no valid pass for this checkout, and the time
-// that they will take on this machine. The exit status is then 1 if there are any.
+// that they will take on this machine. The exit status is then 1 if one of them blocks a release.
 import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { Journal } from './testing/journal.ts'
 import { LongPlan } from './testing/long-plan.ts'
-import { pendingTests } from './testing/pending.ts'
+import { blocksRelease, pendingTests } from './testing/pending.ts'
 import { estimateSeconds, widthFor } from './testing/pool.ts'
 import { describeLongTests, longTests } from './testing/stages.ts'
 
@@ -18,7 +18,7 @@ function listPending(): void {
   const pending = pendingTests(root, journal, tests, process.env)
   for (const { test, reason } of pending) console.log(`${reason.padEnd(7)}  ${test.name}`)
   console.log(`${pending.length} of ${tests.length} long tests are pending`)
-  if (pending.length === 0) return
+  if (!pending.some(blocksRelease)) return
   const plan = new LongPlan(root, journal)
   const planned = pending.map(({ test }) => plan.of(test, true))
   const hours = estimateSeconds(planned, widthFor(availableParallelism())) / 3600

@@ -32,6 +32,8 @@ interface Entry extends Run {
   note: string
   /** See `Result.inputs`. A pass without it is stale. */
   inputs?: string | undefined
+  /** For a skip, the commit on which the test has last passed. */
+  last_pass?: string | undefined
 }
 
 /** Why a long test has to run. `stale` means that it has passed, but with other inputs. */
@@ -74,7 +76,8 @@ export class Journal {
   /** Replaces the entry of a long test, and rewrites the table. Other results are ignored. */
   record(result: Result, run: Run): void {
     if (!this.#names.includes(result.name)) return
-    const entries = this.#read().set(result.name, entryOf(result, run))
+    const entries = this.#read()
+    entries.set(result.name, successorOf(entries.get(result.name), entryOf(result, run)))
     const kept = this.#names.flatMap(name => entries.get(name) ?? [])
     this.#write(journalPath, kept.map(entry => `${JSON.stringify(entry)}\n`).join(''))
     const output = join(outputPath, `${result.name}.txt`)
@@ -133,6 +136,16 @@ function entryOf(result: Result, run: Run): Entry {
   return { name, outcome: 'passed', ...counts, note: result.coverage ?? '', inputs: result.inputs }
 }
 
+/** A skip does not hide the last result: a failure stays, and a pass is noted. */
+function successorOf(previous: Entry | undefined, next: Entry): Entry {
+  if (!previous || next.outcome !== 'skipped') return next
+  if (previous.outcome === 'failed') return previous
+  return {
+    ...next,
+    last_pass: previous.outcome === 'passed' ? previous.commit : previous.last_pass,
+  }
+}
+
 /** Returns the first case that uvu or Rust reports as failed, or else the last line of the output. */
 function firstFailure(output: string): string {
   const match = /^ +FAIL +(.+)$/m.exec(output) ?? /^test (\S+) \.\.\. FAILED$/m.exec(output)
@@ -143,7 +156,8 @@ function row(name: string, entry: Entry | undefined): string {
   const test = `\`${name.replace(/\.(long|timed)\.test\.ts$/, '')}\``
   if (!entry) return `| ${test} | not run | | | | | | |`
   const { outcome, passed, failed, seconds, commit, build, date } = entry
-  const result = outcome === 'failed' ? '**failed**' : outcome
+  const lastPass = entry.last_pass ? ` (passed on ${entry.last_pass})` : ''
+  const result = outcome === 'failed' ? '**failed**' : outcome + lastPass
   const cases = `${passed} of ${passed + failed}`
   const note = entry.note.replace(/[|<]/g, '\\$&')
   return `| ${[test, result, cases, seconds, commit, build, date, note].join(' | ')} |`

@@ -1,5 +1,5 @@
 // Compares the journal of the long tier with the checkout. `--resume` runs what this module finds, and a
-// release needs it to find nothing.
+// release needs it to find nothing that `blocksRelease`.
 import { portableDigest, type Test } from './inputs/cache.ts'
 import { InputRules } from './inputs/rules.ts'
 import { Tree } from './inputs/tree.ts'
@@ -22,4 +22,9 @@ export function pendingTests(
     const reason = journal.whyPending(test.name, digests)
     return reason ? [{ test, reason }] : []
   })
+}
+
+/** Only the tests in `e2e/manual` may be skipped, because no registry has the software that they need. */
+export function blocksRelease({ test, reason }: { test: Test; reason: Reason }): boolean {
+  return reason !== 'skipped' || !test.name.startsWith('e2e/manual/')
 }

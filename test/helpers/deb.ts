@@ -17,7 +17,8 @@ export function buildRpm(dir: string): string {
 }
 
 function buildPackage(format: 'deb' | 'rpm', dir: string): string {
-  const args = ['--format', format, '--addon', join(packageRoot, 'native/shoal.node'), '--out', dir]
+  const addon = join(packageRoot, 'native/shoal.node')
+  const args = ['--local', '--format', format, '--addon', addon, '--out', dir]
   const env = { ...process.env, DPKG_DEB_COMPRESSOR_TYPE: 'none' }
   return execFileSync(join(packageRoot, 'scripts/package'), args, { env, encoding: 'utf8' }).trim()
 }
