@@ -381,7 +381,7 @@ tidy("the operator's guide has one entry for each health code, and no others", (
     .flatMap(code => ['rebuild', 'rebalance'].map(kind => code.replace(/\$\{task\.kind\}/, kind)))
   const guide = documents.find(file => file.path === 'docs/operating/monitoring.md')!.text
   const table = guide.slice(guide.indexOf('## Health codes')).split(/^## /m)[1]!
-  const listed = table.match(/(?<=^\| (?:`\w+`, )*`)\w+/gm)!
+  const listed = table.match(/(?<=^\| \[?`)\w+/gm)!
   assert.equal(listed.toSorted(), [...new Set(raised)].sort())
   assert.equal(healthCodes, listed.toSorted(), 'update src/common/health-codes.ts')
 })

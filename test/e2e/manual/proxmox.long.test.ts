@@ -1,6 +1,6 @@
 // Runs Proxmox VE's own `qm` and `pvesm` on two nodes, against the packaged plugin, a real cluster and QEMU.
 // No package registry has them, so SHOAL_PROXMOX must name a directory with copies of a node's
-// usr/share/perl5/PVE and usr/share/qemu-server. docs/operating/proxmox.md names the tested versions.
+// usr/share/perl5/PVE and usr/share/qemu-server. docs/operating/platforms.md names the tested versions.
 import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'

@@ -1,4 +1,4 @@
-// Checks the numbers of threads that a data process gets by default (docs/operating/cores.md).
+// Checks the numbers of threads that a data process gets by default (docs/operating/hardware.md#cores).
 import { test } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type ConfigOverrides, loadConfig } from '../../../src/common/config.ts'
