@@ -4,7 +4,7 @@
 import { isSameHistory, type Origin } from '../../common/lineage.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { transact } from '../../data/documents.ts'
-import type { ClusterState, VolumeRecord } from '../../data/state.ts'
+import { type ClusterState, isRecycled, type VolumeRecord } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
 import { formerChains } from '../../state/documents/backup-records.ts'
 import { volumeWithId } from '../../state/lookups.ts'
@@ -118,15 +118,23 @@ export class FormerChains {
     const lost = (await recorded()).filter(
       one => (lengths.get(one.chain) ?? Infinity) <= one.sequence,
     )
+    if (lost.length === 0) return
+    const { reporter } = this.#archive.objects
     // The former name may have no backup left, whose verification would end the warning.
-    if (lost.length > 0)
-      await this.#archive.objects.reporter.missing(
-        lost.map(one => ({ ...one, volume: volume.name })),
-      )
+    if (!isRecycled(volume))
+      return reporter.missing(lost.map(one => ({ ...one, volume: volume.name })))
+    // No backup has a name of the recycle bin, and no later one will renew the record.
+    await reporter.missing(lost)
+    for (const end of lost) await this.#forgetFrom({ ...end, sequence: lengths.get(end.chain)! })
   }
 
   /** Deletes the backups of a chain from `start` on, so that they do not count as lost. */
   async deleteFrom(start: Position): Promise<void> {
+    await this.#forgetFrom(start)
+    await this.#archive.deleteFrom(start)
+  }
+
+  async #forgetFrom(start: Position): Promise<void> {
     const isCut = (end: Position) => end.volume === start.volume && isFrom(end, start)
     const changesIn = (state: ClusterState) =>
       [...formerChains.all(state)]
@@ -139,7 +147,6 @@ export class FormerChains {
           return formerChains.write(state, key, left.length > 0 ? left : undefined, volume)
         })
     if (changesIn(await this.#cluster.state()).length > 0) await transact(this.#cluster, changesIn)
-    await this.#archive.deleteFrom(start)
   }
 
   #keyOf({ id }: VolumeRecord): string {

@@ -34,6 +34,7 @@ test('the seeds that have found faults in backups pass', async () => {
     [5, { with: [], rounds: 12 }],
     [141, { with: hostile, rounds: 12 }],
     [1043, { with: hostile, rounds: 5 }],
+    [1049, { with: hostile, rounds: 12 }],
     [940100, { with: hostile, rounds: 4 }],
     [940718, { with: hostile, rounds: 4 }],
   ] as const)
