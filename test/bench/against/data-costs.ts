@@ -42,7 +42,9 @@ export async function measurePacked(setup: Setup) {
   const volumeBytes =
     Math.floor(Math.min(setup.sizes.volumeBytes / 4, statSync(process.execPath).size) / mib) * mib
   writeFileSync(image, readFileSync(process.execPath).subarray(0, volumeBytes))
-  const usedBytes = async () => (await demo.measuredDisk('p1', 1)).stats.used_bytes
+  const disks = await apiOf(demo.peer('p1').server).call('disk.list')
+  const { id } = disks.find(disk => disk.peer === 'p1')!
+  const usedBytes = async () => (await demo.measuredDisk('p1', id)).stats.used_bytes
   const before = await usedBytes()
   const uri = await createExported(demo, 'packed', volumeBytes, '--compress')
   await tool('qemu-img', 'convert', '-n', '-f', 'raw', '-O', 'raw', image, uri)

@@ -95,7 +95,7 @@ export async function runWorkloads(roots: string[], names: Workload[], sizes: Si
         const figures: Sample = await workloads[name](side)
         const entries = Object.entries(figures)
         for (const [key, value] of entries) side.sample[`${name}.${key}`] = value
-        const summary = entries.map(([key, value]) => `${key} ${value.toFixed(1)}`).join(', ')
+        const summary = entries.map(([key, value]) => `${key} ${value.toFixed(2)}`).join(', ')
         process.stderr.write(`  ${name}: ${summary}\n`)
       }
     }
