@@ -1,5 +1,5 @@
 // Applies the deltas of `state.get` to the control process's copy of the cluster state, and indexes
-// its volumes by name. A state is never modified: the next one shares the records that did not
+// its volumes. A state is never modified: the next one shares the records that did not
 // change. `ClusterPort` applies the deltas.
 import type { StateChanges, StateDelta } from './protocol.ts'
 import {
@@ -22,6 +22,54 @@ const nameIndexes = new WeakMap<readonly VolumeRecord[], NameIndex>()
 export function volumeNamed({ volumes }: ClusterState, name: string): VolumeRecord | undefined {
   const index = nameIndexes.get(volumes)
   return index ? index.get(name) : volumes.find(one => isActive(one) && one.name === name)
+}
+
+/** Returns what becomes of a derived value when the records `before` are replaced by those `after`. */
+type Update<T> = (value: T, before: VolumeRecord[], after: VolumeRecord[]) => T
+
+/** The values that have been derived from a list that a delta has produced. The next delta updates them. */
+const derivedValues = new WeakMap<readonly VolumeRecord[], Map<Update<unknown>, unknown>>()
+
+/**
+ * Returns a function that lists the volumes which `isMember` accepts, by ID, and scans all volumes only
+ * at its first call. `isMember` must depend on nothing but the record. Define each subset once, as a constant.
+ */
+export function volumeSubset(
+  isMember: (volume: VolumeRecord) => boolean,
+): (state: ClusterState) => readonly VolumeRecord[] {
+  return derive<VolumeRecord[]>([], (known, before, after) => {
+    const members = after.filter(isMember)
+    if (known.length === 0) return members
+    const kept = new Set(members.map(idOf))
+    const gone = before.filter(one => isMember(one) && !kept.has(one.id))
+    return merge(known, idOf, members, gone.map(idOf))
+  })
+}
+
+/** Like `volumeSubset`, for sums of integers by key. A key whose sum is zero is absent. */
+export function volumeSums(
+  termsOf: (volume: VolumeRecord) => [key: number, term: number][],
+): (state: ClusterState) => ReadonlyMap<number, number> {
+  return derive(new Map<number, number>(), (known, before, after) => {
+    const sums = new Map(known)
+    const add = (key: number, term: number) => {
+      const sum = (sums.get(key) ?? 0) + term
+      if (sum === 0) sums.delete(key)
+      else sums.set(key, sum)
+    }
+    for (const [key, term] of before.flatMap(termsOf)) add(key, -term)
+    for (const [key, term] of after.flatMap(termsOf)) add(key, term)
+    return sums
+  })
+}
+
+function derive<T>(empty: T, update: Update<T>): (state: ClusterState) => T {
+  return ({ volumes }) => {
+    const values = derivedValues.get(volumes) as Map<Update<T>, T> | undefined
+    const value = values?.get(update) ?? update(empty, [], volumes)
+    values?.set(update, value)
+    return value
+  }
 }
 
 /** Returns the state that results from `delta`, which must be based on the tag of `base`. */
@@ -83,17 +131,22 @@ function withPgs(policy: PolicyRecord, base: ClusterState, changes: StateChanges
 }
 
 function mergeVolumes(known: VolumeRecord[], changed: VolumeRecord[], removed: number[]) {
+  if (changed.length + removed.length === 0 && nameIndexes.has(known)) return known
   const names: NameIndex =
     nameIndexes.get(known) ?? new Map(known.filter(isActive).map(one => [one.name, one]))
   nameIndexes.delete(known)
-  // The old names go first, because another volume may have taken one of them.
-  for (const id of [...changed.map(idOf), ...removed]) {
+  const replaced = [...changed.map(idOf), ...removed].flatMap(id => {
     const old = known[lowerBound(known, idOf, id)]
-    if (old?.id === id && isActive(old)) names.delete(old.name)
-  }
+    return old?.id === id ? [old] : []
+  })
+  // The old names go first, because another volume may have taken one of them.
+  for (const volume of replaced.filter(isActive)) names.delete(volume.name)
   for (const volume of changed.filter(isActive)) names.set(volume.name, volume)
   const merged = merge(known, idOf, changed, removed)
   nameIndexes.set(merged, names)
+  const values = new Map(derivedValues.get(known))
+  for (const [update, value] of values) values.set(update, update(value, replaced, changed))
+  derivedValues.set(merged, values)
   return merged
 }
 
@@ -104,7 +157,10 @@ function idOf(volume: VolumeRecord): number {
 /** Returns the list `known`, which is sorted by `keyOf`, with items replaced, added and removed. */
 function merge<T, K>(known: T[], keyOf: (item: T) => K, changed: T[], removed: K[]): T[] {
   if (changed.length + removed.length === 0) return known
-  const merged = known.slice()
+  // An insertion into the copy would copy it again.
+  const isAppended =
+    known.length > 0 && changed.length === 1 && keyOf(changed[0]!) > keyOf(known.at(-1)!)
+  const merged = isAppended ? known.concat(changed) : known.slice()
   const put = (key: K, ...items: T[]) => {
     const at = lowerBound(merged, keyOf, key)
     const isPresent = at < merged.length && keyOf(merged[at]!) === key

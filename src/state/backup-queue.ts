@@ -1,8 +1,10 @@
 // A snapshot can carry the request for its own backup in its labels (decision 0071). The commit that seals
 // a group snapshot thereby queues the backups of all of its volumes, or of none.
+
 import { backupLabels, type Labels } from '../common/labels.ts'
 import type { BackupJobRecord, ClusterState, SnapshotRecord } from '../data/state.ts'
 import { volumeById } from './sites.ts'
+import { snapshottedVolumes } from './volume-subsets.ts'
 
 /** The backup that a snapshot asks for. */
 export interface QueuedBackup {
@@ -56,7 +58,7 @@ export function backupJobs(state: ClusterState): BackupJobRecord[] {
   const jobs = new Map(state.sites.backups.map(job => [`${job.volume}/${job.target}`, job]))
   const targets = new Set(state.sites.targets.map(one => one.name))
   const idle = { schedule: null, request: null, base: null, current: null }
-  for (const { id: volume, tree } of state.volumes) {
+  for (const { id: volume, tree } of snapshottedVolumes(state)) {
     for (const snapshot of tree.snapshots) {
       const target = snapshot.labels[backupLabels.target]
       if (target === undefined || !targets.has(target) || jobs.has(`${volume}/${target}`)) continue

@@ -4,8 +4,9 @@
 import type { Log } from '../../common/log.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { isRecycled, type RecycledVolume } from '../../data/state.ts'
+import type { RecycledVolume } from '../../data/state.ts'
 import type { History } from '../../services/cluster/history.ts'
+import { recycledVolumes } from '../../state/volume-subsets.ts'
 
 /** Bounds the number of passes while the cluster state changes constantly. */
 const passGapMsMin = 1_000
@@ -50,10 +51,10 @@ export class BinExpiry {
   /** Purges what is due, oldest first, and returns the time until the next expiry. */
   async #pass(): Promise<number> {
     const state = await this.#cluster.state(stateAgeMsMax)
-    const bin = state.volumes.filter(isRecycled)
+    const bin = recycledVolumes(state)
     if (!state.is_leader || bin.length === 0 || state.clock.suspended_ms !== null) return Infinity
     const nowMs = await this.#cluster.nowMs()
-    for (const volume of bin.sort((a, b) => a.recycled.expires_ms - b.recycled.expires_ms)) {
+    for (const volume of bin.toSorted((a, b) => a.recycled.expires_ms - b.recycled.expires_ms)) {
       const waitMs = volume.recycled.expires_ms - nowMs
       if (waitMs > 0) return waitMs
       await this.#expire(volume)

@@ -27,7 +27,7 @@ import { decide, type Limits, presentDisks, type ReconcileInput } from './decide
 import { fillIntervalMs } from './fill-factors.ts'
 import { LivenessTracker } from './liveness.ts'
 import { RecentCopies } from './recent-copies.ts'
-import { waitsForSpace } from './reversals.ts'
+import { volumesWithoutSpace } from './reversals.ts'
 import { batchOf } from './tables.ts'
 
 /** The interval is this much longer on a follower, and on a leader with nothing pending. */
@@ -156,7 +156,7 @@ export class ReconcileLoop {
     // Usage also changes outside the cluster state, and it can suspend or resume a copy.
     const watchesSpace =
       batch?.copies.some(copy => copy.state !== 'queued') === true ||
-      state.volumes.some(waitsForSpace)
+      volumesWithoutSpace(state).length > 0
     this.#settled = commands.length === 0 && !awaitsStore && !watchesSpace ? summary : ''
     if (await this.#proposeAll(commands)) this.#pauseMs = this.#busyPauseMs()
     else if (commands.length === 0) this.#awaitJoins(state)

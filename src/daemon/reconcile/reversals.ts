@@ -3,6 +3,7 @@
 
 import type { Command } from '../../data/command.ts'
 import { type ClusterState, isActive, pgsOf, type VolumeRecord } from '../../data/state.ts'
+import { volumeSubset } from '../../data/state-delta.ts'
 import {
   type DiskSpaces,
   fillOf,
@@ -17,16 +18,16 @@ import { cancelConversion, reversalObstacle } from '../../state/conversion.ts'
 export function planReversals(state: ClusterState, spaces: DiskSpaces): Command[] {
   const isFull = (disk: number) => spaces.has(disk) && fillOf(spaces.get(disk)!) >= suspendRatio
   const mustReverse = (volume: VolumeRecord) =>
-    waitsForSpace(volume) &&
     isActive(volume) &&
     !volume.rekey &&
     !volume.is_thick &&
     reversalObstacle(state, volume) === null &&
     pgsOf(state, volume.policy).some(pg => pg.members.some(isFull))
-  return state.volumes.filter(mustReverse).map(cancelConversion)
+  return volumesWithoutSpace(state).filter(mustReverse).map(cancelConversion)
 }
 
-/** Whether the copy of the volume's conversion has stopped for lack of space. */
-export function waitsForSpace({ conversion, sweeps }: VolumeRecord): boolean {
-  return conversion?.phase === 'copying' && sweeps.copy.progress.stall === 'no_space'
-}
+/** Returns the volumes whose conversion has stopped for lack of space. */
+export const volumesWithoutSpace = volumeSubset(
+  ({ conversion, sweeps }) =>
+    conversion?.phase === 'copying' && sweeps.copy.progress.stall === 'no_space',
+)

@@ -58,9 +58,10 @@ export function blockedIoFindings(
   return state.policies.flatMap(policy => {
     const blocking = blockingPeers(state, policy, presenceOf)
     const names = blocking.join(', ')
+    if (names === '') return []
     // No client waits for a volume in the recycle bin.
     const usable = volumesOf(state, policy.id).filter(volume => !volume.recycled)
-    if (names === '' || usable.length === 0) return []
+    if (usable.length === 0) return []
     return [
       {
         health: 'error' as const,

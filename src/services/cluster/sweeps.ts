@@ -12,9 +12,12 @@ import {
   type SweepStatus,
   type VolumeRecord,
 } from '../../data/state.ts'
+import { volumeSubset } from '../../data/state-delta.ts'
 import { reversalObstacle } from '../../state/conversion.ts'
 import { fullName, parentOf } from '../../state/lookups.ts'
 import { movementFullRatio } from './capacity/disk-space.ts'
+
+const sweepingVolumes = volumeSubset(one => maySweep(one) && hasData(one) && !one.recycled)
 
 /** The background work of one kind that a volume has left. */
 export interface Sweep {
@@ -28,8 +31,7 @@ export interface Sweep {
 
 /** Returns the sweeps of all volumes, including retained ones. None runs in the recycle bin. */
 export function allSweeps(state: ClusterState): Sweep[] {
-  const volumes = state.volumes.filter(one => maySweep(one) && hasData(one) && !one.recycled)
-  return volumes.flatMap(volume => sweepsOf(state, volume))
+  return sweepingVolumes(state).flatMap(volume => sweepsOf(state, volume))
 }
 
 /**

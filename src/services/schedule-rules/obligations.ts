@@ -77,7 +77,7 @@ export function obligationsAt(state: ClusterState, nowMs: number): Map<number, O
     stored.flatMap(([id, { names }]) => names.map(name => ({ id, name }))),
     one => one.name,
   )
-  const concerned = concernedVolumes(state, one => all.has(one.id) || holders.has(one.name))
+  const concerned = concernedVolumes(state, new Set([...all.keys(), ...holders.keys()]))
   const volumes = new Map(concerned.map(one => [one.id, one]))
   const time = { nowMs, mayExpire: state.clock.suspended_ms === null }
   const protectable = new Set(protectableVolumes(state, concerned))

@@ -15,6 +15,7 @@ import {
   type VolumeRecord,
 } from '../../data/state.ts'
 import { hasUnacceptedGaps, reservedVolumes, volumeById } from '../../state/sites.ts'
+import { snapshottedVolumes } from '../../state/volume-subsets.ts'
 import { reaches } from './project-reach.ts'
 
 /** A group has at most this many volumes, like a mirror. All of them pause their writes together. */
@@ -67,12 +68,12 @@ export function protectableVolumes(state: ClusterState, among = state.volumes): 
 }
 
 /**
- * Returns the volumes that a schedule or a mirror may cover, and those that `isOwed` selects. A cluster can
+ * Returns the volumes that a schedule or a mirror may cover, and those whose ID or name is `owed`. A cluster can
  * have thousands of clones without either, which no pass should have to judge.
  */
 export function concernedVolumes(
   state: ClusterState,
-  isOwed: (volume: VolumeRecord) => boolean,
+  owed: ReadonlySet<number | string>,
 ): VolumeRecord[] {
   const { backups, mirrors } = state.sites
   const copied = new Set([
@@ -80,11 +81,14 @@ export function concernedVolumes(
     ...mirrors.flatMap(one => one.volumes),
   ])
   const named = [...namedSchedules.all(state).values()]
+  if (copied.size + named.length + owed.size === 0)
+    return snapshottedVolumes(state).filter(one => one.schedules.length > 0)
   return state.volumes.filter(
     one =>
       one.schedules.length > 0 ||
       copied.has(one.id) ||
-      isOwed(one) ||
+      owed.has(one.id) ||
+      owed.has(one.name) ||
       named.some(schedule => selects(state, schedule, one)),
   )
 }

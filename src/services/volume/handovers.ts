@@ -5,8 +5,11 @@ import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { type ClusterState, peerName, type VolumeRecord } from '../../data/state.ts'
+import { volumeSubset } from '../../data/state-delta.ts'
 import type { Finding } from '../cluster/health/status.ts'
 import { fence } from './sharing.ts'
+
+const volumesInHandover = volumeSubset(one => one.is_handing_over === true)
 
 /** The destination checks its use this often. The source waits twice as long, so that both never leave. */
 const periodMs = 10 * 60_000
@@ -78,18 +81,20 @@ export class Handovers {
   findings(state: ClusterState): Finding[] {
     const nowMs = this.#init.clock.monotonicMs()
     const isOld = (volume: VolumeRecord) =>
-      volume.is_handing_over && nowMs - this.#watchOf(volume, nowMs).sinceMs >= warnAfterMs
-    return state.volumes.filter(isOld).map(({ name, attachments }) => {
-      const peers = attachments.map(one => peerName(state, one.peer)).join(' to ')
-      return {
-        health: 'warn',
-        code: 'handover_stale',
-        message: `the handover of ${name} from ${peers} has lasted for more than an hour, and both can write`,
-        next:
-          'unless its machine is still migrating, stop it on the wrong host, and run: ' +
-          `shoal volume release ${name} --peer HOST`,
-      }
-    })
+      nowMs - this.#watchOf(volume, nowMs).sinceMs >= warnAfterMs
+    return volumesInHandover(state)
+      .filter(isOld)
+      .map(({ name, attachments }) => {
+        const peers = attachments.map(one => peerName(state, one.peer)).join(' to ')
+        return {
+          health: 'warn',
+          code: 'handover_stale',
+          message: `the handover of ${name} from ${peers} has lasted for more than an hour, and both can write`,
+          next:
+            'unless its machine is still migrating, stop it on the wrong host, and run: ' +
+            `shoal volume release ${name} --peer HOST`,
+        }
+      })
   }
 
   /** Each handover raises the volume's generation. */

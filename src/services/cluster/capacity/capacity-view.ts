@@ -13,7 +13,7 @@ import {
   peerName,
   redundancyText,
 } from '../../../data/state.ts'
-import { volumesOf } from '../views.ts'
+import { activeBytes } from '../../../state/volume-subsets.ts'
 import { type DiskSpaces, deadDisks, fillOf, liveSpaces } from './disk-space.ts'
 import { type PeerLoss, type PeerLossInput, predictPeerLoss } from './peer-loss.ts'
 import { addTo, ReplicaSizes } from './replica-sizes.ts'
@@ -70,9 +70,7 @@ export function capacityView(
       name: policy.name,
       redundancy: redundancyText(policy),
       overhead: overheadOf(policy),
-      provisioned: volumesOf(state, policy.id)
-        .filter(one => !one.recycled)
-        .reduce((sum, one) => sum + one.size_bytes, 0),
+      provisioned: activeBytes(state).get(policy.id) ?? 0,
       ...availableSpace(input, policy),
       peer_loss: losses[i]!,
     })),

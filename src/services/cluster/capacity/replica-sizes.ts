@@ -1,6 +1,7 @@
 // Estimates how much data each PG holds. Stores report only their total usage, so a disk's usage is
 // divided among its replicas in proportion to the size of the volumes that they serve. The movement
 // budget and the capacity report use the estimate.
+
 import {
   type ClusterState,
   dataShards,
@@ -9,7 +10,13 @@ import {
   type PolicyRecord,
   placementsOf,
 } from '../../../data/state.ts'
+import { volumeSums } from '../../../data/state-delta.ts'
+import { snapshottedVolumes } from '../../../state/volume-subsets.ts'
 import type { DiskSpaces } from './disk-space.ts'
+
+const volumeBytesByPolicy = volumeSums(volume =>
+  hasData(volume) ? placementsOf(volume).map(one => [one.policy, volume.size_bytes]) : [],
+)
 
 /** The estimated size of one member (a replica or a shard) of every PG. */
 export class ReplicaSizes {
@@ -25,7 +32,9 @@ export class ReplicaSizes {
     const totals = new Map<number, number>()
     for (const byDisk of held) for (const [disk, bytes] of byDisk) addTo(totals, disk, bytes)
     const layered = new Set(
-      state.volumes.filter(one => one.tree.snapshots.length > 0).map(one => one.policy),
+      snapshottedVolumes(state)
+        .filter(one => one.tree.snapshots.length > 0)
+        .map(one => one.policy),
     )
     state.policies.forEach((policy, i) => {
       let used = 0
@@ -67,13 +76,7 @@ export function addTo(sums: Map<number, number>, key: number, amount: number): v
 }
 
 function provisionedBytes(state: ClusterState): Map<number, number> {
-  const sizes = new Map<number, number>()
-  for (const volume of state.volumes) {
-    if (!hasData(volume)) continue
-    addTo(sizes, volume.policy, volume.size_bytes)
-    const other = volume.conversion && placementsOf(volume)[1]
-    if (other) addTo(sizes, other.policy, volume.size_bytes)
-  }
+  const sizes = volumeBytesByPolicy(state)
   return new Map(
     state.policies.map(policy => {
       const members = policy.pg_count * dataShards(policy)

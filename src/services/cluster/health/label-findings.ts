@@ -1,11 +1,15 @@
 // Health findings about the labels by which platforms select volumes. `clusterStatus` collects them.
+
 import { engineNameLabel } from '../../../common/labels.ts'
 import { type ClusterState, isActive } from '../../../data/state.ts'
+import { volumeSubset } from '../../../data/state-delta.ts'
 import type { Finding } from './status.ts'
+
+const labelledVolumes = volumeSubset(one => isActive(one) && Boolean(one.labels[engineNameLabel]))
 
 /** Reports each name for container engines that several volumes have. */
 export function labelFindings(state: ClusterState): Finding[] {
-  const labelled = state.volumes.filter(one => isActive(one) && one.labels[engineNameLabel])
+  const labelled = labelledVolumes(state)
   const byName = Map.groupBy(labelled, one => one.labels[engineNameLabel])
   const ambiguous = [...byName].filter(([, volumes]) => volumes.length > 1)
   return ambiguous.map(([name, volumes]) => ({

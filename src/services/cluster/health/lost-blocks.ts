@@ -50,6 +50,7 @@ export function ancestorsOf(state: ClusterState, { parent }: VolumeRecord): Volu
 /** Returns one `blocks_lost` warning for each volume that has lost blocks. */
 export function lostBlockFindings(state: ClusterState): Finding[] {
   const damaged = new Set(state.damage.map(damage => damage.volume))
+  if (damaged.size === 0) return []
   const volumes = state.volumes.filter(one => damaged.has(one.id) && !one.recycled)
   return volumes.flatMap(volume =>
     isActive(volume) ? findingsOf(volume, damageOf(state, volume)) : inheritedLoss(state, volume),

@@ -1,9 +1,12 @@
 // Health findings about encrypted and thick volumes. `clusterStatus` collects them.
 
 import { type ClusterState, isActive } from '../../../data/state.ts'
+import { volumeSubset } from '../../../data/state-delta.ts'
 import { peersWithoutKey } from '../../../state/keys.ts'
 import { makeRoomAdvice } from './space-findings.ts'
 import type { Finding } from './status.ts'
+
+const volumesWithLostKey = volumeSubset(one => isActive(one) && one.encryption.kind === 'lost')
 
 /** A new key, or a new peer, normally needs a second. */
 const distributionMs = 30_000
@@ -23,9 +26,7 @@ export function keyFindings(state: ClusterState, nowMs: number): Finding[] {
       next: 'start a peer that has it, or on any peer: shoal key import RECOVERY_FILE',
     })
   }
-  for (const { name } of state.volumes.filter(
-    one => isActive(one) && one.encryption.kind === 'lost',
-  )) {
+  for (const { name } of volumesWithLostKey(state)) {
     findings.push({
       health: 'error',
       code: 'volume_key_lost',

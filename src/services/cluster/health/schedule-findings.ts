@@ -20,7 +20,7 @@ import type { Finding } from './status.ts'
 /** Returns the findings at the cluster time `nowMs`. All volumes share one for each code. */
 export function scheduleFindings(state: ClusterState, nowMs: number): Finding[] {
   const owed = obligationsAt(state, nowMs)
-  const concerned = concernedVolumes(state, one => owed.has(one.id))
+  const concerned = concernedVolumes(state, new Set(owed.keys()))
   const all = coverageOf(state, nowMs, owed, concerned).flatMap(({ volume, protections }) =>
     protections.filter(one => !one.isJobFailure).map(one => ({ ...one, volume: volume.name })),
   )

@@ -1,8 +1,10 @@
 // Health findings about data that does not fit: movement that has stopped at its threshold, and a
 // rebuild that would stop there if a peer were lost. `clusterStatus` collects them.
+
 import { formatSize } from '../../../common/units.ts'
-import { type ClusterState, isActive, isRecycled } from '../../../data/state.ts'
+import { type ClusterState, isActive } from '../../../data/state.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
+import { recycledVolumes } from '../../../state/volume-subsets.ts'
 import type { PolicyCapacity } from '../capacity/capacity-view.ts'
 import { movementFullRatio } from '../capacity/disk-space.ts'
 import { describeExcess, spaceReportOf } from '../capacity/space-limits.ts'
@@ -81,7 +83,7 @@ const spaceCodes: ReadonlySet<string> = new Set([
 
 /** Points the findings about space to the recycle bin, which the cluster never empties early. */
 export function withRecycleBinAdvice(state: ClusterState, findings: Finding[]): Finding[] {
-  const count = state.volumes.filter(isRecycled).length
+  const count = recycledVolumes(state).length
   if (count === 0) return findings
   const advice =
     `the recycle bin holds ${count} deleted volume${count === 1 ? '' : 's'}: ` +

@@ -13,7 +13,6 @@ import {
   hasMissingDisks,
   headPeer,
   isActive,
-  isAttached,
   memberNoun,
   type PeerRecord,
   type PolicyRecord,
@@ -23,6 +22,7 @@ import {
 import type { ClaimOutcome } from '../../../state/documents/tie-break.ts'
 import { countReplicas } from '../../../state/holdings.ts'
 import { policiesReadBy } from '../../../state/lookups.ts'
+import { activeCounts, attachedVolumes } from '../../../state/volume-subsets.ts'
 import { blockedIoFindings, blockingPeers, effectivePolicyState } from '../blocked-io.ts'
 import { capacityView, type DiskCapacity } from '../capacity/capacity-view.ts'
 import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
@@ -343,7 +343,7 @@ function volumeCounts(
   const cutOff = cutOffVolumes(state)
   // A peer that runs although it is down has clients, but reaches no leader and not all replicas.
   const isolated = state.peers.filter(peer => peer.state === 'down' && isRunning(peer.id))
-  for (const volume of state.reachable ? state.volumes.filter(isAttached) : [])
+  for (const volume of state.reachable ? attachedVolumes(state) : [])
     if (isolated.some(peer => peer.id === headPeer(volume))) cutOff.add(volume.id)
   const ofPolicy = new Map(
     state.policies.map((policy, i) => [
@@ -351,18 +351,20 @@ function volumeCounts(
       effectivePolicyState(state, policy, presenceOf, availabilities[i]!.state),
     ]),
   )
-  const active = state.volumes.filter(isActive)
+  const total = [...activeCounts(state).values()].reduce((sum, count) => sum + count, 0)
   const isHealthy =
     cutOff.size === 0 &&
     ![...ofPolicy.values()].some(one => ['degraded', 'blocked', 'empty'].includes(one))
-  if (isHealthy) return { total: active.length, degraded: 0, blocked: 0 }
-  const states = active.map(volume =>
-    cutOff.has(volume.id)
-      ? 'blocked'
-      : worstState(policiesReadBy(state, volume).map(id => ofPolicy.get(id)!)),
-  )
+  if (isHealthy) return { total, degraded: 0, blocked: 0 }
+  const states = state.volumes
+    .filter(isActive)
+    .map(volume =>
+      cutOff.has(volume.id)
+        ? 'blocked'
+        : worstState(policiesReadBy(state, volume).map(id => ofPolicy.get(id)!)),
+    )
   const count = (...wanted: PolicyState[]) => states.filter(one => wanted.includes(one)).length
-  return { total: states.length, degraded: count('degraded'), blocked: count('blocked', 'empty') }
+  return { total, degraded: count('degraded'), blocked: count('blocked', 'empty') }
 }
 
 /** Returns the highest severity. */

@@ -1,6 +1,7 @@
 // Determines what the loss of each disk, peer, zone and link, and of the tie-breaker, would do to the
 // cluster as it is now. It is a pure function, and the only source of that answer: the status shows it,
 // and `marginFindings` compares it with what was promised (docs/decisions/0126-the-status-says-what-is-survived.md).
+
 import { parseHostPort } from '../../../common/host-port.ts'
 import { countPositions, countUsable, needsFullRebuild } from '../../../common/shards.ts'
 import {
@@ -25,6 +26,7 @@ import {
   peerName,
 } from '../../../data/state.ts'
 import { isPair, storageOf, unableVoters } from '../../../state/documents/tie-break.ts'
+import { activeCounts } from '../../../state/volume-subsets.ts'
 import { volumesOf } from '../views.ts'
 import type { PathFaults } from './link-findings.ts'
 
@@ -153,7 +155,9 @@ class Replicas {
     const away = new Set([...absentDisks(state, seen), ...closedDisks(state, seen)])
     this.disks = state.disks.filter(one => peers.has(one.peer) && !away.has(one.id)).map(d => d.id)
     for (const disk of this.disks) this.#groupsOn.set(disk, [])
-    const used = state.policies.filter(policy => volumesOf(state, policy.id).length > 0)
+    const used = state.policies.filter(
+      ({ id }) => activeCounts(state).has(id) || volumesOf(state, id).length > 0,
+    )
     for (const policy of used.length > 0 ? used : state.policies)
       for (const pg of policy.pgs) this.#add(policy, pg)
   }

@@ -25,6 +25,7 @@ function ofDisks(state: ClusterState) {
 
 function ofVolumes(state: ClusterState) {
   const scrubs = Map.groupBy(state.scrubs, scrub => scrub.volume)
+  if (scrubs.size === 0) return []
   const volumes = state.volumes.filter(one => scrubs.has(one.id) && !one.recycled)
   return volumes.flatMap(({ id, name }) => {
     const results = (scrubs.get(id) ?? []).flatMap(scrub => scrub.results)

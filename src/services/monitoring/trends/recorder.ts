@@ -1,6 +1,7 @@
 // Records the I/O, the capacity and the finished tasks of the whole cluster, for the console's charts
 // (docs/decisions/0035). It owns the file `trends.json`. Only the three oldest peers record; the API
 // of the others asks one of them.
+
 import { readFile } from 'node:fs/promises'
 import type { Clock } from '../../../common/clock.ts'
 import type { Loops } from '../../../common/loop.ts'
@@ -8,6 +9,7 @@ import { replaceFile } from '../../../common/os/replace-file.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import type { ClusterState, PeerRecord } from '../../../data/state.ts'
 import { findIntactVolume } from '../../../state/lookups.ts'
+import { attachedVolumes } from '../../../state/volume-subsets.ts'
 import type { CapacityReport } from '../../cluster/capacity/capacity.ts'
 import type { StatsView } from '../../cluster/stats/stats-view.ts'
 import type { TaskView } from '../../cluster/tasks/task-view.ts'
@@ -115,7 +117,7 @@ export class TrendRecorder {
     const state = await this.#stateIfRecording()
     if (!state) return
     const [stats, space] = await Promise.all([measure(ranges.hour.stepMs), this.#readSpace(state)])
-    const attached = state.volumes.filter(volume => volume.attachments.length > 0)
+    const attached = attachedVolumes(state)
     const volumeIds = new Map(attached.map(({ name, id }) => [name, id]))
     const { series } = await this.#open(state)
     addSample(series, { timeMs: await cluster.nowMs(), stats, volumeIds, space })

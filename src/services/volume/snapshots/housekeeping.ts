@@ -18,6 +18,7 @@ import { isTransferExport } from '../../../state/exports/transfer-exports.ts'
 import { isLocked } from '../../../state/locks.ts'
 import { hasKeptSnapshots } from '../../../state/lookups.ts'
 import { heldSnapshots, memberIdentity, reservedVolumes, volumeById } from '../../../state/sites.ts'
+import { snapshottedVolumes } from '../../../state/volume-subsets.ts'
 import { longestLockMs } from '../../cluster/projects/records.ts'
 import { pointTerms, snapshotTerms, type Term } from '../../schedule-rules/obligations.ts'
 import { isOfOwnSchedule, scheduledPrefix } from '../../schedule-rules/own-schedules.ts'
@@ -54,8 +55,9 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
   for (const { volume } of state.exports.filter(isTransferExport)) receiving.add(volume)
   const held = heldSnapshots(state)
   for (const key of retainedPoints(state)) held.add(key)
-  for (const volume of state.volumes.filter(one => isActive(one) || hasKeptSnapshots(one))) {
-    if (volume.schedules.length + volume.tree.snapshots.length === 0) continue
+  for (const volume of snapshottedVolumes(state).filter(
+    one => isActive(one) || hasKeptSnapshots(one),
+  )) {
     const pending = volume.tree.snapshots.find(one => one.state === 'pending')
     // A volume that is receiving a stream holds only a part of it.
     const due =

@@ -6,6 +6,7 @@ import { type ClusterState, isActive, peerName, type VolumeRecord } from '../../
 import { wasFrozen } from '../../../state/consistency.ts'
 import { readersOf } from '../../../state/exports/readers.ts'
 import { fullName } from '../../../state/lookups.ts'
+import { cloneCounts } from '../../../state/volume-subsets.ts'
 import type { ScheduleSchema } from '../schemas.ts'
 import type { SnapshotSchema } from './schemas.ts'
 
@@ -29,8 +30,12 @@ export function snapshotViews(
   state: ClusterState,
   volumes: readonly VolumeRecord[],
 ): SnapshotView[] {
-  const owners = new Set(volumes.map(one => one.id))
-  const children = state.volumes.filter(one => one.parent && owners.has(one.parent.volume))
+  const counts = cloneCounts(state)
+  const owners = new Set(volumes.map(one => one.id).filter(id => counts.has(id)))
+  const children =
+    owners.size === 0
+      ? []
+      : state.volumes.filter(one => one.parent && owners.has(one.parent.volume))
   const clones = Map.groupBy(children, one => one.parent?.snapshot)
   const cloneName = (one: VolumeRecord) => (isActive(one) ? one.name : `${one.name} (deleted)`)
   return volumes.flatMap(volume =>

@@ -1,5 +1,6 @@
 // Implements the `shoal snapshot` operations. Each validates the request and proposes one cluster
 // command, however many snapshots it names. The API routes call this service.
+
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import {
@@ -24,6 +25,7 @@ import {
   hasKeptSnapshots,
   recycledNamed,
 } from '../../../state/lookups.ts'
+import { snapshottedVolumes } from '../../../state/volume-subsets.ts'
 import { differentError, isTaken, refuseDifferent } from '../if-absent.ts'
 import { type ListQuery, selectPage } from '../listing.ts'
 import { measureEach } from '../usage.ts'
@@ -217,7 +219,9 @@ export class Snapshots {
     if (isLabelled) await new Consistency(this.#cluster).record(snapshots, taken)
     const group = await taken
     const after = await this.#cluster.state()
-    const owners = after.volumes.filter(one => one.tree.snapshots.some(s => s.group === group))
+    const owners = snapshottedVolumes(after).filter(one =>
+      one.tree.snapshots.some(s => s.group === group),
+    )
     const views = snapshotViews(after, owners).filter(one => one.group === group)
     return views.sort((a, b) => a.id - b.id)
   }
