@@ -9,6 +9,9 @@ pub struct RaftConfig {
     pub peer: PeerId,
     /// The minimum election timeout. The actual timeout is below twice this.
     pub election_ticks: usize,
+    /// How much longer followers wait for a silent leader, if they could elect another. A pause of
+    /// `election_ticks` can begin just before a heartbeat is due, and must cause no election.
+    pub grace_ticks: usize,
     /// The interval between a leader's heartbeats.
     pub heartbeat_ticks: usize,
     /// Seeds the election timeouts, so that equal seeds give equal runs.
@@ -26,8 +29,8 @@ impl RaftConfig {
     pub fn new(peer: PeerId, seed: u64) -> Self {
         Self {
             peer,
-            // A pause of one second can begin just before a heartbeat is due, and must cause no election.
-            election_ticks: 15,
+            election_ticks: 10,
+            grace_ticks: 5,
             heartbeat_ticks: 4,
             seed,
             compact_entries: 8_192,

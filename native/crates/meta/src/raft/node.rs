@@ -535,12 +535,13 @@ impl<S: LogStore> RaftNode<S> {
 
     /// Overrides the random timeout that the library draws on every change of role.
     pub(super) fn set_election_timeout(&mut self) {
-        let RaftConfig { seed, peer, election_ticks, .. } = self.config;
+        let RaftConfig { seed, peer, election_ticks, grace_ticks, .. } = self.config;
         let none = BTreeSet::new();
         let raft = &mut self.raw.raft;
         let voters = self.machine.as_ref().map_or(&none, |one| &one.state().voters().voters);
         let elector = Elector { seed, peer, voters };
         let ticks = elector.timeout_ticks(raft.term, raft.state, election_ticks);
-        raft.set_randomized_election_timeout(ticks);
+        let could_depose = raft.leader_id != 0 && voters.len() >= 3;
+        raft.set_randomized_election_timeout(ticks + if could_depose { grace_ticks } else { 0 });
     }
 }

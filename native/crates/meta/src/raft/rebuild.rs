@@ -37,6 +37,7 @@ pub fn library(
     }
     let settings = Config {
         election_tick: config.election_ticks,
+        max_election_tick: 2 * config.election_ticks + config.grace_ticks,
         heartbeat_tick: config.heartbeat_ticks,
         applied,
         max_size_per_msg: MESSAGE_ENTRIES_BYTES_MAX,

@@ -186,7 +186,7 @@ impl Context {
         config.has_read_leases = self.plan.has_read_leases;
         if !self.plan.has_read_leases {
             // The election timeout of release 1.1.
-            config.raft.election_ticks = 10;
+            config.raft.grace_ticks = 0;
         }
         config.raft_tick_ms = (lease_ms / 40).max(5);
         config.retry_ms = lease_ms / 8;
