@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use shoal_engine::member::{MemberEvent, MemberOutput, ReplyTo};
-use shoal_state::{ClusterState, Volume};
+use shoal_state::ClusterState;
 use shoal_types::fast_hash::{FastMap, FastSet};
 use shoal_types::{BLOCK_BYTES, ChainEpoch, LayerId, PgId, Request, VolumeId, mutant};
 
@@ -30,19 +30,22 @@ pub struct SavedState {
 impl SavedState {
     /// Summarizes `state`, in time that is linear in the number of its layers.
     pub fn of(state: &ClusterState) -> Self {
-        let stored = || state.volumes().values().filter(|volume| volume.has_data());
-        let row = |volume: &Volume| {
+        let count = state.volumes().len();
+        let mut volumes = FastMap::with_capacity_and_hasher(count, Default::default());
+        let mut layers_in_use = FastSet::with_capacity_and_hasher(count, Default::default());
+        for volume in state.volumes().values().filter(|volume| volume.has_data()) {
             let blocks = volume.size_bytes.div_ceil(BLOCK_BYTES as u64);
             let layout = state.policies()[&volume.policy].layout();
             let end = layout.map_or(blocks, |layout| layout.rows_of(0..blocks).end);
-            (volume.id, (volume.tree.epoch, end))
-        };
+            volumes.insert(volume.id, (volume.tree.epoch, end));
+            layers_in_use.extend(volume.layers_in_use().map(|(id, _)| id));
+        }
         Self {
             index: state.index(),
             newest_volume: state.counters().volume,
             newest_layer: state.counters().layer,
-            volumes: stored().map(row).collect(),
-            layers_in_use: stored().flat_map(Volume::layers_in_use).map(|(id, _)| id).collect(),
+            volumes,
+            layers_in_use,
             restarting: state.losses().restarts.keys().copied().collect(),
         }
     }
