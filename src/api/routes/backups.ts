@@ -370,7 +370,9 @@ export const backupRoutes = {
     },
     async ({ services, body: { volume, target, decrypt, ...schedule } }) => {
       if (!decrypt) await services.sites.backups.refusePlainTarget(volume, target)
-      return services.sites.backups.schedule(volume, target, schedule)
+      return services.sites.obligations.recordAfter(
+        services.sites.backups.schedule(volume, target, schedule),
+      )
     },
   ),
   'backup.preview_retention': define(

@@ -147,7 +147,8 @@ export const mirrorRoutes = {
       }),
       reply: MirrorSchema,
     },
-    ({ services, body }) => services.sites.mirrors.create(body),
+    ({ services, body }) =>
+      services.sites.obligations.recordAfter(services.sites.mirrors.create(body)),
   ),
   'mirror.list': define(
     {

@@ -95,8 +95,10 @@ export const scheduleRoutes = {
       body: Type.Object({ ...scheduleFields, dry_run: Flag('only check, and list the volumes') }),
       reply: Type.Object({ ...viewFields, changed: Type.Boolean(), shortens }),
     },
-    ({ services, body: { dry_run, ...schedule } }) =>
-      services.sites.schedules.set(schedule, dry_run),
+    ({ services, body: { dry_run, ...schedule } }) => {
+      const request = services.sites.schedules.set(schedule, dry_run)
+      return dry_run ? request : services.sites.obligations.recordAfter(request)
+    },
   ),
   'named_schedule.remove': define(
     {

@@ -232,7 +232,9 @@ export const snapshotRoutes = {
       reply: ScheduleSchema,
     },
     ({ services, params, body: { replace, ...body } }) =>
-      services.schedules.add(params.name, { ...body, lock_ms: body.lock_ms ?? null }, replace),
+      services.sites.obligations.recordAfter(
+        services.schedules.add(params.name, { ...body, lock_ms: body.lock_ms ?? null }, replace),
+      ),
   ),
   'schedule.remove': define(
     {

@@ -72,7 +72,25 @@ export class Obligations {
   /** On the leader, stores some of the obligations that have changed, and returns whether there were any. */
   async record(): Promise<boolean> {
     const state = this.#selfId() === null ? null : await this.#cluster.state(stateAgeMsMax)
-    if (!state?.is_leader || state.level < 3) return false
+    return state?.is_leader ? this.#recordSome(state) : false
+  }
+
+  /**
+   * Returns the result of a request that adds a schedule, once its obligations are stored. Otherwise
+   * a removal before the loop's next pass would go unnoticed. The loop stores what fails here or exceeds
+   * one command.
+   */
+  async recordAfter<T>(request: Promise<T>): Promise<T> {
+    const result = await request
+    await this.#cluster
+      .state()
+      .then(state => this.#recordSome(state))
+      .catch(() => false)
+    return result
+  }
+
+  async #recordSome(state: ClusterState): Promise<boolean> {
+    if (state.level < 3) return false
     const changesIn = async (now: ClusterState) =>
       changesOf(now, obligationsAt(now, await this.#timeOf(now))).slice(0, writesPerCommandMax)
     if ((await changesIn(state)).length === 0) return false

@@ -106,6 +106,15 @@ for (const [name, lose] of Object.entries(losses)) {
   })
 }
 
+test('a schedule is owed as soon as its request has returned', async () => {
+  const body = { name: 's', labels: ['tier'], target: 't', every_ms: dayMs }
+  await fixture.api.call('named_schedule.set', {
+    body: { ...body, keep: parseRetention('7d', dayMs) } as never,
+  })
+  await losses['a removed schedule']()
+  assert.equal(codes(), ['protection_lost'])
+})
+
 test('a label that returns, or another schedule that does as much, ends the warning', async () => {
   await schedule('30d')
   await label('db', null)
