@@ -136,7 +136,7 @@ export function keptBackups(
   const byRule = (select: (entries: readonly Entry[], rules: RetentionRules) => Entry[]) =>
     schedules.flatMap(rules => views.flatMap(entries => select(entries, rules)))
   const newest = (rules: RetentionRules) =>
-    views.slice(1).flatMap(entries => entries.slice(-(rules.keep_min ?? defaultKeepMin)))
+    views.slice(1).flatMap(entries => ofNewestSnapshots(entries, rules.keep_min ?? defaultKeepMin))
   const selected: [KeepReason, Entry[]][] = [
     ['pinned', all.filter(one => one.isPinned)],
     ['recent', byRule(recent)],
@@ -237,6 +237,13 @@ function keptByEnded(all: readonly Entry[], { rules, last }: Ended): Entry[] {
 /** Only a mutant judges a backup by its age. */
 function ageMs({ snapshot }: Entry, all: readonly Entry[]): number {
   return timeIn(all.at(-1)!.snapshot) - timeIn(snapshot)
+}
+
+/** A job that is repeated after a rename stores its snapshot under both names, which counts once. */
+function ofNewestSnapshots(entries: readonly Entry[], count: number): Entry[] {
+  const snapshotOf = (one: Entry) => one.manifest?.identity ?? one
+  const newest = new Set([...new Set(entries.map(snapshotOf).reverse())].slice(0, count))
+  return entries.filter(one => newest.has(snapshotOf(one)))
 }
 
 function recent(entries: readonly Entry[], rules: RetentionRules): Entry[] {

@@ -240,4 +240,11 @@ test('a manifest with an unknown time zone is invalid', () => {
   assert.equal(['Asia/Tokyo', 'Mars/Olympus'].map(parse), [true, false])
 })
 
+test('a snapshot that is stored twice counts once towards the minimum', () => {
+  const repeated = { manifest: { identity: 'same' } as Manifest }
+  const history = new History(1, 1, { keep_min: 3 }).backUp([1, 2]).backUp([3, 3], repeated)
+  assert.equal(history.days, [1, 2, 3, 3])
+  assert.equal(history.backUp([4, 5, 6]).days, [4, 5, 6])
+})
+
 test.run()
