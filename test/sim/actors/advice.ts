@@ -27,7 +27,8 @@ function commonRemedies(stage: Stage): Remedy[] {
   const stepTime = async (cluster: Cluster) => {
     // The advice begins with "if the clocks are wrong, set them", and the faults do that.
     if (cluster.peers.some(peer => peer.wallMs() !== stage.world.nowMs)) return
-    const mode = cluster.time.isMisset ? 'correct' : 'accept'
+    // Only a time that is behind can be accepted. An outage under wrong clocks can leave it ahead.
+    const mode = cluster.time.isMisset || cluster.time.errorMs > 0 ? 'correct' : 'accept'
     const by_ms = (await stage.call(cluster, 'time.step', { body: { mode } })).reply?.by_ms
     if (by_ms) await stage.call(cluster, 'time.step', { body: { mode, by_ms } })
   }

@@ -5,6 +5,7 @@ import {
   BackupChecker,
   type BackupPromises,
   type Delayed,
+  describe,
   type Retention,
 } from '../checks/backups.ts'
 import type { StoredBackup } from '../checks/stored-backups.ts'
@@ -135,9 +136,16 @@ export class Backups implements Workload, BackupPromises {
   }
 
   remedies(): Remedy[] {
+    // A target that still has an intact backup must stay usable.
+    const leaveIfEmpty = async () =>
+      this.#checker.stored.all.some(one => one.isIntact) || this.#leaveBucket()
     const listed = async (volume: string | undefined) => {
       const query = volume ? { volume } : {}
-      return (await this.#call('backup.list', { params: { name: target }, query })).reply ?? []
+      const answer = await this.#call('backup.list', { params: { name: target }, query })
+      if (answer.outcome === 'done') return answer.reply
+      // A step that fails has a next step of its own.
+      if (answer.error.next?.includes('choose another prefix')) await leaveIfEmpty()
+      return []
     }
     const backUp = async (_: Cluster, volume: string) => {
       await this.#call('backup.create', { body: { volume, target } })
@@ -150,7 +158,7 @@ export class Backups implements Workload, BackupPromises {
           one => one.capture.name === snapshot && one.manifest.volume === volume,
         )
         if (pinned) {
-          this.pins.delete(snapshot)
+          this.#forgetPins(snapshot)
           await this.#call('backup.pin', { body: { target, volume, snapshot, pinned: false } })
         }
         if (backup) await this.#delete(backup)
@@ -163,11 +171,7 @@ export class Backups implements Workload, BackupPromises {
     }
     return [
       [/delete those objects/, async () => this.#intruder.removeForgeries() || this.#leaveBucket()],
-      // A target that still has an intact backup must stay usable.
-      [
-        /choose another prefix/,
-        async () => this.#checker.stored.all.some(one => one.isIntact) || this.#leaveBucket(),
-      ],
+      [/choose another prefix/, leaveIfEmpty],
       [
         /shoal backup cancel ([\w-]+)/,
         (_, volume) => this.#call('backup.cancel', { body: { volume } }),
@@ -370,9 +374,20 @@ export class Backups implements Workload, BackupPromises {
 
   /** Pins a backup, or removes its pin. */
   async #pin(backup: StoredBackup): Promise<void> {
-    const pinned = !this.pins.delete(backup.capture.name)
+    const pinned = !this.#forgetPins(backup.capture.name)
     const { outcome } = await this.#call('backup.pin', { body: { ...selectorOf(backup), pinned } })
-    if (pinned && outcome === 'done') this.pins.add(backup.capture.name)
+    const isInGroup = ({ capture }: StoredBackup) =>
+      capture.name === backup.capture.name && capture.volume !== backup.capture.volume
+    if (pinned && outcome === 'done')
+      for (const one of [backup, ...this.#checker.stored.all.filter(isInGroup)])
+        this.pins.add(describe(one))
+  }
+
+  /** A pin is removed from all members of a group. Returns whether there was one. */
+  #forgetPins(snapshot: string): boolean {
+    const pins = [...this.pins].filter(one => one.endsWith(`@${snapshot}`))
+    for (const one of pins) this.pins.delete(one)
+    return pins.length > 0
   }
 
   async #delete(backup: StoredBackup): Promise<void> {

@@ -32,7 +32,7 @@ export interface BackupPromises {
   readonly delayed: readonly Delayed[]
   /** The true time until which the backups of each deleted volume stay locked. */
   readonly deleted: ReadonlyMap<number, number>
-  /** The names of the pinned backups. */
+  /** The pinned backups, as `describe` names them. */
   readonly pins: ReadonlySet<string>
   /** The interval of the verification and the true time of its start, if there is one. */
   readonly verification: { everyMs: number; sinceMs: number } | null
@@ -176,8 +176,8 @@ export class BackupChecker {
   }
 
   #reasonToKeep(backup: StoredBackup): string | null {
-    const { volume, name } = backup.capture
-    if (this.#promises.pins.has(name)) return 'it is pinned'
+    const { volume } = backup.capture
+    if (this.#promises.pins.has(describe(backup))) return 'it is pinned'
     if (this.#promises.isReleased(backup)) return null
     const isInForce = (one: Delayed) => one.volume === volume && this.#referee.nowMs < one.untilMs
     const all = [this.#retentionOf(volume) ?? [], this.#promises.delayed.filter(isInForce)].flat()
@@ -201,6 +201,7 @@ export class BackupChecker {
   }
 }
 
-function describe({ manifest, capture }: StoredBackup): string {
+/** Returns `VOLUME@SNAPSHOT`. A job that is repeated after a rename stores one snapshot under two names. */
+export function describe({ manifest, capture }: StoredBackup): string {
   return `${manifest.volume}@${capture.name}`
 }

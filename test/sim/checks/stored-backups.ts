@@ -37,7 +37,7 @@ export class StoredBackups {
   readonly all: StoredBackup[] = []
   readonly #referee: Referee
   readonly #ledger: Ledger
-  /** The genuine versions that exist: of parts by their digest, and of manifests by `nameOf`. */
+  /** The genuine versions that exist, by `nameOf`. */
   readonly #versions = new Map<string, Set<Version>>()
   readonly #names = new Map<Version, string>()
   /** How the last version of each name was lost. A part can be lost just before its manifest is written. */
@@ -53,7 +53,8 @@ export class StoredBackups {
     const { key, body, isGenuine } = version
     if (!isGenuine || body === null || !/^(manifests|data)\//.test(key)) return undefined
     const manifest: Manifest | null = key.startsWith('data/') ? null : JSON.parse(plainText(body))
-    const name = manifest ? nameOf(manifest, manifest.identity) : digestOf(body)
+    const [, volume = '', chain = ''] = key.split('/')
+    const name = nameOf({ volume, chain }, manifest ? manifest.identity : digestOf(body))
     this.#names.set(version, name)
     this.#losses.delete(name)
     this.#versions.set(name, (this.#versions.get(name) ?? new Set()).add(version))
@@ -92,7 +93,7 @@ export class StoredBackups {
     const known = find(manifest.identity)
     const backup = known ?? { manifest, capture, base, isIntact: false, damage: base?.damage }
     if (!known) this.all.push(backup)
-    for (const part of Object.values(manifest.parts)) backup.damage ??= this.#losses.get(part)
+    for (const part of partsOf(manifest)) backup.damage ??= this.#losses.get(part)
     backup.isIntact = this.#namesOf(backup).every(name => this.#versions.get(name)?.size)
     const content = backup.isIntact ? contentOf(this.#blocksOf(backup)) : capture.content
     if (content !== capture.content) {
@@ -103,20 +104,28 @@ export class StoredBackups {
   }
 
   #namesOf({ manifest, base }: StoredBackup): string[] {
-    const own = [nameOf(manifest, manifest.identity), ...Object.values(manifest.parts)]
+    const own = [nameOf(manifest, manifest.identity), ...partsOf(manifest)]
     if (manifest.from === null) return own
     return [...own, ...(base ? this.#namesOf(base) : [nameOf(manifest, manifest.from)])]
   }
 
   #blocksOf({ manifest, base }: StoredBackup): Blocks {
-    const own = Object.values(manifest.parts).flatMap(digest => {
-      const [version] = this.#versions.get(digest)!
+    const own = partsOf(manifest).flatMap(part => {
+      const [version] = this.#versions.get(part)!
       return (JSON.parse(plainText(version!.body!)) as PartContent).blocks
     })
     return new Map([...(base ? this.#blocksOf(base) : []), ...own])
   }
 }
 
-function nameOf({ volume, chain }: Manifest, identity: string | null): string {
+function partsOf(manifest: Manifest): string[] {
+  return Object.values(manifest.parts).map(digest => nameOf(manifest, digest))
+}
+
+/** Names a manifest by its identity, and a part by its digest, each within its chain. */
+function nameOf(
+  { volume, chain }: Pick<Manifest, 'volume' | 'chain'>,
+  identity: string | null,
+): string {
   return `${volume}/${chain}/${identity}`
 }
