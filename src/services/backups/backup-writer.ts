@@ -6,6 +6,7 @@ import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { invariant } from '../../common/invariant.ts'
 import { mutant } from '../../common/mutants.ts'
 import { systemRandom } from '../../common/random.ts'
+import { proposeAll } from '../../data/batches.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { BackupStep, Command } from '../../data/command.ts'
 import {
@@ -183,10 +184,16 @@ export class BackupWriter {
     }
     const { identity, name } = snapshot
     const { is_full, limit } = queuedBackupOf(snapshot)!
-    await cluster.propose(backupStep(job, { step: 'request', request: { is_full, limit } }))
-    await cluster.propose(backupStep(job, { step: 'start', identity, name }))
-    if (job.request)
-      await cluster.propose(backupStep(job, { step: 'request', request: job.request }))
+    await proposeAll(cluster, [
+      // This fails if the snapshot has been deleted meanwhile. The run would take another with its identity.
+      { type: 'set_labels', volume: job.volume, snapshot: snapshot.id, changes: {} },
+      backupStep(job, { step: 'request', request: { is_full, limit } }),
+      backupStep(job, { step: 'start', identity, name }),
+      ...(job.request ? [backupStep(job, { step: 'request', request: job.request })] : []),
+    ]).catch(async thrown => {
+      const state = await cluster.state()
+      if (queuedSnapshots(state, job).some(one => one.id === snapshot.id)) throw thrown
+    })
   }
 
   async #write(job: BackupJobRecord, run: BackupRun, attempt: Attempt): Promise<void> {
