@@ -477,8 +477,13 @@ export class Backups {
     for (const job of state.level >= 2 ? state.sites.backups : []) {
       const isLast = job.target === target && job.base && identities.has(job.base.identity)
       const isScheduled = isLast && schedulesIn(state)(job).length > 0
-      if (isScheduled && isActive(volumeById(state, job.volume)))
-        await cluster.propose(backupStep(job, { step: 'release' }))
+      if (!isScheduled || !isActive(volumeById(state, job.volume))) continue
+      const steps = [backupStep(job, { step: 'release' })]
+      // A group keeps to its calendar, whatever one of its members lacks.
+      const awaitsGroup = !job.schedule && backupSchedulesIn(state)(job).every(one => one.group)
+      if (awaitsGroup && !job.request)
+        steps.push(backupStep(job, { step: 'request', request: { is_full: false, limit: null } }))
+      await proposeAll(cluster, steps)
     }
   }
 
