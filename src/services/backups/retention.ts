@@ -246,8 +246,12 @@ function ofNewestSnapshots(entries: readonly Entry[], count: number): Entry[] {
   return entries.filter(one => newest.has(snapshotOf(one)))
 }
 
+/** A backup is named when its job starts. After an outage, its snapshot can be of a later period. */
 function recent(entries: readonly Entry[], rules: RetentionRules): Entry[] {
-  return periodsKept(entries, timeOf, timingOf(rules), tiersOf(rules)[0]!).flat()
+  const takenMs = (one: Entry) => Date.parse(one.manifest?.taken_at ?? '') || timeOf(one)
+  return [timeOf, takenMs].flatMap(time =>
+    periodsKept(entries, time, timingOf(rules), tiersOf(rules)[0]!).flat(),
+  )
 }
 
 /** A backup of the volume alone must not displace that of its group, which the other members keep. */

@@ -247,4 +247,11 @@ test('a snapshot that is stored twice counts once towards the minimum', () => {
   assert.equal(history.backUp([4, 5, 6]).days, [4, 5, 6])
 })
 
+test('a backup whose snapshot an outage has delayed is kept for the period of that snapshot', () => {
+  const manifest = { taken_at: new Date(startMs + 9 * dayMs).toISOString() } as Manifest
+  const history = new History(4, 1).backUp([1], { manifest }).backUp(range(9, 12))
+  assert.equal(history.days, [1, ...range(9, 12)])
+  assert.equal(history.backUp([13]).days, range(10, 13))
+})
+
 test.run()
