@@ -209,6 +209,9 @@ export class BackupWriter {
     let id: BackupId | undefined = all.find(one => one.snapshot === run.name && isDone(one))
     if (!id) {
       const planned = await planBackup(cluster, job, archive, all)
+      // Its first manifest is damaged. With a second of that name, a deletion could hit the intact one.
+      if (all.some(one => one.snapshot === run.name && one.chain !== planned.id.chain))
+        return this.#startOver(job, run.request)
       const { volume, to } = planned.span
       const stored = await withSnapshot(this.#context, planned.span, attempt.signal, source =>
         upload(
@@ -263,8 +266,7 @@ export class BackupWriter {
       return this.#takeSnapshot(job, job.current!, signal)
     }
     if (queuedSnapshots(state, job).length > 0) {
-      await cluster.propose(backupStep(job, { step: 'cancel' }))
-      await cluster.propose(backupStep(job, { step: 'request', request }))
+      await this.#startOver(job, request)
       return false
     }
     refuseIfReceiving(state, volume)
@@ -279,6 +281,15 @@ export class BackupWriter {
       signal,
     )
     return true
+  }
+
+  /** Replaces the current run by one with another snapshot. */
+  #startOver(job: BackupJobRecord, request: BackupRun['request']): Promise<void> {
+    const steps: BackupStep[] = [{ step: 'cancel' }, { step: 'request', request }]
+    return proposeAll(
+      this.#context.cluster,
+      steps.map(one => backupStep(job, one)),
+    )
   }
 
   /** The new chain protects the volume again, but the operator must learn that its history may be gone. */

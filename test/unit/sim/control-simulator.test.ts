@@ -37,6 +37,9 @@ test('the seeds that have found faults in backups pass', async () => {
     [1049, { with: hostile, rounds: 12 }],
     [940100, { with: hostile, rounds: 4 }],
     [940718, { with: hostile, rounds: 4 }],
+    [943310, { with: hostile, rounds: 12 }],
+    [943593, { with: hostile, rounds: 12 }],
+    [944199, { with: hostile, rounds: 12 }],
   ] as const)
     assert.equal((await runSeed(seed, options)).violation, null, commandLine(seed, options))
 })
