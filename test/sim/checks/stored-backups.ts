@@ -95,6 +95,8 @@ export class StoredBackups {
     if (!known) this.all.push(backup)
     for (const part of partsOf(manifest)) backup.damage ??= this.#losses.get(part)
     backup.isIntact = this.#namesOf(backup).every(name => this.#versions.get(name)?.size)
+    // A job that is repeated after the loss of its objects stores them again.
+    if (backup.isIntact) backup.damage = undefined
     const content = backup.isIntact ? contentOf(this.#blocksOf(backup)) : capture.content
     if (content !== capture.content) {
       const message = `${capture.name} has ${content}, and its snapshot ${capture.content}`
