@@ -85,13 +85,23 @@ export default class PeerMaintenance extends ShoalCommand {
 
   async #awaitResync(api: ApiClient, name: string): Promise<void> {
     for (let noted = ''; ; await sleep(pollMs)) {
-      const { state, out_of_sync } = await api.call('peer.show', { params: { name } })
-      if (out_of_sync === undefined) throw new TypeError('it lacks out_of_sync')
-      const isAway = state === 'down' || state === 'suspect'
-      if (state === 'out' || (!isAway && out_of_sync === 0)) return
-      const awaited = isAway ? `waiting for ${name} to return` : `waiting for the resync of ${name}`
+      const awaited = await this.#describeWait(api, name)
+      if (awaited === undefined) return
       if (awaited !== noted) this.note(awaited)
       noted = awaited
     }
+  }
+
+  /** Returns what must still happen to the peer `name` before the next one may stop, if anything. */
+  async #describeWait(api: ApiClient, name: string): Promise<string | undefined> {
+    const { state, out_of_sync, is_client } = await api.call('peer.show', { params: { name } })
+    if (out_of_sync === undefined) throw new TypeError('it lacks out_of_sync')
+    if (state === 'out') return undefined
+    if (state === 'down' || state === 'suspect') return `waiting for ${name} to return`
+    if (out_of_sync > 0) return `waiting for the resync of ${name}`
+    // One of two servers regains its vote only after its resync.
+    const { state: readiness, voters } = await api.call('tie_breaker.show')
+    const isSecond = voters.length === (voters.includes(name) ? 2 : 1) && !is_client
+    return readiness === 'pending' && isSecond ? `waiting for the vote of ${name}` : undefined
   }
 }

@@ -10,6 +10,7 @@ import { failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makePg, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { statusOf } from '../../helpers/fixtures/status-fixture.ts'
 import { readExposition } from '../../helpers/prometheus.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
 
 const test = suite('maintenance')
 
@@ -70,6 +71,33 @@ test('the window is guarded, shown everywhere, and ends by itself', async () => 
     assert.is(degraded.get('shoal_survives{fault="peer"}'), 0)
     assert.is(degraded.get('shoal_survives{fault="link"}'), 1)
     assert.is(degraded.get('shoal_health_consequence{code="margin_lost"}'), 1)
+  } finally {
+    await close()
+  }
+})
+
+test('the end of a window waits until the second of two servers votes again', async () => {
+  const state = threePeers()
+  const generation = { number: 1, is_open: false, holder: 1 }
+  const tie_break = { breaker: { type: 'operator' }, generation }
+  Object.assign(state, { voters: [1], tie_break, policies: [], disks: [] })
+  state.peers.pop()
+  const { api, app, mutate, close } = await startApi(data =>
+    Object.assign(data, { state, selfId: 1 }),
+  )
+  let polls = 0
+  app.server.on('request', async ({ url }) => {
+    if (!url?.endsWith('/peers/p2') || ++polls !== 2) return
+    await mutate(now => {
+      now.voters = [1, 2]
+      now.tie_break!.generation = { number: 2, is_open: true, holder: null }
+    })
+  })
+  try {
+    const env = { SHOAL_SERVER: `unix:${api.socketPath}` }
+    const { code, stderr } = await runShoal('peer maintenance p2 off --wait'.split(' '), { env })
+    assert.match(stderr, 'waiting for the vote of p2')
+    assert.is(code, 0)
   } finally {
     await close()
   }
