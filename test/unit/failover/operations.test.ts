@@ -4,9 +4,10 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { ServicePhase } from '../../../src/data/state.ts'
 import { serviceFindings } from '../../../src/services/cluster/health/service-findings.ts'
+import { possibleCandidates } from '../../../src/services/failover/operations/lifecycle.ts'
 import { updateShareRecord, withOutcome } from '../../../src/state/exports/share-records.ts'
 import { startApi } from '../../helpers/fixtures/api-fixture.ts'
-import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { addPeer, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('share operations')
@@ -34,6 +35,13 @@ async function startShare(peers: number[]) {
   const candidatesNow = async () => (await service()).settings.candidates.map(one => one.peer)
   return { api, cluster, service, report, set, candidatesNow, close }
 }
+
+test('the default peers are taken from each zone in turn', () => {
+  const state = threePeers()
+  for (const name of ['p4', 'p5', 'p6']) addPeer(state, name)
+  for (const peer of state.peers) peer.domains.zone = peer.id <= 3 ? 'east' : 'west'
+  assert.is(`${possibleCandidates(state).map(peer => peer.id)}`, '1,4,2,5,3,6')
+})
 
 test('a share moves only to a standby, and is disabled only by force if clients may exist', async () => {
   const { service, report, set, close } = await startShare([2, 3])

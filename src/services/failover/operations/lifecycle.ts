@@ -81,12 +81,15 @@ export interface ProtocolChange<S extends Service> {
   alongWith?: Companions
 }
 
-/** Returns the peers from which the default candidates are chosen, the least loaded first. */
+/** Returns the possible default candidates: from each zone in turn, the least loaded first. */
 export function possibleCandidates(state: ClusterState): PeerRecord[] {
   const load = ({ id }: PeerRecord) =>
     allServices(state).filter(one => one.settings.candidates.some(({ peer }) => peer === id)).length
   const peers = state.peers.filter(one => one.state === 'in' && !one.witness && isTrusted(one))
   peers.sort((a, b) => Number(a.client) - Number(b.client) || load(a) - load(b))
+  const zones = Map.groupBy(peers, peer => peer.domains.zone)
+  const turn = (peer: PeerRecord) => zones.get(peer.domains.zone)!.indexOf(peer)
+  peers.sort((a, b) => Number(a.client) - Number(b.client) || turn(a) - turn(b))
   return peers.slice(0, candidatesMax)
 }
 
