@@ -10,8 +10,10 @@ import {
   addPeer,
   makePg,
   makePolicy,
+  makeVolume,
   threePeers,
 } from '../../helpers/fixtures/cluster-fixture.ts'
+import { addShare } from '../../helpers/fixtures/share-fixture.ts'
 
 const test = suite<{ fixture: ApiFixture }>('peer replace')
 
@@ -118,6 +120,25 @@ test('a dead peer is rebuilt at once, but its only copy is never given up', asyn
   )
   assert.is(await step(fixture, one => place(one, [1, 2], [1])), 'down,replace-p2 running 0/4')
   assert.is(await step(fixture, one => place(one, [1, 3])), 'out,replace-p2 running 4/4')
+})
+
+test('a share does not lose its standby unnoticed', async ({ fixture }) => {
+  await fixture.mutate(state => {
+    place(state, [1, addDisk(state, 3)])
+    state.volumes = [makeVolume(1, 'docs')]
+    addShare(state, [1, 2])
+  })
+  const { effects } = await replace(fixture, 'p2', 'p3')
+  await step(fixture)
+  assert.match(await step(fixture), 'draining,replace-p2 blocked')
+  assert.ok(effects.includes('wait until you have replaced p2 in the share docs'))
+  const { reasons } = await fixture.api.call('status.show')
+  assert.match(
+    reasons.find(one => one.code === 'replacement_waiting')!.next,
+    /^shoal share set docs --add-peer p3; .* --remove-peer p2$/,
+  )
+  const handOver = (state: ClusterState) => addShare(Object.assign(state, { services: [] }), [1, 3])
+  assert.match(await step(fixture, handOver), /^out,/)
 })
 
 test('an unsuitable successor is refused, and nothing changes', async ({ fixture }) => {

@@ -9,8 +9,11 @@ import {
   width,
 } from '../../../data/state.ts'
 import type { Replacement } from '../../../state/documents/replacements.ts'
+import { targetOf } from '../../../state/exports/iscsi.ts'
 import { isStrandedReader } from '../../../state/exports/readers.ts'
+import { serviceCommand, serviceOf, serviceTitle } from '../../../state/exports/services.ts'
 import { countReplicas } from '../../../state/holdings.ts'
+import { volumeWithId } from '../../../state/lookups.ts'
 import { adoptCommand } from '../membership/replaced-peers.ts'
 import { maxReplicasWithout } from '../placement-input.ts'
 import { worthGivingUp } from '../planning/worth-giving-up.ts'
@@ -52,8 +55,12 @@ export function progressOf(state: ClusterState, replacement: Replacement): Progr
     (remaining > 0 ? awaitRoom(state, old, successor) : undefined) ??
     vacate(state, old) ??
     (remaining > 0 ? awaitOnlyCopies(state, old, successor) : undefined) ??
-    (left > 0 ? { type: 'copy' } : (awaitClients(state, old) ?? { type: 'remove' }))
+    (left > 0 ? { type: 'copy' } : finish(state, old, successor))
   return { old, left, step }
+}
+
+function finish(state: ClusterState, old: PeerRecord, successor: PeerRecord): Step {
+  return awaitServers(state, old, successor) ?? awaitClients(state, old) ?? { type: 'remove' }
 }
 
 function disksOf(state: ClusterState, peer: number) {
@@ -120,9 +127,50 @@ function awaitOnlyCopies(state: ClusterState, old: PeerRecord, to: PeerRecord): 
   }
 }
 
-/** Returns the names of the volumes that must leave a peer before its removal, or an empty text. */
+/**
+ * Returns the shares and the NVMe and iSCSI exports that `peer` can serve, each with the command that changes it.
+ * Only the operator can hand them over, because the successor needs their software, and hosts need its path.
+ */
+export function serversToMove(state: ClusterState, peer: PeerRecord) {
+  const services = state.services.filter(({ settings }) =>
+    settings.candidates.some(one => one.peer === peer.id),
+  )
+  const targets = state.iscsi.targets
+    .filter(({ gateways }) => gateways.some(one => one.peer === peer.id))
+    .map(one => volumeWithId(state, one.volume)!)
+  return [
+    ...services.map(one => ({
+      title: serviceTitle(state, one),
+      set: serviceCommand(state, one, 'set'),
+    })),
+    ...targets.map(({ name }) => ({
+      title: `iSCSI export ${name}`,
+      set: `shoal export set ${name}`,
+    })),
+  ]
+}
+
+/** A workload leaves by itself, unless no other peer can run it. */
+function awaitServers(state: ClusterState, old: PeerRecord, to: PeerRecord): Step | undefined {
+  const [server] = serversToMove(state, old)
+  if (server) {
+    const next = `${server.set} --add-peer ${to.name}; once its clients can use that peer: ${server.set} --remove-peer ${old.name}`
+    return { type: 'wait', why: `${old.name} is a peer of the ${server.title}`, next }
+  }
+  const [workload] = attachedOn(state, old.id).flatMap(({ id }) => serviceOf(state, id) ?? [])
+  if (!workload) return undefined
+  return {
+    type: 'wait',
+    why: `the ${serviceTitle(state, workload)} has not left ${old.name}`,
+    next: `prepare ${to.name} for it: ${serviceCommand(state, workload, 'show')}`,
+  }
+}
+
+/** Returns the names of the other volumes that must leave a peer before its removal, or an empty text. */
 export function volumesToMove(state: ClusterState, peer: PeerRecord): string {
-  const held = attachedOn(state, peer.id).filter(one => !isStrandedReader(state, one))
+  const held = attachedOn(state, peer.id).filter(
+    one => !isStrandedReader(state, one) && !serviceOf(state, one.id) && !targetOf(state, one.id),
+  )
   const more = held.length > namesShownMax ? ` and ${held.length - namesShownMax} more` : ''
   const names = held.slice(0, namesShownMax).map(one => one.name)
   return names.join(', ') + more

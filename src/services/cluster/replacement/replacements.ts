@@ -16,7 +16,7 @@ import { countReplicas } from '../../../state/holdings.ts'
 import { explainLock } from '../../../state/locks.ts'
 import { findPeer, type Peers } from '../membership/peers.ts'
 import { undoGrowth } from '../policies/default-policy.ts'
-import { progressOf, volumesToMove } from './plan.ts'
+import { progressOf, serversToMove, volumesToMove } from './plan.ts'
 
 const passMs = 1_000
 /** Events invalidate the cached state earlier on any change. */
@@ -158,6 +158,8 @@ function planStart(state: ClusterState, name: string, successorName: string) {
   if (replicas > 0) effects.push(`${verb} the ${replicas} replicas or shards of ${name} elsewhere`)
   for (const { settings } of inheritedWorkloads(state, old.id, successor.id))
     effects.push(`make ${successor.name} a peer of the service ${settings.protocol.name}`)
+  for (const { title } of serversToMove(state, old))
+    effects.push(`wait until you have replaced ${name} in the ${title}`)
   const volumes = volumesToMove(state, old)
   if (volumes !== '') effects.push(`wait until you have moved the clients of ${volumes}`)
   return { commands, effects: [...effects, `permanently remove ${name}`] }
