@@ -21,6 +21,8 @@ export interface CriticalPart {
   loses_quorum: boolean
   /** The names of the policies whose replicas give this outcome. */
   policies: string[]
+  /** The shares, NVMe exports and services that no remaining peer could serve, as in `share docs`. */
+  services: string[]
 }
 
 /** The answer for one kind of part. `outcome` is the worst one, and `critical` may be cut short. */
@@ -52,10 +54,11 @@ export function describeRisks({ fault, critical }: Omit<Survival, 'outcome'>): s
   })
 }
 
-function describeEffect({ outcome, loses_quorum, policies }: CriticalPart): string {
+function describeEffect({ outcome, loses_quorum, policies, services }: CriticalPart): string {
   const named = `${policies.length === 1 ? 'policy' : 'policies'} ${listed(policies, 'and')}`
   if (outcome === 'loses_data') return `lose data of ${named}`
-  return loses_quorum ? 'leave no quorum' : `block the writes of ${named}`
+  if (loses_quorum) return 'leave no quorum'
+  return policies.length > 0 ? `block the writes of ${named}` : `stop ${listed(services, 'and')}`
 }
 
 function listed(names: readonly string[], conjunction: string): string {

@@ -14,6 +14,7 @@ import {
   makePolicy,
   makeVolume,
 } from '../../helpers/fixtures/cluster-fixture.ts'
+import { addShare } from '../../helpers/fixtures/share-fixture.ts'
 import { statusOf } from '../../helpers/fixtures/status-fixture.ts'
 
 const test = suite('survival and incidents')
@@ -120,6 +121,35 @@ test('a promise that does not hold is a warning, although nothing has failed', (
   assert.match(only([...twoSites, zoneless]), 'p4 has no zone')
 })
 
+test('a tie-breaker that fails together with a site or a peer is a warning', () => {
+  const warning = (...changes: Change[]) => formatStatus(status(changes))
+  const sites = (host: string): Change[] => [
+    layout(4, 0, stretched),
+    inZones,
+    tieBreaker(host, [null, null, null]),
+    state => Object.assign(state, { voters: [1, 3] }),
+  ]
+  assert.is(status(sites('nas')).health, 'ok')
+  assert.match(warning(...sites('10.0.0.2')), /zone east would leave no quorum\n.*address of p2/)
+  assert.match(
+    warning(layout(2), tieBreaker('10.0.0.50'), state => addShare(state, [1, 2])),
+    /p1 or p2 would leave no quorum\n.*address of share /,
+  )
+  const byHand: Change = state => Object.assign(state.tie_break!, { breaker: { type: 'operator' } })
+  assert.match(warning(...sites('nas'), byHand), 'next: only two peers vote')
+})
+
+test('a loss that leaves a share without a peer is not survived', () => {
+  const on = (peers: number[], ...more: Change[]) =>
+    status([...twoSites, state => addShare(state, peers), ...more])
+  assert.is(critical(on([1, 3])), '')
+  assert.is(critical(on([1, 2])), 'zone east')
+  assert.match(formatStatus(on([1])), /at risk:? +the loss of peer p1 would stop share /)
+  assert.is(on([1]).health, 'ok')
+  const unfit: Change = state => Object.assign(state.services[0]!.reports[1]!, { phase: 'unfit' })
+  assert.is(critical(on([1, 3], unfit)), 'peer p1, zone east')
+})
+
 test('a margin that a policy never promised is a notice', () => {
   const notices = (...changes: Change[]) => {
     const { health, reasons } = status(changes)
@@ -131,6 +161,9 @@ test('a margin that a policy never promised is a notice', () => {
   assert.match(unstretched, /^no_margin: the loss of zone east would block .* --max-per zone=2/)
   assert.match(notices(layout(3, 0, { min_in_sync: 3 })), /^no_margin: .*disk 1, 2 or 3 .*sync 2$/)
   assert.match(notices(layout(3, 0, { min_in_sync: 1 })), /^low_min_in_sync: .* --min-in-sync 2$/)
+  const redundancy = { erasure: { data: 2, parity: 2 } }
+  const pgs = [{ ...makePg(0, [1, 2, 3, 4]), positions: [0, 1, 2, 3] }]
+  assert.is(notices(layout(4, 1, { ...stretched, redundancy, pgs }), inZones), '')
   const scratch = { ...makePolicy(2, 'scratch', 1), pgs: [makePg(0, [2])] }
   const unused: Change = state => state.policies.push(scratch)
   assert.is(critical(status([layout(3), unused])), '')
@@ -201,6 +234,9 @@ test('a peer that dies during its drain is the cause of what follows', () => {
   const draining: Change = state => Object.assign(state.peers[2]!, { state: 'draining' })
   const found = status([layout(3), draining], { presenceOf: id => (id === 3 ? 'down' : 'up') })
   assert.equal(incidents(found), ['peer_down margin_lost'])
+  const emptied = layout(3, 0, { ...makePolicy(1, 'default', 2), pgs: [makePg(0, [1, 2])] })
+  const voter = status([emptied, draining], { presenceOf: id => (id === 3 ? 'down' : 'up') })
+  assert.match(formatStatus(voter), 'peer p3 is down')
 })
 
 test('an incident is one alert, which hides no error and clears nothing that lasts', () => {

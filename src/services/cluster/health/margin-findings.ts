@@ -2,7 +2,7 @@
 // promise is a warning. A margin that was never promised is at most a notice, because the operator may
 // have chosen that. `clusterStatus` collects the findings.
 import { defaultMinInSync } from '../../../common/defaults.ts'
-import { describeRisks, type FaultKind } from '../../../common/survival.ts'
+import { describeRisks, type FaultKind, faultKinds } from '../../../common/survival.ts'
 import {
   type ClusterState,
   dataShards,
@@ -11,12 +11,13 @@ import {
   type PolicyRecord,
   width,
 } from '../../../data/state.ts'
-import { storageOf } from '../../../state/documents/tie-break.ts'
+import { isPair, storageOf } from '../../../state/documents/tie-break.ts'
+import { serviceTitle } from '../../../state/exports/services.ts'
 import { canVote, votersWanted } from '../membership/voters.ts'
 import { policyState, volumesOf } from '../views.ts'
 import type { Subject } from './causes.ts'
 import type { Finding } from './status.ts'
-import { type Loss, survivalOf, tieBreakerHost } from './survival.ts'
+import { type Loss, survivalOf, tieBreakerHost, tieBreakerService } from './survival.ts'
 
 const domains: readonly FailureDomain[] = ['disk', 'peer', 'rack', 'zone']
 
@@ -85,9 +86,12 @@ function lostMarginFindings(state: ClusterState, losses: readonly Loss[]): Findi
 function remedyOf(state: ClusterState, broken: readonly Loss[]): string {
   const quorum = broken.find(loss => loss.losesQuorum)
   if (!quorum) return 'stop nothing until the replicas are in place: shoal task list'
-  const host = state.voters.length % 2 === 0 && tieBreakerHost(state)
-  if (host)
-    return `the tie-breaker has the address of ${host.name}; use one that depends on no peer: shoal cluster tie-breaker --help`
+  if (isPair(state) && !storageOf(state))
+    return 'only two peers vote, and a failure waits for the operator; use a storage or none: shoal cluster tie-breaker --help'
+  const service = tieBreakerService(state)
+  const host = service ? serviceTitle(state, service) : tieBreakerHost(state)?.name
+  if (host && isPair(state))
+    return `the tie-breaker has the address of ${host}; use one that depends on no peer: shoal cluster tie-breaker --help`
   if (quorum.fault === 'zone') return 'add a peer in another zone: shoal cluster join --witness'
   return 'stop no peer until the voters are complete: shoal cluster show'
 }
@@ -151,6 +155,9 @@ function lowMinimumFindings(state: ClusterState, policy: PolicyRecord): Finding[
   const risesByItself = policy.id === state.automatic_policy || policy.deferred_min_in_sync
   if (policy.min_in_sync > needed || usual <= needed || risesByItself) return []
   if (volumesOf(state, policy.id).length === 0) return []
+  // A code of 2+2 on two servers needs the lower minimum to continue on one of them.
+  const raised = { ...policy, min_in_sync: usual }
+  if (faultKinds.some(fault => promises(policy, fault) && !promises(raised, fault))) return []
   return [
     {
       health: 'ok',

@@ -29,6 +29,9 @@ const SurvivalSchema = Type.Object({
       outcome: Outcome,
       loses_quorum: Type.Boolean(),
       policies: Type.Array(Type.String()),
+      services: Type.Array(Type.String(), {
+        description: 'the shares, NVMe exports and services that no remaining peer could serve',
+      }),
     }),
     { description: 'up to 32 parts whose loss is not survived, the worst first' },
   ),

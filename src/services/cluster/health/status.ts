@@ -374,9 +374,10 @@ export function worst(healths: Health[]): Health {
 }
 
 function peerFindings(state: ClusterState, { self, isRunning, presenceOf }: View): Finding[] {
-  // A draining peer is never marked down. Its absence matters until it is empty.
+  // A draining peer is never marked down. Its absence matters until it is empty and has no vote.
   const hasFailedInDrain = ({ id, state: recorded }: PeerRecord) => {
     if (recorded !== 'draining' || presenceOf(id) !== 'down' || isRunning(id)) return false
+    if (state.voters.includes(id)) return true
     const held = countReplicas(state)
     return state.disks.some(disk => disk.peer === id && held(disk.id).pgs > 0)
   }

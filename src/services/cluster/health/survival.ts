@@ -26,6 +26,15 @@ import {
   peerName,
 } from '../../../data/state.ts'
 import { isPair, storageOf, unableVoters } from '../../../state/documents/tie-break.ts'
+import {
+  allServices,
+  candidateState,
+  floatingHost,
+  isAble,
+  isServed,
+  type Service,
+  serviceTitle,
+} from '../../../state/exports/services.ts'
 import { activeCounts } from '../../../state/volume-subsets.ts'
 import { volumesOf } from '../views.ts'
 import type { PathFaults } from './link-findings.ts'
@@ -34,6 +43,8 @@ import type { PathFaults } from './link-findings.ts'
 export interface Effect {
   losesQuorum: boolean
   policies: ReadonlyMap<PolicyRecord, Outcome>
+  /** The titles of the floating services that would have no peer left. */
+  services?: string[]
 }
 
 /** One part that can be lost, with the effect of that. */
@@ -63,17 +74,36 @@ const criticalListedMax = 32
  */
 export function assessLosses(state: ClusterState, seen: Observations, paths: PathFaults): Loss[] {
   if (!state.reachable || state.removed || state.duplicate) return []
-  const peers = runningMembers(state, seen)
+  const running = runningPeers(state, seen)
+  // Clients neither vote, store nor relay.
+  const peers = running.filter(peer => !peer.client)
   const replicas = new Replicas(state, peers, seen)
   const network = new Network(state, peers, paths, replicas)
   const zones = zonesOf(state, peers)
   const loss = (fault: FaultKind, name: string, effect: Effect) => ({ fault, name, ...effect })
   const ofDisks = (disks: number[]) => ({ losesQuorum: false, policies: replicas.without(disks) })
+  const served = servedBy(state, running)
+  const ofPeers = (ids: number[], isLost: (peer: PeerRecord) => boolean) => ({
+    ...network.without(ids),
+    services: served.filter(one => one.peers.every(isLost)).map(one => one.title),
+  })
   const links = [...network.exposedLinks(), ...pairsOf([...zones])]
   return [
     ...replicas.disks.map(id => loss('disk', `${id}`, ofDisks([id]))),
-    ...peers.map(({ id, name }) => loss('peer', name, network.without([id]))),
-    ...[...zones].map(([name, ids]) => loss('zone', name, network.without(ids))),
+    ...peers.map(({ id, name }) =>
+      loss(
+        'peer',
+        name,
+        ofPeers([id], one => one.id === id),
+      ),
+    ),
+    ...[...zones].map(([name, ids]) =>
+      loss(
+        'zone',
+        name,
+        ofPeers(ids, one => one.domains.zone === name),
+      ),
+    ),
     ...links.map(([[a, one], [b, other]]) => loss('link', `${a}/${b}`, network.cut([one, other]))),
     // The storage is needed only when a voter fails too.
     ...(isPair(state) && storageOf(state) ? [loss('tie_breaker', '', ofDisks([]))] : []),
@@ -92,41 +122,65 @@ export function survivalOf(losses: readonly Loss[]): Survival[] {
   })
 }
 
-/** Returns the voter that runs the tie-breaker's server, as far as its address shows that. */
-export function tieBreakerHost(state: ClusterState): PeerRecord | undefined {
+function tieBreakerAddress(state: ClusterState): string | undefined {
   const place = storageOf(state)?.place
   if (place?.type !== 's3' || place.endpoint === null) return undefined
-  const host = new URL(place.endpoint).hostname.replace(/^\[|\]$/g, '')
+  return new URL(place.endpoint).hostname.replace(/^\[|\]$/g, '')
+}
+
+/** Returns the service that has the tie-breaker's address. Its volumes block until the tie-break is over. */
+export function tieBreakerService(state: ClusterState): Service | undefined {
+  const host = tieBreakerAddress(state)
+  return host ? allServices(state).find(one => floatingHost(one) === host) : undefined
+}
+
+/** Returns the peer that runs the tie-breaker's server, as far as its address shows that. */
+export function tieBreakerHost(state: ClusterState): PeerRecord | undefined {
+  const host = tieBreakerAddress(state)
+  if (!host) return undefined
   const hosts = state.peers.filter(
-    ({ id, addresses }) =>
-      state.voters.includes(id) && addresses.some(one => parseHostPort(one.address)?.host === host),
+    ({ client, addresses }) =>
+      !client && addresses.some(one => parseHostPort(one.address)?.host === host),
   )
-  // Voters that share an address are a demo on one machine.
+  // Peers that share an address are a demo on one machine.
   return hosts.length === 1 ? hosts[0] : undefined
 }
 
 function criticalPart(loss: Loss): CriticalPart {
   const outcome = outcomeOf(loss)
   const policies = [...loss.policies].filter(one => one[1] === outcome).map(([one]) => one.name)
-  return { name: loss.name, outcome, loses_quorum: loss.losesQuorum, policies: policies.sort() }
+  const { name, losesQuorum, services = [] } = loss
+  return { name, outcome, loses_quorum: losesQuorum, policies: policies.sort(), services }
 }
 
-function outcomeOf({ losesQuorum, policies }: Effect): Outcome {
+function outcomeOf({ losesQuorum, policies, services = [] }: Effect): Outcome {
   if ([...policies.values()].includes('loses_data')) return 'loses_data'
-  return losesQuorum || policies.size > 0 ? 'blocks' : 'continues'
+  return losesQuorum || policies.size > 0 || services.length > 0 ? 'blocks' : 'continues'
 }
 
 function rankOf(effect: Effect): number {
   return outcomes.indexOf(outcomeOf(effect))
 }
 
-/** Clients neither vote, store nor relay. A peer beyond a partition has already been given up. */
-function runningMembers(state: ClusterState, seen: Observations): PeerRecord[] {
+/** Returns each floating service that is served, with those of the `running` peers that could serve it. */
+function servedBy(state: ClusterState, running: readonly PeerRecord[]) {
+  const byId = new Map(running.map(peer => [peer.id, peer]))
+  return allServices(state).flatMap(service => {
+    if (!isServed(state, service) || !byId.has(service.owner!)) return []
+    const peers = service.settings.candidates
+      .filter(({ peer }) => peer === service.owner || isAble(candidateState(state, service, peer)))
+      .flatMap(({ peer }) => byId.get(peer) ?? [])
+    return [{ title: serviceTitle(state, service), peers }]
+  })
+}
+
+/** A peer beyond a partition has already been given up. */
+function runningPeers(state: ClusterState, seen: Observations): PeerRecord[] {
   const isBeyondPartition = (id: number) =>
     state.faults.exclusions.some(one => one.peer === id && one.cause === 'partition')
   const isDown = ({ id, state }: PeerRecord) =>
     state === 'down' || (isDrainingOrOut(state) && seen.isPeerUnreachable(id))
-  return state.peers.filter(peer => !peer.client && !isDown(peer) && !isBeyondPartition(peer.id))
+  return state.peers.filter(peer => !isDown(peer) && !isBeyondPartition(peer.id))
 }
 
 /** Returns the IDs of the running peers by zone, or nothing unless several zones have disks. */
@@ -261,7 +315,7 @@ class Network {
     const { is_open, holder } = state.tie_break.generation
     if (!is_open) return holder !== null && left.includes(holder)
     const host = tieBreakerHost(state)
-    if (!storageOf(state) || (host && gone.has(host.id))) return false
+    if (!storageOf(state) || tieBreakerService(state) || (host && gone.has(host.id))) return false
     const unable = unableVoters(state).map(voter => voter.name)
     return left.some(id => !unable.includes(peerName(state, id)))
   }
