@@ -16,10 +16,10 @@ import { volumeById } from '../../state/sites.ts'
 import { backupTerms } from '../schedule-rules/obligations.ts'
 import { backupSchedulesIn } from '../schedule-rules/records.ts'
 import type { Archive } from './archive.ts'
-import type { Entry } from './catalog.ts'
-import { DamageLog } from './damage.ts'
+import { type Entry, isConfirmed } from './catalog.ts'
+import { DamageLog, damagedIn } from './damage.ts'
 import { FormerChains, writtenBackups } from './history.ts'
-import { type BackupId, clusterTag, isFrom } from './layout.ts'
+import { type BackupId, clusterTag, isFrom, manifestPrefix } from './layout.ts'
 import { refusalIn } from './objects.ts'
 import { Pins } from './pins.ts'
 import {
@@ -154,18 +154,43 @@ export async function protectBackups(
   if (!archive.bucket.locks) return
   const kept = keptBackups(own, rules)
   const needed = own.filter(one => kept.has(one) || isFrom(one, newest))
-  await extendLocks(archive, [...needed, ...others.filter(one => one.isPinned)])
+  await extendLocks(state, archive, [...needed, ...others.filter(one => one.isPinned)])
 }
 
 /**
  * Extends the locks of backups, which are in order, and of all that they build on. A refusal stops no
- * other.
+ * other. A backup that is reported as damaged and has lost an object is left out unless it is pinned, so
+ * that the operator can delete it.
  */
-export async function extendLocks(archive: Archive, backups: readonly Entry[]): Promise<void> {
+export async function extendLocks(
+  state: ClusterState,
+  archive: Archive,
+  backups: readonly Entry[],
+): Promise<void> {
   if (mutant('LocksNotExtended')) return
   const present = backups.filter(one => !one.isVoid)
   const refusals: unknown[] = []
-  for (const members of Map.groupBy(present, one => `${one.volume}/${one.chain}`).values())
-    await archive.extendLocks(members.at(-1)!).catch(thrown => refusals.push(refusalIn(thrown)))
+  for (const members of Map.groupBy(present, one => `${one.volume}/${one.chain}`).values()) {
+    const isReported = damagedIn(state, archive.name).some(one => one.chain === members[0]!.chain)
+    const lost = isReported ? await firstLoss(archive, members) : Infinity
+    const end = members.findLast(one => one.sequence < lost || one.isPinned)
+    if (end) await archive.extendLocks(end).catch(thrown => refusals.push(refusalIn(thrown)))
+  }
   if (refusals.length > 0) throw refusals[0]
+}
+
+/**
+ * Returns the first sequence in the chain of `members` that lacks an object, or Infinity. No other damage
+ * counts: an intruder can feign that by adding objects, but cannot remove a locked one.
+ */
+async function firstLoss(archive: Archive, members: readonly Entry[]): Promise<number> {
+  const end = members.findLast(isConfirmed)
+  const chain = end && (await archive.chain(end).catch(thrown => refusalIn(thrown) && null))
+  if (!chain) return Infinity
+  const listed = await archive.manifests.names(manifestPrefix(end))
+  const lost = chain.links.find(({ sequence, manifest, isSigned, gaps }) => {
+    if (!manifest) return listed.every(one => one.sequence !== sequence)
+    return manifest.parts && isSigned === end.isSigned && gaps.length > 0
+  })
+  return lost?.sequence ?? Infinity
 }

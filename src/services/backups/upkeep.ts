@@ -122,6 +122,7 @@ export class TargetUpkeep {
     const needed = await owedBackups(state, archive, signal)
     const pinned = (await knownCatalog(state, archive, null)).filter(one => one.isPinned)
     await extendLocks(
+      state,
       archive,
       [...needed, ...pinned].sort((one, other) => one.sequence - other.sequence),
     )

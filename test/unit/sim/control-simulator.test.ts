@@ -40,6 +40,7 @@ test('the seeds that have found faults in backups pass', async () => {
     [943310, { with: hostile, rounds: 12 }],
     [943593, { with: hostile, rounds: 12 }],
     [944199, { with: hostile, rounds: 12 }],
+    [947232, { with: hostile, rounds: 12 }],
   ] as const)
     assert.equal((await runSeed(seed, options)).violation, null, commandLine(seed, options))
 })
