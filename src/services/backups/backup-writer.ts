@@ -56,6 +56,7 @@ import {
   retentionOf,
   schedulesIn,
 } from './expiry.ts'
+import { delayExpiry, endangersEarlier } from './first-schedule.ts'
 import { formerBackups } from './history.ts'
 import {
   type BackupId,
@@ -200,8 +201,12 @@ export class BackupWriter {
     const { cluster } = this.#context
     if (!(await this.#takeSnapshot(job, run, attempt.signal))) return
     const archive = await this.#targets.open(job.target)
-    const state = await cluster.state()
+    let state = await cluster.state()
     const all = await archive.backups(volumeById(state, job.volume).name)
+    if (await endangersEarlier(state, job, archive, all)) {
+      await delayExpiry(cluster, job)
+      state = await cluster.state()
+    }
     const schedules = schedulesIn(state)(job)
     // An earlier attempt may have completed the backup.
     const isDone = (one: Entry) =>
@@ -234,11 +239,11 @@ export class BackupWriter {
     // A target that refuses deletions must still get backups.
     await archive.notes.removeReceipts(id).catch(() => undefined)
     const newest = { ...idOf(id), of: volumeById(state, job.volume) }
-    // The schedules may have changed during the upload.
+    // The schedules may have changed during the upload. A first one applies from the next backup on.
     const now = await cluster.state()
     const current = now.sites.backups.find(one => backupJobId(one) === backupJobId(job)) ?? job
     await protectBackups(cluster, archive, newest, retentionOf(now, current))
-    if (schedulesIn(now)(current).length > 0)
+    if (schedules.length > 0 && schedulesIn(now)(current).length > 0)
       await this.#expire(retentionOf(now, current), archive, newest)
     // The backup is complete, and the next one repeats a check that has failed.
     await checkReuse(cluster, archive, { id: job.volume, name: id.volume }).catch(() => undefined)

@@ -67,6 +67,8 @@ export interface Obligation {
 
 /** By the ID of the volume. They need cluster level 3. */
 export const obligations = new Collection<Obligation>('obligation')
+/** Every writer revises it, so that no record of a stale state follows a release. */
+export const obligationsSubject = 'obligations'
 
 /** Returns the obligations by volume ID, as they are at `nowMs`. The stored ones follow within seconds. */
 export function obligationsAt(state: ClusterState, nowMs: number): Map<number, Obligation> {

@@ -17,6 +17,7 @@ import {
   obligations,
   obligationsAt,
   released,
+  obligationsSubject as subject,
   type Term,
   volumeNameOf,
 } from '../schedule-rules/obligations.ts'
@@ -27,8 +28,6 @@ const passGapMs = { min: 1_000, max: 60_000 }
 /** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
 const stateAgeMsMax = 10_000
 const writesPerCommandMax = 64
-/** The loop and a release both revise it, so that no record of a stale state follows a release. */
-const subject = 'obligations'
 
 /** A term that has been given up. */
 export type ReleaseView = Static<typeof ReleaseSchema>

@@ -89,4 +89,29 @@ for (const [damage, isPinned, expected] of [
     }))
 }
 
+for (const ending of ['a week', 'a release', 'a longer retention'] as const) {
+  test(`a first schedule and an old backup, with ${ending}`, () =>
+    simulate(async site => {
+      const { stage, cluster, world } = site
+      await site.setUp(null)
+      await stage.require(cluster, 'backup.create', { body: job })
+      await world.settle()
+      const { name } = (await site.list())[0]!
+      const outcome = async () => [
+        (await site.list()).some(one => one.name === name && !one.expired),
+        await site.codes(),
+      ]
+      await site.pass(3)
+      await site.schedule(ending === 'a longer retention' ? 30 : 1)
+      if (ending === 'a longer retention') return assert.equal(await outcome(), [true, []])
+      assert.equal(await outcome(), [true, ['protection_shortened']])
+      if (ending === 'a week') {
+        await site.pass(6)
+        assert.equal(await outcome(), [true, ['protection_shortened']])
+      } else await stage.require(cluster, 'named_schedule.release', { body: { volumes: ['db'] } })
+      await site.pass(2)
+      assert.equal(await outcome(), [false, []])
+    }))
+}
+
 test.run()
