@@ -141,6 +141,7 @@ export function keptBackups(
     ['pinned', all.filter(one => one.isPinned)],
     ['recent', byRule(recent)],
     ['tier', byRule(firstOfTiers)],
+    ['tier', byRule(firstOfEarlierTiers)],
     ['minimum', schedules.flatMap(newest)],
     ['other', endedSchedules(all, schedules).flatMap(ended => keptByEnded(all, ended))],
     // Its manifest is withheld or disputed, so nothing is known about it.
@@ -260,6 +261,19 @@ function firstOfTiers(entries: readonly Entry[], rules: RetentionRules): Entry[]
     .slice(1)
     .flatMap(tier => periodsKept(entries, timeOf, timingOf(rules), tier))
     .flatMap(period => [period[0]!, period.find(one => one.manifest?.group_size) ?? period[0]!])
+}
+
+/** Another time of day or zone moves the periods, so a backup also counts in those under which it was taken. */
+function firstOfEarlierTiers(entries: readonly Entry[], rules: RetentionRules): Entry[] {
+  const recordOf = ({ manifest }: Entry) =>
+    manifest?.retention?.findLast(one => one.name === rules.name && one.time_zone) ?? rules
+  const keyOf = ({ at, time_zone = 'UTC' }: RetentionRules) => `${at} ${time_zone}`
+  const byTiming = Map.groupBy(entries, one => keyOf(recordOf(one)))
+  byTiming.delete(keyOf(rules))
+  return [...byTiming.values()].flatMap(taken => {
+    const { at, time_zone } = recordOf(taken[0]!)
+    return firstOfTiers(entries, { ...rules, at, time_zone }).filter(one => taken.includes(one))
+  })
 }
 
 function timeOf({ snapshot }: Entry): number {

@@ -254,4 +254,19 @@ test('a backup whose snapshot an outage has delayed is kept for the period of th
   assert.equal(history.backUp([13]).days, range(10, 13))
 })
 
+test('a weekly backup keeps its place when the time of day or the zone changes', () => {
+  for (const change of [{ at: '03:00' }, { time_zone: 'America/New_York' }]) {
+    const history = new History(2, 1, { name: 'all', tiers: [[7 * dayMs, 4]] })
+    const backUp = (days: number[]) =>
+      history.backUp(days, {
+        manifest: { retention: recordedRules(history.schedules) } as Manifest,
+      }).days
+    // Day 4 is a Monday, whose midnight belongs to the week of day 0 after the change.
+    assert.equal(backUp(range(0, 15)), [0, 4, 11, 13, 14, 15])
+    Object.assign(history.schedules[0]!, change)
+    assert.equal(backUp([16]).slice(0, 3), [0, 4, 11])
+    assert.equal(backUp(range(17, 50)), [26, 33, 40, 47, 48, 49, 50])
+  }
+})
+
 test.run()
