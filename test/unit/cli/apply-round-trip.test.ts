@@ -150,4 +150,26 @@ test('a viewer can dump, and a tenant can confirm a risk', async () => {
   assert.is(await (await planner(fixture, '')).confirmationName(), fixture.data.state!.name)
 })
 
+test('a disabled export is disabled in a dump, and a rebuild skips it', async () => {
+  const [old, fresh] = [await start(), await start()]
+  const base = `${ofLevel1}portal = [{ peer = "p2", address = "10.0.0.2:3260" }]\n`
+  const exported = (enabled: boolean) =>
+    `iscsi_export = [{ volume = "db", peers = ["p2"], enabled = ${enabled} }]`
+  for (const one of [old, fresh]) {
+    await apply(one, base)
+    // No gateway serves here, and a request does not wait for one that is down.
+    await one.mutate(state => Object.assign(state.peers[1]!, { state: 'down' }))
+  }
+  for (const enabled of [false, true]) {
+    await apply(old, exported(enabled))
+    const rebuild = new Rebuild(fresh.api, JSON.stringify(await dump(old)), false)
+    const rows = await rebuild.afterVolumes(new Set(['db']), true)
+    assert.is(
+      rows.find(one => one.kind === 'iscsi_export')!.why,
+      enabled ? null : 'it was disabled',
+    )
+    assert.is((await fresh.api.call('export.list')).length, Number(enabled))
+  }
+})
+
 test.run()

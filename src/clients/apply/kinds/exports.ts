@@ -53,6 +53,9 @@ export function peerChange(current: string[] | undefined, wanted: string[] | und
   return { ...peers, enabled: null, force: false }
 }
 
+/** Disables a new export or share, which cannot be created that way. No client may prevent that. */
+export const disabling = { ...peerChange([], []), enabled: false, force: true }
+
 /** Returns the services. A daemon of release 1.1 lacks the route, and a project's token may not use it. */
 export function listServices(api: Pick<ApiClient, 'call'>) {
   return api.call('service.list').catch(thrown => {
@@ -140,23 +143,38 @@ export const nbdExports = defineKind({
 /** The kind `[[iscsi_export]]`. A dump omits the target's name, which belongs to one volume's ID. */
 export const iscsiExports = defineKind({
   section: 'iscsi_export',
-  fields: { volume: is.text, peers: names, ...accessFields, target: is.writeOnly(is.text) },
+  fields: {
+    volume: is.text,
+    peers: names,
+    ...accessFields,
+    enabled: is.flag,
+    target: is.writeOnly(is.text),
+  },
   id: ['volume'],
   isRemovedFirst: true,
   read: api =>
     showAll(api, 'iscsi', async name => {
-      const { hosts, paths } = await api.call('iscsi.show', { params: { name } })
-      return { volume: name, peers: paths.map(one => one.peer).sort(), ...accessOf(hosts) }
+      const { hosts, paths, enabled } = await api.call('iscsi.show', { params: { name } })
+      return { volume: name, peers: paths.map(one => one.peer).sort(), ...accessOf(hosts), enabled }
     }),
   references,
   adjust: adjustAccess,
   create: (wanted, { api }) => {
     const { volume, peers = [], target = null } = wanted
     const body = { volume, peers, target, ...grantsOf(wanted) }
-    return { run: () => api.call('iscsi.create', { body }) }
+    const disable = { params: { name: volume }, body: { ...accessChange({}, {}), ...disabling } }
+    const run = async () => {
+      await api.call('iscsi.create', { body })
+      if (wanted.enabled === false) await api.call('iscsi.set', disable)
+    }
+    return { run }
   },
   change: (current, changes, { api }) => {
-    const body = { ...accessChange(current, changes), ...peerChange(current.peers, changes.peers) }
+    const body = {
+      ...accessChange(current, changes),
+      ...peerChange(current.peers, changes.peers),
+      enabled: changes.enabled ?? null,
+    }
     return { run: () => api.call('iscsi.set', { params: { name: current.volume }, body }) }
   },
   remove: removeExport,
@@ -170,6 +188,7 @@ export const nvmeExports = defineKind({
     peers: names,
     hosts: names,
     transports: is.set<'tcp' | 'rdma'>(is.choice('tcp', 'rdma')),
+    enabled: is.flag,
     port: is.writeOnly(is.count(65_535)),
   },
   id: ['volume'],
@@ -177,20 +196,28 @@ export const nvmeExports = defineKind({
   isRemovedFirst: true,
   read: api =>
     showAll(api, 'nvme', async name => {
-      const { hosts, peers, transports } = await api.call('nvme.show', { params: { name } })
+      const { hosts, peers, transports, state } = await api.call('nvme.show', { params: { name } })
       const sorted = { hosts: hosts.toSorted(), transports: transports.toSorted() }
-      return { volume: name, peers: peers.map(one => one.name).sort(), ...sorted }
+      const enabled = state !== 'disabled'
+      return { volume: name, peers: peers.map(one => one.name).sort(), ...sorted, enabled }
     }),
   references,
-  create: ({ volume, peers = [], hosts = [], transports = ['tcp'], port = null }, { api }) => ({
-    run: () => api.call('nvme.create', { body: { volume, peers, hosts, transports, port } }),
-  }),
+  create: (wanted, { api }) => {
+    const { volume, peers = [], hosts = [], transports = ['tcp'], port = null } = wanted
+    const body = { hosts: [], remove_hosts: [], serve_on: null, ...disabling }
+    const run = async () => {
+      await api.call('nvme.create', { body: { volume, peers, hosts, transports, port } })
+      if (wanted.enabled === false) await api.call('nvme.set', { params: { name: volume }, body })
+    }
+    return { run }
+  },
   change: (current, changes, { api }) => {
     const { hosts, remove_hosts } = accessChange(current, changes)
     const body = {
       hosts,
       remove_hosts,
       ...peerChange(current.peers, changes.peers),
+      enabled: changes.enabled ?? null,
       serve_on: null,
     }
     return { run: () => api.call('nvme.set', { params: { name: current.volume }, body }) }

@@ -1,9 +1,9 @@
-// The sections `[[share]]` and `[[share_user]]` of a cluster file. No step is forced, so a share with clients
+// The sections `[[share]]` and `[[share_user]]` of a cluster file. No deletion is forced, so a share with clients
 // is never deleted.
 import { withPrefixLength } from '../../../common/initiators.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, type Entry, missingFrom, required } from '../kind.ts'
-import { peerChange } from './exports.ts'
+import { disabling, peerChange } from './exports.ts'
 
 const networks = is.set(is.textual(withPrefixLength, String))
 const recreate = 'delete the share first, which keeps its volume: shoal share delete NAME'
@@ -20,6 +20,7 @@ export const shares = defineKind({
     allow_read_only: networks,
     root_squash: is.flag,
     privileged_ports: is.flag,
+    enabled: is.flag,
     mkfs: is.writeOnly(is.choice('ext4', 'xfs')),
   },
   id: ['volume'],
@@ -38,6 +39,7 @@ export const shares = defineKind({
         peers: one.peers.map(peer => peer.name).sort(),
         allow: one.networks.toSorted(),
         ...(protocol === 'nfs' && ofNfs),
+        enabled: one.state !== 'disabled',
       }
     }),
   references: ({ volume }) => [['volume', volume]],
@@ -58,7 +60,13 @@ export const shares = defineKind({
       networks: wanted.allow ?? [],
       read_only_networks: wanted.allow_read_only ?? [],
     }
-    return { run: () => api.call('share.create', { body }) }
+    const same = { networks: [], read_only_networks: [], remove_networks: [], root_squash: null }
+    const disable = { params: { name }, body: { ...same, serve_on: null, ...disabling } }
+    const run = async () => {
+      await api.call('share.create', { body })
+      if (wanted.enabled === false) await api.call('share.set', disable)
+    }
+    return { run }
   },
   change: (current, changes, { api }) => {
     const { allow = [], allow_read_only = [] } = { ...current, ...changes }
@@ -70,6 +78,7 @@ export const shares = defineKind({
       root_squash: changes.root_squash ?? null,
       privileged_ports: changes.privileged_ports,
       ...peerChange(current.peers, changes.peers),
+      enabled: changes.enabled ?? null,
       serve_on: null,
     }
     return { run: () => api.call('share.set', { params: { name: current.volume }, body }) }
