@@ -89,6 +89,11 @@ export class Devices {
     )
   }
 
+  /** @throws ShoalError `conflict` if a line of `shoal mount --persist` mounts the volume here. */
+  refusePersistent(volume: string): Promise<void> {
+    return this.#fstab.refuseMounted(this.#links.path(volume))
+  }
+
   async #attach(volume: VolumeRecord, wanted: AttachRequest): Promise<DeviceView> {
     const state = await this.#cluster.state()
     const { via, queues, takeover } = wanted
@@ -101,7 +106,7 @@ export class Devices {
     await this.#fstab.refuseOtherVolume(this.#links.path(request.volume), servedBy(volume).id)
     const excludesMount = volume.reader === null && isForDriver(options)
     if (excludesMount && (await this.#served(request.volume))?.state !== 'active')
-      await this.#fstab.refuseMounted(this.#links.path(request.volume))
+      await this.refusePersistent(request.volume)
     await this.#loadDriver(request.via)
     const attached = await this.#cluster.data
       .request('volume.attach', request)

@@ -186,4 +186,14 @@ test('a start that fails is tried once on each peer, and the finding has its err
   await onBoth('if mountpoint /var/app || systemctl is-active app; then exit 1; fi')
 })
 
+test('a standby seals its mount point, and is unfit with a line in fstab', async () => {
+  await n1.run(`shoal service create app --unit app.service --volume app:/var/app
+    shoal service set app --serve-on ${pair.servers[1].name}`)
+  assert.match(await n1.run('! mkdir /var/app/data 2>&1'), 'not permitted')
+  await n1.run(`echo '/run/links/app /mnt ext4 x-shoal 0 0' >/etc/fstab`)
+  await pair.until('the report', () => n1.run('shoal service show app | grep "unfit.*fstab"'))
+  await n1.run(': >/etc/fstab; shoal service delete app --confirm app')
+  await pair.until('the end of the seals', () => onBoth('mkdir -p /var/app/data'))
+})
+
 test.run()

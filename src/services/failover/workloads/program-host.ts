@@ -6,6 +6,7 @@ import { type Clock, poll } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { retry } from '../../../common/retry.ts'
 import { run, unmount } from '../../../filesystems/file-systems.ts'
+import { sealMountPoint, unsealMountPoint } from '../../../filesystems/mount-point.ts'
 import { mountAt } from '../../../filesystems/mount-table.ts'
 import type { VolumeMounter } from '../../../filesystems/volume-mounter.ts'
 import type { Devices } from '../../../ublk/devices.ts'
@@ -39,20 +40,22 @@ export class ProgramHost implements WorkloadHost {
   readonly #init: ProgramHostInit
   readonly #guard: Guard
   readonly #address: FloatingAddress | null
-  readonly #mounts: { id: number; name: string; dir: string; marker: string }[]
+  readonly #mounts: { id: number; name: string; dir: string; marker: string; seal: string }[]
   /** The result of the last inspection; undefined before the first. */
   #obstacle: string | null | undefined
   #isInspecting = false
   #starts = 0
+  #sealing: Promise<unknown> | undefined
 
   constructor(init: ProgramHostInit) {
     const { spec, kind, runDir, clock } = init
     this.#init = init
     this.#guard = new Guard({ ...init, control: controls[kind], target: spec.target })
     this.#address = spec.address === null ? null : new FloatingAddress(spec.address, clock)
-    this.#mounts = spec.volumes.flatMap(({ id, name, dir }, at) =>
-      dir === null ? [] : [{ id, name, dir, marker: join(runDir, `mounted-${at}`) }],
-    )
+    this.#mounts = spec.volumes.flatMap(({ id, name, dir }, at) => {
+      const files = { marker: join(runDir, `mounted-${at}`), seal: join(runDir, `sealed-${at}`) }
+      return dir === null ? [] : [{ id, name, dir, ...files }]
+    })
   }
 
   get state(): RunState {
@@ -84,7 +87,11 @@ export class ProgramHost implements WorkloadHost {
 
   /** Returns why the workload cannot start here, or null. A link may come from another volume. */
   async #inspect(): Promise<string | null> {
-    const { spec, kind, holdMs } = this.#init
+    const { spec, kind, holdMs, devices } = this.#init
+    for (const { name } of spec.volumes) {
+      const refusal = await devices.refusePersistent(name).catch(describe)
+      if (refusal) return refusal
+    }
     const dirs = this.#mounts.filter(one => !existsSync(one.marker)).map(one => one.dir)
     const script = `${controls[kind]}target=$0
       for dir; do
@@ -95,7 +102,30 @@ export class ProgramHost implements WorkloadHost {
       if (await mountAt(dir)) return `another file system is mounted at ${dir}`
     const args = [String(holdMs / 1_000), 'sh', '-c', script, spec.target, ...dirs]
     const found = await run('timeout', args).catch(() => `the inspection of its ${kind} hangs`)
-    return found === '' ? null : describe(new ShoalError('refused', found.trim()))
+    if (found !== '') return describe(new ShoalError('refused', found.trim()))
+    this.#sealing ??= this.#seal()
+    await this.#sealing
+    return null
+  }
+
+  /**
+   * Keeps a unit that is started without its volume from writing into the bare mount points. A file system
+   * that does not support that is no reason to refuse the service.
+   */
+  #seal(): Promise<unknown> {
+    const all = this.#mounts.map(async ({ dir, seal }) => {
+      writeFileSync(seal, '')
+      await sealMountPoint(dir)
+    })
+    return Promise.allSettled(all)
+  }
+
+  /** The record may name any directory, so this unseals only what `#seal` has sealed. */
+  async remove(): Promise<void> {
+    // An inspection that is still running must not seal them afterwards.
+    this.#sealing ??= Promise.resolve()
+    await this.#sealing
+    for (const { dir, seal } of this.#mounts) if (existsSync(seal)) await unsealMountPoint(dir)
   }
 
   async whyImpaired(): Promise<string | null> {

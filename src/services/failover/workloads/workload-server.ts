@@ -43,6 +43,8 @@ export interface WorkloadHost extends Pick<Server, 'whyUnfit' | 'whyImpaired' | 
   askToStop(): void
   kill(): Promise<void>
   tearDown(isDeviceGone: boolean): Promise<void>
+  /** Undoes what the machine keeps while it is a candidate. */
+  remove?(): Promise<void>
 }
 
 /** Dependencies of `WorkloadServer`. */
@@ -193,8 +195,8 @@ export class WorkloadServer implements Server {
     return Promise.resolve(true)
   }
 
-  remove(): Promise<void> {
-    return Promise.resolve()
+  async remove(): Promise<void> {
+    await this.#init.host.remove?.()
   }
 
   get #isActive(): boolean {
