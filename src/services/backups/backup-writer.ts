@@ -337,6 +337,7 @@ function manifestOf(
   { id, span: { volume, from, to } }: { id: BackupId; span: Span },
   { stored_bytes, data_bytes, parts, changes_sha256 }: Stored,
 ): Manifest {
+  invariant((id.sequence === 0) === (from === null), 'only the first backup of a chain is full')
   const groupSize = queuedBackupOf(to)?.groupSize ?? 1
   const retention = schedulesIn(state)(job).length > 0 ? retentionOf(state, job) : []
   return {

@@ -3,6 +3,7 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import { calendarPeriodAt, type Timing } from '../../common/calendar.ts'
+import { invariant } from '../../common/invariant.ts'
 import { mutant } from '../../common/mutants.ts'
 import { defaultKeepMin, periodsKept, spanMsOf, tiersOf } from '../../common/retention.ts'
 import type { BackupSchedule } from '../../data/state.ts'
@@ -179,6 +180,9 @@ export function expiredPositions(
   all: readonly Entry[],
   schedules: readonly RetentionRules[],
 ): Position[] {
+  invariant(schedules.length > 0, 'no backup expires without a retention')
+  const isOrdered = all.slice(1).every((one, at) => byPosition(all[at]!, one) <= 0)
+  invariant(isOrdered, 'retention reads the backups of a volume in order')
   const kept = keptBackups(all, schedules)
   return chains.flatMap(chain => {
     const members = all.filter(one => one.chain === chain)

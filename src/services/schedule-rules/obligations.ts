@@ -2,6 +2,7 @@
 // that it has given a volume are stored, and outlive a change of labels, names or schedules. These are
 // pure functions; `Obligations` stores their results.
 import { type Timing, timingInUtc } from '../../common/calendar.ts'
+import { invariant } from '../../common/invariant.ts'
 import { mutant } from '../../common/mutants.ts'
 import { defaultKeepMin, keepsLess, spanMsOf, type Tier } from '../../common/retention.ts'
 import { Collection } from '../../data/documents.ts'
@@ -120,6 +121,9 @@ function obligationOf(
   old: Obligation | undefined,
   terms: Term[],
 ): Obligation {
+  const isOpenEnded = ({ state }: Term) => state === 'current' || state === 'lost'
+  const mayLapse = terms.some(one => isOpenEnded(one) && one.until_ms !== undefined)
+  invariant(!mayLapse, 'a current or lost term never ends by itself')
   const names = [...formerNamesOf(state, id, name), name]
   return { ...old, names, lineage: lineageOf(state, id), steps: state.clock.steps, terms }
 }

@@ -2,6 +2,7 @@
 // the time. `ScheduleRunner` carries the plan out.
 
 import { nextPeriodMs, periodAt } from '../../common/calendar.ts'
+import { invariant } from '../../common/invariant.ts'
 import { scheduleLabel } from '../../common/labels.ts'
 import { keptSnapshots } from '../../common/retention.ts'
 import type {
@@ -165,6 +166,7 @@ export function surplusSnapshots(
   const own = volumes.map(volume => snapshotsBy(schedule, volume).filter(isRetained))
   const all = own.flat().sort((one, other) => one.id - other.id)
   const kept = [schedule, ...owed].flatMap(retention => keptSnapshots(all, retention))
+  invariant(all.length === 0 || kept.includes(all.at(-1)!), 'a schedule keeps its newest snapshot')
   const keptGroups = new Set(kept.map(one => one.group))
   return own.map(snapshots => snapshots.slice(0, -1).filter(one => !keptGroups.has(one.group)))
 }

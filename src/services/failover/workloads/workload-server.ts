@@ -2,6 +2,7 @@
 // that touches the machine is behind `WorkloadHost`, so the simulator runs this code.
 import { type Clock, poll } from '../../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../../common/errors.ts'
+import { invariant } from '../../../common/invariant.ts'
 import { mutant } from '../../../common/mutants.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { transact } from '../../../data/documents.ts'
@@ -173,6 +174,7 @@ export class WorkloadServer implements Server {
     if (!(await poll(holdMs, exitPollMs, () => host.state === 'stopped' || undefined)))
       throw new ShoalError('busy', `${spec.target} was killed, but has not ended yet`)
     await host.tearDown(isDeviceGone)
+    invariant(!this.#isActive, 'a peer gives up its claim only while the workload is stopped')
     const peer = selfId()!
     if (this.#recordIn(await cluster.state())?.holder?.peer === peer)
       await transact(cluster, state => {
