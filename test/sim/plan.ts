@@ -15,7 +15,7 @@ export type Feature = (typeof features)[number]
 export interface Options {
   /**
    * Workloads to choose from, features that every seed has, and `no-FEATURE` for those that none has.
-   * `only` leaves out all features that are not named.
+   * `only` leaves out all features that are not named, and `all` names every feature.
    */
   with: readonly string[]
   /** The number of rounds. About one interval of the schedules passes in each. */
@@ -48,14 +48,21 @@ const shares: Record<Feature, number> = {
 
 /** @throws Error for an unknown name in `options.with`. */
 export function planOf(seed: number, options: Options): Plan {
-  const known: string[] = ['only', ...workloads, ...features, ...features.map(one => `no-${one}`)]
+  const known: string[] = [
+    'all',
+    'only',
+    ...workloads,
+    ...features,
+    ...features.map(one => `no-${one}`),
+  ]
   const unknown = options.with.find(name => !known.includes(name))
   if (unknown) throw new Error(`unknown name ${unknown}; choose from: ${known.join(', ')}`)
   const dice = new Dice(seed ^ 0x5bd1e995)
   const named = workloads.filter(one => options.with.includes(one))
   const has = (one: Feature) => {
     const isDrawn = dice.chance(shares[one]) && !options.with.includes('only')
-    return (isDrawn || options.with.includes(one)) && !options.with.includes(`no-${one}`)
+    const isNamed = options.with.includes(one) || options.with.includes('all')
+    return (isDrawn || isNamed) && !options.with.includes(`no-${one}`)
   }
   const workload = dice.pick(named.length > 0 ? named : [...workloads, 'backups' as const])
   const periodMs = dice.pick([1, 24, 24, 7 * 24]) * hourMs
