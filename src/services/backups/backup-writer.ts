@@ -204,7 +204,7 @@ export class BackupWriter {
     let state = await cluster.state()
     const all = await archive.backups(volumeById(state, job.volume).name)
     if (await endangersEarlier(state, job, archive, all)) {
-      await delayExpiry(cluster, job)
+      await delayExpiry(job, cluster)
       state = await cluster.state()
     }
     const schedules = schedulesIn(state)(job)

@@ -53,7 +53,7 @@ function endsUnscheduled(backups: readonly Entry[]): boolean {
 }
 
 /** Stores a term that keeps all backups of a job for the delay, and raises its warning. Idempotent. */
-export function delayExpiry(cluster: ClusterPort, job: BackupJobRecord): Promise<void> {
+export function delayExpiry(job: BackupJobRecord, cluster: ClusterPort): Promise<void> {
   return revise(cluster, obligationsSubject, state => {
     const owed = obligationsAt(state, state.time_ms).get(job.volume)
     const terms = owed?.terms.filter(one => one.target === job.target) ?? []

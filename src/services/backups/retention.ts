@@ -267,7 +267,7 @@ function firstOfTiers(entries: readonly Entry[], rules: RetentionRules): Entry[]
     .flatMap(period => [period[0]!, period.find(one => one.manifest?.group_size) ?? period[0]!])
 }
 
-/** Another time of day or zone moves the periods, so a backup also counts in those under which it was taken. */
+/** Another time or zone moves the periods, so a backup also counts in those that it has recorded. */
 function firstOfEarlierTiers(entries: readonly Entry[], rules: RetentionRules): Entry[] {
   const recordOf = ({ manifest }: Entry) =>
     manifest?.retention?.findLast(one => one.name === rules.name && one.time_zone) ?? rules

@@ -103,4 +103,10 @@ export class World implements Referee {
     this.scheduler.skip(ms)
     for (const cluster of this.clusters) cluster.commitTime()
   }
+
+  /** Lets time pass, and waits for the work that has become due. */
+  pass(ms: number): Promise<void> {
+    this.skip(ms)
+    return this.settle()
+  }
 }

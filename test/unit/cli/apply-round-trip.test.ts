@@ -152,11 +152,11 @@ test('a viewer can dump, and a tenant can confirm a risk', async () => {
 
 test('a disabled export is disabled in a dump, and a rebuild skips it', async () => {
   const [old, fresh] = [await start(), await start()]
-  const base = `${ofLevel1}portal = [{ peer = "p2", address = "10.0.0.2:3260" }]\n`
   const exported = (enabled: boolean) =>
     `iscsi_export = [{ volume = "db", peers = ["p2"], enabled = ${enabled} }]`
   for (const one of [old, fresh]) {
-    await apply(one, base)
+    await apply(one, ofLevel1)
+    await one.cluster.propose({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
     // No gateway serves here, and a request does not wait for one that is down.
     await one.mutate(state => Object.assign(state.peers[1]!, { state: 'down' }))
   }

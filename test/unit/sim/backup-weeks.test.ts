@@ -34,10 +34,7 @@ class Site {
   }
 
   async pass(days: number): Promise<void> {
-    for (let day = 0; day < days; day++) {
-      this.world.skip(dayMs)
-      await this.world.settle()
-    }
+    for (let day = 0; day < days; day++) await this.world.pass(dayMs)
   }
 
   list() {
