@@ -36,7 +36,9 @@ mod throttle;
 mod timeouts;
 mod write;
 
-use shoal_types::{BlockState, DiskId, HeadEpoch, LayerId, PgView, Refusal, Reply, mutant};
+use shoal_types::{
+    BlockState, DiskId, HeadEpoch, LayerId, PgView, Refusal, Reply, invariant, mutant,
+};
 
 use crate::cache::CacheEvent;
 use crate::common::Key;
@@ -417,6 +419,10 @@ impl Head {
     fn finish(&mut self, key: Key, result: Result<(), ClientError>) {
         let (subs, cx) = (&mut self.subs, &mut self.cx);
         let sub = subs.remove(key, cx);
+        invariant!(
+            !(sub.has_version() && cx.pgs[sub.pg].seqs.is_in_flight(sub.write().version.seq)),
+            "a write that has ended no longer holds back the watermark"
+        );
         match sub.owner {
             Owner::Op { .. } => {
                 subs.unlock(&sub, cx);
@@ -703,6 +709,7 @@ impl Head {
         if self.phase != HeadPhase::Closing {
             return;
         }
+        invariant!(!self.throttle.has_requests(), "a closing head has admitted every request");
         let has_requests = self.admission.len() > 0 || self.drain.has_requests();
         if has_requests && self.cx.env.now_us < self.close_deadline_us {
             return;

@@ -4,7 +4,7 @@
 //! that is derived from it. Rule numbers refer to `docs/internals/protocol.md`.
 
 use shoal_types::pg::{Joining, ShardMap};
-use shoal_types::{DiskId, HeadEpoch, Layout, PgEpoch, PgId, PgView, Version, mutant};
+use shoal_types::{DiskId, HeadEpoch, Layout, PgEpoch, PgId, PgView, Version, invariant, mutant};
 
 /// The number of PG epochs and head epochs that a cluster recovery skips. The lost voters may have
 /// issued that many without the surviving voter's knowledge (rule 1).
@@ -509,6 +509,14 @@ impl PgRecord {
         self.in_sync.retain(|d| members.contains(d));
         self.joining = self.joining.filter(|j| members.contains(&j.disk));
         self.sort_in_sync();
+        invariant!(
+            self.count_in_sync(|disk| self.has_valid_data(disk)) == kept,
+            "assigning positions gives up no valid shard"
+        );
+        invariant!(
+            self.count(members[..staying].iter().copied()) == staying,
+            "the members that stay have distinct positions (rule E15)"
+        );
         self.advance();
         Ok(())
     }
@@ -561,6 +569,10 @@ impl PgRecord {
             assert!(!self.is_in_sync(joining.disk), "{}: joiner is in sync", self.pg);
             assert!(self.member(joining.disk).is_some(), "{}: joiner is not a member", self.pg);
             assert!(joining.join_at <= self.epoch, "{}: join_at is in the future", self.pg);
+            invariant!(
+                self.layout.is_none() || joining.join_at == self.epoch,
+                "the resync of a shard lasts for one epoch (rule E10)"
+            );
         }
     }
 }

@@ -4,7 +4,7 @@
 //! Two members may hold the same shard while it moves, so the number of in-sync members says nothing
 //! about an erasure-coded PG. Every decision about redundancy uses these methods instead.
 
-use shoal_types::{DiskId, PgEpoch, mutant};
+use shoal_types::{DiskId, PgEpoch, invariant, mutant};
 
 use super::record::{InsyncError, MemberRecord, PgRecord};
 
@@ -86,6 +86,10 @@ impl PgRecord {
             }
         }
         self.in_sync = kept;
+        invariant!(
+            self.in_sync.iter().all(|one| self.has_valid_data(*one)),
+            "every in-sync member of a salvaged PG can be a source"
+        );
         self.advance();
         if !self.is_in_sync(disk) {
             self.join(disk, self.epoch)?;

@@ -3,7 +3,7 @@
 //! The write path registers each of them here, so that no copy overwrites it, and so that the
 //! resync does not finish before a write is durable for which it skipped a copy.
 
-use shoal_types::{LayerId, PgEpoch, Refusal, Request};
+use shoal_types::{LayerId, PgEpoch, Refusal, Request, invariant};
 
 use crate::common::{FastMap, FastSet, Key};
 use crate::cover::cover;
@@ -146,6 +146,7 @@ impl LiveWrites {
 
     /// Registers the completion of a job. Returns `true` if it was the last awaited one.
     pub(super) fn complete(&mut self, job: Key) -> bool {
+        invariant!(self.awaited.len() <= self.in_flight.len(), "only writes in flight are awaited");
         self.in_flight.remove(&job);
         self.awaited.remove(&job) && self.awaited.is_empty()
     }

@@ -4,6 +4,8 @@
 
 use std::collections::VecDeque;
 
+use shoal_types::invariant;
+
 use crate::common::Key;
 
 /// The writes that arrived between two flushes.
@@ -46,6 +48,10 @@ impl FlushOrder {
 
     /// Registers a flush. Returns `true` if it has nothing to wait for.
     pub(super) fn flush_arrived(&mut self, op: Key) -> bool {
+        invariant!(
+            self.generations.front().is_none_or(|oldest| oldest.open > 0),
+            "a flush waits only while a write is in flight"
+        );
         let Some(last) = self.generations.back_mut() else { return true };
         last.flushes.push(op);
         self.generations.push_back(Generation::default());

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use shoal_types::{Seq, Version};
+use shoal_types::{Seq, Version, invariant};
 
 /// The sequence numbers that were assigned in one PG and lie above its watermark (rule 10).
 #[derive(Clone, Debug, Default)]
@@ -19,6 +19,11 @@ impl SeqWindow {
         self.complete
     }
 
+    /// Returns whether a number is assigned, and neither complete nor withdrawn.
+    pub(crate) fn is_in_flight(&self, seq: Seq) -> bool {
+        self.open.binary_search(&(seq, false)).is_ok()
+    }
+
     pub(crate) fn assign(&mut self, seq: Seq) {
         let last = self.open.back().map_or(self.complete, |(last, _)| *last);
         assert!(last < seq, "sequence numbers are assigned in ascending order");
@@ -26,6 +31,7 @@ impl SeqWindow {
     }
 
     pub(crate) fn finish(&mut self, seq: Seq) {
+        invariant!(self.is_in_flight(seq), "a write completes once");
         let at = self.open.binary_search_by_key(&seq, |(s, _)| *s);
         self.open[at.expect("a write in flight has an open number")].1 = true;
         self.advance();
@@ -34,6 +40,7 @@ impl SeqWindow {
     /// Removes a number that some member does not hold. The watermark must never equal such a
     /// number, or that member would appear to have lost a write.
     pub(crate) fn withdraw(&mut self, seq: Seq) {
+        invariant!(self.is_in_flight(seq), "a complete write is never withdrawn");
         let at = self.open.binary_search_by_key(&seq, |(s, _)| *s);
         self.open.remove(at.expect("a write in flight has an open number"));
         self.advance();
@@ -53,6 +60,7 @@ impl SeqWindow {
 
     fn advance(&mut self) {
         while let Some((seq, true)) = self.open.front() {
+            invariant!(self.complete < *seq, "a completion only raises the watermark");
             self.complete = *seq;
             self.open.pop_front();
         }

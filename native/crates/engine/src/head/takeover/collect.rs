@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use shoal_types::{DiskId, LayerId, Reply, Request, Role, Version, mutant};
+use shoal_types::{DiskId, LayerId, Reply, Request, Role, Version, invariant, mutant};
 
 use crate::common::Key;
 use crate::cover::cover;
@@ -144,6 +144,14 @@ impl Collect {
     fn try_finish(&mut self, cx: &mut Context) -> Option<Collected> {
         let watermark = |target: &Target| Some((target.disk, target.versions?.watermark));
         let watermarks = self.targets.iter().map(watermark).collect::<Option<_>>()?;
+        invariant!(
+            self.targets.iter().map(|target| &target.disk).eq(cx.pgs[self.pg].targets()),
+            "a round covers every target of the current view (rule 12)"
+        );
+        invariant!(
+            self.targets.iter().all(|target| target.request.is_none()),
+            "a round ends only after the last page of every target"
+        );
         let stale = self.find_rolled_back_member();
         mutant!(StaleReplicaTrusted => let stale = stale.filter(|m| !predates_recovery(m.1, cx.grant.head_epoch)));
         if let Some((index, settled)) = stale {

@@ -12,7 +12,7 @@ mod shards;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use shoal_types::{DiskId, LayerId, Reply, Version, mutant};
+use shoal_types::{DiskId, LayerId, Reply, Version, invariant, mutant};
 
 use super::context::{Context, Deposed, Pg, PgRef, PgTable};
 use super::scheme::{ErasureCoded, Replicated, Scheme};
@@ -195,6 +195,7 @@ impl Takeover {
             // A member may not have dropped a layer yet that the volume no longer has.
             collected.entries.retain(|(layer, _), _| cx.layers.is_live(*layer));
             let pg = &mut cx.pgs[pg_ref];
+            invariant!(!pg.is_active && pg.active.is_empty(), "a PG is idle while it is collected");
             self.phases
                 .insert(pg_ref, Phase::RollingForward(pg.scheme.takeovers().plan(collected, pg)));
         }
@@ -224,6 +225,10 @@ impl Takeover {
         cx: &mut Context,
     ) -> Option<Key> {
         let roll = self.roll_forward(pg_ref).filter(|roll| roll.in_flight < ROLL_WINDOW)?;
+        invariant!(
+            cx.pgs[pg_ref].active.len() <= roll.in_flight as usize,
+            "nothing runs beside a roll-forward, which takes no locks"
+        );
         let Unresolved { layer, blocks, work } = roll.queue.pop_front()?;
         roll.in_flight += 1;
         let mut sub = SubRequest::new(Owner::RollForward, pg_ref, layer, blocks, work);

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use shoal_types::message::EntryKind;
-use shoal_types::{LayerId, Version, mutant};
+use shoal_types::{LayerId, Version, invariant, mutant};
 
 use super::collect::Collected;
 use super::{RollForward, TakeoverScheme, Unresolved};
@@ -45,6 +45,10 @@ impl TakeoverScheme for ErasureCoded {
 
     fn resolve(&self, sub: &mut SubRequest, writer: &mut Writer, cx: &mut Context) -> Next {
         let pg = &cx.pgs[sub.pg];
+        invariant!(
+            pg.view().is_some_and(|view| pg.redundancy() >= view.needed()),
+            "a write is judged only while k shards are in sync (rule E14)"
+        );
         let write = in_doubt(sub);
         let content = if !write.is_kept(pg) {
             Content::Void
@@ -78,6 +82,10 @@ impl TakeoverScheme for ErasureCoded {
         if in_doubt(sub).holders.len() < pg.in_sync().len() {
             return Some(send_resolution(sub, Content::Void, writer, cx));
         }
+        invariant!(
+            pg.targets().len() > pg.in_sync().len(),
+            "a write that all in-sync members hold is read only for a joiner"
+        );
         cx.report_full(*pg.targets().last().expect("the PG has a joiner"), sub.pg);
         None
     }
@@ -97,6 +105,10 @@ fn send_resolution(
 ) -> Next {
     let version = in_doubt(sub).version;
     let is_void = matches!(content, Content::Void);
+    invariant!(
+        is_void || in_doubt(sub).is_kept(&cx.pgs[sub.pg]),
+        "only a write that k members hold is completed (rule E7)"
+    );
     sub.work = RowWrite::work(in_doubt(sub).rows.clone(), content);
     if is_void {
         cover!("shards: takeover voids a write");

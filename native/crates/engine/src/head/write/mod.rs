@@ -18,7 +18,7 @@ use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::{Encoding, WriteRequest};
 use shoal_types::{
     BLOCK_BYTES, BlockState, Body, DiskId, LayerId, Refusal, Reply, Request, Role, Version,
-    checksum, mutant,
+    checksum, invariant, mutant,
 };
 
 use super::api::ClientError;
@@ -165,6 +165,10 @@ impl Writer {
             return None;
         }
         let pg = &cx.pgs[sub.pg];
+        invariant!(
+            sub.write().is_inherited || pg.seqs.watermark() < sub.write().version.seq,
+            "the watermark stays below every write in flight (rule 10)"
+        );
         let watermark = self.watermarks.of(pg, &cx.grant);
         Some(pg.scheme.writes().request(sub, pg.targets()[usize::from(target)], watermark, cx))
     }
@@ -209,6 +213,10 @@ impl Writer {
     }
 
     fn on_acknowledged(&self, sub: &mut SubRequest, target: Target, cx: &mut Context) {
+        invariant!(
+            cx.pgs[sub.pg].targets().get(usize::from(target.index)) == Some(&target.disk),
+            "an acknowledgement counts only for the member that sent it"
+        );
         sub.write_mut().pending &= !(1 << target.index);
         mutant!(DuplicateCounted => sub.count_ack_twice());
         sub.record_reply(target.disk, cx.env.now_us);
@@ -234,6 +242,10 @@ impl Writer {
             return Next::Wait;
         }
         assert!(stamp == pg.epoch(), "a write completed under a stale stamp");
+        invariant!(
+            sub.write().requests.clone().into_keys().next().is_none(),
+            "every target has answered the latest request of a complete write (rules 7, 8)"
+        );
         let result = match &sub.work {
             Work::Undo(_) => return no_space::on_undo_run_done(sub, self, cx),
             Work::Shards(write) if write.postponed.is_some() => return self.repeat_later(sub, cx),
@@ -247,6 +259,7 @@ impl Writer {
     /// Completes the void of a write that a busy member has refused, and schedules the write under a new
     /// version. The later writes, which hold the member's space, can then be committed (rule E20).
     fn repeat_later(&mut self, sub: &mut SubRequest, cx: &mut Context) -> Next {
+        invariant!(sub.is_client(), "a takeover never postpones a write");
         self.watermarks.finish(sub, cx);
         self.watermarks.send_all(cx);
         let Work::Shards(write) = &mut sub.work else { unreachable!("only shards are postponed") };
@@ -380,8 +393,13 @@ impl Writer {
 fn stamp(sub: &mut SubRequest, cx: &mut Context) {
     assert!(matches!(sub.stage, Stage::Writing(_)), "only a write with a version is stamped");
     assert!(sub.active_index.is_some(), "a view change would miss this write");
+    invariant!(
+        cx.pgs[sub.pg].is_active == sub.is_client(),
+        "clients write only after the takeover, and a roll-forward only during it"
+    );
     sub.cancel_requests(cx);
     let (pg, write) = (&cx.pgs[sub.pg], sub.write_mut());
+    invariant!(write.stamp <= pg.epoch(), "the stamp of a write never decreases");
     if write.stamp != pg.epoch() {
         write.same_data.clear();
     }

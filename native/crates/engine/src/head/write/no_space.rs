@@ -12,7 +12,7 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
-use shoal_types::{BLOCK_BYTES, BlockState, Body, DiskId, Role, mutant};
+use shoal_types::{BLOCK_BYTES, BlockState, Body, DiskId, Role, invariant, mutant};
 
 use super::{Target, Writer, body_of, may_clear};
 use crate::common::Key;
@@ -71,6 +71,11 @@ pub(super) fn on_write_refused(
     }
     if sub.write().space_probe == Some(SpaceProbe::SentOnce) {
         cover!("no space: probe refused");
+        invariant!(
+            sub.write().earlier.is_empty()
+                && sub.write().pending.count_ones() as usize == pg.targets().len(),
+            "a write fails without an undo only if no member has accepted it"
+        );
         sub.write_mut().withdraw_seqs = true;
         return fail(sub, writer, cx);
     }
@@ -234,6 +239,7 @@ pub(super) fn write_back(
 ) -> Next {
     assert!(old.len() == sub.blocks as usize, "an undo restores every block");
     let Work::Undo(undo) = &mut sub.work else { unreachable!("fetched for an undo") };
+    invariant!(undo.runs.is_empty(), "an undo reads the old data before it writes any back");
     if holds_new_data(&undo.new_body, &old, sub.is_bottom) {
         let holder = undo.holder;
         sub.write_mut().same_data.push(holder);

@@ -9,7 +9,7 @@ use std::ops::Range;
 use shoal_types::erasure::ShardWrite;
 use shoal_types::{
     BLOCK_BYTES, BlockState, Body, DiskId, LayerId, Layout, Refusal, Request, Role, Version,
-    buffer, mutant,
+    buffer, invariant, mutant,
 };
 
 use super::{BLOCK, Target, WriteScheme, Writer, may_clear, no_space, row_encoder};
@@ -78,6 +78,7 @@ impl WriteScheme for ErasureCoded {
     }
 
     fn encode(&self, sub: &mut SubRequest, pg: &Pg) {
+        invariant!(pg.row_start(sub.block) == sub.block, "a write starts with a row (rule E2)");
         let layout = pg.layout();
         let rows = layout.rows_of(sub.range());
         let content = match &sub.work {
@@ -108,6 +109,14 @@ impl WriteScheme for ErasureCoded {
     /// (rule E2).
     fn request(&self, sub: &SubRequest, disk: DiskId, watermark: Version, cx: &Context) -> Request {
         let Work::Shards(write) = &sub.work else { unreachable!("the write is not encoded") };
+        invariant!(
+            !matches!(write.content, Content::Restamp) || sub.write().is_inherited,
+            "a restamp keeps the version of its write, which it would otherwise void"
+        );
+        invariant!(
+            !matches!(write.content, Content::Void) || sub.has_version(),
+            "a void has a version of its own"
+        );
         let pg = &cx.pgs[sub.pg];
         let role = pg.role(disk);
         let row = write.rows.start;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use shoal_types::{DiskId, PgEpoch, PgId, Request, Seq, Version, mutant};
+use shoal_types::{DiskId, PgEpoch, PgId, Request, Seq, Version, invariant, mutant};
 
 use crate::head::context::{Context, Grant, Pg, PgRef, PgTable, Purpose};
 use crate::head::sub_request::SubRequest;
@@ -60,6 +60,7 @@ impl Watermarks {
     /// Returns the watermark to send in a PG. It includes none of this head's writes until the
     /// PG's roll-forward is complete (rules 10, E8).
     pub(super) fn of(&self, pg: &Pg, grant: &Grant) -> Version {
+        invariant!(pg.seqs.watermark() <= self.last_seq, "a watermark names an assigned number");
         if !pg.is_active {
             mutant!(H8WatermarkInRollForward => return self.last_version(grant));
             return pg.uncommitted.floor();
@@ -77,6 +78,7 @@ impl Watermarks {
         let has_watermark =
             pg.seqs.watermark() != Seq::ZERO || pg.uncommitted.floor() != Version::ZERO;
         if !pg.settle.is_queued && pg.is_active && has_watermark {
+            invariant!(pg.level == 0, "a head sends no watermark to the PG of an ancestor");
             pg.settle.is_queued = true;
             self.unsent.push(pg_ref);
         }
@@ -112,6 +114,7 @@ impl Watermarks {
         let mut by_disk: BTreeMap<DiskId, Vec<(PgId, PgEpoch, Version)>> = BTreeMap::new();
         for pg_ref in std::mem::take(&mut self.unsent) {
             let pg = &mut cx.pgs[pg_ref];
+            invariant!(pg.settle.is_queued, "a PG is queued at most once");
             if cx.env.now_us < pg.settle.written_at_us + idle_us {
                 self.unsent.push(pg_ref);
                 continue;

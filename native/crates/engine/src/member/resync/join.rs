@@ -7,7 +7,7 @@
 use shoal_types::message::CopyBlock;
 use shoal_types::{
     BLOCK_BYTES, DiskId, PgEpoch, PgView, Raise, Reply, Request, StoreError, StoreOp, StoreReply,
-    Version, VolumeId, mutant,
+    Version, VolumeId, invariant, mutant,
 };
 
 use super::copy::{Copier, JoinStep, Next, Outcome};
@@ -256,6 +256,10 @@ impl Resync {
         outbox: &mut Outbox,
     ) {
         assert!(!self.has_failed, "a failed resync takes no further step");
+        invariant!(
+            replica.resync_epoch() == Some(self.id().join_at),
+            "only the replica's current resync takes a step (rule 25)"
+        );
         let result = match outcome {
             Ok(Next::Wait) => Ok(()),
             Ok(Next::Continue) => self.continue_copy(replica, volumes, outbox),
@@ -329,6 +333,10 @@ impl Resync {
         volumes: &mut Volumes,
         outbox: &mut Outbox,
     ) {
+        invariant!(
+            !self.copier.live.is_open(),
+            "the source's epochs precede every live write (rule 21)"
+        );
         self.enter(JoinPhase::Opening, JoinPhase::Listing);
         let JoinId { pg, join_at } = self.id();
         if self.plan.is_full {
@@ -473,6 +481,10 @@ impl Resync {
     /// No entry at or below a watermark can be a leftover any more, so watermarks may advance (rule
     /// 5).
     fn become_clean(&mut self, replica: &mut Replica, volumes: &Volumes, outbox: &mut Outbox) {
+        invariant!(
+            !self.copier.live.is_waiting(),
+            "the live writes that replace leftovers are durable before a watermark advances"
+        );
         self.enter(JoinPhase::Cleaning, JoinPhase::Copying);
         replica.set_recent_restored();
         self.copier.live.set_clean();
@@ -533,6 +545,8 @@ impl Resync {
         self.enter(JoinPhase::Copying, JoinPhase::Done);
         let live = &self.copier.live;
         assert!(live.is_open() && live.is_clean(), "a complete replica misses no write (rule 26)");
+        invariant!(!live.is_waiting(), "every write for which a copy was skipped is durable");
+        invariant!(!replica.may_lack_recent(), "a resync restores the writes that the disk lost");
         let JoinId { pg, join_at } = self.id();
         outbox.emit(MemberOutput::JoinDone { pg, join_at, source: self.plan.sources.current() });
     }

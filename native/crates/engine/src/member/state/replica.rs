@@ -3,7 +3,7 @@
 use shoal_types::message::CopyEntry;
 use shoal_types::split::PgSplit;
 use shoal_types::{
-    DiskId, PgEpoch, PgId, PgView, Raise, Refusal, StoreOp, Version, VolumeId, mutant,
+    DiskId, PgEpoch, PgId, PgView, Raise, Refusal, StoreOp, Version, VolumeId, invariant, mutant,
 };
 
 use super::history::{HISTORY_VOLUME, History};
@@ -181,6 +181,7 @@ impl Replica {
     /// Records that a write with this stamp has passed all checks.
     pub fn accept_write(&mut self, stamp: PgEpoch) {
         assert!(self.is_fit(), "an unfit replica accepts no write");
+        invariant!(stamp >= self.epoch, "no write of an older view is accepted (rule 4)");
         self.raise_epoch(stamp);
         self.trust = Trust::Current;
     }
@@ -294,6 +295,10 @@ impl Replica {
     /// Records that a resync starts. It replaces the comparison of an unverified replica.
     pub fn begin_resync(&mut self, join_at: PgEpoch) {
         assert_eq!(self.resync_epoch, None, "a replica has one resync at a time");
+        invariant!(
+            self.shards().is_none_or(|shards| !shards.is_joining()),
+            "a resync inherits no watermarks from the previous one (rule E10)"
+        );
         self.resync_epoch = Some(join_at);
         if !self.is_verified() {
             self.raise_epoch(join_at);

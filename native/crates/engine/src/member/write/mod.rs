@@ -10,7 +10,7 @@ mod shards;
 use shoal_types::message::WriteRequest;
 use shoal_types::{
     Body, HeadEpoch, PgId, Raise, Refusal, Reply, Request, Role, StoreError, StoreOp, StoreReply,
-    Version, VolumeId, mutant,
+    Version, VolumeId, invariant, mutant,
 };
 
 use super::ReplyTo;
@@ -103,6 +103,14 @@ impl WritePath {
 
         volumes.chain_epochs_mut().raise(volume, write.chain_epoch);
         volumes.raise_head(volume, version.head_epoch);
+        invariant!(
+            volumes.head_epoch(volume) == version.head_epoch,
+            "only the newest head writes (rule 4)"
+        );
+        invariant!(
+            watermark.is_none() || live.as_deref().is_none_or(LiveWrites::is_clean),
+            "a joiner stores no watermark while it has leftovers (rule 5)"
+        );
         replica.accept_write(stamp);
         let marks = Marks { watermark: watermark.unwrap_or(Version::ZERO), newest: version };
         replica.marks_mut().raise(volume, marks);

@@ -3,7 +3,7 @@
 //! passed.
 
 use shoal_types::erasure::{AREA_BLOCKS, MESSAGE_ROWS_MAX, ShardWrite};
-use shoal_types::{Body, Refusal, Reply, Request, Role, StoreError, Version, mutant};
+use shoal_types::{Body, Refusal, Reply, Request, Role, StoreError, Version, invariant, mutant};
 
 use super::{WritePath, cover_refusal, epochs_of, refuse_no_space};
 use crate::member::ReplyTo;
@@ -42,6 +42,10 @@ impl WritePath {
 
         volumes.chain_epochs_mut().raise(volume, write.chain_epoch);
         volumes.raise_head(volume, head_epoch);
+        invariant!(
+            volumes.head_epoch(volume) == head_epoch,
+            "only the newest head writes (rule 4)"
+        );
         replica.accept_write(stamp);
         let (shards, marks) = replica.shards_mut();
         shards.advance_watermark(volume, write.watermark, marks, live, outbox);

@@ -6,7 +6,7 @@ mod guards;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use shoal_types::{HeadEpoch, PeerId, mutant};
+use shoal_types::{HeadEpoch, PeerId, invariant, mutant};
 
 use super::api::{
     Barrier, ForwarderId, FromHead, Notice, REQUEST_BYTES_MAX, Restriction, Roster, SharedCommand,
@@ -175,6 +175,7 @@ impl Admission {
         for id in departed {
             let keys: Vec<u64> = self.senders[&id].requests.values().copied().collect();
             keys.into_iter().for_each(|key| self.abandon(key));
+            invariant!(self.senders[&id].bytes == 0, "a window counts only the requests in it");
             self.senders.remove(&id);
             self.links.retain(|_, sender| *sender != id);
         }
@@ -244,6 +245,10 @@ impl Admission {
     fn accept(&mut self, link: u64, number: u64, work: Work, guard: Option<u64>) {
         let id = self.links[&link];
         let sender = self.senders.get_mut(&id).expect("a link has a sender");
+        invariant!(
+            !sender.requests.contains_key(&number),
+            "a resent request is not accepted again (rule B3)"
+        );
         let bytes = work.data_bytes();
         let is_valid = bytes <= REQUEST_BYTES_MAX
             && !matches!(work, Work::Io(ClientOp::Flush))
@@ -274,6 +279,7 @@ impl Admission {
     /// Queues the lock of a deferred request, unless it has to stay deferred.
     fn lock(&mut self, key: u64) {
         let request = self.requests.get_mut(&key).expect("the request exists");
+        invariant!(matches!(request.stage, Stage::Deferred), "a request queues its lock once");
         let range = request.work.range();
         let is_change = matches!(request.work, Work::Change(_));
         if !self.is_open || (range.end > self.size_bytes && !is_change) {
@@ -431,7 +437,15 @@ impl Admission {
     }
 
     fn start(&mut self, key: u64) {
+        invariant!(self.is_open, "nothing starts before all writes have been resent (rule B5)");
         let request = self.requests.get_mut(&key).expect("the request exists");
+        invariant!(
+            matches!(
+                request.stage,
+                Stage::Locking | Stage::Answered { verdict: Verdict::Matched, .. }
+            ),
+            "only a comparison that has matched enters the head a second time"
+        );
         request.stage = Stage::Running;
         let Some(op) = request.work.head_op() else { return self.begin_commit(key) };
         self.out.push_back(SharedCommand::Submit { op_id: key, op });
@@ -441,6 +455,10 @@ impl Admission {
     }
 
     fn open_if_resent(&mut self) {
+        invariant!(
+            self.granted.is_empty() && !self.locks.has_waiters(),
+            "no request locks ahead of the resent writes (rule B5)"
+        );
         let is_complete = self.senders.values().all(|sender| !sender.must_resend);
         mutant!(ServeBeforeResend => let is_complete = true);
         if is_complete {

@@ -16,7 +16,8 @@ use shoal_types::erasure::Area;
 use shoal_types::split::PgSplit;
 use shoal_types::store_op::Assignment;
 use shoal_types::{
-    Body, HeadEpoch, LayerId, PgEpoch, PgId, StoreOp, Version, VolumeId, WriteOrigin, mutant,
+    Body, HeadEpoch, LayerId, PgEpoch, PgId, StoreOp, Version, VolumeId, WriteOrigin, invariant,
+    mutant,
 };
 
 pub use load::LoadStep;
@@ -121,6 +122,10 @@ impl Shards {
         let WriteId { volume, pg, version, stamp } = write;
         assert!(self.is_loaded(), "a write could miss the one that it replaces");
         assert!(version > self.watermark(volume, marks), "a committed write is not staged again");
+        invariant!(
+            parts.iter().all(|part| part.version == version && part.stamp == stamp),
+            "a pending write has the same version and stamp in memory as in the store"
+        );
         let op = Assignment {
             volume,
             pg,
@@ -191,6 +196,10 @@ impl Shards {
         marks: &MarkTable,
         outbox: &mut Outbox,
     ) -> Key {
+        invariant!(
+            write.version <= self.watermark(volume, marks),
+            "a shard is overwritten only by a write that the watermark has passed"
+        );
         let removals = vec![write.rows.in_area(write.area())];
         let Pending { id, rows, version, stamp, body, .. } = write;
         let op = Assignment {
@@ -220,6 +229,7 @@ impl Shards {
 
     /// Removes and returns what belongs to the upper half of a split.
     pub fn split_off(&mut self, split: PgSplit) -> Self {
+        invariant!(!self.is_joining(), "both halves of a split commit by the replica's marks");
         let is_upper = |volume, rows: &Rows| split.is_upper(volume, rows.range.start);
         let suspects = self.suspects.extract_if(.., |(volume, rows)| is_upper(*volume, rows));
         Self {
