@@ -13,7 +13,7 @@ use shoal_state::{
     Applied, ClusterState, Command, FenceReason, HeadOwner, MemberState, Outcome, Peer, Rights,
     StoredUnit, UnitAuthor, Volume,
 };
-use shoal_types::{HeadEpoch, PeerId, PolicyId, VolumeId, mutant};
+use shoal_types::{HeadEpoch, PeerId, PolicyId, VolumeId, invariant, mutant};
 
 use super::ChainTracker;
 use super::heads::{head_config, head_reads};
@@ -241,6 +241,16 @@ impl SharedAttachment {
             self.phase = Phase::Ended;
             self.steps.push(Step::Ended);
         }
+        invariant!(
+            !self.is_fenced || self.head.as_ref().is_none_or(|head| head.is_revoked),
+            "the head of a fenced attachment is revoked"
+        );
+        invariant!(
+            self.head
+                .as_ref()
+                .is_none_or(|head| head.is_revoked || head.epoch == self.roster.head_epoch),
+            "a head is revoked as soon as the state names another one"
+        );
         std::mem::take(&mut self.steps)
     }
 
@@ -415,6 +425,7 @@ impl SharedAttachment {
     /// Starts the granted head from a state that includes the grant (protocol rule 12). Returns
     /// `None` if the head is no longer wanted or no longer current.
     fn start_head(&mut self, state: &ClusterState, head_epoch: HeadEpoch) -> Option<()> {
+        invariant!(self.head.is_none(), "an attachment runs one head at a time");
         let is_wanted = !self.is_fenced && self.is_serving();
         let volume = state.volumes().get(&self.volume);
         let volume = volume.filter(|volume| is_wanted && volume.head.epoch == head_epoch)?;
@@ -425,6 +436,10 @@ impl SharedAttachment {
         self.head = Some(LocalHead { settings, ..LocalHead::new(head_epoch, chain, true) });
         self.steps.push(Step::StartHead(Box::new(config)));
         self.steps.push(Step::Head(HeadEvent::Granted { head_epoch, reads, views }));
+        invariant!(
+            self.roster.head_epoch == head_epoch,
+            "the admission starts from the roster of its own head (rule B5)"
+        );
         self.send(SharedEvent::HeadStarted);
         Some(())
     }
@@ -454,6 +469,7 @@ impl SharedAttachment {
     }
 
     fn release(&mut self, head_epoch: HeadEpoch) {
+        invariant!(self.head.is_none(), "a head has stopped before its release (protocol rule 28)");
         let (volume, peer, process) = (self.volume, self.me, self.process);
         self.propose(Ticket::Release, Command::ReleaseHead { volume, peer, process, head_epoch });
     }
@@ -493,6 +509,7 @@ impl SharedAttachment {
     fn on_passed(&mut self, head_epoch: HeadEpoch, barrier: Barrier) {
         let Some(head) = self.head.as_mut().filter(|head| head.epoch == head_epoch) else { return };
         if let Some(generations) = head.draining.take_if(|_| barrier == Barrier::Departed) {
+            invariant!(head.is_active, "a fence is confirmed only after the takeover (rule B7)");
             let command = Command::ConfirmFences { volume: self.volume, head_epoch, generations };
             self.propose(Ticket::Confirm, command);
         } else if let Some(report) = head.sealing.take_if(|_| barrier == Barrier::Confirmed) {

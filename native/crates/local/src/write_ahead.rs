@@ -12,7 +12,7 @@ use std::sync::Arc;
 use shoal_engine::member::{MemberEvent, MemberOutput, ReplyTo};
 use shoal_state::ClusterState;
 use shoal_types::fast_hash::{FastMap, FastSet};
-use shoal_types::{BLOCK_BYTES, ChainEpoch, LayerId, PgId, Request, VolumeId, mutant};
+use shoal_types::{BLOCK_BYTES, ChainEpoch, LayerId, PgId, Request, VolumeId, invariant, mutant};
 
 /// The part of one cluster state that decides what a store may do once it has saved that state.
 #[derive(Debug, Default)]
@@ -147,6 +147,10 @@ impl WriteAhead {
     /// Returns an event for the member, unless it is an order of the supervisor that has to wait.
     /// Orders keep their sequence, so later ones wait too.
     pub fn admit_event(&mut self, event: MemberEvent) -> Option<MemberEvent> {
+        invariant!(
+            !(self.has_held_order && self.held.is_empty()),
+            "orders queue only behind one that waits"
+        );
         if !is_order(&event) || (!self.has_held_order && self.saved.covers_order(&event)) {
             return Some(event);
         }
@@ -174,6 +178,10 @@ impl WriteAhead {
     /// Returns whether the caller must now start a read barrier, and pass the state after it to
     /// [`Self::on_saving`]. It must retry until that succeeds. One such round runs at a time.
     pub fn begin_round(&mut self) -> bool {
+        invariant!(
+            self.held.first().is_none_or(|(round, _)| *round > self.rounds_saved),
+            "nothing waits for a round whose state is durable"
+        );
         let is_due = !self.held.is_empty() && self.rounds_saved == self.rounds_begun;
         self.rounds_begun += u64::from(is_due);
         is_due
@@ -188,6 +196,10 @@ impl WriteAhead {
     /// Records that the store was given a state to save. `is_current` is set if it answers the round.
     /// It must be of the incarnation in which the store was opened.
     pub fn on_saving(&mut self, state: Arc<SavedState>, is_current: bool) {
+        invariant!(
+            matches!(self.rounds_begun.checked_sub(self.rounds_saved), Some(0 | 1)),
+            "one round runs at a time, so a current state answers the latest"
+        );
         self.saving.push_back((state, if is_current { self.rounds_begun } else { 0 }));
     }
 

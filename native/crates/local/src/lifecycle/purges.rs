@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use shoal_engine::member::VolumeChains;
 use shoal_state::{ClusterState, Command};
-use shoal_types::{DiskId, LayerId, VolumeId, mutant};
+use shoal_types::{DiskId, LayerId, VolumeId, invariant, mutant};
 
 use crate::stores::purge_report;
 use crate::{ChainCache, DeletedVolumes, layers_to_purge, must_purge_layer};
@@ -70,6 +70,7 @@ impl Purges {
         // The chains precede the deletions (`docs/internals/snapshots.md`, rule S8).
         let mut orders = self.update_chains(state);
         for (&disk, store) in &mut self.by_store {
+            invariant!(store.chains.is_some(), "a store has the chains before it deletes a layer");
             let new = layers_to_purge(state, disk).filter(|(_, layer)| store.begin_delete(*layer));
             orders.extend(new.map(|(id, layer)| (disk, PurgeOrder::DeleteLayer(id, layer))));
         }

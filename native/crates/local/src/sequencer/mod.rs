@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 
 use shoal_engine::head::{HeadCommand, HeadEvent, HeadTiming, ReadMode};
 use shoal_engine::shared::Notice;
-use shoal_types::{HeadEpoch, PgId, VolumeId, mutant};
+use shoal_types::{HeadEpoch, PgId, VolumeId, invariant, mutant};
 
 pub use api::{Action, HeadKey, Input, PeerView, Purpose, SequencerTiming, VolumeInput};
 use entry::SharedEntry;
@@ -297,6 +297,11 @@ impl HeadSequencer {
 
     fn acquire(&mut self, view: PeerView<'_>, volume: VolumeId) {
         let Some(entry) = self.entries.get_mut(&volume) else { return };
+        invariant!(
+            matches!(entry.state, HeadState::Acquiring | HeadState::Refused { .. }),
+            "a head that was granted or fenced requests no further epoch"
+        );
+        invariant!(!entry.is_shared(), "a shared attachment requests its heads itself");
         entry.state = HeadState::Acquiring;
         let purpose = Purpose::Take(entry.key);
         let generation = entry.generation;
@@ -351,6 +356,7 @@ impl HeadSequencer {
     /// Passes the grant to the head, with the views of a state that includes it (protocol rule 12).
     fn on_granted(&mut self, view: PeerView<'_>, volume: VolumeId, head_epoch: HeadEpoch) {
         let Some(entry) = self.entries.get_mut(&volume) else { return };
+        invariant!(entry.granted.is_none(), "a head serves a single grant");
         entry.granted = Some(head_epoch);
         entry.state = HeadState::Granted { is_active: false };
         let (reads, views) = match view.state {
@@ -451,6 +457,7 @@ impl HeadSequencer {
                 self.drive_shared(view, volume, SharedInput::Close { deadline_us });
             }
             HeadState::Granted { .. } => {
+                invariant!(entry.granted.is_some(), "a head that drains has an epoch to release");
                 entry.state = HeadState::Closing;
                 self.send(volume, HeadEvent::Close { deadline_us });
             }
@@ -499,6 +506,10 @@ impl HeadSequencer {
 
     fn remove(&mut self, volume: VolumeId) {
         let Some(entry) = self.entries.remove(&volume) else { return };
+        invariant!(
+            !matches!(entry.state, HeadState::Granted { .. }),
+            "a serving head is closed or fenced before it is removed"
+        );
         self.emit(volume, Action::Remove(entry.key));
         if !entry.is_job {
             self.emit(volume, Action::Changed(entry.name, None));
@@ -555,6 +566,7 @@ impl HeadSequencer {
     /// Puts a forwarder in front of the volume's clients. A granted head drains and is released.
     fn share(&mut self, view: PeerView<'_>, volume: VolumeId) {
         let (Some(me), Some(entry)) = (view.me, self.entries.get_mut(&volume)) else { return };
+        invariant!(!entry.is_shared(), "an attachment has one forwarder (rule B1)");
         let key = entry.key;
         let mut attachment = SharedAttachment::new(me, self.process, volume, entry.generation);
         if entry.is_job {
@@ -654,6 +666,10 @@ impl HeadSequencer {
             };
             self.actions.extend(action.map(|action| (volume, action)));
         }
+        invariant!(
+            !shared.attachment.has_ended() || shared.head.is_none(),
+            "no head outlives its attachment"
+        );
     }
 
     // Helpers.
