@@ -11,6 +11,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use shoal_state::codec::DecodeError;
 use shoal_state::hex::ProposalId;
 use shoal_state::{ClusterState, CommandFailure, ConfChange, Outcome, Proposal};
+use shoal_types::invariant;
 
 use crate::log_store::{LogEntry, Payload};
 
@@ -90,6 +91,7 @@ impl StateMachine {
             Ok(effect) => effect?,
             Err(panic) => return self.reject(&entry, panic),
         };
+        invariant!(self.state.index() == entry.index, "even a refused entry advances the state");
         if let Payload::Proposal { bytes } = &entry.payload {
             self.journal_bytes += bytes.0.len();
         }
@@ -111,6 +113,10 @@ impl StateMachine {
             for earlier in &self.journal {
                 apply_to(&mut self.state, earlier).expect("it was decoded before");
             }
+            invariant!(
+                self.state.index() + 1 == entry.index,
+                "the journal restores every entry before the one that has panicked"
+            );
             self.renew_checkpoint();
         }
         result

@@ -2,7 +2,7 @@
 //! service decides whether that is safe.
 
 use shoal_state::{ConfChange, Proposal};
-use shoal_types::PeerId;
+use shoal_types::{PeerId, invariant};
 
 use super::node::{Fatal, RaftNode};
 use super::rebuild::library;
@@ -26,6 +26,11 @@ impl<S: LogStore> RaftNode<S> {
         other: PeerId,
         then: Option<Proposal>,
     ) -> Result<u64, Fatal> {
+        invariant!(
+            self.state().and_then(|state| state.voters().other_of_two(self.config.peer))
+                == Some(other),
+            "only one of two voters is sure to have every committed entry"
+        );
         let (term, index) = (self.term() + 1, self.raw.store().last() + 1);
         let payload = Payload::Conf { change: ConfChange::Remove { peer: other } };
         let mut entries = vec![LogEntry { index, term, payload }];

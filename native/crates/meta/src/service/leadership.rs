@@ -8,7 +8,7 @@ use shoal_engine::insync::Probe;
 use shoal_state::hex::{ProcessNonce, ProposalId};
 use shoal_state::{ClusterState, Command, HeadOwner, Proposal, Rejection, TakeBasis};
 use shoal_tiebreak::Generation;
-use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
+use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId, invariant};
 
 use crate::log_store::LogStore;
 use crate::raft::{Fatal, NotProposed};
@@ -225,6 +225,10 @@ impl Leadership {
         };
         if basis == TakeBasis::LeaseOver {
             let owner = leader.state.volumes()[&volume].head.owner;
+            invariant!(
+                owner.is_some_and(|owner| owner.peer != peer && leader.may_depose(owner.peer)),
+                "a head is taken only from another peer that can no longer read (rule 11)"
+            );
             leader.sessions.begin_takeover(id, owner.expect("a lease has an owner").peer);
         }
         let command = Command::TakeHead { volume, peer, process, generation, expected, basis };
@@ -272,6 +276,12 @@ impl Leadership {
             self.refuse(own, from, id, ProposeRefused::Rejected { outcome: Err(rejection) });
             return Ok(());
         }
+        invariant!(!leader.is_removed(from), "no proposal of a removed peer reaches the log");
+        invariant!(
+            !matches!(proposal.command, Command::TakeHead { basis: TakeBasis::LeaseOver, .. })
+                || leader.sessions.has_takeover(id),
+            "the previous owner's leases are withheld before a takeover is appended"
+        );
         proposal.time_ms = own.clock.stamp(leader.state, leader.now);
         let node = own.cx.replica.node.as_mut().expect("a leader has a node");
         let begins_generation = matches!(proposal.command, Command::SetTieBreaker { .. });

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::PgRecord;
 use shoal_state::{ClusterState, MemberState, Peer, PgTable};
-use shoal_types::{PeerId, mutant};
+use shoal_types::{PeerId, invariant, mutant};
 
 use crate::ranking::{Merit, side_of, zone_of};
 
@@ -56,6 +56,8 @@ pub fn wanted_voters(
         count_wanted(&candidates, voters.len(), state.tie_break().is_some())
     };
     let best = choose(&candidates, count, leader);
+    invariant!(best.len() == count, "there is a candidate for every wanted vote");
+    invariant!(count != 2 || state.tie_break().is_some(), "two voters need a tie-breaker");
     let kept: Vec<&Candidate<'_>> = candidates.iter().filter(|c| c.votes).collect();
     let is_complete = kept.len() == count && kept.len() == voters.len();
     let draining = |chosen: &[&Candidate<'_>]| chosen.iter().filter(|c| c.is_draining).count();

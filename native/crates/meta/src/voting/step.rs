@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use shoal_state::{ClusterState, ConfChange, MemberState, Voters};
-use shoal_types::{PeerId, mutant};
+use shoal_types::{PeerId, invariant, mutant};
 
 use super::Liveness;
 
@@ -78,6 +78,10 @@ pub fn next_step(
         let all = missing.iter().all(|peer| has_caught_up(*peer));
         return all.then_some(Step::Change(ConfChange::AddVoter { peer: *peer }));
     }
+    invariant!(
+        wanted.is_subset(&voters.voters),
+        "new voters are added before old ones are removed"
+    );
     let mut extra: Vec<PeerId> = voters.voters.difference(wanted).copied().collect();
     // Remove the least reliable voter first. Otherwise the remaining voters might never reach a
     // quorum again, no matter which peers return.

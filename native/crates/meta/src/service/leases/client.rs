@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use shoal_engine::lease::Holder;
-use shoal_types::{PeerId, mutant};
+use shoal_types::{PeerId, invariant, mutant};
 
 use super::read_leases::read_lease_ms;
 use crate::service::Now;
@@ -108,6 +108,7 @@ impl LeaseClient {
     /// Registers a renewal to `leader` and returns its sequence number. The lease counts from
     /// `now_ms`, which precedes the sending.
     pub(super) fn begin_renewal(&mut self, leader: PeerId, now_ms: u64, retry_ms: u64) -> u64 {
+        invariant!(!self.is_released, "a released session is never renewed");
         self.next_renewal_ms = now_ms + retry_ms;
         self.sequence += 1;
         self.outstanding.insert(self.sequence, now_ms);
@@ -146,6 +147,10 @@ impl LeaseClient {
         }
         self.pending_grants.push(Grant { index, sent_ms, duration_ms });
         self.next_renewal_ms = next_renewal_ms(sent_ms, now, self.needed_ms(duration_ms));
+        invariant!(
+            self.next_renewal_ms - sent_ms <= (duration_ms / 2).max(1),
+            "a lease is renewed in its first half, whatever the wall clock shows"
+        );
         self.redirects = 0;
         true
     }
@@ -160,6 +165,10 @@ impl LeaseClient {
                 if has_read_leases { read_lease_ms(grant.duration_ms) } else { grant.duration_ms };
             self.reads.record_grant(grant.sent_ms, read_ms);
         }
+        invariant!(
+            self.reads.valid_until_ms() <= self.holder.valid_until_ms(),
+            "a read lease ends no later than its session"
+        );
     }
 }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use shoal_engine::insync::Probe;
-use shoal_types::PeerId;
+use shoal_types::{PeerId, invariant};
 
 /// A dying process may close its listener last, and then resets the first connections.
 const PROBES_MAX: u32 = 5;
@@ -57,6 +57,7 @@ impl DeadPeers {
             if let Suspicion::Waiting { failed, at_ms } = *suspicion
                 && at_ms <= now_ms
             {
+                invariant!(failed < PROBES_MAX, "a closed connection causes only a few probes");
                 *suspicion = Suspicion::Probing { failed };
                 due.push(*peer);
             }

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use shoal_engine::lease::Granter;
 use shoal_state::hex::{ProcessNonce, ProposalId};
 use shoal_state::limits::LEASE_MS_MAX;
-use shoal_types::{PeerId, mutant};
+use shoal_types::{PeerId, invariant, mutant};
 
 use super::dead_peers::DeadPeers;
-use super::read_leases::ReadLeases;
+use super::read_leases::{ReadLeases, read_lease_ms};
 use crate::service::SessionState;
 
 /// The number of renewals that may wait for one round.
@@ -250,12 +250,22 @@ impl SessionTable {
         granter.set_duration(duration_ms);
         granter.grant(peer, now_ms);
         self.read_leases.grant(peer, duration_ms, now_ms);
+        invariant!(
+            read_lease_ms(duration_ms) == 0 || !self.may_depose(peer, now_ms),
+            "a grant protects the holder's heads, even if it seems dead (rule 11)"
+        );
         true
     }
 
     /// Withholds leases from `owner` until proposal `id` is applied or dropped.
     pub fn begin_takeover(&mut self, id: ProposalId, owner: PeerId) {
+        invariant!(self.granter.is_some(), "only a leader decides that a lease is over");
         self.takeovers.insert(id, owner);
+    }
+
+    /// Returns whether leases are withheld for the sake of proposal `id`.
+    pub fn has_takeover(&self, id: ProposalId) -> bool {
+        self.takeovers.contains_key(&id)
     }
 
     pub fn end_takeover(&mut self, id: ProposalId) {

@@ -10,7 +10,7 @@ mod pair;
 use std::collections::BTreeMap;
 
 use shoal_state::ClusterState;
-use shoal_types::PeerId;
+use shoal_types::{PeerId, invariant};
 
 use crate::log_store::LogStore;
 use crate::raft::{Fatal, RaftNode};
@@ -136,6 +136,13 @@ impl VoterTracker {
         let state = node.state().expect("a leader has a state");
         let liveness = |peer| self.liveness_of(state, peer, now.boot_ms, clock.read(state, now));
         let wanted = wanted_voters(state, own, liveness);
+        invariant!(
+            wanted
+                .difference(&state.voters().voters)
+                .all(|peer| !state.maintenance().never_vote.contains(peer)),
+            "a peer that has lost its log gains no vote"
+        );
+        invariant!(!wanted.is_empty(), "the last voter is never removed");
         let reliability = |peer| Reliability::of(state, peer, liveness(peer));
         let caught_up = |peer| node.has_caught_up(peer);
         let step = next_step(state.voters(), &wanted, own, caught_up, reliability);

@@ -4,7 +4,7 @@
 
 use shoal_state::{ClusterState, Command, ConfChange, Proposal, Severity, TieBreak, TieBreaker};
 use shoal_tiebreak::{Claim, Claimant, Unapplied, Urgency, Verdict, required_claims};
-use shoal_types::{PeerId, mutant};
+use shoal_types::{PeerId, invariant, mutant};
 
 use crate::log_store::{LogEntry, LogStore, Payload};
 use crate::raft::{Fatal, RaftNode};
@@ -157,6 +157,11 @@ impl<S: LogStore> MetaService<S> {
         let branch = new_branch(&mut self.cx);
         let node = self.cx.replica.node.as_mut().expect("a voter has a node");
         let state = node.state().expect("a voter has a state");
+        invariant!(
+            state.tie_break().is_some_and(|TieBreak { generation, .. }| generation.is_open
+                || generation.holder == Some(node.peer())),
+            "only its holder continues alone in a closed generation (rule T2)"
+        );
         let (incarnation, event) = (state.incarnation(), event_about(state, node.peer(), other));
         let index = match node.remove_other_voter(other, branch) {
             Err(Fatal::Log(error)) => {
