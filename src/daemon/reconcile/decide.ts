@@ -19,7 +19,7 @@ import { planMinInSync } from '../../services/cluster/policies/min-in-sync.ts'
 import { type AbsenceTimes, planAbsences } from './absences.ts'
 import { planFillFactors } from './fill-factors.ts'
 import { type JoinLimits, planCancels, planJoins } from './joins.ts'
-import { planPeerStates, type SessionView } from './liveness.ts'
+import { planPeerStates, planResumedDrains, type SessionView } from './liveness.ts'
 import { planGrowth } from './pg-growth.ts'
 import { planEvictions, planRemovals } from './removals.ts'
 import { planReversals } from './reversals.ts'
@@ -67,6 +67,8 @@ export function decide(input: ReconcileInput, limits: Limits): Command[] {
   if (state.unreported) return []
   const absences = planAbsences(state, input.absences)
   if (absences.length > 0) return absences
+  const drains = planResumedDrains(state)
+  if (drains.length > 0) return drains
   const redundancy = planAutomaticPolicy(state, input.spaces)
   // A change of redundancy makes the batch obsolete.
   const isPlanned = batch !== null && redundancy.length === 0

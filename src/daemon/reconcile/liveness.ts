@@ -1,9 +1,10 @@
 // Turns the leader's view of lease sessions into peer states. A peer whose session has lapsed is
 // marked down, so that every peer shows it, and is marked in again when it returns. `ReconcileLoop`
 // owns the tracker, and `decide` calls the planning function.
-import { type Command, updatePeer } from '../../data/command.ts'
+import { type Command, setDisk, updatePeer } from '../../data/command.ts'
 import type { DataStatus } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
+import { drains, recordDrain } from '../../state/documents/drains.ts'
 
 /** Whether a peer counts as having a session with the leader. */
 export interface SessionView {
@@ -38,6 +39,18 @@ function mark(peer: number, name: string, state: 'in' | 'down'): Command[] {
       subject: `peer ${name}`,
     },
   ]
+}
+
+/** Resumes the drains of the disks and peers that were marked in again, and forgets those of removed ones. */
+export function planResumedDrains(state: ClusterState): Command[] {
+  return [...drains.all(state).values()].flatMap((drained): Command[] => {
+    const { kind, id } = drained
+    const member = (kind === 'disk' ? state.disks : state.peers).find(one => one.id === id)
+    if (!member) return recordDrain(state, drained, false)
+    if (member.state !== 'in') return []
+    const resume = (kind === 'disk' ? setDisk : updatePeer)(id, { state: 'draining' })
+    return [{ type: 'batch', commands: [...recordDrain(state, drained, true), resume] }]
+  })
 }
 
 /** Consecutive passes without a session after which a peer counts as down. */

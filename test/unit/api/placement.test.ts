@@ -2,6 +2,8 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Change } from '../../../src/cli/change-command.ts'
+import { planResumedDrains } from '../../../src/daemon/reconcile/liveness.ts'
+import { setDisk, updatePeer } from '../../../src/data/command.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import type { TreeNode } from '../../../src/placement/index.ts'
 import { planMinInSync } from '../../../src/services/cluster/policies/min-in-sync.ts'
@@ -60,6 +62,38 @@ api('a plan changes nothing, uses names and matches the applied change', async (
   const applied = await fixture.api.call('placement.change', { body: { change } })
   assert.equal(applied.policies, shown.policies)
   assert.is(fixture.data.state!.disks[2]!.state, 'draining')
+})
+
+api('a drain outlasts a stall and a late report, but not its cancellation', async ({ fixture }) => {
+  const { data } = fixture
+  const request = async (state: 'in' | 'draining') => {
+    const disk = { type: 'disk_state', disk: 3, state } as const
+    for (const change of [disk, { type: 'peer_state', peer: 'p3', state } as const])
+      await fixture.api.call('placement.change', { body: { change } })
+  }
+  const report = (state: 'in' | 'down') => {
+    for (const command of [setDisk(3, { state }), updatePeer(3, { state })]) data.apply(command)
+  }
+  const statesAfter = (commands = planResumedDrains(data.state!)) => {
+    for (const command of commands) data.apply(command)
+    return [data.state!.disks[2]!.state, data.state!.peers[2]!.state]
+  }
+  await request('draining')
+  report('down')
+  assert.equal(statesAfter(), ['down', 'draining'])
+  report('in')
+  assert.equal(statesAfter(), ['draining', 'draining'])
+
+  report('in')
+  const outdated = planResumedDrains(data.state!)
+  await request('in')
+  assert.equal(statesAfter(outdated), ['in', 'in'])
+
+  await request('draining')
+  report('down')
+  await request('in')
+  report('in')
+  assert.equal(statesAfter(), ['in', 'in'])
 })
 
 api('every change can be planned: disks, peers, domains, policies', async ({ fixture }) => {

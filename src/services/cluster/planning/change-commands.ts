@@ -10,6 +10,7 @@ import type {
   PeerRecord,
   PolicyRecord,
 } from '../../../data/state.ts'
+import { recordDrain } from '../../../state/documents/drains.ts'
 import { replacements, replacementTaskId } from '../../../state/documents/replacements.ts'
 import { findPolicy } from '../../../state/lookups.ts'
 import { followPolicyRename } from '../../schedule-rules/records.ts'
@@ -31,7 +32,7 @@ export function commandsFor(
     case 'disk_add':
       return []
     case 'disk_state':
-      return diskState(findDisk(state, change.disk), change.state)
+      return diskState(state, findDisk(state, change.disk), change.state)
     case 'disk_set':
       return diskSettings(findDisk(state, change.disk), findDisk(after, change.disk))
     case 'peer_state':
@@ -49,21 +50,24 @@ export function commandsFor(
   }
 }
 
-function diskState(disk: DiskRecord, wanted: MemberState): Command[] {
-  if (disk.state === wanted) return []
+function diskState(state: ClusterState, disk: DiskRecord, wanted: MemberState): Command[] {
+  const record = recordDrain(state, { kind: 'disk', id: disk.id }, wanted === 'draining')
+  const cancelsWhileDown = wanted === 'in' && disk.state === 'down' && record.length > 0
+  if (disk.state === wanted || cancelsWhileDown) return record
   checkTransition(`disk ${disk.id}`, disk.state, wanted)
-  return [setDisk(disk.id, { state: wanted })]
+  return [setDisk(disk.id, { state: wanted }), ...record]
 }
 
 function peerState(state: ClusterState, peer: PeerRecord, wanted: MemberState): Command[] {
-  if (peer.state === wanted) return []
+  const record = recordDrain(state, { kind: 'peer', id: peer.id }, wanted === 'draining')
+  if (peer.state === wanted) return record
   if (wanted === 'in' && replacements.get(state, `${peer.id}`)) {
     throw new ShoalError('conflict', `peer ${peer.name} is being replaced`, {
       next: `to keep it: shoal task cancel ${replacementTaskId(peer.name)}`,
     })
   }
   checkTransition(`peer ${peer.name}`, peer.state, wanted)
-  return [updatePeer(peer.id, { state: wanted })]
+  return [updatePeer(peer.id, { state: wanted }), ...record]
 }
 
 /** Refuses to cancel a removal, and to mark a disk or peer as `in` while it is down. */

@@ -6,6 +6,7 @@ import { proposeAll, revise } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type Command, updatePeer } from '../../../data/command.ts'
 import type { ClusterState, PeerRecord } from '../../../data/state.ts'
+import { recordDrain } from '../../../state/documents/drains.ts'
 import {
   type Replacement,
   replacements,
@@ -77,7 +78,8 @@ export class Replacements {
       revise(this.#cluster, 'placement', state => {
         const old = find(state)
         const undrain = old.state === 'draining' ? [updatePeer(old.id, { state: 'in' })] : []
-        return [write(state, old.id, undefined), ...undrain]
+        const forget = recordDrain(state, { kind: 'peer', id: old.id }, false)
+        return [write(state, old.id, undefined), ...undrain, ...forget]
       })
     const data =
       before === 'down' ? 'a rebuild that has begun continues' : 'its share of the data moves back'
