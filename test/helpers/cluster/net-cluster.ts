@@ -356,6 +356,8 @@ export class NetCluster {
     for (const [network, bridge] of this.#bridges.entries()) {
       if (this.#options.isMesh && name === `p${network + 1}`) continue
       const [port, device] = [this.switchPort(name, network), `eth${network}`]
+      // The kernel may not have destroyed the namespaces of this process's previous cluster yet.
+      ignoreErrors(() => ip('link', 'del', port))
       ip('link', 'add', port, 'type', 'veth', 'peer', 'name', device, 'netns', namespace)
       ip('link', 'set', port, 'master', bridge, 'up')
       ip('-n', namespace, 'address', 'add', `${addressIn(network, peer)}/24`, 'dev', device)
