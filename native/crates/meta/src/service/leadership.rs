@@ -229,7 +229,6 @@ impl Leadership {
                 owner.is_some_and(|owner| owner.peer != peer && leader.may_depose(owner.peer)),
                 "a head is taken only from another peer that can no longer read (rule 11)"
             );
-            leader.sessions.begin_takeover(id, owner.expect("a lease has an owner").peer);
         }
         let command = Command::TakeHead { volume, peer, process, generation, expected, basis };
         self.append(own, peer, Proposal { id, time_ms: 0, command })
@@ -269,7 +268,6 @@ impl Leadership {
         };
         // The proposal was already applied, and the proposer finds its outcome in the log.
         if leader.state.cached_outcome(id).is_some() {
-            self.sessions.end_takeover(id);
             return Ok(());
         }
         if let Some(rejection) = leader.check_level(&proposal.command) {
@@ -277,11 +275,12 @@ impl Leadership {
             return Ok(());
         }
         invariant!(!leader.is_removed(from), "no proposal of a removed peer reaches the log");
-        invariant!(
-            !matches!(proposal.command, Command::TakeHead { basis: TakeBasis::LeaseOver, .. })
-                || leader.sessions.has_takeover(id),
-            "the previous owner's leases are withheld before a takeover is appended"
-        );
+        let deposed = match proposal.command {
+            Command::TakeHead { volume, basis: TakeBasis::LeaseOver, .. } => {
+                leader.state.volumes()[&volume].head.owner
+            }
+            _ => None,
+        };
         proposal.time_ms = own.clock.stamp(leader.state, leader.now);
         let node = own.cx.replica.node.as_mut().expect("a leader has a node");
         let begins_generation = matches!(proposal.command, Command::SetTieBreaker { .. });
@@ -296,7 +295,9 @@ impl Leadership {
             Ok(()) if matches!(proposal.command, Command::StepTime { .. }) => {
                 own.clock.on_step_proposed(id);
             }
-            Ok(()) => {}
+            Ok(()) => {
+                deposed.into_iter().for_each(|old| self.sessions.begin_takeover(id, old.peer))
+            }
             Err(NotProposed::TooLarge { .. }) => {
                 self.refuse(own, from, id, ProposeRefused::TooLarge);
             }
@@ -317,8 +318,11 @@ impl Leadership {
         id: ProposalId,
         why: ProposeRefused,
     ) {
+        // An earlier attempt is in the log and may still commit, so the owner must get no lease.
+        if self.sessions.has_takeover(id) {
+            return;
+        }
         // The proposal is not in the log, so nothing may keep waiting for it to be applied.
-        self.sessions.end_takeover(id);
         self.eviction.on_not_proposed(id);
         if to != own.cx.config.peer {
             own.cx.send(to, ServiceMessage::NotProposed { id, why });

@@ -77,12 +77,12 @@ impl LeaseClient {
     pub fn invalidate(&mut self) {
         self.holder.end();
         self.reads.end();
+        self.pending_grants.clear();
     }
 
     /// Ends the lease and all renewals.
     pub(super) fn release(&mut self) {
-        self.holder.end();
-        self.reads.end();
+        self.invalidate();
         self.is_released = true;
     }
 

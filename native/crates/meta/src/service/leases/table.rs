@@ -257,7 +257,7 @@ impl SessionTable {
         true
     }
 
-    /// Withholds leases from `owner` until proposal `id` is applied or dropped.
+    /// Withholds leases from `owner` until proposal `id`, which is in the log, is applied.
     pub fn begin_takeover(&mut self, id: ProposalId, owner: PeerId) {
         invariant!(self.granter.is_some(), "only a leader decides that a lease is over");
         self.takeovers.insert(id, owner);

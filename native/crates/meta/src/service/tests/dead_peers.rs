@@ -82,6 +82,25 @@ fn a_block_device_waits_for_its_restart_unless_the_operator_takes_it_over() {
 }
 
 #[test]
+fn a_takeover_in_the_log_is_not_refused_when_the_owner_reappears() {
+    let mut cluster = serving_on(2, 3);
+    cluster.isolated = vec![2];
+    close(&mut cluster, 2, &[1, 3], Probe::Refused);
+    let generation = cluster.attach(1, None);
+    cluster.run_ms(1_400);
+    // Nothing commits until the request has been repeated.
+    cluster.isolated = vec![2, 3];
+    let (id, now) = (cluster.fresh_id(), cluster.now());
+    let expected = cluster.state(1).volumes()[&V].head.epoch;
+    let leader = cluster.services.get_mut(&1).unwrap();
+    leader.take_head(id, V, generation, expected, now).unwrap();
+    leader.leadership.sessions.record_contact(PeerId(2), now.boot_ms);
+    cluster.run_ms(600);
+    cluster.isolated.clear();
+    assert!(matches!(cluster.answer(id), Ok((_, Ok(_)))));
+}
+
+#[test]
 fn one_voter_that_is_refused_causes_no_election() {
     let mut cluster = serving_on(1, 3);
     let term = cluster.services[&1].node().unwrap().term();
