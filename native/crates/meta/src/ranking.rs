@@ -2,6 +2,8 @@
 //! Every decision on which side continues uses it: the leader's exclusions, the order in which two voters
 //! claim, and the return of a voter. It is a pure function of the cluster state.
 
+use std::collections::BTreeSet;
+
 use shoal_local::Sources;
 use shoal_state::ClusterState;
 use shoal_types::{DiskId, PeerId, PolicyId, mutant};
@@ -37,7 +39,12 @@ impl Merit {
         let preferred = zones.filter(|zone| Some(*zone) == preferred_zone).count();
         let mut merit = Self { preferred, heads, ..Self::default() };
         let needed = needed_by_policy(state);
-        for record in state.tables().values().flat_map(|table| table.records()) {
+        // An empty policy with more replicas on one side must not decide.
+        let used: BTreeSet<PolicyId> = state.volumes().values().map(|one| one.policy).collect();
+        let is_converting = state.volumes().values().any(|one| one.conversion.is_some());
+        let counts = |id: &PolicyId| used.is_empty() || is_converting || used.contains(id);
+        let tables = state.tables().iter().filter(|(id, _)| counts(id));
+        for record in tables.flat_map(|(_, table)| table.records()) {
             let sources = Sources::of(record, serves, needed(record.pg.policy));
             merit.data.writable_pgs += usize::from(sources.suffice(|_| true));
             merit.data.readable_pgs += usize::from(record.is_served_by(serves));
