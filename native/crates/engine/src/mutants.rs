@@ -303,6 +303,14 @@ pub enum Mutant {
     SnapshotAboveLevel,
     /// The handler of a rename panics after it has changed the state.
     RenamePanics,
+    /// The head of a restricted client stays assigned to a peer that is down.
+    ProxyNeverMoves,
+    /// The withdrawal of a grant fences no attachment.
+    WithdrawalWithoutFence,
+    /// A head accepts writes under a read-only grant.
+    ReadOnlyGrantWrites,
+    /// One of two voters is ranked with its whole site, although it reaches no other peer.
+    IsolatedVoterClaimsFirst,
     /// A late duplicate of a write replaces its void.
     VoidWithoutTrace,
     /// A joiner skips the copy of a row for which it has committed a void.
@@ -520,7 +528,7 @@ impl Mutant {
     ];
 
     /// All other mutants, for tests that iterate over them.
-    pub const ALL: [Self; 229] = [
+    pub const ALL: [Self; 233] = [
         Self::AbsentRolledAsZero,
         Self::ChildWithoutWatermark,
         Self::OldMappingAccepted,
@@ -750,28 +758,45 @@ impl Mutant {
         Self::CommandAboveLevel,
         Self::SnapshotAboveLevel,
         Self::RenamePanics,
+        Self::ProxyNeverMoves,
+        Self::WithdrawalWithoutFence,
+        Self::ReadOnlyGrantWrites,
+        Self::IsolatedVoterClaimsFirst,
     ];
 }
 
 #[cfg(feature = "mutants")]
 thread_local! {
-    static ENABLED: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
+    /// One flag for each discriminant, with room for more mutants.
+    static ENABLED: [std::cell::Cell<bool>; 512] =
+        const { [const { std::cell::Cell::new(false) }; 512] };
 }
 
 /// Enables one mutant on the current thread, or disables all with `None`.
 #[cfg(feature = "mutants")]
 pub fn enable(mutant: Option<Mutant>) {
-    ENABLED.with(|enabled| enabled.set(mutant));
+    enable_only(mutant.as_slice());
+}
+
+/// Enables these mutants on the current thread, and disables the others.
+#[cfg(feature = "mutants")]
+pub fn enable_only(mutants: &[Mutant]) {
+    ENABLED.with(|enabled| {
+        enabled.iter().for_each(|flag| flag.set(false));
+        mutants.iter().for_each(|mutant| enabled[*mutant as usize].set(true));
+    });
+    shoal_types::suspend_invariants(!mutants.is_empty());
     shoal_types::mutants::enable(
-        (mutant == Some(Mutant::CrcWithoutAddress))
+        is_enabled(Mutant::CrcWithoutAddress)
             .then_some(shoal_types::mutants::Mutant::CrcWithoutAddress),
     );
 }
 
 /// Returns whether `mutant` is enabled on the current thread.
 #[cfg(feature = "mutants")]
+#[inline]
 pub fn is_enabled(mutant: Mutant) -> bool {
-    ENABLED.with(|enabled| enabled.get() == Some(mutant))
+    ENABLED.with(|enabled| enabled[mutant as usize].get())
 }
 
 /// Returns `false`. Without the `mutants` feature, the compiler removes all mutants.

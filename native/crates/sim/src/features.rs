@@ -102,6 +102,8 @@ pub struct Features {
     pub(crate) read_leases: bool,
     /// The production stores are upgraded to the formats of level 3 while they serve.
     pub(crate) store_upgrade: bool,
+    /// A restricted client also attaches the volumes of a run that shares them.
+    pub(crate) restricted: bool,
     /// Members do not verify their replicas after a start (rule 34). This only serves to detect
     /// mutants, because the resync of that rule repairs much of what they leave behind.
     pub(crate) no_verification: bool,
@@ -141,7 +143,7 @@ impl Features {
         WORKLOADS[self.workload].1
     }
 
-    fn additions(&mut self) -> [(&'static str, &mut bool); 17] {
+    fn additions(&mut self) -> [(&'static str, &mut bool); 18] {
         [
             ("calm", &mut self.calm),
             ("liveness", &mut self.liveness),
@@ -160,6 +162,7 @@ impl Features {
             ("partial-passes", &mut self.partial_passes),
             ("read-leases", &mut self.read_leases),
             ("store-upgrade", &mut self.store_upgrade),
+            ("restricted", &mut self.restricted),
         ]
     }
 }

@@ -18,7 +18,7 @@ usage: shoal-sim --seed N                              replay one seed and print
                 compression, splits, keys, thick, options, or mixed (each in turn)
               additions: calm, liveness, paths, sites, audits, lifecycle, batches, block-status,
                 aimed-losses, cache, passing-faults, tie-breaker, outages, no-verification,
-                partial-passes, read-leases, store-upgrade
+                partial-passes, read-leases, store-upgrade, restricted
               all is mixed, and each seed draws its additions
   --jobs    number of threads (default: all cores)
   --for     start no further seed after this time, such as 40s, 10m or 2h
@@ -27,7 +27,7 @@ usage: shoal-sim --seed N                              replay one seed and print
   --every   run every Kth seed; with 32, all seeds have the same scenario
   --from    start state of the walks (default: each basic start in turn)
   --states  maximum number of states per search (default: 2000000)
-  --mutant  enable the named mutant (requires the `mutants` feature)";
+  --mutant  enable the named mutant; may be repeated (requires the `mutants` feature)";
 
 /// An invalid command line.
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +68,7 @@ pub struct Options {
     pub states_max: usize,
     pub features: Features,
     #[cfg(feature = "mutants")]
-    mutant: Option<Mutant>,
+    mutants: Vec<Mutant>,
 }
 
 /// What to run. The end of a range is exclusive.
@@ -95,7 +95,7 @@ impl Options {
             states_max: 2_000_000,
             features: Features::default(),
             #[cfg(feature = "mutants")]
-            mutant: None,
+            mutants: Vec::new(),
         };
         while let Some(name) = args.next() {
             if matches!(name.as_str(), "--help" | "-h") {
@@ -118,7 +118,7 @@ impl Options {
                 "--for" => options.limit = Some(parse_duration(&value()?)?),
                 "--with" => options.features = value()?.parse()?,
                 #[cfg(feature = "mutants")]
-                "--mutant" => options.mutant = Some(parse_mutant(&value()?)?),
+                "--mutant" => options.mutants.push(parse_mutant(&value()?)?),
                 other => return Err(UsageError::UnknownOption(other.to_owned())),
             }
         }
@@ -126,10 +126,10 @@ impl Options {
         Ok(options)
     }
 
-    /// Enables the mutant of `--mutant`, if any, in the calling thread.
+    /// Enables the mutants of `--mutant` in the calling thread.
     #[cfg(feature = "mutants")]
     pub fn enable_mutant(&self) {
-        shoal_engine::mutants::enable(self.mutant);
+        shoal_engine::mutants::enable_only(&self.mutants);
     }
 
     #[cfg(not(feature = "mutants"))]

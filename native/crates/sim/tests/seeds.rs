@@ -403,6 +403,12 @@ fn seeds_with_shared_volumes_pass() {
 }
 
 #[test]
+fn seeds_with_a_restricted_client_pass() {
+    let report = run_seeds("shared,restricted,calm", sample(1..2, 200));
+    assert!(report.to_string().contains("of a restricted client"));
+}
+
+#[test]
 fn seeds_with_hard_recoveries_pass() {
     assert!(run_seeds("recovery", sample(4..7, 200)).to_string().contains("recovered cluster"));
 }

@@ -37,7 +37,7 @@ pub use epoch::{ChainEpoch, HeadEpoch, MapEpoch, PgEpoch, Seq, Version};
 pub use erasure::Layout;
 pub use geometry::BLOCK_BYTES;
 pub use id::{DiskId, LayerId, LineageId, PeerId, PgId, PolicyId, SnapshotId, VolumeId};
-pub use invariant::CHECKS_INVARIANTS;
+pub use invariant::{checks_invariants, suspend_invariants};
 pub use message::{BlockState, Body, Refusal, Reply, Request, Role, WriteOrigin};
 pub use pg::PgView;
 pub use store_op::{CopyItem, Raise, RepairSource, Reservation, StoreError, StoreOp, StoreReply};

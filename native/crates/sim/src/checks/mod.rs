@@ -16,6 +16,7 @@ mod read_leases;
 mod reopened_stores;
 mod replicas;
 mod reservations;
+mod restricted;
 mod scope;
 mod shared;
 mod snapshots;
@@ -43,6 +44,7 @@ pub use leaks::{check_bounds, check_idle_disk, check_idle_heads, find_stray_bloc
 pub use read_leases::find_deposed_lease;
 pub use reopened_stores::find_unrecovered;
 pub use replicas::{Replicas, check_block, check_row, check_states_agree, current_shard};
+pub use restricted::find_excess_of_client;
 pub use scope::find_missed_volume;
 pub use snapshots::reads::is_snapshot_read;
 pub use snapshots::{Snapshots, is_open_reader};

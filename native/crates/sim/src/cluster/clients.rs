@@ -299,6 +299,9 @@ impl Clients {
             (OpKind::Write(_), Ok(_)) if is_fenced(pending, checks, cx) => {
                 cx.fail(format!("{pending:?} was accepted after a newer head became active"));
             }
+            (OpKind::Write(_), Ok(_)) if has_read_only_grant(pending, cx) => {
+                cx.fail(format!("{pending:?} was accepted under a read-only grant"));
+            }
             (OpKind::Write(value), Ok(ClientReply::Written)) => {
                 checks.histories.add(pending, Some(end), |_| Action::Write(value));
                 checks.check_acknowledged(pending, value, cx);
@@ -406,7 +409,7 @@ impl Clients {
     /// Ends all requests in flight with an unknown outcome. Each may still be answered once.
     pub fn write_off_requests(&mut self, checks: &mut Checks, cx: &mut Context) {
         self.written_off = self.in_flight.keys().copied().collect();
-        let endpoints = (0..cx.plan.peers).flat_map(|peer| cx.endpoints_on(peer));
+        let endpoints = (0..cx.plan.machines()).flat_map(|peer| cx.endpoints_on(peer));
         for target in cx.heads.keys().copied().chain(endpoints).collect::<Vec<_>>() {
             self.abort_requests_of(target, checks, cx);
         }
@@ -434,8 +437,13 @@ fn has_cause(pending: &PendingOp, error: ClientError, checks: &Checks, cx: &Cont
             })
         }
         ClientError::Deleted => may_lack_its_layer(pending, cx),
-        ClientError::ReadOnly => false,
+        ClientError::ReadOnly => is_write && has_read_only_grant(pending, cx),
     }
+}
+
+fn has_read_only_grant(pending: &PendingOp, cx: &Context) -> bool {
+    let client = cx.plan.restricted.filter(|client| client.is_read_only);
+    client.zip(cx.endpoints.get(&pending.head)).is_some_and(|(client, one)| one.peer == client.peer)
 }
 
 fn is_isolated(target: u64, cx: &Context) -> bool {
@@ -478,7 +486,7 @@ fn end_unknown(pending: &PendingOp, value: u64, no_space: bool, checks: &mut Che
     let single = pending.from / SECTORS == (pending.from + pending.count - 1) / SECTORS;
     // An earlier head may have applied a write that was resent.
     let is_refused = no_space && single && !checks.ledger.may_be_resent(value, cx);
-    if is_refused || is_fenced(pending, checks, cx) {
+    if is_refused || has_read_only_grant(pending, cx) || is_fenced(pending, checks, cx) {
         return checks.histories.refuse(pending, value);
     }
     checks.histories.add(pending, None, |_| Action::Write(value));

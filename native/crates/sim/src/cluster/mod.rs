@@ -148,7 +148,8 @@ impl SimCluster {
 
     /// Starts a peer that is down and may start. Returns whether it did.
     pub fn restart_peer(&mut self, peer: u64, cx: &mut Context) -> bool {
-        if cx.peers[peer].alive || cx.kept_off == Some(peer) || peer >= cx.admitted_peers {
+        let is_member = peer < cx.admitted_peers || cx.plan.is_restricted(peer);
+        if cx.peers[peer].alive || cx.kept_off == Some(peer) || !is_member {
             return false;
         }
         cx.peers[peer].alive = true;
@@ -241,6 +242,9 @@ impl SimCluster {
         let Some(Submission { target, op_id, op }) = request else { return };
         if cx.heads.contains_key(&target) {
             return self.head_event(target, HeadEvent::Request { op_id, op }, cx);
+        }
+        if cx.plan.is_restricted(cx.endpoints[&target].peer) {
+            *cx.counts.op_kinds.entry("of a restricted client").or_default() += 1;
         }
         self.checks.ledger.note_request(target, op_id, &op, cx);
         self.shared_event(target, SharedEvent::Request { op_id, op }, cx);

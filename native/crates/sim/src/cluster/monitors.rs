@@ -121,7 +121,7 @@ impl Monitors {
 
     /// Starts the monitor of a peer that has just started, in a run with paths.
     pub fn start(&mut self, peer: u64, cx: &mut Context) {
-        if cx.plan.paths.is_none() {
+        if cx.plan.paths.is_none() || cx.plan.is_restricted(peer) {
             return;
         }
         self.0[peer] = Monitor::default();

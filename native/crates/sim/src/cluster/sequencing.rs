@@ -285,6 +285,8 @@ impl SimCluster {
         let Some(&HeadEntry { generation, is_job, .. }) = self.entry(peer, config.volume) else {
             return;
         };
+        // A proxy head is a job that has clients.
+        let is_job = is_job && forwarder.is_none();
         let id = cx.next_head;
         self.processes[peer].heads.running.insert(key, id);
         if let Some(forwarder) = forwarder {

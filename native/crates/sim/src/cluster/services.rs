@@ -9,7 +9,7 @@ use shoal_types::PeerId;
 
 use super::metadata::{BarrierPurpose, is_delivered};
 use super::{SimCluster, storage_record};
-use crate::checks::{find_deposed_lease, find_split};
+use crate::checks::{find_deposed_lease, find_excess_of_client, find_split};
 use crate::context::{Context, Service, ServiceEvent, id_of, number_of};
 use crate::supervisor::Continuation;
 
@@ -122,6 +122,9 @@ impl SimCluster {
         self.meta.end_call(peer, until_ms, cx);
         if self.is_split {
             return;
+        }
+        if cx.plan.is_restricted(peer) {
+            return find_excess_of_client(peer, cx).into_iter().for_each(|excess| cx.fail(excess));
         }
         if cx.plan.has_tie_breaker
             && let Some(violation) = find_split(peer, cx)

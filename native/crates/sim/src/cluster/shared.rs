@@ -27,7 +27,7 @@ impl SimCluster {
         cx: &mut Context,
     ) {
         let heads = &self.processes[peer].heads;
-        let HeadEntry { generation, size_bytes, .. } = heads.entries()[&volume];
+        let HeadEntry { generation, size_bytes, is_job, .. } = heads.entries()[&volume];
         let head = heads.id_of(key);
         let id = cx.next_head;
         cx.next_head += 1;
@@ -47,6 +47,7 @@ impl SimCluster {
             tick_at_us: u64::MAX,
             is_stopping: false,
             detaches: false,
+            is_proxy: is_job,
         };
         cx.endpoints.insert(id, endpoint);
     }

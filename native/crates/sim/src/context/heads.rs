@@ -52,6 +52,8 @@ pub struct Endpoint {
     pub is_stopping: bool,
     /// Whether the attachment is detached once it has ended.
     pub detaches: bool,
+    /// Whether it only runs the head for a restricted client, and has no clients of its own.
+    pub is_proxy: bool,
 }
 
 impl Context {
@@ -81,7 +83,7 @@ impl Context {
         let is_hidden = |id: u64| self.endpoints.values().any(|one| one.head == Some(id));
         let heads = self.heads.iter().filter(|(_, head)| head.volume == volume && !head.is_job);
         let heads = heads.map(|(id, _)| *id).filter(|id| !is_hidden(*id));
-        heads.chain(self.endpoints_where(|endpoint| endpoint.volume == volume)).collect()
+        heads.chain(self.endpoints_where(|one| one.volume == volume && !one.is_proxy)).collect()
     }
 
     /// Returns the peer of a head or an endpoint, and the number of used blocks that it knows.

@@ -98,8 +98,10 @@ impl Context {
         let services = plan.scenario.services;
         let disks = (0..plan.peers).flat_map(|peer| plan.disks_of(peer));
         Self {
-            peers: PerPeer::new(plan.peers, |_| Peer::new(&mut rng, plan.confirmed_reads)),
-            nodes: PerPeer::new(if services { plan.peers } else { 0 }, |_| Node::new(&mut rng)),
+            peers: PerPeer::new(plan.machines(), |_| Peer::new(&mut rng, plan.confirmed_reads)),
+            nodes: PerPeer::new(if services { plan.machines() } else { 0 }, |_| {
+                Node::new(&mut rng)
+            }),
             disks: disks.map(|id| (id, DiskState::new(SimStore::new(&plan, id)))).collect(),
             now_us: 0,
             trace: Trace::new(verbose),

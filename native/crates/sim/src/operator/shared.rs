@@ -4,6 +4,7 @@ use shoal_meta::local::{Input, VolumeInput};
 use shoal_meta::state::{Command, FenceReason, Volume};
 use shoal_types::VolumeId;
 
+use super::restricted::operate_client;
 use super::{attach, detach};
 use crate::cluster::{SharedLinks, SimCluster, schedule_shared};
 use crate::context::{Context, SharedTask, number_of};
@@ -35,6 +36,7 @@ pub fn keep_shared(volume: VolumeId, cluster: &mut SimCluster, cx: &mut Context)
             detach(volume, held.peer, held.generation, cluster, cx);
         }
     }
+    operate_client(volume, cluster, cx);
     if cx.healing || !cx.rng.percent(if record.shared { 30 } else { 5 }) {
         return;
     }
@@ -103,7 +105,8 @@ fn random_fence(cx: &mut Context) -> Option<Command> {
 
 /// Detaches in an orderly way, as the attachment's own peer does.
 fn fault_detach(cluster: &mut SimCluster, cx: &mut Context) -> Option<()> {
-    let running = cx.endpoints_where(|one| cx.remaining_pause_us(one.peer).is_none());
+    let running =
+        cx.endpoints_where(|one| !one.is_proxy && cx.remaining_pause_us(one.peer).is_none());
     let id = *cx.rng.pick(&running)?;
     let drain_us = cx.rng.below(1_000_000);
     let endpoint = cx.endpoints.get_mut(&id)?;

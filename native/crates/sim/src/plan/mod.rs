@@ -25,7 +25,7 @@ use scenario::Scenario;
 
 pub use erasure::PolicyPlan;
 pub use paths::{PathPlan, Trial};
-pub use shared::SharedPlan;
+pub use shared::{RestrictedPlan, SharedPlan};
 pub use sites::{Site, SitePlan};
 pub use snapshots::SnapshotPlan;
 
@@ -106,6 +106,8 @@ pub struct Plan {
     pub snapshots: Option<SnapshotPlan>,
     /// Set if the operator shares the volumes.
     pub shared: Option<SharedPlan>,
+    /// Set by the feature `restricted`.
+    pub restricted: Option<RestrictedPlan>,
     /// Whether recoveries may start on an outdated peer or from the disks alone, and lost voters return.
     pub has_hard_recoveries: bool,
     /// Set by the feature `aimed-losses`, if the scenario loses voters.
@@ -177,6 +179,9 @@ impl Plan {
             } else {
                 sites
             };
+        }
+        if features.restricted {
+            plan.add_restricted_client(seed);
         }
         plan.audits = features.audits;
         plan.has_caches = features.cache;
@@ -341,6 +346,7 @@ impl Plan {
             scenario: Scenario::default(),
             snapshots: None,
             shared: None,
+            restricted: None,
             has_hard_recoveries: false,
             aims_losses: false,
             has_caches: false,
@@ -397,7 +403,7 @@ impl Plan {
     }
 
     pub fn disks_of(&self, peer: u64) -> Vec<DiskId> {
-        if self.is_witness(peer) {
+        if self.is_witness(peer) || self.is_restricted(peer) {
             return Vec::new();
         }
         let own = (0..self.scenario.disks_per_peer).map(|at| self.disk_of(peer, at));

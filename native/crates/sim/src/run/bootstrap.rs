@@ -13,7 +13,7 @@ use shoal_types::{DiskId, Layout, PolicyId};
 use super::Simulation;
 use crate::cluster::storage_record;
 use crate::context::{CLUSTER, Context, WALL_START_MS};
-use crate::operator::{key, new_disk, new_peer, wanted_voters};
+use crate::operator::{client_admission, key, new_disk, new_peer, wanted_voters};
 use crate::plan::{Plan, PolicyPlan};
 
 /// Timeout of each bootstrap step, in virtual time.
@@ -42,6 +42,9 @@ impl Simulation {
         self.wait_for("a leader", cx, |_, cx| cx.leader().is_some());
         for command in founding_commands(cx) {
             self.settle_command(command, cx);
+        }
+        if let Some(client) = cx.plan.restricted {
+            self.cluster.start_service(client.peer, cx);
         }
         let Plan { layout, replicas: width, min_in_sync, second_policy, .. } = cx.plan;
         self.create_policy(PolicyId(1), PolicyPlan { layout, width, min_in_sync }, cx);
@@ -115,6 +118,7 @@ fn founding_commands(cx: &Context) -> Vec<Command> {
     if cx.plan.has_tie_breaker {
         commands.push(Command::SetTieBreaker { breaker: Some(storage_record()), expected: 0 });
     }
+    commands.extend(client_admission(&cx.plan));
     commands
 }
 

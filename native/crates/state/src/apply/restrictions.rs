@@ -1,7 +1,7 @@
 //! Keeps the attachments of restricted clients within their grants, and gives each of their volumes a
 //! trusted peer that runs its head (`docs/internals/restricted-clients.md`, rules R6 and R7).
 
-use shoal_types::{PeerId, VolumeId};
+use shoal_types::{PeerId, VolumeId, mutant};
 
 use crate::records::grant::check_grants;
 use crate::{
@@ -60,6 +60,7 @@ impl Restrictions<'_> {
             }
         }
         let applied = change(state)?;
+        mutant!(WithdrawalWithoutFence => return Ok(applied));
         for (id, peer, rights_before) in before {
             let volume = &state.volumes[&id];
             let rights = state.peers[&peer].rights_on(volume);
@@ -107,6 +108,7 @@ impl Restrictions<'_> {
         if !volume.attachments.iter().any(is_restricted) {
             return None;
         }
+        mutant!(ProxyNeverMoves => if volume.job.is_some() { return volume.job });
         // The state of a peer that is draining or out does not show whether it runs.
         let rank = |peer: &Peer| {
             let has_bad_link = faults.is_cut_off(peer.id) || faults.exclusion_of(peer.id).is_some();

@@ -161,6 +161,7 @@ impl Admission {
             });
             let restricted = roster.restricted.iter().find(|(one, _)| *one == peer);
             sender.restriction = restricted.map(|(_, restriction)| *restriction);
+            mutant!(ReadOnlyGrantWrites => sender.restriction = None);
         }
     }
 

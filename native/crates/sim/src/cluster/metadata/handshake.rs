@@ -30,7 +30,8 @@ impl Metadata {
     /// has merely restarted must never be taken for a clone.
     pub fn admits_process(&mut self, peer: u64, sender: u64, cx: &mut Context) -> bool {
         // The message was sent before the crash, over a connection that had been admitted.
-        if !cx.peers[sender].alive {
+        // No peer dials a restricted client to identify its process.
+        if !cx.peers[sender].alive || cx.plan.is_restricted(sender) {
             return true;
         }
         let nonce = hello_nonce(cx.nodes[sender].nonce);

@@ -165,7 +165,7 @@ impl Metadata {
         cx.nodes[peer].crash(&mut cx.rng);
         self.threads[peer] = Thread::default();
         self.close_connections(peer);
-        for other in (0..cx.plan.peers).filter(|p| *p != peer) {
+        for other in (0..cx.plan.machines()).filter(|p| *p != peer) {
             if cx.rng.percent(50) {
                 let (after, from) = (cx.rng.below(100_000), id_of(peer));
                 cx.schedule_service_event(other, after, ServiceEvent::Disconnected { from });
