@@ -46,6 +46,12 @@ const layouts: Record<string, Layout> = {
     zones: { p1: 'east', p2: 'east', p3: 'west', p4: 'west', p5: 'third' },
     policy: { stretch: ['east', 'west'] },
   },
+  'two sites and a storage': {
+    disks: ['p1', 'p2', 'p3', 'p4'],
+    zones: { p1: 'east', p2: 'east', p3: 'west', p4: 'west' },
+    policy: { stretch: ['east', 'west'] },
+    tieBreaker: 'directory',
+  },
 }
 
 /** A failover takes up to 10 s, so a cluster that has not continued after this time is blocked. */

@@ -10,6 +10,8 @@ const DELAY_MS: u64 = 1_000;
 /// The same for [`Urgency::Low`]. It exceeds the other's delay by more than the two can differ in
 /// noticing the failure.
 const DELAY_LOW_MS: u64 = 4_000;
+/// The same for [`Urgency::Isolated`], with that margin again.
+const DELAY_ISOLATED_MS: u64 = 7_000;
 /// The additional delay after a start, because the other server may be starting too.
 const DELAY_STARTING_MS: u64 = 5_000;
 /// The interval at which an unanswered claim is repeated.
@@ -23,6 +25,8 @@ pub enum Urgency {
     /// The side of the other voter ranks higher, and should win if it is running. Or that voter has
     /// stopped without a concession, so that this one is probably stopping too.
     Low,
+    /// It reaches none of the peers that would continue with it.
+    Isolated,
 }
 
 /// What a voter may do, given the answers so far.
@@ -62,6 +66,11 @@ impl<B: PartialEq> Claimant<B> {
             if has_leader { None } else { self.leaderless_since_ms.or(Some(now_ms)) };
     }
 
+    /// Returns whether there was a leader at the last observation.
+    pub fn saw_leader(&self) -> bool {
+        self.has_had_leader && self.leaderless_since_ms.is_none()
+    }
+
     /// Returns whether the leader has been absent for long enough.
     pub fn is_due(&self, urgency: impl FnOnce() -> Urgency, now_ms: u64) -> bool {
         let Some(since_ms) = self.leaderless_since_ms else { return false };
@@ -69,6 +78,7 @@ impl<B: PartialEq> Claimant<B> {
         let delay_ms = match urgency() {
             Urgency::Normal => DELAY_MS,
             Urgency::Low => DELAY_LOW_MS,
+            Urgency::Isolated => DELAY_ISOLATED_MS,
         };
         now_ms >= since_ms + starting_ms + delay_ms
     }

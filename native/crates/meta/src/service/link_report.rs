@@ -59,6 +59,10 @@ impl LinkReporter {
         has_changed
     }
 
+    pub fn unreachable(&self) -> &[PeerId] {
+        &self.report.unreachable
+    }
+
     /// Returns whether an impaired link is down, on which the leader decides with the next report.
     pub fn has_relapse(&self) -> bool {
         self.report.impaired.iter().any(|peer| self.report.unreachable.contains(peer))

@@ -26,10 +26,11 @@ impl Simulation {
             return "no trial";
         }
         // A site continues with two voters, to which the other trials do not apply.
-        let kinds = if cx.plan.sites.is_some() { 2 } else { 6 };
+        let kinds = if cx.plan.sites.is_some() { 3 } else { 6 };
         let name = match turn % kinds {
             0 => self.try_busy_side(cx),
             1 => self.try_failing_storage(cx),
+            2 if cx.plan.sites.is_some() => self.try_isolated_voter(cx),
             2 => self.try_return_without_data(cx),
             3 => self.try_flapping_link(cx),
             4 => self.try_restore_after_loss(cx),
@@ -89,6 +90,20 @@ impl Simulation {
             cx.fail(format!("{winner:?} have won against the better side {better:?}"));
         }
         "trial of the busy side"
+    }
+
+    /// A voter that reaches only the storage loses, even if its site ranks higher.
+    fn try_isolated_voter(&mut self, cx: &mut Context) -> &'static str {
+        let voters = cx.voters();
+        let victim = *cx.rng.pick(&voters).expect("there are two");
+        cut_link([vec![victim], (0..cx.plan.peers).filter(|peer| *peer != victim).collect()], cx);
+        self.pass(TIE_BREAK_US, cx);
+        if cx.voters().contains(&victim) {
+            cx.fail(format!("the isolated peer {victim} has kept its vote"));
+        }
+        let is_kept = |one: &VolumeRecord| one.owner.is_some_and(|(peer, _)| peer != victim);
+        self.expect_service("by the connected peers", is_kept, cx);
+        "trial of an isolated voter"
     }
 
     /// No voter continues while the storage is full or hangs, and one does afterwards.

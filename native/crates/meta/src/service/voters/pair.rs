@@ -2,7 +2,9 @@
 //! (`docs/internals/tie-breaker.md`). The crate `shoal-tiebreak` decides. This module reads the log for it,
 //! passes its claims to the runtime, and begins the generations.
 
-use shoal_state::{ClusterState, Command, ConfChange, Proposal, Severity, TieBreak, TieBreaker};
+use shoal_state::{
+    ClusterState, Command, ConfChange, MemberState, Peer, Proposal, Severity, TieBreak, TieBreaker,
+};
 use shoal_tiebreak::{Claim, Claimant, Unapplied, Urgency, Verdict, required_claims};
 use shoal_types::{PeerId, invariant, mutant};
 
@@ -116,15 +118,18 @@ impl<S: LogStore> MetaService<S> {
         let Some(state) = node.state() else { return Ok(()) };
         let Some(&TieBreak { generation, .. }) = state.tie_break() else { return Ok(()) };
         let has_leader = node.leader().is_some();
+        // The links to the rest of its side may be idle, so that their failure is not known yet.
+        if !has_leader && self.pair.claimant.saw_leader() && state.peers().len() > 2 {
+            self.cx.outbox.push(Output::ProbeLinks);
+        }
         self.pair.claimant.observe(has_leader, now_ms);
         self.pair.claimant.forget_before(generation.number);
         let Some(other) = state.voters().other_of_two(own) else { return Ok(()) };
         let left = &state.maintenance().left;
         let is_stopping = left.get(&own) == Some(&self.cx.config.process);
         let is_handed_over = generation.holder == Some(own) && left.contains_key(&other);
-        if !is_stopping
-            && (is_handed_over || self.pair.claimant.is_due(|| urgency(state, own, other), now_ms))
-        {
+        let urgency = || urgency(state, own, other, self.link_reporter.unreachable());
+        if !is_stopping && (is_handed_over || self.pair.claimant.is_due(urgency, now_ms)) {
             return self.claim();
         }
         if !has_leader {
@@ -243,7 +248,10 @@ fn claims_of<S: LogStore>(
 }
 
 /// The worse side claims later, so that the better one wins if it is running.
-fn urgency(state: &ClusterState, own: PeerId, other: PeerId) -> Urgency {
+fn urgency(state: &ClusterState, own: PeerId, other: PeerId, unreachable: &[PeerId]) -> Urgency {
+    if is_isolated(state, own, other, unreachable) {
+        return Urgency::Isolated;
+    }
     let merit = |peer, rival| Merit::of(state, side_of(state, peer, rival));
     let is_worse = merit(own, other) < merit(other, own);
     mutant!(VotersRaceUnranked => let is_worse = false);
@@ -252,6 +260,19 @@ fn urgency(state: &ClusterState, own: PeerId, other: PeerId) -> Urgency {
     } else {
         Urgency::Normal
     }
+}
+
+/// Returns whether `own` has also lost every peer outside the other side, and has no data that
+/// outweighs them. A restricted client does not count, because it is never probed.
+fn is_isolated(state: &ClusterState, own: PeerId, other: PeerId, unreachable: &[PeerId]) -> bool {
+    mutant!(IsolatedVoterClaimsFirst => return false);
+    let is_opposite = side_of(state, other, own);
+    let is_probed = |peer: &&Peer| peer.state == MemberState::In && !peer.is_restricted();
+    let probed = state.peers().values().filter(is_probed).map(|peer| peer.id);
+    let mut mates = probed.filter(|peer| *peer != own && !is_opposite(*peer)).peekable();
+    mates.peek().is_some()
+        && mates.all(|peer| unreachable.contains(&peer))
+        && Merit::of(state, |peer| peer == own).data <= Merit::of(state, |peer| peer != own).data
 }
 
 /// A clean shutdown has an event of its own.
