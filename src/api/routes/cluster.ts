@@ -40,6 +40,7 @@ const RecoveredSchema = Type.Object({
   time_ms: Type.Integer({ description: 'time of the last change in that state' }),
   absent_peers: Type.Array(Type.String(), { description: 'peers that have not answered' }),
   absent_disks: Type.Array(Type.Integer(), { description: 'disks that may hold a newer state' }),
+  needed_disks: Type.Array(Type.Integer(), { description: 'absent disks that a volume needs' }),
 })
 
 const ScrubInterval = Nullable(
@@ -298,7 +299,13 @@ export const clusterRoutes = {
       endpoint: 'POST /v1/cluster/recover',
       worksWithoutQuorum: true,
       summary: 'Recover the cluster from this peer after a majority of voters is permanently lost',
-      body: Type.Object({ name: Name, dry_run: Flag('only show what is present') }),
+      body: Type.Object({
+        name: Name,
+        dry_run: Flag('only show what is present'),
+        allow_data_loss: Type.Optional(
+          Type.Boolean({ description: 'recover without the needed disks' }),
+        ),
+      }),
       reply: RecoveredSchema,
     },
     ({ services, caller, body }) => {

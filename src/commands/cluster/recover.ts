@@ -77,8 +77,8 @@ export default class ClusterRecover extends ShoalCommand {
       dependsOn: ['from-disks'],
     }),
     'allow-data-loss': Flags.boolean({
-      description: 'with --from-disks, discard data that is newer than the saved state',
-      dependsOn: ['from-disks'],
+      description:
+        'recover without the last replicas; with --from-disks, discard data that is newer than the saved state',
     }),
     'dry-run': Flags.boolean({
       description: 'only show the state from which the cluster would continue, and what is absent',
@@ -112,7 +112,12 @@ export default class ClusterRecover extends ShoalCommand {
     if (level < 2) this.note(firstLevelNote)
     const action = 'permanently abandon the other voters and their most recent decisions'
     await this.confirmDestructive(action, name, flags)
-    const recovered = await api.call('cluster.recover', { body: { name, dry_run: false } })
+    const body = {
+      name,
+      dry_run: false,
+      ...(flags['allow-data-loss'] && { allow_data_loss: true }),
+    }
+    const recovered = await api.call('cluster.recover', { body })
     this.print(
       flags.json,
       recovered,
@@ -168,7 +173,8 @@ export default class ClusterRecover extends ShoalCommand {
   }
 }
 
-function formatPresentState({ index, time_ms, absent_peers, absent_disks }: Recovered): string {
+function formatPresentState(found: Recovered): string {
+  const { index, time_ms, absent_peers, absent_disks, needed_disks = [] } = found
   const lines = [`newest state: index ${index}, last change ${new Date(time_ms).toISOString()}`]
   if (absent_peers.length > 0) lines.push(`absent peers: ${absent_peers.join(', ')}`)
   if (absent_disks.length > 0) {
@@ -177,6 +183,8 @@ function formatPresentState({ index, time_ms, absent_peers, absent_disks }: Reco
       'if they are intact, compare their index first: shoal cluster recover --from-disks PATH --dry-run',
     )
   }
+  if (needed_disks.length > 0)
+    lines.push(`volumes stay blocked without these disks: ${needed_disks.join(', ')}`)
   return lines.join('\n')
 }
 

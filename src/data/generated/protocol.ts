@@ -1081,6 +1081,8 @@ export type RecoverClusterParams = {
   name: string
   /** Whether to report what is present without recovering the cluster. */
   dry_run?: boolean
+  /** Whether to recover although a volume needs an absent disk. */
+  allow_data_loss?: boolean
 }
 
 /** The result of `cluster.recover`. */
@@ -1095,6 +1097,8 @@ export type RecoveredCluster = {
   absent_peers: Array<string>
   /** The disks whose state no present peer has read. */
   absent_disks: Array<DiskId>
+  /** Those among them without which a volume cannot serve. */
+  needed_disks: Array<DiskId>
 }
 
 /** A registration for persistent reservations. */

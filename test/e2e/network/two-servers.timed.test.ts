@@ -345,7 +345,7 @@ test('a peer that stopped first waits for the other, or recovers and is followed
   for (const name of pair) await net.stop(name)
   await net.start('p1')
   await untilReason('p1', 'no_leader', /p2 may have continued alone.*shoal cluster recover/)
-  const { code, stderr } = await shoal('p1', 'cluster recover --confirm net')
+  const { code, stderr } = await shoal('p1', 'cluster recover --confirm net --allow-data-loss')
   assert.is(code, 0, stderr)
   await net.start('p2')
   await untilReady('p2')

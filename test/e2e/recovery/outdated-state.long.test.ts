@@ -104,7 +104,7 @@ test('after a recovery from a stale survivor, the newer data can still be rescue
     await qemuIo(trio.uri, 'write -P 0x22 0 64k')
     await trio.killAtOnce('p1', 'p2')
     await trio.act('start', 'p3')
-    await trio.json('p3', 'cluster', 'recover', '--confirm', 'demo')
+    await trio.json('p3', 'cluster', 'recover', '--confirm', 'demo', '--allow-data-loss')
     await trio.waitForCluster('p3 to lead', 'p3', ({ leader }) => leader === 'p3')
     await trio.waitForInventory('p3')
     await trio.act('start', 'p2')

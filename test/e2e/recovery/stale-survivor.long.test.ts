@@ -68,7 +68,7 @@ test('the survivor misses four changes', async () => {
 
 test('a disk that was absent from the recovery stays closed, and names what it has changed', async () => {
   await demo.act('start', 'p1')
-  await demo.json('p1', 'cluster', 'recover', '--confirm', 'demo')
+  await demo.json('p1', 'cluster', 'recover', '--confirm', 'demo', '--allow-data-loss')
   await demo.waitForCluster('p1 to lead', 'p1', ({ leader }) => leader === 'p1')
   await demo.waitForInventory('p1')
   await demo.act('start', 'p2')

@@ -89,6 +89,10 @@ pub struct RecoverClusterParams {
     #[serde(default)]
     #[ts(as = "Option<bool>", optional)]
     pub dry_run: bool,
+    /// Whether to recover although a volume needs an absent disk.
+    #[serde(default)]
+    #[ts(as = "Option<bool>", optional)]
+    pub allow_data_loss: bool,
 }
 
 /// The parameters of `cluster.recover_from_disks`.

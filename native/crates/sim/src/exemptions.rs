@@ -41,7 +41,9 @@ exemptions! {
     /// A disk that was absent from a recovery had a newer state, so the operator wiped it.
     LateDiskWiped: "late disk wiped", 25;
     /// Such a disk was needed, so the operator deleted the volumes that it had changed.
-    VolumesGivenUp: "volumes given up by force", 35;
+    VolumesGivenUp: "volumes given up by force", 12;
+    /// The same, after the operator had overridden the refusal to recover without that disk.
+    VolumesGivenUpAfterOverride: "given up after an override", 23;
     /// The operator deleted those volumes, although a wipe of the disk would have done.
     VolumesGivenUpByChoice: "volumes given up by choice", 25;
     /// A write of a fenced head appeared, because a recovery counted an evicted replica as in sync.

@@ -179,7 +179,11 @@ export class Membership {
    * Recovers from a permanent loss of the quorum. The data process exits and restarts as the only
    * voter of the next incarnation. A dry run only reports what is present.
    */
-  async recover(wanted: { name: string; dry_run: boolean }): Promise<RecoveredCluster> {
+  async recover(wanted: {
+    name: string
+    dry_run: boolean
+    allow_data_loss?: boolean
+  }): Promise<RecoveredCluster> {
     const recovered = await this.#cluster.data.request('cluster.recover', wanted)
     this.#cluster.invalidate()
     return recovered

@@ -57,6 +57,8 @@ pub struct RecoveredCluster {
     pub absent_peers: Vec<String>,
     /// The disks whose state no present peer has read.
     pub absent_disks: Vec<DiskId>,
+    /// Those among them without which a volume cannot serve.
+    pub needed_disks: Vec<DiskId>,
 }
 
 /// The newest state backup that `cluster.recover_from_disks` found, and the disks that it read.

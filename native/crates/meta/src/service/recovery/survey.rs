@@ -44,6 +44,21 @@ pub struct RecoveryBase {
     pub absent_disks: Vec<DiskId>,
 }
 
+impl RecoveryBase {
+    /// Returns the absent disks without which a volume cannot serve. If one of them returns with a newer
+    /// state after the recovery, volumes have to be given up (rule 39).
+    pub fn needed_disks(&self) -> BTreeSet<DiskId> {
+        let used: BTreeSet<_> = self.state.volumes().values().map(|one| one.policy).collect();
+        let is_absent = |disk: &DiskId| self.absent_disks.contains(disk);
+        let records = self.state.tables().values().flat_map(|table| table.records());
+        records
+            .filter(|one| used.contains(&one.pg.policy))
+            .filter(|one| !one.is_served_by(|disk| !is_absent(&disk)))
+            .flat_map(|one| one.in_sync.iter().copied().filter(is_absent))
+            .collect()
+    }
+}
+
 impl Survey {
     fn newest<'a, S: LogStore>(&'a self, cx: &'a Context<S>) -> Option<&'a ClusterState> {
         mutant!(NewerStateIgnored => return cx.state());

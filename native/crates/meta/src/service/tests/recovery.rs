@@ -115,6 +115,7 @@ fn a_recovery_starts_from_the_newest_state_on_any_present_disk() {
         assert_eq!(base.state.encode(), newest.encode());
         assert_eq!(base.absent_peers, [1, 2, 5].map(PeerId));
         assert_eq!(base.absent_disks, [1, 2, 7 - owner].map(DiskId));
+        assert_eq!(base.needed_disks().is_empty(), owner == 3, "disks 1 to 3 have the replicas");
         recover(&mut cluster, 3);
         cluster.run_until("the follower follows", all_recovered);
         assert_eq!(cluster.state(4).peers().len(), 5);

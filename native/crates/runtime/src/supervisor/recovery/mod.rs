@@ -22,7 +22,7 @@ pub enum RecoveryEvent {
     QuorumTested {
         responder: Responder<reply::RecoveredCluster>,
         has_rival: bool,
-        dry_run: bool,
+        request: params::RecoverClusterParams,
         result: Result<(), MetaError>,
         voters: Vec<reply::VoterAnswer>,
     },
@@ -56,12 +56,15 @@ pub fn handle(
 ) -> Followup {
     let member = Member { context, heads, devices, disks };
     match event {
-        RecoveryEvent::QuorumTested { responder, has_rival, dry_run, result, voters } => {
+        RecoveryEvent::QuorumTested { responder, has_rival, request, result, voters } => {
             let checked = quorum_loss::check(context, has_rival, &result, &voters);
-            match checked.and_then(|()| quorum_loss::survey(context)) {
-                Ok((base, summary)) if !dry_run => member.recover(base, responder, |incarnation| {
-                    reply::RecoveredCluster { incarnation, ..summary }
-                }),
+            match checked.and_then(|()| quorum_loss::survey(context, &request)) {
+                Ok((base, summary)) if !request.dry_run => {
+                    member.recover(base, responder, |incarnation| reply::RecoveredCluster {
+                        incarnation,
+                        ..summary
+                    })
+                }
                 other => answer(responder, other.map(|(_, summary)| summary)),
             }
         }

@@ -57,7 +57,7 @@ pub fn start(
         return responder.answer(Err(ControlError::bad_request(message)));
     }
     let has_rival = context.meta.shared().rival().is_some();
-    let (events, dry_run) = (context.events.clone(), request.dry_run);
+    let (events, request) = (context.events.clone(), request.clone());
     context.meta.send(MetaMessage::BeginSurvey);
     // The voters are asked last, so that the leases of a leader that has just died have expired.
     context.barrier(move |result| {
@@ -65,7 +65,7 @@ pub fn start(
             events.post(RecoveryEvent::QuorumTested {
                 responder,
                 has_rival,
-                dry_run,
+                request,
                 result,
                 voters,
             });
@@ -109,19 +109,40 @@ pub(super) fn check(
 /// Returns what the recovery starts from, and its description for the operator.
 pub(super) fn survey(
     context: &Context,
+    request: &params::RecoverClusterParams,
 ) -> Result<(RecoveryBase, reply::RecoveredCluster), ControlError> {
     let base = context.meta.shared().recovery_base().ok_or_else(no_cluster)?;
     let state = &base.state;
     check_finished(state)?;
     check_membership(context, state)?;
+    if !request.dry_run && !request.allow_data_loss {
+        check_needed_disks(&base)?;
+    }
     let summary = reply::RecoveredCluster {
         incarnation: state.incarnation(),
         index: state.index(),
         time_ms: state.time_ms(),
         absent_peers: base.absent_peers.iter().map(|id| state.peers()[id].name.clone()).collect(),
         absent_disks: base.absent_disks.clone(),
+        needed_disks: base.needed_disks().into_iter().collect(),
     };
     Ok((base, summary))
+}
+
+/// Refuses to recover without the last replicas (decision 0156). A cluster below level 3 recovers as
+/// release 1.1 did.
+fn check_needed_disks(base: &RecoveryBase) -> Result<(), ControlError> {
+    let needed: Vec<String> = base.needed_disks().iter().map(|disk| disk.0.to_string()).collect();
+    if needed.is_empty() || base.state.level() < 3 {
+        return Ok(());
+    }
+    let message = format!(
+        "some current data is only on the absent disks {}; if they return after a recovery, volumes \
+         may have to be deleted",
+        needed.join(", ")
+    );
+    let next = "bring those disks back first; if they are permanently lost, add --allow-data-loss";
+    Err(ControlError::new(ErrorCode::Refused, message).with_next(next))
 }
 
 /// Checks that this version can continue from `state`, which may come from a disk.

@@ -1,6 +1,8 @@
 //! The operator's steps for a disk that stays closed, because it was absent from a recovery and has a
 //! newer state (rule 39).
 
+use std::collections::BTreeSet;
+
 use shoal_engine::insync::PgRecord;
 use shoal_meta::state::{ClusterState, Command, NewerDisk};
 use shoal_types::{DiskId, VolumeId};
@@ -11,7 +13,12 @@ use crate::context::{Context, Event, UNUSED};
 use crate::operator::Operator;
 
 /// Wipes each closed disk that no PG needs, or deletes the volumes that keep it closed.
-pub fn treat_closed_disks(operator: &mut Operator, cluster: &mut SimCluster, cx: &mut Context) {
+pub fn treat_closed_disks(
+    overridden: &BTreeSet<DiskId>,
+    operator: &mut Operator,
+    cluster: &mut SimCluster,
+    cx: &mut Context,
+) {
     let closed = cx.disks.iter().filter_map(|(id, disk)| Some((*id, disk.closed_as.clone()?)));
     for (disk, reason) in closed.collect::<Vec<_>>() {
         if !cx.rng.percent(if cx.healing { 20 } else { 2 }) || cx.disks[&disk].swapped {
@@ -21,7 +28,9 @@ pub fn treat_closed_disks(operator: &mut Operator, cluster: &mut SimCluster, cx:
         let is_forced = cx.newest(|state| is_needed(state, disk)) == Some(true);
         match reason {
             NewerDisk::Changed(volumes) if is_forced || (may_wipe && cx.rng.percent(30)) => {
-                cx.exempt(if is_forced {
+                cx.exempt(if is_forced && overridden.contains(&disk) {
+                    Exemption::VolumesGivenUpAfterOverride
+                } else if is_forced {
                     Exemption::VolumesGivenUp
                 } else {
                     Exemption::VolumesGivenUpByChoice

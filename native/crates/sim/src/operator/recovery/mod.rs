@@ -52,6 +52,8 @@ pub struct Recovery {
     incarnation: u32,
     /// The log index on each disk when the last attempt began.
     saved_at_attempt: BTreeMap<DiskId, u64>,
+    /// The disks for whose sake a recovery was refused. The operator always overrides that.
+    overridden: BTreeSet<DiskId>,
 }
 
 impl Recovery {
@@ -160,7 +162,7 @@ impl Recovery {
     /// Runs in each reconciliation pass: triggers a loss that is due, and attempts the recovery.
     pub fn advance(&mut self, operator: &mut Operator, cluster: &mut SimCluster, cx: &mut Context) {
         if !self.is_under_way() {
-            treat_closed_disks(operator, cluster, cx);
+            treat_closed_disks(&self.overridden, operator, cluster, cx);
         }
         let (now_us, healing) = (cx.now_us, cx.healing);
 
@@ -255,6 +257,12 @@ impl Recovery {
             return;
         };
         self.check_base_is_newest(&base, cx);
+        let needed = base.needed_disks();
+        self.overridden.retain(|disk| base.state.inventory().unreported.contains(disk));
+        if !needed.is_empty() {
+            cx.counts.add_fault("refusal overridden");
+            self.overridden.extend(needed);
+        }
         cx.nodes[peer].cached_state = cx.read(peer, ClusterState::encode);
         self.restart_from(peer, base.state, base.term, cluster, cx);
     }
