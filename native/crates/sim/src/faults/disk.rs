@@ -105,7 +105,9 @@ fn pick_disk_to_replace(checks: &Checks, cx: &mut Context) -> Option<(u64, DiskI
     let id = cx.random_disk();
     let peer = cx.plan.peer_of(id);
     let is_up = cx.peers[peer].alive && cx.disks[&id].member.is_some();
-    (is_up && checks.may_lose(id, cx)).then_some((peer, id))
+    // The modelled operator cannot add a disk, so a PG that is offline needs one of the present ones.
+    let has_spare = cx.disks.iter().any(|(other, disk)| *other != id && !disk.is_lost);
+    (is_up && has_spare && checks.may_lose(id, cx)).then_some((peer, id))
 }
 
 /// Crashes the peer of a disk whose content is about to be replaced.

@@ -89,8 +89,8 @@ impl Simulation {
 
     /// Returns whether a recovery is unfinished, or a PG has lost more than its redundancy covers.
     fn needs_operator(&self, cx: &Context) -> bool {
-        let is_blocked =
-            |pg| !cx.committed.records[pg].is_served_by(|disk| !cx.disks[&disk].is_discarded);
+        let has_its_data = |disk| !cx.disks[&disk].is_discarded && !cx.disks[&disk].is_lost;
+        let is_blocked = |pg| !cx.committed.records[pg].is_served_by(has_its_data);
         let has_closed_disk = cx.disks.values().any(|disk| disk.closed_as.is_some());
         let is_recovering = self.recovery.is_under_way()
             || has_closed_disk
