@@ -133,8 +133,6 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::SplitDecidedByLeadersZone, "sites", 14),
     (Mutant::PreferredZoneIgnored, "sites", 3),
     (Mutant::BadPortIgnored, "paths", 41),
-    (Mutant::BadPortNeedsMajority, "erasure,paths,batches", 7_502_222),
-    (Mutant::SideChosenWhileLinksReturn, "plain,paths,batches", 7_503_188),
     (Mutant::IdleLinksNotProbed, "reversals,calm,liveness,paths,lifecycle", 7_100_239),
     // This needs a calm period that begins while members verify their replicas.
     (Mutant::AbsentMemberNotReported, "options,calm,liveness,paths,lifecycle", 7_201_589),
@@ -170,9 +168,14 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::ExcludedReplicasCount, "sites,outages", 3),
     (Mutant::ExcludedPeerJoinsFirst, "sites,outages", 1),
     (Mutant::ChoiceNeverRevised, "sites,outages", 6),
-    (Mutant::OldCredentialsProposed, "tie-breaker", 18),
+    (Mutant::OldCredentialsProposed, "tie-breaker", 0),
     (Mutant::BetterSideExcluded, "sites,outages", 7),
     (Mutant::RelapseAwaitsReport, "paths", 115),
+    (Mutant::IsolatedVoterClaimsFirst, "tie-breaker,sites", 2),
+    // These need a restricted client.
+    (Mutant::ProxyNeverMoves, "shared,restricted,calm", 47),
+    (Mutant::WithdrawalWithoutFence, "shared,restricted", 0),
+    (Mutant::ReadOnlyGrantWrites, "shared,restricted", 0),
 ];
 
 /// Simulates one seed with this mutant, or with none.
@@ -267,6 +270,8 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::ZoneDivided,
     Mutant::ZoneLinkTakenForPort,
     Mutant::AskingLeaderIgnored,
+    Mutant::BadPortNeedsMajority,
+    Mutant::SideChosenWhileLinksReturn,
     Mutant::LevelRaisedEarly,
     Mutant::LevelOfAbsentPeerTrusted,
     Mutant::CommandAboveLevel,

@@ -155,6 +155,22 @@ fn a_bad_port_is_excluded_once_it_stalls_a_head_but_a_bad_network_is_not() {
 }
 
 #[test]
+fn two_observers_of_a_bad_port_suffice_among_many_peers() {
+    let excludes = |mutant| {
+        let mut cluster = TestCluster::new(1, 6);
+        cluster.run_ms(SETTLED_MS);
+        let generation = cluster.attach(2, None);
+        cluster.take(2, generation).unwrap();
+        mutants::enable(mutant);
+        [1, 2].into_iter().for_each(|peer| set_links(&mut cluster, peer, &[], &[3]));
+        stall(&mut cluster, &[(2, 3)], 900);
+        mutants::enable(None);
+        excluded(&cluster) == [(3, ExclusionCause::BadPort)]
+    };
+    assert_eq!([None, Some(Mutant::BadPortNeedsMajority)].map(excludes), [true, false]);
+}
+
+#[test]
 fn no_side_is_chosen_while_the_links_of_a_port_return() {
     let excludes = |mutant| {
         let mut cluster = cluster_with_head(3, level::NEWEST);
