@@ -216,7 +216,7 @@ pub fn check_block(volume: VolumeId, (pg, layer, block): BlockKey, read: Replica
 /// Checks that peers at the same log index have byte-identical states.
 pub fn check_states_agree(cx: &Context) {
     let mut seen: Vec<(u64, Vec<u8>)> = Vec::new();
-    let states = cx.whole_states();
+    let states = (0..cx.plan.peers).filter_map(|peer| cx.nodes.get(peer)?.state());
     for (at, bytes) in states.map(|state| (state.index(), state.encode())).collect::<Vec<_>>() {
         match seen.iter().find(|(index, _)| *index == at) {
             Some((index, other)) if *other != bytes => {

@@ -128,12 +128,8 @@ impl Context {
 
     /// Reads the newest state that any running peer has applied.
     pub fn newest<R>(&self, read: impl FnOnce(&ClusterState) -> R) -> Option<R> {
-        self.whole_states().max_by_key(|state| state.index()).map(read)
-    }
-
-    /// Iterates over the states of the running peers, without the view of a restricted client.
-    pub fn whole_states(&self) -> impl Iterator<Item = &ClusterState> {
-        self.nodes.iter().take(self.plan.peers as usize).filter_map(Node::state)
+        let trusted = self.nodes.iter().take(self.plan.peers as usize);
+        trusted.filter_map(Node::state).max_by_key(|state| state.index()).map(read)
     }
 
     pub fn leader(&self) -> Option<u64> {

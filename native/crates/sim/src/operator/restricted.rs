@@ -26,7 +26,9 @@ pub fn operate_client(volume: VolumeId, cluster: &mut SimCluster, cx: &mut Conte
     if cx.is_calm() {
         // The checks of these phases need a writer, which this attachment could keep out.
         let held = |state: &ClusterState| state.volumes().get(&volume)?.attachment_of(peer);
-        if let Some(held) = cx.newest(held).flatten().filter(|_| client.is_read_only) {
+        if client.is_read_only
+            && let Some(held) = cx.newest(held).flatten()
+        {
             detach(volume, peer, held.generation, cluster, cx);
         }
         return;
@@ -63,7 +65,10 @@ fn request_attachment(
     if holders.iter().any(|held| held.peer == peer) {
         return;
     }
-    let takeover = holders.first().map(|held| held.generation).filter(|_| cx.rng.percent(30));
+    let takeover = match holders.first() {
+        Some(held) if cx.rng.percent(30) => Some(held.generation),
+        _ => None,
+    };
     let (via, read_only, queues, options) = (Via::Ublk, client.is_read_only, 1, Default::default());
     let command = Command::Attach { volume, peer, via, read_only, queues, takeover, options };
     cluster.propose(client.peer, command, cx);
