@@ -467,6 +467,10 @@ pub enum Mutant {
     BetterSideExcluded,
     /// A slow peer of the side that was kept is evicted in favour of the excluded replicas.
     ExcludedReplicasCount,
+    /// An impaired link between a site and its witness counts as a bad port.
+    WitnessLinkTakenForPort,
+    /// The probes of each further disk of a silent peer must fail for a second again.
+    GonePeerProvedPerDisk,
     /// A bad port that fails again is excluded only once a head has reported it.
     RelapseAwaitsReport,
     /// A peer that may only be slow is evicted from a PG that cannot be written without it.
@@ -529,7 +533,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 233] = [
+    pub const ALL: [Self; 235] = [
         Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted,
         Self::SplitWithoutDrain, Self::RecoveryZeroesVolume, Self::SplitNotAdopted,
         Self::ClearOverBase, Self::ExtentsOfTopOnly, Self::CacheNotInvalidated,
@@ -605,7 +609,8 @@ impl Mutant {
         Self::ChoiceNeverRevised, Self::ExcludedPeerJoinsFirst, Self::LevelRaisedEarly,
         Self::LevelOfAbsentPeerTrusted, Self::CommandAboveLevel, Self::SnapshotAboveLevel,
         Self::RenamePanics, Self::ProxyNeverMoves, Self::WithdrawalWithoutFence,
-        Self::ReadOnlyGrantWrites, Self::IsolatedVoterClaimsFirst,
+        Self::ReadOnlyGrantWrites, Self::IsolatedVoterClaimsFirst, Self::WitnessLinkTakenForPort,
+        Self::GonePeerProvedPerDisk,
     ];
 }
 

@@ -172,6 +172,8 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::BetterSideExcluded, "sites,outages", 7),
     (Mutant::RelapseAwaitsReport, "paths", 115),
     (Mutant::IsolatedVoterClaimsFirst, "tie-breaker,sites", 2),
+    (Mutant::WitnessLinkTakenForPort, "all", 9_300_060),
+    (Mutant::GonePeerProvedPerDisk, "all", 9_300_082),
     // These need a restricted client.
     (Mutant::ProxyNeverMoves, "shared,restricted,calm", 47),
     (Mutant::WithdrawalWithoutFence, "shared,restricted", 0),

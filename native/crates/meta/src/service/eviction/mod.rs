@@ -32,7 +32,7 @@ pub use self::zones::sever_zones;
 use self::cut_off::CutOffRecorder;
 use self::exclusions::Exclusions;
 use self::guard::{Guard, losses_of_slow, losses_with};
-use self::reports::FailureReports;
+use self::reports::{FailureReports, Owner};
 use self::session_expiry::{ExpiredPeers, mark_unresponsive_disk};
 use self::slow_disks::SlowDisks;
 use self::store_checks::{Loss, StoreChecks};
@@ -315,16 +315,20 @@ impl Eviction {
         let report_age_ms_max = leader.config.report_age_ms;
         let reports = case.to_reports(disk);
         let alive = |peer: &PeerId| !leader.is_expired(*peer) && *peer != owner;
+        let is_overdue = owner != leader.config.peer && leader.sessions.is_overdue(owner, now_ms);
+        let is_gone = is_overdue && leader.sessions.is_gone(owner);
+        mutant!(GonePeerProvedPerDisk => let is_gone = false);
+        let known = Owner { is_dead: leader.may_depose(owner), is_gone };
         let evidence = Evidence {
             disk,
             owner,
             session_lapsed: leader.is_expired(owner),
-            is_overdue: owner != leader.config.peer && leader.sessions.is_overdue(owner, now_ms),
+            is_overdue,
             store_failed: case.has_report(ReportKind::StoreOut),
             reports: &reports,
             report_age_ms_max,
             reported_for_ms: case.last_report_ms().saturating_sub(case.since_ms()),
-            probe: case.conclusive_probe(now_ms, report_age_ms_max, leader.may_depose(owner)),
+            probe: case.conclusive_probe(now_ms, report_age_ms_max, known),
             prober: Some(leader.config.peer),
             possible_reporters: leader.trusted_peers().filter(alive).count(),
             serves_others: users_of(state, disk).any(|peer| !case.has_reporter(peer)),

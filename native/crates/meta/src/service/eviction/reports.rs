@@ -20,6 +20,15 @@ const PROBES_REFUSED_MS: u64 = 200;
 /// The interval between probes of a host that refuses connections.
 const REFUSED_RETRY_MS: u64 = 100;
 
+/// What the leader already knows about the peer of a reported disk.
+#[derive(Clone, Copy, Debug)]
+pub struct Owner {
+    /// Its process has ended, so one refused probe proves the failure.
+    pub is_dead: bool,
+    /// Probes have proved the failure of another of its disks, and it has been silent since.
+    pub is_gone: bool,
+}
+
 /// The evidence about one disk. It exists for as long as an unexpired report does.
 #[derive(Debug, Default)]
 pub struct Case {
@@ -70,16 +79,16 @@ impl Case {
     }
 
     /// Returns the latest probe result, or `Unknown` if it has expired or if the probes have not
-    /// been failing for long enough. One refusal suffices if the owner is known to be dead.
-    pub fn conclusive_probe(&self, now_ms: u64, age_ms_max: u64, is_owner_dead: bool) -> Probe {
+    /// been failing for long enough. One failure suffices if the owner is known to be gone.
+    pub fn conclusive_probe(&self, now_ms: u64, age_ms_max: u64, owner: Owner) -> Probe {
         let Some((at, probe)) = self.probe.filter(|(at, _)| now_ms - at <= age_ms_max) else {
             return Probe::Unknown;
         };
         let is_refused = self
             .refused_since_ms
-            .is_some_and(|since| is_owner_dead || at - since >= PROBES_REFUSED_MS);
+            .is_some_and(|since| owner.is_dead || at - since >= PROBES_REFUSED_MS);
         let is_recent = self.failing_since_ms.is_some_and(|since| now_ms - since < PROBES_FAIL_MS);
-        if is_recent && !is_refused { Probe::Unknown } else { probe }
+        if is_recent && !is_refused && !owner.is_gone { Probe::Unknown } else { probe }
     }
 
     /// Returns whether the latest probe was refused, or all have failed for `duration_ms`.

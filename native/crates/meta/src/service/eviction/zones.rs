@@ -22,8 +22,9 @@ pub fn is_in_lost_zone(
     voters.peek().is_some() && voters.all(|voter| is_down(voter) || is_lost(voter))
 }
 
-/// Returns whether the link between two zones explains the impaired links of `peer` to `others`: all of
-/// them lead into one other zone, although a further peer of its own zone is `present`.
+/// Returns whether the links between the sites explain the impaired links of `peer` to `others`: all of
+/// them lead to a witness or into one other zone, although a further peer of its own zone is `present`.
+/// A witness has no such peer, but a bad port would impair its links into both zones.
 pub fn is_zone_link_at_fault(
     state: &ClusterState,
     present: &BTreeSet<PeerId>,
@@ -31,10 +32,21 @@ pub fn is_zone_link_at_fault(
     others: &BTreeSet<PeerId>,
 ) -> bool {
     mutant!(ZoneLinkTakenForPort => return false);
-    let Some(here) = zone_of(state, peer) else { return false };
-    let Some(there) = others.first().and_then(|other| zone_of(state, *other)) else { return false };
-    let has_mate = present.iter().any(|one| *one != peer && zone_of(state, *one) == Some(here));
-    here != there && has_mate && others.iter().all(|other| zone_of(state, *other) == Some(there))
+    let is_witness = |peer: &PeerId| {
+        mutant!(WitnessLinkTakenForPort => return false);
+        state.peers().get(peer).is_some_and(|record| record.witness)
+    };
+    let mut zones = others.iter().filter(|one| !is_witness(one)).map(|one| zone_of(state, *one));
+    let Some(there) = zones.next().flatten() else { return false };
+    if !zones.all(|zone| zone == Some(there)) {
+        return false;
+    }
+    let mut rest =
+        present.iter().filter(|one| **one != peer).filter_map(|one| zone_of(state, *one));
+    match zone_of(state, peer) {
+        Some(here) => here != there && rest.any(|zone| zone == here),
+        None => is_witness(&peer) && rest.any(|zone| zone != there),
+    }
 }
 
 /// Adds all links between the `kept` peers of two zones, if one of them is severed.
