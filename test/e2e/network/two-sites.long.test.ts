@@ -63,6 +63,20 @@ test('with a tie-breaker, the site with the client continues, and the other retu
   await untilOutOfSync([])
 })
 
+test('a voter that is cut off from all peers loses, although its site is preferred', async () => {
+  await shoal.succeed('p1', 'cluster set --preferred-zone east')
+  const voters = (await shoal.voters('p4')).split(',')
+  for (const name of voters) await shoal.untilTieBreakerReady(name)
+  const isolated = voters[0]!
+  const others = net.names.filter(name => name !== isolated)
+  net.split([isolated], others)
+  await untilOutOfSync([isolated])
+  await load.waitForProgress()
+  net.heal()
+  await shoal.untilVoters('p4', oneOfEachSite)
+  await untilOutOfSync([])
+})
+
 test('with a witness, the site that was kept loses no replica while it is slow', async () => {
   await net.join(await net.addPeer('p5'))
   await shoal.untilVoters('p4', allFive)
