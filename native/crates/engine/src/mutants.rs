@@ -257,6 +257,8 @@ pub enum Mutant {
     CloneAccepted,
     /// A process at another address replaces an unreachable one that may still hold a lease.
     SilenceNotAwaited,
+    /// A resynced member ignores the watermark of an idle PG until its own view arrives.
+    SettleAwaitsView,
     /// A scrub repairs a chunk that was written after it was compared.
     AuditOverwritesWrite,
     /// A scrub repairs a chunk from a write that may not be complete.
@@ -533,7 +535,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 235] = [
+    pub const ALL: [Self; 236] = [
         Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted,
         Self::SplitWithoutDrain, Self::RecoveryZeroesVolume, Self::SplitNotAdopted,
         Self::ClearOverBase, Self::ExtentsOfTopOnly, Self::CacheNotInvalidated,
@@ -610,7 +612,7 @@ impl Mutant {
         Self::LevelOfAbsentPeerTrusted, Self::CommandAboveLevel, Self::SnapshotAboveLevel,
         Self::RenamePanics, Self::ProxyNeverMoves, Self::WithdrawalWithoutFence,
         Self::ReadOnlyGrantWrites, Self::IsolatedVoterClaimsFirst, Self::WitnessLinkTakenForPort,
-        Self::GonePeerProvedPerDisk,
+        Self::GonePeerProvedPerDisk, Self::SettleAwaitsView,
     ];
 }
 

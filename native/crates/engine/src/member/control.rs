@@ -4,7 +4,7 @@
 
 use shoal_types::message::EntryInfo;
 use shoal_types::{
-    HeadEpoch, PgEpoch, PgId, Raise, Refusal, Reply, Role, StoreOp, Version, VolumeId,
+    HeadEpoch, PgEpoch, PgId, Raise, Refusal, Reply, Role, StoreOp, Version, VolumeId, mutant,
 };
 
 use super::ReplyTo;
@@ -215,6 +215,15 @@ pub fn confirm(
     Ok(())
 }
 
+/// Returns whether a head that counts `replica` as in sync under `pg_epoch` may be wrong. A later epoch
+/// than that of its resync shows that the resync is committed, even if that view has not arrived here.
+fn is_joining_at(replica: &Replica, pg_epoch: PgEpoch) -> bool {
+    let Some(join_at) = replica.resync_epoch() else { return false };
+    mutant!(SettleAwaitsView => return true);
+    // Until its view arrives, a joining shard commits pending writes only through its resync.
+    pg_epoch <= join_at || replica.shards().is_some()
+}
+
 /// Raises the watermarks of PGs in which this member is in sync. Outdated entries are skipped
 /// rather than refused, because the others in the message are still valid.
 pub fn settle(
@@ -237,7 +246,7 @@ pub fn settle(
     let mut watermarks = Vec::new();
     for &(pg, pg_epoch, watermark) in pgs {
         let is_current = |replica: &Replica| {
-            replica.check_epoch(pg_epoch).is_ok() && replica.resync_epoch().is_none()
+            replica.check_epoch(pg_epoch).is_ok() && !is_joining_at(replica, pg_epoch)
         };
         if !replicas.fit(pg).is_ok_and(is_current) {
             continue;
