@@ -46,6 +46,9 @@ pub struct WayOut {
     treated: BTreeSet<Trouble>,
     /// The operator copies what can be read, and then deletes all volumes.
     is_evacuating: bool,
+    /// The PGs that were given up under the oracle. It has no lost ranges, so they stay offline until
+    /// the evacuation has deleted every volume.
+    abandoned: BTreeSet<PgId>,
 }
 
 impl WayOut {
@@ -76,7 +79,12 @@ impl WayOut {
             cluster.clients.answered.clear();
         }
         if self.is_evacuating {
-            evacuate(operator, cluster, cx);
+            evacuate(&self.abandoned, operator, cluster, cx);
+        }
+        if cx.committed.volumes.is_empty() {
+            for pg in std::mem::take(&mut self.abandoned) {
+                restart_empty(pg, cluster, cx);
+            }
         }
         is_first
     }
@@ -129,6 +137,10 @@ impl WayOut {
             cx.counts.add_fault("abandoned PG");
             cluster.checks.snapshots.note_loss();
             self.is_evacuating = true;
+            if !cx.has_services() {
+                self.abandoned.insert(pg);
+                return;
+            }
             let items = vec![JoinItem { pg, disk, expected }];
             return cluster.propose_at_leader(Command::PgAbandon { items }, cx);
         };
@@ -156,6 +168,20 @@ impl WayOut {
                 cluster.member_event(disk, MemberEvent::Admit { pg, epoch }, cx);
             }
         }
+    }
+}
+
+/// Puts all members of a PG in sync under the oracle. No volume is left whose data they could lack.
+fn restart_empty(pg: PgId, cluster: &mut SimCluster, cx: &mut Context) {
+    let record = cx.committed.records.get_mut(&pg).expect("a known PG");
+    record.abandon(record.epoch).expect("the epoch is current");
+    record.members.iter_mut().for_each(|member| member.full = false);
+    record.in_sync = record.members.iter().map(|member| member.disk).collect();
+    let view = record.view();
+    publish_view(pg, &mut cluster.checks.atlas, cx);
+    for &disk in &view.in_sync {
+        cluster.member_event(disk, MemberEvent::View(view.clone()), cx);
+        cluster.member_event(disk, MemberEvent::Admit { pg, epoch: view.epoch }, cx);
     }
 }
 
@@ -231,7 +257,12 @@ fn restore_blocks(pg: PgId, cluster: &mut SimCluster, cx: &mut Context) {
 
 /// Reads every used block that has had no answer yet, as `qemu-img convert --salvage` does. Then it
 /// deletes all volumes.
-fn evacuate(operator: &mut Operator, cluster: &mut SimCluster, cx: &mut Context) {
+fn evacuate(
+    abandoned: &BTreeSet<PgId>,
+    operator: &mut Operator,
+    cluster: &mut SimCluster,
+    cx: &mut Context,
+) {
     complete_restarted_pgs(cluster, cx);
     let mut unread = Vec::new();
     for (volume, record) in
@@ -241,6 +272,7 @@ fn evacuate(operator: &mut Operator, cluster: &mut SimCluster, cx: &mut Context)
         let is_due = |block: &u64| {
             !cluster.clients.answered.contains(&(*volume, *block, false))
                 && cluster.clients.has_no_pending_write(*volume, *block)
+                && !abandoned.contains(&cx.pg_of(*volume, *block))
         };
         let blocks = (0..record.used).map(|at| at * cx.plan.stride);
         unread.extend(blocks.filter(is_due).map(|block| (*volume, block..block + 1)));
