@@ -10,222 +10,9 @@ use shoal_sim::{Outcome, run};
 /// The number of regression seeds that `npm test` runs. The long tier runs all of them.
 const NEWEST_REGRESSION_SEEDS: usize = 12;
 
-/// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first.
+/// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first. A trace
+/// drifts unnoticed, so prefer a mutant with a seed in `mutants.rs`, which fails when that happens.
 const REGRESSION_SEEDS: &[(&str, u64)] = &[
-    ("plain", 0),
-    ("plain", 2),
-    ("plain", 10),
-    ("plain", 16),
-    ("plain", 25),
-    ("plain", 49),
-    ("plain", 53),
-    ("plain", 63),
-    ("plain", 112),
-    ("plain", 153),
-    ("plain", 223),
-    ("plain", 336),
-    ("plain", 352),
-    ("plain", 579),
-    ("plain", 1_000_049),
-    ("plain", 1_000_842),
-    ("plain", 3_004_092),
-    ("plain", 3_101_595),
-    ("plain", 522_134_469_853_500),
-    ("plain", 438_996_075_939_669),
-    ("plain", 545_111_878_475_931),
-    // A duplicate of a refused write found space, and its data was mistaken for the old content.
-    ("plain", 56_613_602_840_730),
-    // With the metadata service: a fenced device's head was never released; a failed resync was
-    // restarted only once; a healthy voter was removed before one that had lost its log; the heads
-    // of a peer's previous process stayed assigned to it while the next process ran.
-    ("plain", 155),
-    ("plain", 267),
-    ("plain", 203),
-    ("plain", 235),
-    ("plain", 603),
-    // A peer that was ahead of the voter it followed was sent the whole state in a tight loop.
-    ("plain", 116),
-    // The last of two voters requested the vote of the other, which had been removed.
-    ("plain", 475),
-    // A head with a newer view reported a rebuilding member as unfit, which evicted it from its
-    // other PGs.
-    ("plain", 18_123),
-    // After a late reply to a take or a lost release, a head's owner did not know that it owned it.
-    ("plain", 6740),
-    // A disk's return was reported only once, and the report was lost.
-    ("plain", 1611),
-    // A healthy voter that was down was removed before one that had lost its log.
-    ("plain", 9204),
-    // A removed learner trusted its last leader forever.
-    ("plain", 6484),
-    // An older image was trusted after many starts that the cluster had not recorded.
-    ("plain", 1524),
-    // A second pause ended before the first, which reordered the deferred events.
-    ("plain", 387_669_112_454_245),
-    // A joiner skipped a copy in favour of a live write, became in sync, and then had no space for
-    // the write.
-    ("plain", 2_002_970),
-    // A head kept re-reading the only replica of a block while that disk was stalled.
-    ("plain", 31_102_812),
-    // A source listed a layer just before its volume was deleted, and the joiner received the list
-    // much later.
-    ("plain", 33_007_419),
-    // The choice of a voter to follow and the search for the leader shared one counter, which
-    // always skipped the same voter.
-    ("plain", 34_141_934),
-    // I/O submitted to a stalled disk waited for the stall's original end although the cluster was
-    // healed.
-    ("plain", 36_217_332),
-    // A disk that restarted between purging a volume and the cluster forgetting it never forgot the
-    // volume.
-    ("plain", 49_217_110_218_075),
-    // A disk that never had a deleted volume's layer forgot the deletion on restart, and copied the
-    // layer from a source that still had it.
-    ("plain", 123),
-    // An older image held the batch that was in flight, so its log was as long as that of the next
-    // run.
-    ("plain", 44_003_743),
-    // A joiner received a block as lost, and then ignored the write with its data as a duplicate.
-    ("plain", 44_039_864),
-    // After a recovery, a stale replica was reported for lost writes, because the survivor had
-    // missed the last heads.
-    ("plain", 3076),
-    // After a recovery, a member was resynced from a stale replica, and its own newer versions hid
-    // that.
-    ("plain", 936_708),
-    // A blank disk that replaced a dead one accepted writes from a partitioned head.
-    ("plain", 100_429),
-    // An eviction committed long after it was decided, and left a PG with only a disk that had
-    // since died.
-    ("plain", 102_057),
-    // The same older image as in 44003743, when the model store advanced its position by only one
-    // per start.
-    ("plain", 56_006_011),
-    // A store started with a full log, appended nothing, and was rejected for announcing a known
-    // position.
-    ("plain", 57_000_059),
-    // The simulator sent the last views directly to disks, so they kept the data of PGs that they
-    // had left.
-    ("plain", 57_017_939),
-    // A disk was to be marked unfit after it had been removed.
-    ("plain", 58_003_990),
-    // The run ended while a store that had failed late was being reopened.
-    ("plain", 60_036_948),
-    // A peer was restored to before its first resync, and was never admitted to that PG again.
-    ("plain", 1288),
-    // A fenced head wrote to an evicted replica, and a recovery counted that replica as in sync
-    // again.
-    ("plain", 60_045_572),
-    // A stalled disk was readmitted after the simulator had stopped waiting for it.
-    ("plain", 60_102_660),
-    // A member acknowledged a write and was found rolled back before the other member replied.
-    ("plain", 60_112_507),
-    // Of two requests to add the same disk, one was answered after the disk had been removed again.
-    ("plain", 61_009_782),
-    // A volume that was deleted during the idle period had not been forgotten yet at the final
-    // check.
-    ("plain", 61_068_692),
-    // A new peer alternated state and lease requests so that it always requested the state from an
-    // absent peer.
-    ("plain", 61_019_254),
-    // After a recovery, an emptied disk counted as in sync, and a returning replica kept stale
-    // blocks that only it had.
-    ("plain", 63_072_740),
-    // A recovery trusted a replica that was evicted while one write to it was delayed and a later
-    // one was not.
-    ("plain", 63_102_628),
-    // The survivor had missed a resize, so the replicas were not compared beyond the volume's old
-    // end.
-    ("plain", 64_027_428),
-    // Each rejected take of a head was logged, and the state change made its peer retry
-    // immediately.
-    ("plain", 66_013_252),
-    // A store opened under an old state served in a recovered cluster before it had reported its
-    // replicas.
-    ("plain", 66_022_884),
-    // A disk had only the last head epoch of a deleted volume, and was never instructed to forget
-    // it.
-    ("plain", 70_002_636),
-    // The lost voters granted a volume once more before any peer had learned of the recovery.
-    ("plain", 71_022_833),
-    // The fault atlas repaired a damaged store that turned out to belong to another disk.
-    ("plain", 80_035_775),
-    // A disk was added, removed, and added again by a proposal of a peer that had since crashed.
-    ("plain", 80_052_118),
-    // A source declared a block lost under a view from before another replica became in sync.
-    ("plain", 80_065_432),
-    // The operator took a disk out just when the only other replica had died undetected.
-    ("plain", 82_010_038),
-    // A takeover declared a block lost without its checksum, which overwrote the good replica on
-    // its return.
-    ("plain", 90_075_102),
-    // A learner with an empty log did not persist the state it followed, and knew only a removed
-    // peer after a restart.
-    ("plain", 90_095_222),
-    // A restored peer still held a deleted volume, so a good replica concluded that it had lost
-    // writes.
-    ("plain", 400_001_580),
-    // A recovery did not adopt a missed layer, because an uncommitted command had used up its ID.
-    ("snapshots", 300_224),
-    // A volume grew between the begin and the cut of a snapshot, whose layer then held blocks beyond
-    // its size. A diff omitted them.
-    ("snapshots", 405_504),
-    ("plain,liveness", 500_014),
-    ("plain,liveness", 600_141),
-    ("snapshots,liveness", 600_020),
-    ("erasure,liveness", 700_047),
-    ("recovery,liveness", 700_010),
-    ("recovery,liveness", 700_027),
-    // The checker did not know a split that only the survivor of a recovery had logged.
-    ("splits,liveness", 306),
-    // A lost voter returned after a recovery, and served beside the recovered cluster.
-    ("splits", 100_583),
-    // A late disk's report adopted a layer that an earlier one had deleted.
-    ("splits", 100_695),
-    // A layer that was adopted under a pending snapshot hid the writes before its cut.
-    ("splits", 202_307),
-    // A watermark from before a recovery made a whole store unfit.
-    ("splits", 202_455),
-    // A conversion switched the volume between the creation of a head and its grant.
-    ("keys", 30),
-    // A restored store had the shards of the position that it held before a move.
-    ("thick", 1356),
-    // A rekey waited for space on a full pool.
-    ("thick", 899),
-    // A shard that a recovery had blocked was evicted, so no later report could unblock its PG.
-    ("thick", 15_308),
-    // A view from before a recovery made a store repeat a split, and lists then omitted its blocks.
-    ("thick", 17_943),
-    // A resync during the review of a recovery copied a volume that the operator then discarded.
-    ("thick", 2479),
-    // A recovery blocked a PG, because a lost member may have held the newest shards.
-    ("thick", 16_252),
-    // After a recovery, one of the last k shards turned out to be stale.
-    ("options", 5),
-    // A parent that was purged from the recycle bin never merged its deleted snapshots.
-    ("options", 731),
-    // A fenced attachment wrote to an evicted replica, and a recovery counted that replica as in sync.
-    ("options", 50_535),
-    // The last replica crashed before it had recorded the end of its resync, and a recovery followed.
-    ("options", 56_738),
-    // A flatten wrote zeros to a lost block, in a row that extended beyond the lost range.
-    ("options,liveness", 54_000_004),
-    // The operator deleted a volume with a layer that the unfinished recovery had missed.
-    ("recovery,liveness", 54_000_149),
-    // The last row of a clone could not be written, because its parent had lost blocks beyond it.
-    ("erasure,liveness", 54_000_151),
-    // A late disk brought back a layer that had been adopted, merged and purged since a recovery.
-    ("recovery,liveness", 54_000_329),
-    // The oracle restarted a failed resync without backoff, so no comparison could complete.
-    ("erasure,liveness", 55_000_215),
-    // A recovery from an old state listed a merged layer again, and the next one did not.
-    ("recovery", 55_010_042),
-    // A lost voter returned, found a quorum, and evicted the replica that the recovery had chosen.
-    ("recovery", 55_010_960),
-    // The quorum survived a second loss, so the operator never finished the first recovery.
-    ("recovery", 55_011_845),
-    // A disk was removed while a repeated command to add it was still in flight.
-    ("snapshots", 55_010_650),
     // The former voters dropped a layer after a recovery had missed it.
     ("recovery,liveness", 56_000_155),
     // A recovery missed the end of a conversion, and rows were decoded from a shard that had purged them.
@@ -234,10 +21,6 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("recovery", 56_010_010),
     // An unfinished recovery purged a deleted volume, whose clone only a newer state knew.
     ("recovery", 56_010_547),
-    // Two learners of an old incarnation polled only each other, and never found the recovery.
-    ("recovery", 56_010_720),
-    // A roll-forward was repeated without end, because a full member held its data compressed.
-    ("compression", 56_010_813),
     // Thick volumes left a flatten no space, in a plan that does not otherwise run full.
     ("options", 56_011_887),
     // A recovery missed the deletion of a snapshot, which returned with newer data or zeros.
@@ -245,8 +28,6 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("options", 51_415),
     // Readers of snapshots kept the operator from deleting the volumes that held late disks closed.
     ("recovery,calm,liveness", 1001),
-    // A lost row that extended beyond the end of the volume could not be overwritten.
-    ("erasure,calm,liveness,paths", 700_130),
     // A volume entered the recycle bin just after a calm period had begun.
     ("reversals,calm,liveness,paths,lifecycle", 7_100_019),
     // A recovered cluster waited 15 long leases for the disks that stayed closed.
@@ -259,18 +40,16 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("thick,calm,liveness,paths,lifecycle", 7_200_620),
     // Drains left a PG too few members during a calm period.
     ("erasure,calm,liveness,paths,lifecycle", 7_201_801),
-    // A joiner forgot the watermark of a copied row in a crash, and a takeover voided that write.
-    ("erasure,calm,liveness,paths,lifecycle", 7_201_845),
     // A write waited for an unverified member, and that for an absent one which nothing reported.
     ("thick,calm,liveness,paths,lifecycle", 7_300_060),
     // A PG waited for a late disk that was not its member, and that the operator never wiped.
     ("reversals,calm,liveness,paths,lifecycle", 7_300_065),
-    // After a salvage, a takeover voided an acknowledged write, and its block returned older data.
-    ("erasure,calm,liveness,paths,lifecycle", 7_400_483),
     // The model of the control plane restarted a join at once, which a takeover had cancelled.
     ("erasure,paths,batches", 7_600_980),
     // A salvage waited for space on full disks, which the operator never added.
     ("erasure,paths,batches", 7_603_136),
+    // Under the oracle, the operator could not give up a PG whose last shards were all damaged.
+    ("erasure,partial-passes,read-leases,store-upgrade", 9_701_228),
 ];
 
 /// Returns `fixed`, or in the long tier `count` seeds that no other commit has tested.
