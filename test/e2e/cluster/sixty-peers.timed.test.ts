@@ -6,7 +6,7 @@ import { poll } from '../../../src/common/clock.ts'
 import { before } from '../../helpers/before.ts'
 import { apiOf, createVolume } from '../../helpers/cluster/api.ts'
 import { DemoCluster, fio } from '../../helpers/cluster/demo-cluster.ts'
-import { addPeers, growTo, waitUntilSettled } from '../../helpers/cluster/large-cluster.ts'
+import { growTo, waitUntilSettled } from '../../helpers/cluster/large-cluster.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 const size = Number(process.env.SHOAL_TEST_PEERS ?? 60)
@@ -15,17 +15,7 @@ const demo = new DemoCluster()
 const api = () => apiOf(demo.peer('p1').server)
 let created = 0
 
-// The peers share the machine's cores. A rebalance of 1,024 PGs after every five peers would
-// starve the leader, so the policy keeps 256 PGs, which move once.
-before(test, async () => {
-  await growTo(demo, 5)
-  await demo.json('p1', 'policy', 'set', 'default', '--groups', '256', '--confirm', 'default')
-  await waitUntilSettled(demo)
-  await demo.json('p1', 'task', 'pause', 'rebalance')
-  await addPeers(demo, size)
-  await demo.json('p1', 'task', 'resume', 'rebalance')
-  await waitUntilSettled(demo)
-})
+before(test, () => growTo(demo, size, 15))
 test.after(() => demo.down())
 
 /** Makes changes until one of them has reached every peer without a poll. */

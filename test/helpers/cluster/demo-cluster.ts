@@ -81,13 +81,18 @@ export class DemoCluster {
   }
 
   /** Runs `shoal demo up` with the additional `args`. */
-  async up(...args: string[]): Promise<UpResult> {
+  up(...args: string[]): Promise<UpResult> {
+    return this.upWithin(hangGuardMs, args)
+  }
+
+  /** The same, for a cluster that is too large for the usual guard against hangs. */
+  async upWithin(limitMs: number, args: string[]): Promise<UpResult> {
     const size = args.includes('--disk-size') ? [] : ['--disk-size', diskSize]
     // Another build may not know the flag.
     const isDefault = this.program === shoalPath && !args.includes('--timeout')
     const timeout = isDefault ? ['--timeout', '100s'] : []
     const all = ['demo', 'up', '--dir', this.dir, ...size, ...timeout, ...args, '--json']
-    const ran = await runShoal(all, { program: this.program })
+    const ran = await runShoal(all, { program: this.program, limitMs })
     // `down` deletes the logs, which are the only evidence of a rare failure.
     if (ran.code !== 0) console.error(await logTails(this.dir))
     const result = parseOutput(ran) as UpResult

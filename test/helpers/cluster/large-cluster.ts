@@ -7,21 +7,24 @@ import { isHealthy } from './health.ts'
 const settleMs = 20 * 60_000
 /** Each status plans the pending moves, which would otherwise count as a cost of forming. */
 const statusGapMs = 2_000
-/** Peers are added in steps, so that no command runs into its time limit on a busy machine. */
-const peersPerStep = 5
 
-/** Adds peers with one disk each until there are `peers`, and waits until the cluster has settled. */
-export async function growTo(demo: DemoCluster, peers: number): Promise<void> {
-  await addPeers(demo, peers)
-  await waitUntilSettled(demo)
-}
-
-/** Adds peers with one disk each until there are `peers`. */
-export async function addPeers(demo: DemoCluster, peers: number): Promise<void> {
+/**
+ * Adds peers with one disk each until there are `peers`, and waits until the cluster has settled. Each
+ * step begins during the rebalance of the previous one, which leaves a new peer little of the cores.
+ */
+export async function growTo(demo: DemoCluster, peers: number, peersPerStep = 5): Promise<void> {
   while (demo.peers.length < peers) {
     const size = Math.min(peers, demo.peers.length + peersPerStep)
-    await demo.up('--peers', `${size}`, '--disk-size', '256MiB', '--timeout', '110s')
+    await demo.upWithin(settleMs, [
+      '--peers',
+      `${size}`,
+      '--disk-size',
+      '256MiB',
+      '--timeout',
+      '10m',
+    ])
   }
+  await waitUntilSettled(demo)
 }
 
 /** Waits until the cluster is healthy and runs no task. */
