@@ -2,15 +2,18 @@
 // of services both use it to decide which peers are down.
 import type { PeerSession } from './protocol.ts'
 
-/** A later expiry than this cannot be an error of measurement. */
-const renewalMsMin = 200
+/** The leader and this process round their clocks, so a smaller extension of a lease is not counted. */
+const extensionMsMin = 200
 /** A peer's failed probes belong together unless they are this far apart. */
 const failureGapMs = 10_000
 
 interface Failure {
-  /** When the lease would have ended at the first report. */
+  /** The latest time at which the lease of the last counted report can end. */
   expiryMs: number
   reportedMs: number
+  /** Whether a renewal that the peer sent before the failure may still be waiting for its grant. */
+  mayBeQueued: boolean
+  hasRenewed: boolean
 }
 
 /**
@@ -20,17 +23,33 @@ interface Failure {
 export class SessionFilter {
   readonly #failures = new Map<number, Failure>()
 
-  /** Returns the sessions, with `live` for such a peer. `nowMs` is a monotonic time. */
-  apply(sessions: readonly PeerSession[], nowMs: number): PeerSession[] {
+  /**
+   * Returns the sessions, with `live` for such a peer. They were requested at `askedMs` and received at
+   * `nowMs`, both monotonic, so their `left_ms` counts from an unknown time in between.
+   */
+  apply(sessions: readonly PeerSession[], askedMs: number, nowMs: number): PeerSession[] {
     for (const [peer, { reportedMs }] of this.#failures)
       if (nowMs - reportedMs > failureGapMs) this.#failures.delete(peer)
     return sessions.map(session => {
-      const { peer, state, left_ms } = session
-      if (state !== 'gone' && state !== 'lapsed') return session
-      const expiryMs = this.#failures.get(peer)?.expiryMs ?? nowMs + left_ms
-      this.#failures.set(peer, { expiryMs, reportedMs: nowMs })
-      const hasRenewed = state === 'gone' && nowMs + left_ms >= expiryMs + renewalMsMin
-      return hasRenewed ? { ...session, state: 'live' } : session
+      this.#observe(session, askedMs, nowMs)
+      const isAlive = session.state === 'gone' && this.#failures.get(session.peer)!.hasRenewed
+      return isAlive ? { ...session, state: 'live' } : session
     })
+  }
+
+  #observe({ peer, state, left_ms }: PeerSession, askedMs: number, nowMs: number): void {
+    const known = this.#failures.get(peer)
+    // Only the arrival of a renewal makes a session live again.
+    if (known && state === 'live') known.hasRenewed = true
+    if (state !== 'gone' && state !== 'lapsed') return
+    const report = { expiryMs: nowMs + left_ms, reportedMs: nowMs }
+    if (!known || state === 'lapsed') {
+      this.#failures.set(peer, { ...report, mayBeQueued: state === 'gone', hasRenewed: false })
+    } else if (askedMs + left_ms >= known.expiryMs + extensionMsMin) {
+      const hasRenewed = known.hasRenewed || !known.mayBeQueued
+      this.#failures.set(peer, { ...report, mayBeQueued: false, hasRenewed })
+    } else {
+      known.reportedMs = nowMs
+    }
   }
 }

@@ -47,8 +47,9 @@ export class Coordinator {
       this.#assignedMs.clear()
       return services.length > 0
     }
+    const askedMs = clock.monotonicMs()
     const status = await cluster.data.request('status.get', {})
-    const sessions = this.#sessionFilter.apply(status.sessions ?? [], clock.monotonicMs())
+    const sessions = this.#sessionFilter.apply(status.sessions ?? [], askedMs, clock.monotonicMs())
     const commands = planFailover({
       state,
       nowMs: await cluster.nowMs(),

@@ -201,12 +201,31 @@ reconcile('a peer counts as down only after consecutive passes without a session
   assert.ok(seen('live'))
 })
 
-reconcile('a peer that renews its lease is live, although the probes of its disk fail', () => {
+/** Returns a function that passes one report through a filter. Its reply takes `delayMs`. */
+function filteredReports() {
   const filter = new SessionFilter()
-  const seen = (nowMs: number, state: SessionState, left_ms: number) =>
-    filter.apply([{ peer: 2, state, left_ms }], nowMs)[0]!.state
-  assert.equal([seen(0, 'gone', 1_800), seen(900, 'gone', 900)], ['gone', 'gone'])
-  assert.equal([seen(1_000, 'gone', 1_900), seen(1_010, 'gone', 1_890)], ['live', 'live'])
+  return (askedMs: number, state: SessionState, left_ms: number, delayMs = 0) =>
+    filter.apply([{ peer: 2, state, left_ms }], askedMs, askedMs + delayMs)[0]!.state
+}
+
+reconcile('neither late replies nor the grant of its last renewal revive a dead peer', () => {
+  const seen = filteredReports()
+  assert.is(seen(0, 'gone', 2_000), 'gone')
+  assert.is(seen(100, 'gone', 1_900, 300), 'gone')
+  assert.is(seen(500, 'gone', 3_000), 'gone')
+  assert.is(seen(600, 'gone', 2_900, 700), 'gone')
+})
+
+reconcile('a peer that was live between two failed probes stays live', () => {
+  const seen = filteredReports()
+  const states = [seen(0, 'gone', 1_000), seen(500, 'live', 2_000), seen(600, 'gone', 1_900)]
+  assert.equal(states, ['gone', 'live', 'live'])
+})
+
+reconcile('a peer that renews its lease is live, although the probes of its disk fail', () => {
+  const seen = filteredReports()
+  assert.equal([seen(0, 'gone', 1_800), seen(900, 'gone', 1_900)], ['gone', 'gone'])
+  assert.equal([seen(1_600, 'gone', 1_900), seen(1_610, 'gone', 1_890)], ['live', 'live'])
   assert.is(seen(4_000, 'lapsed', 0), 'lapsed')
   assert.is(seen(5_000, 'gone', 1_900), 'live', 'it has returned, and its store is still opening')
   assert.is(seen(60_000, 'gone', 1_900), 'gone', 'a later failure counts at once')
