@@ -1,6 +1,6 @@
 // The files of a checkout at the start of a test run. It hashes their content, and notices when one of
 // them is written during the run.
-import { execFileSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { lstatSync, readdirSync, readFileSync, readlinkSync, type Stats } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -31,6 +31,7 @@ export class Tree {
   readonly #folderStamps = new Map<string, string>()
   readonly #contents = new Map<string, string[]>()
   readonly #hashes = new Map<string, string>()
+  readonly #ignored = new Map<string, boolean>()
 
   /** Returns undefined if git cannot list the files of `root`. */
   static read(root: string): Tree | undefined {
@@ -112,8 +113,17 @@ export class Tree {
   #folderStamp(folder: string): string {
     const stats = this.#stat(folder)
     if (!stats || !busyFolders.includes(folder)) return stamp(stats)
-    const names = readdirSync(join(this.root, folder))
-    return names.filter(name => !outputName.test(name)).join('/')
+    const names = readdirSync(join(this.root, folder)).filter(name => !outputName.test(name))
+    return names.filter(name => !this.#isIgnored(join(folder, name))).join('/')
+  }
+
+  #isIgnored(path: string): boolean {
+    if (this.below(path).length > 0) return false
+    if (!this.#ignored.has(path)) {
+      const { status } = spawnSync('git', ['check-ignore', '--', path], { cwd: this.root })
+      this.#ignored.set(path, status === 0)
+    }
+    return this.#ignored.get(path)!
   }
 
   #stat(path: string): Stats | undefined {

@@ -1,11 +1,12 @@
 // Tests which results in the journal of the long tier count for a checkout.
-import { chmodSync, copyFileSync } from 'node:fs'
+import { chmodSync, copyFileSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { openCache } from '../../../scripts/testing/inputs/cache.ts'
 import { Journal, journalPath } from '../../../scripts/testing/journal.ts'
 import { pendingTests } from '../../../scripts/testing/pending.ts'
+import { packageRoot } from '../../../src/common/version.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
 import { SampleCheckout, sampleTest } from './sample-checkout.ts'
 
@@ -79,6 +80,13 @@ test('a machine that cannot hide files records all of them as inputs', async () 
   assert.is(pending([backup]), '')
   here.change('README.md')
   assert.is(pending([backup]), 'backup stale')
+})
+
+test('the log of a run and an editor on the journal make no pass stale', async () => {
+  here.change('.gitignore', readFileSync(join(packageRoot, '.gitignore'), 'utf8'))
+  here.write('nohup.out', '')
+  await record(backup, 'echo ok | tee nohup.out long.log test/.long-results.jsonl.swp')
+  assert.is(pending([backup]), '')
 })
 
 test.run()
