@@ -28,6 +28,8 @@ export interface Result {
   isCached?: boolean
   /** The portable digest of the inputs with which it has passed, if they stayed unchanged meanwhile. */
   inputs?: string
+  /** The file or folder whose change during the run makes a recorded pass stale. */
+  changed?: string
 }
 
 const detailLinesMax = 120
@@ -48,7 +50,8 @@ export function line(result: Result): string {
   const counts = `${result.passed} passed${result.failed > 0 ? `, ${result.failed} failed` : ''}`
   const name = result.coverage ? `${result.name} (${result.coverage})` : result.name
   const time = result.isCached ? 'cached' : `${(result.ms / 1000).toFixed(1)} s`
-  return `${mark}  ${name}  ${counts}  ${time}`
+  const stale = result.changed ? `  stale: "${result.changed}" changed during the run` : ''
+  return `${mark}  ${name}  ${counts}  ${time}${stale}`
 }
 
 /** Formats the last lines of a failed result's output. */

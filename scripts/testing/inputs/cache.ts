@@ -117,8 +117,10 @@ class InputCache implements Cache {
     const inputs = this.#mode === 'journal' ? withoutJournal(visible) : visible
     const key = this.#keyOf(test, inputs)
     const result = await this.#confine(test, visible, launch)
-    const isUnchanged = this.#tree.isUntouched(inputs) && key === this.#keyOf(test, inputs)
-    if (!isUnchanged || result.failed > 0 || result.skipped.length > 0) return result
+    if (result.failed > 0 || result.skipped.length > 0) return result
+    const isRebuilt = key !== this.#keyOf(test, inputs)
+    const changed = isRebuilt ? test.programs.join(' or ') : this.#tree.findChanged(inputs)
+    if (changed) return this.#mode === 'journal' ? { ...result, changed } : result
     this.#passed.add(idOf(test), key, result.passed)
     if (this.#mode !== 'journal') return result
     return { ...result, inputs: portableDigest(this.#tree, test, inputs, this.#env) }

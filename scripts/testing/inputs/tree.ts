@@ -90,14 +90,14 @@ export class Tree {
   }
 
   /**
-   * Whether no file of `paths` was written since the tree was read, and none was added to or removed from
-   * their folders. It also detects a change that was undone, because no program can set a ctime.
+   * Returns a file of `paths` that was written since the tree was read, or one of their folders that has
+   * gained or lost a file. It also detects a change that was undone, because no program can set a ctime.
    */
-  isUntouched(paths: readonly string[]): boolean {
+  findChanged(paths: readonly string[]): string | undefined {
     const folders = foldersAbove(paths)
     return (
-      paths.every(path => stamp(this.#stat(path)) === stamp(this.#stats.get(path))) &&
-      [...folders].every(folder => this.#folderStamp(folder) === this.#folderStamps.get(folder))
+      paths.find(path => stamp(this.#stat(path)) !== stamp(this.#stats.get(path))) ??
+      [...folders].find(folder => this.#folderStamp(folder) !== this.#folderStamps.get(folder))
     )
   }
 

@@ -6,6 +6,7 @@ import * as assert from 'uvu/assert'
 import { openCache } from '../../../scripts/testing/inputs/cache.ts'
 import { Journal, journalPath } from '../../../scripts/testing/journal.ts'
 import { pendingTests } from '../../../scripts/testing/pending.ts'
+import { line } from '../../../scripts/testing/result.ts'
 import { packageRoot } from '../../../src/common/version.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
 import { SampleCheckout, sampleTest } from './sample-checkout.ts'
@@ -87,6 +88,14 @@ test('the log of a run and an editor on the journal make no pass stale', async (
   here.write('nohup.out', '')
   await record(backup, 'echo ok | tee nohup.out long.log test/.long-results.jsonl.swp')
   assert.is(pending([backup]), '')
+})
+
+test('a pass that is stale at once names the file or folder that has changed', async () => {
+  const lineAfter = async (script: string) =>
+    line(await here.run(openCache(here.root, here.env, 'journal'), backup, script))
+  assert.not.match(await lineAfter('true'), 'stale')
+  assert.match(await lineAfter('touch scripts/build'), 'stale: "scripts/build" changed')
+  assert.match(await lineAfter('touch test/new'), 'stale: "test" changed')
 })
 
 test.run()
