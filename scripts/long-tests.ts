@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { Journal } from './testing/journal.ts'
 import { LongPlan } from './testing/long-plan.ts'
-import { blocksRelease, pendingTests } from './testing/pending.ts'
+import { blocksRelease, pendingTests, recordingWarnings } from './testing/pending.ts'
 import { estimateSeconds, widthFor } from './testing/pool.ts'
 import { describeLongTests, longTests } from './testing/stages.ts'
 
@@ -15,9 +15,11 @@ const journal = new Journal(root, longTests(root))
 
 function listPending(): void {
   const tests = describeLongTests(root)
-  const pending = pendingTests(root, journal, tests, process.env)
+  // A setting that is still exported must not let the pass of a shortened test count.
+  const pending = pendingTests(root, journal, tests, {})
   for (const { test, reason } of pending) console.log(`${reason.padEnd(7)}  ${test.name}`)
   console.log(`${pending.length} of ${tests.length} long tests are pending`)
+  for (const warning of recordingWarnings(root, process.env)) console.error(warning)
   if (!pending.some(blocksRelease)) return
   const plan = new LongPlan(root, journal)
   const planned = pending.map(({ test }) => plan.of(test, true))

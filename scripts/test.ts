@@ -9,7 +9,7 @@ import { openCache } from './testing/inputs/cache.ts'
 import { testEnvironment } from './testing/inputs/machine.ts'
 import { Journal, journalPath, outputPath, tablePath } from './testing/journal.ts'
 import { LongPlan } from './testing/long-plan.ts'
-import { pendingTests } from './testing/pending.ts'
+import { pendingTests, recordingWarnings } from './testing/pending.ts'
 import { Pool, widthFor } from './testing/pool.ts'
 import { detailTail, line, type Result, summary, withoutSkips } from './testing/result.ts'
 import {
@@ -98,6 +98,7 @@ function currentCommit(): string {
 
 /** Returns a function that records results in `journal`. */
 function recorder(journal: Journal, addon: string | undefined): (result: Result) => void {
+  for (const warning of recordingWarnings(root, process.env)) console.error(warning)
   const commit = currentCommit()
   const build = addon === 'checked' ? 'checked' : 'release'
   return result => {

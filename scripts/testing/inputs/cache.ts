@@ -69,10 +69,16 @@ export function portableDigest(
   inputs: readonly string[],
   env: NodeJS.ProcessEnv,
 ): string {
-  const names = Object.keys(env).filter(one => one.startsWith('SHOAL_') && !locations.includes(one))
-  const settings = names.sort().map(name => `${name}=${env[name]}`)
+  const settings = settingsIn(env).map(name => `${name}=${env[name]}`)
   const addon = filesDigest('module' in test.subject ? test.programs : [])
   return digestOf([tree.digest(withoutJournal(inputs)), addon, ...settings])
+}
+
+/** Names the variables of `env` that change what a test does, in sorted order. */
+export function settingsIn(env: NodeJS.ProcessEnv): string[] {
+  return Object.keys(env)
+    .filter(name => name.startsWith('SHOAL_') && !locations.includes(name))
+    .sort()
 }
 
 /** A package contains the table, but recording a result must not make that result stale. */

@@ -1,11 +1,12 @@
 // Tests which results in the journal of the long tier count for a checkout.
+import { execFileSync } from 'node:child_process'
 import { chmodSync, copyFileSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { openCache } from '../../../scripts/testing/inputs/cache.ts'
 import { Journal, journalPath } from '../../../scripts/testing/journal.ts'
-import { pendingTests } from '../../../scripts/testing/pending.ts'
+import { pendingTests, recordingWarnings } from '../../../scripts/testing/pending.ts'
 import { line } from '../../../scripts/testing/result.ts'
 import { packageRoot } from '../../../src/common/version.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
@@ -96,6 +97,14 @@ test('a pass that is stale at once names the file or folder that has changed', a
   assert.not.match(await lineAfter('true'), 'stale')
   assert.match(await lineAfter('touch scripts/build'), 'stale: "scripts/build" changed')
   assert.match(await lineAfter('touch test/new'), 'stale: "test" changed')
+})
+
+test('a setting and an untracked file are reported before a run', () => {
+  execFileSync('git', ['add', '.'], { cwd: here.root })
+  assert.equal(recordingWarnings(here.root, { SHOAL_PYNFS: '/pynfs' }), [])
+  here.write('notes.txt', '')
+  const warnings = recordingWarnings(here.root, { SHOAL_SOAK_MINUTES: '1' })
+  assert.match(warnings.join(), /SHOAL_SOAK_MINUTES is set.*notes.txt is untracked/)
 })
 
 test.run()
