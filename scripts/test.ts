@@ -164,7 +164,8 @@ async function main(): Promise<void> {
     const result = process.env.CI ? withoutSkips(outcome) : outcome
     results.push(result)
     print(result)
-    record?.(result)
+    // A skip that was recorded as a failure would block a release, and no later skip would replace it.
+    record?.(outcome)
   }
   const background = new Background(report)
   const reuse = reuseFor(options, journal)
