@@ -122,7 +122,9 @@ class InputCache implements Cache {
     if (!visible) return launch([])
     const inputs = this.#mode === 'journal' ? withoutJournal(visible) : visible
     const key = this.#keyOf(test, inputs)
-    const result = await this.#confine(test, visible, launch)
+    // A run that records replaces the journal at any moment, so a mount on it could fail.
+    const recorded = this.#mode === 'journal' ? [journalPath] : []
+    const result = await this.#confine(test, [...visible, ...recorded], launch)
     if (result.failed > 0 || result.skipped.length > 0) return result
     const isRebuilt = key !== this.#keyOf(test, inputs)
     const changed = isRebuilt ? test.programs.join(' or ') : this.#tree.findChanged(inputs)

@@ -24,7 +24,7 @@ const productCrates = ['binding', 'data']
 const program = ['src', 'man']
 const documents = /^(docs|findings|\.github)\/|^[^/]+\.md$/
 /** A module may read these only if it names them. It may read all other files. */
-const onRequest = /^(src|man|native\/crates)\/|^test\/.*\.ts$/
+const onRequest = /^(src|man|native\/crates)\/|^test\/(.*\.ts|long-results\.jsonl)$/
 /** How the tests are built and run. Every manifest counts, because cargo unifies their features. */
 const testBuild = [
   /^scripts\/(test|with-clippy)/,

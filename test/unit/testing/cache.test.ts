@@ -54,6 +54,7 @@ test('a changed file repeats the tests that depend on it, and no others', async 
     'test/helpers/cli.ts': 'cli tsc',
     'test/helpers/sleep.ts': 'cli tsc',
     'test/unit/units.test.ts': 'units tsc',
+    'test/long-results.jsonl': 'tsc',
     'scripts/build': 'backup cli units tsc',
     'scripts/testing/tiers.ts': all,
     'native/Cargo.lock': all,
