@@ -72,8 +72,8 @@ async function play(): Promise<number[]> {
 
 test("the guide's playbook builds a cluster, and changes nothing in a second run", async () => {
   writeFileSync(inDir('inventory'), ['[shoal]', ...peers.map(inventoryLine)].join('\n'))
-  writeFileSync(inDir('shoal.yaml'), codeBlocks('automation.md', 'Ansible')[0]!)
-  const [file] = codeBlocks('automation.md', 'Describe the cluster in a file')
+  writeFileSync(inDir('shoal.yaml'), codeBlocks('docs/operating/automation.md', 'Ansible')[0]!)
+  const [file] = codeBlocks('docs/operating/automation.md', 'Describe the cluster in a file')
   writeFileSync(inDir('cluster.toml'), file!.replaceAll('GiB', 'MiB'))
   assert.equal(await play(), [3, 3, 3])
   assert.equal(await play(), [0, 0, 0])

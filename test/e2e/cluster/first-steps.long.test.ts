@@ -13,7 +13,7 @@ import { shoalPath } from '../../helpers/run-shoal.ts'
 
 const test = suite('the first steps of the guide')
 const home = mkdtempSync(join(tmpdir(), 'shoal-'))
-const [selectPeer, ...steps] = codeBlocks('overview.md', 'Try it on one machine')[0]!
+const [selectPeer, ...steps] = codeBlocks('docs/operating/overview.md', 'Try it on one machine')[0]!
   .trim()
   .split('\n')
 const installation = readFileSync(join(packageRoot, 'docs/operating/install.md'), 'utf8')

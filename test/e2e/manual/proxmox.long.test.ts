@@ -75,7 +75,7 @@ test.after(async () => {
 })
 
 test("the guide's command adds the storage, and a machine is created on it", async () => {
-  const add = /^pvesm add .*/m.exec(codeBlocks('proxmox.md', 'Install')[0]!)![0]
+  const add = /^pvesm add .*/m.exec(codeBlocks('docs/operating/proxmox.md', 'Install')[0]!)![0]
   const paths = '--shoal-socket /run/shoal/api/shoal.sock --shoal-link-dir /run/shoal/dev'
   await nodes.run('p1', `${add} ${paths}`)
   await nodes.run('p1', 'pvesm add dir files --path /srv/files --content images --shared 1')

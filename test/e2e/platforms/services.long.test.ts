@@ -88,7 +88,7 @@ test('maintenance and a cluster file move the database and an export in an order
   const keys = join(pair.dir, 'kvm1')
   const [owner, other] = await pair.settle()
   await n1.run(`shoal volume create img --size 16MiB; shoal host create kvm1 --tls-dir ${keys}
-    ${codeBlocks('services.md', 'NBD')[0]} shoal service set img --serve-on ${owner.name}`)
+    ${codeBlocks('docs/operating/services.md', 'NBD')[0]} shoal service set img --serve-on ${owner.name}`)
   uri = `${(await pair.services(n1)).find(one => one.name === 'img')!.target}?tls-certificates=${keys}`
   client = await openClient(uri, 600)
   await whileWriting(async () => {
@@ -110,7 +110,7 @@ test('a domain starts, and cannot be started by hand on the standby', async () =
     echo 'domain vm0' >>/etc/shoal/services.allow`)
   await owner.run(`shoal volume create vm0 --size 16MiB; shoal attach vm0
     dd if=${await buildCountingGuest(pair.dir)} of=/run/links/vm0 conv=fsync; shoal detach vm0
-    ${codeBlocks('services.md', 'Virtual machines')[0]!.trim()} --peer ${owner.name}`)
+    ${codeBlocks('docs/operating/services.md', 'Virtual machines')[0]!.trim()} --peer ${owner.name}`)
   await n1.run(`shoal service set vm0 --add-peer ${other.name}`)
   assert.match(await other.run('! virsh start vm0 2>&1'), 'belongs to the service vm0')
 })

@@ -21,7 +21,7 @@ const test = suite('LUKS recipe')
 const dir = mkdtempSync(join(tmpdir(), 'shoal-luks-'))
 const [keys, device] = [join(dir, 'tang'), join(dir, 'device')]
 const [, format = '', , unit = '', rebind = ''] = codeBlocks(
-  'encryption.md',
+  'docs/operating/encryption.md',
   'Protect a stolen server',
 )
 let [tang, port]: [ChildProcess | undefined, number] = [undefined, 0]

@@ -28,7 +28,7 @@ before(test, async () => {
 test.after(() => demo.down())
 
 test("pcs accepts the guide's command, and rejects one without volumes", async () => {
-  const command = codeBlocks('shared-volumes.md', 'Fencing a peer')[1]!
+  const command = codeBlocks('docs/operating/shared-volumes.md', 'Fencing a peer')[1]!
   const onFile = command.replace('pcs', `pcs -f ${demo.dir}/cib.xml`)
   const refused = await withPacemaker(`! ${onFile.trim().replace('volumes=gfs', '')} 2>&1`)
   assert.match(refused, "option 'volumes' is missing")

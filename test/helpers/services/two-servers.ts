@@ -96,7 +96,10 @@ export class TwoServers<S extends TestServer> {
     await this.#bucket.createBucket('quorum')
     await Promise.all(this.servers.map(one => one.boot()))
     for (const one of this.servers) await this.until('the daemon', () => this.#curl(one, 'readyz'))
-    const [, init, enter, tieBreaker] = codeBlocks('services.md', 'Create the cluster')
+    const [, init, enter, tieBreaker] = codeBlocks(
+      'docs/operating/services.md',
+      'Create the cluster',
+    )
     const token = await first.run(`${init!.replace('/dev/nvme1n1', first.disk).trim()} 2>/dev/null`)
     await second.run(
       `echo ${token.trim().split('\n').at(-1)} | ${enter!.replace('/dev/nvme1n1', second.disk)}`,
@@ -167,7 +170,7 @@ export class TwoServers<S extends TestServer> {
   }
 
   async startDatabase(): Promise<void> {
-    const [allow, create, password] = codeBlocks('services.md', 'Run PostgreSQL')
+    const [allow, create, password] = codeBlocks('docs/operating/services.md', 'Run PostgreSQL')
     await Promise.all(this.servers.map(one => one.run(allow!)))
     console.log(await this.servers[0].run(create!.replace('100GiB', '256MiB')))
     const [owner] = await this.settle()

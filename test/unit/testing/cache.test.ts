@@ -180,6 +180,11 @@ test('in this repository, the slow tests depend neither on the guide nor on each
     const others = inputs.filter(path => path === 'README.md' || slow.includes(path))
     assert.equal(others, [module])
   }
+  const ofRecipe = rules.inputsOf({ module: 'test/e2e/volumes/luks-recipe.long.test.ts' })!
+  assert.equal(
+    ofRecipe.filter(path => path.endsWith('.md')),
+    ['docs/operating/encryption.md'],
+  )
   const ofSimulator = rules.inputsOf({ crate: 'sim' })!
   assert.ok(ofSimulator.includes('native/crates/engine/src/lib.rs'))
   assert.not(ofSimulator.some(path => /^(src|docs)\//.test(path)))

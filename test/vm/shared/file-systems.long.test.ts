@@ -14,7 +14,7 @@ import { type GuestProgram, makeProgram } from '../program.ts'
 import { GuestNode } from './node.ts'
 
 requireGuest()
-const page = 'cluster-file-systems.md'
+const page = 'docs/operating/cluster-file-systems.md'
 const limitMs = 900_000
 // The leader's lease applies to all peers. An emulated one would often miss the default.
 process.env.SHOAL_DATA_LEASE = '30s'

@@ -46,7 +46,7 @@ test('libvirt moves a machine that is writing to another peer', async () => {
   await demo.json('p1', 'volume', 'create', 'vm0', '--size', '64MiB')
   const api = apiOf(demo.peer('p1').server)
   const { uri } = await exportAt(api, 'vm0', { limitMs })
-  const [disk, migrate] = codeBlocks('shared-volumes.md', 'Live migration')
+  const [disk, migrate] = codeBlocks('docs/operating/shared-volumes.md', 'Live migration')
   assert.match(uri, `${demo.peer('p1').dir}/run/nbd.sock`)
   // The name of an export contains the volume's ID, and the one in the guide is an example.
   const name = new URL(uri).pathname.slice(1)

@@ -43,7 +43,7 @@ async function exportVolume(): Promise<void> {
 
 /** Returns a code block of the guide, with the values of this export. */
 function fromGuide(index: number): string {
-  const block = codeBlocks('iscsi.md', 'Connect a host')[index]!
+  const block = codeBlocks('docs/operating/iscsi.md', 'Connect a host')[index]!
   const values = { TARGET: target.target, WWID: target.wwid, SECRET: secret }
   const filled = block.replace(/TARGET|WWID|SECRET/g, key => values[key as keyof typeof values])
   return filled.replace('10.0.0.1', cluster.peer('p1').address)
