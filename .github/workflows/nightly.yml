@@ -35,6 +35,8 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          # The upgrade tests build earlier releases.
+          fetch-depth: 0
       - uses: ./.github/actions/setup
         with:
           cache: long
