@@ -7,6 +7,7 @@ import { parseArgs } from 'node:util'
 import { Background } from './testing/background.ts'
 import { openCache } from './testing/inputs/cache.ts'
 import { testEnvironment } from './testing/inputs/machine.ts'
+import { endTestsOnInterruption } from './testing/interruption.ts'
 import { Journal, journalPath, outputPath, tablePath } from './testing/journal.ts'
 import { LongPlan } from './testing/long-plan.ts'
 import { pendingTests, recordingWarnings } from './testing/pending.ts'
@@ -172,6 +173,7 @@ async function main(): Promise<void> {
   const stages = allStages(root, tier, background, reuse)
   if (options.help) return console.log(usage(stages))
 
+  endTestsOnInterruption()
   for (const { stage, filter } of select(options.only, stages, tier))
     for await (const outcome of stage.run(filter)) report(outcome)
   for await (const outcome of reuse.long?.pool.run() ?? []) report(outcome)
