@@ -3,11 +3,10 @@
 
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
-import { availableParallelism } from 'node:os'
-import { parseArgs } from 'node:util'
-import { type Mutant, mutants } from '../../src/common/mutants.ts'
+import { native } from '../../src/native.ts'
+import { parseCommandLine, usage } from './command-line.ts'
 import { missingCommands } from './commands.ts'
-import { planOf, rounds } from './plan.ts'
+import { planOf } from './plan.ts'
 import type { Outcome, Task } from './worker.ts'
 
 const MiB = 2 ** 20
@@ -15,48 +14,42 @@ const MiB = 2 ** 20
 const workerBytesMax = 768 * MiB
 const progressSeeds = 500
 
-const usage = `usage: scripts/control-sim --seed N | --seeds FIRST..LAST [OPTIONS]
-  --with NAMES    workloads, features, no-FEATURE, all and only, separated by commas
-  --rounds N      rounds of each seed (default ${rounds.usual})
-  --mutant NAME   activate a mutant of src/common/mutants.ts
-  --for SECONDS   start no further seed after this time
-  --jobs N        worker processes (default: one for each core)
-  --keep-going    continue after a failure
-  --commands      list the commands that were accepted, and fail if one is missing`
-
-const text = { type: 'string' } as const
-const flag = { type: 'boolean' } as const
-const { values } = parseArgs({
-  options: {
-    ...{ seed: text, seeds: text, with: text, rounds: text, for: text, mutant: text },
-    ...{ jobs: text, 'keep-going': flag, commands: flag },
-  },
-})
-const range = /^(\d+)\.\.(\d+)$/.exec(values.seeds ?? `${values.seed}..${values.seed}`)
-const jobs = Number(values.jobs ?? availableParallelism())
-if (!range || !(jobs >= 1) || (values.mutant !== undefined && !(values.mutant in mutants))) {
-  console.error(usage)
-  process.exit(2)
-}
-const options = {
-  with: values.with?.split(',') ?? [],
-  rounds: Number(values.rounds ?? rounds.usual),
-  mutant: values.mutant as Mutant | undefined,
-}
-const [first, last] = [Number(range[1]), Number(range[2])]
-const endMs = performance.now() + Number(values.for ?? Infinity) * 1_000
+const { first, last, options, jobs, forMs, isTraced, keepsGoing, listsCommands } = readArguments()
+requireAddon()
+const endMs = performance.now() + forMs
 const results: Outcome[] = []
 let [next, failed] = [first, 0]
 
-// This rejects an unknown name once, instead of in every worker.
-planOf(first, options)
 await Promise.all(Array.from({ length: jobs }, runJob))
 report()
 
+function readArguments() {
+  const args = process.argv.slice(2)
+  if (args.includes('--help') || args.includes('-h')) {
+    console.log(usage)
+    process.exit(0)
+  }
+  try {
+    return parseCommandLine(args)
+  } catch (thrown) {
+    console.error(`error: ${(thrown as Error).message}\n${usage}`)
+    process.exit(2)
+  }
+}
+
+/** Without a suitable addon, every seed would fail as if it had found a bug. */
+function requireAddon(): void {
+  try {
+    if (!native().dryRun) throw new Error('the addon of the demo or of a package cannot simulate')
+  } catch (thrown) {
+    console.error(`error: ${(thrown as Error).message}\nnext:  scripts/build --checked`)
+    process.exit(2)
+  }
+}
+
 function hasWork(): boolean {
-  return (
-    next <= last && performance.now() < endMs && (failed === 0 || values['keep-going'] === true)
-  )
+  const hasTime = next === first || performance.now() < endMs
+  return next <= last && hasTime && (failed === 0 || keepsGoing)
 }
 
 async function runJob(): Promise<void> {
@@ -72,7 +65,7 @@ async function runWorker(): Promise<void> {
   const exit = once(worker, 'exit').then(() => [null])
   while (hasWork()) {
     const seed = next++
-    worker.send({ seed, options, isTraced: values.seed !== undefined } satisfies Task)
+    worker.send({ seed, options, isTraced } satisfies Task)
     const [result] = (await Promise.race([once(worker, 'message'), exit])) as [Outcome | null]
     if (!result)
       return fail(seed, `crash: its process ended with ${worker.signalCode ?? worker.exitCode}`)
@@ -100,8 +93,8 @@ function report(): void {
     ([type]) => type,
   )
   const counts = [...commands].map(([type, all]) => [type, all.reduce((n, one) => n + one[1], 0)])
-  if (values.commands) for (const one of counts.sort()) console.log(one.join(' '))
-  for (const type of values.commands ? missingCommands(commands.keys()) : []) {
+  if (listsCommands) for (const one of counts.sort()) console.log(one.join(' '))
+  for (const type of listsCommands ? missingCommands(commands.keys()) : []) {
     console.log(`FAILED: no seed has proposed ${type}`)
     process.exitCode = 1
   }
@@ -110,10 +103,10 @@ function report(): void {
     `${Math.round(sum(one => one.elapsedMs) / 86_400_000)} simulated days`,
     `${counts.reduce((all, one) => all + Number(one[1]), 0)} commands`,
     `${sum(one => one.checks)} checks under status OK`,
-    `${Math.round(sum(one => one.cpuMs) / results.length)} ms of processor time per seed`,
+    `${Math.round(sum(one => one.cpuMs) / Math.max(1, results.length))} ms of processor time per seed`,
     `at most ${Math.round(peakBytes / MiB)} MiB per worker`,
   ]
   console.log(`seeds ${first}..${next - 1}: ${figures.join(', ')}`)
-  if (failed > 0 && values.seed === undefined)
+  if (failed > 0 && !isTraced)
     console.log('to see the trace of a seed, repeat the command with --seed N instead of --seeds')
 }
