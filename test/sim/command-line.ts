@@ -8,6 +8,7 @@ import { features, planOf, rounds, workloads } from './plan.ts'
 
 /** The generator has 32 bits, so a higher seed would repeat a lower one. */
 const numberMax = 2 ** 32 - 1
+const usualTimeout = '20m'
 
 /** The text of `--help`. */
 export const usage = `usage: scripts/control-sim --seed N | --seeds FIRST..LAST [OPTIONS]
@@ -17,6 +18,7 @@ export const usage = `usage: scripts/control-sim --seed N | --seeds FIRST..LAST 
   --rounds N      rounds of each seed (default ${rounds.usual})
   --mutant NAME   activate a mutant of src/common/mutants.ts
   --for TIME      start no further seed after this time, such as 40s, 10m or 2h
+  --timeout TIME  fail a seed of a range that takes longer (default ${usualTimeout})
   --jobs N        worker processes (default: one for each core)
   --keep-going    continue after a failure
   --commands      list the commands that were accepted, and fail if one is missing`
@@ -25,7 +27,7 @@ const text = { type: 'string' } as const
 const flag = { type: 'boolean' } as const
 const known = {
   ...{ seed: text, seeds: text, rounds: text, for: text, mutant: text },
-  ...{ jobs: text, 'keep-going': flag, commands: flag },
+  ...{ jobs: text, timeout: text, 'keep-going': flag, commands: flag },
   with: { ...text, multiple: true },
 } as const
 
@@ -50,6 +52,7 @@ export function parseCommandLine(args: string[]) {
     options,
     jobs: parseNumber('--jobs', values.jobs ?? `${availableParallelism()}`, 1),
     forMs: values.for === undefined ? Infinity : parseTime(values.for),
+    timeoutMs: parseTime(values.timeout ?? usualTimeout),
     isTraced: values.seed !== undefined,
     keepsGoing: values['keep-going'] === true,
     listsCommands: values.commands === true,

@@ -14,7 +14,8 @@ const MiB = 2 ** 20
 const workerBytesMax = 768 * MiB
 const progressSeeds = 500
 
-const { first, last, options, jobs, forMs, isTraced, keepsGoing, listsCommands } = readArguments()
+const { first, last, options, jobs, forMs, timeoutMs, isTraced, keepsGoing, listsCommands } =
+  readArguments()
 requireAddon()
 const endMs = performance.now() + forMs
 const results: Outcome[] = []
@@ -66,7 +67,11 @@ async function runWorker(): Promise<void> {
   while (hasWork()) {
     const seed = next++
     worker.send({ seed, options, isTraced } satisfies Task)
+    // A replay may wait for a pager or a debugger.
+    const timer = isTraced ? undefined : setTimeout(() => worker.kill('SIGKILL'), timeoutMs)
     const [result] = (await Promise.race([once(worker, 'message'), exit])) as [Outcome | null]
+    clearTimeout(timer)
+    if (worker.killed) return fail(seed, 'livelock: it has not ended within --timeout')
     if (!result)
       return fail(seed, `crash: its process ended with ${worker.signalCode ?? worker.exitCode}`)
     results.push(result)

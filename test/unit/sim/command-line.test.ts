@@ -40,4 +40,10 @@ test('a usage error exits with 2, and --help with 0', () => {
   assert.equal([run('--seeds 9..5').status, run('--help').status], [2, 0])
 })
 
+test('a seed that does not end fails, and the range continues', () => {
+  const { status, stdout } = run('--seeds 1..2 --jobs 1 --timeout 1ms --keep-going')
+  assert.match(stdout, /seed 2 .* FAILED: livelock.*\n.*2 of 2 failed/)
+  assert.is(status, 1)
+})
+
 test.run()
