@@ -291,6 +291,12 @@ tidy("the listed commands exist, and those of the data plane's simulator are in 
     .map(file => file.lines.join('\n').split('mod tests {')[0])
     .join()
   none(ofDataSimulator.filter(type => !code.includes(`Command::${all.get(type)} {`)))
+  const simulator = rust
+    .filter(({ path }) => path.includes('crates/sim/src'))
+    .flatMap(file => file.lines)
+    .join()
+  const excused = Object.values(unsimulated).flat()
+  none(excused.filter(type => simulator.includes(`Command::${all.get(type)} {`)))
 })
 
 tidy('type names avoid the terms that the glossary excludes', () => {

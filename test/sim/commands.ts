@@ -23,7 +23,8 @@ export const ofDataSimulator = words(`
   clone_snapshot flatten_volume convert_volume pause_task cancel_task
   set_volume_limits set_volume_weight set_thick plan_reservation
   set_cluster_key hold_cluster_key rewrap_keys rekey_volume
-  set_tie_breaker concede_tie_break begin_branch`)
+  set_tie_breaker concede_tie_break begin_branch
+  create_token use_token change_grants announce_authority hold_next_authority switch_authority`)
 
 /** The commands that neither simulator proposes, by the reason. */
 export const unsimulated: Record<string, string[]> = {
@@ -31,12 +32,9 @@ export const unsimulated: Record<string, string[]> = {
   'A recovery changes the state directly, and its operator needs the real data process.': words(
     'raise_incarnation report_newer_state finish_recovery clear_loss',
   ),
-  'Peers are admitted without a handshake, and none is a restricted client.': words(
-    'create_token use_token revoke_token change_grants',
-  ),
-  'There is no TLS, and no authority but a fixed key.': words(`
-    set_api_endpoint set_api_ca set_api_certificate
-    announce_authority hold_next_authority switch_authority withdraw_authority`),
+  'The only join token is used at once.': words('revoke_token'),
+  'There is no TLS.': words('set_api_endpoint set_api_ca set_api_certificate'),
+  'The only rotation of the authority ends with the switch.': words('withdraw_authority'),
   'Only the crate `runtime` proposes them, which does real I/O.': words(`
     request_scrub record_scrub_result record_lost_blocks clear_lost_blocks record_failed_join`),
   'They need an iSCSI gateway, or the clients of an export.': words(`
