@@ -95,12 +95,19 @@ export function isErrorCode(code: unknown): code is ErrorCode {
 }
 
 /**
+ * Each receives the exceptions that become `internal`, even if the caller then only records a message. The
+ * simulator adds one. This is no diagnostics channel, because the web console loads this module too.
+ */
+export const bugObservers = new Set<(thrown: unknown) => void>()
+
+/**
  * Converts any thrown value to a `ShoalError`. A failed system call is described by its operation
  * and object; other exceptions become `internal`.
  */
 export function toShoalError(thrown: unknown): ShoalError {
   if (thrown instanceof ShoalError) return thrown
   if (isSystemError(thrown)) return fromSystemError(thrown)
+  for (const observer of bugObservers) observer(thrown)
   const message = thrown instanceof Error ? thrown.message : String(thrown)
   return new ShoalError('internal', message || 'unknown error', {
     why: 'this is a bug in Shoal',

@@ -2,6 +2,7 @@
 // requests. Once the work has settled, a status of OK must mean that every promise holds. At the end the
 // faults are repaired, and the operator follows the findings until there is none.
 
+import { bugObservers } from '../../src/common/errors.ts'
 import { brokenInvariants } from '../../src/common/invariant.ts'
 import { activateMutant } from '../../src/common/mutants.ts'
 import type { Command } from '../../src/data/command.ts'
@@ -19,7 +20,7 @@ import { Tenant } from './actors/tenant.ts'
 import { type Options, type Plan, planOf, type WorkloadName } from './plan.ts'
 import type { Cluster } from './world/cluster.ts'
 import { installSandbox } from './world/sandbox.ts'
-import { type Violation, World } from './world/world.ts'
+import { stackOf, type Violation, World } from './world/world.ts'
 
 /** The result of one seed. */
 export interface Result {
@@ -55,18 +56,25 @@ export async function runSeed(
   const plan = planOf(seed, options)
   const dice = new Dice(seed)
   const world = new World(dice.below(2 ** 32), plan.startMs, trace)
-  const crash = (thrown: unknown) => world.fail('crash', (thrown as Error).stack ?? `${thrown}`)
+  const crash = (thrown: unknown) => world.fail('crash', stackOf(thrown))
   const run = new Run(new Stage(world, plan, dice))
   const broken = (error: unknown) => world.fail('invariant', (error as Error).stack!)
+  const bug = (thrown: unknown) => {
+    // A job that is stopped ends with this error, and discards it.
+    if (thrown instanceof DOMException && thrown.name === 'AbortError') return
+    world.fail('internal-error', stackOf(thrown))
+  }
   // Most errors are expected ones, and a replay shows the stack of the others.
   const { stackTraceLimit } = Error
   if (!trace) Error.stackTraceLimit = 0
   activateMutant(options.mutant ?? null)
   brokenInvariants.subscribe(broken)
+  bugObservers.add(bug)
   process.on('unhandledRejection', crash)
   world.outside.after(0, () => void run.play().then(() => world.scheduler.stop(), crash))
   await world.scheduler.run(crash)
   process.off('unhandledRejection', crash)
+  bugObservers.delete(bug)
   brokenInvariants.unsubscribe(broken)
   activateMutant(null)
   Error.stackTraceLimit = stackTraceLimit
@@ -124,7 +132,8 @@ class Run {
     const isAttentive = dice.chance(0.3)
     for (const cluster of world.clusters) {
       const findings = await this.#checkStatus(cluster)
-      if (isAttentive) await followAdvice(this.#stage, this.#remedies(), cluster, findings)
+      if (isAttentive && findings)
+        await followAdvice(this.#stage, this.#remedies(), cluster, findings)
     }
   }
 
@@ -132,10 +141,11 @@ class Run {
     return [...this.#workload.remedies(), ...(this.#tenant?.remedies() ?? [])]
   }
 
-  /** Returns the findings of a cluster. If its status is OK, the promises are checked. */
+  /** Returns the findings of a cluster, or null without a status. If that is OK, it checks the promises. */
   async #checkStatus(cluster: Cluster) {
     const status = await this.#stage.status(cluster)
-    if (status?.health !== 'ok') return status?.reasons.filter(one => one.severity !== 'ok') ?? []
+    if (!status) return null
+    if (status.health !== 'ok') return status.reasons.filter(one => one.severity !== 'ok')
     this.checks++
     this.#workload.checkPromises(cluster)
     return []
@@ -147,6 +157,8 @@ class Run {
       const left = []
       for (const cluster of world.clusters) {
         const findings = await this.#checkStatus(cluster)
+        if (!findings)
+          return world.fail('no-status', `${cluster.name} reports no status without a fault`)
         left.push(...findings)
         if (round < adviceRoundsMax)
           await followAdvice(this.#stage, this.#remedies(), cluster, findings)

@@ -108,7 +108,7 @@ export class SimBucket {
   }
 
   #notify(version: Version, change: Change): void {
-    for (const observer of this.observers) observer(version, change)
+    for (const observer of this.observers) this.#world.mustNotThrow(() => observer(version, change))
   }
 
   #answer(request: Request): ObjectStatus {

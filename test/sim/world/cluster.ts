@@ -60,13 +60,16 @@ export class Cluster {
     const known = proposalId === undefined ? undefined : this.#outcomes.get(proposalId)
     if (known) return known
     const before = this.state
-    const [after, outcome] = this.#machine.apply(before, command, this.time.nowMs)
+    const [after, outcome] = this.world.mustNotThrow(() =>
+      this.#machine.apply(before, command, this.time.nowMs),
+    )
     if (proposalId !== undefined) this.#outcomes.set(proposalId, outcome)
     const verdict = 'rejected' in outcome ? `REJECTED (${outcome.rejected.message})` : 'commits'
     this.world.trace(proposer, () => `${verdict} ${JSON.stringify(command)}`)
     this.world.step()
     this.#publish(after)
-    if ('applied' in outcome) this.#follow({ command, before, after })
+    if ('applied' in outcome)
+      this.world.mustNotThrow(() => this.#follow({ command, before, after }))
     return outcome
   }
 

@@ -113,7 +113,8 @@ export class ShareHost {
   }
 
   #report(event: ShareEvent): void {
-    for (const observer of this.observers) observer(event)
+    for (const observer of this.observers)
+      this.#peer.cluster.world.mustNotThrow(() => observer(event))
   }
 }
 

@@ -94,7 +94,7 @@ export class UnitHost {
   #start(deadlineMs: number): void {
     const { world } = this.#peer.cluster
     world.trace(this.#peer.name, () => 'starts the unit')
-    for (const observer of this.observers) observer()
+    for (const observer of this.observers) world.mustNotThrow(observer)
     const readyMs = this.#nowMs + world.dice.between(100, 2_000)
     this.#run = { readyMs, exitMs: this.isBroken ? readyMs : Infinity, deadlineMs }
     world.step(readyMs - this.#nowMs)

@@ -25,6 +25,11 @@ const settleMsMax = 300_000
 /** A loop that does not wait would otherwise keep a seed running. */
 const eventsPerSettleMax = 200_000
 
+/** Describes any thrown value, for the message of a violation. */
+export function stackOf(thrown: unknown): string {
+  return (thrown instanceof Error && thrown.stack) || String(thrown)
+}
+
 /** The simulated world of one seed. */
 export class World implements Referee {
   readonly scheduler: Scheduler
@@ -67,6 +72,16 @@ export class World implements Referee {
     this.violation = { check, message }
     this.trace('FAILED:', () => `${check}: ${message}`)
     this.scheduler.stop()
+  }
+
+  /** Runs a checker or the state machine. An exception ends the run, even if the product catches it. */
+  mustNotThrow<T>(work: () => T): T {
+    try {
+      return work()
+    } catch (thrown) {
+      this.fail('crash', stackOf(thrown))
+      throw thrown
+    }
   }
 
   /** Records a step of some work, such as a commit or a request, which takes `ms`. */
