@@ -165,6 +165,10 @@ impl Features {
             ("restricted", &mut self.restricted),
         ]
     }
+
+    pub(crate) fn workload_name(&self) -> &'static str {
+        WORKLOADS[self.workload].0
+    }
 }
 
 /// Returns the share of a workload's seeds to which `all` adds this addition.
@@ -212,7 +216,7 @@ impl fmt::Display for Features {
         f.write_str(match (self.draws_additions, self.mixed) {
             (true, _) => "all",
             (false, true) => "mixed",
-            (false, false) => WORKLOADS[self.workload].0,
+            (false, false) => self.workload_name(),
         })?;
         let mut copy = *self;
         let mut added = copy.additions().into_iter().filter(|(_, is_on)| **is_on);

@@ -9,6 +9,31 @@ use crate::{Exemption, Outcome};
 /// The runs by which a small sample may exceed the bound of an exemption.
 const SAMPLE_SLACK: u64 = 2;
 
+/// The runs from which one workload of a mixed range must keep the bounds by itself.
+const WORKLOAD_RUNS_MIN: u64 = 200;
+
+/// How many of some runs have used each exemption.
+#[derive(Default)]
+struct ExemptionRates {
+    runs: u64,
+    used: BTreeMap<Exemption, u64>,
+}
+
+impl ExemptionRates {
+    fn add(&mut self, outcome: &Outcome) {
+        self.runs += 1;
+        outcome.counts.exemptions.iter().for_each(|one| *self.used.entry(*one).or_default() += 1);
+    }
+
+    fn runs_with(&self, exemption: Exemption) -> u64 {
+        self.used.get(&exemption).copied().unwrap_or(0)
+    }
+
+    fn is_excessive(&self, exemption: Exemption) -> bool {
+        self.runs_with(exemption) > self.runs * exemption.percent_max() / 100 + SAMPLE_SLACK
+    }
+}
+
 /// Totals over the added outcomes. `Display` prints them with histograms of faults and requests.
 #[derive(Default)]
 pub struct Report {
@@ -20,8 +45,8 @@ pub struct Report {
     pub simulated_us: u64,
     faults: BTreeMap<&'static str, u64>,
     ops: BTreeMap<&'static str, u64>,
-    /// The number of runs that used each exemption.
-    exemptions: BTreeMap<Exemption, u64>,
+    exemptions: ExemptionRates,
+    exemptions_by_workload: BTreeMap<&'static str, ExemptionRates>,
     calm_periods: u64,
     /// Calm periods throughout which some peer was isolated.
     pub calm_periods_with_isolation: u64,
@@ -64,7 +89,11 @@ impl Report {
         add_all(&mut self.faults, &counts.faults);
         add_all(&mut self.ops, &counts.op_kinds);
         add_all(&mut self.cover, &outcome.cover);
-        counts.exemptions.iter().for_each(|used| *self.exemptions.entry(*used).or_default() += 1);
+        self.exemptions.add(outcome);
+        self.exemptions_by_workload
+            .entry(outcome.features.workload_name())
+            .or_default()
+            .add(outcome);
         self.calm_periods += counts.calm_periods;
         self.calm_periods_with_isolation += counts.calm_periods_with_isolation;
         self.path_runs += counts.path_runs;
@@ -90,21 +119,40 @@ impl Report {
         self.ops_in_meta_outage += counts.ops_in_meta_outage;
     }
 
-    /// Returns the exemptions that more runs have used than [`Exemption::percent_max`] allows.
+    /// Returns the exemptions that more runs have used than [`Exemption::percent_max`] allows, in
+    /// total or within one workload.
     pub fn excessive_exemptions(&self) -> Vec<Exemption> {
-        let is_excessive = |(exemption, runs): &(&Exemption, &u64)| {
-            **runs > self.seeds * exemption.percent_max() / 100 + SAMPLE_SLACK
+        let is_excessive = |one: &Exemption| {
+            self.exemptions.is_excessive(*one) || self.workloads_above_bound(*one).next().is_some()
         };
-        self.exemptions.iter().filter(is_excessive).map(|(exemption, _)| *exemption).collect()
+        Exemption::ALL.iter().copied().filter(is_excessive).collect()
+    }
+
+    fn workloads_above_bound(
+        &self,
+        exemption: Exemption,
+    ) -> impl Iterator<Item = (&str, &ExemptionRates)> {
+        let workloads = self.exemptions_by_workload.iter().map(|(name, rates)| (*name, rates));
+        workloads.filter(move |(_, rates)| {
+            rates.runs >= WORKLOAD_RUNS_MIN && rates.is_excessive(exemption)
+        })
     }
 
     fn write_exemptions(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{:<32} {:>6} {:>8} {:>7}", "exemptions", "runs", "rate", "bound")?;
         for exemption in Exemption::ALL {
-            let runs = self.exemptions.get(exemption).copied().unwrap_or(0);
+            let runs = self.exemptions.runs_with(*exemption);
             let percent = 100.0 * runs as f64 / self.seeds.max(1) as f64;
             let (name, bound) = (exemption.name(), exemption.percent_max());
             writeln!(f, "  {name:<30} {runs:>6} {percent:>6.1} % {bound:>5} %")?;
+            for (workload, rates) in self.workloads_above_bound(*exemption) {
+                writeln!(
+                    f,
+                    "    {} of {} runs of {workload}",
+                    rates.runs_with(*exemption),
+                    rates.runs
+                )?;
+            }
         }
         Ok(())
     }
@@ -209,10 +257,11 @@ mod tests {
     #[test]
     fn an_exemption_above_its_bound_is_excessive() {
         let exemption = Exemption::LastReplicaLost;
-        let mut report = Report { seeds: 100, ..Report::default() };
-        report.exemptions.insert(exemption, exemption.percent_max() + SAMPLE_SLACK);
+        let mut report = Report::default();
+        report.exemptions.runs = 100;
+        report.exemptions.used.insert(exemption, exemption.percent_max() + SAMPLE_SLACK);
         assert_eq!(report.excessive_exemptions(), []);
-        report.exemptions.insert(exemption, exemption.percent_max() + SAMPLE_SLACK + 1);
+        report.exemptions.used.insert(exemption, exemption.percent_max() + SAMPLE_SLACK + 1);
         assert_eq!(report.excessive_exemptions(), [exemption]);
     }
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::process::Command;
 
 use shoal_sim::report::Report;
-use shoal_sim::{Outcome, run};
+use shoal_sim::{Exemption, Outcome, run};
 
 /// The number of regression seeds that `npm test` runs. The long tier runs all of them.
 const NEWEST_REGRESSION_SEEDS: usize = 12;
@@ -86,6 +86,18 @@ fn run_seeds(features: &str, seeds: impl IntoIterator<Item = u64>) -> Report {
     println!("--with {features}:\n{report}");
     assert_eq!(report.excessive_exemptions(), []);
     report
+}
+
+#[test]
+fn other_workloads_do_not_dilute_the_rate_of_an_exemption() {
+    let mut outcome = run_one("plain", 0);
+    outcome.counts.exemptions.clear();
+    let mut report = Report::default();
+    (0..2_000).for_each(|_| report.add(&outcome));
+    outcome.features = "recovery".parse().expect("a workload");
+    outcome.counts.exemptions.extend([Exemption::StaleReplica]);
+    (0..200).for_each(|_| report.add(&outcome));
+    assert_eq!(report.excessive_exemptions(), [Exemption::StaleReplica]);
 }
 
 #[test]
