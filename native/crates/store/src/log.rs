@@ -5,7 +5,7 @@
 //! checkpoints advance its tail.
 
 use bytes::Bytes;
-use shoal_types::mutant;
+use shoal_types::{invariant, mutant};
 
 use crate::context::{Context, IoUse};
 use crate::io::IoKind;
@@ -123,7 +123,7 @@ impl Log {
     /// Writes a batch at the head. [`Self::on_write`] receives the completions.
     pub fn append(&mut self, batch: Batch<'_>, other: &Self, cx: &mut Context) {
         let data_bytes = || batch.data.iter().map(|data| data.len() as u64).sum::<u64>();
-        debug_assert_eq!(data_bytes(), batch.data_cells * CELL_BYTES, "the header counts the data");
+        invariant!(data_bytes() == batch.data_cells * CELL_BYTES, "the header counts the data");
         assert!(batch.count > 0, "a batch is not empty");
         let writes = self.begin_batch(batch, other, cx);
         let cells = self.formed.lsn - self.head.lsn;

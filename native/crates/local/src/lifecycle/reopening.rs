@@ -6,7 +6,7 @@
 //! as after a crash. The [`Registration`](super::Registration) of that store then detects lost writes.
 
 use shoal_state::ClusterState;
-use shoal_types::{Backoff, DiskId};
+use shoal_types::{Backoff, DiskId, invariant};
 
 /// The delay after a serving store has failed. Each failure stalls writes until the disk is evicted, so
 /// a disk that keeps failing soon stays out for long enough to be replaced.
@@ -91,7 +91,7 @@ impl Reopening {
 
     /// The attempt in progress has failed.
     pub fn on_attempt_failed(&mut self, obstacle: Obstacle, now_ms: u64) {
-        debug_assert_eq!(self.phase, Phase::Opening, "an attempt is in progress");
+        invariant!(self.phase == Phase::Opening, "an attempt is in progress");
         self.phase = Phase::Waiting;
         self.since_ms = now_ms;
         self.delay_ms = ATTEMPT_BACKOFF_MS.first;

@@ -1,7 +1,7 @@
 //! The snapshot of the cluster state (`docs/internals/formats/meta.md`). Its layout is older than the
 //! tables, so it lists their fields one by one.
 
-use shoal_types::mutant;
+use shoal_types::{invariant, mutant};
 
 use crate::codec::{
     Codec, DecodeError, Envelope, Reader, Writer, get_field, open, peek_version, put_field, seal,
@@ -25,7 +25,7 @@ impl ClusterState {
         mutant!(SnapshotAboveLevel => let level = level::supported());
         let mut out = Writer::new(level);
         self.put(&mut out);
-        debug_assert!(out.needed_level() <= level, "a command set a field above the cluster level");
+        invariant!(out.needed_level() <= level, "a command set a field above the cluster level");
         let version = u16::try_from(level).expect("a small level") + VERSION_BEFORE_LEVELS;
         seal(Envelope { version, ..SNAPSHOT }, &out)
     }

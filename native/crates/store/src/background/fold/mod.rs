@@ -9,7 +9,7 @@ mod plan;
 
 use std::collections::VecDeque;
 
-use shoal_types::mutant;
+use shoal_types::{invariant, mutant};
 
 use crate::background::cell_writes::CellWrites;
 use crate::background::throttle::{Pace, Pacer};
@@ -265,7 +265,7 @@ impl Fold {
         if !cx.state.space.free_below(cut.lsn, FREED_RANGES) {
             return Step::Continue;
         }
-        debug_assert!(cx.state.is_folded_below(cut.lsn), "no dirty block loses its record");
+        invariant!(cx.state.is_folded_below(cut.lsn), "no dirty block loses its record");
         data_log.advance_tail(cut);
         cx.counters.folds += 1;
         Step::Done
