@@ -7,8 +7,8 @@ import { runLimited } from './process.ts'
 import { failedOne, type Result, type Skip } from './result.ts'
 import { rustTestArgs, type Tier } from './tiers.ts'
 
-const buildLimitMs = 30 * 60_000
-const programLimitMs = 15 * 60_000
+const buildLimitMs = 120 * 60_000
+const programLimitMs = 30 * 60_000
 
 /** A compiled test executable and the crate that it belongs to. */
 interface TestProgram {

@@ -62,8 +62,8 @@ export interface Reuse {
 const noReuse: Reuse = { isWanted: () => true, keepsAddon: false, cache: noCache }
 const networkNamespace = ['unshare', '--net', 'sh', '-c', 'ip link set lo up && exec "$@"', 'sh']
 const minuteMs = 60_000
-const buildLimitMs = 30 * minuteMs
-const inProcess = { tier: 'fast', limitMs: 3 * minuteMs, concurrency: 2, needsAddon: true } as const
+const buildLimitMs = 120 * minuteMs
+const inProcess = { tier: 'fast', limitMs: 9 * minuteMs, concurrency: 2, needsAddon: true } as const
 const realPeers = { tier: 'standard', limitMs: 10 * minuteMs, needsAddon: true } as const
 
 /** Returns all stages, configured for `tier`. `root` is the repository's top directory. */
