@@ -242,6 +242,20 @@ tidy('Rust conditions and assignments are written plainly', () => {
   )
 })
 
+tidy('crates that are tested without debug assertions have none, and no unsafe code', () => {
+  const manifest = readFileSync(join(root, 'native/Cargo.toml'), 'utf8')
+  const rows = [...manifest.matchAll(/^shoal-(\w+) = .*debug-assertions = false/gm)]
+  const sources = rows.flatMap(([, crate]) =>
+    rust.filter(({ path }) => path.startsWith(`native/crates/${crate}/src/`)),
+  )
+  assert.ok(sources.length > 0)
+  none(
+    sources
+      .filter(({ text }) => /\bdebug_assert|\bunsafe (\{|fn|impl)/.test(text))
+      .map(({ path }) => `${path}: use \`invariant!\`, and keep unsafe code in another crate`),
+  )
+})
+
 tidy('only src/common reads the clock, sets timers or draws random numbers', () => {
   const banned =
     /\b(Date\.now|new Date\(\)|Math\.random|(?<!socket\.)setTimeout|setInterval|performance\.now)\b/

@@ -92,11 +92,14 @@ thread_local! {
 /// Counts a hit of `point` on the current thread.
 ///
 /// # Panics
-/// In debug builds, if `point` is not in [`POINTS`].
+/// If `point` is not in [`POINTS`].
 #[cfg(feature = "mutants")]
 pub fn hit(point: &'static str) {
-    debug_assert!(POINTS.contains(&point), "{point} is not listed");
-    HIT.with_borrow_mut(|hit| *hit.entry(point).or_default() += 1);
+    HIT.with_borrow_mut(|hit| {
+        let count = hit.entry(point).or_default();
+        assert!(*count > 0 || POINTS.contains(&point), "{point} is not listed");
+        *count += 1;
+    });
 }
 
 /// Returns the current thread's hit count for each point that it reached, and resets the counts.

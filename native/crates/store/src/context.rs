@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use shoal_types::fast_hash::FastMap;
-use shoal_types::{StoreError, StoreReply};
+use shoal_types::{StoreError, StoreReply, invariant};
 
 use crate::io::{DiskIo, IoId, IoKind, Output};
 use crate::ondisk::codec::Seal;
@@ -94,7 +94,7 @@ impl Outbox {
 
     pub fn issue(&mut self, usage: IoUse, kind: IoKind) {
         assert!(!self.is_fenced, "a fenced store does not access its disk");
-        debug_assert!(kind.is_aligned(), "the command for {usage:?} covers whole cells");
+        invariant!(kind.is_aligned(), "the command for {usage:?} covers whole cells");
         self.in_flight.insert(self.next_id, usage);
         self.outputs.push_back(Output::Io(DiskIo { id: IoId(self.next_id), kind }));
         self.next_id += 1;

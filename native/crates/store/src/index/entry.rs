@@ -6,7 +6,7 @@
 //! piece stays whole until its last block is overwritten.
 
 use bytes::BufMut;
-use shoal_types::{PgEpoch, Version, mutant};
+use shoal_types::{PgEpoch, Version, invariant, mutant};
 
 use super::key::ChunkKey;
 use super::packed::{self, ENC_PACKED, PackedPiece, UNITS};
@@ -351,7 +351,7 @@ pub struct Encoded<'a>(&'a [u8]);
 impl<'a> Encoded<'a> {
     /// Wraps the output of [`Entry::encode`].
     pub fn new(bytes: &'a [u8]) -> Self {
-        debug_assert_eq!(Self::first_of(bytes), Some(Self(bytes)), "the bytes are one entry");
+        invariant!(Self::first_of(bytes) == Some(Self(bytes)), "the bytes are one entry");
         Self(bytes)
     }
 

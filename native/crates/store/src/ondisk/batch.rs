@@ -5,7 +5,7 @@
 //! must match, and so must the checksum of every inline block, which `recovery::scan` verifies.
 
 use bytes::{BufMut, Bytes};
-use shoal_types::AlignedBuf;
+use shoal_types::{AlignedBuf, invariant};
 
 use crate::ondisk::codec::{Codec, Reader, Seal, check_header_crc, codec_struct, set_header_crc};
 use crate::ondisk::layout::CELL_BYTES;
@@ -92,7 +92,10 @@ impl BatchDraft<'_> {
         out.put_slice(self.store_uuid);
         out.put_u32_le(self.record_count);
         out.put_u32_le(self.records.len() as u32);
-        debug_assert_eq!(out.len() + FIXED_BYTES, header_cells * CELL_BYTES as usize);
+        invariant!(
+            out.len() + FIXED_BYTES == header_cells * CELL_BYTES as usize,
+            "the records follow the fixed fields"
+        );
         out.put_slice(self.records);
         let crc = set_header_crc(&mut header, |bytes| seal.sum(bytes));
         let next = LogPoint { lsn: self.at.lsn + u64::from(cells), chain: crc };

@@ -3,7 +3,7 @@
 //! The layers of a chunk are adjacent in the dirty map and in the index, so the cost does not depend
 //! on the number of layers that lack the chunk. It does not wait for ops in the queue.
 
-use shoal_types::{LayerId, LayerSet, PgId, Presence, StoreError, StoreReply, VolumeId};
+use shoal_types::{LayerId, LayerSet, PgId, Presence, StoreError, StoreReply, VolumeId, invariant};
 
 use crate::context::Context;
 use crate::index::{Encoded, Key, KeyRange, Pins, Place};
@@ -113,7 +113,10 @@ impl State {
                 |(number, presence)| Some((self.selected_layer(number, layers)?, presence)),
             );
         let highest = found.max_by_key(|(layer, _)| *layer).unwrap_or(ABSENT);
-        debug_assert_eq!(highest, self.resolve(keys, layers, block..block + 1)[0]);
+        invariant!(
+            highest == self.resolve(keys, layers, block..block + 1)[0],
+            "a single block resolves as a range does"
+        );
         highest
     }
 
