@@ -2,7 +2,7 @@
 // does.
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -57,12 +57,13 @@ async function startDataProcess(
   const socketPath = config.control_socket
   writeFileSync(join(dir, 'data.json'), JSON.stringify(config))
   const child: ChildProcess = spawn(dataProgram, [join(dir, 'data.json')], { stdio: 'inherit' })
-  assert.ok(
-    await poll(hangGuardMs, 20, () => existsSync(socketPath) || undefined),
-    'it did not start',
-  )
   const init = { socketPath, clock: systemClock, onEvent, onClose: () => {} }
-  const { client } = await DataClient.connect(init)
+  // The socket exists a moment before it accepts connections.
+  const connection = await poll(hangGuardMs, 20, () =>
+    DataClient.connect(init).catch(() => undefined),
+  )
+  assert.ok(connection, 'it did not start')
+  const { client } = connection
   const end = async (signal: NodeJS.Signals = 'SIGKILL') => {
     client.close()
     const ended = once(child, 'exit')
