@@ -57,7 +57,8 @@ pub struct MemberConfig {
     pub admit_all_pgs: bool,
     /// Whether each replica is compared with the other in-sync members before it serves (rule 34).
     /// The first view of each PG must then be no older than the start of the store. `false` is safe
-    /// only if a store is never restored to an earlier state of the same run.
+    /// only if a store is never restored to an earlier state of the same run, and a member of an
+    /// erasure-coded PG receives its view before any request.
     pub verify_replicas: bool,
     /// The limit, per PG, on resync data that has been requested and not yet stored, in bytes.
     pub copy_window_bytes: u32,
