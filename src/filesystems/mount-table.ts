@@ -6,6 +6,8 @@ import { readdir, readFile, readlink, stat } from 'node:fs/promises'
 export interface MountEntry {
   /** The device number, as `MAJOR:MINOR`. */
   device: string
+  /** What was mounted, such as the path of a device. */
+  source: string
   /** The directory of the file system that is mounted; `/` except for bind mounts. */
   root: string
   dir: string
@@ -26,6 +28,7 @@ export function parseMountTable(text: string): MountEntry[] {
       const superOptions = fields.at(-1)!.split(',')
       return {
         device,
+        source: unescapeField(fields[fields.indexOf('-') + 2] ?? ''),
         root: unescapeField(root),
         dir: unescapeField(dir),
         type: fields[fields.indexOf('-') + 1] ?? '',
@@ -35,6 +38,15 @@ export function parseMountTable(text: string): MountEntry[] {
     })
 }
 
+/** Btrfs reports an anonymous device number. This replaces it with that of its source, if that exists. */
+async function withRealDevices(table: MountEntry[]): Promise<MountEntry[]> {
+  for (const entry of table) {
+    if (entry.type === 'btrfs' && entry.source.startsWith('/dev/'))
+      entry.device = (await deviceNumber(entry.source)) ?? entry.device
+  }
+  return table
+}
+
 /** Decodes the octal escapes of mount tables and fstab(5), such as `\040` for a space. */
 export function unescapeField(field: string): string {
   return field.replace(/\\([0-7]{3})/g, (_, code) => String.fromCharCode(Number.parseInt(code, 8)))
@@ -42,7 +54,7 @@ export function unescapeField(field: string): string {
 
 /** Returns the mounts in the mount namespace of this process. */
 export async function ownMounts(): Promise<MountEntry[]> {
-  return parseMountTable(await readFile('/proc/self/mountinfo', 'utf8'))
+  return withRealDevices(parseMountTable(await readFile('/proc/self/mountinfo', 'utf8')))
 }
 
 /** Returns the topmost mount at `dir`, which must be a path without symbolic links. */
@@ -71,7 +83,8 @@ export async function mountNamespaces(): Promise<MountNamespace[]> {
     const id = await readlink(`/proc/${pid}/ns/mnt`).catch(() => null)
     if (id === null || found.has(id)) continue
     const text = await readFile(`/proc/${pid}/mountinfo`, 'utf8').catch(() => '')
-    if (text !== '') found.set(id, { id, pid, mounts: parseMountTable(text) })
+    if (text !== '')
+      found.set(id, { id, pid, mounts: await withRealDevices(parseMountTable(text)) })
   }
   return [...found.values()]
 }

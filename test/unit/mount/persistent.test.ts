@@ -205,4 +205,17 @@ test('nothing is mounted over another file system, or from a device that waits',
   assert.match(JSON.stringify(verdict), 'no quorum')
 })
 
+test('a Btrfs is recognized as its volume, although its device number is anonymous', async () => {
+  const dir = at('btrfs')
+  await createVolume(volumes.fixture.api, 'btrfs', 2 ** 25)
+  execFileSync('mkfs.btrfs', ['-q', '--mixed', volumes.fileOf('btrfs')])
+  mkdirSync(dir)
+  appendFileSync(at('fstab'), `${at('links', 'btrfs')} ${dir} btrfs _netdev,x-shoal 0 0\n`)
+  await attach('btrfs')
+  assert.equal(await startDaemon().settle(), [])
+  assert.is(await mounter.volumeAt(dir), 'btrfs')
+  await mounter.unmount('btrfs', dir)
+  assert.equal(volumes.record('btrfs').attachments, [])
+})
+
 test.run()
