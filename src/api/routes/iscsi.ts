@@ -13,7 +13,7 @@ import {
 } from '../../services/volume/iscsi/schemas.ts'
 import { pathStates } from '../../services/volume/iscsi/target-view.ts'
 import { define } from '../route.ts'
-import { Default, Flag, Name, Nullable, OrNull, ReuseName, Secret } from './schemas.ts'
+import { Default, Enabled, Flag, Name, Nullable, OrNull, ReuseName, Secret } from './schemas.ts'
 
 const ByName = Type.Object({ name: Name })
 /** A list of names in a request body, which is empty unless it is given. */
@@ -188,6 +188,7 @@ export const iscsiRoutes = {
         peers: Names('the gateways; by default, up to three are chosen'),
         target: OrNull(Name),
         reuse_name: ReuseName,
+        enabled: Enabled,
       }),
       reply: TargetSchema,
     },

@@ -131,3 +131,8 @@ export {
   SnapshotLimit,
   Strict,
 } from '../../common/schemas.ts'
+
+/** Whether a new export, share or service is served. */
+export const Enabled = Type.Optional(
+  Type.Boolean({ description: 'false records it without a start' }),
+)

@@ -11,7 +11,17 @@ import { taskResults } from '../../state/exports/share-records.ts'
 import { workloadKinds } from '../../state/exports/workloads.ts'
 import { endpoint, fillPath } from '../endpoints.ts'
 import { define, type RouteInput } from '../route.ts'
-import { Default, Encrypt, Flag, Name, Nullable, OrNull, ReuseName, Secret } from './schemas.ts'
+import {
+  Default,
+  Enabled,
+  Encrypt,
+  Flag,
+  Name,
+  Nullable,
+  OrNull,
+  ReuseName,
+  Secret,
+} from './schemas.ts'
 
 const sessionsTimeoutMs = 15_000
 /** The lifetime of the snapshot that precedes a repair. */
@@ -168,6 +178,7 @@ export const shareRoutes = {
         root_squash: Default(Type.Boolean(), true),
         peers: Names('the peers that may serve it; by default, up to three are chosen'),
         reuse_name: ReuseName,
+        enabled: Enabled,
       }),
       reply: ShareSchema,
     },
@@ -290,6 +301,7 @@ export const shareRoutes = {
         transports: Default(Type.Array(Transport, { minItems: 1, maxItems: 2 }), ['tcp']),
         port: OrNull(Type.Integer({ minimum: 1024, maximum: 65_535 })),
         reuse_name: ReuseName,
+        enabled: Enabled,
       }),
       reply: NvmeSchema,
     },
@@ -354,7 +366,7 @@ export const shareRoutes = {
         hosts: Names('for NBD, the hosts that may read and write'),
         read_only_hosts: Names('for NBD, the hosts that may only read'),
         peers: Names('the peers that may run it; by default, up to three are chosen'),
-        enabled: Type.Optional(Type.Boolean({ description: 'false records it without a start' })),
+        enabled: Enabled,
         reuse_name: ReuseName,
       }),
       reply: WorkloadSchema,

@@ -99,9 +99,6 @@ export class Rebuild {
           rows.push({ ...row, state: 'skipped', why: 'it needs its credentials and its key' })
         else if (entry.group === true && !hasAllVolumes)
           rows.push({ ...row, state: 'skipped', why: 'not all volumes are back' })
-        // Only a service can be created without serving its old clients for a moment.
-        else if (entry.enabled === false && kind.section !== 'service')
-          rows.push({ ...row, state: 'skipped', why: 'it was disabled' })
         else rows.push({ ...row, ...(await this.#create(kind, entry)) })
       }
     }

@@ -150,26 +150,43 @@ test('a viewer can dump, and a tenant can confirm a risk', async () => {
   assert.is(await (await planner(fixture, '')).confirmationName(), fixture.data.state!.name)
 })
 
-test('a disabled export is disabled in a dump, and a rebuild skips it', async () => {
-  const [old, fresh] = [await start(), await start()]
-  const exported = (enabled: boolean) =>
-    `iscsi_export = [{ volume = "db", peers = ["p2"], enabled = ${enabled} }]`
-  for (const one of [old, fresh]) {
-    await apply(one, ofLevel1)
-    await one.cluster.propose({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
-    // No gateway serves here, and a request does not wait for one that is down.
-    await one.mutate(state => Object.assign(state.peers[1]!, { state: 'down' }))
+const disabledEntries = {
+  iscsi_export: 'hosts = ["esx"]',
+  nvme_export: 'hosts = ["esx"]',
+  share: 'protocol = "nfs", address = "10.0.0.50/24", allow = ["10.0.0.0/24"]',
+}
+
+/** Starts a cluster with a volume and a host. `wasServed` says whether any state has admitted a client. */
+async function startWatched(level: number) {
+  const fixture = await start(level)
+  const { cluster } = fixture
+  const initiators = '["iqn.2020-01.test:esx", "nqn.2020-01.test:esx"]'
+  await apply(fixture, `${ofLevel1}host = [{ name = "esx", initiators = ${initiators} }]`)
+  await cluster.propose({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
+  // No peer serves here, and a request does not wait for one that is down.
+  await fixture.mutate(state => Object.assign(state.peers[1]!, { state: 'down' }))
+  const watched = { api: fixture.api, wasServed: false }
+  const propose = cluster.propose.bind(cluster)
+  cluster.propose = async (...args) => {
+    const outcome = await propose(...args)
+    const { services, iscsi } = fixture.data.state!
+    watched.wasServed ||= services.some(one => one.settings.is_enabled)
+    watched.wasServed ||= iscsi.targets.some(one => one.is_enabled && one.access.length > 0)
+    return outcome
   }
-  for (const enabled of [false, true]) {
-    await apply(old, exported(enabled))
-    const rebuild = new Rebuild(fresh.api, JSON.stringify(await dump(old)), false)
-    const rows = await rebuild.afterVolumes(new Set(['db']), true)
-    assert.is(
-      rows.find(one => one.kind === 'iscsi_export')!.why,
-      enabled ? null : 'it was disabled',
-    )
-    assert.is((await fresh.api.call('export.list')).length, Number(enabled))
-  }
-})
+  return watched
+}
+
+for (const [section, keys] of Object.entries(disabledEntries)) {
+  test(`neither a file nor a rebuild ever serves a disabled ${section}`, async () => {
+    const [old, fresh] = [await startWatched(2), await startWatched(3)]
+    await apply(old, `${section} = [{ volume = "db", peers = ["p2"], enabled = false, ${keys} }]`)
+    assert.not(old.wasServed)
+    const saved = await dump(old)
+    await new Rebuild(fresh.api, JSON.stringify(saved), false).afterVolumes(new Set(['db']), true)
+    assert.equal((await dump(fresh))[section], saved[section])
+    assert.not(fresh.wasServed)
+  })
+}
 
 test.run()

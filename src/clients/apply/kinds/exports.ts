@@ -53,8 +53,10 @@ export function peerChange(current: string[] | undefined, wanted: string[] | und
   return { ...peers, enabled: null, force: false }
 }
 
-/** Disables a new export or share, which cannot be created that way. No client may prevent that. */
-export const disabling = { ...peerChange([], []), enabled: false, force: true }
+/** Returns `enabled` for a creation. It omits the default, because a daemon of release 1.1 rejects the field. */
+export function initialState({ enabled }: { enabled?: boolean | undefined }) {
+  return enabled === false ? { enabled } : {}
+}
 
 /** Returns the services. A daemon of release 1.1 lacks the route, and a project's token may not use it. */
 export function listServices(api: Pick<ApiClient, 'call'>) {
@@ -161,13 +163,8 @@ export const iscsiExports = defineKind({
   adjust: adjustAccess,
   create: (wanted, { api }) => {
     const { volume, peers = [], target = null } = wanted
-    const body = { volume, peers, target, ...grantsOf(wanted) }
-    const disable = { params: { name: volume }, body: { ...accessChange({}, {}), ...disabling } }
-    const run = async () => {
-      await api.call('iscsi.create', { body })
-      if (wanted.enabled === false) await api.call('iscsi.set', disable)
-    }
-    return { run }
+    const body = { volume, peers, target, ...grantsOf(wanted), ...initialState(wanted) }
+    return { run: () => api.call('iscsi.create', { body }) }
   },
   change: (current, changes, { api }) => {
     const body = {
@@ -204,12 +201,8 @@ export const nvmeExports = defineKind({
   references,
   create: (wanted, { api }) => {
     const { volume, peers = [], hosts = [], transports = ['tcp'], port = null } = wanted
-    const body = { hosts: [], remove_hosts: [], serve_on: null, ...disabling }
-    const run = async () => {
-      await api.call('nvme.create', { body: { volume, peers, hosts, transports, port } })
-      if (wanted.enabled === false) await api.call('nvme.set', { params: { name: volume }, body })
-    }
-    return { run }
+    const body = { volume, peers, hosts, transports, port, ...initialState(wanted) }
+    return { run: () => api.call('nvme.create', { body }) }
   },
   change: (current, changes, { api }) => {
     const { hosts, remove_hosts } = accessChange(current, changes)

@@ -3,7 +3,7 @@
 import { withPrefixLength } from '../../../common/initiators.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, type Entry, missingFrom, required } from '../kind.ts'
-import { disabling, peerChange } from './exports.ts'
+import { initialState, peerChange } from './exports.ts'
 
 const networks = is.set(is.textual(withPrefixLength, String))
 const recreate = 'delete the share first, which keeps its volume: shoal share delete NAME'
@@ -59,14 +59,9 @@ export const shares = defineKind({
       file_system: wanted.mkfs ?? 'ext4',
       networks: wanted.allow ?? [],
       read_only_networks: wanted.allow_read_only ?? [],
+      ...initialState(wanted),
     }
-    const same = { networks: [], read_only_networks: [], remove_networks: [], root_squash: null }
-    const disable = { params: { name }, body: { ...same, serve_on: null, ...disabling } }
-    const run = async () => {
-      await api.call('share.create', { body })
-      if (wanted.enabled === false) await api.call('share.set', disable)
-    }
-    return { run }
+    return { run: () => api.call('share.create', { body }) }
   },
   change: (current, changes, { api }) => {
     const { allow = [], allow_read_only = [] } = { ...current, ...changes }

@@ -121,20 +121,20 @@ export class Lifecycle {
   /** Creates a share or an NVMe export, and continues as `launch`. */
   async create(
     volume: number,
-    wanted: Omit<ServiceSettings, 'is_enabled'>,
+    wanted: ServiceSettings,
     isChoice: boolean,
     alongWith?: Companions,
   ): Promise<Found> {
     const identity = systemRandom.hex(16)
     const settings = { ...wanted, is_enabled: false }
     await this.cluster.propose({ type: 'create_service', volume, identity, settings })
-    return (await this.launch(volume, settings, isChoice, alongWith)) as Found
+    return (await this.launch(volume, wanted, isChoice, alongWith)) as Found
   }
 
   /**
-   * Enables a new service, and returns once it is served. With `isChoice`, only the first candidates that
-   * are able to serve are kept. A service that no peer can serve is deleted again. The commands of
-   * `alongWith` are applied when it is enabled.
+   * Gives a new, disabled service the `wanted` settings, together with the commands of `alongWith`. If
+   * those enable it, this returns once it is served. With `isChoice`, only the first candidates that are
+   * able to serve are kept. A service that no peer can serve is deleted again.
    * @throws ShoalError `unsupported` if candidates are unfit; `conflict` if the start fails; `timeout`
    *   if the service exists but is not served yet.
    */
@@ -144,7 +144,8 @@ export class Lifecycle {
       const able = await this.#ableAmong(volume, peers, isChoice)
       const kept = isChoice ? able.slice(0, defaultCandidateCount) : peers
       const candidates = wanted.candidates.filter(one => kept.includes(one.peer))
-      await this.update(volume, () => ({ ...wanted, candidates, is_enabled: true }), alongWith)
+      await this.update(volume, () => ({ ...wanted, candidates }), alongWith)
+      if (!wanted.is_enabled) return await this.#current(volume)
       return await this.#untilServed(volume, true)
     } catch (thrown) {
       const isStarting = thrown instanceof ShoalError && thrown.code === 'timeout'

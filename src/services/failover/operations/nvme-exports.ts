@@ -43,6 +43,8 @@ export interface NewNvmeExport {
   port: number | null
   /** Use the NQN although the hosts of an earlier export may be waiting for it. */
   reuse_name?: boolean | undefined
+  /** With false, it is created without ever being served. */
+  enabled?: boolean | undefined
 }
 
 /** The parameters of `shoal export set` for an NVMe export. */
@@ -104,7 +106,11 @@ export class NvmeExports {
       }
       await refuseIfAwaited(this.#lifecycle.cluster, volume, { address: protocol.nqn, flags })
     }
-    const found = await this.#lifecycle.create(volume.id, { candidates, protocol }, isChoice)
+    const found = await this.#lifecycle.create(
+      volume.id,
+      { candidates, protocol, is_enabled: request.enabled ?? true },
+      isChoice,
+    )
     return nvmeView(found.state, found.service, [])
   }
 

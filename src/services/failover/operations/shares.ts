@@ -66,6 +66,8 @@ export interface NewShare {
   peers: string[]
   /** Use the address although it is held for another volume. */
   reuse_name?: boolean | undefined
+  /** With false, it is created without ever being served. */
+  enabled?: boolean | undefined
 }
 
 /** The parameters of `shoal share set`. */
@@ -138,7 +140,7 @@ export class Shares {
     try {
       const found = await this.#lifecycle.create(
         volume,
-        { candidates, protocol },
+        { candidates, protocol, is_enabled: request.enabled ?? true },
         named.length === 0,
         ({ state, service }) => privilegedPortCommands(state, service, isPrivileged),
       )

@@ -82,8 +82,10 @@ export class Workloads {
       created = newWorkload(identity, { candidates, is_enabled: false, protocol })
       return writeCommands([workloadWrite(state, created, created)])
     })
-    if (request.enabled !== false)
-      await this.#lifecycle.launch(created.volume, created.settings, request.peers.length === 0)
+    if (request.enabled !== false) {
+      const settings = { ...created.settings, is_enabled: true }
+      await this.#lifecycle.launch(created.volume, settings, request.peers.length === 0)
+    }
     return this.show(request.name)
   }
 

@@ -4,6 +4,7 @@
 import { poll, sleep } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { isSnapshotName } from '../../../common/names.ts'
+import { proposeAll } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import {
   type ClusterState,
@@ -52,6 +53,8 @@ export interface NewTarget {
   target: string | null
   /** Use `target` although it is held for another volume. */
   reuse_name?: boolean | undefined
+  /** With false, it is created without ever being served. */
+  enabled?: boolean | undefined
 }
 
 /** The parameters of `shoal export set`. */
@@ -98,7 +101,15 @@ export async function createTarget(cluster: ClusterPort, request: NewTarget): Pr
       }
       await refuseIfAwaited(cluster, volume, { address: name, flags })
     }
-    await cluster.propose({ type: 'create_target', volume: volume.id, name, peers, access })
+    const creation = { type: 'create_target', volume: volume.id, name, peers } as const
+    if (request.enabled === false) {
+      // Below level 3 these are two steps, so no host has access before the second.
+      const same = { volume: volume.id, add_peers: [], remove_peers: [], revoke: [] }
+      await proposeAll(cluster, [
+        { ...creation, access: [] },
+        { type: 'update_target', ...same, grant: access, is_enabled: false },
+      ])
+    } else await cluster.propose({ ...creation, access })
     if (request.reuse_name) await reuseName(cluster, claim)
   }
   return untilServed(cluster, request.volume)
@@ -122,7 +133,8 @@ function requireSame(
     target.access.some(one => one.host === host && one.read_only === read_only)
   const isGateway = (peer: number) => target.gateways.some(one => one.peer === peer)
   const hasName = (request.target?.toLowerCase() ?? target.name) === target.name
-  if (access.every(isGranted) && peers.every(isGateway) && hasName) return
+  const hasState = (request.enabled ?? target.is_enabled) === target.is_enabled
+  if (access.every(isGranted) && peers.every(isGateway) && hasName && hasState) return
   throw new ShoalError('exists', `${request.volume} is already exported with other settings`, {
     next: `change them with: shoal export set ${request.volume}`,
   })
