@@ -12,13 +12,14 @@ import {
   isActive,
   type VolumeRecord,
 } from '../../data/state.ts'
+import { lineageOf } from '../../state/documents/backup-records.ts'
 import { volumeById } from '../../state/sites.ts'
 import { backupTerms } from '../schedule-rules/obligations.ts'
 import { backupSchedulesIn } from '../schedule-rules/records.ts'
 import type { Archive } from './archive.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
 import { DamageLog, damagedIn } from './damage.ts'
-import { FormerChains, writtenBackups } from './history.ts'
+import { FormerChains, inheritedBackups, writtenBackups } from './history.ts'
 import { type BackupId, clusterTag, isFrom, manifestPrefix } from './layout.ts'
 import { refusalIn } from './objects.ts'
 import { Pins } from './pins.ts'
@@ -155,6 +156,10 @@ export async function protectBackups(
   const kept = keptBackups(own, rules)
   const needed = own.filter(one => kept.has(one) || isFrom(one, newest))
   await extendLocks(state, archive, [...needed, ...others.filter(one => one.isPinned)])
+  const history = { names: [newest.volume], lineage: lineageOf(state, newest.of.id) }
+  const inherited = await inheritedBackups(state, archive, history, own, rules)
+  // The objects of another cluster must not fail the backup. The upkeep reports such a refusal.
+  await extendLocks(state, archive, inherited).catch(refusalIn)
 }
 
 /**

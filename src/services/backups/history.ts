@@ -11,10 +11,10 @@ import { volumeWithId } from '../../state/lookups.ts'
 import { formerNamesOf } from '../schedule-rules/obligations.ts'
 import type { Archive } from './archive.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
-import { clusterTag, idOf, isFrom, manifestPrefix, type Position } from './layout.ts'
+import { clusterTag, idOf, isFrom, manifestPrefix, type Position, writerOf } from './layout.ts'
 import { foreignChains, originOfBackup, originOfVolume } from './lineages.ts'
 import { knownCatalog } from './pins.ts'
-import { byPosition } from './retention.ts'
+import { byPosition, keptBackups, type RetentionRules } from './retention.ts'
 
 /** It keeps the record within the size of a document. */
 const chainsMax = 256
@@ -75,6 +75,29 @@ export async function backupsUnder(
     found.push(...all.filter(one => chains.has(one.chain)))
   }
   return found.sort(byPosition)
+}
+
+/**
+ * Returns the backups of other clusters that a restored volume continues under `names`, and that `rules`
+ * still keep. They count as older than its `own`, which displace them in time.
+ */
+export async function inheritedBackups(
+  state: ClusterState,
+  archive: Archive,
+  { names, lineage }: { names: readonly string[]; lineage: string },
+  own: readonly Entry[],
+  rules: readonly RetentionRules[],
+): Promise<Entry[]> {
+  const writer = state.cluster_id.slice(0, 8)
+  if (lineage.startsWith(writer)) return []
+  const catalogs: Entry[][] = []
+  for (const name of names) catalogs.push(await knownCatalog(state, archive, name))
+  const inherited = catalogs
+    .flat()
+    .filter(one => one.lineage === lineage && writerOf(one.chain) !== writer)
+    .sort(byPosition)
+  const kept = keptBackups([...inherited, ...own], rules)
+  return inherited.filter(one => kept.has(one))
 }
 
 async function writtenUnder(state: ClusterState, archive: Archive, name: string): Promise<Entry[]> {

@@ -11,7 +11,7 @@ import type { Archive } from './archive.ts'
 import type { Entry } from './catalog.ts'
 import { Configurations } from './configurations.ts'
 import { extendLocks } from './expiry.ts'
-import { backupsUnder, writtenBackups } from './history.ts'
+import { backupsUnder, inheritedBackups, writtenBackups } from './history.ts'
 import { knownCatalog } from './pins.ts'
 import { keptBackups, rulesOfTerm } from './retention.ts'
 import type { Targets } from './targets.ts'
@@ -166,6 +166,7 @@ async function owedBackups(
         ? (await writtenBackups(state, archive, volume.name)).own
         : await backupsUnder(state, archive, names, origin)
     kept.push([...keptBackups(own, rules).keys()])
+    kept.push(await inheritedBackups(state, archive, { names, lineage }, own, rules))
   }
   return kept.flat()
 }

@@ -346,6 +346,27 @@ test('the locks are extended after a rename, a deletion and a shorter setting', 
   )
 })
 
+test('a restored volume keeps the backups of the lost cluster locked', async () => {
+  storeGolden('encrypted', 'heir')
+  const inherited = s3.find('^heir/(data|manifests)/')
+  const isLockedFor = (days: number) =>
+    inherited.every(one => (one.lock?.endMs ?? 0) > Date.now() + (days - 1) * dayMs)
+  await addTarget('heir', 'heir', { lock_ms: 200 * dayMs })
+  const source = { target: 'heir', volume: 'gold' }
+  const body = { ...source, snapshot: null, name: 'gold', policy: null, skip_damaged: false }
+  await site.api.call('backup.restore', { body })
+  await settle(async () =>
+    (await site.api.call('backup.status')).restores.find(one => one.volume === 'gold'),
+  )
+  const rules = { every_ms: 100 * dayMs, keep_ms: 900 * dayMs, full_every_ms: null, limit: null }
+  await site.api.call('backup.schedule', { body: { ...source, ...rules } })
+  await until('the first backup', async () => (await jobOf('gold')).last !== null)
+  await settle(() => jobOf('gold'))
+  assert.ok(isLockedFor(200))
+  await addTarget('heir', 'heir', { lock_ms: 300 * dayMs })
+  await until('the upkeep', async () => isLockedFor(300))
+})
+
 test('the backups under a former name are listed and expire, and their loss is reported', async () => {
   await addTarget('moved', 'moved', {})
   await createFilled('early', 10)
