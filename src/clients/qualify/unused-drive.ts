@@ -1,5 +1,6 @@
 // Tests a drive of this machine that belongs to no cluster, for `shoal qualify --drive`. It needs no daemon.
 import { closeSync, openSync, readSync, statSync } from 'node:fs'
+import { open } from 'node:fs/promises'
 import { ShoalError } from '../../common/errors.ts'
 import { type Layer, layersOf } from '../../common/os/device-stack.ts'
 import { systemRandom } from '../../common/random.ts'
@@ -15,6 +16,7 @@ import { finishReport, type QualifyRequest } from './run.ts'
 
 const regionBytes = 4 * 2 ** 20
 const regionsMax = 1024
+const sectorBytes = 512
 /** Both ends stay blank, so that no tool finds a signature there. */
 const marginBytes = 4 * regionBytes
 
@@ -28,6 +30,19 @@ function hasBlankEnds(path: string, size: number): boolean {
   } finally {
     closeSync(file)
   }
+}
+
+/**
+ * Returns the position of the first sector that holds data, in a `region` that was read at the byte `start`.
+ * A sector of an earlier test does not count. It names its position (native/crates/qualify/src/stamp.rs).
+ */
+function findData(region: Buffer, start: number): number | undefined {
+  const zeros = Buffer.alloc(sectorBytes)
+  for (let at = 0; at < region.length; at += sectorBytes) {
+    const isBlank = zeros.compare(region, at, at + sectorBytes) === 0
+    if (!isBlank && region.readBigUInt64LE(at + 8) !== BigInt(start + at)) return start + at
+  }
+  return undefined
 }
 
 /** A blank drive, which is held exclusively for as long as this object exists. */
@@ -66,8 +81,13 @@ export class UnusedDrive {
     this.#path = path
   }
 
-  /** Overwrites up to 4 GiB, spread over the drive. @throws ShoalError `io` or `timeout`. */
+  /**
+   * Overwrites up to 4 GiB, spread over the drive.
+   * @throws ShoalError `refused` if those hold data; `io`; `timeout`.
+   */
   async qualify(request: Pick<QualifyRequest, 'runtimeMs' | 'note' | 'signal'>): Promise<Report> {
+    request.note('checking that the drive is blank')
+    await this.#refuseData(request.signal)
     const found = await drivesUnder(this.#path)
     const nodes = found.map(one => one.node)
     const drives: Report['drives'] = []
@@ -104,14 +124,44 @@ export class UnusedDrive {
     })
   }
 
-  #workload(requestBytes: number): Workload {
+  /** Blank ends prove little: some programs use a drive without a signature. */
+  async #refuseData(signal: AbortSignal): Promise<void> {
+    const [file, region] = [await open(this.#path), Buffer.alloc(regionBytes)]
+    try {
+      for (const start of this.#regionStarts()) {
+        signal.throwIfAborted()
+        const { bytesRead } = await file
+          .read(region, 0, regionBytes, start)
+          .catch(() => ({ bytesRead: 0 }))
+        if (bytesRead < regionBytes) {
+          throw new ShoalError('io', `${this.#path} cannot be read after byte ${start}`, {
+            next: 'look for its errors in the kernel log',
+          })
+        }
+        const position = findData(region, start)
+        if (position === undefined) continue
+        throw new ShoalError('refused', `${this.#path} cannot be tested`, {
+          why: `it holds data at byte ${position}`,
+          next: 'if nothing needs that data, erase the whole drive with blkdiscard --zeroout',
+        })
+      }
+    } finally {
+      await file.close()
+    }
+  }
+
+  #regionStarts(): number[] {
     const fitting = Math.floor((this.#claim.content().size - 2 * marginBytes) / regionBytes)
     const count = Math.min(fitting, regionsMax)
     const stride = Math.floor(fitting / count) * regionBytes
+    return Array.from({ length: count }, (_, index) => marginBytes + index * stride)
+  }
+
+  #workload(requestBytes: number): Workload {
     return new Workload({
       target: { path: this.#path },
       tag: Number.parseInt(systemRandom.hex(6), 16),
-      starts: Array.from({ length: count }, (_, index) => marginBytes + index * stride),
+      starts: this.#regionStarts(),
       region_bytes: regionBytes,
       request_bytes: requestBytes,
       is_scattered: true,

@@ -1,7 +1,7 @@
 // Runs the drill of `shoal qualify`. Killing a peer stands for a power cut, and an earlier image of its disk
 // for a drive that has ignored flushes.
 import { execFileSync } from 'node:child_process'
-import { existsSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -81,6 +81,12 @@ test('an unused drive is tested only if it is blank and confirmed', async () => 
     const report: Report = JSON.parse((await qualify('--confirm', drive, '--json')).stdout)
     assert.ok(report.ladder[0]!.results.single_write!.flushes!.per_request >= 1)
     assert.not.equal(report.result, 'failed')
+    // Its own blocks do not count as data, but any others do.
+    assert.is((await qualify('--confirm', drive)).code, 0)
+    const inside = [`of=${drive}`, 'bs=512', 'seek=45001', 'conv=sync,fsync', 'status=none']
+    execFileSync('dd', inside, { input: 'a record' })
+    assert.match((await qualify('--confirm', drive)).stderr, `data at byte ${45_001 * 512}`)
+    assert.ok(readFileSync(image).includes('a record'))
     const { path } = (await api().call('disk.list'))[0]!
     const damaged = execFileSync('head', ['-c', '4096', path]).fill(1, 100, 200)
     writeFileSync(drive, damaged, { flag: 'r+', flush: true })
