@@ -221,7 +221,7 @@ if (values.doc) {
     cephHeading,
     '## vhost-user-blk',
     '## Targets of release 1.1',
-    '## Beside a busy volume',
+    '## Targets of release 1.2',
     '## Many peers',
     '## Large disks',
   ]
