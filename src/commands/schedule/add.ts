@@ -151,7 +151,7 @@ export default class ScheduleAdd extends ShoalCommand {
     if (isDryRun) this.note('dry run: nothing was changed')
   }
 
-  /** Returns the volumes whose backups no schedule has expired so far, and of which `plan` would expire some. */
+  /** Returns the volumes whose backups no schedule has expired so far, and of which `plan` may expire some. */
   async #losingUnscheduled(api: ApiClient, plan: Reply<'named_schedule.set'>): Promise<string[]> {
     const { target, volumes } = plan
     if (target === null) return []
@@ -159,19 +159,35 @@ export default class ScheduleAdd extends ShoalCommand {
       .filter(one => one.target === target && one.last && volumes.includes(one.volume))
       .filter(one => !one.schedule && one.named_schedules.length === 0)
     const losing: string[] = []
-    for (const { volume } of jobs) {
-      const rows = await api.call('backup.preview_retention', {
-        body: { volume, target, ...retentionOf(plan) },
-      })
-      const expiring = new Set(
-        rows.filter(one => (one.kept_as ?? 'base') === 'base').map(one => one.name),
-      )
-      const kept = await api.call('backup.list', {
-        params: { name: target },
-        query: { volume, kept: true },
-      })
-      if (kept.some(one => expiring.has(one.name))) losing.push(volume)
+    try {
+      for (const { volume } of jobs)
+        if (await this.#wouldExpire(api, plan, volume, target)) losing.push(volume)
+    } catch (thrown) {
+      if (!(thrown instanceof ShoalError)) throw thrown
+      // An outage of the target must not prevent a schedule, so the operator decides.
+      this.note(`cannot check which backups would expire: ${thrown.message}`)
+      return jobs.map(one => one.volume)
     }
     return losing
+  }
+
+  /** Whether `plan` would expire a backup of `volume` that is kept so far. It reads the target. */
+  async #wouldExpire(
+    api: ApiClient,
+    plan: Reply<'named_schedule.set'>,
+    volume: string,
+    target: string,
+  ): Promise<boolean> {
+    const rows = await api.call('backup.preview_retention', {
+      body: { volume, target, ...retentionOf(plan) },
+    })
+    const expiring = new Set(
+      rows.filter(one => (one.kept_as ?? 'base') === 'base').map(one => one.name),
+    )
+    const kept = await api.call('backup.list', {
+      params: { name: target },
+      query: { volume, kept: true },
+    })
+    return kept.some(one => expiring.has(one.name))
   }
 }

@@ -88,17 +88,17 @@ test('a manual group backup is restored together, or not at all', async () => {
     'exists',
   )
   assert.not((await site.api.call('volume.list')).some(one => one.name === 'data-x'))
-  await site.run('backup restore nas/wal --group --suffix -y --wait')
-  await site.assertContent('wal-y', image)
+  await site.run('backup restore nas/wal --group --suffix -z --wait')
+  await site.assertContent('wal-z', image)
   await site.run('backup restore nas/wal --group --rollback --wait')
   await site.assertContent('wal', image)
 })
 
 test('a failing target is reported, and its queue does not grow', async () => {
   renameSync(nas, `${nas}.away`)
-  await site.run(
-    'schedule add shop --label app --group --to nas --every 2s --keep 4s --full-every 2s',
-  )
+  const add = 'schedule add shop --label app --group --to nas --every 2s --keep 4s --full-every 2s'
+  assert.match(await site.run(add, exitCode.usage), 'cannot check which backups would expire')
+  await site.run(`${add} --confirm shop`)
   await until('the failure', async () => (await stateOf('data')) === 'failing')
   assert.ok((await codes()).includes('backup_failed'))
   const seen = new Set<string>()
