@@ -129,7 +129,7 @@ test('a change of key that is cancelled does not pass for complete', async () =>
     .catch(() => null)
 })
 
-test('a group is rolled back together, and the commands that undo a partial rollback work', async () => {
+test('a group is rolled back together, and one command undoes a rollback that has failed', async () => {
   await a.run('volume create table --size 4MiB --encrypt')
   await createVolume(a.api, 'log', 4 * MiB)
   const names = ['table', 'log']
@@ -146,10 +146,8 @@ test('a group is rolled back together, and the commands that undo a partial roll
   const intact = readFileSync(part)
   writeFileSync(part, Buffer.alloc(intact.length))
   const rollback = 'backup restore vault/table --group --rollback --wait'
-  const [, undo] = /undo the rollback: (.*)/.exec(await a.run(rollback, exitCode.failed))!
-  const [cancel, back] = undo!.replaceAll('shoal ', '').split('; ')
+  const [, cancel] = /undo it for all: shoal (.*)/.exec(await a.run(rollback, exitCode.failed))!
   await a.run(cancel!)
-  await a.run(`${back} --confirm table`)
   for (const name of names) await a.assertContent(name, now)
 
   writeFileSync(part, intact)
