@@ -38,6 +38,8 @@ export interface Volume {
   snapshots: Map<string, Snapshot>
   isEncrypted: boolean
   isProtected: boolean
+  /** Whether one of its exports has been deleted by force. */
+  hasOldClients: boolean
   /** Whether a clone was ever made of it, and so may still depend on one of its layers. */
   wasCloned: boolean
   export: Export | null
@@ -112,6 +114,7 @@ export class Model {
       content: Buffer.from(fields.content),
       snapshots: new Map(),
       isProtected: false,
+      hasOldClients: false,
       wasCloned: false,
       export: null,
       mirror: null,

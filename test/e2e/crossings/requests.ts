@@ -107,6 +107,11 @@ export class Requests {
     return mirrorRequest('unused', [this.#name], 'two')
   }
 
+  /** The flag also gives a volume the name of its predecessor, so it is set only where it is needed. */
+  get #reuse() {
+    return { reuse_name: this.#volume.hasOldClients }
+  }
+
   exportOnSocket(own_socket = false) {
     return request('export.create', { body: { volume: this.#name, kind: 'nbd', own_socket } })
   }
@@ -116,7 +121,7 @@ export class Requests {
     const listen = this.#volume.site.tlsAddresses.get(peer)!
     const access = { hosts: ['client'], read_only_hosts: [] }
     return request('nbd.create', {
-      body: { volume: this.#name, listen, ...access, takeover: false, reuse_name: true },
+      body: { volume: this.#name, listen, ...access, takeover: false, ...this.#reuse },
     })
   }
 
@@ -124,14 +129,14 @@ export class Requests {
     const access = { hosts: ['client'], read_only_hosts: [] }
     const peers = this.#volume.site.peers.map(one => one.name)
     return request('iscsi.create', {
-      body: { volume: this.#name, ...access, peers, target: null, reuse_name: true },
+      body: { volume: this.#name, ...access, peers, target: null, ...this.#reuse },
     })
   }
 
   exportOverNvme() {
     const where = { peers: [`p1=${foreignNetwork}.250`], transports: ['tcp' as const], port: null }
     return request('nvme.create', {
-      body: { volume: this.#name, hosts: ['nvme'], ...where, reuse_name: true },
+      body: { volume: this.#name, hosts: ['nvme'], ...where, ...this.#reuse },
     })
   }
 
