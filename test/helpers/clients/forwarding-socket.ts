@@ -106,10 +106,13 @@ function encodeHello({
   volumeId,
   purpose,
 }: ForwardingHello): Buffer {
-  const [protocol, forwarding, nonce] = [4, 8, 1]
+  // A cluster refuses the versions below its level, so the hello offers every later one.
+  const [lowestProtocol, highestProtocol] = [4, 0xffff]
+  const [forwarding, nonce] = [8, 1]
   const meta = Buffer.alloc(77)
   meta.write('SHOAL\x01')
-  for (const at of [6, 8]) meta.writeUInt16LE(protocol, at)
+  meta.writeUInt16LE(lowestProtocol, 6)
+  meta.writeUInt16LE(highestProtocol, 8)
   meta.write(clusterId.replaceAll('-', ''), 26, 'hex')
   meta.writeUInt32LE(incarnation, 42)
   meta.writeUInt32LE(peerId, 50)
