@@ -10,6 +10,7 @@ import { before } from '../../helpers/before.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { noise, Site } from '../../helpers/cluster/site.ts'
+import { sleep } from '../../helpers/sleep.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('second site: bad input')
@@ -155,7 +156,10 @@ test('a paused destination refuses points, and its own retention deletes them', 
   await b.run('mirror set m --every 1s --keep 1s')
   await b.run('schedule release db --confirm db')
   await a.sync('m')
-  const [older, newer] = [await a.sync('m'), await a.sync('m')]
+  const older = await a.sync('m')
+  // The first point of the latest period is kept, so the newer one must begin another period.
+  await sleep(1_000)
+  const newer = await a.sync('m')
   await until('the expiry', async () => !(await b.snapshotsOf('db')).includes(older))
   assert.is((await b.snapshotsOf('db')).at(-1), newer)
   await b.run('mirror set m --every 1d')
