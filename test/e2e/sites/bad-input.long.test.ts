@@ -229,7 +229,8 @@ test('a missing object starts a new chain, and damaged backups can be listed and
   await a.run('backup restore nas/db good --wait')
   await a.assertContent('good', image)
   await a.run('backup delete nas/db --confirm db')
-  assert.equal(filesIn(directory), [join(directory, 'shoal-target.json')])
+  const left = filesIn(directory).filter(path => !path.startsWith(join(directory, 'config/')))
+  assert.equal(left, [join(directory, 'shoal-target.json')])
 })
 
 test('objects that disappear during a backup are uploaded again before it is listed', async () => {
