@@ -106,10 +106,9 @@ export class Sender {
     await this.#context.cluster.catchUp()
     const mirror = await this.#learn(key, report)
     if (mirror.state.is_diverged) return this.#yieldIfUnwritten(mirror, report, attempt.signal)
-    if (
-      mirror.state.role === 'secondary' ||
-      dueMsOf((await this.#read(key)).state, mirror) > (await this.#context.cluster.nowMs())
-    )
+    // The operator may have made this side yield since the attempt began.
+    if (mirror.state.role === 'secondary' || mirror.state.role === 'yielding') return
+    if (dueMsOf((await this.#read(key)).state, mirror) > (await this.#context.cluster.nowMs()))
       return
     if (report.summary.role !== 'secondary') {
       throw new ShoalError('busy', 'the other side is still saving its diverged data', {

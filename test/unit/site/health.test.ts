@@ -8,6 +8,7 @@ import { iscsiFindings } from '../../../src/services/cluster/health/iscsi-findin
 import { serviceFindings } from '../../../src/services/cluster/health/service-findings.ts'
 import { siteFindings } from '../../../src/services/cluster/health/site-findings.ts'
 import { isRequested } from '../../../src/services/mirrors/points.ts'
+import { Sender } from '../../../src/services/mirrors/sender.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const test = suite('health of the second site')
@@ -171,6 +172,22 @@ test('a disabled export is a warning only where it can be enabled', () => {
   assert.equal(found(), ['iscsi_disabled', 'service_disabled'])
   state.sites.mirrors[0]!.state.role = 'secondary'
   assert.equal(found(), [])
+})
+
+test('an attempt does not fail because its side has begun to yield meanwhile', async () => {
+  const state = withJobs()
+  const own = state.sites.mirrors[0]!.state
+  own.is_diverged = true
+  state.sites.remotes.push({ cluster: id } as never)
+  const meet = async () => {
+    Object.assign(own, { role: 'yielding', is_diverged: false })
+    return { summary: { role: 'primary', term: 1, base: id, current: null } }
+  }
+  const cluster = { state: async () => state, catchUp: async () => {}, nowMs: async () => 0 }
+  const sender = new Sender({ cluster } as never, { connect: async () => ({ meet }) } as never)
+  const { signal } = new AbortController()
+  await sender.jobs(state)[0]!.run({ signal, progress: () => null, hasAdvanced: false })
+  assert.is(own.role, 'yielding')
 })
 
 test.run()
