@@ -73,8 +73,8 @@ export class NamedSchedules {
 
   /**
    * Adds or replaces a schedule, and says whether that changes anything. Idempotent.
-   * @throws ShoalError `usage`; `not_found` for its target, policy or project; `unsupported` at level 1; `refused` if it
-   *   could not capture the volumes that it selects now.
+   * @throws ShoalError `usage`; `not_found` for its target, policy or project; `unsupported` below its cluster level;
+   *   `refused` if it could not capture the volumes that it selects now.
    */
   async set(wanted: NewSchedule, isDryRun: boolean): Promise<NamedScheduleView & ScheduleChange> {
     const state = await this.#cluster.state()
@@ -191,6 +191,8 @@ function normalized(wanted: NamedSchedule): NamedSchedule {
 function checkSchedule(state: ClusterState, schedule: NamedSchedule): void {
   const { name, every_ms, keep, lock_ms, target, policy } = schedule
   requireLevel2(state, 'named schedules')
+  // A peer of release 1.1 would ignore the project, and capture the volumes of all others too.
+  if (schedule.project) requireLevel3(state, 'schedules of a project')
   checkFields(schedule)
   checkTiming(schedule)
   if (!namedSchedules.get(state, name) && namedSchedules.all(state).size >= schedulesMax) {
