@@ -1,5 +1,5 @@
-// Uses the features of cluster level 2 in the cluster of record-cluster.ts, before it is frozen and after
-// its upgrade from release 1.0. No job may become due, however late a version opens the cluster.
+// Uses the features of cluster level 2 in the cluster of record-cluster.ts, before it is frozen and in
+// the tests of upgrades. No job may become due, however late a version opens the cluster.
 import { ApiClient } from '../../src/api/client.ts'
 import { apiOf, stopPeer } from '../../src/clients/demo/peer-process.ts'
 import type { DemoPeer } from '../../src/clients/demo/plan.ts'
@@ -10,7 +10,7 @@ import { noise } from '../helpers/cluster/site.ts'
 import { hangGuardMs } from '../helpers/hang-guard.ts'
 import { until } from '../helpers/until.ts'
 
-/** Runs a command of this version on a peer, and throws if it fails. */
+/** Runs a command on a peer, and throws if it fails. */
 type RunCommand = (line: string) => Promise<string>
 
 const century = '36500d'
@@ -50,7 +50,9 @@ async function useProject(demo: ModelledCluster, run: RunCommand): Promise<void>
 
   await demo.create('web-db', 8, '--policy three --encrypt --label tier=gold')
   await demo.put('web-db', 2, noise(2, blockBytes))
-  const selector = '--label tier=gold --project web --group'
+  // Release 1.1 lacks the flag, and selects in all projects.
+  const { level } = await demo.api.call('cluster.show')
+  const selector = `--label tier=gold --group${level >= 3 ? ' --project web' : ''}`
   await run(`schedule add gold ${selector} --every ${century} --keep ${century}`)
   await until('the first snapshot', async () => (await demo.snapshotsOf('web-db')).length > 0)
   await unexport(demo, 'web-db')

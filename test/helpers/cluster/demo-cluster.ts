@@ -118,9 +118,13 @@ export class DemoCluster {
   }
 
   /** Starts, stops or kills a peer, and refreshes `peers`. */
-  async act(action: 'start' | 'stop' | 'kill', peer: string): Promise<void> {
+  async act(
+    action: 'start' | 'stop' | 'kill',
+    peer: string,
+    program = this.program,
+  ): Promise<void> {
     const args = ['demo', action, peer, '--dir', this.dir, '--json']
-    const attempt = () => runShoal(args, { program: this.program })
+    const attempt = () => runShoal(args, { program })
     let result = await attempt()
     if (action === 'start' && result.stderr.includes('did not start')) {
       // The command waits for 20 s, which a loaded machine can exceed.

@@ -1,7 +1,7 @@
 // Builds the two versions of a rolling upgrade, and installs them for single peers as a package manager
 // would.
 //
-// The old version is this checkout, or the git revision in SHOAL_UPGRADE_FROM, which is built in
+// The old version is this checkout, or the git revision in SHOAL_UPGRADE_FROM, which is built below
 // SHOAL_UPGRADE_BUILD_DIR. The next one is this checkout with the cargo feature `next-level`: it has one
 // more cluster level with a new field, and other versions of the wire and control protocols.
 import { execFileSync } from 'node:child_process'
@@ -26,6 +26,22 @@ import { apiOf } from './api.ts'
 import type { DemoCluster } from './demo-cluster.ts'
 import { sha256 } from './frozen-cluster.ts'
 
+/** The releases from which a cluster is upgraded. They have no tags. */
+const releases = {
+  '1.0': { commit: '38565611', level: 1 },
+  '1.1': { commit: 'a4f909cd', level: 2 },
+}
+
+/** The cluster level of this version. */
+export const newestLevel = 3
+
+/** An earlier release, with its highest cluster level and the directory of its build. */
+export interface Release {
+  name: keyof typeof releases
+  level: number
+  dir: string
+}
+
 /** Makes `root` an installation of the version in `from`. Processes that run from it continue. */
 export function install(from: string, root: string): void {
   rmSync(root, { recursive: true, force: true })
@@ -38,6 +54,20 @@ export function install(from: string, root: string): void {
     mkdirSync(dirname(join(root, name)), { recursive: true })
     if (existsSync(join(from, name))) symlinkSync(join(from, name), join(root, name))
   }
+}
+
+/**
+ * Installs this checkout in `root` with a version number above that of every release, and returns its
+ * program. Until it is released, a checkout has the number of the last release.
+ */
+export function installAsNewer(root: string): string {
+  install(packageRoot, root)
+  const path = join(root, 'package.json')
+  writeFileSync(
+    path,
+    JSON.stringify({ ...JSON.parse(readFileSync(path, 'utf8')), version: '99.0.0' }),
+  )
+  return join(root, 'bin/shoal')
 }
 
 /** Returns the hashes of the consensus files, the membership and the first disk in a peer's directory. */
@@ -79,10 +109,18 @@ export function oldVersion(): string {
   return revision ? builtVersion(revision) : packageRoot
 }
 
-/** Returns the directory of a git revision, after building it if necessary. */
-export function builtVersion(revision: string): string {
+/** Returns an earlier release, after building it if necessary. */
+export function builtRelease(name: Release['name']): Release {
+  const { commit, level } = releases[name]
+  return { name, level, dir: builtVersion(commit) }
+}
+
+function builtVersion(revision: string): string {
   const commit = resolveCommit(revision)
-  const dir = process.env.SHOAL_UPGRADE_BUILD_DIR ?? join(packageRoot, '.cache/upgrade', commit)
+  const dir = join(
+    process.env.SHOAL_UPGRADE_BUILD_DIR ?? join(packageRoot, '.cache/upgrade'),
+    commit,
+  )
   buildRevision(commit, dir)
   return dir
 }

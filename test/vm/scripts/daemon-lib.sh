@@ -24,6 +24,7 @@ new_volume() {
   attach "$1" "$3"
 }
 
+has_exited() { [ -z "$(readlink "/proc/$1/exe")" ]; }
 has_mib() { [ "$(blockdev --getsize64 "$1")" = $(($2 << 20)) ]; }
 
 # refused_as_disk PATH [BYTES]: the path must be recognized as being stored on a volume.

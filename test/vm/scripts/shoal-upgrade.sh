@@ -1,13 +1,13 @@
 # Restarts one peer with another version, while its ublk device is mounted and under verified I/O: from
-# release 1.0 to this version, back, forward again, and once more at the new cluster level.
+# an earlier release to this version, back, forward again, and once more at the new cluster level.
 # SHOAL_VM_OLD_PROGRAM and SHOAL_VM_PROGRAM are directories with the packaged bin/shoal.
+# SHOAL_VM_OLD_LEVEL is the cluster level of the former.
 . "$SHOAL_ROOT/test/vm/scripts/daemon-lib.sh"
 dir=/var/lib/shoal
 
 show_failure() { tail -n 20 /run/daemon.log /run/passes | cut -c 1-300; show_daemon; }
 
 pid_of() { sed 's/[^0-9].*//' "$dir/run/$1.pid"; }
-has_exited() { [ -z "$(readlink "/proc/$1/exe")" ]; }
 has_level() { api cluster | grep -q "\"level\":$1[,}]"; }
 passes() { grep -c '^pass$' /run/passes || true; }
 has_passes() { [ "$(passes)" -ge "$1" ] || ! kill -0 $fio_pid; }
@@ -39,7 +39,7 @@ restart() {
   [ "$(readlink -f /dev/shoal/vol)" = "$device" ] || die "the volume has another device"
 }
 
-step "release 1.0 attaches a volume"
+step "the earlier release attaches a volume"
 modprobe ublk_drv
 mkdir -p $dir
 mount -t tmpfs -o mode=711 tmpfs $dir
@@ -62,9 +62,9 @@ expect_progress
 
 step "the upgrade"
 restart "$SHOAL_VM_PROGRAM"
-check has_level 1
+check has_level "$SHOAL_VM_OLD_LEVEL"
 
-step "the return to release 1.0"
+step "the return to the earlier release"
 restart "$SHOAL_VM_OLD_PROGRAM"
 
 step "the second upgrade, and the new level"

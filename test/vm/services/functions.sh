@@ -21,6 +21,18 @@ lacks_address() { ! has_address "$1"; }
 has_no_nvme_port() { [ -z "$(find /sys/kernel/config/nvmet/ports -type l)" ]; }
 has_no_device() { [ "$(api devices)" = '[]' ] && ! grep -q /run/shoal/shares /proc/mounts; }
 
+# restart_with PROGRAM: does what `systemctl restart shoal` does after the installation of a package.
+restart_with() {
+  control=$(peer_pid control) data=$(peer_pid data)
+  kill -TERM "$control"
+  eventually has_exited "$control"
+  eventually has_exited "$data"
+  SHOAL_VM_PROGRAM=$1 poll_seconds=10
+  start_daemon
+  eventually api cluster
+  check grep -qF "$1/native/" "/proc/$(peer_pid data)/maps"
+}
+
 # crash_server NAME: kills the server of a share, and waits until its successor has begun to start.
 crash_server() {
   log=/var/lib/shoal/log/share-$1.log

@@ -3,9 +3,10 @@
 import { join } from 'node:path'
 import type { Reply } from '../../../src/api/contract.ts'
 import { poll } from '../../../src/common/clock.ts'
+import { packageRoot } from '../../../src/common/version.ts'
 import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
 import { unpackedTree } from '../../helpers/debian.ts'
-import { type CommandResult, runShoal } from '../../helpers/run-shoal.ts'
+import { type CommandResult, runShoal, shoalPath } from '../../helpers/run-shoal.ts'
 import { preparePackages } from '../guest.ts'
 import { type GuestProgram, makeProgram } from '../program.ts'
 import { GuestNode } from '../shared/node.ts'
@@ -29,16 +30,19 @@ export type Service = Reply<'share.show'> | Reply<'nvme.show'>
 
 /** Owns the cluster and the three guests. */
 export class Rig {
-  readonly cluster = new NetCluster({ peers: 1, diskBytes: 2 ** 30 })
+  readonly #programs = { p1: shoalPath }
+  readonly cluster = new NetCluster({ peers: 1, diskBytes: 2 ** 30, programs: this.#programs })
   n1!: GuestNode
   n2!: GuestNode
   client!: GuestNode
   #program: GuestProgram | undefined
 
-  async up(): Promise<void> {
+  /** Starts all machines. The peers run the build in the directory `version`. */
+  async up(version = packageRoot): Promise<void> {
     process.env.SHOAL_DATA_LEASE = lease
     preparePackages('curl')
-    this.#program = makeProgram()
+    this.#program = makeProgram(version)
+    this.#programs.p1 = join(version, 'bin/shoal')
     await this.cluster.up()
     const common = {
       SHOAL_VM_PACKAGES: unpackedTree(...packages),
@@ -68,13 +72,21 @@ export class Rig {
     await node.run('start_fabrics')
   }
 
+  /** Restarts the storage peer with this version, which then also runs the commands. */
+  async upgradeStorage(): Promise<void> {
+    await this.cluster.stop('p1')
+    this.#programs.p1 = shoalPath
+    await this.cluster.start('p1')
+  }
+
   get api() {
     return this.cluster.peer('p1').api
   }
 
   /** Runs a command of the CLI, whose arguments contain no spaces. */
   attempt(command: string): Promise<CommandResult> {
-    return runShoal([...command.split(' '), '--server', `unix:${this.api.socketPath}`], { limitMs })
+    const options = { limitMs, program: this.#programs.p1 }
+    return runShoal([...command.split(' '), '--server', `unix:${this.api.socketPath}`], options)
   }
 
   /** Like `attempt`, but throws if the command fails, and returns its output. */

@@ -10,7 +10,7 @@ const mib = 2 ** 20
 const hostNqn = 'nqn.2014-08.org.nvmexpress:uuid:0a1b2c3d-0000-4000-8000-000000000001'
 const hostId = `--hostnqn ${hostNqn} --hostid ${hostNqn.slice(-36)}`
 /** The volumes that are served, and the names of the client's loads on them. */
-const all = ['docs', 'office', 'db0']
+export const all = ['docs', 'office', 'db0']
 const loads = all.join(' ')
 
 async function refused(rig: Rig, command: string, expected: RegExp): Promise<void> {
@@ -39,7 +39,8 @@ async function diskOf(rig: Rig, name: string): Promise<string> {
   return `"$(nvme_disk ${uuid})"`
 }
 
-async function nfs(rig: Rig): Promise<void> {
+/** Creates the share `docs` on n1, and starts its load. */
+export async function nfs(rig: Rig): Promise<void> {
   const create = 'share create docs --size 64MiB --nfs --peer n1,n2 --address'
   await refused(rig, `${create} 10.78.0.50/24`, /n1: it has no interface in the network/)
   await refused(rig, `${create} 10.77.0.13/24`, /another machine has the address 10.77.0.13/)
@@ -58,7 +59,8 @@ async function nfs(rig: Rig): Promise<void> {
   await refused(rig, 'share delete docs', /share docs is in use by 10\.77\.0\.13/)
 }
 
-async function smb(rig: Rig): Promise<void> {
+/** Creates the share `office` on n1, and starts its load. */
+export async function smb(rig: Rig): Promise<void> {
   const address = `--address ${smbAddress}/24 --allow 10.77.0.13`
   await rig.shoal(`share create office --size 300MiB --mkfs xfs --smb --peer n1 ${address}`)
   const alice = await addUser(rig, 'alice')
@@ -87,7 +89,8 @@ async function smb(rig: Rig): Promise<void> {
   assert.not(`${logs}${history}`.includes(alice))
 }
 
-async function nvme(rig: Rig): Promise<void> {
+/** Exports `db0` on n1, and starts its load. */
+export async function nvme(rig: Rig): Promise<void> {
   await rig.shoal('volume create db0 --size 32MiB')
   await rig.shoal(`host create db1 --initiator ${hostNqn}`)
   const connect = asHost(await rig.shoal('export create db0 --nvme --peer n1'))
@@ -145,7 +148,8 @@ async function crash(rig: Rig): Promise<void> {
   await rig.servedBy(rig.n1, all)
 }
 
-async function grow(rig: Rig): Promise<void> {
+/** Grows `docs` and `db0` under their loads. */
+export async function grow(rig: Rig): Promise<void> {
   await rig.shoal('snapshot create docs@before')
   await rig.shoal('volume resize docs 192MiB')
   await rig.shoal('volume resize db0 48MiB')
@@ -173,7 +177,8 @@ async function maintain(rig: Rig): Promise<void> {
   await rig.client.run(`continues ${loads}`)
 }
 
-async function move(rig: Rig): Promise<void> {
+/** Moves all services from n1 to n2, ends the loads, and verifies what they have written. */
+export async function move(rig: Rig): Promise<void> {
   await rig.standby(rig.n2, all)
   await rig.shoal('share set docs --serve-on n2')
   await rig.n1.run('kill -TERM $(peer_pid control)')

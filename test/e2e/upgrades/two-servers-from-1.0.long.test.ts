@@ -1,6 +1,5 @@
 // Upgrades two peers of release 1.0 whose disaster recovery is unfinished, which is refused at first. The
-// cluster then gets a tie-breaker, and a reinstalled peer keeps its disk. upgrade-from-1.0.long.test.ts
-// describes the build of that release.
+// cluster then gets a tie-breaker, and a reinstalled peer keeps its disk.
 import { mkdirSync, renameSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -12,13 +11,13 @@ import { apiOf, retry } from '../../helpers/cluster/api.ts'
 import { isHealthy } from '../../helpers/cluster/health.ts'
 import { ModelledCluster } from '../../helpers/cluster/rescue.ts'
 import { noise } from '../../helpers/cluster/site.ts'
-import { builtVersion, expectRefusedStart } from '../../helpers/cluster/versions.ts'
+import { builtRelease, expectRefusedStart } from '../../helpers/cluster/versions.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('upgrade of two servers from release 1.0')
-const demo = new ModelledCluster(join(builtVersion('38565611'), 'bin/shoal'))
+const demo = new ModelledCluster(join(builtRelease('1.0').dir, 'bin/shoal'))
 demo.entry = 'p2'
 
 /** Runs a command of this version, and returns its output. */
