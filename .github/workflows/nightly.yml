@@ -26,6 +26,7 @@ jobs:
           - e2e:e2e/volumes/,e2e:e2e/iscsi/,e2e:e2e/shares/,e2e:e2e/sites/
           - e2e:e2e/console/,e2e:e2e/containers/,e2e:e2e/monitoring/,e2e:e2e/platforms/
           - e2e:e2e/crossings/
+          - e2e:e2e/upgrades/
           - e2e:e2e/soak/
           - vm
     container:

@@ -18,7 +18,7 @@ const { demo, far } = steps
 const waitForFinding = (code: string) =>
   demo.waitFor(code, ({ reasons }) => reasons.some(one => one.code === code))
 
-/** Returns for each peer whether its first store has the feature of level 3 (docs/internals/formats/store.md). */
+/** Returns for each peer whether its first store has the feature of level 3 in its superblock. */
 function upgradedStores(): boolean[] {
   return demo.peers.map(({ dir }) => (readFileSync(join(dir, 'disks/disk1'))[16]! & 8) !== 0)
 }

@@ -1,4 +1,4 @@
 // Upgrades release 1.0 under a mounted ublk device.
-import { testDeviceUpgrade } from './device.ts'
+import { deviceUpgrade } from './device.ts'
 
-testDeviceUpgrade('1.0')
+deviceUpgrade('1.0').run()

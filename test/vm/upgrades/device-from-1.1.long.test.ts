@@ -1,4 +1,4 @@
 // Upgrades release 1.1 under a mounted ublk device.
-import { testDeviceUpgrade } from './device.ts'
+import { deviceUpgrade } from './device.ts'
 
-testDeviceUpgrade('1.1')
+deviceUpgrade('1.1').run()

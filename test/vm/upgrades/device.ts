@@ -1,11 +1,11 @@
 // Upgrades the peer of a ublk device under verified I/O (scripts/shoal-upgrade.sh).
-import { suite } from 'uvu'
+import { suite, type Test } from 'uvu'
 import { builtRelease, type Release } from '../../helpers/cluster/versions.ts'
 import { preparePackages, requireGuest, runInGuest } from '../guest.ts'
 import { makeProgram } from '../program.ts'
 
-/** Runs the test for one earlier release. */
-export function testDeviceUpgrade(from: Release['name']): void {
+/** Returns the suite for one earlier release. */
+export function deviceUpgrade(from: Release['name']): Test {
   requireGuest()
   const test = suite(`an upgrade from release ${from} under a block device`)
   test('a ublk device survives the upgrade, the return and the new level', () => {
@@ -25,5 +25,5 @@ export function testDeviceUpgrade(from: Release['name']): void {
       current.remove()
     }
   })
-  test.run()
+  return test
 }

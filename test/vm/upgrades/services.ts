@@ -1,6 +1,6 @@
 // Upgrades the peers of an NFS share, an SMB share and an NVMe export, and their storage peer. The kernel's
 // clients keep their mounts and connections throughout, and must see no error.
-import { suite } from 'uvu'
+import { suite, type Test } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { builtRelease, newestLevel, type Release } from '../../helpers/cluster/versions.ts'
@@ -24,8 +24,8 @@ async function serveOn(rig: Rig, node: GuestNode): Promise<void> {
   await settleOn(rig, node)
 }
 
-/** Runs the test for one earlier release. */
-export function testServicesUpgrade(from: Release['name']): void {
+/** Returns the suite for one earlier release. */
+export function servicesUpgrade(from: Release['name']): Test {
   requireGuest()
   const test = suite(`an upgrade from release ${from} under shares and an NVMe export`)
   const [release, current, rig] = [builtRelease(from), makeProgram(), new Rig()]
@@ -64,5 +64,5 @@ export function testServicesUpgrade(from: Release['name']): void {
     await move(rig)
   })
 
-  test.run()
+  return test
 }
