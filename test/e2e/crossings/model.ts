@@ -38,7 +38,7 @@ export interface Volume {
   snapshots: Map<string, Snapshot>
   isEncrypted: boolean
   isProtected: boolean
-  /** Whether one of its exports has been deleted by force. */
+  /** Whether one of its exports has been deleted by force, or while it was disabled. */
   hasOldClients: boolean
   /** Whether a clone was ever made of it, and so may still depend on one of its layers. */
   wasCloned: boolean

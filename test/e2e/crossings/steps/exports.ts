@@ -85,8 +85,8 @@ export async function deleteExport(world: World, volume: Volume, force = false):
       await expectRefusal(world, api, make.unexport(false), ['busy'])
       await send(api, make.unexport(true))
     })
-    volume.hasOldClients = true
   } else await whenIdle(() => send(api, make.unexport(false)))
+  if (force || !isServed(volume)) volume.hasOldClients = true
   rememberAddress(world, volume)
   volume.export = null
 }
