@@ -20,6 +20,9 @@ let disk: FaultyDisk | undefined
 
 before(test, async () => {
   await demo.up()
+  // Reads leave a disk that takes over 2 ms, as FUSE does on a busy machine, but not their zone.
+  for (const { name } of demo.peers)
+    await demo.json('p1', 'peer', 'set', name, '--domain', `zone=${name}`)
   await tool('qemu-io', '-f', 'raw', '-c', `write -P ${byte} 0 24M`, demo.uri)
   await demo.waitForFold('p1')
 })
