@@ -195,6 +195,9 @@ test('a token with a prefix applies a file of its volumes, and an empty file pru
 test('neither a shorter schedule nor the end of a longer one deletes backups unasked', async () => {
   const add = (name: string, keep: string) =>
     outcome(`schedule add ${name} --label team --to nas --every 52w --keep ${keep}`)
+  // The volume is still owed the weekly backups of the schedule that was pruned.
+  assert.match((await shoal('volume show db0')).stdout, /schedules +.*: lost/)
+  assert.is(await outcome('schedule release db0 --confirm db0'), true)
   assert.equal([await add('long', '520w'), await add('short', '104w')], [true, true])
   await until('the backup', async () =>
     /schedules +.*long, short: ok\nlast backup +\d/.test((await shoal('volume show db0')).stdout),
