@@ -39,7 +39,7 @@ async function diskOf(rig: Rig, name: string): Promise<string> {
   return `"$(nvme_disk ${uuid})"`
 }
 
-/** Creates the share `docs` on n1, and starts its load. */
+/** Creates the share `docs`, and starts its load. */
 export async function nfs(rig: Rig): Promise<void> {
   const create = 'share create docs --size 64MiB --nfs --peer n1,n2 --address'
   await refused(rig, `${create} 10.78.0.50/24`, /n1: it has no interface in the network/)

@@ -37,6 +37,8 @@ export function servicesUpgrade(from: Release['name']): Test {
   before(test, async () => {
     await rig.up(release.dir)
     for (const create of [nfs, smb, nvme]) await create(rig)
+    // The share can start on either peer.
+    await rig.shoal('share set docs --serve-on n1')
     await settleOn(rig, rig.n1)
   })
   test.after(() => rig.down().finally(current.remove))
