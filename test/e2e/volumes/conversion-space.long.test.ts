@@ -34,7 +34,7 @@ before(test, async () => {
     uris[name] = (await exportAt(api(), name, { limitMs: hangGuardMs })).uri
   const more = ['--bs=4k', '--size=96M', '--io_size=24M', '--iodepth=16', '--do_verify=0']
   await fio({ uri: uris.v, rw: 'write:12k', more })
-  await tool('qemu-img', 'convert', '-f', 'raw', '-O', 'raw', uris.v, image)
+  await tool('nbdcopy', uris.v, image)
 })
 test.after(() => demo.down())
 
@@ -42,7 +42,10 @@ test.after(() => demo.down())
 async function change(...commands: string[]): Promise<void> {
   await qemuIo(image, ...commands)
   await qemuIo(uris.v, ...commands)
-  await tool('qemu-img', 'compare', '-f', 'raw', '-F', 'raw', image, uris.v)
+  // qemu-img would ask for the status of each of the 12,288 extents in turn, which takes minutes.
+  const found = join(demo.dir, 'found.img')
+  await tool('nbdcopy', uris.v, found)
+  await tool('cmp', image, found)
 }
 
 /** Returns the bytes of the other volume that fit before the fullest disk reaches this share. */
