@@ -445,6 +445,12 @@ pub enum Mutant {
     PreferredZoneIgnored,
     /// The peers of a silent zone are evicted only after failed probes or their leases.
     SilentZoneAwaited,
+    /// A leader that has lost its majority proposes to exclude a silent zone.
+    ZoneExcludedWithoutMajority,
+    /// A member that leaves only confirmations unanswered is not reported.
+    SilentConfirmerNotReported,
+    /// A parity check takes the shards of a layer that one member has deleted for absent.
+    DeletedShardsReturned,
     /// A peer without a vote does not turn to the leader that asks for its links.
     AskingLeaderIgnored,
     /// A voter forgets across a restart that it has lost a tie-break.
@@ -535,7 +541,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 236] = [
+    pub const ALL: [Self; 239] = [
         Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted,
         Self::SplitWithoutDrain, Self::RecoveryZeroesVolume, Self::SplitNotAdopted,
         Self::ClearOverBase, Self::ExtentsOfTopOnly, Self::CacheNotInvalidated,
@@ -604,6 +610,8 @@ impl Mutant {
         Self::DistantReplicaRead, Self::DistantSourceChosen, Self::SplitDecidedByLeadersZone,
         Self::ZoneDivided, Self::ZoneLinkTakenForPort, Self::PreferredZoneIgnored,
         Self::SilentZoneAwaited, Self::AskingLeaderIgnored, Self::LostClaimForgotten,
+        Self::ZoneExcludedWithoutMajority, Self::SilentConfirmerNotReported,
+        Self::DeletedShardsReturned,
         Self::RecordNotRepaired, Self::LostZoneKeepsVotes, Self::TwoSitesKeepMajority,
         Self::VotesWithoutData, Self::FlappingVoterReturns, Self::OldCredentialsProposed,
         Self::ContinuationWithoutBranch, Self::VotersRaceUnranked, Self::BetterSideExcluded,

@@ -276,6 +276,24 @@ fn an_expired_lease_needs_a_round_that_started_after_the_read() {
 }
 
 #[test]
+fn a_member_that_answers_no_confirmation_is_reported() {
+    let mut harness = Harness::active(ReadMode::Confirmed);
+    harness.request(1, ClientOp::Read { offset: 0, len: 4096 });
+    for _ in 0..2 * config().timing.report_after_us / 10_000 {
+        harness.answer_by_disk(|disk, request| match request {
+            Request::Read { .. } => Some(Reply::Blocks { blocks: vec![data(0, 1)] }),
+            _ => (disk != C).then_some(Reply::Confirmed),
+        });
+        harness.advance(10_000);
+    }
+    let reported = harness.other.iter().filter_map(|command| match command {
+        HeadCommand::ReportUnreachable { disk, .. } => Some(*disk),
+        _ => None,
+    });
+    assert_eq!(reported.collect::<Vec<_>>(), [C]);
+}
+
+#[test]
 fn a_newer_head_fences_this_one() {
     let mut harness = Harness::active(ReadMode::Lease);
     harness.write(1, 0, 1);

@@ -55,6 +55,8 @@ struct Link {
     reported_at_us: Option<u64>,
     /// When the disk last replied to any request.
     last_reply_us: u64,
+    /// When the first confirmation was sent that has timed out since then.
+    unconfirmed_since_us: u64,
     /// Reads prefer other replicas until this time, because a read from this disk timed out.
     slow_until_us: u64,
     /// The moving average of the read latency, and until when it counts.
@@ -286,6 +288,20 @@ impl Links {
         }
         link.reported_at_us = Some(env.now_us);
         env.emit(HeadCommand::ReportUnreachable { disk, reason });
+    }
+
+    /// Records a confirmation that has timed out, and reports a disk that stays silent. Each round
+    /// replaces the requests of the last, so none grows old enough for [`Self::find_timeouts`].
+    pub(crate) fn record_unconfirmed(&mut self, sent: &Sent, env: &mut Env) {
+        mutant!(SilentConfirmerNotReported => return);
+        let link = self.link(sent.disk);
+        if link.unconfirmed_since_us <= link.last_reply_us {
+            link.unconfirmed_since_us = sent.sent_us.max(link.last_reply_us);
+        }
+        let silent_us = env.now_us - link.unconfirmed_since_us;
+        if silent_us >= env.timing.report_after_us && !link.is_disconnected {
+            self.report(sent.disk, ReportReason::Slow, env);
+        }
     }
 
     /// Records that the disk refused a request as unfit, and returns whether it has long done so.

@@ -169,6 +169,7 @@ impl Confirm {
         // Drop the requests first, because the next round reuses their indexes.
         for sent in cx.links.remove_where(|sent| matches!(sent.purpose, Purpose::Confirm { .. })) {
             self.trace_wait(&sent, now_us, subs);
+            cx.links.record_unconfirmed(&sent, &mut cx.env);
         }
         self.round().has_failed = true;
         self.end_round(subs, cx);
