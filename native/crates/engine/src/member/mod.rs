@@ -388,7 +388,9 @@ impl Member {
             Job::Join { id, step } => self.on_join_step(id, step, result),
             Job::Repair(offer) => self.repairs.on_offer_result(offer, result, replicas, outbox),
             Job::Audit(audit) => self.audits.on_store(audit, result, replicas.disk(), outbox),
-            Job::CheckParity(check) => self.audits.on_parity_read(*check, result, replicas, outbox),
+            Job::CheckParity(check) => {
+                self.audits.on_parity_read(*check, result, replicas, volumes, outbox)
+            }
             Job::DeleteLayer { layer } if result.is_ok() => {
                 outbox.emit(MemberOutput::LayerDeleted { layer });
             }
@@ -456,7 +458,7 @@ impl Member {
                 outbox.reply(to, CopyRead::reply(found))
             }
             (RequestStep::ReadShards(read), Versioned(found)) => {
-                outbox.reply(to, read.reply(found))
+                outbox.reply(to, read.reply(found, volumes)?)
             }
             (RequestStep::Digest(read), Versioned(own)) => {
                 self.audits.on_digest_read(to, read, &own, replicas, volumes, outbox);

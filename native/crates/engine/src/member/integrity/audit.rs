@@ -260,11 +260,15 @@ impl Audits {
         check: ParityCheck,
         result: StoreResult,
         replicas: &Replicas,
+        volumes: &Volumes,
         outbox: &mut Outbox,
     ) {
         self.parity_checks = self.parity_checks.checked_sub(1).expect("each check was counted");
-        let replica = replicas.get(check.run().pg);
-        check.finish(result, replica, outbox);
+        let Run { pg, layer, .. } = check.run();
+        // The shards of a layer that was deleted meanwhile read as absent.
+        if volumes.owner(layer).is_some() {
+            check.finish(result, replicas.get(pg), outbox);
+        }
     }
 }
 

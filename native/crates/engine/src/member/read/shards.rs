@@ -3,7 +3,7 @@
 
 use shoal_types::erasure::{AREA_BLOCKS, MESSAGE_ROWS_MAX, ShardRow};
 use shoal_types::message::CopyBlock;
-use shoal_types::{BlockState, PgEpoch, Refusal, Reply, StoreOp, Version, mutant};
+use shoal_types::{BlockState, LayerId, PgEpoch, Refusal, Reply, StoreOp, Version, mutant};
 
 use crate::member::ReplyTo;
 use crate::member::blocks::{BlockAt, Run, VersionedBlocks};
@@ -37,6 +37,8 @@ impl ShardRead {
         if is_for_resync {
             // A later watermark may pass writes that some source of this resync never received.
             replica.check_epoch(join_at)?;
+        } else {
+            check_not_deleted(layer, volumes)?;
         }
         let is_valid = (1..=MESSAGE_ROWS_MAX).contains(&blocks) && block < AREA_BLOCKS / 2;
         if !is_valid || replica.shards().is_none() {
@@ -60,13 +62,23 @@ impl ShardRead {
         (self.is_for_resync && is_corrupt).then_some(self.run.at(self.run.block))
     }
 
-    pub fn reply(&self, found: VersionedBlocks) -> Reply {
+    pub fn reply(&self, found: VersionedBlocks, volumes: &Volumes) -> Result<Reply, Refusal> {
+        if !self.is_for_resync {
+            check_not_deleted(self.run.layer, volumes)?;
+        }
         let row = |(row, (version, stamp, state))| {
             let pending = self.overlay.uncommitted(self.run.layer, row);
             mutant!(PendingHiddenFromJoiner => let pending = None);
             ShardRow { committed: CopyBlock { version, stamp, state }, pending }
         };
         let rows = (self.run.block..).zip(found).map(row).collect();
-        Reply::Shards { watermark: self.watermark, rows }
+        Ok(Reply::Shards { watermark: self.watermark, rows })
     }
+}
+
+/// Keeps a deleted layer out of repairs and parity checks (rule E13). The refusal [`Refusal::Deleted`]
+/// stands for absent shards, which would not fit those of a member that deletes the layer later.
+fn check_not_deleted(layer: LayerId, volumes: &Volumes) -> Result<(), Refusal> {
+    mutant!(DeletedShardsReturned => return Ok(()));
+    if volumes.is_layer_deleted(layer) { Err(Refusal::NotFound) } else { Ok(()) }
 }
