@@ -217,6 +217,7 @@ impl Exclusions {
         let silent = self.in_silent_zones(leader, kept);
         if stalls.iter().any(|(_, owner)| silent.contains(owner))
             && may_exclude(leader.state, kept, &silent)
+            && self.reaches_majority(leader)
         {
             let exclude = |peer: &PeerId| {
                 let others = kept.iter().copied().filter(|other| self.links.is_down(*peer, *other));
@@ -271,6 +272,15 @@ impl Exclusions {
         let is_lost = |peer| !kept.contains(&peer) || is_silent(peer);
         let silent = kept.iter().copied().filter(|peer| is_silent(*peer));
         silent.filter(|peer| is_in_lost_zone(leader.state, *peer, is_lost)).collect()
+    }
+
+    /// Returns whether the leader can still commit. If not, its own zone is the one that is cut off, and a
+    /// successor would commit its proposal after the repair.
+    fn reaches_majority(&self, leader: &Leader<'_>) -> bool {
+        mutant!(ZoneExcludedWithoutMajority => return true);
+        let voters = &leader.state.voters().voters;
+        let reached = voters.iter().filter(|peer| !self.links.is_down(leader.config.peer, **peer));
+        reached.count() * 2 > voters.len()
     }
 
     /// Evicts the excluded peers from the PGs in which the others have enough replicas for a write.
