@@ -184,8 +184,9 @@ impl Guarantees {
         };
         let is_undecided = cx.newest(blocks) == Some(true);
         let is_at_risk = self.ever_at_risk.contains(&record.pg);
-        let has_lost_member =
-            record.members.iter().any(|member| member.full && !record.is_in_sync(member.disk));
+        // A wiped disk is not marked while one of its PGs is blocked.
+        let mut stale = record.members.iter().filter(|member| !record.is_in_sync(member.disk));
+        let has_lost_member = stale.any(|member| member.full || cx.disks[&member.disk].is_lost);
         if is_undecided { has_lost_member } else { is_at_risk }
     }
 

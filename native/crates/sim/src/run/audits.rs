@@ -5,19 +5,24 @@
 use shoal_engine::member::{AUDIT_BLOCKS, MemberEvent};
 use shoal_types::{BlockState, CopyItem, LayerId, PgEpoch, PgId, StoreOp, Version};
 
+use super::inspection::check_members_agree;
 use crate::checks::Checks;
 use crate::context::Context;
 
-/// Erases the first chunk of a volume from one idle replica of each PG, without its member's
+/// Erases the first chunk of a volume from one idle replica of each PG that has it, without its member's
 /// knowledge, and starts the audits of that chunk.
 pub fn erase_and_audit_chunk(checks: &mut Checks, cx: &mut Context) {
     let Some(volume) = cx.committed.volumes.keys().next().copied() else { return };
     let layer = cx.plan.layer_of(volume);
+    let holder = cx.pg_of(volume, 0);
+    // The repair would hide a difference that is already there.
+    check_members_agree(cx);
     checks.audits.has_erased_chunk = true;
     for pg in cx.pgs() {
         let [disk, _, ..] = cx.committed.records[&pg].in_sync[..] else { continue };
         let store = &mut cx.disks.get_mut(&disk).expect("a known disk").store;
-        if !store.is_idle() {
+        // The erasure would otherwise reach a chunk that a split has given to another PG.
+        if !store.is_idle() || (cx.plan.layout.is_none() && pg != holder) {
             continue;
         }
         let version = Version::ZERO;

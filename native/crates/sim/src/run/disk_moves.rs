@@ -74,7 +74,11 @@ impl Simulation {
         let (to, deadline_us) = (cx.plan.peer_of(disk), cx.now_us + HEAL_US);
         let is_foreign =
             |peer| move |state: &ClusterState| local::is_owned_elsewhere(state, disk, id_of(peer));
-        while cx.is_running() && cx.read(to, is_foreign(to)) != Some(false) {
+        // The first owner may not have applied the previous adoption yet.
+        let is_adopted = |cx: &Context| {
+            [cx.read(to, is_foreign(to)), cx.newest(is_foreign(to))] == [Some(false); 2]
+        };
+        while cx.is_running() && !is_adopted(cx) {
             if cx.now_us > deadline_us {
                 let reason = self.describe_divergence(cx);
                 return cx.fail(format!("peer {to} cannot adopt {disk}: {reason}"));

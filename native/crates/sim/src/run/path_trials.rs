@@ -280,8 +280,12 @@ fn is_writable_without(peers: &[u64], record: &PgRecord, cx: &Context) -> bool {
 }
 
 /// Returns the PGs that can be written, those that can be read, and the heads that run, without these peers.
+/// A policy without volumes does not count.
 fn merit_without(peers: &[u64], cx: &Context) -> (usize, usize, usize) {
-    let records = cx.committed.records.values();
+    let is_used = |record: &&PgRecord| {
+        cx.committed.volumes.keys().any(|volume| cx.pg_of(*volume, 0).policy == record.pg.policy)
+    };
+    let records = cx.committed.records.values().filter(is_used);
     let owners = cx.committed.volumes.values().filter_map(|volume| volume.owner);
     let writable = records.clone().filter(|record| is_writable_without(peers, record, cx));
     let is_kept = |disk| !peers.contains(&cx.plan.peer_of(disk));
