@@ -53,7 +53,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::LostBlockOverwritesData, "plain", 126),
     // These need a cluster recovery after the voters were lost.
     (Mutant::EpochsNotSkipped, "plain", 4),
-    (Mutant::IdsNotSkipped, "plain", 17),
+    (Mutant::IdsNotSkipped, "plain", 81),
     // This needs blocks that are swapped in a read reply.
     (Mutant::CrcWithoutAddress, "plain", 80),
     // These need a peer that is restored from a snapshot.
@@ -73,11 +73,11 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::SealAcrossHeads, "snapshots", 17),
     (Mutant::GroupResumesEarly, "snapshots", 138),
     (Mutant::UncleanCountsClean, "snapshots", 8),
-    (Mutant::DeletedSnapshotServed, "snapshots", 100),
+    (Mutant::DeletedSnapshotServed, "snapshots", 452),
     (Mutant::PassBeforeCopy, "snapshots", 1),
     (Mutant::SweepWithoutLock, "snapshots", 1),
     (Mutant::MergeWithoutRedirect, "snapshots", 12),
-    (Mutant::UnlockBeforeConfirm, "shared", 1),
+    (Mutant::UnlockBeforeConfirm, "shared", 609),
     (Mutant::ServeBeforeResend, "shared", 9),
     (Mutant::OldHeadTrusted, "shared", 18),
     (Mutant::DuplicateApplied, "shared", 2),
@@ -91,7 +91,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::PurgeNotWrittenAhead, "recovery", 0),
     (Mutant::JoinNotWrittenAhead, "recovery", 0),
     (Mutant::StateNotWrittenAhead, "recovery", 0),
-    (Mutant::NewerStateIgnored, "recovery", 0),
+    (Mutant::NewerStateIgnored, "recovery", 192),
     (Mutant::SplitNotAdopted, "splits,aimed-losses", 39),
     // These need erasure coding.
     (Mutant::CommittedAtOnce, "erasure", 1),
@@ -108,7 +108,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::PendingHiddenFromJoiner, "erasure", 4),
     (Mutant::PendingNotCopied, "erasure", 0),
     (Mutant::SourceWatermarkIgnored, "erasure", 1),
-    (Mutant::LeftoversKept, "erasure", 0),
+    (Mutant::LeftoversKept, "erasure", 32),
     (Mutant::LeftoversForgotten, "erasure", 15),
     (Mutant::EvictedBelowK, "erasure", 2),
     (Mutant::WritesDuringDrain, "reversals", 1),
@@ -118,7 +118,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::SplitWithoutDrain, "splits", 77),
     // These need encrypted volumes.
     (Mutant::PatchOnCiphertext, "keys", 0),
-    (Mutant::AncestorKeyIgnored, "keys", 3),
+    (Mutant::AncestorKeyIgnored, "keys", 35),
     (Mutant::SnapshotWithoutReservation, "thick", 6),
     (Mutant::ReservationAfterView, "options", 0),
     (Mutant::SchedulerReorders, "options", 11),
@@ -197,11 +197,27 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::RebuildOutlivesEpoch, "erasure,no-verification", 4),
     (Mutant::VoidCountsAsLive, "erasure,no-verification", 38),
     (Mutant::CopiedUnderOtherWatermark, "erasure,no-verification", 93),
-    (Mutant::AuditOverwritesWrite, "plain,lifecycle,audits", 12),
+    (Mutant::AuditOverwritesWrite, "plain,lifecycle,audits", 620),
     (Mutant::H6AcksAcrossEpochs, "plain,lifecycle,audits", 76),
     (Mutant::ExtentsOfOneShard, "erasure,liveness,block-status", 1),
     (Mutant::RestoreAfterPurge, "options", 4),
     (Mutant::DrainBeforeTakeover, "reversals", 3),
+    // These need a lost site, or a deletion during a parity check.
+    (
+        Mutant::SilentConfirmerNotReported,
+        "snapshots,calm,sites,audits,lifecycle,aimed-losses,block-status,passing-faults,partial-passes,read-leases,store-upgrade,restricted",
+        9_320_290,
+    ),
+    (
+        Mutant::ZoneExcludedWithoutMajority,
+        "plain,calm,liveness,sites,lifecycle,batches,aimed-losses,cache,read-leases,store-upgrade,restricted",
+        9_320_135,
+    ),
+    (
+        Mutant::DeletedShardsReturned,
+        "compression,paths,audits,aimed-losses,passing-faults,partial-passes,read-leases,store-upgrade,restricted",
+        9_320_295,
+    ),
 ];
 
 /// Simulates one seed with this mutant, or with none.
