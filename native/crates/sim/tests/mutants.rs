@@ -50,7 +50,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::LostLogVotes, "plain", 129),
     (Mutant::JoinRestartedOnce, "plain", 189),
     // This needs the last good replica of a block to be down.
-    (Mutant::LostBlockOverwritesData, "plain", 126),
+    (Mutant::LostBlockOverwritesData, "plain", 1278),
     // These need a cluster recovery after the voters were lost.
     (Mutant::EpochsNotSkipped, "plain", 4),
     (Mutant::IdsNotSkipped, "plain", 81),
@@ -133,14 +133,14 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::SplitDecidedByLeadersZone, "sites", 14),
     (Mutant::PreferredZoneIgnored, "sites", 3),
     (Mutant::BadPortIgnored, "paths", 41),
-    (Mutant::IdleLinksNotProbed, "reversals,calm,liveness,paths,lifecycle", 7_100_239),
+    (Mutant::IdleLinksNotProbed, "plain,paths", 115),
     // This needs a calm period that begins while members verify their replicas.
     (Mutant::AbsentMemberNotReported, "options,calm,liveness,paths,lifecycle", 7_201_589),
     // No seed is known that detects these with rule 34.
     (Mutant::H15OutAtOfJoiner, "plain,no-verification", 58),
     (Mutant::RefusedWriteAccepted, "plain,no-verification", 956),
     (Mutant::GrantBeforeState, "plain,no-verification", 750),
-    (Mutant::StaleReplicaTrusted, "plain,no-verification", 1073),
+    (Mutant::StaleReplicaTrusted, "plain,no-verification", 1105),
     (Mutant::EvictionWithoutProbe, "plain,no-verification", 1526),
     (Mutant::ReformattedStoreAdmitted, "plain,no-verification", 2),
     // These need read caches.
