@@ -121,7 +121,7 @@ export function allStages(
     { name: 'crash', tier: 'long', run: stateSpaces(crashEnumerations) },
     { name: 'search', tier: 'long', run: stateSpaces(searches) },
     uvu({ ...realPeers, name: 'binding', path: 'test/binding', concurrency: 1 }),
-    uvu({ ...realPeers, name: 'e2e', path: 'test/e2e', concurrency: 2, usesPorts: true }),
+    uvu({ ...realPeers, name: 'e2e', path: 'test/e2e', concurrency: 3, usesPorts: true }),
     uvu({ ...realPeers, name: 'vm', path: 'test/vm', concurrency: 1 }),
   ]
 }
