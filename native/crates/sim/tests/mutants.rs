@@ -198,7 +198,6 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::VoidCountsAsLive, "erasure,no-verification", 38),
     (Mutant::CopiedUnderOtherWatermark, "erasure,no-verification", 93),
     (Mutant::AuditOverwritesWrite, "plain,lifecycle,audits", 620),
-    (Mutant::H6AcksAcrossEpochs, "plain,lifecycle,audits", 76),
     (Mutant::ExtentsOfOneShard, "erasure,liveness,block-status", 1),
     (Mutant::RestoreAfterPurge, "options", 4),
     (Mutant::DrainBeforeTakeover, "reversals", 3),
@@ -245,6 +244,7 @@ const DETECTED_BY_WALK: &[Mutant] = &[
 
 /// Mutants that tests of the engine, the path table, the metadata service or `local` detect.
 const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
+    Mutant::H6AcksAcrossEpochs,
     Mutant::LongLeasesForgotten,
     Mutant::CurrentReplicaIgnored,
     Mutant::ReformatWithoutSources,
