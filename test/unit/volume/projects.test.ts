@@ -151,16 +151,32 @@ test('a project above its used space gets nothing new except backups, until it i
   await create('full-c')
 })
 
-test('a command with an unknown outcome keeps its claim, until that expires', async () => {
-  await project('doubt', { volumes_max: 1 })
-  const { data, cluster } = peers[0]!
+/** Creates a project with room for one volume, and leaves a claim on that room. */
+async function leaveClaim(name: string): Promise<void> {
+  await project(name, { volumes_max: 1 })
+  const { data } = peers[0]!
   data.overrides.set('propose', ({ command }) => {
     if ((command as { type: string }).type === 'create_volume')
       throw new PretendError('timeout', 'the outcome is unknown')
     return { outcome: data.apply(command as never), index: state.index }
   })
-  await failure(create('doubt-a'), 'timeout')
+  await failure(create(`${name}-a`), 'timeout')
   data.overrides.clear()
+}
+
+test('a claim ends at once if the cluster time is set back', async () => {
+  const { data, cluster } = peers[0]!
+  data.time = { time_ms: Date.now() + 10 * claimLifetimeMs }
+  await leaveClaim('ahead')
+  data.time = { time_ms: Date.now() }
+  await create('ahead-b')
+  await new ProjectMeter(cluster, { spaceOf: () => null }).pass()
+  assert.is(projectClaims.all(state).size, 0)
+})
+
+test('a command with an unknown outcome keeps its claim, until that expires', async () => {
+  const { data, cluster } = peers[0]!
+  await leaveClaim('doubt')
   const meter = new ProjectMeter(cluster, { spaceOf: () => null })
   await meter.pass()
   assert.is(projectClaims.all(state).size, 1)

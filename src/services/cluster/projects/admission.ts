@@ -41,6 +41,11 @@ export const claimLifetimeMs = 120_000
 const waitMs = 20_000
 const pollMs = 20
 
+/** A claim that ends too far after the cluster time `nowMs` was made before that time was set back. */
+export function hasExpired({ expires_ms }: Claim, nowMs: number): boolean {
+  return expires_ms <= nowMs || expires_ms > nowMs + 2 * claimLifetimeMs
+}
+
 /** Creates the admission for the proposals of one peer. */
 export function projectAdmission(cluster: ClusterPort, init: ClusterPortInit): Admission {
   return new ProjectAdmission(cluster, init)
@@ -93,7 +98,7 @@ class ProjectAdmission implements Admission {
       // An earlier command may have been applied without having released its claim yet. Only its
       // effect, and never its claim, may therefore refuse this one.
       const { added, purges, after } = planRoom(command, state)
-      const isValid = (one: Claim) => one.expires_ms > nowMs
+      const isValid = (one: Claim) => !hasExpired(one, nowMs)
       const earlier = projectClaims.writtenBefore(state, name).filter(isValid)
       if (mutant('ClaimsIgnored')) return purges
       const fits = Object.entries(added).every(([project, counts]) => {

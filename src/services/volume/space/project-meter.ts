@@ -5,7 +5,7 @@ import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { transact } from '../../../data/documents.ts'
 import { type ClusterState, isRecycled } from '../../../data/state.ts'
 import { type Project, projects } from '../../../state/documents/projects.ts'
-import { claimLifetimeMs, projectClaims } from '../../cluster/projects/admission.ts'
+import { hasExpired, projectClaims } from '../../cluster/projects/admission.ts'
 import {
   type ProjectSpace,
   projectSpaces,
@@ -89,9 +89,8 @@ function differs({ used_max }: Project, old: ProjectSpace, now: ProjectSpace): b
   return hasMoved || binOf(old) !== binOf(now) || isOver(old) !== isOver(now)
 }
 
-/** A claim that ends too far ahead was made before the cluster time was set back. */
 function expiredClaims(state: ClusterState, nowMs: number): string[] {
   return [...projectClaims.all(state)]
-    .filter(([, { expires_ms }]) => expires_ms <= nowMs || expires_ms > nowMs + 2 * claimLifetimeMs)
+    .filter(([, claim]) => hasExpired(claim, nowMs))
     .map(([name]) => name)
 }
