@@ -298,8 +298,12 @@ export class Lifecycle {
     if (isDone(found)) return found
     const { state, service } = found
     const title = serviceTitle(state, service)
-    const faults = service.reports.filter(one => one.error !== null)
-    const why = faults.map(one => `${peerName(state, one.peer)}: ${one.error}`).join('; ') || null
+    const faults = service.settings.candidates.flatMap(({ peer }) => {
+      const isDown = candidateState(state, service, peer) === 'down'
+      const fault = reportOf(service, peer)?.error ?? (isDown ? 'it is down' : null)
+      return fault === null ? [] : `${peerName(state, peer)}: ${fault}`
+    })
+    const why = faults.join('; ') || null
     if (isNew && isHopeless(found))
       throw new ShoalError('conflict', `${title} failed to start`, {
         why,
