@@ -101,7 +101,12 @@ export class Faults {
         .slice(1)
         .map(() => setting('the link is down', world, { isLinkUp: false }, { isLinkUp: true })),
     ]
+    const stall: Fault = {
+      name: `the heads of ${name} cut no snapshots`,
+      set: isActive => cluster.heads.stallCuts(isActive),
+    }
     return [
+      ...(cluster.state.volumes.some(one => one.attachments.length > 0) ? [stall] : []),
       { name: `the control process of ${peer.name} is killed`, set: kill([peer]) },
       { name: `all control processes of ${name} are killed`, set: kill(cluster.peers) },
       { name: `${peer.name} has no power`, set: cutPower([peer]) },

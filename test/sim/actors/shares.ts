@@ -13,6 +13,7 @@ export class Shares implements Workload {
   readonly #stage: Stage
   readonly #cluster: Cluster
   readonly #checker: ShareChecker
+  #snapshots = 0
 
   constructor(stage: Stage) {
     this.#stage = stage
@@ -49,6 +50,7 @@ export class Shares implements Workload {
       () => this.#set({ enabled: dice.chance(0.5), force: true }),
       () => this.#set({ remove_peers: [peer] }),
       () => this.#set({ add_peers: [peer] }),
+      () => this.#takeSnapshot(),
     ]
   }
 
@@ -58,6 +60,11 @@ export class Shares implements Workload {
 
   checkPromises(): void {
     this.#checker.checkPromises()
+  }
+
+  #takeSnapshot() {
+    const snapshots = [`${name}@manual-${++this.#snapshots}`]
+    return this.#stage.call(this.#cluster, 'snapshot.create', { body: { snapshots } })
   }
 
   #set(body: NonNullable<Input<'share.set'>['body']>) {

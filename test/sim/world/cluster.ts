@@ -39,7 +39,7 @@ export class Cluster {
   /** The longest time that a transfer takes for one block. */
   ioMsMax = 10
   readonly #machine = new StateMachine()
-  readonly #heads = new Heads(this)
+  readonly heads = new Heads(this)
   readonly #outcomes = new Map<string, Outcome>()
   #cancelElection: () => void = () => undefined
 
@@ -129,7 +129,7 @@ export class Cluster {
       peer.notify()
     }
     this.time.review()
-    this.#heads.wake()
+    this.heads.wake()
   }
 
   #publish(state: ClusterState): void {
@@ -149,7 +149,7 @@ export class Cluster {
     this.storage.follow(commit)
     if (command.type === 'step_time') this.time.step(command.kind, command.by_ms)
     for (const observer of this.observers) observer(commit)
-    this.#heads.wake()
+    this.heads.wake()
   }
 }
 

@@ -8,9 +8,16 @@ import type { Cluster } from './cluster.ts'
 export class Heads {
   readonly #cluster: Cluster
   #isScheduled = false
+  #areCutsStalled = false
 
   constructor(cluster: Cluster) {
     this.#cluster = cluster
+  }
+
+  /** A head cannot cut a snapshot while one of its writes is blocked. */
+  stallCuts(areStalled: boolean): void {
+    this.#areCutsStalled = areStalled
+    this.wake()
   }
 
   /** Call it after each commit, and when a peer returns. */
@@ -51,7 +58,8 @@ export class Heads {
     const isUp = (peer: number | null) => this.#cluster.reaches(this.#cluster.peer(peer))
     const isServing = (disk: number) => isUp(state.disks.find(one => one.id === disk)?.peer ?? null)
     for (const volume of state.volumes) {
-      const report = isUp(headPeer(volume)) && (cutOf(state, volume) ?? mergeOf(volume))
+      const cut = this.#areCutsStalled ? undefined : cutOf(state, volume)
+      const report = isUp(headPeer(volume)) && (cut ?? mergeOf(volume))
       if (report)
         return { type: 'report_layers', volume: volume.id, head_epoch: volume.head.epoch, report }
       const isDeleting = typeof volume.state === 'object'
