@@ -102,9 +102,16 @@ export async function nvme(rig: Rig): Promise<void> {
   assert.match(await rig.shoal('export show db0'), /clients +10\.77\.0\.13/)
 }
 
-async function kill(rig: Rig): Promise<void> {
+/** Makes n1 serve everything, with n2 as its standby. The NFS share can start on either peer. */
+export async function gather(rig: Rig): Promise<void> {
+  await rig.shoal('share set docs --serve-on n1')
   await rig.servedBy(rig.n1, all)
   await rig.standby(rig.n2, all)
+  await rig.client.run(`continues ${loads}`)
+}
+
+async function kill(rig: Rig): Promise<void> {
+  await gather(rig)
   await rig.client.run(`await_write ${await diskOf(rig, 'db0')}`)
   await rig.n1.kill()
   await rig.servedBy(rig.n2, all)

@@ -7,7 +7,7 @@ import { builtRelease, newestLevel, type Release } from '../../helpers/cluster/v
 import { requireGuest } from '../guest.ts'
 import { makeProgram } from '../program.ts'
 import { Rig } from '../services/rig.ts'
-import { all, grow, move, nfs, nvme, smb } from '../services/scenarios.ts'
+import { all, gather, grow, move, nfs, nvme, smb } from '../services/scenarios.ts'
 import type { GuestNode } from '../shared/node.ts'
 
 /** Waits until `node` serves everything, the other is its standby, and all clients have continued. */
@@ -37,8 +37,7 @@ export function servicesUpgrade(from: Release['name']): Test {
   before(test, async () => {
     await rig.up(release.dir)
     for (const create of [nfs, smb, nvme]) await create(rig)
-    // The share can start on either peer.
-    await rig.shoal('share set docs --serve-on n1')
+    await gather(rig)
     await settleOn(rig, rig.n1)
   })
   test.after(() => rig.down().finally(current.remove))
