@@ -88,10 +88,15 @@ impl Ledger {
             volume
                 .is_some_and(|v| v.attachments.iter().any(|a| a.generation == endpoint.generation))
         };
-        if matches!(result, Err(ClientError::Fenced | ClientError::Closed | ClientError::Deleted))
-            && !endpoint.is_stopping
-            && cx.newest(is_attached) == Some(true)
-        {
+        let is_refused =
+            matches!(result, Err(ClientError::Fenced | ClientError::Closed | ClientError::Deleted));
+        if !is_refused || endpoint.is_stopping {
+            return;
+        }
+        // A restricted client has the newest state if the peers that have sent it are down.
+        let view = |state: &ClusterState| (state.index(), is_attached(state));
+        let views = cx.newest(view).max(cx.read(endpoint.peer, view));
+        if views.is_some_and(|(_, is_attached)| is_attached) {
             cx.fail(format!("op {op_id} of an attachment that is not fenced got {result:?}"));
         }
     }
