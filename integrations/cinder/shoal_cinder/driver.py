@@ -57,7 +57,7 @@ def size_in_gib(found):
 class ShoalDriver(driver.VolumeDriver):
     """Provides Cinder's volumes, snapshots and groups from a Shoal cluster."""
 
-    VERSION = '1.1.0'
+    VERSION = '1.2.0'
     SUPPORTS_ACTIVE_ACTIVE = True
 
     def __init__(self, *args, **kwargs):
