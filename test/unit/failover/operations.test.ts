@@ -66,6 +66,24 @@ test('a share moves only to a standby, and is disabled only by force if clients 
   }
 })
 
+test('a move fails if the share returns to its former peer', async () => {
+  const { cluster, service, report, set, close } = await startShare([2, 3])
+  try {
+    await report(2, 'serving')
+    await report(3, 'standby')
+    const failure = set({ serve_on: 'p3' }).catch(error => error)
+    await until('the assignment', async () => (await service()).owner === 3)
+    await report(3, 'failed', 'the mount has failed')
+    const expected = (await service()).epoch
+    await cluster.propose({ type: 'assign_service', id: 1, expected, owner: 2 })
+    await report(2, 'serving')
+    const { message, why } = await failure
+    assert.equal([message, why], ['share docs failed to move to p3', 'the mount has failed'])
+  } finally {
+    await close()
+  }
+})
+
 test('the only peer that can serve is removed only by force', async () => {
   const { report, set, candidatesNow, close } = await startShare([2, 3])
   try {

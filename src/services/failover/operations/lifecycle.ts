@@ -231,7 +231,9 @@ export class Lifecycle {
     await (added.length > 0 ? this.#tryOut(volume, added, apply) : apply())
     if (change.serve_on !== null)
       await this.#revise(volume, now => this.#move(now, change.serve_on!))
-    return (await this.settle(volume)) as Found<S>
+    const settled = await this.settle(volume)
+    if (change.serve_on !== null) requireOwner(settled, change.serve_on)
+    return settled as Found<S>
   }
 
   /** Adds candidates, and calls `apply`. It takes them back if one is unfit, or `apply` is refused. */
@@ -470,5 +472,15 @@ function refuseAsOwner(
   if (isEnabled && isCandidate && candidateState(state, service, id) !== 'down') return
   throw new ShoalError('conflict', `${name} is not a standby of ${serviceTitle(state, service)}`, {
     next: serviceCommand(state, service, 'show'),
+  })
+}
+
+/** A service whose start fails on the peer `name` is taken over by another candidate. */
+function requireOwner({ state, service }: Found<Service>, name: string): void {
+  const { id } = findPeer(state, name)
+  if (service.owner === id) return
+  throw new ShoalError('conflict', `${serviceTitle(state, service)} failed to move to ${name}`, {
+    why: reportOf(service, id)?.error ?? null,
+    next: `check where it is served, and retry: ${serviceCommand(state, service, 'show')}`,
   })
 }
