@@ -18,9 +18,17 @@ async function settleOn(rig: Rig, node: GuestNode): Promise<void> {
   await rig.client.run(`eventually has_live_paths 2; continues ${loads}; report ${loads}`)
 }
 
+/** An earlier release gives up a start if the former peer detaches just as its attach is refused. */
+const raceOfOldRelease = /^n2 .* failed +volume \w+ is attached by peer n1/m
+
+/** Call it only while n2 runs the earlier release. */
 async function serveOn(rig: Rig, node: GuestNode): Promise<void> {
-  for (const command of ['share set docs', 'share set office', 'export set db0'])
-    await rig.shoal(`${command} --serve-on ${node.name}`)
+  for (const volume of all) {
+    const command = `${volume === 'db0' ? 'export' : 'share'} set ${volume} --serve-on ${node.name}`
+    if (!raceOfOldRelease.test(await rig.shoal(command))) continue
+    await rig.standby(node, [volume])
+    await rig.shoal(command)
+  }
   await settleOn(rig, node)
 }
 
