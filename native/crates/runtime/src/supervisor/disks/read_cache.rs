@@ -80,7 +80,7 @@ pub struct ReadCache {
     is_adding: bool,
     /// When a worker began to open the listed device, until it has finished.
     opening_since_ms: Option<u64>,
-    /// The number of recent failures, and the time of the last.
+    /// The number of the listed device's recent failures, and the time of the last.
     failures: (u32, u64),
 }
 
@@ -172,6 +172,7 @@ impl ReadCache {
                 self.is_adding = false;
                 to.answer(result.and_then(|opened| {
                     self.context.files.set_cache(&file).map_err(io_error)?;
+                    self.failures = (0, 0);
                     self.activate(file, opened);
                     Ok(self.status().expect("the cache is listed"))
                 }));
