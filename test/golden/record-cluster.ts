@@ -18,6 +18,7 @@ import { noise } from '../helpers/cluster/site.ts'
 import { waitForStateBackups } from '../helpers/cluster/state-backups.ts'
 import { until } from '../helpers/until.ts'
 import { recordClient, useLevel2 } from './record-level-2.ts'
+import { useLevel3 } from './record-level-3.ts'
 import { createMirrors, createSchedules, createServices } from './record-services.ts'
 
 const MiB = 2 ** 20
@@ -69,6 +70,7 @@ export async function recordCluster(name: string): Promise<void> {
     // A disabled service is a warning, so the cluster is not healthy from here on.
     await createServices(demo)
     await demo.run('share set nfs --privileged-ports')
+    await useLevel3(demo)
     const client = await recordClient(demo)
     await waitForStateBackups(demo)
     for (const volume of ['plain', 'coded', 'secret', 'packed', 'copy']) {

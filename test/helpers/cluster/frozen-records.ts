@@ -2,6 +2,8 @@
 // every later version.
 import type { ApiClient } from '../../../src/api/client.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
+import { obligationsAt } from '../../../src/services/schedule-rules/obligations.ts'
+import { formerNames } from '../../../src/state/documents/former-names.ts'
 import { askData } from './data-socket.ts'
 
 /**
@@ -33,6 +35,7 @@ export async function readRecords(
     nvme: pick([nvme], 'nqn uuid transports hosts'),
     password_hashes: await openPasswordHashes(dir),
     ...(level >= 2 && (await readLevel2(api))),
+    ...(level >= 3 && (await readLevel3(api, dir))),
   }
 }
 
@@ -60,6 +63,19 @@ async function readLevel2(api: ApiClient): Promise<Record<string, unknown>> {
       'snapshot_space_max',
     ),
     policy_limits: pick(await api.call('policy.list'), 'name overcommit_max'),
+  }
+}
+
+/** Returns what test/golden/record-level-3.ts has added. */
+async function readLevel3(api: ApiClient, dir: string): Promise<Record<string, unknown>> {
+  const state = await askData<ClusterState>(dir, 'state.get')
+  const { id } = state.volumes.find(one => one.name === 'app')!
+  const { terms } = obligationsAt(state, Date.now()).get(id)!
+  return {
+    project_resources: pick(await api.call('project.list'), 'keep_deleted targets images'),
+    services: pick(await api.call('service.list'), 'name kind target volumes address'),
+    former_names: formerNames.get(state, `${id}`),
+    owed: pick(terms, 'state schedule every_ms keep'),
   }
 }
 
