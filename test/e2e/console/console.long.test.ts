@@ -121,7 +121,7 @@ test('a killed peer and its recovery appear without a reload', async () => {
   await tab.go('Overview')
   await demo.act('kill', 'p3')
   await tab.region('Health').getByText('Peer p3 is down').waitFor()
-  await tab.region('Health').getByText('shoal peer remove p3').first().waitFor()
+  await tab.region('Health').getByText('shoal peer replace p3').first().waitFor()
   await tab.region('Recent events').getByRole('link', { name: 'peer p3' }).first().waitFor()
   await tab.go('Peers')
   await tab.region('Peer p3').locator('header').getByText('down').waitFor()
