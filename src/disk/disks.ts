@@ -6,6 +6,7 @@ import type { Stats } from 'node:fs'
 import { readFile, realpath, rm, stat, truncate } from 'node:fs/promises'
 import { basename, isAbsolute } from 'node:path'
 import type { Static } from 'typebox'
+import { poll } from '../common/clock.ts'
 import { type DiskHealth, unknownHealth, wearOutDate } from '../common/disk-health.ts'
 import { checkDiskSize } from '../common/disk-size.ts'
 import { type ErrorCode, ShoalError, toShoalError } from '../common/errors.ts'
@@ -48,6 +49,8 @@ const definiteFailures: readonly ErrorCode[] = ['no_space', 'io', 'bad_request',
 
 /** How long `resize` waits for the cluster to record the new size. */
 const resizeRecordedMs = 10_000
+/** How long `add` waits for the end of a removal. The data process allows 10 s to close the store. */
+const releaseMs = 15_000
 
 /** Parameters of `shoal disk add`. A null `class` is detected from the device. */
 export interface NewDisk {
@@ -100,6 +103,8 @@ export interface DisksInit {
   selfId: () => number | null
   /** Returns why the local peer cannot read its disk list, or null if it can. */
   listFault: () => string | null
+  /** Returns the ID of the disk at `path` in that list. */
+  listedAt: (path: string) => number | undefined
   /** Marks the local task `id` as failed, if there is one. */
   failTask: (id: string, message: string) => void
 }
@@ -182,6 +187,7 @@ export class Disks {
    *   volume, or if this peer needs a zone; `busy` if it is in use.
    */
   async add(wanted: NewDisk): Promise<DiskView> {
+    if (!wanted.existing) await this.#awaitRelease(wanted.path)
     const own = (await this.#local()).find(disk => disk.path === wanted.path)
     if (own && notServingStates.includes(own.state) && isPlain(wanted))
       return this.#reopen(own, wanted)
@@ -223,6 +229,15 @@ export class Disks {
       await this.#cluster.propose({ type: 'set_disk_labels', disk: added.disk_id, labels })
     this.#cluster.invalidate()
     return this.show(added.disk_id)
+  }
+
+  /** A removed disk leaves the cluster state before its peer has erased and unlisted it. */
+  async #awaitRelease(path: string): Promise<void> {
+    await poll(releaseMs, 50, async () => {
+      const id = this.#init.listedAt(path)
+      if (id === undefined) return true
+      return (await this.#cluster.state(0)).disks.some(one => one.id === id) || undefined
+    })
   }
 
   /** The data process formats nothing but a blank drive, and only without `existing`. */

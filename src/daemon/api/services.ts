@@ -120,7 +120,7 @@ import { Devices } from '../../ublk/devices.ts'
 import { loadDriver } from '../../ublk/drivers.ts'
 import { DeviceLinks } from '../../ublk/links.ts'
 import { DataProcess } from '../data-process/process.ts'
-import { diskListFault, diskListFindings } from '../directory/disk-list.ts'
+import { diskListFault, diskListFindings, listedDiskAt } from '../directory/disk-list.ts'
 import type { Gossip } from '../gossip/port.ts'
 import type { PeerState } from '../peer-state.ts'
 import { addressesOf, apiListen, apiNames } from '../self.ts'
@@ -411,6 +411,7 @@ function diskServices(init: ServicesInit, health: DiskHealthMonitor) {
     selfId: () => peer.peerId,
     failTask: (id, message) => peer.tasks.fail(id, message),
     listFault: () => diskListFault(paths.dir)?.why ?? null,
+    listedAt: path => listedDiskAt(paths.dir, path),
   })
   return {
     disks,

@@ -52,6 +52,17 @@ export function diskListFault(dir: string): DiskListFault | null {
   }
 }
 
+/** Returns the ID under which the list in `dir` has the disk at `path`, if it does. */
+export function listedDiskAt(dir: string, path: string): number | undefined {
+  try {
+    const { disks } = JSON.parse(readFileSync(join(dir, 'disks.json'), 'utf8'))
+    return (disks as ListedDisk[]).find(one => one.path === path)?.disk_id
+  } catch {
+    // There is no list yet, or `diskListFault` reports it.
+    return undefined
+  }
+}
+
 function newerFormatFault(path: string, version: number): DiskListFault {
   const why = `it was written by a newer version of shoal (format ${version})`
   const next = 'reinstall that version on this peer and restart the daemon'

@@ -14,7 +14,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Reply } from '../../../src/api/contract.ts'
 import type { EndpointName } from '../../../src/api/endpoints.ts'
-import { poll } from '../../../src/common/clock.ts'
+import { poll, sleep } from '../../../src/common/clock.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
@@ -284,6 +284,18 @@ api('a non-empty disk is refused with a hint to wipe it', async ({ fixture }) =>
   assert.is(added.peer, 'p1')
   await failure(fixture.api.call('disk.add', { body: { ...body, path: 'rel' } }), 'bad_request')
   await failure(fixture.api.call('disk.add', { body: { ...body, path: '/none' } }), 'not_found')
+})
+
+api('a disk is added again only after the end of its removal', async ({ fixture }) => {
+  const path = join(fixture.dir, 'removed')
+  const list = (disks: object[]) =>
+    writeFileSync(join(fixture.dir, 'disks.json'), JSON.stringify({ version: 1, disks }))
+  list([{ disk_id: 99, path }])
+  const body = { path, size: 2 ** 30, class: 'ssd', wipe: false } as const
+  const adding = fixture.api.call('disk.add', { body })
+  assert.is(await Promise.race([adding, sleep(300).then(() => 'waiting')]), 'waiting')
+  list([])
+  assert.is((await adding).path, path)
 })
 
 api('a disk of this cluster is identified, and wiping it is not suggested', async ({ fixture }) => {

@@ -33,6 +33,7 @@ function disksOf(state: ClusterState, self: number, ...failed: number[]): Disks 
     maxReplicasWithout,
     selfId: () => self,
     listFault: () => null,
+    listedAt: () => undefined,
     failTask: () => undefined,
   })
 }
