@@ -1,9 +1,11 @@
 // Reads the records of a frozen cluster that are not volumes, once when it is frozen and again in
 // every later version.
 import type { ApiClient } from '../../../src/api/client.ts'
+import { peerPaths } from '../../../src/common/paths.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { obligationsAt } from '../../../src/services/schedule-rules/obligations.ts'
 import { formerNames } from '../../../src/state/documents/former-names.ts'
+import { apiOf } from './api.ts'
 import { askData } from './data-socket.ts'
 
 /**
@@ -35,7 +37,7 @@ export async function readRecords(
     nvme: pick([nvme], 'nqn uuid transports hosts'),
     password_hashes: await openPasswordHashes(dir),
     ...(level >= 2 && (await readLevel2(api))),
-    ...(level >= 3 && (await readLevel3(api, dir))),
+    ...(level >= 3 && (await readLevel3(dir))),
   }
 }
 
@@ -67,7 +69,8 @@ async function readLevel2(api: ApiClient): Promise<Record<string, unknown>> {
 }
 
 /** Returns what test/golden/record-level-3.ts has added. */
-async function readLevel3(api: ApiClient, dir: string): Promise<Record<string, unknown>> {
+async function readLevel3(dir: string): Promise<Record<string, unknown>> {
+  const api = apiOf(peerPaths(dir).apiSocket)
   const state = await askData<ClusterState>(dir, 'state.get')
   const { id } = state.volumes.find(one => one.name === 'app')!
   const { terms } = obligationsAt(state, Date.now()).get(id)!
