@@ -106,7 +106,7 @@ export class Faults {
       set: isActive => cluster.heads.stallCuts(isActive),
     }
     return [
-      ...(cluster.state.volumes.some(one => one.attachments.length > 0) ? [stall] : []),
+      ...(this.#stage.plan.workload === 'shares' ? [stall] : []),
       { name: `the control process of ${peer.name} is killed`, set: kill([peer]) },
       { name: `all control processes of ${name} are killed`, set: kill(cluster.peers) },
       { name: `${peer.name} has no power`, set: cutPower([peer]) },
