@@ -5,11 +5,13 @@ import { join } from 'node:path'
 import { suite } from 'uvu'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { before } from '../../helpers/before.ts'
+import { retry } from '../../helpers/cluster/api.ts'
 import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
 import { WallClock } from '../../helpers/faults/wall-clock.ts'
 import { PartitionHarness } from '../../helpers/scenarios/partition-harness.ts'
 import { orders } from '../../helpers/scenarios/return-orders.ts'
 import { sleep } from '../../helpers/sleep.ts'
+import { until } from '../../helpers/until.ts'
 
 const limitMs = 180_000
 
@@ -68,6 +70,21 @@ test('a disk that was lost while its peer was down is rebuilt on a new one', asy
     const input = { params: { id: lost.id }, query: { force: true } } as const
     await net.peer('p3').api.call('disk.remove', input)
   }
+  await stopAndVerify()
+})
+
+test('a disk that was removed while its peer was cut off can be added again without a restart', async () => {
+  const { api } = net.peer('p1')
+  const ofP3 = async () => (await api.call('disk.list')).filter(disk => disk.peer === 'p3')
+  const { id, path } = (await ofP3()).at(-1)!
+  await startClients()
+  net.split(['p1', 'p2'], ['p3'])
+  const query = { force: true, allow_degraded: true }
+  await retry(limitMs, () => api.call('disk.remove', { params: { id }, query }))
+  await until('the removal', async () => (await ofP3()).length === 0)
+  net.heal()
+  const body = { path, size: null, class: null, wipe: true, reserve: true }
+  await retry(limitMs, () => net.peer('p3').api.call('disk.add', { body }))
   await stopAndVerify()
 })
 

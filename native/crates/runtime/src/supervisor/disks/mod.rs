@@ -350,6 +350,7 @@ impl Disks {
     pub fn reconcile_stores(&mut self) {
         self.provisioner.release_adopted(&mut self.stores);
         self.reopen_outdated();
+        self.provisioner.release_removed(&mut self.stores);
         self.open_listed();
         self.stores.update_resync_limits();
         self.send_volume_settings();
@@ -457,7 +458,7 @@ impl Disks {
     }
 
     /// Handles `disk.remove`.
-    pub fn remove(&self, disk: DiskId, responder: Responder<Empty>) {
+    pub fn remove(&mut self, disk: DiskId, responder: Responder<Empty>) {
         self.provisioner.remove(disk, responder, &self.stores);
     }
 

@@ -104,11 +104,19 @@ pub(super) struct Provisioner {
     has_added: bool,
     /// The new disks whose first share is being proposed.
     proposing_share: HashSet<DiskId>,
+    /// The disks whose removal this peer is proposing. It erases their stores if that succeeds.
+    removing: HashSet<DiskId>,
 }
 
 impl Provisioner {
     pub fn new(context: Rc<Context>) -> Self {
-        Self { context, adding: HashSet::new(), has_added: false, proposing_share: HashSet::new() }
+        Self {
+            context,
+            adding: HashSet::new(),
+            has_added: false,
+            proposing_share: HashSet::new(),
+            removing: HashSet::new(),
+        }
     }
 
     pub fn handle(&mut self, event: ProvisionEvent, stores: &mut Stores) {
@@ -150,10 +158,16 @@ impl Provisioner {
                 Ok(_) => self.add_existing(found, responder, stores),
                 Err(error) => responder.answer(Err(error)),
             },
-            E::Unregistered { disk, identity, responder, result } => match applied(result) {
-                Ok(_) => self.close_and_erase(disk, identity, responder, stores),
-                Err(error) => responder.answer(Err(error)),
-            },
+            E::Unregistered { disk, identity, responder, result } => {
+                self.removing.remove(&disk);
+                match applied(result) {
+                    Ok(_) => self.close_and_erase(disk, identity, responder, stores),
+                    Err(error) => {
+                        self.release_removed(stores);
+                        responder.answer(Err(error));
+                    }
+                }
+            }
             E::Erased { disk, responder, result } => {
                 responder.answer(self.unlist(disk, result, stores));
             }
@@ -179,10 +193,29 @@ impl Provisioner {
     pub fn release_adopted(&self, stores: &mut Stores) {
         for disk in stores.ids().into_iter().filter(|disk| self.is_owned_elsewhere(*disk)) {
             info!(%disk, "closing a store, because another peer has adopted its disk");
-            stores.close_in_background(disk);
-            if let Err(error) = self.context.files.remove_disk(disk) {
-                warn!(%disk, %error, "failed to unlist an adopted disk");
+            self.release(disk, stores);
+        }
+    }
+
+    /// Closes and unlists the disks that were removed while this peer was cut off, or by a proposal
+    /// of its own that timed out. Their contents are left in place.
+    pub fn release_removed(&self, stores: &mut Stores) {
+        for disk in stores.ids().into_iter().filter(|disk| !self.removing.contains(disk)) {
+            // IDs are never reused, so a state that is merely behind has not allocated this one.
+            let is_removed = self.context.meta.read(|state| {
+                disk.0 <= state.counters().disk && !state.disks().contains_key(&disk)
+            });
+            if is_removed == Some(true) {
+                info!(%disk, "closing a store, because its disk was removed from the cluster");
+                self.release(disk, stores);
             }
+        }
+    }
+
+    fn release(&self, disk: DiskId, stores: &mut Stores) {
+        stores.close_in_background(disk);
+        if let Err(error) = self.context.files.remove_disk(disk) {
+            warn!(%disk, %error, "failed to unlist a disk that this peer no longer owns");
         }
     }
 
@@ -482,12 +515,13 @@ impl Provisioner {
     // Removing.
 
     /// The cluster rejects the removal while the disk is still needed.
-    pub fn remove(&self, disk: DiskId, responder: Responder<Empty>, stores: &Stores) {
+    pub fn remove(&mut self, disk: DiskId, responder: Responder<Empty>, stores: &Stores) {
         if stores.get(disk).is_none() {
             let error = ControlError::not_found(format!("disk {} is not on this peer", disk.0));
             return responder.answer(Err(error));
         }
         let identity = self.context.meta.read(|state| identity_of(state, disk)).flatten();
+        self.removing.insert(disk);
         self.context.propose(Command::RemoveDisk { disk }, move |result| {
             ProvisionEvent::Unregistered { disk, identity, responder, result }
         });
@@ -549,10 +583,7 @@ impl Provisioner {
                 continue;
             }
             info!(%disk, path = %line.path.display(), "a disk was removed from the cluster");
-            stores.close_in_background(disk);
-            if let Err(error) = self.context.files.remove_disk(disk) {
-                warn!(%disk, %error, "failed to unlist a removed disk");
-            }
+            self.release(disk, stores);
         }
     }
 }
