@@ -21,6 +21,16 @@ show_peers() {
     timeout 20 "$peer_program" call "$cluster/$peer/run/data.sock" device.list '{}'
   done
   dmesg | tail -n 20
+  show_blocked
+}
+
+# Prints the kernel stacks of the tasks in uninterruptible sleep, and the requests that ublk has started.
+show_blocked() {
+  for status in $(grep -ls '^State:.D' /proc/[0-9]*/task/*/status); do
+    cat "${status%/*}/comm" "${status%/*}/stack"
+  done
+  mountpoint -q /sys/kernel/debug || mount -t debugfs none /sys/kernel/debug
+  grep -s . /sys/kernel/debug/block/ublkb*/hctx*/busy
 }
 
 # Unpacks the cluster into a tmpfs at its original path, since its state contains absolute paths.
@@ -79,8 +89,9 @@ killed_under_load() {
 }
 print_recovery_times() { echo "from kill -9 to the first reply, hundredths of a second: $(spread /run/returns)"; }
 
-# Reads from the device, bypassing the page cache.
-probe_read() { timeout 240 dd if="$1" of=/dev/null bs=4k count=1 iflag=direct status=none; }
+# Reads from the device, bypassing the page cache. A blocked read cannot be killed, unlike a shell that
+# waits for it.
+probe_read() { timeout 240 sh -c "dd if='$1' of=/dev/null bs=4k count=1 iflag=direct status=none & wait \$!"; }
 
 # call PEER METHOD JSON: sends one control protocol request.
 call() { "$peer_program" call "$cluster/$1/run/data.sock" "$2" "$3" 2>/run/call.err; }
