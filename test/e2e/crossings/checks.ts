@@ -12,6 +12,7 @@ const formerExportsChecked = 6
 /** Checks that every process is alive, and that every volume has the expected settings and bytes. */
 export async function checkAll(world: World): Promise<void> {
   for (const site of world.sites) site.assertAlive()
+  world.model.trackHeirs()
   await Promise.all(world.sites.map(site => checkInventory(world, site)))
   await checkFormerExports(world)
   await Promise.all(world.model.volumes.map(volume => checkBytes(world, volume)))
@@ -22,6 +23,8 @@ export async function audit(world: World): Promise<void> {
   for (const volume of world.model.volumes)
     for (const [name, { content }] of volume.snapshots)
       await expectSnapshot(world, volume, name, content)
+  for (const { site, name } of world.model.volumes.filter(one => world.model.heirs.has(one)))
+    await site.api.call('named_schedule.release', { body: { volumes: [name], dry_run: false } })
   for (const site of world.sites) await untilExpectedStatus(world, site)
   await checkAll(world)
 }

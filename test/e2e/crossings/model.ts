@@ -106,6 +106,18 @@ export class Model {
   backups: Backup[] = []
   /** The exports that have ended, to which a client may still reconnect. */
   readonly formerExports: { volume: Volume; address: Export }[] = []
+  /** The volumes that have taken a name of a mirrored volume, and may be owed its recovery points. */
+  readonly heirs = new Set<Volume>()
+  readonly #owedNames = new Map<string, Volume>()
+
+  /** Updates `heirs` from the present names and mirrors. */
+  trackHeirs(): void {
+    for (const volume of this.volumes) {
+      const key = `${volume.site.name}/${volume.name}`
+      if ((this.#owedNames.get(key) ?? volume) !== volume) this.heirs.add(volume)
+      if (volume.mirror || this.heirs.has(volume)) this.#owedNames.set(key, volume)
+    }
+  }
 
   /** Adds a volume without snapshots, export or mirror. It gets a copy of the content. */
   add(fields: Pick<Volume, 'site' | 'id' | 'name' | 'content' | 'isEncrypted'>): Volume {
