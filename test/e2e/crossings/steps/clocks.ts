@@ -29,6 +29,9 @@ async function stepTime(world: World, site: ClockedSite, days: number, mode: 'ac
   })
   await site.api.call('time.step', { body: { mode, by_ms } })
   await until('a confirmed time', async () => (await site.api.call('time.show')).confirmed)
+  // A step makes a point due, which would otherwise arrive during a later check.
+  for (const mirror of world.model.mirrors)
+    if (mirror.sources[0]!.site === site) await sync(world, mirror)
 }
 
 /** Corrects the time between two backups and two points, whose order must stay. */
