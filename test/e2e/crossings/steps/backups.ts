@@ -53,7 +53,8 @@ function untilIdle({ site, name }: Volume, target: string): Promise<void> {
 /** Returns the backups under the volume's name that the model lacks, in the order of the list. */
 async function findNew(world: World, volume: Volume, target: string): Promise<Backup[]> {
   const { site, name, content, isEncrypted } = volume
-  const known = world.model.seriesOf({ target, volume: name }).map(one => one.snapshot)
+  // The list includes the backups under the volume's former names.
+  const known = world.model.backups.filter(one => one.target === target).map(one => one.snapshot)
   const all = await site.api.call('backup.list', {
     params: { name: target },
     query: { volume: name },
@@ -104,7 +105,9 @@ async function startRestore(world: World, backup: Backup, site: ClockedSite, nam
   const series = world.model.seriesOf(backup)
   const isNewest = series.at(-1) === backup && series.every(one => one.writer === backup.writer)
   const listed = await site.api.call('backup.list', { params: { name: target }, query: { volume } })
-  const isOneVolume = listed.every(one => one.volume_id === listed[0]!.volume_id)
+  const isOneVolume = listed.every(
+    one => one.volume_id === listed[0]!.volume_id && one.volume === volume,
+  )
   const snapshot = isNewest && isOneVolume ? null : backup.snapshot
   world.note(
     `restore ${target}/${volume}@${snapshot ?? `newest, ${backup.snapshot},`} as ${site.name}/${name}`,
