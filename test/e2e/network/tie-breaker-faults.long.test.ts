@@ -156,8 +156,11 @@ test('a link that flaps is named, and soon costs no further tie-break', async ()
 test('a full bucket is reported before a failure', async () => {
   await settle()
   const filler = join(minioDir, 'filler')
-  execFileSync('sh', ['-c', `cat /dev/zero >${filler} || true`], { stdio: 'ignore' })
-  await shoal.untilStatus('p2', /tie_breaker_failed/)
+  const fill = () =>
+    execFileSync('sh', ['-c', `cat /dev/zero >>${filler} || true`], { stdio: 'ignore' })
+  // MinIO frees the space of deleted objects in the background.
+  const filling = setInterval(fill, 500)
+  await shoal.untilStatus('p2', /tie_breaker_failed/).finally(() => clearInterval(filling))
   rmSync(filler)
 })
 
