@@ -1,13 +1,9 @@
 import { Args, Flags } from '@oclif/core'
 import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { sleep } from '../../common/clock.ts'
+import { untilCompressed } from '../../common/compression-wait.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { formatSize } from '../../common/units.ts'
-
-const pollMs = 250
-/** A disk that misses this many queries in a row is not waited for. */
-const silentPollsMax = 20
 
 export default class VolumeCompress extends ShoalCommand {
   static override summary = 'Compress the data of a volume now'
@@ -28,16 +24,9 @@ export default class VolumeCompress extends ShoalCommand {
     let view = await api.call('volume.compress', { params })
     if (!flags.wait)
       return this.print(flags.json, view, () => `compressing: shoal volume show ${args.name}`)
-    let silentPolls = 0
-    while (view.pending_disks.length > 0 || view.silent_disks.length > 0) {
-      silentPolls = view.pending_disks.length > 0 ? 0 : silentPolls + 1
-      if (silentPolls > silentPollsMax) {
-        this.note(`no reply from disks ${view.silent_disks.join(', ')}; they may not have finished`)
-        break
-      }
-      await sleep(pollMs)
-      view = await api.call('volume.compression', { params })
-    }
+    view = await untilCompressed(view, () => api.call('volume.compression', { params }))
+    if (view.silent_disks.length > 0)
+      this.note(`no reply from disks ${view.silent_disks.join(', ')}; they may not have finished`)
     if (!view.compressed)
       throw new ShoalError('conflict', `compression of ${args.name} was switched off meanwhile`, {
         next: `switch it on again: shoal volume set ${args.name} --compress`,

@@ -1,7 +1,7 @@
 // Has the stores compress a volume at once, and shows their progress. The API routes call this service.
 import type { Static } from 'typebox'
-import { sleep } from '../../common/clock.ts'
 import { checkCompressible } from '../../common/compressible.ts'
+import { untilCompressed } from '../../common/compression-wait.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { isCompressed, isEncrypted, pgsOf, placementsOf } from '../../data/state.ts'
@@ -9,8 +9,6 @@ import { findVolume } from '../../state/lookups.ts'
 import { volumeById } from '../../state/sites.ts'
 import type { CompressionSchema } from './schemas.ts'
 import { measuredUsage } from './volume-view.ts'
-
-const pollMs = 100
 
 /** The output of `shoal volume compress`. Sizes are bytes, and null if no disk has replied. */
 export type CompressionView = Static<typeof CompressionSchema>
@@ -43,11 +41,10 @@ export class Compression {
     const volume = volumeById(await this.#cluster.state(), id)
     if (!isCompressed(volume)) return
     const { name } = volume
-    for (let view = await this.start(name); view.pending_disks.length > 0; ) {
-      await sleep(pollMs)
+    await untilCompressed(await this.start(name), () => {
       signal.throwIfAborted()
-      view = await this.show(name)
-    }
+      return this.show(name)
+    })
   }
 
   async show(name: string): Promise<CompressionView> {

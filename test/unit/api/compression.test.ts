@@ -3,6 +3,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { formatCapacity } from '../../../src/cli/format/capacity.ts'
 import { formatVolume } from '../../../src/cli/format/resources.ts'
+import { Compression } from '../../../src/services/volume/compression.ts'
 import { createVolume } from '../../helpers/cluster/api.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -38,6 +39,17 @@ test('a request is pending until each disk has finished it', async ({ fixture: {
   const { pending_disks, silent_disks } = await api.call('volume.compress', { params })
   assert.equal([pending_disks, silent_disks], [[2], [3]])
   assert.equal((await api.call('volume.compress', { params })).pending_disks, [1, 2])
+})
+
+test('a job waits for a busy disk that misses a query', async ({
+  fixture: { api, data, cluster },
+}) => {
+  const { id } = await api.call('volume.set_compression', { params, body: { compressed: true } })
+  const compression = onAllDisks({ saved_bytes: 0, finished_requests: 1 })
+  const replies = [{ written_bytes: {} }, { written_bytes: onAllDisks(0), compression }]
+  data.overrides.set('volume.usage', () => replies.shift()!)
+  await new Compression(cluster).catchUp(id, new AbortController().signal)
+  assert.equal(replies, [])
 })
 
 test('volume show and df give both sizes', async ({ fixture: { api, data } }) => {

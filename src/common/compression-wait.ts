@@ -1,0 +1,28 @@
+// Waits for the stores to finish a request for compression. `volume compress --wait` and restores use it.
+import { sleep } from './clock.ts'
+
+const pollMs = 100
+/** A busy disk can miss a query. One that misses this many in a row is not waited for. */
+const silentPollsMax = 50
+
+/** The IDs of the disks that have not finished, and of those that have not replied. */
+interface Progress {
+  pending_disks: number[]
+  silent_disks: number[]
+}
+
+/** Repeats `query` until each disk has finished or stays silent. Returns the last progress. */
+export async function untilCompressed<P extends Progress>(
+  first: P,
+  query: () => Promise<P>,
+): Promise<P> {
+  let progress = first
+  let silentPolls = 0
+  while (progress.pending_disks.length > 0 || progress.silent_disks.length > 0) {
+    silentPolls = progress.pending_disks.length > 0 ? 0 : silentPolls + 1
+    if (silentPolls > silentPollsMax) break
+    await sleep(pollMs)
+    progress = await query()
+  }
+  return progress
+}
