@@ -22,6 +22,8 @@ export interface ObjectEntry {
   isDeleteMarker?: boolean
   /** The server dates it after the time that the bucket shows. */
   isLate?: boolean
+  /** The server has refused to deliver it, so its content is unchecked. */
+  isRefused?: boolean
 }
 
 /** Keys are separated by slashes. A prefix ends in one. */

@@ -69,10 +69,12 @@ export class Configurations {
     const isLate = (one: ObjectEntry) => Number(one.isLate ?? false)
     const all = (await this.#list()).sort((a, b) => isLate(a) - isLate(b) || byKey(a, b))
     for (const entry of all) {
-      const object = await this.#objects.load(entry).catch(thrown => refusalIn(thrown) && null)
-      const saved = this.#parse(object?.text() ?? '', entry.key)
+      const object = await this.#objects.load(entry).catch(refusalIn)
+      const isRefused = object instanceof Error
+      const saved = isRefused ? null : this.#parse(object?.text() ?? '', entry.key)
       if (saved && Date.parse(saved.saved_at) <= asOfMs) return { saved, entry }
-      if (!saved && this.#objects.bucket.keepsVersions) await this.#objects.reject([entry])
+      if (!saved && this.#objects.bucket.keepsVersions)
+        await this.#objects.reject([{ ...entry, isRefused }])
     }
     return undefined
   }

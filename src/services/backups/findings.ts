@@ -36,7 +36,11 @@ export class FindingLog implements Reporter {
   }
 
   rejected(entries: readonly ObjectEntry[]): Promise<void> {
-    const found = entries.map(({ key, version }) => ({ key, ...(version && { version }) }))
+    const found = entries.map(({ key, version, isRefused }) => ({
+      key,
+      ...(version && { version }),
+      ...(isRefused && { refused: true }),
+    }))
     const key = entries[0]!.key.slice(0, keyLengthShown)
     const message = `backup target ${this.#target} has objects that Shoal has not written, such as ${key}`
     return this.#add({ ...none, rejected: found }, 'backup_tampered', message)
@@ -63,8 +67,12 @@ export class FindingLog implements Reporter {
     const known = targetFindings.get(await this.#cluster.state(), this.#target)
     if (!known) return
     const gone = new Set<string>()
-    for (const one of known.rejected)
-      if (!(await archive.stillHas(one))) gone.add(JSON.stringify(one))
+    for (const one of known.rejected) {
+      // If a version that is delivered again fails its checks, its next reader records that.
+      const holds =
+        (await archive.stillHas(one)) && (!one.refused || (await archive.stillWithholds(one)))
+      if (!holds) gone.add(JSON.stringify(one))
+    }
     for (const one of known.withheld ?? [])
       if (!(await archive.stillWithholds(one))) gone.add(JSON.stringify(one))
     const isMissed = known.missing.some(one => one.volume === volume)

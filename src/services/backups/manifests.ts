@@ -98,7 +98,7 @@ export class Manifests {
           else if (result === null && keepsVersions) rejected.push(entry)
         } catch (thrown) {
           refusal = refusalIn(thrown)
-          refused.push(entry)
+          refused.push({ ...entry, isRefused: true })
         }
       }
       if (refusal && valid.length === 0) await reporter.withheld(refused.at(-1)!, refusal)

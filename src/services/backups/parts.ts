@@ -111,7 +111,7 @@ export class Parts {
       } catch (thrown) {
         refusal = { version, error: refusalIn(thrown) }
       }
-      failed.push(version)
+      failed.push({ ...version, isRefused: refusal?.version === version })
     }
     if (refusal) await this.#failWith(refusal)
     return false
@@ -153,7 +153,7 @@ export class Parts {
         else if (object) failed.push(version)
       } catch (thrown) {
         refusal = { version, error: refusalIn(thrown) }
-        failed.push(version)
+        failed.push({ ...version, isRefused: true })
       }
     }
     return { passed, failed, refusal }

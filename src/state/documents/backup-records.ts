@@ -6,8 +6,8 @@ import type { ClusterState, JobError } from '../../data/state.ts'
 
 /** What the readers of a target have found. Each list has only the first few. */
 export interface TargetFindings {
-  /** The objects, versions and delete markers that Shoal has not written. */
-  rejected: { key: string; version?: string }[]
+  /** The objects, versions and delete markers that Shoal has not written, or that were `refused` to a reader. */
+  rejected: { key: string; version?: string; refused?: boolean }[]
   /** The last backups of the chains that have disappeared, wholly or in part. */
   missing: { volume: string; snapshot: string }[]
   /** The objects that the server has refused to deliver, each with the error's message and next step. */

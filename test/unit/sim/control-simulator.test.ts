@@ -41,6 +41,7 @@ test('the seeds that have found faults in backups pass', async () => {
     [943593, { with: hostile, rounds: 12 }],
     [944199, { with: hostile, rounds: 12 }],
     [947232, { with: hostile, rounds: 12 }],
+    [9430585, { with: ['all'], rounds: 12 }],
   ] as const)
     assert.equal((await runSeed(seed, options)).violation, null, commandLine(seed, options))
 })

@@ -165,14 +165,15 @@ function readerFindings(state: ClusterState, target: string): Finding[] {
       next: `${next ? `${next}; then: ` : ''}shoal backup verify ${target}`,
     })
   }
-  const [first] = rejected
+  const first = rejected.find(one => !one.refused) ?? rejected[0]
   if (!first) return findings
   const example = `${first.key.slice(0, 250)}${first.version ? ` (version ${first.version})` : ''}`
+  const retry = `the server has refused to deliver it; if this remains after "shoal backup verify ${target}", `
   return findings.concat({
     health: 'warn',
     code: 'backup_tampered',
     message: `backup target ${target} has objects that Shoal has not written, such as ${example}`,
-    next: `replace its credentials; then continue in a new target, or delete those objects and run: shoal backup verify ${target}`,
+    next: `${first.refused ? retry : ''}replace its credentials; then continue in a new target, or delete those objects and run: shoal backup verify ${target}`,
   })
 }
 
