@@ -411,7 +411,11 @@ export const clusterRoutes = {
   ),
   'peer.show': define(
     { endpoint: 'GET /v1/peers/:name', summary: 'Show a peer', params: ByName, reply: PeerSchema },
-    async ({ services, caller, params }) => shownTo(caller, await services.peers.show(params.name)),
+    async ({ services, caller, params }) => {
+      // Such a peer may hear of a new grant seconds later, and a kubelet asks only once.
+      if (await services.isRestricted()) await services.cluster.tryCatchUp()
+      return shownTo(caller, await services.peers.show(params.name))
+    },
   ),
   'peer.set_access': define(
     {

@@ -81,6 +81,17 @@ test('the token makes a peer a restricted client, which sees only its volumes', 
   assert.match((await demo.shoal('p1', 'project', 'delete', 'web')).stderr, 'is granted to c1')
 })
 
+test('it shows a change of its grants at once, also for a project without volumes', async () => {
+  const params = { name: 'c1' }
+  await onMember('project create empty')
+  for (const access of ['read_write', 'none'] as const) {
+    const body = { projects: ['empty'], volumes: [], access }
+    const { grants } = await api().call('peer.set_access', { params, body })
+    assert.is((await api(client).call('peer.show', { params })).grants!.length, grants!.length)
+  }
+  await onMember('project delete empty')
+})
+
 test('it uses an encrypted volume, and continues when the peer of the head is killed', async () => {
   const isBlank = async () =>
     (await api(client).call('volume.blank', { params: { name: 'web-db' } })).blank
