@@ -12,6 +12,8 @@ export type Ending = { status: number | null; stdout: string; stderr: string } |
 
 /** How long a file system may take to describe a path. */
 const statMs = 10_000
+/** A stall of this process uses up only one of so many parts of a time limit. */
+const limitParts = 10
 
 /** The commands whose process has not exited, by their command line. */
 const running = new Map<string, Promise<Ending>>()
@@ -35,7 +37,7 @@ export function runBounded(
   const output = { stdout: '', stderr: '' }
   for (const name of ['stdout', 'stderr'] as const)
     child[name]?.setEncoding('utf8').on('data', text => (output[name] += text))
-  const cancel = systemClock.after(limitMs, () => {
+  const cancel = afterRunning(limitMs, () => {
     child.kill('SIGKILL')
     resolve('hung')
   })
@@ -47,6 +49,17 @@ export function runBounded(
   child.on('error', () => end('missing'))
   child.on('close', status => end({ status, ...output }))
   return promise
+}
+
+/** Like `Clock.after`, but this process does not take its own stall for that of a program. */
+function afterRunning(limitMs: number, onEnd: () => void): () => void {
+  let left = limitParts
+  const tick = () => {
+    if (--left === 0) onEnd()
+    else cancel = systemClock.after(limitMs / limitParts, tick)
+  }
+  let cancel = systemClock.after(limitMs / limitParts, tick)
+  return () => cancel()
 }
 
 /**

@@ -25,4 +25,12 @@ test('a program that hangs is abandoned, and equal commands share one process', 
   rmSync(dir, { recursive: true })
 })
 
+test('a stall of the caller is not taken for a hang of the program', async () => {
+  // After this phase of the event loop, the timers run before the program's exit is seen.
+  await new Promise(resolve => setImmediate(resolve))
+  const ending = runBounded('true', [], 2_000)
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_100)
+  assert.equal(await ending, { status: 0, stdout: '', stderr: '' })
+})
+
 test.run()
