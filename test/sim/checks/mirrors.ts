@@ -22,6 +22,8 @@ export class MirrorChecker {
   #isForced = false
   /** Whether the sides have agreed on a point, and the operator has abandoned none since. */
   #hasCommonPoint = false
+  /** What was handed over to a side that has received nothing since the other was promoted by force. */
+  readonly #takenBack = new Map<ClusterView, string[]>()
 
   constructor(referee: Referee, ledger: Ledger, sides: readonly ClusterView[], everyMs: number) {
     this.#referee = referee
@@ -40,6 +42,9 @@ export class MirrorChecker {
       this.#lastWritten.set(side, contentsOf(side))
     if (was.role === 'primary' && now.role === 'demoting') this.#handedOver = contentsOf(side)
     if (step?.step === 'promote') this.#checkPromotion(side, step.force, was)
+    if (step?.step === 'promote' || step?.step === 'begin') this.#takenBack.delete(side)
+    if (step?.step === 'promote' && step.force && !this.#takenBack.has(other))
+      this.#takenBack.set(other, this.#handedOver)
     if (was.role === 'yielding' && now.role === 'secondary') this.#checkSaved(side)
     if (command.type === 'delete_snapshots' && countDiverged(before) > countDiverged(after))
       this.#checkSaved(side)
@@ -97,7 +102,7 @@ export class MirrorChecker {
       const identity = (BigInt(`0x${newest.id}`) ^ BigInt(index)).toString(16)
       return this.#ledger.captures.get(identity.padStart(32, '0'))?.content
     })
-    const wanted = (isForced ? point : this.#handedOver).join()
+    const wanted = (isForced ? point : (this.#takenBack.get(side) ?? this.#handedOver)).join()
     if (contents !== wanted)
       this.#referee.fail(
         'promotion',

@@ -28,7 +28,7 @@ test(`${shortSeeds} short seeds pass, and propose every command that is not list
   assert.equal(missingCommands([...accepted, ...rare]), [], 'see test/sim/commands.ts')
 })
 
-test('the seeds that have found faults in backups pass', async () => {
+test('the seeds that have found faults in backups and mirrors pass', async () => {
   const hostile = ['backups', 'hostile', 'careless']
   for (const [seed, options] of [
     [5, { with: [], rounds: 12 }],
@@ -42,6 +42,7 @@ test('the seeds that have found faults in backups pass', async () => {
     [944199, { with: hostile, rounds: 12 }],
     [947232, { with: hostile, rounds: 12 }],
     [9430585, { with: ['all'], rounds: 12 }],
+    [9441972, { with: ['all'], rounds: 12 }],
   ] as const)
     assert.equal((await runSeed(seed, options)).violation, null, commandLine(seed, options))
 })
