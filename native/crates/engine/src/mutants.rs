@@ -485,6 +485,8 @@ pub enum Mutant {
     NeededReplicaEvictedEarly,
     /// The side that was kept stays so after it has lost its current data.
     ChoiceNeverRevised,
+    /// A new choice of the side readmits a peer whose links are still down.
+    RevisionReadmitsSevered,
     /// An excluded peer takes the place of a joiner that is not excluded.
     ExcludedPeerJoinsFirst,
     /// A gateway sends a write although its session is not fresh (rule G5).
@@ -541,7 +543,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 239] = [
+    pub const ALL: [Self; 240] = [
         Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted,
         Self::SplitWithoutDrain, Self::RecoveryZeroesVolume, Self::SplitNotAdopted,
         Self::ClearOverBase, Self::ExtentsOfTopOnly, Self::CacheNotInvalidated,
@@ -616,6 +618,7 @@ impl Mutant {
         Self::VotesWithoutData, Self::FlappingVoterReturns, Self::OldCredentialsProposed,
         Self::ContinuationWithoutBranch, Self::VotersRaceUnranked, Self::BetterSideExcluded,
         Self::ExcludedReplicasCount, Self::RelapseAwaitsReport, Self::NeededReplicaEvictedEarly,
+        Self::RevisionReadmitsSevered,
         Self::ChoiceNeverRevised, Self::ExcludedPeerJoinsFirst, Self::LevelRaisedEarly,
         Self::LevelOfAbsentPeerTrusted, Self::CommandAboveLevel, Self::SnapshotAboveLevel,
         Self::RenamePanics, Self::ProxyNeverMoves, Self::WithdrawalWithoutFence,

@@ -175,6 +175,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::WitnessLinkTakenForPort, "all", 9_300_060),
     (Mutant::GonePeerProvedPerDisk, "all", 9_300_082),
     // This needs an audit just after a resync.
+    (Mutant::RevisionReadmitsSevered, "all", 9_340_601),
     (Mutant::SettleAwaitsView, "all", 9_310_043),
     // These need a restricted client.
     (Mutant::ProxyNeverMoves, "shared,restricted,calm", 47),

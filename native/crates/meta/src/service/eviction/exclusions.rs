@@ -153,8 +153,17 @@ impl Exclusions {
         revised
             .retain(|one| one.cause != ExclusionCause::Partition || !present.contains(&one.peer));
         revised.extend(self.choose_side(leader, &kept_by(&revised), reports)?);
+        let (before, after) = (kept_by(current), kept_by(&revised));
+        // The choice overlooks the links of a peer whose own reports have a gap.
+        let is_severed =
+            |peer: &PeerId| after.iter().any(|other| self.links.is_down(*peer, *other));
+        let readmits_severed = after.difference(&before).any(is_severed);
+        mutant!(RevisionReadmitsSevered => let readmits_severed = false);
+        if readmits_severed {
+            return None;
+        }
         let data = |kept: BTreeSet<_>| Merit::of(leader.state, |peer| kept.contains(&peer)).data;
-        (data(kept_by(&revised)) > data(kept_by(current))).then_some(revised)
+        (data(after) > data(before)).then_some(revised)
     }
 
     /// Asks the peers that others cannot reach for a report, which shows that they are running.
