@@ -48,7 +48,7 @@ const RecoverySchema = Type.Object({
     description: 'PGs that would continue from stale replicas or too few shards',
   }),
   coded: Type.Integer({
-    description: 'those that are erasure-coded: their lost blocks fail to read',
+    description: 'those that are erasure-coded: their lost blocks fail to read, or revert',
   }),
   stale: Type.Integer({ description: 'those without any current member: their blocks may revert' }),
   rebuilding: Type.Integer({ description: 'PGs that an earlier recovery is still rebuilding' }),
