@@ -199,6 +199,13 @@ impl OraclePeers {
         let launch =
             Launch { peer, generation, is_job, head_epoch, reads, views, used, valid_until_us };
         cluster.launch_head(config, launch, Vec::new(), cx);
+        // A sequencer ends a head before it starts the next (rule 11). Here they overlap to test the
+        // members, but no member can refuse a read from a cache under the peer's lease.
+        if cx.plan.has_caches && reads == ReadMode::Lease {
+            let own = cx.heads.values().filter(|head| head.peer == peer && head.volume == volume);
+            let newest = own.map(|head| head.head_epoch).fold(head_epoch, HeadEpoch::max);
+            revoke_older_heads(peer, &[(volume, newest)], cluster, cx);
+        }
     }
 
     /// Starts the members of a new process, which has no lease.
