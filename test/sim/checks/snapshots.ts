@@ -17,6 +17,9 @@ export interface SnapshotPromises {
   readonly released: ReadonlySet<number>
 }
 
+/** A command commits at most this long after the state that it was decided on. */
+const inFlightMs = 5_000
+
 /** The true times until which a snapshot is locked, and until which it does not expire. */
 interface Terms {
   lockEndMs: number
@@ -31,6 +34,8 @@ export class SnapshotChecker {
   readonly #terms = new Map<number, Terms>()
   /** The true time until which each deleted volume stays in the recycle bin. */
   readonly #binEndsMs = new Map<number, number>()
+  /** The snapshots that a user has deleted, with the true times of that. */
+  readonly #deleted: { volume: number; snapshot: SnapshotRecord; atMs: number }[] = []
 
   constructor(referee: Referee, ledger: Ledger, promises: SnapshotPromises) {
     this.#referee = referee
@@ -52,7 +57,17 @@ export class SnapshotChecker {
       for (const one of snapshotsOf(volume).filter(({ id }) =>
         left.every(kept => kept.id !== id),
       )) {
-        const reason = this.#reasonToKeep(one, now ? left : null)
+        // A deletion that overtakes the schedule's own has the same result as one just after it.
+        const overtaking = this.#deleted.filter(
+          other =>
+            other.volume === volume.id &&
+            other.snapshot.id > one.id &&
+            nowMs < other.atMs + inFlightMs,
+        )
+        const counted = [...left, ...overtaking.map(other => other.snapshot)]
+        const reason = this.#reasonToKeep(one, now ? counted : null)
+        if (this.#promises.released.has(one.id))
+          this.#deleted.push({ volume: volume.id, snapshot: one, atMs: nowMs })
         if (reason)
           this.#referee.fail(
             'snapshot-retention',
