@@ -1,14 +1,16 @@
 // Runs the Rust golden tests of placement on arm64: natively on an arm64 machine, and otherwise
-// under QEMU. docs/internals/placement.md lists the required packages.
+// under QEMU, for which it installs a cross compiler.
 import { execFileSync } from 'node:child_process'
 import { arch } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { skipExitCode } from '../../../scripts/testing/uvu-file.ts'
+import { installedProgram } from '../../helpers/debian.ts'
 
 const target = 'aarch64-unknown-linux-gnu'
-const linker = 'aarch64-linux-gnu-gcc'
+const linker = '/usr/bin/aarch64-linux-gnu-gcc'
+const emulator = '/usr/bin/qemu-aarch64-static'
+const native = join(import.meta.dirname, '../../../native')
 /** The arm64 libraries that Debian's cross compiler installs. */
 const sysroot = '/usr/aarch64-linux-gnu'
 const tests = ['placement_hash_golden', 'placement_shards_golden']
@@ -16,28 +18,11 @@ const limitMs = 500_000
 
 const golden = suite('placement golden files on arm64')
 
-function has(command: string, ...args: string[]): boolean {
-  try {
-    execFileSync(command, args, { stdio: 'pipe' })
-    return true
-  } catch {
-    return false
-  }
-}
-
-/** Returns the name of the QEMU user-mode binary, or undefined if none is installed. */
-function emulator(): string | undefined {
-  return ['qemu-aarch64-static', 'qemu-aarch64'].find(name => has(name, '--version'))
-}
-
-function missing(): string | undefined {
-  if (!has('cargo', '--version')) return 'cargo is not installed'
-  if (arch() === 'arm64') return undefined
-  if (emulator() === undefined) return 'qemu-aarch64 is not installed: apt install qemu-user-static'
-  if (!has(linker, '--version'))
-    return `${linker} is not installed: apt install gcc-aarch64-linux-gnu`
-  const installed = execFileSync('rustc', ['--print', 'target-libdir', '--target', target])
-  return has('ls', `${installed}`.trim()) ? undefined : `no ${target}: rustup target add ${target}`
+function installCrossTools(): void {
+  installedProgram('qemu-user-static', emulator)
+  installedProgram('gcc-aarch64-linux-gnu', linker)
+  installedProgram('libc6-dev-arm64-cross', join(sysroot, 'lib/crt1.o'))
+  execFileSync('rustup', ['target', 'add', target], { cwd: native, stdio: 'pipe' })
 }
 
 function environment(): NodeJS.ProcessEnv {
@@ -45,14 +30,15 @@ function environment(): NodeJS.ProcessEnv {
   return {
     ...process.env,
     CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER: linker,
-    CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER: `${emulator()} -L ${sysroot}`,
+    CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER: `${emulator} -L ${sysroot}`,
   }
 }
 
 golden('the PG hash and the shard rotation match the golden files', () => {
+  if (arch() !== 'arm64') installCrossTools()
   const args = ['test', '--locked', '-p', 'shoal-types', '--target', target]
   const output = execFileSync('cargo', [...args, ...tests.flatMap(name => ['--test', name])], {
-    cwd: join(import.meta.dirname, '../../../native'),
+    cwd: native,
     env: environment(),
     encoding: 'utf8',
     timeout: limitMs,
@@ -66,9 +52,4 @@ golden('the PG hash and the shard rotation match the golden files', () => {
   )
 })
 
-const why = missing()
-if (why !== undefined) {
-  console.log(why)
-  process.exit(skipExitCode)
-}
 golden.run()
