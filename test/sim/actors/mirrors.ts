@@ -82,6 +82,8 @@ export class Mirrors implements Workload {
     const resume = (side: Cluster, there?: string) =>
       stage.call(there ? this.#otherThan(side) : side, 'mirror.resume', { params })
     const promote = async (side: Cluster) => {
+      if (this.#otherThan(side).state.sites.mirrors[0]?.settings.is_paused)
+        await resume(side, 'there')
       if (this.#sides.every(one => roleOf(one) === 'secondary'))
         await stage.call(side, 'mirror.promote', { params, body: { force: true } })
     }

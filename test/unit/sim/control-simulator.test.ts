@@ -42,6 +42,7 @@ test('the seeds that have found faults in backups and mirrors pass', async () =>
     [944199, { with: hostile, rounds: 12 }],
     [947232, { with: hostile, rounds: 12 }],
     [9430585, { with: ['all'], rounds: 12 }],
+    [9445114, { with: ['all'], rounds: 12 }],
     [9441972, { with: ['all'], rounds: 12 }],
   ] as const)
     assert.equal((await runSeed(seed, options)).violation, null, commandLine(seed, options))

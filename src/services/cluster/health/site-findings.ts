@@ -60,7 +60,7 @@ function mirrorFinding(
   if (isMirrorLate(cluster, mirror, nowMs)) {
     const why = settings.is_paused ? 'it is paused' : status.error?.message
     const message = `mirror ${name} is ${formatDuration(mirrorLagMs(cluster, mirror, nowMs)!)} behind${why ? `: ${why}` : ''}`
-    const atSender = `at cluster ${mirror.partner_name}: ${show}; if that is a secondary too, on one side: shoal mirror promote ${name} --force`
+    const atSender = `at cluster ${mirror.partner_name}: ${show}, and resume it if it is paused; if that is a secondary too, on one side: shoal mirror promote ${name} --force`
     const advice = state.role === 'secondary' ? atSender : status.error?.next
     const next = settings.is_paused ? `shoal mirror set ${name} --no-pause` : (advice ?? show)
     return { health: 'warn', code: 'mirror_late', message, next }

@@ -64,10 +64,13 @@ export function claimFindings(
 
 /** Returns what to do if the other of two voters stays unreachable, or undefined without a tie-breaker. */
 export function pairAdvice(state: ClusterState, self: number | null): string | undefined {
-  if (!isPair(state) || self === null || !state.voters.includes(self)) return undefined
+  if (!state.tie_break || self === null) return undefined
+  // A peer that hands over may learn that it no longer votes before it stops.
+  const isOtherAlone = state.voters.length === 1 && !state.voters.includes(self)
+  if (!isOtherAlone && !(isPair(state) && state.voters.includes(self))) return undefined
   const other = peerName(state, state.voters.find(id => id !== self)!)
-  const { is_open, holder } = state.tie_break!.generation
-  if (!is_open && holder !== self)
+  const { is_open, holder } = state.tie_break.generation
+  if (isOtherAlone || (!is_open && holder !== self))
     return `${other} may have continued alone; only if it is permanently lost: shoal cluster recover --help`
   if (storageOf(state) || !is_open)
     return `this peer continues alone if it wins the tie-break; only if it cannot, and ${other} is permanently lost: shoal cluster recover --help`
