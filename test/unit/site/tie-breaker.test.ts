@@ -244,14 +244,15 @@ test('a peer that has continued alone too is reported until it is removed or fol
 })
 
 test('continue-alone is offered only to a peer that has every change', () => {
-  const adviceWith = (is_open: boolean, holder: number | null) => {
+  const adviceWith = (is_open: boolean, holder: number | null, voters = [1, 2]) => {
     const tie_break = {
       breaker: { type: 'operator' as const },
       generation: { number: 7, is_open, holder },
     }
-    return voterFindings({ ...pairWith(), reachable: false, tie_break }, 1, unseen)[0]!.next
+    return voterFindings({ ...pairWith(), reachable: false, tie_break, voters }, 1, unseen)[0]!.next
   }
   assert.match(adviceWith(true, null), 'shoal cluster continue-alone')
+  assert.match(adviceWith(false, 2, [2]), 'p2 may have continued alone')
   assert.match(adviceWith(false, 2), /p2 may have continued alone.*shoal cluster recover/)
 })
 
