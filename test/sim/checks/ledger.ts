@@ -60,3 +60,6 @@ export class Ledger {
     }
   }
 }
+
+/** A command commits at most this long after the state that it was decided on. */
+export const inFlightMs = 5_000

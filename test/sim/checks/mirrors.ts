@@ -4,7 +4,7 @@ import { formatDuration } from '../../../src/common/duration.ts'
 import { type ClusterState, type MirrorState, snapshotsOf } from '../../../src/data/state.ts'
 import type { Commit } from '../world/cluster.ts'
 import type { Referee } from '../world/world.ts'
-import { type ClusterView, deadlineMs, type Ledger } from './ledger.ts'
+import { type ClusterView, deadlineMs, inFlightMs, type Ledger } from './ledger.ts'
 
 /** The checker of the one mirror between two clusters. */
 export class MirrorChecker {
@@ -24,6 +24,8 @@ export class MirrorChecker {
   #hasCommonPoint = false
   /** What was handed over to a side that has received nothing since the other was promoted by force. */
   readonly #takenBack = new Map<ClusterView, string[]>()
+  /** The true time from which each side keeps its points as a secondary. */
+  readonly #keepsFromMs = new Map<ClusterView, number>()
 
   constructor(referee: Referee, ledger: Ledger, sides: readonly ClusterView[], everyMs: number) {
     this.#referee = referee
@@ -48,7 +50,10 @@ export class MirrorChecker {
     if (was.role === 'yielding' && now.role === 'secondary') this.#checkSaved(side)
     if (command.type === 'delete_snapshots' && countDiverged(before) > countDiverged(after))
       this.#checkSaved(side)
-    if (was.role === 'secondary') this.#checkRetention(side, before)
+    // A point that expired at a primary may be deleted just after that has become the secondary.
+    if (was.role !== 'secondary') this.#keepsFromMs.set(side, this.#referee.nowMs + inFlightMs)
+    if (this.#referee.nowMs >= (this.#keepsFromMs.get(side) ?? 0))
+      this.#checkRetention(side, before)
     if (now.role === 'primary' && theirs.role === 'primary' && !this.#isForced)
       this.#referee.fail('two-primaries', 'both sides are primaries, and none was forced')
     if (step?.step === 'abandon') this.#hasCommonPoint = false

@@ -4,7 +4,7 @@ import { formatDuration } from '../../../src/common/duration.ts'
 import { isIntact, type SnapshotRecord, snapshotsOf } from '../../../src/data/state.ts'
 import type { Commit } from '../world/cluster.ts'
 import type { Referee } from '../world/world.ts'
-import { type ClusterView, deadlineMs, type Ledger } from './ledger.ts'
+import { type ClusterView, deadlineMs, inFlightMs, type Ledger } from './ledger.ts'
 
 /** What the operator has asked for, and the cluster has acknowledged. Volumes are named by their IDs. */
 export interface SnapshotPromises {
@@ -16,9 +16,6 @@ export interface SnapshotPromises {
   /** The IDs of the snapshots whose deletion was requested. */
   readonly released: ReadonlySet<number>
 }
-
-/** A command commits at most this long after the state that it was decided on. */
-const inFlightMs = 5_000
 
 /** The true times until which a snapshot is locked, and until which it does not expire. */
 interface Terms {
