@@ -253,8 +253,11 @@ test('a rolling restart needs no storage, and the last voter is not ok to stop',
   for (const name of pair) {
     await settle()
     const other = otherOf(name)
-    const check = await shoal(name, `peer ok-to-stop ${name}`)
-    assert.not.match(check.stdout + check.stderr, 'the quorum would be lost')
+    // Unlike the status, this check also waits for the gossip of a peer that has just returned.
+    await until(`${name} may hand over`, async () => {
+      const check = await shoal(name, `peer ok-to-stop ${name}`)
+      return !(check.stdout + check.stderr).includes('the quorum would be lost')
+    })
     net.cutHost(other)
     await net.stop(name)
     await loads[other].waitForProgress()
