@@ -10,6 +10,7 @@ use crate::follow::{FollowReply, FollowRequest, Follower, build_reply};
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
 use crate::service::context::Context;
+use crate::service::restricted::install_view;
 use crate::service::{LogSource, MetaService, ServiceMessage};
 
 /// The number of requests that one voter holds.
@@ -204,6 +205,12 @@ impl<S: LogStore> MetaService<S> {
 
     pub(super) fn on_followed(&mut self, from: PeerId, reply: FollowReply) -> Result<(), Fatal> {
         if !self.following.expects(from, &reply) {
+            // A view may be held for a whole period, so on a slow link each one is late.
+            if let FollowReply::Snapshot { state } = reply
+                && self.cx.restricted(self.cx.config.peer).is_some()
+            {
+                install_view(&mut self.cx, state, None)?;
+            }
             return Ok(());
         }
         let (now_ms, config) = (self.cx.now_ms(), self.cx.config);

@@ -166,7 +166,10 @@ impl Client {
     /// Holds a poll. A client without a usable view gets one as soon as its budget allows.
     fn on_poll<S: LogStore>(&mut self, cx: &mut Context<S>, peer: PeerId, applied: u64) {
         let hold_ms = if applied == 0 { 0 } else { cx.config.follow_hold_ms };
-        self.poll = Some(Poll { applied, checked: applied, until_ms: cx.now_ms() + hold_ms });
+        // A client that times out too early would otherwise postpone the reply forever.
+        let due_ms = self.poll.as_ref().map_or(u64::MAX, |held| held.until_ms);
+        let until_ms = due_ms.min(cx.now_ms() + hold_ms);
+        self.poll = Some(Poll { applied, checked: applied, until_ms });
         self.answer_if_due(cx, peer);
     }
 

@@ -119,6 +119,35 @@ fn a_client_follows_proposes_and_holds_a_lease_with_its_view_alone() {
 }
 
 #[test]
+fn a_repeated_poll_does_not_postpone_the_view() {
+    let mut cluster = admitted();
+    let poll = M::Follow { request: FollowRequest { applied: cluster.state(LEADER).index() } };
+    cluster.ok(LEADER, Command::DeleteVolume { volume: FOREIGN });
+    let (mut heard, until_ms) = (Vec::new(), cluster.now_ms + 6_000);
+    while cluster.now_ms < until_ms {
+        heard.extend(send(&mut cluster, LEADER, &poll, false));
+        heard.extend(listen(&mut cluster, 10));
+    }
+    assert!(matches!(heard[..], [M::Followed { reply: FollowReply::Snapshot { .. } }, ..]));
+}
+
+#[test]
+fn a_client_installs_a_view_that_it_no_longer_waits_for() {
+    let mut cluster = admitted();
+    cluster.dirs.insert(CLIENT, MemDir::new());
+    cluster.start(CLIENT);
+    cluster.run_until("a view", |c| c.services[&CLIENT].state().is_some());
+    cluster.isolated.push(CLIENT);
+    cluster.ok(LEADER, Command::DeleteVolume { volume: FOREIGN });
+    let view = RestrictedClient::new(PeerId(CLIENT), cluster.state(LEADER)).unwrap().view();
+    let late = M::Followed { reply: FollowReply::Snapshot { state: view.encode().into() } };
+    let now = cluster.now();
+    let client = cluster.services.get_mut(&CLIENT).unwrap();
+    client.receive(PeerId(FOLLOWER), &late.encode(), now).unwrap();
+    assert_eq!(cluster.state(CLIENT).index(), view.index());
+}
+
+#[test]
 fn no_message_of_a_hostile_client_changes_or_reveals_anything() {
     let mut cluster = admitted();
     let before = fixture::content(cluster.state(LEADER).clone());
