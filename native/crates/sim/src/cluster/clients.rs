@@ -262,11 +262,8 @@ impl Clients {
         cx.counts.ops_in_meta_outage += u64::from(in_outage);
         cx.note(|| format!("op {op_id} ends: {:?}", result.as_ref().map(|_| ())));
         // A head serves each PG as soon as it has taken it over, before it is active in all. The old
-        // cluster may also have evicted the replicas that the recovered one has chosen.
-        if result.is_ok()
-            && pending.kind != OpKind::Flush
-            && (is_fenced(&pending, checks, cx) || checks.guarantees.is_inventory_closed())
-        {
+        // cluster may also have evicted the replicas that the recovered one has chosen or will choose.
+        if result.is_ok() && pending.kind != OpKind::Flush {
             checks.guarantees.note_serving(pending.volume, pending.head_epoch, cx);
         }
         if matches!(result, Ok(_) | Err(ClientError::BadBlock { .. } | ClientError::NoSpace))
