@@ -487,6 +487,8 @@ pub enum Mutant {
     ChoiceNeverRevised,
     /// A new choice of the side readmits a peer whose links are still down.
     RevisionReadmitsSevered,
+    /// A leader that has lost contact with its quorum evicts the peers that fail its probes.
+    IsolatedLeaderEvicts,
     /// An excluded peer takes the place of a joiner that is not excluded.
     ExcludedPeerJoinsFirst,
     /// A gateway sends a write although its session is not fresh (rule G5).
@@ -543,7 +545,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 240] = [
+    pub const ALL: [Self; 241] = [
         Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted,
         Self::SplitWithoutDrain, Self::RecoveryZeroesVolume, Self::SplitNotAdopted,
         Self::ClearOverBase, Self::ExtentsOfTopOnly, Self::CacheNotInvalidated,
@@ -618,7 +620,7 @@ impl Mutant {
         Self::VotesWithoutData, Self::FlappingVoterReturns, Self::OldCredentialsProposed,
         Self::ContinuationWithoutBranch, Self::VotersRaceUnranked, Self::BetterSideExcluded,
         Self::ExcludedReplicasCount, Self::RelapseAwaitsReport, Self::NeededReplicaEvictedEarly,
-        Self::RevisionReadmitsSevered,
+        Self::RevisionReadmitsSevered, Self::IsolatedLeaderEvicts,
         Self::ChoiceNeverRevised, Self::ExcludedPeerJoinsFirst, Self::LevelRaisedEarly,
         Self::LevelOfAbsentPeerTrusted, Self::CommandAboveLevel, Self::SnapshotAboveLevel,
         Self::RenamePanics, Self::ProxyNeverMoves, Self::WithdrawalWithoutFence,

@@ -174,8 +174,9 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::IsolatedVoterClaimsFirst, "tie-breaker,sites", 2),
     (Mutant::WitnessLinkTakenForPort, "all", 9_300_060),
     (Mutant::GonePeerProvedPerDisk, "all", 9_300_082),
-    // This needs an audit just after a resync.
     (Mutant::RevisionReadmitsSevered, "all", 9_340_601),
+    (Mutant::IsolatedLeaderEvicts, "all", 9_361_144),
+    // This needs an audit just after a resync.
     (Mutant::SettleAwaitsView, "all", 9_310_043),
     // These need a restricted client.
     (Mutant::ProxyNeverMoves, "shared,restricted,calm", 47),

@@ -44,6 +44,8 @@ use shoal_state::{Attachment, ClusterState, Command, Proposal, RemovalReason, Ta
 
 /// A peer whose probes have timed out for this long, or whose lease has been over, is no longer taken for slow.
 const STALL_MS_MAX: u64 = 5_000;
+/// A voter answers two heartbeats in this many Raft ticks.
+const VOTER_SILENCE_TICKS: u64 = 8;
 
 /// A proposal that waits for the results of probes.
 #[derive(Debug)]
@@ -212,6 +214,9 @@ impl Eviction {
         let owner = state.disks()[&disk].peer;
         match self.verdict(leader, disk, owner) {
             Verdict::Remove(reason) if is_too_early(leader, reason) => {}
+            Verdict::Remove(EngineReason::LeaderProbe) if is_isolated(leader) => {
+                self.reports.remove(disk);
+            }
             Verdict::Remove(reason) => self.evict(leader, (disk, owner), reason.into()),
             Verdict::Wait => self.probe(leader, disk, owner),
             Verdict::BlameReporter(reporter) => self.blame(leader, disk, reporter),
@@ -370,6 +375,19 @@ impl Eviction {
 fn is_too_early(leader: &Leader<'_>, reason: EngineReason) -> bool {
     let uncertain = matches!(reason, EngineReason::IndependentReports | EngineReason::LeaderProbe);
     uncertain && leader.sessions.is_starting(leader.now.boot_ms)
+}
+
+/// Returns whether the leader has lost contact with its quorum, so that its failed probes prove nothing.
+/// An eviction would wait in its log, and commit if it were elected again (rule 18).
+fn is_isolated(leader: &Leader<'_>) -> bool {
+    mutant!(IsolatedLeaderEvicts => return false);
+    let since_ms =
+        leader.now.boot_ms.saturating_sub(VOTER_SILENCE_TICKS * leader.config.raft_tick_ms);
+    let is_in_contact = |voter: &&PeerId| {
+        **voter == leader.config.peer || leader.sessions.last_contact_ms(**voter) >= since_ms
+    };
+    let voters = &leader.state.voters().voters;
+    voters.iter().filter(is_in_contact).count() * 2 <= voters.len()
 }
 
 /// Returns whether the disk is in sync or joining in any PG. Otherwise no write waits for it.

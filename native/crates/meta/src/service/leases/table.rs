@@ -117,8 +117,12 @@ impl SessionTable {
     /// Returns whether the peer has been silent for half a lease, in which it should have renewed.
     pub fn is_overdue(&self, peer: PeerId, now_ms: u64) -> bool {
         let Some((_, granter)) = &self.granter else { return false };
-        let contact_ms = self.last_contact_ms.get(&peer).copied().unwrap_or(self.led_since_ms);
-        now_ms >= contact_ms + granter.duration_ms() / 2
+        now_ms >= self.last_contact_ms(peer) + granter.duration_ms() / 2
+    }
+
+    /// Returns when the peer last sent a message, or the start of this term if it never has.
+    pub fn last_contact_ms(&self, peer: PeerId) -> u64 {
+        self.last_contact_ms.get(&peer).copied().unwrap_or(self.led_since_ms)
     }
 
     /// Records that the peer failed the leader's probes. Its lease remains valid.
