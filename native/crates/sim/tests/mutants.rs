@@ -179,7 +179,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     // This needs an audit just after a resync.
     (Mutant::SettleAwaitsView, "all", 9_310_043),
     // These need a restricted client.
-    (Mutant::ProxyNeverMoves, "shared,restricted,calm", 47),
+    (Mutant::ProxyNeverMoves, "shared,restricted,calm", 79),
     (Mutant::WithdrawalWithoutFence, "shared,restricted", 0),
     (Mutant::ReadOnlyGrantWrites, "shared,restricted", 0),
     // These need rarer combinations, such as a lost PG or an adopted disk.
