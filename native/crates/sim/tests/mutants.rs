@@ -358,12 +358,11 @@ fn a_seed_passes_without_a_mutant_and_fails_with_it() {
     assert!(clean.is_counted(), "the passing run did too little: {:?}", clean.counts);
 }
 
-/// Searches for a detecting seed among the thousand that include the recorded one. It covers two
-/// mutants by default, and all of them with `SHOAL_SIM_LONG=1 cargo test --release -p shoal-sim`.
+/// Searches for a detecting seed among the thousand that include the recorded one. Two mutants
+/// suffice, because the search ends at the recorded seed at the latest, which the tests above run for each.
 #[test]
 fn each_mutant_is_detected_within_a_thousand_seeds() {
-    let count = if std::env::var_os("SHOAL_SIM_LONG").is_some() { usize::MAX } else { 2 };
-    for &(mutant, features, recorded) in DETECTED_BY_SEED.iter().take(count) {
+    for &(mutant, features, recorded) in DETECTED_BY_SEED.iter().take(2) {
         // Only the cluster recovery scenario can expose this mutant, so try only its seeds.
         let step = if mutant == Mutant::EpochsNotSkipped { 32 } else { 1 };
         let first = recorded / 1_000 * 1_000 + 17 % step;
