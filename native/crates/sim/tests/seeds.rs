@@ -50,16 +50,18 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("erasure,paths,batches", 7_603_136),
     // Under the oracle, the operator could not give up a PG whose last shards were all damaged.
     ("erasure,partial-passes,read-leases,store-upgrade", 9_701_228),
+    // The old cluster served before the recovered one had chosen its replicas.
+    ("all", 9_361_263),
 ];
 
-/// Returns `fixed`, or in the long tier `count` seeds that no other commit has tested.
+/// Returns `fixed`, or in the long tier `count` seeds that no other version has tested.
 ///
-/// `npm test` must give the same result for every commit that does not change behaviour.
+/// Both tiers must give the same result for every commit that does not change behaviour.
 fn sample(fixed: Range<u64>, count: u64) -> Range<u64> {
     if !is_long() {
         return fixed;
     }
-    let first = fresh_seed();
+    let first = first_seed_of_version();
     first..first + count
 }
 
@@ -284,14 +286,11 @@ fn reads_from_the_cache_are_linearizable() {
     assert!(hits > 100, "the caches served only {hits} lookups");
 }
 
-/// Returns an even seed derived from the commit hash, so that each commit tests different seeds.
-/// Outside a git repository it is constant.
-fn fresh_seed() -> u64 {
-    let mut git = Command::new("git");
-    let output = git.args(["rev-parse", "HEAD"]).output();
-    let commit = output.ok().filter(|o| o.status.success()).map(|o| o.stdout).unwrap_or_default();
-    let digits = String::from_utf8_lossy(&commit[..commit.len().min(12)]).into_owned();
-    u64::from_str_radix(&digits, 16).unwrap_or(10_000) * 2
+/// Returns an even seed that shows the version, such as 10,200,000 for 1.2.0. A failure thus stays until it
+/// is fixed, whereas seeds that followed the commit would lose it with the next one.
+fn first_seed_of_version() -> u64 {
+    let numbers = env!("CARGO_PKG_VERSION").split(['.', '-', '+']).take(3);
+    1_000 * numbers.fold(0, |seed, number| seed * 100 + number.parse::<u64>().expect("a number"))
 }
 
 #[test]
