@@ -106,7 +106,8 @@ fn pick_disk_to_replace(checks: &Checks, cx: &mut Context) -> Option<(u64, DiskI
     let peer = cx.plan.peer_of(id);
     let is_up = cx.peers[peer].alive && cx.disks[&id].member.is_some();
     // The modelled operator cannot add a disk, so a PG that is offline needs one of the present ones.
-    let has_spare = cx.disks.iter().any(|(other, disk)| *other != id && !disk.is_lost);
+    let has_spare =
+        cx.disks.iter().any(|(other, disk)| *other != id && !disk.is_lost && !disk.is_discarded);
     (is_up && has_spare && checks.may_lose(id, cx)).then_some((peer, id))
 }
 
