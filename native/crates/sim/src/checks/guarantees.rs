@@ -192,12 +192,13 @@ impl Guarantees {
 
     /// Detects that a head serves under a lost voter that has returned and has found a quorum. Two
     /// clusters then serve the volume, which is why the operator must keep lost voters off.
-    pub fn note_serving(&mut self, volume: VolumeId, head_epoch: HeadEpoch, cx: &Context) {
+    /// `recoveries` have preceded the grant of that head.
+    pub fn note_serving(&mut self, recoveries: u32, cx: &Context) {
         let leads_old = |peer: &Node| {
             let is_old = |state: &ClusterState| state.incarnation() <= self.recoveries;
             peer.is_leader() && peer.state().is_some_and(is_old)
         };
-        if self.is_old(volume, head_epoch) && cx.nodes.iter().any(leads_old) {
+        if recoveries < self.recoveries && cx.nodes.iter().any(leads_old) {
             self.old_cluster_before = self.recoveries;
             cx.exempt(Exemption::OldClusterServed);
         }

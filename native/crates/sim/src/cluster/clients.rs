@@ -264,7 +264,7 @@ impl Clients {
         // A head serves each PG as soon as it has taken it over, before it is active in all. The old
         // cluster may also have evicted the replicas that the recovered one has chosen or will choose.
         if result.is_ok() && pending.kind != OpKind::Flush {
-            checks.guarantees.note_serving(pending.volume, pending.head_epoch, cx);
+            checks.guarantees.note_serving(pending.recoveries, cx);
         }
         if matches!(result, Ok(_) | Err(ClientError::BadBlock { .. } | ClientError::NoSpace))
             && (cx.core.is_some() || pending.client.is_none())

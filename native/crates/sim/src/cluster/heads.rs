@@ -8,7 +8,7 @@ use shoal_engine::head::{
 use shoal_types::{BLOCK_BYTES, HeadEpoch, PgView, mutant};
 
 use super::SimCluster;
-use crate::checks::{Checks, is_snapshot_read};
+use crate::checks::{Checks, is_snapshot_read, recoveries_before};
 use crate::context::{Context, Event, HeadProcess, Requester, ToCluster};
 
 const TICK_US_MAX: u64 = 2_000_000;
@@ -164,7 +164,7 @@ impl SimCluster {
                 self.checks.histories.served(volume, head_epoch);
                 let (now, guarantees) = (self.checks.histories.now(), &mut self.checks.guarantees);
                 guarantees.note_head(volume, head_epoch, now);
-                guarantees.note_serving(volume, head_epoch, cx);
+                guarantees.note_serving(recoveries_before(volume, head_epoch), cx);
                 self.checks.grants.check_active(volume, generation, head_epoch, cx);
             }
             HeadCommand::Released | HeadCommand::Fenced { .. } => _ = self.drop_head(id, cx),
