@@ -5,6 +5,7 @@ use super::Simulation;
 use super::pair_trials::cut_link;
 use super::path_trials::{Baseline, is_excluded};
 use crate::context::{Context, VolumeRecord};
+use crate::operator::{attach, observe_volume};
 use crate::plan::{Site, SitePlan};
 
 /// It can end a lease, and is longer than the timeouts of reports and probes.
@@ -110,9 +111,29 @@ impl Simulation {
         "trial of a stalling winner"
     }
 
+    /// A peer that has missed the exclusion of its site stays in sync until a head waits for it. If only
+    /// excluded peers have heads, the operator therefore takes the volumes over in the other site.
+    fn demand_service(&mut self, cx: &mut Context) {
+        let mut owners = cx.committed.volumes.values().filter_map(|volume| volume.owner);
+        let mut halves = cx.plan.halves();
+        let excluded = |half: &Vec<u64>| half.iter().filter(|peer| is_excluded(**peer, cx)).count();
+        halves.sort_by_key(excluded);
+        let [kept, lost] = &halves;
+        let is_unfinished = excluded(kept) == 0 && excluded(lost) < lost.len();
+        if !is_unfinished || !owners.all(|(peer, _)| is_excluded(peer, cx)) {
+            return;
+        }
+        for volume in cx.committed.volumes.keys().copied().collect::<Vec<_>>() {
+            let held = observe_volume(volume, cx).and_then(|status| status.attachment);
+            attach(volume, kept[0], held.map(|held| held.generation), &mut self.cluster, cx);
+        }
+        self.pass(RECOVERY_US, cx);
+    }
+
     /// After the stalls, one site that is not excluded has all in-sync replicas, and serves its volumes.
     fn expect_one_site(&mut self, cx: &mut Context) {
         self.pass(STALL_US_MAX + RECOVERY_US, cx);
+        self.demand_service(cx);
         let continues = |half: &&Vec<u64>| {
             cx.committed.records.values().all(|record| {
                 let mut peers = record.in_sync.iter().map(|disk| cx.plan.peer_of(*disk));
