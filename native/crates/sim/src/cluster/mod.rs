@@ -60,7 +60,7 @@ pub struct SimCluster {
     pub meta: Metadata,
     /// The operator has let two voters continue alone. No single state is the committed one any more.
     pub is_split: bool,
-    stores: Stores,
+    pub stores: Stores,
     caches: Caches,
     pub monitors: Monitors,
     /// Runs with the oracle have none.

@@ -168,6 +168,8 @@ impl Simulation {
     fn converge(&mut self, cx: &mut Context) {
         let mut deadline_us = cx.now_us + HEAL_US;
         let mut inventory_us = 0;
+        // A store that has failed again and again stays out for up to an hour.
+        let backoff_us = if cx.has_services() { self.cluster.stores.backoff_us(cx) } else { 0 };
         while cx.is_running()
             && !self.convergence.poll_converged(&self.control, &mut self.cluster, cx)
         {
@@ -178,7 +180,7 @@ impl Simulation {
             if !self.cluster.checks.guarantees.is_inventory_closed() {
                 inventory_us = STORES_OPEN_LEASES * cx.plan.lease_ms * 1_000;
             }
-            if cx.now_us > deadline_us + inventory_us {
+            if cx.now_us > deadline_us + inventory_us + backoff_us {
                 let reason = self.describe_divergence(cx);
                 return cx.fail(format!("no convergence after the faults ended: {reason}"));
             }

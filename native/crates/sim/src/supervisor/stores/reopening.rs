@@ -22,6 +22,15 @@ impl Stores {
         self.peers[peer].reopenings.entry(disk).or_default().on_opened(now_ms(peer, cx));
     }
 
+    /// Returns the longest backoff that any failed store has left, in simulated time.
+    pub fn backoff_us(&self, cx: &Context) -> u64 {
+        let remaining_ms = |disk: &DiskId| {
+            let peer = cx.plan.peer_of(*disk);
+            self.peers[peer].reopenings.get(disk)?.remaining_ms(now_ms(peer, cx))
+        };
+        cx.disks.keys().filter_map(remaining_ms).max().unwrap_or(0) * 1_000 / SPEEDUP
+    }
+
     /// Returns the steps that are due for the peer's failed stores.
     pub fn reopen_failed(&mut self, peer: u64, cx: &Context) -> Vec<Step> {
         let Some(state) = cx.nodes[peer].state() else { return Vec::new() };
