@@ -52,6 +52,14 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("erasure,partial-passes,read-leases,store-upgrade", 9_701_228),
     // The old cluster served before the recovered one had chosen its replicas.
     ("all", 9_361_263),
+    // It served a shared volume, whose requests have no head epoch.
+    ("recovery", 10_200_093),
+    // A peer missed the exclusion of its site, and the other site had no head that waited for it.
+    ("sites,outages", 10_200_013),
+    // The backoff of a store outlasted the time for the convergence.
+    ("passing-faults", 10_200_093),
+    // The only disk that the faults spared had been wiped by the operator.
+    ("snapshots,batches", 10_200_092),
 ];
 
 /// Returns `fixed`, or in the long tier `count` seeds that no other version has tested.
