@@ -4,6 +4,7 @@ import type { CallInput } from '../../../src/api/client.ts'
 import type { Reply } from '../../../src/api/contract.ts'
 import type { EndpointName } from '../../../src/api/endpoints.ts'
 import { type ErrorCode, ShoalError } from '../../../src/common/errors.ts'
+import { isSnapshotName } from '../../../src/common/names.ts'
 import type { NetPeer } from '../../helpers/cluster/net-cluster.ts'
 import type { Dice } from '../../helpers/dice.ts'
 import { Client } from './clients.ts'
@@ -60,10 +61,11 @@ export class Operator {
     } finally {
       client.close()
     }
-    await this.change(
-      'export.delete_of_volume',
-      { params: { name }, query: { force: true } },
-      'not_found',
+    const done = isSnapshotName(name) ? 'conflict' : 'not_found'
+    await this.change('export.delete_of_volume', { params: { name }, query: { force: true } }, done)
+    // A conflict can have other causes than an earlier attempt.
+    await this.ask('export.list', {}, all =>
+      all.every(one => one.volume !== name || one.kind !== 'nbd'),
     )
   }
 
