@@ -60,6 +60,8 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("passing-faults", 10_200_093),
     // The only disk that the faults spared had been wiped by the operator.
     ("snapshots,batches", 10_200_092),
+    // Both in-sync replicas were blank, and the model reported neither disk as down.
+    ("reversals,cache", 102),
 ];
 
 /// Returns `fixed`, or in the long tier `count` seeds that no other version has tested.
@@ -118,22 +120,24 @@ fn regression_seeds_pass() {
     }
 }
 
-/// Even seeds have wide plans, and odd ones narrow plans. The two tests run in parallel.
+/// Even seeds have wide plans, and odd ones narrow plans. The bounds of the exemptions apply to a
+/// workload, which consists of both.
 #[test]
-fn sampled_seeds_with_wide_plans_pass() {
-    run_sampled_seeds(0);
-}
-
-#[test]
-fn sampled_seeds_with_narrow_plans_pass() {
-    run_sampled_seeds(1);
-}
-
-fn run_sampled_seeds(odd: u64) {
-    let report = run_seeds("plain", sample(20_000..20_016, 500).filter(|seed| seed % 2 == odd));
-    // Runs with few requests or faults would prove nothing.
-    assert!(report.counted * 2 >= report.seeds, "too few seeds were counted");
-    assert!(report.faults() > 10 * report.seeds);
+fn sampled_seeds_with_wide_and_narrow_plans_pass() {
+    let mut whole = Report::default();
+    for odd in [0, 1] {
+        let mut half = Report::default();
+        for seed in sample(20_000..20_016, 500).filter(|seed| seed % 2 == odd) {
+            let outcome = assert_passes("plain", seed);
+            half.add(&outcome);
+            whole.add(&outcome);
+        }
+        println!("--with plain, seeds with remainder {odd}:\n{half}");
+        // Runs with few requests or faults would prove nothing.
+        assert!(half.counted * 2 >= half.seeds, "too few seeds were counted");
+        assert!(half.faults() > 10 * half.seeds);
+    }
+    assert_eq!(whole.excessive_exemptions(), []);
 }
 
 /// Seed 5 uses the model store, and seed 6 the production store.

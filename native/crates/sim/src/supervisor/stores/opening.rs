@@ -116,7 +116,12 @@ impl Stores {
                 match refusal {
                     Refusal::Undecided => {}
                     Refusal::UnsavedChanges => unreachable!("it was overridden"),
-                    Refusal::Damaged => self.on_lost(disk, cx.plan.has_full_lifecycle, cx),
+                    Refusal::Damaged => {
+                        // The operator cannot promote a stale replica until this disk is reported.
+                        let is_awaited =
+                            cx.verdict.exemptions().contains(&Exemption::LastReplicaLost);
+                        self.on_lost(disk, cx.plan.has_full_lifecycle || is_awaited, cx);
+                    }
                     Refusal::Newer(reason) => {
                         cx.disk(disk).closed_as = Some(reason);
                         self.on_lost(disk, cx.plan.has_full_lifecycle, cx);
