@@ -127,7 +127,7 @@ step('every read is correct, and every client continues after each fault', async
 
 step('the cluster becomes healthy, and finishes its tasks', async () => {
   const operator = new Operator(run, dice)
-  await operator.change('schedule.remove', { params: { name: 'scheduled' } })
+  await operator.change('schedule.remove', { params: { name: 'scheduled' } }, 'not_found')
   await operator.ask('task.list', {}, tasks => tasks.length === 0)
   await operator.ask('volume.list', {}, volumes => volumes.length === permanent.length)
   for (const peer of net.peers)
