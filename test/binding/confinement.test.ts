@@ -1,19 +1,18 @@
 // Tests the confinement of a real data process: what it is refused, that a serving process has it in every
 // thread, and that it still runs where the kernel lacks a layer.
-import { spawn, spawnSync } from 'node:child_process'
-import { once } from 'node:events'
+import { spawnSync } from 'node:child_process'
 import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { poll, systemClock } from '../../src/common/clock.ts'
+import { poll } from '../../src/common/clock.ts'
 import { dataProgram } from '../../src/common/data-program.ts'
 import { identifyProcess } from '../../src/common/os/process-identity.ts'
 import { peerPaths } from '../../src/common/paths.ts'
-import { DataClient } from '../../src/data/client.ts'
 import { withGrants } from '../../src/disk/grants.ts'
 import type { ConfinementAttempt } from '../../src/services/doctor/attempts.ts'
+import { startBareDataProcess } from '../helpers/bare-data-process.ts'
 import { withoutSystemCalls } from '../helpers/faults/system-calls.ts'
 import { dataConfig } from '../helpers/fixtures/data-config.ts'
 import { hangGuardMs } from '../helpers/hang-guard.ts'
@@ -44,36 +43,7 @@ function check(prefix: string[] = []) {
   return { attempts, allowed, missing: [...new Set(allowed.map(one => one.layer))], log: stderr }
 }
 
-async function start(prefix: string[] = []) {
-  const [program, ...args] = [...prefix, dataProgram, configPath]
-  const child = spawn(program!, args, { stdio: ['ignore', 'ignore', 'pipe'] })
-  let log = ''
-  child.stderr.on('data', chunk => {
-    log += chunk
-  })
-  const exited = once(child, 'close')
-  const socketPath = dataConfig(peerDir()).control_socket
-  const init = { socketPath, clock: systemClock, onEvent: () => {}, onClose: () => {} }
-  const connected = await poll(hangGuardMs, 20, () =>
-    DataClient.connect(init).catch(() => undefined),
-  )
-  assert.ok(connected, log)
-  const { client } = connected
-  const addresses = [{ role: 'data' as const, address: '127.0.0.1:1' }]
-  const domains = { rack: 'r', zone: 'z' }
-  await client.request('cluster.init', { name: 'c', peer_name: 'p', addresses, domains })
-  const pid = child.pid!
-  const children = fs.readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')
-  const [broker = 0, cleanup = 0] = children.trim().split(' ').map(Number)
-  /** Kills a process, and returns the log once both have closed it. */
-  const kill = async (victim: number) => {
-    client.close()
-    process.kill(victim, 'SIGKILL')
-    await exited
-    return log
-  }
-  return { client, pid, broker, cleanup, kill }
-}
+const start = (prefix: string[] = []) => startBareDataProcess(configPath, peerDir(), prefix)
 
 test('every forbidden operation fails, and a refused system call is logged', () => {
   const { attempts, allowed, log } = check()

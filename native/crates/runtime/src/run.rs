@@ -42,7 +42,7 @@ use crate::{cleanup, confinement, process};
 const POOL_DIVISOR: u64 = 4;
 
 /// How often, and at what interval, a process tries to lock its peer's directory.
-const LOCK_ATTEMPTS: u32 = 100;
+const LOCK_ATTEMPTS: u32 = 200;
 const LOCK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The exit code if io_uring is missing or forbidden: `EX_UNAVAILABLE` of sysexits(3). `shoal doctor`
@@ -223,6 +223,8 @@ fn start_io_threads(context: &mut Context) -> io::Result<()> {
             slow: context.slow_log.clone(),
         };
         let thread = thread::Builder::new().name(format!("io-{index}")).spawn(move || {
+            // The ring serves ublk devices, so it must not be released while this thread exists.
+            cleanup::wait_for_this_thread(cleanup::Wait::UntilExit);
             // A ring must be created by the thread that uses it.
             let reactor = Reactor::new(io_thread::RING_ENTRIES, inbox.wake_fd())
                 .expect("an I/O thread cannot run without its ring");

@@ -6,7 +6,7 @@ use shoal_meta::state::{Attachment, Command, Via};
 use shoal_types::VolumeId;
 
 use super::entry::{DeviceEntry, Phase};
-use super::{DeviceEvent, Devices, THREAD_NAME};
+use super::{DeviceEvent, Devices};
 use crate::devices::choose_driver;
 use crate::os::clock;
 use crate::supervisor::errors::{applied, no_cluster};
@@ -54,7 +54,7 @@ impl Devices {
         if let Some(reason) = self.scan.unidentified.first() {
             return responder.answer(Err(unidentified_device(reason)));
         }
-        self.context.spawn(THREAD_NAME, move || {
+        self.spawn_worker(move || {
             let result = choose_driver(via);
             DeviceEvent::DriverChosen { volume, request, responder, result }
         });

@@ -24,7 +24,8 @@ use tracing::{info, warn};
 use super::attach::answer_attached;
 use super::detach::Detach;
 use super::entry::{KernelConnection, KernelDevice, Phase};
-use super::{DeviceEvent, Devices, RETRY_MS, StepError, THREAD_NAME};
+use super::{DeviceEvent, Devices, RETRY_MS, StepError};
+use crate::cleanup;
 use crate::devices::{nbd, ublk};
 use crate::os::clock;
 use crate::supervisor::volumes::{HeadState, Heads, exports};
@@ -86,7 +87,7 @@ impl Devices {
         volume: VolumeId,
         step: impl FnOnce() -> Result<DeviceEvent, StepError> + Send + 'static,
     ) {
-        self.context.spawn(THREAD_NAME, move || {
+        self.spawn_worker(move || {
             step().unwrap_or_else(|error| DeviceEvent::BringUpFailed { volume, error })
         });
     }
@@ -110,6 +111,8 @@ impl Devices {
 
     pub(super) fn start_ublk(&self, volume: VolumeId, number: u32, is_new: bool) {
         self.run_step(volume, move || {
+            // If this command completed after the ring's release, the device would be live without a server.
+            cleanup::wait_for_this_thread(cleanup::Wait::UntilExit);
             ublk::start(number, is_new)?;
             Ok(DeviceEvent::UblkStarted { volume })
         });

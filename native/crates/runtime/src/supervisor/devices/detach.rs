@@ -11,7 +11,7 @@ use super::attach::{UNIDENTIFIED_HINT, detach_in_progress};
 use super::entry::{DeviceEntry, Phase};
 use super::grow::Growth;
 use super::leftovers::ScanState;
-use super::{DeviceEvent, Devices, THREAD_NAME};
+use super::{DeviceEvent, Devices};
 use crate::devices::{TakeDownError, ublk};
 use crate::supervisor::Followup;
 use crate::supervisor::context::ProposalResult;
@@ -110,7 +110,7 @@ impl Devices {
         }
         let dir = self.context.config.device_dir.clone();
         let record = entry.forced_detach_record();
-        self.context.spawn(THREAD_NAME, move || {
+        self.spawn_worker(move || {
             let result = record.map_or(Ok(()), |record| ublk::rewrite(&dir, &record));
             DeviceEvent::RecordFenced { detach, result }
         });
@@ -128,7 +128,7 @@ impl Devices {
         let Some(entry) = self.entries.get(&detach.volume) else { return };
         let dir = self.context.config.device_dir.clone();
         let device = entry.kernel.clone();
-        self.context.spawn(THREAD_NAME, move || {
+        self.spawn_worker(move || {
             let result = device.map_or(Ok(()), |device| device.take_down(&dir, detach.force));
             DeviceEvent::TakenDown { detach, result }
         });

@@ -6,7 +6,7 @@ use shoal_types::VolumeId;
 use tracing::info;
 
 use super::entry::Phase;
-use super::{DeviceEvent, Devices, RETRY_MS, THREAD_NAME};
+use super::{DeviceEvent, Devices, RETRY_MS};
 use crate::devices::{DeviceError, size_of_device};
 use crate::os::clock;
 use crate::supervisor::volumes::Heads;
@@ -95,7 +95,7 @@ impl Devices {
                 return;
             }
         };
-        self.context.spawn(THREAD_NAME, move || {
+        self.spawn_worker(move || {
             let result = device.grow(size_bytes);
             DeviceEvent::Grown { volume, size_bytes, result }
         });

@@ -12,9 +12,7 @@ use shoal_types::VolumeId;
 use tracing::{info, warn};
 
 use super::entry::{DeviceEntry, KernelDevice, Phase};
-use super::{
-    DeviceEvent, Devices, RETRY_MS, StepError, THREAD_NAME, attached_devices, is_same_attachment,
-};
+use super::{DeviceEvent, Devices, RETRY_MS, StepError, attached_devices, is_same_attachment};
 use crate::devices::nbd::NbdDevice;
 use crate::devices::sweep::{SweepResult, sweep};
 use crate::devices::{detached, nbd};
@@ -63,7 +61,7 @@ impl Devices {
     /// Starts a scan for the devices of earlier processes.
     pub fn scan_leftovers(&self) {
         let dir = self.context.config.device_dir.clone();
-        self.context.spawn(THREAD_NAME, move || DeviceEvent::Scanned(Leftovers::scan(&dir)));
+        self.spawn_worker(move || DeviceEvent::Scanned(Leftovers::scan(&dir)));
     }
 
     pub(super) fn on_scanned(

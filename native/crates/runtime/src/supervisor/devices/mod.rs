@@ -33,7 +33,8 @@ use leftovers::{Leftovers, ScanState};
 use super::context::ProposalResult;
 use super::startup_sync::StartupSync;
 use super::volumes::{HeadObserver, Heads};
-use super::{Context, Followup};
+use super::{Context, Event, Followup};
+use crate::cleanup;
 use crate::devices::nbd::NbdDevice;
 use crate::devices::{DeviceError, DeviceRequest, TakeDownError, ublk};
 use crate::os::clock;
@@ -42,8 +43,6 @@ use crate::threads::meta::MetaError;
 
 /// The delay before a failed bring-up or scan is repeated.
 const RETRY_MS: u64 = 5_000;
-/// The name of the worker threads.
-const THREAD_NAME: &str = "device";
 
 /// The failure of a bring-up step. All steps are handled alike, so only its message matters.
 type StepError = Box<dyn std::error::Error + Send + Sync>;
@@ -360,7 +359,7 @@ impl Devices {
         record.fenced = entry.is_fenced;
         record.name.clone_from(&entry.spec.name);
         let (dir, record) = (self.context.config.device_dir.clone(), record.clone());
-        self.context.spawn(THREAD_NAME, move || {
+        self.spawn_worker(move || {
             log_record_failure(ublk::rewrite(&dir, &record));
             Followup::None
         });
@@ -369,11 +368,19 @@ impl Devices {
     /// Removes a kernel device by force in the background. `why` describes it for the log.
     fn discard(&self, device: KernelDevice, why: &'static str) {
         let dir = self.context.config.device_dir.clone();
-        self.context.spawn(THREAD_NAME, move || {
+        self.spawn_worker(move || {
             if let Err(error) = device.take_down(&dir, true) {
                 warn!(path = %device.path().display(), why, ?error, "failed to remove a device");
             }
             Followup::None
+        });
+    }
+
+    /// Runs blocking calls on a new thread, and passes their result to the supervisor.
+    fn spawn_worker<E: Into<Event>>(&self, work: impl FnOnce() -> E + Send + 'static) {
+        self.context.spawn("device", move || {
+            cleanup::wait_for_this_thread(cleanup::Wait::Briefly);
+            work()
         });
     }
 

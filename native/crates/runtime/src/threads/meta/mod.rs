@@ -70,7 +70,8 @@ pub fn start(mut start: MetaStart) -> io::Result<MetaHandle> {
     let (ready, started) = std::sync::mpsc::sync_channel(1);
     std::thread::Builder::new().name(NAME.into()).spawn(move || {
         let _guard = AbortOnPanic;
-        crate::cleanup::outlast(crate::cleanup::Writer::Meta);
+        // The lock of the peer directory must outlast this thread's last write.
+        crate::cleanup::wait_for_this_thread(crate::cleanup::Wait::UntilExit);
         let cluster = start.cluster.take();
         let made = Reactor::new(RING_ENTRIES, inbox.wake_fd()).map(Reactor::without_iowait);
         let made = made.map(|reactor| MetaThread::new(start, shared, reactor, inbox));

@@ -8,36 +8,37 @@
 //! ended, and then closes and unmaps them itself. A command in flight has its own reference to its disk, so
 //! that disk stays locked until the command has ended.
 //!
+//! The threads of a process do not exit at the same moment. A thread whose resources must outlive it, such as
+//! one that serves ublk devices, registers with [`wait_for_this_thread`].
+//!
 //! A dead thread may hold any lock, including the allocator's. After its start, the cleanup process
-//! therefore makes only plain system calls, and allocates nothing.
+//! therefore waits for no ordinary lock, and allocates nothing.
+
+mod awaited_threads;
 
 use std::ffi::{CStr, c_int, c_long, c_void};
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::{io, ptr};
+
+use awaited_threads::AwaitedThreads;
+pub use awaited_threads::Wait;
 
 use crate::process::CLEANUP_NAME;
 
 const STACK_BYTES: usize = 128 << 10;
 
-/// The threads that write the peer's files. Its lock must outlast their last system call.
-#[derive(Clone, Copy)]
-pub enum Writer {
-    /// The main thread. It exits only with the whole process.
-    Supervisor,
-    Meta,
-}
-
-/// By [`Writer`]: 1 while the thread runs. The kernel clears it, and wakes its futex; see set_tid_address(2).
-static RUNNING: [AtomicU32; 2] = [const { AtomicU32::new(0) }; 2];
+/// 1 while the main thread runs, which exits only with the whole process. The kernel then clears the word, and
+/// wakes its futex; see set_tid_address(2).
+static MAIN_THREAD_RUNS: AtomicU32 = AtomicU32::new(1);
+static AWAITED: AwaitedThreads = AwaitedThreads::new();
 /// 1 until the cleanup process is confined, or has died.
 static STARTING: AtomicU32 = AtomicU32::new(1);
-static IS_STARTED: AtomicBool = AtomicBool::new(false);
 
 /// Starts the cleanup process, and waits until it has run `confine`. The caller must be the only thread.
 /// A failure is logged, and the data process runs without it.
 pub fn start(mut confine: &dyn Fn()) {
-    IS_STARTED.store(true, SeqCst);
-    outlast(Writer::Supervisor);
+    // SAFETY: the word is static.
+    unsafe { libc::syscall(libc::SYS_set_tid_address, MAIN_THREAD_RUNS.as_ptr()) };
     let flags = libc::CLONE_VM | libc::CLONE_FILES | libc::CLONE_CHILD_CLEARTID | libc::SIGCHLD;
     // SAFETY: this thread waits for as long as the child uses `confine` and the thread-local storage.
     match unsafe { spawn(run, flags, (&raw mut confine).cast()) } {
@@ -46,14 +47,12 @@ pub fn start(mut confine: &dyn Fn()) {
     }
 }
 
-/// Makes the cleanup wait until the calling thread has exited. That thread can no longer be joined.
-pub fn outlast(writer: Writer) {
-    if IS_STARTED.load(SeqCst) {
-        let word = &RUNNING[writer as usize];
-        word.store(1, SeqCst);
-        // SAFETY: the word is static.
-        unsafe { libc::syscall(libc::SYS_set_tid_address, word.as_ptr()) };
-    }
+/// Makes the cleanup process release nothing before the calling thread has exited, within the limit of `wait`.
+///
+/// The kernel lets a thread exit only after its io_uring workers, so this also covers the commands that the
+/// thread has sent to the ublk driver.
+pub fn wait_for_this_thread(wait: Wait) {
+    AWAITED.add_this_thread(wait);
 }
 
 /// Runs `entry(argument)` in a new task with the clone(2) `flags`, on a stack that is never freed.
@@ -97,7 +96,9 @@ extern "C" fn run(confine: *mut c_void) -> c_int {
         STARTING.store(0, SeqCst);
         libc::syscall(libc::SYS_futex, STARTING.as_ptr(), libc::FUTEX_WAKE, 1);
     }
-    RUNNING.iter().for_each(wait_until_cleared);
+    wait_until_cleared(&MAIN_THREAD_RUNS);
+    // This uses the thread-local storage of the main thread, which no longer needs it.
+    AWAITED.wait_for_exits();
     unmap_shared();
     // The lock of the peer directory is a file, so a successor that gets it finds the ports free.
     for_each_descriptor(|fd| {
@@ -131,7 +132,7 @@ fn unmap_shared() {
         for &byte in piece {
             if byte == b'\n' {
                 if let Some((start, end)) = shared_range(&line[..std::mem::take(&mut length)]) {
-                    // SAFETY: no thread of the data process runs any more, and this one uses no such mapping.
+                    // SAFETY: the remaining threads have been killed, and this one uses no such mapping.
                     unsafe { libc::syscall(libc::SYS_munmap, start, end - start) };
                 }
             } else if length < line.len() {
