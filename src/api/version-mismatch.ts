@@ -34,7 +34,8 @@ export async function explainNoField(
   error: Error,
   fetchVersion: () => Promise<string>,
 ): Promise<Error> {
-  const isRefused = error instanceof ShoalError && ['unknown', 'missing'].includes(faultOf(error))
+  const fault = error instanceof ShoalError ? error.data?.field_fault : undefined
+  const isRefused = fault === 'unknown' || fault === 'missing'
   if (!isRefused && !(error instanceof TypeError)) return error
   const own = programVersion()
   const version = await fetchVersion().catch(() => own)
@@ -46,11 +47,6 @@ export async function explainNoField(
     why: `it runs version ${version}, and ${effect}; this command is version ${own}`,
     next: restartAdvice,
   })
-}
-
-/** Daemons up to release 1.1 state what is wrong with a field only in the message. */
-function faultOf({ data, message }: ShoalError): string {
-  return String(data?.field_fault ?? /^(\w+) field /.exec(message)?.[1])
 }
 
 function describeVersion(document: string): string {

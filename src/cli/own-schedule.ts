@@ -1,5 +1,5 @@
 // Implements `shoal schedule add` without a name, which sets a schedule in the records of one volume. Its routes
-// work at every cluster level, and for a token with a prefix.
+// also work for a token with a prefix.
 import { isDeepStrictEqual } from 'node:util'
 import type { ApiClient } from '../api/client.ts'
 import type { Reply } from '../api/contract.ts'

@@ -99,8 +99,8 @@ export async function startGroupRestore(
 }
 
 /**
- * Starts a rollback that the cluster completes for all members or for none. Below level 3 it returns
- * null.
+ * Starts a rollback that the cluster completes for all members or for none. Returns null if the options
+ * ask for another kind of restore.
  */
 async function rollBackTogether(
   api: ApiClient,
@@ -112,13 +112,8 @@ async function rollBackTogether(
   const members = backups.map(({ volume }) => ({ volume, name: volume + suffix }))
   const { target, snapshot } = backups[0]!
   const body = { target, snapshot, members, encrypt, skip_damaged }
-  try {
-    const started = await api.call('backup.roll_back_group', { body })
-    return started.map(one => ({ ...rowOf(one), is_joint: true }))
-  } catch (thrown) {
-    if (toShoalError(thrown).code === 'unsupported') return null
-    throw thrown
-  }
+  const started = await api.call('backup.roll_back_group', { body })
+  return started.map(one => ({ ...rowOf(one), is_joint: true }))
 }
 
 async function startEach(

@@ -14,7 +14,7 @@ export type Role = (typeof roles)[number]
 export interface Caller {
   /** The name of the token, or null if the request entered through a unix socket. */
   token: string | null
-  /** The hash that identifies the token, whose name may be reused. Peers of 1.0 do not forward it. */
+  /** The hash that identifies the token, whose name may be reused; null without a token. */
   tokenHash: string | null
   /** The token's first ancestor, or the user of a sign-in; null for a token that was created on a peer. */
   ancestor: string | null

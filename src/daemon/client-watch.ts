@@ -21,7 +21,7 @@ export function watchClients(
     if (self === null) return
     await loops.attempt('end the forgotten handovers', () => handovers.check())
     await new LocalClients(cluster).publish(self)
-    // This covers the exports of an earlier release, and a creation that was interrupted.
+    // This covers a creation that was interrupted.
     await markTlsExports(cluster, self)
   })
 }

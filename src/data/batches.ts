@@ -1,14 +1,12 @@
 // Makes a request atomic (docs/decisions/0120-a-request-is-one-batch.md). A service collects the commands of
-// a request, and this module proposes them as one batch. Below cluster level 3 it proposes them in a row, so
-// a service validates first, and puts first the command that is most likely to be rejected.
+// a request, and this module proposes them as one batch.
 import { crc32 } from 'node:zlib'
-import { ShoalError, toShoalError } from '../common/errors.ts'
+import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from './cluster-port.ts'
 import type { Applied, Command } from './command.ts'
 import { Collection } from './documents.ts'
 import type { ClusterState } from './state.ts'
 
-const batchLevel = 3
 /** How often `revise` decides. In each round, one of the competing requests succeeds. */
 const attemptsMax = 64
 
@@ -21,26 +19,10 @@ export const createdId = 0
 
 /**
  * Proposes all commands or none.
- * @throws As `ClusterPort.propose`. Below level 3, the error says if earlier commands were applied.
+ * @throws As `ClusterPort.propose`.
  */
 export async function proposeAll(cluster: ClusterPort, commands: Command[]): Promise<void> {
-  if (commands.length > 1 && (await cluster.state()).level >= batchLevel)
-    return void (await cluster.propose({ type: 'batch', commands }))
-  for (const [index, command] of commands.entries()) {
-    await cluster.propose(command).catch(thrown => {
-      throw index === 0 ? thrown : partlyApplied(thrown)
-    })
-  }
-}
-
-/** Corrects the error of a later command, which would claim that nothing was changed. */
-function partlyApplied(thrown: unknown): ShoalError {
-  const { code, message, data } = toShoalError(thrown)
-  return new ShoalError(code, message, {
-    why: `below cluster level ${batchLevel} the change takes several steps, and only the first ones were applied`,
-    next: 'inspect the current settings, then repeat the command for the remaining ones',
-    data: { ...data, is_partial: true },
-  })
+  if (commands.length > 0) await cluster.propose(asOneCommand(commands))
 }
 
 /**
@@ -58,15 +40,14 @@ export async function revise(
   for (let attempt = 1; ; attempt++) {
     const state = await cluster.state()
     const revision = revisions.write(state, String(crc32(subject) % revisionCount), 0)
-    const guard: Command[] =
-      state.level >= batchLevel ? [{ type: 'write_documents', writes: [revision] }] : []
+    const guard: Command = { type: 'write_documents', writes: [revision] }
     const commands = await decide(state)
     if (commands.length === 0) return
     try {
-      return await proposeAll(cluster, [...guard, ...commands])
+      return await proposeAll(cluster, [guard, ...commands])
     } catch (thrown) {
-      const data = thrown instanceof ShoalError ? thrown.data : null
-      if (data?.code !== 'stale' || data.is_partial || attempt === attemptsMax) throw thrown
+      const isStale = thrown instanceof ShoalError && thrown.data?.code === 'stale'
+      if (!isStale || attempt === attemptsMax) throw thrown
     }
   }
 }
@@ -78,34 +59,18 @@ export interface Creation {
   command: Command
   /** Returns the commands that complete one new object. `id` may be `createdId`. */
   completion: (id: number) => Command[]
-  /** Deletes a new object that could not be completed. */
-  discard: (id: number) => Promise<unknown>
 }
 
 /** Creates complete objects or none, and returns their IDs. @throws As `ClusterPort.propose`. */
 export async function proposeCreation(cluster: ClusterPort, creation: Creation): Promise<number[]> {
-  const { preparation = [], command, completion, discard } = creation
+  const { preparation = [], command, completion } = creation
   const commands = [...preparation, command, ...completion(createdId)]
-  if (commands.length > 1 && (await cluster.state()).level >= batchLevel)
-    return idsOf(await cluster.propose({ type: 'batch', commands }))
-  await proposeAll(cluster, preparation)
-  const ids = idsOf(await cluster.propose(command))
-  await completeOrDiscard(cluster, ids, { completion, discard })
-  return ids
+  return idsOf(await cluster.propose(asOneCommand(commands)))
 }
 
-/** Proposes the completion of new objects in a row. If a command fails, it discards all of them. */
-export async function completeOrDiscard(
-  cluster: ClusterPort,
-  ids: number[],
-  { completion, discard }: Pick<Creation, 'completion' | 'discard'>,
-): Promise<void> {
-  try {
-    for (const command of ids.flatMap(id => completion(id))) await cluster.propose(command)
-  } catch (thrown) {
-    for (const id of ids) await discard(id)
-    throw thrown
-  }
+/** A single command is not wrapped, because a batch may contain only some kinds of commands. */
+function asOneCommand(commands: Command[]): Command {
+  return commands.length === 1 ? commands[0]! : { type: 'batch', commands }
 }
 
 function idsOf(applied: Applied): number[] {

@@ -20,9 +20,9 @@ export class Collection<T> {
     this.#prefix = `${kind}/`
   }
 
-  /** Returns all values by name, in the order of their names. Below level 2 there are none. */
+  /** Returns all values by name, in the order of their names. */
   all(state: ClusterState): Map<string, T> {
-    const own = documentsOf(state).filter(({ key }) => key.startsWith(this.#prefix))
+    const own = state.documents.filter(({ key }) => key.startsWith(this.#prefix))
     return new Map(own.map(({ key, body }) => [key.slice(this.#prefix.length), JSON.parse(body)]))
   }
 
@@ -35,7 +35,7 @@ export class Collection<T> {
   /** Returns the values that were last written before that of `name`, or all if there is none. */
   writtenBefore(state: ClusterState, name: string): T[] {
     const limit = this.#find(state, name)?.version ?? Infinity
-    return documentsOf(state)
+    return state.documents
       .filter(({ key, version }) => key.startsWith(this.#prefix) && version < limit)
       .map(({ body }) => JSON.parse(body))
   }
@@ -82,7 +82,7 @@ export class Collection<T> {
   }
 
   #find(state: ClusterState, name: string): DocumentRecord | undefined {
-    const documents = documentsOf(state)
+    const { documents } = state
     if (indexes.get(documents)?.size !== documents.length)
       indexes.set(documents, new Map(documents.map(one => [one.key, one])))
     return indexes.get(documents)!.get(this.#prefix + name)
@@ -96,8 +96,7 @@ const indexes = new WeakMap<DocumentRecord[], Map<string, DocumentRecord>>()
  * Commits the writes that `decide` derives from the current state, all or none, and returns whether they
  * changed anything. After a concurrent change it calls `decide` again, which must have no side effects.
  *
- * @throws ShoalError `unsupported` below cluster level 2, `unavailable` without a leader, and whatever
- *   `decide` throws.
+ * @throws ShoalError `unavailable` without a leader, and whatever `decide` throws.
  */
 export async function transact(
   cluster: ClusterPort,
@@ -107,7 +106,7 @@ export async function transact(
     await cluster.catchUp()
     const state = await cluster.state()
     const writes = decide(state)
-    const bodies = new Map(documentsOf(state).map(({ key, body }) => [key, body]))
+    const bodies = new Map(state.documents.map(({ key, body }) => [key, body]))
     if (writes.every(({ key, body }) => body === (bodies.get(key) ?? null))) return false
     try {
       await cluster.propose({ type: 'write_documents', writes })
@@ -122,9 +121,4 @@ export async function transact(
 /** Returns the command that performs `writes` as a part of a batch, or none if there are no writes. */
 export function writeCommands(writes: DocumentWrite[]): Command[] {
   return writes.length > 0 ? [{ type: 'write_documents', writes }] : []
-}
-
-/** A data process of release 1.0, which runs until an upgrade replaces it, sends no such list. */
-function documentsOf(state: ClusterState): DocumentRecord[] {
-  return state.level >= 2 ? state.documents : []
 }

@@ -1,5 +1,5 @@
 // Guards a recovery from disks whose cluster state was not written ahead (docs/internals/protocol.md,
-// rule 37), because it outgrew its slot or release 1.0 wrote it. Disks with layers that the state lacks
+// rule 37), because it outgrew its slot. Disks with layers that the state lacks
 // would stay closed (rule 39). The API route finds them before the recovery, with the rescue reader.
 import { ShoalError } from '../common/errors.ts'
 import type { ControlError, RestoredCluster } from '../data/generated/protocol.ts'
@@ -53,7 +53,7 @@ export async function checkLayers(
 }
 
 /** @throws ShoalError `refused` if the recovery would miss changes on which the disks have acted. */
-export function refuseNewerData(check: LayerCheck, { newer = [] }: RestoredCluster): void {
+export function refuseNewerData(check: LayerCheck, { newer }: RestoredCluster): void {
   if (check.newer_volumes.length > 0) throw newerVolumesError(check.newer_volumes.join(', '))
   if (newer.length > 0) throw newerDisksError(newer.join(', '))
 }

@@ -52,8 +52,6 @@ export class ScrubSchedule {
   /** Sends the settings to the data process, and records the scrubs that it has finished. */
   async pass(): Promise<void> {
     const state = await this.#cluster.state(passMs)
-    // At level 1 there are no settings, and the data process may be too old for the request.
-    if (state.level < 2) return
     const [local, nowMs] = await Promise.all([
       this.#cluster.data.request('disk.list', {}),
       this.#cluster.nowMs(),

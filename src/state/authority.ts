@@ -2,7 +2,7 @@
 // (docs/decisions/0101-the-authority-rotates-in-two-steps.md).
 import type { AuthorityRecord, ClusterState, NextAuthorityRecord } from '../data/state.ts'
 
-/** A data process of release 1.0, which runs until an upgrade replaces it, sends no such record. */
+/** Returns the record of the authority. A state without one has never rotated it. */
 export function authorityOf({ authority }: ClusterState): AuthorityRecord {
   const unrotated = { rotated_ms: null, first_key: null, without_key: [], exposed_to: [] }
   return authority ?? { ...unrotated, next: null }

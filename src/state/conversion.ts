@@ -2,15 +2,10 @@
 // (docs/internals/erasure-coding.md, rules E18 and E19).
 import { ShoalError } from '../common/errors.ts'
 import type { Command } from '../data/command.ts'
-import { levelAdvice } from '../data/level.ts'
 import type { ClusterState, VolumeRecord } from '../data/state.ts'
-
-/** The cluster level that has added reversals. */
-const reversalLevel = 2
 
 /** Returns the command that ends the volume's conversion, and leaves it with its old policy and key. */
 export function cancelConversion({ id, policy, conversion }: VolumeRecord): Command {
-  // Every cluster level accepts the first form.
   return conversion?.phase === 'draining'
     ? { type: 'convert_volume', volume: id, policy }
     : { type: 'cancel_task', task: { kind: 'conversion', volume: id } }
@@ -37,11 +32,6 @@ export function reversalObstacle(
 ): { why: string; next: string } | null {
   if (!conversion || conversion.phase === 'draining') return null
   if (conversion.phase === 'reversing' && conversion.step === 'writing_back') return null
-  if (state.level < reversalLevel)
-    return {
-      why: 'it needs cluster level 2',
-      next: levelAdvice,
-    }
   const isLost = state.losses.some(loss => loss.lineages.some(([id]) => id === conversion.lineage))
   if (!isLost) return null
   return {

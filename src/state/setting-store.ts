@@ -1,16 +1,13 @@
 // Maps a table of settings onto the cluster state, which keeps each of them in a field of a record or in a
 // document. The services of volumes and of policies each declare one store.
 import { isDeepStrictEqual } from 'node:util'
-import { ShoalError } from '../common/errors.ts'
 import {
-  flagName,
   givenSettings,
   mapSettings,
   type SettingTable,
   type ValuesOf,
 } from '../common/settings/table.ts'
 import type { Command } from '../data/command.ts'
-import { levelAdvice } from '../data/level.ts'
 import type { ClusterState } from '../data/state.ts'
 
 /** Where one setting of a record `R` is kept. `V` has the values of its table. */
@@ -40,10 +37,7 @@ export class SettingStore<R extends { id: number }, T extends SettingTable> {
     return mapSettings(this.#table, (_row, key) => this.#places[key].read(record, state))
   }
 
-  /**
-   * Returns the commands that give an object the `wanted` values.
-   * @throws ShoalError `unsupported` if the cluster level does not allow one of them.
-   */
+  /** Returns the commands that give an object the `wanted` values. */
   change(state: ClusterState, record: R, wanted: Partial<ValuesOf<T>>): Command[] {
     return this.#commands(state, record.id, this.read(state, record), wanted)
   }
@@ -66,14 +60,9 @@ export class SettingStore<R extends { id: number }, T extends SettingTable> {
     const given = givenSettings(this.#table, wanted)
     const all = { ...old, ...Object.fromEntries(given.map(({ key, value }) => [key, value])) }
     const commands: Command[] = []
-    for (const { key, row, value } of given) {
-      if (state.level >= (row.level ?? 1)) {
-        const command = this.#places[key].write(id, all, state)
-        if (!commands.some(one => isDeepStrictEqual(one, command))) commands.push(command)
-      } else if (value !== row.default) {
-        const message = `the setting ${flagName(key)} needs cluster level ${row.level}`
-        throw new ShoalError('unsupported', message, { next: levelAdvice })
-      }
+    for (const { key } of given) {
+      const command = this.#places[key].write(id, all, state)
+      if (!commands.some(one => isDeepStrictEqual(one, command))) commands.push(command)
     }
     return commands
   }

@@ -37,14 +37,10 @@ export async function measureFailover(program: string, count: number): Promise<F
     await many.use('p1')
     await net.kill('p1')
     const single = await cost(net, () => many.use('p2'))
-    // A release without the request for many volumes has no better way.
-    let bulk = single
-    if ((await net.peer('p2').api.call('cluster.show')).level >= 3) {
-      await net.start('p1')
-      await net.waitHealthy(limitMs)
-      await net.kill('p2')
-      bulk = await cost(net, () => many.move('p2', 'p3'))
-    }
+    await net.start('p1')
+    await net.waitHealthy(limitMs)
+    await net.kill('p2')
+    const bulk = await cost(net, () => many.move('p2', 'p3'))
     await many.verifyData()
     return {
       [`failover of ${count}, one request each: ms of CPU`]: single.cpu,

@@ -10,7 +10,6 @@ import * as assert from 'uvu/assert'
 import { poll, systemClock } from '../../src/common/clock.ts'
 import { dataProgram } from '../../src/common/data-program.ts'
 import { systemRandom } from '../../src/common/random.ts'
-import { packageRoot } from '../../src/common/version.ts'
 import { DataClient } from '../../src/data/client.ts'
 import { ClusterPort } from '../../src/data/cluster-port.ts'
 import type { Command, NewPolicyRecord } from '../../src/data/command.ts'
@@ -73,27 +72,26 @@ async function startDataProcess(
   return { client, end }
 }
 
-data('reports why a configuration is rejected, also when release 1.0 starts it', () => {
+data('reports why a configuration is rejected', () => {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-data-'))
   const path = join(dir, 'data.json')
-  const failure = (program: string, ...args: string[]) => {
-    const { status, stderr } = spawnSync(program, [...args, path], { encoding: 'utf8' })
+  const failure = () => {
+    const { status, stderr } = spawnSync(dataProgram, [path], { encoding: 'utf8' })
     assert.is(status, 1)
     return stderr
   }
   const startError = (json: string) => {
     writeFileSync(path, json)
-    return failure(dataProgram)
+    return failure()
   }
   try {
-    assert.match(failure(dataProgram), `cannot read ${path}`)
+    assert.match(failure(), `cannot read ${path}`)
     assert.match(startError('{'), /EOF/)
     assert.match(startError('{"dir": "/"}'), /missing field/)
     assert.match(
       startError(JSON.stringify({ ...dataConfig(dir), io_threads: 0 })),
       /between 1 and 64/,
     )
-    assert.match(failure(process.execPath, join(packageRoot, 'bin/data.js')), /between 1 and 64/)
   } finally {
     rmSync(dir, { recursive: true })
   }

@@ -71,7 +71,6 @@ function describe(request: FastifyRequest): Omit<AuditedRequest, 'key'> {
     input: describeInput(request),
     ...(caller?.ancestor && { account: `token ${caller.ancestor}` }),
     prefix: caller?.prefix ?? null,
-    isUnprivileged: caller?.role !== 'admin',
   }
 }
 

@@ -72,11 +72,11 @@ export async function unverifiedClientsOf(calling: Calling, name: string): Promi
   if (peer.state === 'down') return []
   if (peer.id === (await localClients()).self) return unverifiedClients(peer.id)
   const input = { params: { name: peer.name }, query: { restart: true } }
-  const reply = await ask<{ unverified?: string[] }>(calling, peer.name, 'peer.ok_to_stop', input)
+  const reply = await ask<{ unverified: string[] }>(calling, peer.name, 'peer.ok_to_stop', input)
   return reply?.unverified ?? [`${peer.name} has not reported its clients`]
 }
 
-/** Returns null if the peer does not reply, or is too old to know the route. */
+/** Returns null if the peer does not reply, or replies with an error. */
 async function ask<T>(
   { services, caller }: Calling,
   peer: string,

@@ -106,20 +106,18 @@ const RestoredSchema = Type.Object({
     }),
   ),
   older: Type.Array(Type.String(), { description: 'disks with an older state or none' }),
-  newer: Type.Optional(
-    Type.Array(Type.String(), {
-      description: 'disks that have served under a newer state, of which they have no copy',
-    }),
-  ),
-  level: Type.Optional(Type.Integer({ description: 'the cluster level of the state' })),
+  newer: Type.Array(Type.String(), {
+    description: 'disks that have served under a newer state, of which they have no copy',
+  }),
+  level: Type.Integer({ description: 'the cluster level of the state' }),
   unknown: Type.Array(Type.String(), { description: 'disks that are not part of the state' }),
   unreadable: Type.Array(Type.String()),
-  newer_volumes: Type.Optional(
-    Type.Array(Type.String(), { description: 'volumes whose layers are newer than the state' }),
-  ),
-  unchecked: Type.Optional(
-    Type.Array(Type.String(), { description: 'disks that could not be checked for newer layers' }),
-  ),
+  newer_volumes: Type.Array(Type.String(), {
+    description: 'volumes whose layers are newer than the state',
+  }),
+  unchecked: Type.Array(Type.String(), {
+    description: 'disks that could not be checked for newer layers',
+  }),
 })
 
 /** A recursive structure, which the schema does not spell out. */

@@ -38,7 +38,6 @@ function admit(
     origin: address,
     operation: 'sign_in',
     input: JSON.stringify({ user, subject, ...(project && { project }) }),
-    isUnprivileged: true,
   })
   return history.recordOutcome(entry, () => signIn.admit(identity, name, project))
 }

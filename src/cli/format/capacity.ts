@@ -11,8 +11,7 @@ type Disk = Capacity['disks'][number]
 
 /** Formats the output of `df`: the policies, projects and disks. `isExact` prints sizes in bytes. */
 export function formatCapacity(capacity: Capacity, isExact: boolean): string {
-  // A peer of version 1.0 reports no projects.
-  const { raw, policies, projects = [], disks, recycle_bin: bin } = capacity
+  const { raw, policies, projects, disks, recycle_bin: bin } = capacity
   const size = (bytes: number) => formatSizeCell(bytes, isExact)
   return [
     renderTable(policies, policyColumns(isExact, policies.some(hasCompressedData))),

@@ -42,8 +42,7 @@ export function renderFields(fields: readonly (readonly [string, string | null])
 }
 
 /** Formats a size for a table cell or field: a dash if unknown, plain bytes if `isExact`. */
-export function formatSizeCell(bytes: number | null | undefined, isExact: boolean): string {
-  // An older daemon omits the sizes that it does not know.
-  if (bytes === null || bytes === undefined) return '-'
+export function formatSizeCell(bytes: number | null, isExact: boolean): string {
+  if (bytes === null) return '-'
   return isExact ? String(bytes) : formatSize(bytes)
 }

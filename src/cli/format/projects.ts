@@ -24,13 +24,8 @@ export function projectColumns(isExact: boolean): Column<Project>[] {
     { header: 'project', value: row => row.name },
     { header: 'prefix', value: row => row.prefix },
     ...figures.map(([header, value]): Column<Project> => ({ header, value, align: 'right' })),
-    { header: 'reserved', value: row => size(row.used_by_reservations ?? null), isWide: true },
-    // A daemon of release 1.1 omits the field, and always keeps them.
-    {
-      header: 'keep deleted',
-      value: row => (row.keep_deleted === false ? 'no' : 'yes'),
-      isWide: true,
-    },
+    { header: 'reserved', value: row => size(row.used_by_reservations), isWide: true },
+    { header: 'keep deleted', value: row => (row.keep_deleted ? 'yes' : 'no'), isWide: true },
     { header: 'lock max', value: row => formatLock(row.lock_max_ms), isWide: true },
     { header: 'policies', value: row => row.policies?.join(',') ?? 'any', isWide: true },
     { header: 'targets', value: row => row.targets?.join(',') || '-', isWide: true },

@@ -23,10 +23,6 @@ interface RestoreFlags {
   'allow-data-loss': boolean
 }
 
-const firstLevelNote =
-  'a disk that release 1.0 last wrote may have missed a resize or a deletion unnoticed: check the ' +
-  'volumes and snapshots after the recovery, and repeat such changes before you attach anything'
-
 export default class ClusterRecover extends ShoalCommand {
   static override summary = 'Recover the cluster after permanently losing its voters'
   static override description =
@@ -90,7 +86,7 @@ export default class ClusterRecover extends ShoalCommand {
     const api = this.client(flags)
     const disks = flags['from-disks']
     if (disks !== undefined) return this.#fromDisks(api, disks, flags)
-    const { name, voters, level } = await api.call('cluster.show')
+    const { name, voters } = await api.call('cluster.show')
     this.note(`voters: ${voters.join(', ')}`)
     // The search takes as long as a failed election, so it is not repeated for a script.
     if (flags['dry-run'] || (flags.confirm === undefined && process.stdin.isTTY)) {
@@ -108,8 +104,6 @@ export default class ClusterRecover extends ShoalCommand {
     if (devices.length > 0)
       this.note(`these devices will return EIO until they are detached: ${devices.join(', ')}`)
     await this.#noteShards(api)
-    if (level < 2) this.note('this raises the cluster to level 2, which release 1.0 cannot follow')
-    if (level < 2) this.note(firstLevelNote)
     const action = 'permanently abandon the other voters and their most recent decisions'
     await this.confirmDestructive(action, name, flags)
     const body = {
@@ -174,7 +168,7 @@ export default class ClusterRecover extends ShoalCommand {
 }
 
 function formatPresentState(found: Recovered): string {
-  const { index, time_ms, absent_peers, absent_disks, needed_disks = [] } = found
+  const { index, time_ms, absent_peers, absent_disks, needed_disks } = found
   const lines = [`newest state: index ${index}, last change ${new Date(time_ms).toISOString()}`]
   if (absent_peers.length > 0) lines.push(`absent peers: ${absent_peers.join(', ')}`)
   if (absent_disks.length > 0) {
@@ -189,8 +183,7 @@ function formatPresentState(found: Recovered): string {
 }
 
 function formatRestoredState(found: Restored): string {
-  // A daemon of release 1.0 reports none of these.
-  const { newer = [], newer_volumes = [], unchecked = [] } = found
+  const { newer, newer_volumes, unchecked } = found
   const missing = found.disks.filter(disk => disk.found_at === null)
   const lines = [
     `cluster ${found.name} (${found.cluster_id}), volumes: ${found.volumes}`,
@@ -206,7 +199,6 @@ function formatRestoredState(found: Restored): string {
     ...unchecked.map(why => `not checked for newer data: ${why}`),
     ...newer.map(path => `served under a newer state, of which it has no copy: ${path}`),
   ]
-  if (found.level === 1) lines.push(firstLevelNote)
   if (newer_volumes.length > 0)
     lines.push(`volumes that are newer than this state: ${newer_volumes.join(', ')}`)
   if (newer.length > 0 || newer_volumes.length > 0) {

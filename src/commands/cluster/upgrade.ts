@@ -14,7 +14,7 @@ export default class ClusterUpgrade extends ShoalCommand {
   async run(): Promise<void> {
     const { flags } = await this.parse(ClusterUpgrade)
     const api = this.client(flags)
-    // Scripts for releases 1.0 and 1.1 pass no --confirm, and must neither fail nor wait.
+    // A script that passes no --confirm must neither fail nor wait.
     const hasTerminal = process.stdin.isTTY && process.stdout.isTTY && process.stderr.isTTY
     const isInteractive = hasTerminal && !flags.json
     if (isInteractive || flags['no-prompt'] || flags.confirm !== undefined) {

@@ -67,8 +67,7 @@ export default class PeerMaintenance extends ShoalCommand {
       ))
     if (flags.wait) await this.#awaitResync(api, args.peer)
     await this.observe(() => peerSettings(api, [args.peer]))
-    // This command often runs between an installation and the restart, and release 1.0 lacks the field.
-    const body = { for_ms, ...(flags.force && { force: true }) }
+    const body = { for_ms, force: flags.force }
     const peer = await api.call('peer.maintenance', { params, body })
     const moved = move ? await move() : undefined
     if (moved) this.note(describeMove(moved))

@@ -33,9 +33,8 @@ export default class PeerOkToStop extends ShoalCommand {
         ? `${args.peer} is safe to ${action}`
         : [`${args.peer} is not safe to ${action}:`, ...check.reasons].join('\n  '),
     )
-    // The daemon of an earlier release does not list them.
     if (!flags.json)
-      for (const client of check.unverified ?? [])
+      for (const client of check.unverified)
         this.note(`warning: ${client}; a client that does not reconnect gets I/O errors`)
     if (!check.ok) process.exitCode = exitCode.conflict
   }

@@ -19,8 +19,8 @@ export default class ScheduleAdd extends ShoalCommand {
     'everything, and each further one the first of each day, week or month. The command replaces ' +
     'a schedule of the same name, and asks first if existing snapshots or backups would then be ' +
     'deleted early. A shorter retention takes effect after 7 days, and a first one at once.\n\n' +
-    "Without a name, the schedule is one volume's own. That works at every cluster level, and for " +
-    'snapshots with a token that has a prefix, but only in UTC and without --at, --group and --freeze.\n\n' +
+    "Without a name, the schedule is one volume's own. A token with a prefix may set one " +
+    'for snapshots. It runs in UTC, and cannot have --at, --group or --freeze.\n\n' +
     'With --group, all volumes are captured at one instant, or none is. With --freeze, their ' +
     'mounted file systems are flushed first. A virtual machine does that through its QEMU guest ' +
     'agent, and its disks are captured at one instant. Where a freeze is not possible, the ' +

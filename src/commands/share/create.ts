@@ -92,8 +92,6 @@ export default class ShareCreate extends ShoalCommand {
     if (share.peers.length === 1) this.note('the share has one peer, and fails with it')
     if (share.networks.length + share.read_only_networks.length === 0)
       this.note(`no client has access yet; next: shoal share set ${name} --allow NETWORK`)
-    if (flags.nfs && !share.privileged_ports && privileged_ports === undefined)
-      this.note('the share accepts any source port, like every share that was created at level 1')
     if (flags.json) return
     if (flags.smb) this.note(`next: shoal share user set ${name} USER`)
     else this.note(`on a client: mount -t nfs4 ${flags.address.split('/')[0]}:/${name} DIR`)

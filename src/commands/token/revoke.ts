@@ -43,9 +43,8 @@ export default class TokenRevoke extends ShoalCommand {
       const lines = result.tokens.map(name => `revoked token ${name}`)
       return this.print(flags.json, { ...result, changed: true }, () => lines.join('\n'))
     }
-    const reply = await this.client(flags).call('token.revoke', { params: { name: args.name } })
-    // A peer of version 1.0 replies with null.
-    const descendants = reply?.descendants ?? []
+    const params = { name: args.name }
+    const { descendants } = await this.client(flags).call('token.revoke', { params })
     this.print(flags.json, { revoked: args.name, descendants, changed: true }, () =>
       [args.name, ...descendants].map(name => `revoked token ${name}`).join('\n'),
     )

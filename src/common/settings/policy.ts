@@ -15,7 +15,6 @@ export const policySettings = {
     default: false,
     label: 'New volumes use read caches',
     help: 'let the volumes that are created from now on use read caches',
-    level: 2,
   }),
   iops_max: setting(countLimit, {
     default: null,
@@ -31,14 +30,12 @@ export const policySettings = {
     default: null,
     label: 'Snapshot space',
     help: "most space that only a volume's snapshots hold, such as 100GiB, or 50% of its size",
-    level: 2,
     risk: volumeSettings.snapshot_space_max.risk,
   }),
   overcommit_max: setting(ratioLimit, {
     default: null,
     label: 'Overcommitment',
     help: 'refuse volumes whose sizes add up to more than this many times its disks',
-    level: 2,
   }),
 } satisfies SettingTable
 

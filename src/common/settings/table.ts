@@ -11,8 +11,6 @@ export interface Setting<T = unknown> {
   label: string
   /** The description of the flag and of the API's field, without a capital letter or a full stop. */
   help: string
-  /** The cluster level that any other value than the default needs, if it is above 1. */
-  level?: number
   /** A new volume copies it from its policy, and a clone also from its source. */
   isCopied?: true
   /** Docker and Kubernetes do not offer it as an option. */

@@ -33,7 +33,6 @@ export const volumeSettings = {
     default: false,
     label: 'Use the read cache',
     help: 'use the read cache of its peer; a new volume follows its policy',
-    level: 2,
     isCopied: true,
   }),
   iops_max: setting(countLimit, {
@@ -52,7 +51,6 @@ export const volumeSettings = {
     default: null,
     label: 'Snapshot space',
     help: "most space that only the volume's snapshots hold, such as 100GiB, or 50% of its size",
-    level: 2,
     withPrefix: 'denied',
     risk: (subject, limit) =>
       limit &&

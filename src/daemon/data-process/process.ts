@@ -1,7 +1,7 @@
 // Spawns the data process and tracks it through its PID file, so that a restarted control process
 // finds the one that is already running. `DataLink` decides when to start and stop it.
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
-import { dataCommand } from '../../common/data-program.ts'
+import { dataProgram } from '../../common/data-program.ts'
 import type { LogLevel } from '../../common/log.ts'
 import {
   isAlive,
@@ -49,7 +49,7 @@ export class DataProcess {
   }
 
   start(configPath: string): void {
-    const argv = [...dataCommand(), configPath]
+    const argv = [dataProgram, configPath]
     const env = envInherited.flatMap(name => {
       const value = process.env[name]
       return value === undefined ? [] : [`${name}=${value}`]

@@ -54,8 +54,6 @@ const scrubSteps = 100
  */
 const recurringGapMsPerMember = 500
 const smallMembers = 8
-/** Release 1.1 would mistake a digest with findings for the report of a failed read cache. */
-const findingsLevel = 3
 
 /** Owns the loop that updates gossip, and remembers the last published digest. */
 export class GossipFeed {
@@ -144,7 +142,7 @@ export class GossipFeed {
     const { clock, peer, loops } = this.#init
     const failures = loops.failures()
     const path_faults = faultyPaths(paths)
-    const findings = state.level >= findingsLevel ? (this.#init.findings?.() ?? []) : []
+    const findings = this.#init.findings?.() ?? []
     const sizes = new Map(state.disks.map(disk => [disk.id, disk.size_bytes]))
     const health = [...(this.#init.health?.() ?? [])].filter(([, one]) => one.verdict !== 'unknown')
     return {

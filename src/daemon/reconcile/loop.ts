@@ -114,12 +114,9 @@ export class ReconcileLoop {
     }
     const askedMs = this.#init.clock.monotonicMs()
     const status = await this.#cluster.data.request('status.get', {})
-    // Level 1 has no exclusions, so only a peer's state shows there that it drops large packets.
     const reported = status.sessions ?? []
     const sessions = this.#sessions.update(
-      state.level < 2
-        ? reported
-        : this.#sessionFilter.apply(reported, askedMs, this.#init.clock.monotonicMs()),
+      this.#sessionFilter.apply(reported, askedMs, this.#init.clock.monotonicMs()),
     )
     const nowMs = await this.#cluster.nowMs()
     const absences = this.#absences.update(state, this.#init.clock.monotonicMs(), nowMs)

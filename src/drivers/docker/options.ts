@@ -53,8 +53,8 @@ export interface VolumeOptions {
 export interface DockerVolume {
   name: string
   volume: string
-  /** The ID of `volume`. A list that version 1.0 has cached lacks it. */
-  id?: number
+  /** The ID of `volume`. */
+  id: number
   /** The other volumes that have the same engine's name, if there are any. */
   rivals?: string[]
   size: number

@@ -53,7 +53,7 @@ export class FailureDetector {
     Object.assign(this.#livenessOf(peer), { lastMs: nowMs, isLeaving })
   }
 
-  /** Records the reply to a ping. A peer of version 1.0 publishes its digests less often. */
+  /** Records the reply to a ping, which is sent to a connected peer whose digest is overdue. */
   answered(peer: number, nowMs: number): void {
     const liveness = this.#liveness.get(peer)
     if (liveness?.isConnected) liveness.lastMs = nowMs

@@ -89,7 +89,7 @@ export interface DigestBody {
   path_faults?: FaultyPath[]
   /** Set if an error has disabled the peer's read cache. */
   cache_failure?: CacheFailure
-  /** What the peer has found on its machine; absent if there is nothing, and below cluster level 3. */
+  /** What the peer has found on its machine; absent if there is nothing. */
   findings?: MachineFinding[]
 }
 

@@ -103,7 +103,7 @@ export function backupDueMs(state: ClusterState, job: BackupJobRecord): number {
   const { current, request, schedule, base } = job
   if (current || request || queuedSnapshots(state, job).length > 0) return 0
   if (!schedule) return Infinity
-  // A correction of the time at level 1 leaves the base in the future.
+  // Release 1.0 could leave the base in the future when it corrected the time.
   if (!base || base.started_ms > state.time_ms) return 0
   if (precedesStep(state, base.started_ms)) return 0
   return base.started_ms - (base.started_ms % schedule.every_ms) + schedule.every_ms

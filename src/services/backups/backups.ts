@@ -8,7 +8,6 @@ import { systemRandom } from '../../common/random.ts'
 import { defaultKeepMin } from '../../common/retention.ts'
 import { proposeAll } from '../../data/batches.ts'
 import type { BackupStep, CommandOf } from '../../data/command.ts'
-import { requireLevel2 } from '../../data/level.ts'
 import type {
   BackupJobRecord,
   BackupSchedule,
@@ -235,7 +234,7 @@ export class Backups {
 
   /**
    * Takes one snapshot of each volume at the same instant, which queues their backups, and returns the name
-   * that they share. It throws like `Snapshots.create`, and `unsupported` at level 1.
+   * that they share. It throws like `Snapshots.create`.
    */
   async createGroup(
     { volumes, target, full, limit, freeze }: NewGroup,
@@ -243,7 +242,6 @@ export class Backups {
   ): Promise<{ snapshot: string }> {
     const { cluster, snapshots } = this.#context
     const state = await cluster.state()
-    requireLevel2(state, 'backups of a group or with a freeze')
     refuseUnfit(findTarget(state, target), null)
     const snapshot = backupName(await cluster.nowMs(), systemRandom.hex(2))
     const labels = queueLabels({ target, groupSize: volumes.length, is_full: full, limit })
@@ -278,14 +276,13 @@ export class Backups {
   }
 
   /**
-   * Pins a backup and the others of its group, or removes their pins, and returns their names. Idempotent.
-   * @throws ShoalError `unsupported` at level 1, whose peers would ignore the pin.
+   * Pins a backup and the others of its group, or removes their pins, and returns their names.
+   * Idempotent.
    */
   async pin(
     selector: BackupSelector,
     isPinned: boolean,
   ): Promise<{ name: string; group: string[] }> {
-    requireLevel2(await this.#context.cluster.state(), 'pins')
     const { archive, id } = await this.#find(selector)
     const others = await archive.othersInGroup(id)
     const pins = new Pins(this.#context.cluster, archive)
@@ -474,7 +471,7 @@ export class Backups {
     const { cluster } = this.#context
     const state = await cluster.state()
     const identities = new Set(deleted.map(one => one.manifest?.identity ?? ''))
-    for (const job of state.level >= 2 ? state.sites.backups : []) {
+    for (const job of state.sites.backups) {
       const isLast = job.target === target && job.base && identities.has(job.base.identity)
       const isScheduled = isLast && schedulesIn(state)(job).length > 0
       if (!isScheduled || !isActive(volumeById(state, job.volume))) continue
@@ -654,7 +651,6 @@ function checkDestination(state: ClusterState, wanted: NewRestore): boolean {
     refuseTaken(state, checkNewVolumeName(name))
     return false
   }
-  requireLevel2(state, 'restores into an existing volume')
   if (policy === null && !encrypt && !with_settings && !(rollback && isSnapshotName(name)))
     return true
   throw new ShoalError('usage', 'an existing volume keeps its policy, its key and its settings', {
@@ -698,7 +694,6 @@ function savedSettings({ links }: Chain, areRequired: boolean): SavedSettings {
   })
 }
 
-/** The fields of level 2 stay unset unless they are used, so that level 1 accepts the schedule. */
 function rulesOf({ every_ms, keep_ms, tiers = [], keep_min }: Retention): RetentionRules {
   return {
     every_ms,

@@ -33,7 +33,7 @@ export class DamageLog {
     if (!(await this.#exists(backup))) return
     await this.#archive.notes.add(backup, note).catch(() => undefined)
     const state = await this.#cluster.state()
-    if (state.level < 2 || this.#isRecorded(state, backup)) return
+    if (this.#isRecorded(state, backup)) return
     await this.#cluster.propose({ type: 'mark_backup', backup, is_damaged: true }).catch(thrown => {
       // A full list has raised the alert already.
       if (thrown.data?.code !== 'limit') throw thrown

@@ -73,8 +73,8 @@ export async function refuseUnrecordedEnd(
   )
     return
   const newest = (await writtenBackups(state, await open(), volume.name)).own.at(-1)?.manifest
-  const isFromLevel1 = newest && newest.volume_id === undefined
-  if (!isFromLevel1) return
+  const lacksRetention = newest && newest.volume_id === undefined
+  if (!lacksRetention) return
   throw new ShoalError(
     'would_lose_data',
     `schedule ${named[0]!.name} would delete older backups of ${volume.name}`,

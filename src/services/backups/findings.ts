@@ -129,8 +129,7 @@ export class FindingLog implements Reporter {
       const state = await this.#cluster.state()
       const known = { ...none, ...targetFindings.get(state, this.#target) }
       if (JSON.stringify(merge(known)) === JSON.stringify(known)) return
-      // Level 1 has no documents, so only the events show what is known.
-      if (state.level >= 2 && !(await this.#update(merge))) return
+      if (!(await this.#update(merge))) return
       if (state.events.some(one => one.message === message)) return
       const subject = `backup target ${this.#target}`
       await this.#cluster.propose({

@@ -36,7 +36,7 @@ export async function endangersEarlier(
   filed: readonly Entry[],
 ): Promise<boolean> {
   const [schedules, { id, name }] = [schedulesIn(state)(job), volumeById(state, job.volume)]
-  if (state.level < 3 || schedules.length === 0) return false
+  if (schedules.length === 0) return false
   const written = filed.filter(one => one.chain.includes(clusterTag(state.cluster_id)))
   // This spares the usual backup another listing.
   if (!endsUnscheduled(written) && formerNamesOf(state, id, name).length === 0) return false

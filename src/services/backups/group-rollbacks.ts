@@ -3,7 +3,6 @@
 import { systemRandom } from '../../common/random.ts'
 import { proposeAll } from '../../data/batches.ts'
 import type { Command } from '../../data/command.ts'
-import { requireLevel3 } from '../../data/level.ts'
 import type { SiteContext } from '../jobs/job.ts'
 import type { Backups, RestoreView } from './backups.ts'
 import { planInPlace } from './in-place.ts'
@@ -32,11 +31,10 @@ export class GroupRollbacks {
     this.#backups = backups
   }
 
-  /** @throws ShoalError `unsupported` below cluster level 3, and the errors of `Backups.restore`. */
+  /** @throws As `Backups.restore`. */
   async start({ members, ...common }: NewGroupRollback): Promise<RestoreView[]> {
     const { cluster } = this.#context
     const { target, skip_damaged: skips_damage } = common
-    requireLevel3(await cluster.state(), 'atomic rollbacks of groups')
     const archive = await this.#targets.open(target)
     const now = { nowMs: await cluster.nowMs(), random: systemRandom }
     const views: RestoreView[] = []

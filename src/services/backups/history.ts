@@ -105,7 +105,7 @@ async function writtenUnder(state: ClusterState, archive: Archive, name: string)
   return catalog.filter(one => one.chain.includes(clusterTag(state.cluster_id)))
 }
 
-/** The record of the chains under former names in one target. It needs cluster level 3. */
+/** The record of the chains under former names in one target. */
 export class FormerChains {
   readonly #cluster: ClusterPort
   readonly #archive: Archive
@@ -119,7 +119,7 @@ export class FormerChains {
   async record(volume: VolumeRecord, former: readonly Entry[]): Promise<void> {
     const state = await this.#cluster.state()
     const key = this.#keyOf(volume)
-    if (state.level < 3 || (former.length === 0 && !formerChains.get(state, key))) return
+    if (former.length === 0 && !formerChains.get(state, key)) return
     await this.check(volume)
     const ends = new Map(former.filter(isConfirmed).map(one => [one.chain, idOf(one)]))
     const next = ends.size > 0 ? [...ends.values()].slice(0, chainsMax) : undefined

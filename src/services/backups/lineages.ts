@@ -32,15 +32,13 @@ export function foreignChains(all: readonly Entry[], origin: Origin): Set<string
   return new Set(chains.filter(([, members]) => isForeign(members)).map(([chain]) => chain))
 }
 
-/** Makes a volume continue the lineage of the backup whose content it has got. Level 1 cannot record that. */
+/** Makes a volume continue the lineage of the backup whose content it has got. */
 export async function inheritLineage(
   cluster: ClusterPort,
   archive: Archive,
   source: BackupId,
   volume: number,
 ): Promise<void> {
-  const state = await cluster.state()
-  if (state.level < 2) return
   const all = await archive.backups(source.volume)
   const { lineage } =
     all.findLast(

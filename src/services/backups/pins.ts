@@ -48,7 +48,6 @@ export class Pins {
   /** Records the pins that only a note states, such as those of release 1.1 or of another cluster. */
   async adopt(entries: readonly Entry[]): Promise<void> {
     const state = await this.#cluster.state()
-    if (state.level < 2) return
     for (const one of entries) {
       if (!one.isPinned || !one.manifest) continue
       const isKnown = backupPins.get(state, this.#keyOf(one))?.includes(pinOf(one))

@@ -177,7 +177,7 @@ export class Restorer {
       const state = await cluster.state()
       const job = structuredClone(state.sites.restores.find(one => one.volume === volume)!)
       const restored = volumeById(state, volume)
-      const name = canonicalName(state, restored)
+      const name = canonicalName(restored)
       const advance = (is_done: boolean) =>
         cluster.propose(
           restoreStep(volume, {

@@ -15,14 +15,8 @@ export async function checkReuse(
   if (!displacedIn(await archive.backups(name))) return recheckReuse(cluster, archive, name)
   const where = `${archive.name}/${name}`
   const message = `${where} has backups of an earlier volume, so a restore needs @SNAPSHOT and --all skips it; compare them with "shoal backup list -o wide", then roll back to one, or delete them when they are no longer needed`
-  const state = await cluster.state()
-  // Level 1 has no documents, so only the events show what is known.
-  const isKnown =
-    state.level >= 2
-      ? reusedNames.get(state, where) === id
-      : state.events.some(one => one.message === message)
-  if (isKnown) return
-  if (state.level >= 2) await reusedNames.update(cluster, where, () => id, id)
+  if (reusedNames.get(await cluster.state(), where) === id) return
+  await reusedNames.update(cluster, where, () => id, id)
   await cluster.propose({
     type: 'record_event',
     severity: 'warn',

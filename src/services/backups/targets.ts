@@ -7,7 +7,6 @@ import { type Clock, systemClock } from '../../common/clock.ts'
 import { formatInterval } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
-import { requireLevel2 } from '../../data/level.ts'
 import {
   type BackupPlace,
   type BackupTargetRecord,
@@ -92,8 +91,6 @@ export class Targets {
     const place = parsePlace(wanted)
     const state = await cluster.state()
     const { targets } = state.sites
-    if (wanted.proxy !== undefined || wanted.virtual_hosted || wanted.peer_credentials)
-      requireLevel2(state, 'these options')
     const replaced = targets.find(one => one.name === name)
     const versioning = parseVersioning(state, place, wanted, replaced)
     if (replaced && !wanted.replace) {
@@ -130,7 +127,7 @@ export class Targets {
       cluster.propose({ type: 'set_backup_target', target: { ...target, sealed } }),
     )
     if (replaced) await this.#reportShorterLock(replaced, target)
-    // A peer of release 1.1 leaves the documents of a target that it removes.
+    // The findings on record are about another place, or about an earlier target of this name.
     if (!isSame) await new FindingLog(cluster, name).forget()
     if (moved) await this.#replaceLeftBackups(name, moved)
     return targetView(await cluster.state(), target)
@@ -138,7 +135,7 @@ export class Targets {
 
   /**
    * Makes the schedules back up at once after a target has moved to a place that has only the backups `found`.
-   * A job forgets its last backup if that was left behind. Level 1 waits for the next interval.
+   * A job forgets its last backup if that was left behind.
    */
   async #replaceLeftBackups(target: string, found: readonly BackupId[]): Promise<void> {
     const { cluster } = this.#context
@@ -150,7 +147,7 @@ export class Targets {
       .filter(
         job => isActive(volumeById(state, job.volume)) && (job.schedule || namedOf(job).length > 0),
       )
-    if (state.level < 2 || jobs.length === 0) return
+    if (jobs.length === 0) return
     for (const { volume } of jobs)
       await cluster.propose({ type: 'change_backup', volume, target, change: { step: 'release' } })
     for (const { name, group } of new Set(jobs.flatMap(namedOf)))
@@ -328,7 +325,6 @@ function parseVersioning(
     const isInherited = lock_ms === undefined && place.type === 's3'
     return { lock_ms: isInherited ? (replaced?.lock_ms ?? null) : null, as_of_ms: null }
   }
-  requireLevel2(state, '--immutable-for and --as-of')
   if (place.type !== 's3' || (lock_ms && as_of !== undefined)) {
     throw new ShoalError(
       'usage',

@@ -21,7 +21,7 @@ const leftShareMin = 0.75
 /** The configuration is saved after a round of backups, but waits at most this long for its end. */
 const roundMsMax = 3_600_000
 
-/** Plans and runs the upkeep of the targets. It needs cluster level 3. */
+/** Plans and runs the upkeep of the targets. */
 export class TargetUpkeep {
   readonly #context: SiteContext
   readonly #targets: Targets
@@ -33,7 +33,6 @@ export class TargetUpkeep {
 
   /** Locks end by the wall clock, which also runs while the cluster is down, so only due jobs are listed. */
   jobs(state: ClusterState): Job[] {
-    if (state.level < 3) return []
     return state.sites.targets.flatMap(target => {
       const { name, sealed } = target
       const lockMs = this.#dueLockMs(state, target)
@@ -97,7 +96,7 @@ export class TargetUpkeep {
     const saved = await new Configurations(archive.objects, writer).newest()
     if (!saved) {
       throw new ShoalError('not_found', `${target} has no configuration of cluster ${writer}`, {
-        why: 'a cluster saves it after its backups, from cluster level 3 on',
+        why: 'a cluster saves it after its backups, from release 1.2 on',
         next: `restore only the volumes: shoal backup restore ${target} --all --with-settings --wait`,
       })
     }

@@ -12,16 +12,8 @@ import type { HistoryEntry } from '../../data/protocol.ts'
 
 /** A request, as its reports describe it. */
 export interface AuditedRequest extends Omit<RequestReport, 'peer' | 'outcome' | 'error'> {
-  /** The caller is no administrator. */
-  isUnprivileged?: boolean
   /** The prefix to which the caller's token is limited, if any. */
   prefix?: string | null
-}
-
-/** A report that the cluster has not accepted yet, and the form in which level 1 takes it. */
-interface Unsent {
-  report: RequestReport
-  atLevel1: RequestReport
 }
 
 /** An entry of `shoal history`. */
@@ -49,8 +41,6 @@ export interface HistoryQuery {
 const [textBytesMax, inputBytesMax] = [255, 65_536]
 /** A refusal keeps less of its input, so that a few large ones do not displace the others. */
 const refusalBytesMax = 4_096
-/** At level 1, any entry displaces the oldest one, so unprivileged callers get less room. */
-const unprivilegedBytesMax = 1_024
 /** A report has no field for the prefix of its token, so that precedes its input, which is otherwise JSON. */
 const prefixMark = /^in (\S+): /
 const batchReportsMax = 64
@@ -73,9 +63,9 @@ export class History {
   readonly #clock: Clock
   readonly #random: Random
   readonly #peerName: string
-  #unsent: Unsent[] = []
+  #unsent: RequestReport[] = []
   /** The batch that is being sent. A retry keeps its ID, so that it is recorded once. */
-  #batch: { reports: Unsent[]; proposal_id: string } | undefined
+  #batch: { reports: RequestReport[]; proposal_id: string } | undefined
   #sending: Promise<void> | undefined
   readonly #loop: Loop
 
@@ -105,15 +95,15 @@ export class History {
    * @throws ShoalError if the cluster cannot commit it.
    */
   async begin(request: AuditedRequest): Promise<void> {
-    const requests = await this.#forLevel([this.#unsentOf(request, 'started', '')])
+    const requests = [this.#reportOf(request, 'started', '')]
     await this.#cluster.propose({ type: 'record_requests', requests })
   }
 
   /** Reports the outcome of a request in the background, as soon as the cluster has a quorum. */
   finish(request: AuditedRequest, outcome: RequestOutcome, error = ''): void {
-    const isSameKind = ({ report }: Unsent) =>
+    const isSameKind = (report: RequestReport) =>
       (report.outcome === 'refused') === (outcome === 'refused')
-    this.#unsent.push(this.#unsentOf(request, outcome, error))
+    this.#unsent.push(this.#reportOf(request, outcome, error))
     const sameKind = this.#unsent.filter(isSameKind)
     if (sameKind.length > unsentMax)
       this.#unsent.splice(this.#unsent.indexOf(newestOfLargestAccount(sameKind)), 1)
@@ -154,10 +144,10 @@ export class History {
     this.#loop.stop()
   }
 
-  #unsentOf(request: AuditedRequest, outcome: RequestOutcome, error: string): Unsent {
+  #reportOf(request: AuditedRequest, outcome: RequestOutcome, error: string): RequestReport {
     const bytesMax = outcome === 'refused' ? refusalBytesMax : inputBytesMax
     const marked = request.prefix ? `in ${request.prefix}: ${request.input}` : request.input
-    const report = {
+    return {
       key: request.key,
       peer: printable(this.#peerName, textBytesMax),
       actor: printable(request.actor, textBytesMax),
@@ -166,15 +156,8 @@ export class History {
       input: printable(marked, bytesMax),
       outcome,
       error: printable(error, refusalBytesMax),
+      ...(request.account && { account: request.account }),
     }
-    const input = request.isUnprivileged ? printable(marked, unprivilegedBytesMax) : report.input
-    const { account } = request
-    return { report: { ...report, ...(account && { account }) }, atLevel1: { ...report, input } }
-  }
-
-  async #forLevel(reports: Unsent[]): Promise<RequestReport[]> {
-    const { level } = await this.#cluster.state()
-    return reports.map(one => (level < 2 ? one.atLevel1 : one.report))
   }
 
   #hasUnsent(): boolean {
@@ -210,7 +193,7 @@ export class History {
       proposal_id: this.#random.hex(16),
     }
     const { reports, proposal_id } = this.#batch
-    const command = { type: 'record_requests', requests: await this.#forLevel(reports) } as const
+    const command = { type: 'record_requests', requests: reports } as const
     await this.#cluster.data.request('propose', { command, proposal_id })
     this.#batch = undefined
   }
@@ -221,8 +204,8 @@ export function describeError({ code, message }: ShoalError): string {
   return redact(`${code}: ${message}`)
 }
 
-function newestOfLargestAccount(reports: Unsent[]): Unsent {
-  const accounts = Map.groupBy(reports, ({ report }) => report.account ?? report.actor)
+function newestOfLargestAccount(reports: RequestReport[]): RequestReport {
+  const accounts = Map.groupBy(reports, report => report.account ?? report.actor)
   const largest = [...accounts.values()].reduce((a, b) => (b.length > a.length ? b : a))
   return largest.at(-1)!
 }

@@ -22,7 +22,7 @@ export type ClusterChanges = { [K in keyof SettingsRecord]?: number | null } & {
 /**
  * Changes the settings, and returns the state that has them.
  * @throws ShoalError `usage` for an invalid window; `not_found` if no peer is in the zone; the errors of
- *   `networksWrite`; `unsupported` at cluster level 1, unless only durations change.
+ *   `networksWrite`.
  */
 export async function setClusterSettings(
   cluster: ClusterPort,

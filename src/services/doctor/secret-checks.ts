@@ -38,16 +38,15 @@ function checkKeyStorage({ path, isEncrypted }: { path: string; isEncrypted: boo
   )
 }
 
-function checkAlertUrls({ alerts, level }: ClusterState): Check[] {
+function checkAlertUrls({ alerts }: ClusterState): Check[] {
   const names = alerts.targets.filter(one => !referenceOf(one.channel)).map(one => one.name)
   if (names.length === 0) return []
-  const again = 'change their passwords, remove the targets, and add them again'
   return [
     finding(
       'note',
       'alert targets',
       `the URLs of these targets can be read from any disk that is not encrypted: ${names.join(', ')}`,
-      level < 2 ? `after shoal cluster upgrade, ${again}` : again,
+      'change their passwords, remove the targets, and add them again',
     ),
   ]
 }

@@ -72,7 +72,7 @@ export function originOf({ volume, from, to }: Span): StreamOrigin {
 
 /** Runs `work` while the end snapshot of `span` is exported on this peer. */
 export function withSnapshot<T>(
-  { cluster, sessions, socketPath }: SiteContext,
+  { sessions, socketPath }: SiteContext,
   { volume, to }: Span,
   signal: AbortSignal,
   work: (source: TransferExport) => Promise<T>,
@@ -80,7 +80,7 @@ export function withSnapshot<T>(
   return sessions.run(signal, async id => {
     await sessions.exportSnapshot(id, volume.id, to.id)
     const snapshot = { name: `${volume.name}@${to.name}`, id: to.id }
-    return work({ socket: socketPath, name: canonicalName(await cluster.state(), snapshot) })
+    return work({ socket: socketPath, name: canonicalName(snapshot) })
   })
 }
 

@@ -83,7 +83,7 @@ export function baseTimeMs(state: ClusterState, mirror: MirrorRecord): number {
 
 /**
  * Returns whether the operator has asked for a point that is newer than the base. A request from the future
- * predates a correction of the time at level 1, and would keep the mirror sending until that time.
+ * predates a correction of the time by release 1.0, and would keep the mirror sending until that time.
  */
 export function isRequested(state: ClusterState, mirror: MirrorRecord): boolean {
   const requestedMs = mirror.requested_ms > state.time_ms ? 0 : mirror.requested_ms

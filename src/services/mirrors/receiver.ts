@@ -203,7 +203,7 @@ export class Receiver {
         stepOf(mirror, { step: 'open', revision, index, export: jobExport(this.#context, id) }),
       )
       const receive = async () =>
-        unwrap(await transfer.receive({ socket: socketPath, name: canonicalName(state, volume) }))
+        unwrap(await transfer.receive({ socket: socketPath, name: canonicalName(volume) }))
       await whileTicking(checkpointMs, checkpoint, receive).catch(async thrown => {
         await checkpoint().catch(() => undefined)
         throw thrown

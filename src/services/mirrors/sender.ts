@@ -250,11 +250,7 @@ export class Sender {
       )
       const compare = async (id: string) => {
         await sessions.export(id, volume.id)
-        return isSame(
-          { socket: socketPath, name: canonicalName(state, volume) },
-          from!.name,
-          signal,
-        )
+        return isSame({ socket: socketPath, name: canonicalName(volume) }, from!.name, signal)
       }
       if (from && (await sessions.run(signal, compare))) continue
       this.#written.set(mirror.key, base)

@@ -100,7 +100,7 @@ export class Forwarder {
         next: 'send it through a peer that has not been removed: shoal peer list',
       })
     }
-    const [token, role, user = null, prefix = null, tokenHash = null, ancestor = null] = JSON.parse(
+    const [token, role, user, prefix, tokenHash, ancestor] = JSON.parse(
       Buffer.from(claim, 'base64url').toString(),
     )
     return { token, tokenHash, ancestor, user, role, prefix, via: sender.name }

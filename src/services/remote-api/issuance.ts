@@ -107,7 +107,7 @@ function isDue(
   // A renewal that was signed just before a rotation can be committed after it.
   if (!parsed.checkIssued(issuer)) return true
   const leftMs = parsed.validToDate.getTime() - time.latestMs
-  // Release 1.0 has issued it, or a time has been set back since.
+  // A time has been set back since the certificate was issued.
   const lastsTooLong = time.isAgreed && leftMs > lifetimeMs + backdateMs
   const startsTooLate = parsed.validFromDate.getTime() > time.earliestMs
   return lastsTooLong || startsTooLate || leftMs < renewBeforeMs

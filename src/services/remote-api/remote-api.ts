@@ -149,7 +149,7 @@ export class RemoteApi {
     const [own, issued] = this.#installed
     const end =
       own && own !== issued ? new X509Certificate(own.cert).validToDate.getTime() : undefined
-    if (state.level < 2 || ownCertificateEnds.get(state, `${self}`) === end) return
+    if (ownCertificateEnds.get(state, `${self}`) === end) return
     await ownCertificateEnds.update(this.#init.cluster, `${self}`, () => end)
   }
 

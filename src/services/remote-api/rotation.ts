@@ -8,7 +8,6 @@ import { ShoalError } from '../../common/errors.ts'
 import { systemRandom } from '../../common/random.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Resealed } from '../../data/command.ts'
-import { requireLevel2 } from '../../data/level.ts'
 import { type ClusterState, type NextAuthorityRecord, peerName } from '../../data/state.ts'
 import { authorityOf, canSwitchTo, votersWithout } from '../../state/authority.ts'
 import { type AuthorityPaths, loadAuthoritySeed } from './authority-key.ts'
@@ -54,11 +53,9 @@ export class AuthorityRotation {
   /**
    * Announces a new authority, unless one is announced already, and waits until the running voters have
    * its key.
-   * @throws ShoalError `unsupported` below cluster level 2.
    */
   async begin(): Promise<AuthorityView> {
     const state = await this.#cluster.state()
-    requireLevel2(state, 'rotations of the authority')
     if (authorityOf(state).next === null) {
       const seed = systemRandom.hex(32)
       const ca = await createCa(state, Buffer.from(seed, 'hex'), ` ${systemRandom.hex(4)}`)

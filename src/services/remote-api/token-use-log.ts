@@ -36,7 +36,7 @@ export class TokenUseLog {
     this.#uses = new Map()
     const writes = (state: ClusterState) => writesFor(state, uses)
     const state = await this.#cluster.state()
-    if (state.level >= 2 && writes(state).length > 0) await transact(this.#cluster, writes)
+    if (writes(state).length > 0) await transact(this.#cluster, writes)
   }
 }
 

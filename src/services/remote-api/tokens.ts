@@ -88,8 +88,7 @@ export class ApiTokens {
   /**
    * Makes a token valid for `ttlMs` from now, with the same secret. It never shortens a life, and never
    * extends one beyond that of the token's parent or of the `caller`'s token.
-   * @throws ShoalError `not_found`; `refused` if one of those limits prevents any extension;
-   *   `unsupported` at cluster level 1.
+   * @throws ShoalError `not_found`; `refused` if one of those limits prevents any extension.
    */
   async renew(name: string, ttlMs: number, caller: Caller | null = null): Promise<TokenView> {
     const before = await this.#show(name)
@@ -154,8 +153,7 @@ export class ApiTokens {
     }
     const nowMs = await this.#cluster.nowMs()
     this.uses.note(record, nowMs)
-    const remainingMs = record.expires_ms - nowMs
-    if (remainingMs <= 0) {
+    if (record.expires_ms <= nowMs) {
       const message = `token ${record.name} expired at ${new Date(record.expires_ms).toISOString()}`
       throw new ShoalError('unauthorized', message, {
         next: parseSignInTokenName(record.name)
@@ -163,15 +161,13 @@ export class ApiTokens {
           : `ask an administrator to renew it: shoal token renew ${record.name}`,
       })
     }
-    return { state, record, remainingMs }
+    return { state, record }
   }
 
   /** Returns the fields of the command that tie a new token to the token of its creator. */
   async #lifetimeOf(ttlMs: number, creator: Caller | null) {
     if (!creator?.token) return { ttl_ms: ttlMs }
-    const { state, record, remainingMs } = await this.#findValid(one => isTokenOf(creator, one))
-    // The state of level 1 cannot record a parent.
-    if (state.level < 2) return { ttl_ms: Math.min(ttlMs, remainingMs) }
+    const { record } = await this.#findValid(one => isTokenOf(creator, one))
     return { ttl_ms: ttlMs, parent: record.hash }
   }
 
@@ -185,8 +181,8 @@ export class ApiTokens {
   }
 }
 
-function isTokenOf({ token, tokenHash }: Caller, record: ApiTokenRecord): boolean {
-  return tokenHash === null ? record.name === token : record.hash === tokenHash
+function isTokenOf({ tokenHash }: Caller, record: ApiTokenRecord): boolean {
+  return record.hash === tokenHash
 }
 
 /** All sign-ins of a user count as descendants of one token, or each would gain room in the history. */

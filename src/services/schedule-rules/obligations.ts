@@ -66,14 +66,13 @@ export interface Obligation {
   heirs?: number[]
 }
 
-/** By the ID of the volume. They need cluster level 3. */
+/** By the ID of the volume. */
 export const obligations = new Collection<Obligation>('obligation')
 /** Every writer revises it, so that no record of a stale state follows a release. */
 export const obligationsSubject = 'obligations'
 
 /** Returns the obligations by volume ID, as they are at `nowMs`. The stored ones follow within seconds. */
 export function obligationsAt(state: ClusterState, nowMs: number): Map<number, Obligation> {
-  if (state.level < 3) return new Map()
   const stored = [...obligations.all(state)].map(([id, one]) => [Number(id), one] as const)
   const all = new Map(stored.map(([id, one]) => [id, afterSteps(state, one)]))
   const holders = Map.groupBy(
@@ -153,7 +152,7 @@ export function snapshotTerms(
 
 /** Returns the terms that keep the points of a secondary: its present one, and the stored ones. */
 export function pointTerms(state: ClusterState, mirror: MirrorRecord): Term[] {
-  if (state.level < 3 || mirror.state.role !== 'secondary') return []
+  if (mirror.state.role !== 'secondary') return []
   const stored = mirror.volumes.flatMap(id => obligations.get(state, String(id))?.terms ?? [])
   const all = [mirrorTerm(mirror), ...stored.filter(one => one.side === 'receiver')]
   return [...new Map(all.map(one => [JSON.stringify(one), one])).values()]

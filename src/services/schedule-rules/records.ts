@@ -28,7 +28,7 @@ export interface NamedSchedule extends Timing {
   labels: string[]
   /** The name of the policy that a volume must have. */
   policy: string | null
-  /** The IDs of which a volume must have one. It needs level 3, because release 1.1 would select all. */
+  /** The IDs of which a volume must have one. */
   volume_ids?: number[]
   /** See `Reach`. */
   project?: string | null

@@ -7,7 +7,6 @@ import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { transact } from '../../data/documents.ts'
-import { requireLevel2, requireLevel3 } from '../../data/level.ts'
 import { type ClusterState, isActive } from '../../data/state.ts'
 import { findProject } from '../../state/documents/projects.ts'
 import { findVolume } from '../../state/lookups.ts'
@@ -73,7 +72,7 @@ export class NamedSchedules {
 
   /**
    * Adds or replaces a schedule, and says whether that changes anything. Idempotent.
-   * @throws ShoalError `usage`; `not_found` for its target, policy or project; `unsupported` below its cluster level;
+   * @throws ShoalError `usage`; `not_found` for its target, policy or project;
    *   `refused` if it could not capture the volumes that it selects now.
    */
   async set(wanted: NewSchedule, isDryRun: boolean): Promise<NamedScheduleView & ScheduleChange> {
@@ -167,7 +166,6 @@ function mirrorViews(state: ClusterState, nowMs: number): NamedScheduleView[] {
 
 function withIds(state: ClusterState, { only, ...fields }: NewSchedule): NamedSchedule {
   if (!only) return fields
-  requireLevel3(state, 'named schedules of listed volumes')
   const ids = new Set(only.map(name => findVolume(state, name).id))
   return { ...fields, volume_ids: [...ids].sort((one, other) => one - other) }
 }
@@ -190,9 +188,6 @@ function normalized(wanted: NamedSchedule): NamedSchedule {
 
 function checkSchedule(state: ClusterState, schedule: NamedSchedule): void {
   const { name, every_ms, keep, lock_ms, target, policy } = schedule
-  requireLevel2(state, 'named schedules')
-  // A peer of release 1.1 would ignore the project, and capture the volumes of all others too.
-  if (schedule.project) requireLevel3(state, 'schedules of a project')
   checkFields(schedule)
   checkTiming(schedule)
   if (!namedSchedules.get(state, name) && namedSchedules.all(state).size >= schedulesMax) {

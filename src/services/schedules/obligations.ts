@@ -89,7 +89,6 @@ export class Obligations {
   }
 
   async #recordSome(state: ClusterState): Promise<boolean> {
-    if (state.level < 3) return false
     const changesIn = async (now: ClusterState) =>
       changesOf(now, obligationsAt(now, await this.#timeOf(now))).slice(0, writesPerCommandMax)
     if ((await changesIn(state)).length === 0) return false
@@ -110,7 +109,7 @@ export class Obligations {
       ids ??
       open.map(([id]) => id).filter(id => state.volumes.some(one => one.id === id && isActive(one)))
     const views: ReleaseView[] = []
-    for (let at = 0; at < wanted.length && state.level >= 3; at += writesPerCommandMax) {
+    for (let at = 0; at < wanted.length; at += writesPerCommandMax) {
       let some: ReleaseView[] = []
       await revise(this.#cluster, subject, async now => {
         const chunk = wanted.slice(at, at + writesPerCommandMax)

@@ -4,7 +4,6 @@ import { ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
 import { systemRandom } from '../../common/random.ts'
 import { transact } from '../../data/documents.ts'
-import { requireLevel2 } from '../../data/level.ts'
 import type { ClusterState, TieBreakerRecord } from '../../data/state.ts'
 import {
   type ClaimOutcome,
@@ -61,8 +60,7 @@ export class TieBreaker {
    * @throws ShoalError `usage`; `refused` if the storage is unsuitable; the errors of the bucket.
    */
   async set(wanted: NewPlace): Promise<void> {
-    const { cluster, secrets } = this.#context
-    requireLevel2(await cluster.state(), 'tie-breakers')
+    const { secrets } = this.#context
     if (wanted.url === 'none') return this.#commit(null)
     if (wanted.url === 'operator') return this.#commit({ type: 'operator' })
     const { place, access } = placeOf(wanted)

@@ -8,7 +8,6 @@ import { ShoalError } from '../../common/errors.ts'
 import { labelsMax, serialLabel } from '../../common/labels.ts'
 import { proposeAll } from '../../data/batches.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { requireLevel2, requireLevel3 } from '../../data/level.ts'
 import type { CreatedExport, CreateExportParams, TlsExportParams } from '../../data/protocol.ts'
 import {
   type ClusterState,
@@ -164,7 +163,7 @@ export class Exports {
     return {
       ...identity,
       kind: 'nbd',
-      uri: nbdUri(canonicalName(state, servedBy(volume)), created.socket),
+      uri: nbdUri(canonicalName(servedBy(volume)), created.socket),
       ...holdOf(await this.#cluster.state(), volume.id),
     }
   }
@@ -172,14 +171,13 @@ export class Exports {
   /**
    * Moves another peer's exports on Unix sockets to this peer, all or none, and returns once they are served.
    * A dry run returns them as they are now.
-   * @throws ShoalError `busy` while that peer has a lease, unless `takeover` fences it; `unsupported` below
-   *   cluster level 3; and as `planMove` and `create`.
+   * @throws ShoalError `busy` while that peer has a lease, unless `takeover` fences it; and as
+   *   `planMove` and `create`.
    */
   async move(
     request: MoveRequest,
   ): Promise<{ exports: ExportView[]; skipped: MovePlan['skipped'] }> {
     const [before, id] = [await this.#cluster.state(), this.#init.selfId()!]
-    requireLevel3(before, 'moves of many exports')
     refuseIfPeerRemoved(before, id)
     const own = { ...before, exports: before.exports.filter(one => one.peer === id) }
     const socketFor = this.#socketFor.bind(this, own)
@@ -255,12 +253,11 @@ export class Exports {
 
   /** The protocol has no export name, so the path has the ID (decision 0060). A rename keeps it. */
   #vhostSocket(state: ClusterState, volume: VolumeRecord): string {
-    requireLevel2(state, 'vhost-user exports')
     const existing = lastingExports(state, volume.id).find(
       one => one.peer === this.#init.selfId() && one.endpoint.type === 'vhost_user',
     )
     if (existing) return socketOf(existing)!
-    return socketIn(this.#init.vhostDir, canonicalName(state, servedBy(volume)))
+    return socketIn(this.#init.vhostDir, canonicalName(servedBy(volume)))
   }
 
   /** The path depends only on the name, so that a migrating machine finds it on every host. */

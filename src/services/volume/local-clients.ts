@@ -44,7 +44,7 @@ export class LocalClients {
   async publish(self: number): Promise<void> {
     // The request also has the data process forget the clients that have exited.
     const [all, state] = await Promise.all([this.list(), this.#cluster.state()])
-    if (state.level < 2 || isRestricted(state, self)) return
+    if (isRestricted(state, self)) return
     const lines = await Promise.all(all.map(one => commandLineOf(one.pid)))
     const { fenced, waiting } = await this.flagged()
     const lists = [

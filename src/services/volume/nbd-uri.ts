@@ -13,7 +13,7 @@ export function exportUri(state: ClusterState, record: ExportRecord): string {
   const { endpoint } = record
   if (endpoint.type === 'vhost_user') return endpoint.path
   const exported = exportedRecord(state, record)
-  const name = exported ? canonicalName(state, servedBy(exported)) : `~${record.volume}`
+  const name = exported ? canonicalName(servedBy(exported)) : `~${record.volume}`
   if (endpoint.type === 'nbd_unix') return nbdUri(name, endpoint.path)
   return `nbds://${endpoint.address}/${name}`
 }

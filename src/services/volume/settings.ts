@@ -7,7 +7,7 @@ import { formatLimits, limitsInForce } from '../../common/io-limits.ts'
 import { type Caller, requireRole } from '../../common/roles.ts'
 import { flagName, givenSettings } from '../../common/settings/table.ts'
 import { type VolumeSettings, volumeSettings } from '../../common/settings/volume.ts'
-import { completeOrDiscard, createdId, proposeAll, proposeCreation } from '../../data/batches.ts'
+import { createdId, proposeAll, proposeCreation } from '../../data/batches.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Command } from '../../data/command.ts'
 import {
@@ -77,8 +77,7 @@ export function policySettingsOf(state: ClusterState, policy: number): Partial<V
 
 /**
  * Returns the commands that give a volume the `wanted` settings.
- * @throws ShoalError `denied`; `usage` if they do not go together; `unsupported` if the cluster level is too
- *   low; the errors of `checkSharing`.
+ * @throws ShoalError `denied`; `usage` if they do not go together; the errors of `checkSharing`.
  */
 export function planSettings(
   state: ClusterState,
@@ -145,7 +144,7 @@ export interface VolumeCreation {
   settings: Partial<VolumeSettings>
   /** Returns further commands for one new volume. */
   completion?: (id: number) => Command[]
-  /** Deletes a new volume that could not be completed. By default, one that is in use stays. */
+  /** Deletes a new thick volume whose space could not be reserved. By default, one that is in use stays. */
   discard?: (id: number) => Promise<unknown>
 }
 
@@ -168,8 +167,14 @@ export async function createVolumes(cluster: ClusterPort, creation: VolumeCreati
     ...(creation.completion?.(volume) ?? []),
     ...(thick ? [{ ...plan, volume }] : []),
   ]
-  const ids = await proposeCreation(cluster, { command, completion, discard })
-  if (thick) await completeOrDiscard(cluster, ids, { completion: id => [makeThick(id)], discard })
+  const ids = await proposeCreation(cluster, { command, completion })
+  if (!thick) return ids
+  try {
+    for (const id of ids) await cluster.propose(makeThick(id))
+  } catch (thrown) {
+    for (const id of ids) await discard(id)
+    throw thrown
+  }
   return ids
 }
 

@@ -14,7 +14,7 @@ import { checkSize } from './volumes.ts'
 /**
  * Reduces a volume to `size` bytes.
  * @throws ShoalError `would_lose_data` if there is data beyond that; `busy` if the volume is in use;
- *   `refused` if a snapshot is larger; `unsupported` at cluster level 1.
+ *   `refused` if a snapshot is larger.
  */
 export async function shrinkVolume(
   { cluster, transfers }: { cluster: ClusterPort; transfers: Pick<Transfers, 'findData'> },

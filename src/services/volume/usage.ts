@@ -1,5 +1,5 @@
 // Measures the used space of many volumes, as for `shoal volume list`. The data process queries
-// the other peers, once for each page of volumes, or below cluster level 3 for each volume.
+// the other peers, once for each page of volumes.
 
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -7,12 +7,11 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { VolumeUsages } from '../../data/protocol.ts'
 import type { ClusterState, VolumeRecord } from '../../data/state.ts'
 import { afterCompression, type Used, usageEstimator } from '../cluster/capacity/used-space.ts'
-import { measuredUsage, usedBytes } from './volume-view.ts'
+import { usedBytes } from './volume-view.ts'
 
 const concurrency = 16
 /** A store counts a page without serving I/O meanwhile. */
 const pageVolumes = 1_000
-const pagesLevel = 3
 /** No measurement starts after this time, so that a list stays fast while a peer is silent. */
 const deadlineMs = 3_000
 
@@ -23,25 +22,12 @@ export type MeasureVolumes = (
 ) => Promise<ReadonlyMap<number, Used>>
 
 /** Returns the usage by volume ID. A volume that could not be measured in time is absent. */
-export function measureVolumes(
+export async function measureVolumes(
   cluster: ClusterPort,
   clock: Clock,
   state: ClusterState,
   volumes: readonly VolumeRecord[],
 ): Promise<ReadonlyMap<number, Used>> {
-  if (state.level >= pagesLevel) return measurePages(cluster, clock, state, volumes)
-  return measureEach(clock, volumes, async volume => {
-    const usage = await cluster.data.request('volume.usage', { volume: volume.id })
-    return measuredUsage(state, volume, usage)
-  })
-}
-
-async function measurePages(
-  cluster: ClusterPort,
-  clock: Clock,
-  state: ClusterState,
-  volumes: readonly VolumeRecord[],
-) {
   const results = new Map<number, Used>()
   const starts = Array.from({ length: Math.ceil(volumes.length / pageVolumes) }, (_, at) => ({
     id: at * pageVolumes,

@@ -34,7 +34,7 @@ export function withReference(channel: AlertChannel, id: string): AlertChannel {
   return { ...channel, url: `${protocol}//${host}#sealed-${id}` }
 }
 
-/** Returns the ID of a channel's document, or null if it was stored in the clear, as at level 1. */
+/** Returns the ID of a channel's document, or null if its URL is in the clear, as release 1.0 stored it. */
 export function referenceOf({ url }: AlertChannel): string | null {
   return /#sealed-([0-9a-f]{32})$/.exec(url)?.[1] ?? null
 }

@@ -1,5 +1,5 @@
 // When the certificates end that the cluster state does not hold, in ms since the Unix epoch. The status
-// warns of them. Below cluster level 2, they are not recorded.
+// warns of them.
 import { Collection } from '../../data/documents.ts'
 
 /** The end of the certificate in `api.cert_file`, by the ID of its peer. */

@@ -4,9 +4,6 @@ import type { Command } from '../../data/command.ts'
 import { Collection } from '../../data/documents.ts'
 import type { ClusterState } from '../../data/state.ts'
 
-/** An older peer would cancel a drain without deleting its document. */
-const drainLevel = 3
-
 /** The disk or peer that is drained. */
 export interface Drained {
   kind: 'disk' | 'peer'
@@ -19,7 +16,7 @@ export const drains = new Collection<Drained>('drain')
 /** Returns the command that records or forgets a drain, if one is needed. It fails after a concurrent one. */
 export function recordDrain(state: ClusterState, drained: Drained, isWanted: boolean): Command[] {
   const key = `${drained.kind}-${drained.id}`
-  if (state.level < drainLevel || !(isWanted || drains.get(state, key))) return []
+  if (!isWanted && !drains.get(state, key)) return []
   const write = drains.write(state, key, isWanted ? drained : undefined)
   return [{ type: 'write_documents', writes: [write] }]
 }

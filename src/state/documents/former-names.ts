@@ -8,13 +8,12 @@ const namesMax = 4
 /** By the ID of the volume, oldest first. */
 export const formerNames = new Collection<string[]>('former-names')
 
-/** Returns the commands that record a rename to `to`. Level 1 has no place for that. */
+/** Returns the commands that record a rename to `to`. */
 export function recordRename(
   state: ClusterState,
   { id, name }: VolumeRecord,
   to: string,
 ): Command[] {
-  if (state.level < 2) return []
   const names = [...(formerNames.get(state, `${id}`) ?? []), name].filter(one => one !== to)
   return writeCommands([formerNames.write(state, `${id}`, names.slice(-namesMax), id)])
 }

@@ -22,7 +22,7 @@ const unknownGeneration = -1
 /** The flags of `shoal export create` that repeat a request. Those that are false, null or empty are omitted. */
 type Flags = Record<string, string | string[] | number | boolean | null>
 
-/** Records that hosts may wait at `address`. Idempotent. It does nothing for a snapshot, or at level 1. */
+/** Records that hosts may wait at `address`. Idempotent. It does nothing for a snapshot. */
 export function markAwaited(cluster: ClusterPort, volume: number, address: string): Promise<void> {
   return setAwaited(cluster, volume, address, true)
 }
@@ -89,7 +89,7 @@ export async function switchExport<T>(
       next: `stop or disconnect those hosts, and then: ${command ?? `shoal export set ${name}`} --enable --reuse-name`,
     })
   }
-  const isSuspension = enabled === false && is_enabled && force && state.level >= 2
+  const isSuspension = enabled === false && is_enabled && force
   if (isSuspension) await note(unknownGeneration)
   else if (is_enabled && noted !== undefined) await note()
   const result = await apply()
@@ -127,7 +127,7 @@ async function setAwaited(
   isAwaited: boolean,
 ): Promise<void> {
   const state = await cluster.state()
-  if (state.level < 2 || !volumeWithId(state, volume)) return
+  if (!volumeWithId(state, volume)) return
   const change = (old: string[] = []) => {
     const others = old.filter(one => one !== address)
     const all = isAwaited ? [...others, address].sort() : others

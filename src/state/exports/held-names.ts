@@ -13,14 +13,9 @@ import {
 /** What a name identifies: a volume, or `VOLUME@SNAPSHOT` with the ID of the snapshot. */
 export type Named = Pick<VolumeRecord, 'name' | 'id'>
 
-/** Returns whether every peer accepts names with IDs, and the state can hold names. */
-export function hasIdentities({ level }: ClusterState): boolean {
-  return level >= 2
-}
-
-/** Returns `NAME~ID`, which selects an NBD export or an SMB share; at level 1, the plain name. */
-export function canonicalName(state: ClusterState, { name, id }: Named): string {
-  return hasIdentities(state) ? `${name}~${id}` : name
+/** Returns `NAME~ID`, which selects an NBD export or an SMB share. */
+export function canonicalName({ name, id }: Named): string {
+  return `${name}~${id}`
 }
 
 /** Returns what a volume or a reader serves. A reader stands for its snapshot. */
@@ -36,7 +31,7 @@ export function nbdClaim(record: VolumeRecord): NameClaim {
 
 /** Reserves a name for a day. Call it before the clients lose their export, so that no gap remains. */
 export async function holdName(cluster: ClusterPort, claim: NameClaim): Promise<void> {
-  if (hasIdentities(await cluster.state())) await cluster.propose({ type: 'hold_name', claim })
+  await cluster.propose({ type: 'hold_name', claim })
 }
 
 /** Ends the holds of other owners on a name. Call it only once the new export exists. Idempotent. */
@@ -46,7 +41,6 @@ export async function reuseName(cluster: ClusterPort, claim: NameClaim): Promise
 
 /** Returns the end of the last hold of another owner on a name, in ISO 8601, or undefined. */
 export function heldUntil(state: ClusterState, wanted: NameClaim): string | undefined {
-  if (!hasIdentities(state)) return undefined
   const rivals = state.held_names.filter(
     ({ claim }) =>
       claim.kind === wanted.kind && claim.name === wanted.name && claim.owner !== wanted.owner,

@@ -134,6 +134,6 @@ export function serviceUri(state: ClusterState, service: FloatingService): strin
   if (protocol.type === 'nvme')
     return `nvme+${protocol.transports[0]}://${candidates[0]?.portal ?? ''}/${protocol.nqn}`
   const volume = volumeWithId(state, service.volume)!
-  const path = protocol.type === 'smb' ? canonicalName(state, volume) : volume.name
+  const path = protocol.type === 'smb' ? canonicalName(volume) : volume.name
   return `${protocol.type}://${shareHost(protocol)}/${path}`
 }

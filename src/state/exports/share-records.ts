@@ -1,4 +1,4 @@
-// What the cluster keeps about a share beside its floating service: the settings that need level 2, the
+// What the cluster keeps about a share beside its floating service: further settings, the
 // requested maintenance, and its results (docs/internals/failover.md, rule S6).
 
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -31,7 +31,7 @@ export interface TaskOutcome {
   time_ms: number
 }
 
-/** The record of one share. A share that was created at level 1 starts without one. */
+/** The record of one share. A share has none until one of these fields is set. */
 export interface ShareRecord {
   /** NFS clients must use a source port below 1024. */
   privileged_ports?: boolean
@@ -66,7 +66,7 @@ export async function updateShareRecord(
   await records.update(cluster, identity, next, volume)
 }
 
-/** Returns the commands that set whether a share requires privileged ports. At level 1, none does. */
+/** Returns the commands that set whether a share requires privileged ports. */
 export function privilegedPortCommands(
   state: ClusterState,
   service: Service,

@@ -53,7 +53,7 @@ async function clone(origin: string, name: string): Promise<void> {
   await tool('cp', '--sparse=always', host.imageOf(origin), host.imageOf(name))
 }
 
-test('NFS refuses an unprivileged port, unless the share is set to accept it or is of level 1', async () => {
+test('NFS refuses an unprivileged port, unless the share is set to accept it or is of release 1.0', async () => {
   const readAsUser = () =>
     failure(tool('setpriv', '--reuid=1000', 'nfs-cat', nfsUrl('docs', 'file')))
   await tool('nfs-cp', '/etc/passwd', nfsUrl('docs', 'file'))

@@ -49,7 +49,7 @@ async function start(...dirs: string[]): Promise<boolean | undefined> {
   const protocol = { address, networks: ['192.0.2.0/24'], read_only_networks: [] }
   const expiresAtMs = systemClock.monotonicMs() + hangGuardMs
   const context = {
-    state: { level: 1 },
+    state: { documents: [] },
     service: { settings: { protocol } },
     expiresAtMs,
   } as unknown as ServiceContext

@@ -26,7 +26,6 @@ const create = (more: object = {}) =>
   fixture.api.call('volume.create', { body: { ...params, ...shape, ...more } })
 const set = (body: Settings) => fixture.api.call('volume.set', { params, body })
 const show = () => fixture.api.call('volume.show', { params, query: { usage: false } })
-const setLevel = (level: number) => fixture.mutate(state => Object.assign(state, { level }))
 
 /** Makes the stores answer a reservation, for which each lacks `missing` bytes. */
 function answerReservations(missing: number): void {
@@ -90,22 +89,18 @@ test('a command that the cluster rejects undoes the earlier ones of its request'
   assert.equal(await api.call('policy.list'), before)
 })
 
-for (const level of [1, 2, 3]) {
-  test(`at level ${level}, a volume is created and changed completely or not at all`, async () => {
-    await setLevel(level)
-    answerReservations(4096)
-    const values = { protect: true, weight: 7, iops_max: 5 }
-    await failure(create({ ...values, thick: true }), 'no_space')
-    await failure(show(), 'not_found')
-    const { settings } = await create({ ...values, cache: false, snapshot_space_max: null })
-    assert.equal(settings, { ...settings, ...values })
-    await failure(set({ weight: 8, thick: true }), 'no_space')
-    await failure(set({ weight: 8, snapshot_space_max: 'nonsense' }), 'usage')
-    await failure(set({ weight: 8, labels: { 'not a key': '' } }), 'usage')
-    if (level === 1) await failure(set({ compress: true, cache: true }), 'unsupported')
-    assert.equal((await show()).settings, settings)
-  })
-}
+test('a volume is created and changed completely or not at all', async () => {
+  answerReservations(4096)
+  const values = { protect: true, weight: 7, iops_max: 5 }
+  await failure(create({ ...values, thick: true }), 'no_space')
+  await failure(show(), 'not_found')
+  const { settings } = await create({ ...values, cache: false, snapshot_space_max: null })
+  assert.equal(settings, { ...settings, ...values })
+  await failure(set({ weight: 8, thick: true }), 'no_space')
+  await failure(set({ weight: 8, snapshot_space_max: 'nonsense' }), 'usage')
+  await failure(set({ weight: 8, labels: { 'not a key': '' } }), 'usage')
+  assert.equal((await show()).settings, settings)
+})
 
 for (const is_confirmed of [false, true]) {
   test(`a volume becomes thick although a snapshot ends its ${is_confirmed ? 'confirmed' : 'new'} plan`, async () => {

@@ -4,7 +4,6 @@ import { request } from 'node:http'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { ApiClient } from '../../../src/api/client.ts'
-import { bucketBody } from '../../../src/cli/bucket-flags.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { addPeer, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { PretendError } from '../../helpers/pretend-data.ts'
@@ -150,20 +149,6 @@ lifecycle('a peer cannot leave while it is a member or has a device attached', a
   })
   assert.is((await refused('busy')).next, 'shoal detach db --force')
   assert.not(data.calls.some(call => call.method === 'cluster.leave'))
-  await fixture.close()
-})
-
-lifecycle('upgrade raises the cluster level to that of this peer, and is idempotent', async () => {
-  const fixture = await startApi(data => {
-    data.state = { ...threePeers(), level: 1, level_newest: 2 }
-    data.selfId = 1
-  })
-  const body = { url: 'operator', ...bucketBody('operator', {} as never) }
-  const refused = await failure(fixture.api.call('tie_breaker.set', { body }), 'unsupported')
-  assert.match(refused.next!, 'shoal cluster upgrade')
-  assert.equal(await fixture.api.call('cluster.upgrade'), { was: 1, level: 2 })
-  assert.equal(await fixture.api.call('cluster.upgrade'), { was: 2, level: 2 })
-  assert.is((await fixture.api.call('cluster.show')).level, 2)
   await fixture.close()
 })
 

@@ -211,7 +211,7 @@ test('certificates last 30 days, and are renewed after 10', async () => {
   const renewed = new X509Certificate(renewal.certificate)
   assert.ok(renewed.verify(new X509Certificate(p1.ca).publicKey))
   assert.is(Math.round((renewed.validToDate.getTime() - Date.now()) / 864e5), 41)
-  assert.not.equal(await inDays(-335), [], 'one of release 1.0 lasts too long')
+  assert.not.equal(await inDays(-335), [], 'it lasts too long after the time was set back')
   const api_ca = await createCa(state, Buffer.alloc(32, 1), ' other')
   assert.not.equal(await inDays(0, { ...state, api_ca }), [], 'one of another authority is due')
 })

@@ -40,12 +40,6 @@ async function reportsOf(peer: RemoteFixture) {
   return peer.data.reports
 }
 
-async function atLevel1(work: () => Promise<void>): Promise<void> {
-  const { level } = state
-  await p1.mutate(() => Object.assign(state, { level: 1 }))
-  await work().finally(() => p1.mutate(() => Object.assign(state, { level })))
-}
-
 /** Starts a transfer on `peer`, and returns once `api` holds it. */
 async function hold(api: ApiClient, peer: RemoteFixture) {
   const { sessions } = peer.services.transfers
@@ -55,24 +49,6 @@ async function hold(api: ApiClient, peer: RemoteFixture) {
   await until('the request', () => peer.logged.some(line => line.includes(id)))
   return { ended, error }
 }
-
-test('at level 1, a token still creates none that outlasts it', () =>
-  atLevel1(async () => {
-    const parent = await create(p1.api, 'old')
-    const child = await create(parent.api, 'old-child', 'admin', 1_000 * hourMs)
-    assert.ok(child.expires_at <= parent.expires_at)
-  }))
-
-test('at level 1, the history keeps little of the input of a token that is no admin', () =>
-  atLevel1(async () => {
-    const keptOf = async (api: ApiClient) => {
-      const body = { snapshots: Array.from({ length: 100 }, (_, n) => `missing@snapshot-${n}`) }
-      await failure(api.call('snapshot.delete', { body: body as never }), 'not_found')
-      return (await reportsOf(p1)).slice(-2).map(one => one.input.length > 1_024)
-    }
-    assert.equal(await keptOf((await create(p1.api, 'driver', 'operator')).api), [false, false])
-    assert.equal(await keptOf(p1.api), [true, true])
-  }))
 
 test('a token that was created with a token ends with it, also through another peer', async () => {
   const parent = await create(p1.api, 'stolen')

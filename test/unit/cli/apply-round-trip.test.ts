@@ -1,5 +1,5 @@
 // Tests cluster files where they meet other features: a dump in another cluster, the rebuild from a saved
-// configuration, cluster level 1 and limited tokens. It uses the API and the real state machine.
+// configuration, and limited tokens. It uses the API and the real state machine.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { ApiClient } from '../../../src/api/client.ts'
@@ -21,9 +21,9 @@ test.after.each(async () => {
   for (const one of started.splice(0)) await one.close()
 })
 
-async function start(level = 3): Promise<ApiFixture> {
+async function start(): Promise<ApiFixture> {
   const fixture = await startApi(data => {
-    data.state = { ...threePeers(), level }
+    data.state = threePeers()
     data.selfId = 1
   })
   started.push(fixture)
@@ -49,30 +49,25 @@ async function apply(client: Client, text: string): Promise<void> {
 
 const dump = async ({ api }: Client) => toDocument(await readInventory(api))
 
-const ofLevel1 = `
+const basics = `
 cluster = { rebuild_after = "20m" }
 rebalance = { per_disk = 3, peer_rate = "80MiB" }
 policy = [{ name = "two", replicas = 2, iops_max = 100 }]
 volume = [{ name = "db", size = "1GiB", policy = "two", protect = true, labels = { a = "b" } }]
 `
-const ofLevel3 = `${ofLevel1}
+const everything = `${basics}
 tie_breaker = { url = "operator" }
 project = [{ name = "lab", volumes_max = 0, policies = ["two"] }]
 schedule = [{ name = "daily", volumes = ["db"], every = "1d", keep = "7d" }]
 `
 
 test('a dump changes nothing in its cluster, and makes a new one equal', async () => {
-  for (const [level, text] of [
-    [1, ofLevel1],
-    [3, ofLevel3],
-  ] as const) {
-    const [old, fresh] = [await start(level), await start(level)]
-    await apply(old, text)
-    const saved = await dump(old)
-    assert.equal(await plan(old, formatToml(saved)), [])
-    await apply(fresh, formatToml(saved))
-    assert.equal(await dump(fresh), saved)
-  }
+  const [old, fresh] = [await start(), await start()]
+  await apply(old, everything)
+  const saved = await dump(old)
+  assert.equal(await plan(old, formatToml(saved)), [])
+  await apply(fresh, formatToml(saved))
+  assert.equal(await dump(fresh), saved)
 })
 
 test('a dump matches its cluster with a rate that only the API accepts', async () => {
@@ -84,7 +79,7 @@ test('a dump matches its cluster with a rate that only the API accepts', async (
 
 test('a rebuild skips the entries that it cannot read, and the tie-breaker', async () => {
   const [old, fresh] = [await start(), await start()]
-  await apply(old, ofLevel3)
+  await apply(old, everything)
   const newer = { host: [{ name: 'esx', colour: 'red' }], gadget: { size: 1 } }
   const rebuild = new Rebuild(fresh.api, JSON.stringify({ ...(await dump(old)), ...newer }), false)
   const rows = await rebuild.beforeVolumes()
@@ -157,11 +152,11 @@ const disabledEntries = {
 }
 
 /** Starts a cluster with a volume and a host. `wasServed` says whether any state has admitted a client. */
-async function startWatched(level: number) {
-  const fixture = await start(level)
+async function startWatched() {
+  const fixture = await start()
   const { cluster } = fixture
   const initiators = '["iqn.2020-01.test:esx", "nqn.2020-01.test:esx"]'
-  await apply(fixture, `${ofLevel1}host = [{ name = "esx", initiators = ${initiators} }]`)
+  await apply(fixture, `${basics}host = [{ name = "esx", initiators = ${initiators} }]`)
   await cluster.propose({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
   // No peer serves here, and a request does not wait for one that is down.
   await fixture.mutate(state => Object.assign(state.peers[1]!, { state: 'down' }))
@@ -179,7 +174,7 @@ async function startWatched(level: number) {
 
 for (const [section, keys] of Object.entries(disabledEntries)) {
   test(`neither a file nor a rebuild ever serves a disabled ${section}`, async () => {
-    const [old, fresh] = [await startWatched(2), await startWatched(3)]
+    const [old, fresh] = [await startWatched(), await startWatched()]
     await apply(old, `${section} = [{ volume = "db", peers = ["p2"], enabled = false, ${keys} }]`)
     assert.not(old.wasServed)
     const saved = await dump(old)

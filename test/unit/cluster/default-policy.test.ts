@@ -78,17 +78,14 @@ test('one server mirrors its disks if the data fits, until a second one has disk
   assert.equal(adjust(30), [2, 'peer'], 'a failure does not bring the replicas together')
 })
 
-test('a tiny second disk, or a cluster of level 1, keeps one replica and gets a notice', () => {
-  const [uneven, old] = [oneServer(), oneServer()]
-  uneven.state.disks[1]!.size_bytes /= 8
-  old.state.level = 1
-  for (const { state, adjust } of [uneven, old]) {
-    assert.equal(adjust(0), [1, 'peer'])
-    const notice = statusOf(shown => Object.assign(shown, state)).reasons.find(
-      one => one.code === 'single_replica',
-    )
-    assert.match(notice!.next, 'shoal policy set default --replicas 2 --domain disk')
-  }
+test('a tiny second disk keeps one replica and gets a notice', () => {
+  const { state, adjust } = oneServer()
+  state.disks[1]!.size_bytes /= 8
+  assert.equal(adjust(0), [1, 'peer'])
+  const notice = statusOf(shown => Object.assign(shown, state)).reasons.find(
+    one => one.code === 'single_replica',
+  )
+  assert.match(notice!.next, 'shoal policy set default --replicas 2 --domain disk')
 })
 
 test("the first volume creates it, and the operator's choice overrides it", async () => {

@@ -114,7 +114,6 @@ test('the advice for a peer that is down keeps its disks, and starts no replaced
   const adviceFor = (name: string) =>
     textOf(
       statusOf(state => {
-        state.level = 2
         Object.assign(state.peers[2]!, { name, state: 'down' })
       }),
     )

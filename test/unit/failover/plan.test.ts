@@ -167,7 +167,6 @@ test('a workload leaves a drained peer, which may take its time to stop it', () 
   const protocol = { type: 'workload', name: 'db', kind: 'unit', target: 'db.service' } as const
   const created = newWorkload(identity, { ...settings, protocol: { ...protocol, ...parts } })
   const record = { ...created, owner: 1, epoch: 1, reports }
-  state.level = 3
   apply(state, { type: 'write_documents', writes: [workloadWrite(state, record, record)] })
   const after = (ms: number) => {
     pass(state, { agesMs: new Map([[identity, ms]]), live: new Set(ms === 0 ? [1, 2, 3] : []) })

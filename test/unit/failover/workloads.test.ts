@@ -37,7 +37,7 @@ async function serve(peers: number[]): Promise<void> {
 
 test.before.each(async () => {
   fixture = await startApi(data => {
-    data.state = { ...threePeers(), level: 3, volumes: [makeVolume(1, 'db')] }
+    data.state = { ...threePeers(), volumes: [makeVolume(1, 'db')] }
     data.selfId = 1
   })
   await serve([1, 2])

@@ -57,10 +57,9 @@ test('a comparison sees the sealed URL, and a removal deletes it', async () => {
   assert.is(sealedUrls.all(state).size, 0)
 })
 
-test('a target of level 1 keeps working, and doctor names it', async () => {
-  await peers[0]!.mutate(() => Object.assign(state, { level: 1 }))
+test('a target that release 1.0 has stored in the clear keeps working, and doctor names it', async () => {
   await peers[0]!.api.call('alert.add_target', { body: { name: 'old', ...target } })
-  state.level = 2
+  state.alerts.targets[0]!.channel.url = url
   assert.is(await open(3), url)
   assert.match(notes().join(), /any disk that is not encrypted: old$/)
 })

@@ -106,7 +106,7 @@ test('a secondary is late although the clock of its sender was ahead', () => {
   assert.ok(codes(state, 12 * minuteMs).includes('mirror_late'))
 })
 
-test('times that a correction at level 1 has left in the future stop no job', () => {
+test('times that a correction by release 1.0 has left in the future stop no job', () => {
   const state = withJobs()
   const [mirror, job] = [state.sites.mirrors[0]!, state.sites.backups[0]!]
   const point = {

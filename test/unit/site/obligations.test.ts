@@ -8,7 +8,7 @@ import { scheduleFindings } from '../../../src/services/cluster/health/schedule-
 import { lockInForceMs, obligations } from '../../../src/services/schedule-rules/obligations.ts'
 import { planHousekeeping } from '../../../src/services/volume/snapshots/housekeeping.ts'
 import { before } from '../../helpers/before.ts'
-import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { type ApiFixture, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const test = suite('obligations')
@@ -32,7 +32,7 @@ test.before.each(async () => {
   } as const
   await fixture.mutate(now => {
     const { sites } = threePeers()
-    Object.assign(now, { time_ms: startMs, volumes: [], documents: [], sites, level: 3 })
+    Object.assign(now, { time_ms: startMs, volumes: [], documents: [], sites })
     now.sites.targets.push({ name: 't', place, is_encrypted: false, sealed: '' })
   })
   await create('db')
@@ -259,8 +259,6 @@ test('one list has named and own schedules, and a listed volume is followed thro
       ['t/other', ['other']],
     ],
   )
-  await fixture.mutate(now => Object.assign(now, { level: 2 }))
-  await failure(schedule('7d', { only: ['other'] }), 'unsupported')
 })
 
 async function createMirror(role: 'primary' | 'secondary', keep = '7d'): Promise<void> {

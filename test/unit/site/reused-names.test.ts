@@ -23,11 +23,11 @@ const dir = mkdtempSync(join(tmpdir(), 'shoal-reused-'))
 test.after(() => rmSync(dir, { recursive: true }))
 
 /** Returns a cluster whose volume 9 has followed volume 8 under release 1.1, which recorded no lineage. */
-async function upgraded(level: number) {
-  const state = { ...threePeers(), level, volumes: [makeVolume(9, 'gold')] }
+async function upgraded() {
+  const state = { ...threePeers(), volumes: [makeVolume(9, 'gold')] }
   const path = mkdtempSync(join(dir, 'target-'))
   const place = { type: 'directory', path } as const
-  if (level >= 2) state.sites.targets.push({ name: 't', place, is_encrypted: false, sealed: '' })
+  state.sites.targets.push({ name: 't', place, is_encrypted: false, sealed: '' })
   const cluster = {
     state: async () => state,
     catchUp: async () => undefined,
@@ -52,7 +52,7 @@ async function upgraded(level: number) {
 }
 
 test('a name is reported once, and stays in the status until a rollback', async () => {
-  const { state, backUp, reports } = await upgraded(2)
+  const { state, backUp, reports } = await upgraded()
   await backUp()
   assert.equal(reports(), [1, 1])
   assert.match(siteFindings(state, 0)[0]!.next!, 'shoal backup delete t/gold@SNAPSHOT')
@@ -63,15 +63,8 @@ test('a name is reported once, and stays in the status until a rollback', async 
   assert.equal(reports(), [0, 0])
 })
 
-test('level 1 has one event', async () => {
-  const { backUp, reports } = await upgraded(1)
-  await backUp()
-  await backUp()
-  assert.equal(reports(), [1, 0])
-})
-
 test('the record ends with its target', async () => {
-  const { cluster, backUp, reports } = await upgraded(2)
+  const { cluster, backUp, reports } = await upgraded()
   await backUp()
   await new FindingLog(cluster, 't').forget()
   assert.equal(reports(), [1, 0])

@@ -189,7 +189,6 @@ function pairWith(...errors: (string | null)[]): ClusterState {
   const tie_break = { breaker, generation: { number: 7, is_open: true, holder: null } }
   return {
     ...state,
-    level: 2,
     peers: state.peers.slice(0, 2),
     voters: [1, 2],
     documents,

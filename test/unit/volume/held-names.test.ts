@@ -209,30 +209,4 @@ test('NFS file handles, SMB addresses and NQNs depend on the ID of the volume', 
   assert.match(nqn, /:old:1$/)
 })
 
-test('a cluster at level 1 holds nothing, and prints what version 1.0 accepts', async () => {
-  await fixture.mutate(state => {
-    state.level = 1
-  })
-  const { uri } = await fixture.api.call('export.create', { body: { volume: 'old', kind: 'nbd' } })
-  assert.match(uri, 'nbd+unix:///old?')
-  await fixture.api.call('export.delete_of_volume', {
-    params: { name: 'old' },
-    query: { force: true },
-  })
-  await share('new', 'nfs')
-  assert.match(configuration(await cluster.state(), 'nfs', 'ganesha.conf'), 'Export_Id = 1;')
-  await deleteShare('new', true)
-  assert.is((await share('old', 'smb')).uri, 'smb://10.0.0.50/old')
-})
-
-test('a cluster at level 1 refuses a vhost-user export, whose address needs an ID', async () => {
-  await fixture.mutate(state => {
-    state.level = 1
-  })
-  const body = { volume: 'old', kind: 'vhost-user' } as const
-  const error = await failure(fixture.api.call('export.create', { body }), 'unsupported')
-  assert.match(error.message, 'need cluster level 2')
-  assert.equal((await cluster.state()).volumes[0]!.attachments, [])
-})
-
 test.run()

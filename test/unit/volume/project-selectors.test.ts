@@ -92,12 +92,4 @@ test("a Kubernetes driver without a limited token ignores a tenant's labels", as
   assert.is((await site.api.call('snapshot.list')).map(one => one.name).join(), 'lab-a@s')
 })
 
-test('a project is refused while a peer of release 1.1 could select outside it', async () => {
-  await site.mutate(state => {
-    state.level = 2
-  })
-  await failure(selected({ target: 't', project: 'lab' }), 'unsupported')
-  assert.is(await selected({ target: 't' }), 'plain shop-db lab-a')
-})
-
 test.run()

@@ -53,15 +53,10 @@ export function peerChange(current: string[] | undefined, wanted: string[] | und
   return { ...peers, enabled: null, force: false }
 }
 
-/** Returns `enabled` for a creation. It omits the default, because a daemon of release 1.1 rejects the field. */
-export function initialState({ enabled }: { enabled?: boolean | undefined }) {
-  return enabled === false ? { enabled } : {}
-}
-
-/** Returns the services. A daemon of release 1.1 lacks the route, and a project's token may not use it. */
+/** Returns the services, or none for a project's token, which may not list them. */
 export function listServices(api: Pick<ApiClient, 'call'>) {
   return api.call('service.list').catch(thrown => {
-    if (['not_found', 'unsupported', 'denied'].includes(toShoalError(thrown).code)) return []
+    if (toShoalError(thrown).code === 'denied') return []
     throw thrown
   })
 }
@@ -163,7 +158,7 @@ export const iscsiExports = defineKind({
   adjust: adjustAccess,
   create: (wanted, { api }) => {
     const { volume, peers = [], target = null } = wanted
-    const body = { volume, peers, target, ...grantsOf(wanted), ...initialState(wanted) }
+    const body = { volume, peers, target, ...grantsOf(wanted), enabled: wanted.enabled ?? true }
     return { run: () => api.call('iscsi.create', { body }) }
   },
   change: (current, changes, { api }) => {
@@ -201,7 +196,7 @@ export const nvmeExports = defineKind({
   references,
   create: (wanted, { api }) => {
     const { volume, peers = [], hosts = [], transports = ['tcp'], port = null } = wanted
-    const body = { volume, peers, hosts, transports, port, ...initialState(wanted) }
+    const body = { volume, peers, hosts, transports, port, enabled: wanted.enabled ?? true }
     return { run: () => api.call('nvme.create', { body }) }
   },
   change: (current, changes, { api }) => {

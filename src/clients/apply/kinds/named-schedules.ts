@@ -47,7 +47,7 @@ export const namedSchedules = defineKind({
         decrypt: one.decrypt,
       }
     }),
-  // A schedule without a list has no such key, so that its dump fits a cluster at level 2.
+  // A schedule without a list of volumes has no such key.
   adjust: ({ volumes }, current) => ({
     volumes: current.volumes ? volumes : (volumes ?? undefined),
   }),

@@ -3,7 +3,7 @@
 import { withPrefixLength } from '../../../common/initiators.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, type Entry, missingFrom, required } from '../kind.ts'
-import { initialState, peerChange } from './exports.ts'
+import { peerChange } from './exports.ts'
 
 const networks = is.set(is.textual(withPrefixLength, String))
 const recreate = 'delete the share first, which keeps its volume: shoal share delete NAME'
@@ -59,7 +59,7 @@ export const shares = defineKind({
       file_system: wanted.mkfs ?? 'ext4',
       networks: wanted.allow ?? [],
       read_only_networks: wanted.allow_read_only ?? [],
-      ...initialState(wanted),
+      enabled: wanted.enabled ?? true,
     }
     return { run: () => api.call('share.create', { body }) }
   },

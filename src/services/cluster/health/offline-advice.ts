@@ -45,8 +45,7 @@ export function downPeerAdvice(
   isGivenUp: boolean,
 ): string {
   const remove = `shoal peer remove ${name}`
-  const replace =
-    state.level >= 2 ? `join a new peer, then: shoal peer replace ${name} NEW` : undefined
+  const replace = `join a new peer, then: shoal peer replace ${name} NEW`
   const writeOff = writeOffAdvice(state, disks, remove, replace)
   if (disks.some(disk => hasDiverged(state, disk.peer)))
     return `neither start it nor reuse its data; ${writeOff}`
@@ -55,7 +54,6 @@ export function downPeerAdvice(
     return `add its disks on the peer that has them now: ${adoptCommand(name)}; if they are permanently lost: ${writeOff}`
   }
   const start = isGivenUp ? 'it rejoins automatically if it returns' : `start shoal on ${name}`
-  if (disks.length === 0 || state.level < 2)
-    return `${start}; if it is permanently lost: ${writeOff}`
+  if (disks.length === 0) return `${start}; if it is permanently lost: ${writeOff}`
   return `${start}; if only its disks are left, add them on any peer: ${adoptCommand(name)}; if it is permanently lost: ${writeOff}`
 }

@@ -15,7 +15,7 @@ const repair =
 
 /** Returns the findings that follow from the cluster state. */
 export function tieBreakFindings(state: ClusterState): Finding[] {
-  // A split with branches has a finding of its own. Below level 3, a continuation begins none.
+  // A split with branches has a finding of its own.
   if (state.rival) return []
   if (typeof state.other_only_voter === 'number')
     return [splitFinding(state, state.other_only_voter)]

@@ -67,7 +67,7 @@ export class ClusterTime {
       })
     }
     const step = { steps: report.steps + 1, time_ms: toMs }
-    if (state.level >= 3) await timeSteps.update(this.#cluster, 'last', () => step)
+    await timeSteps.update(this.#cluster, 'last', () => step)
     await this.#cluster.propose({ type: 'step_time', kind: mode, by_ms, expected: report.steps })
     return view
   }

@@ -109,7 +109,7 @@ function tieBreakerState(state: ClusterState): 'ready' | 'pending' | 'failed' | 
 function areTwoSites(state: ClusterState): boolean {
   const eligible = state.peers.filter(peer => canVote(state, peer))
   const zones = new Set(eligible.map(peer => (peer.witness ? '' : peer.domains.zone)))
-  return state.level >= 3 && zones.size === 2 && !zones.has('')
+  return zones.size === 2 && !zones.has('')
 }
 
 function describeLostQuorum(names: string, down: string[]): string {

@@ -41,16 +41,13 @@ function mirroredBytes(sizes: readonly number[]): number {
   return Math.min(total / 2, total - Math.max(0, ...sizes))
 }
 
-/**
- * Returns whether all disks are in one peer, and can hold two replicas. It needs level 2, because an
- * older leader would not separate the replicas by peer again.
- */
+/** Returns whether all disks are in one peer, and can hold two replicas. */
 function canMirrorDisks(state: ClusterState): boolean {
   const sizes = usableDisks(state).map(disk => disk.size_bytes)
   const total = sizes.reduce((sum, size) => sum + size, 0)
   const isOnePeer = new Set(state.disks.map(disk => disk.peer)).size === 1
   const isEven = sizes.length > 1 && mirroredBytes(sizes) >= mirroredShareMin * total
-  return state.level >= 2 && isOnePeer && isEven
+  return isOnePeer && isEven
 }
 
 /** Returns the redundancy of a new default policy. `copies` is 0 if no disk is in service. */

@@ -141,8 +141,6 @@ export class Policies {
     const plan = await planState(draft).catch(rethrowPlacementError)
     if (!wanted.allow_short) refuseShortPolicy(plan.warnings, draftId, record)
     const settings = pickSettings(policySettings, wanted)
-    // This refuses what the cluster level does not allow, also in a dry run.
-    policyStore.initialize(state, draftId, settings)
     if (wanted.dry_run) {
       const view = policyView(draft, findPolicy(draft, name))
       return { ...view, settings: { ...view.settings, ...settings } }
@@ -154,7 +152,6 @@ export class Policies {
         ...completionOf(id, rules, follows_disks, isAutomatic),
         ...policyStore.initialize(state, id, settings),
       ],
-      discard: policy => this.#cluster.propose({ type: 'delete_policy', policy }),
     })
     await this.#place(name)
     return this.show(name)
@@ -162,7 +159,7 @@ export class Policies {
 
   /**
    * Changes the given settings, all or none.
-   * @throws ShoalError `usage` for an invalid value; `unsupported` if the cluster level is too low.
+   * @throws ShoalError `usage` for an invalid value.
    */
   async set(name: string, changes: Partial<PolicySettings>): Promise<PolicyView> {
     const wanted = pickSettings(policySettings, changes)

@@ -58,7 +58,7 @@ const defaults: Omit<Project, 'name' | 'prefix'> = {
 /** Every creation increments it, so that two at the same moment cannot choose prefixes that nest. */
 const creations = new Collection<number>('project-creations')
 
-/** The project service. Changes throw `unsupported` at cluster level 1. */
+/** The project service. */
 export class Projects {
   readonly #cluster: ClusterPort
 

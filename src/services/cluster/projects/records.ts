@@ -26,7 +26,7 @@ export interface ProjectCounts {
   size: number
   volumes: number
   snapshots: number
-  /** The bytes that thick volumes reserve. A claim of release 1.1 lacks it. */
+  /** The bytes that thick volumes reserve. */
   reserved?: number
 }
 

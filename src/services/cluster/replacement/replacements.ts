@@ -43,7 +43,7 @@ export class Replacements {
    * Starts to replace the peer `name` by the member `successor`. Repeating it succeeds, and another
    * successor takes the place of the first. A dry run changes nothing.
    * @throws ShoalError `not_found` for an unknown peer; `conflict` if the successor is unsuitable;
-   *   `refused` if a lock keeps the default policy from shrinking; `unsupported` below cluster level 2.
+   *   `refused` if a lock keeps the default policy from shrinking.
    */
   async begin(name: string, successor: string, isDryRun: boolean): Promise<StartedReplacement> {
     await this.#cluster.catchUp()
@@ -172,11 +172,6 @@ function refuseUnsuitable(state: ClusterState, old: PeerRecord, successor: PeerR
     throw new ShoalError('conflict', `${successor.name} cannot replace ${old.name}`, { why, next })
   }
   const join = 'join the new machine first: shoal cluster token'
-  if (state.level < 2) {
-    throw new ShoalError('unsupported', 'replacing a peer in one task needs cluster level 2', {
-      next: `shoal cluster upgrade; if ${old.name} is dead, add the new disks, then: shoal peer remove ${old.name} --force`,
-    })
-  }
   if (old.id === successor.id)
     refuse('they are the same peer', `to reinstall it: shoal cluster token --replace ${old.name}`)
   if (old.client) refuse('a client holds no data', `shoal peer remove ${old.name}`)

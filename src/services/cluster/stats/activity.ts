@@ -26,8 +26,8 @@ export interface VolumeActivity {
   write: Completed
   errors: number
   in_flight: number
-  /** Where the head's time went. A data process of release 1.0 does not report it. */
-  stages?: StageCounters
+  /** Where the head's time went. */
+  stages: StageCounters
 }
 
 /** The work of one store. The latencies are medians in microseconds, or 0 if unknown. */
@@ -80,7 +80,7 @@ function volumeActivity(before: VolumeCounters, after: VolumeCounters): VolumeAc
     write: completed(before.write, after.write),
     errors: increase(before.errors, after.errors),
     in_flight: after.in_flight,
-    ...(after.stages && { stages: stagesBetween(before.stages, after.stages) }),
+    stages: stagesBetween(before.stages, after.stages),
   }
 }
 

@@ -15,11 +15,8 @@ export type Delay = Static<typeof DelaySchema>
 const singleDiskShareMin = 0.75
 
 /** Returns null if no request has completed. `peerOf` names the peer of a disk. */
-export function delayOf(
-  stages: StageCounters | undefined,
-  peerOf: (disk: number) => string,
-): Delay | null {
-  if (!stages || stages.ops === 0) return null
+export function delayOf(stages: StageCounters, peerOf: (disk: number) => string): Delay | null {
+  if (stages.ops === 0) return null
   const { ops, throttled_us, queued_us, members_us, awaited_us } = stages
   const [id] =
     Object.entries(awaited_us).find(([, us]) => us! > singleDiskShareMin * members_us) ?? []

@@ -6,12 +6,11 @@ import { isIPv4 } from 'node:net'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import { formatSize } from '../../../common/units.ts'
-import { requireLevel2 } from '../../../data/level.ts'
 import type { ClusterState, ShareSettings } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
 import { type FileSystemType, sizeBytesMinOf } from '../../../filesystems/file-systems.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
-import { hasIdentities, refuseIfHeld, reuseName } from '../../../state/exports/held-names.ts'
+import { refuseIfHeld, reuseName } from '../../../state/exports/held-names.ts'
 import {
   allServices,
   floatingHost,
@@ -47,7 +46,7 @@ const reservedShareNames = ['global', 'homes', 'printers']
 const reservedUserNames = ['root', 'nobody', 'nogroup']
 /** Windows does not send longer names. */
 const userNameLengthMax = 20
-/** Ganesha's export IDs have 16 bits. It reserves 0 and 65535, and the shares of level 1 have 1. */
+/** Ganesha's export IDs have 16 bits. It reserves 0 and 65535, and the shares of release 1.0 have 1. */
 const exportIds = { first: 2, count: 65_533 }
 
 /** The parameters of `shoal share create`. Without `peers`, the candidates are chosen. */
@@ -61,7 +60,7 @@ export interface NewShare {
   networks: string[]
   read_only_networks: string[]
   root_squash: boolean
-  /** For NFS. By default it is set if the cluster's level allows that. */
+  /** For NFS. The default is true. */
   privileged_ports?: boolean | undefined
   peers: string[]
   /** Use the address although it is held for another volume. */
@@ -134,9 +133,8 @@ export class Shares {
     if (request.size !== null) await createVolume(request.size)
     const volume = findVolume(await cluster.state(), request.name).id
     // A clone has the inodes of its origin, and would otherwise accept the file handles of that.
-    if (protocol.type === 'nfs' && hasIdentities(before))
-      protocol.export_id = exportIds.first + (volume % exportIds.count)
-    const isPrivileged = request.privileged_ports ?? (protocol.type === 'nfs' && before.level >= 2)
+    if (protocol.type === 'nfs') protocol.export_id = exportIds.first + (volume % exportIds.count)
+    const isPrivileged = request.privileged_ports ?? protocol.type === 'nfs'
     try {
       const found = await this.#lifecycle.create(
         volume,
@@ -223,12 +221,10 @@ export class Shares {
   /**
    * Runs `prepare` and records `task`. If an equal task is pending, it returns that one instead. A check
    * replaces a pending trim, which never ends if the file system cannot be mounted.
-   * @throws ShoalError `conflict` if the share is disabled; `busy` during another task; `unsupported`
-   *   at level 1.
+   * @throws ShoalError `conflict` if the share is disabled; `busy` during another task.
    */
   async #request({ state, service }: Found, task: ShareTask, prepare: () => Promise<void>) {
     const volume = serviceName(state, service)
-    requireLevel2(state, 'checks and trims of shares')
     let chosen = chooseTask(volume, service, shareRecordOf(state, service).task, task)
     if (chosen === task) {
       await prepare()

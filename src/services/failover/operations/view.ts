@@ -98,7 +98,7 @@ export function workloadView(state: ClusterState, service: Workload) {
   return {
     name,
     kind,
-    target: kind === 'nbd' ? `nbds://${target}/${canonicalName(state, volumes[0]!)}` : target,
+    target: kind === 'nbd' ? `nbds://${target}/${canonicalName(volumes[0]!)}` : target,
     volumes: volumes.map(one => (one.dir === null ? one.name : `${one.name}:${one.dir}`)),
     address,
     hosts: hosts(false),

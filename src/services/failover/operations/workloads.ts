@@ -5,7 +5,6 @@ import { checkName } from '../../../common/names.ts'
 import { systemRandom } from '../../../common/random.ts'
 import { revise } from '../../../data/batches.ts'
 import { writeCommands } from '../../../data/documents.ts'
-import { requireLevel3 } from '../../../data/level.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { isAwaited, switchExport } from '../../../state/exports/awaited-addresses.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
@@ -74,7 +73,6 @@ export class Workloads {
     const identity = systemRandom.hex(16)
     let created!: Workload
     await revise(this.#lifecycle.cluster, 'workloads', state => {
-      requireLevel3(state, 'services')
       const protocol = newSettings(state, request)
       const named = [...new Set(request.peers)]
       const peers = named.length > 0 ? named : possibleCandidates(state).map(one => one.name)

@@ -22,7 +22,7 @@ nt acl support = no`
 /** Without the modules, new files get the execute bit, and older ones can at least be executed. */
 const fallbackSettings = 'acl allow execute always = yes'
 
-/** Release 1.0 did not need the modules, so a peer that lacks them must continue to serve. */
+/** Returns whether Samba's optional modules are installed. A peer also serves without them. */
 function hasModules(): boolean {
   return ['acl_xattr', 'streams_xattr'].every(name => findLibrary(`samba/vfs/${name}.so`))
 }

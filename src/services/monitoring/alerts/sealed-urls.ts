@@ -41,10 +41,9 @@ export class SealedUrls {
     this.#init = init
   }
 
-  /** Stores the URL, and returns the channel to record. At level 1, that is `channel` itself. */
+  /** Stores the URL, and returns the channel to record. */
   async seal(channel: AlertChannel): Promise<AlertChannel> {
     const state = await this.#cluster.state()
-    if (state.level < 2) return channel
     // This peer passes the URL on to the senders that have not published their keys yet.
     const keys = [...keysOfSenders(state), await this.#ownKey()]
     const copies = await this.#copiesFor(keys, channel.url, {})
@@ -86,7 +85,7 @@ export class SealedUrls {
   /** Publishes this peer's key if it is a sender, and brings the copies up to date. */
   async pass(): Promise<void> {
     const state = await this.#cluster.state(stateAgeMsMax)
-    if (state.level < 2 || !state.reachable || state.removed || state.duplicate) return
+    if (!state.reachable || state.removed || state.duplicate) return
     const writes = await this.#keyWrites(state)
     for (const [id, sealed] of sealedUrls.all(state)) {
       const next = await this.#revise(state, id, sealed)

@@ -5,7 +5,6 @@ import type { Caller } from '../../../common/roles.ts'
 import { parseSignInTokenName, readableUser, type SignInName } from '../../../common/sign-in.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { transact } from '../../../data/documents.ts'
-import { requireLevel2 } from '../../../data/level.ts'
 import type { ApiTokenRecord, ClusterState } from '../../../data/state.ts'
 import { creatorOf, tokenCreators } from '../../../state/documents/token-uses.ts'
 import { type ApiTokens, hashOf } from '../tokens.ts'
@@ -28,8 +27,7 @@ export class UserTokens {
 
   /**
    * Like `ApiTokens.create`, but the token outlasts the sign-in of its `creator`.
-   * @throws ShoalError `denied` for the role admin, and for a creator with another kind of token;
-   *   `unsupported` at cluster level 1.
+   * @throws ShoalError `denied` for the role admin, and for a creator with another kind of token.
    */
   async createLasting(
     ...[name, role, ttlMs, limits, creator]: Required<Parameters<ApiTokens['create']>>
@@ -50,7 +48,6 @@ export class UserTokens {
         },
       )
     }
-    requireLevel2(await this.#cluster.state(), 'lasting tokens')
     const created = await this.#tokens.create(name, role, ttlMs, limits)
     try {
       await this.#record(name, { ...user, hash_start: hashOf(created.token).slice(0, 16) })

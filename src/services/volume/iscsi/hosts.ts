@@ -124,7 +124,7 @@ export async function deleteHost(cluster: ClusterPort, name: string): Promise<vo
 /** It may precede a change that fails, because only the certificates that a host admits are reported. */
 async function recordEnds(name: string, settings: HostSettings, cluster: ClusterPort) {
   const { certificates = [], certificate_ends_ms: added } = settings
-  if (added === undefined || (await cluster.state()).level < 2) return
+  if (added === undefined) return
   await hostCertificateEnds.update(cluster, name, (old, state) => {
     const admitted = state.iscsi.hosts.find(one => one.name === name)?.initiators ?? []
     const all = Object.entries({ ...old, ...added })

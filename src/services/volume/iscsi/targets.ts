@@ -6,6 +6,7 @@ import { ShoalError } from '../../../common/errors.ts'
 import { isSnapshotName } from '../../../common/names.ts'
 import { proposeAll } from '../../../data/batches.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
+import type { Command } from '../../../data/command.ts'
 import {
   type ClusterState,
   type HostAccess,
@@ -101,15 +102,12 @@ export async function createTarget(cluster: ClusterPort, request: NewTarget): Pr
       }
       await refuseIfAwaited(cluster, volume, { address: name, flags })
     }
-    const creation = { type: 'create_target', volume: volume.id, name, peers } as const
+    const commands: Command[] = [{ type: 'create_target', volume: volume.id, name, peers, access }]
     if (request.enabled === false) {
-      // Below level 3 these are two steps, so no host has access before the second.
-      const same = { volume: volume.id, add_peers: [], remove_peers: [], revoke: [] }
-      await proposeAll(cluster, [
-        { ...creation, access: [] },
-        { type: 'update_target', ...same, grant: access, is_enabled: false },
-      ])
-    } else await cluster.propose({ ...creation, access })
+      const unchanged = { add_peers: [], remove_peers: [], grant: [], revoke: [] }
+      commands.push({ type: 'update_target', volume: volume.id, ...unchanged, is_enabled: false })
+    }
+    await proposeAll(cluster, commands)
     if (request.reuse_name) await reuseName(cluster, claim)
   }
   return untilServed(cluster, request.volume)

@@ -3,9 +3,7 @@
 // dropped, and the stores count the blocks that would remain.
 
 import type { Static } from 'typebox'
-import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import type { StackCounts } from '../../../data/protocol.ts'
 import { type ClusterState, pgsOf, type VolumeRecord } from '../../../data/state.ts'
 import { measuredUsage } from '../volume-view.ts'
 import type { VolumeSpaceSchema } from './schemas.ts'
@@ -75,7 +73,9 @@ export async function measureSpace(
   const isFlat = volume.tree.layers.length === 1 || volume.conversion !== null
   const [usage, counts] = await Promise.all([
     cluster.data.request('volume.usage', { volume: volume.id }),
-    isFlat ? null : countStacks(cluster, volume.id, table.stacks),
+    isFlat
+      ? null
+      : cluster.data.request('volume.stacks', { volume: volume.id, stacks: table.stacks }),
   ])
   const measured = measuredUsage(state, volume, usage)
   if (!measured) return null
@@ -102,12 +102,4 @@ export async function measureSpace(
     is_estimate: measured.isEstimate || !isComplete,
     frees: outcomes.map(after => kept - bytesOf(after)),
   }
-}
-
-/** A data process of release 1.0, which runs until an upgrade replaces it, counts nothing. */
-function countStacks(cluster: ClusterPort, volume: number, stacks: Stack[]): Promise<StackCounts> {
-  return cluster.data.request('volume.stacks', { volume, stacks }).catch(thrown => {
-    if (!(thrown instanceof ShoalError) || thrown.code !== 'bad_request') throw thrown
-    return { blocks: 0, visible: [], complete: [] }
-  })
 }

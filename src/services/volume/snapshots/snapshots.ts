@@ -196,7 +196,7 @@ export class Snapshots {
     const targets = wanted.snapshots.map(name => checkNewSnapshot(state, name))
     const volumes = [...new Set(targets.map(one => one.volume))]
     const isFrozen = wanted.freeze && volumes.some(one => one.attachments.length > 0)
-    const isLabelled = isFrozen && state.level >= 2 && Object.keys(labels).length < labelsMax
+    const isLabelled = isFrozen && Object.keys(labels).length < labelsMax
     const usages = await readIndexUsage(this.#cluster)
     for (const policy of new Set(volumes.map(one => one.policy)))
       refuseFullIndex(state, policy, usages)

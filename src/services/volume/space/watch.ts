@@ -115,7 +115,7 @@ export class SpaceWatch {
       if (this.#clock.monotonicMs() > nowMs + budgetMs) break
       await this.#measure(state, subject)
     }
-    if (state.level >= 2) await this.#report(state, subjects)
+    await this.#report(state, subjects)
   }
 
   #isDue(subject: Subject, nowMs: number): boolean {

@@ -109,7 +109,7 @@ export class Transfers {
     return this.sessions.run(signal, async id => {
       const lock = await this.sessions.export(id, volume)
       const locked = await this.#ownedVolume(id, lock)
-      const exported = this.#exportOf(canonicalName(await this.#cluster.state(), locked))
+      const exported = this.#exportOf(canonicalName(locked))
       const firstRange = (transfer: Transfer) => transfer.changes(exported, null, offset, 1)
       const [first] = unwrap(await withTransfer(signal, firstRange))
       await this.#ownedVolume(id, lock)
@@ -122,7 +122,7 @@ export class Transfers {
   async isBlank(name: string, signal: AbortSignal): Promise<boolean> {
     const state = await this.#cluster.state()
     const volume = findVolume(state, name)
-    const exported = this.#exportOf(canonicalName(state, volume))
+    const exported = this.#exportOf(canonicalName(volume))
     return this.sessions.run(signal, async id => {
       await this.sessions.export(id, volume.id)
       const firstRange = (transfer: Transfer) => transfer.changes(exported, null, 0, 1)
@@ -164,7 +164,7 @@ export class Transfers {
     return {
       id,
       socket: this.#init.socketPath,
-      export: canonicalName(state, { name: `${volume.name}@${to.name}`, id: to.id }),
+      export: canonicalName({ name: `${volume.name}@${to.name}`, id: to.id }),
       identities: { from: from?.identity ?? null, to: to.identity },
       block_size: volume.block_size,
     }
@@ -201,7 +201,7 @@ export class Transfers {
         ? this.#createTarget(id, { ...target, size })
         : this.#lockTarget(id, { ...target, size }, found, signal))
       const volume = await this.#ownedVolume(id, prepared)
-      name = canonicalName(await this.#cluster.state(), volume)
+      name = canonicalName(volume)
       return () => this.#takeSnapshot(id, prepared, target)
     })
     return {
@@ -244,7 +244,7 @@ export class Transfers {
     const isSameChain = chainOf(locked, locked.tree.top).some(one => one.id === base.id)
     // The comparison names its base, and until now another snapshot could have taken that name.
     const isSameBase = snapshotsOf(locked).some(one => one.id === from.id)
-    const exported = this.#exportOf(canonicalName(await this.#cluster.state(), locked))
+    const exported = this.#exportOf(canonicalName(locked))
     const firstChange = (transfer: Transfer) => transfer.changes(exported, from.name, 0, 1)
     if (!isSameChain || !isSameBase || unwrap(await withTransfer(signal, firstChange)).length > 0)
       throw changedError(volume.name, from.name)
