@@ -87,10 +87,3 @@ export async function shareSettings(api: ApiClient, name: string) {
   const [enabled, peers] = [share.state !== 'disabled', share.peers.map(one => one.name)]
   return { ...omit(share, 'state', 'sessions', 'task', 'last_check', 'last_trim'), enabled, peers }
 }
-
-/** Returns the backup schedules of a volume. */
-export async function backupSchedules(api: ApiClient, volume: string) {
-  const { backups } = await api.call('backup.status')
-  const scheduled = backups.filter(one => one.volume === volume && one.schedule)
-  return scheduled.map(one => [one.target, one.schedule])
-}

@@ -194,7 +194,7 @@ async function restart(demo: ModelledCluster): Promise<void> {
   await demo.waitForFold()
   await demo.waitFor('the end of all tasks', ({ tasks }) => tasks.length === 0)
   for (const { id, peer } of await demo.api.call('disk.list'))
-    await demo.json(peer, 'disk', 'check', `${id}`, '--wait')
+    await demo.json(peer, 'disk', 'scrub', `${id}`, '--wait')
   for (const peer of peers) {
     await demo.act('stop', peer)
     await demo.act('start', peer)

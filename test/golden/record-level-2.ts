@@ -95,7 +95,9 @@ async function useBackups(demo: ModelledCluster, run: RunCommand): Promise<void>
   const input = { params: { name: 'nas' }, query: { volume: 'shrunk' } }
   const { snapshot } = (await demo.api.call('backup.list', input))[0]!
   await run(`backup pin nas/shrunk@${snapshot}`)
-  await run(`backup schedule add packed --to nas --every ${century} --keep ${century} --keep-min 5`)
+  await run(
+    `schedule add --volume packed --to nas --every ${century} --keep ${century} --keep-min 5`,
+  )
   await run(`backup verify nas --every ${century}`)
 
   const saved = Buffer.from(demo.images.get('shrunk')!)

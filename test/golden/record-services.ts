@@ -18,11 +18,11 @@ export async function createSchedules(demo: ModelledCluster) {
   await demo.run(`snapshot create thick@group shared@group --lock-for ${century}`)
   for (const volume of ['thick', 'shared'])
     demo.images.set(`${volume}@group`, Buffer.from(demo.images.get(volume)!))
-  await demo.run(`snapshot schedule add shared --every ${century} --keep ${century}`)
+  await demo.run(`schedule add --volume shared --every ${century} --keep ${century}`)
   mkdirSync(join(demo.dir, 'backups'))
   await demo.run(`backup target add nas file://${join(demo.dir, 'backups')}`)
   const snapshot = await demo.backUp('lun', 'nas')
-  await demo.run(`backup schedule add lun --to nas --every ${century} --keep ${century}`)
+  await demo.run(`schedule add --volume lun --to nas --every ${century} --keep ${century}`)
   return { target: 'nas', directory: 'backups', volume: 'lun', snapshot }
 }
 
@@ -43,7 +43,7 @@ export async function createMirrors(demo: ModelledCluster, far: ModelledCluster)
     await site.run(`mirror create ${volume} ${volume} ${flags}`)
   }
   demo.images.set(`received@${await far.sync('received')}`, far.images.get('received')!)
-  await demo.run('mirror pause sent')
+  await demo.run('mirror set sent --pause')
 }
 
 /** Adds two shares and an NVMe export. They are disabled, because serving them needs ublk. */

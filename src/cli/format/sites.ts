@@ -11,7 +11,7 @@ type Mirror = Reply<'mirror.show'>
 type BackupJob = Reply<'backup.create'>
 type Restore = Reply<'backup.restore'>
 
-/** The columns of `remote list`. */
+/** The columns of `mirror list --remotes`. */
 export const remoteColumns: Column<Reply<'remote.add'>>[] = [
   { header: 'name', value: row => row.name },
   { header: 'urls', value: row => row.urls.join(',') },
@@ -37,7 +37,7 @@ export function mirrorColumns(isExact: boolean): Column<Mirror>[] {
   ]
 }
 
-/** Formats the output of `mirror show`. */
+/** Formats the output of `mirror list NAME`. */
 export function formatMirror(mirror: Mirror): string {
   const { last_point: point, lag_ms, error } = mirror
   return renderFields([
@@ -59,7 +59,7 @@ export function formatMirror(mirror: Mirror): string {
   ])
 }
 
-/** The columns of `backup target list`. */
+/** The columns of the targets in `backup status`. */
 export const targetColumns: Column<Reply<'backup_target.add'>>[] = [
   { header: 'name', value: row => row.name },
   { header: 'url', value: row => row.url },
@@ -104,7 +104,7 @@ export function backupColumns(isExact: boolean): Column<Reply<'backup.list'>[num
 
 const interval = (ms: number | undefined) => (ms === undefined ? '' : formatInterval(ms))
 
-/** The columns of `backup schedule list` and of `backup status`. */
+/** The columns of the jobs in `backup status`. */
 export const backupJobColumns: Column<BackupJob>[] = [
   { header: 'volume', value: row => row.volume },
   { header: 'target', value: row => row.target },

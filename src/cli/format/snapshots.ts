@@ -36,7 +36,7 @@ export function snapshotColumns(isExact: boolean): Column<Snapshot>[] {
   ]
 }
 
-/** Formats the output of `snapshot show`. */
+/** Formats the output of `snapshot list VOLUME@NAME`. */
 export function formatSnapshot(snapshot: Snapshot): string {
   const { schedule_ms } = snapshot
   return renderFields([
@@ -56,14 +56,6 @@ export function formatSnapshot(snapshot: Snapshot): string {
     ...Object.entries(snapshot.labels).map(([key, value]) => ['label', `${key}=${value}`] as const),
   ])
 }
-
-/** The columns of `snapshot schedule list`. */
-export const scheduleColumns: Column<Schedule>[] = [
-  { header: 'volume', value: row => row.volume },
-  { header: 'every', value: row => formatInterval(row.every_ms) },
-  { header: 'keep', value: formatRetention },
-  { header: 'lock', value: row => (row.lock_ms === null ? '-' : formatInterval(row.lock_ms)) },
-]
 
 /** Describes a schedule, as in `every 1h, keep 24 x 1h, 7 x 1d`. */
 export function formatSchedule(schedule: Schedule): string {

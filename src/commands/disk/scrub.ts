@@ -15,7 +15,6 @@ export default class DiskScrub extends ShoalCommand {
     'is rewritten from memory, and corrupt data from another replica. The scrub continues in ' +
     'the background after the command exits.'
   static override examples = ['<%= config.bin %> disk scrub 1 --wait']
-  static override hiddenAliases = ['disk:check']
   static override args = { id: idArg('disk', 'shoal disk list') }
   static override flags = {
     wait: Flags.boolean({ char: 'w', description: 'wait for the scrub to finish', default: false }),

@@ -1,8 +1,9 @@
 import { Flags } from '@oclif/core'
+import type { ApiClient } from '../../api/client.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
+import type { ConfirmValues } from '../../cli/confirm.ts'
 import { followMirror } from '../../cli/follow-job.ts'
 import { mirrorArgs } from '../../cli/parse/site-flags.ts'
-import { yieldMirror } from '../../cli/yield-mirror.ts'
 
 export default class MirrorDemote extends ShoalCommand {
   static override summary = 'Hand the volumes over to the other cluster'
@@ -33,11 +34,7 @@ export default class MirrorDemote extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(MirrorDemote)
     const api = this.client(flags)
-    if (flags.force) {
-      const { mirror, note } = await yieldMirror(api, args.name, flags)
-      this.print(flags.json, mirror, () => `mirror ${args.name} is now ${mirror.role}`)
-      return flags.json ? undefined : this.note(note)
-    }
+    if (flags.force) return this.#yield(api, args.name, flags)
     const begun = await api.call('mirror.demote', { params: args })
     const mirror = flags['no-wait']
       ? begun
@@ -45,5 +42,20 @@ export default class MirrorDemote extends ShoalCommand {
     this.print(flags.json, mirror, () => `mirror ${args.name} is now ${mirror.role}`)
     if (!flags.json && mirror.role === 'secondary')
       this.note(`next: at cluster ${mirror.partner}: shoal mirror promote ${args.name}`)
+  }
+
+  /** Lets this side yield to the other primary, after a confirmation if it has diverged changes. */
+  async #yield(api: ApiClient, name: string, flags: ConfirmValues & { json: boolean }) {
+    const params = { name }
+    const { state, partner } = await api.call('mirror.show', { params })
+    const action = `set aside the changes of mirror ${name} in this cluster, and follow cluster ${partner}`
+    if (state === 'diverged') await this.confirmDestructive(action, name, flags)
+    await api.call('mirror.resync', { params })
+    const mirror = await followMirror(api, name, flags.json, one => one.role !== 'yielding')
+    this.print(flags.json, mirror, () => `mirror ${name} is now ${mirror.role}`)
+    if (flags.json) return
+    this.note(
+      `any diverged data is in the snapshots named diverged-TIME: shoal snapshot list ${mirror.volumes[0]}`,
+    )
   }
 }

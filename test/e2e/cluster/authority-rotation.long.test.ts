@@ -180,9 +180,12 @@ test('after a rotation with a voter down, the old authority is accepted nowhere'
 
   await b.api.call('mirror.sync', { params: { name: 'from-b' } })
   await b.untilMirror('from-b', 'a refusal', one => /not trusted/.test(JSON.stringify(one)))
-  await b.run(`remote set far --remote-ca-file ${newCa}`)
+  await b.run(`remote add far --replace --remote-ca-file ${newCa}`)
   await b.sync('from-b')
-  assert.is.not((await b.shoal('p1', 'remote', 'set', 'far', '--remote-ca-file', oldCa)).code, 0)
+  assert.is.not(
+    (await b.shoal('p1', 'remote', 'add', 'far', '--replace', '--remote-ca-file', oldCa)).code,
+    0,
+  )
   await useCredentials('p3')
 
   // A new token is open, so the refusal of the old one is not only that of a closed gate.
@@ -213,7 +216,7 @@ test('a rotation survives the death of the leader just before each step', async 
   const first = await killLeader()
   await retry(hangGuardMs, () => api(first.other).call('authority.begin'))
   await restart(first.leader)
-  await b.run(`remote set far --remote-ca-file ${await saveCa('both.pem')}`)
+  await b.run(`remote add far --replace --remote-ca-file ${await saveCa('both.pem')}`)
   await until('all keys', async () => {
     return (await a.api.call('authority.show')).rotation!.missing_on.length === 0
   })

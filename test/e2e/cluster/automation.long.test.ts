@@ -105,9 +105,9 @@ test('each command changes something once', async () => {
     'volume label v a=b',
     'snapshot create v@s --if-absent',
     'volume clone v@s c --if-absent',
-    'snapshot schedule add c --every 1d --keep 7d',
-    'snapshot schedule add c --every 1d --keep 9d --replace',
-    'snapshot schedule remove c --if-exists',
+    'schedule add --volume c --every 1d --keep 7d',
+    'schedule add --volume c --every 1d --keep 9d',
+    'schedule remove c@1d --if-exists',
     'peer set p1 --iscsi-portal 127.0.0.1:13260',
     'host create h --initiator IQN.2004-10.com.example:H --network 10.0.0.1 --chap --if-absent',
     'host set h --network any',
@@ -217,8 +217,8 @@ test('neither a shorter schedule nor the end of a longer one deletes backups una
     const { volume_id: _, retention: __, ...old } = JSON.parse(readFileSync(path, 'utf8'))
     writeFileSync(path, JSON.stringify(old))
   }
-  assert.is((await shoal('backup schedule add db0 --to nas --every 52w --keep 520w')).code, 0)
-  const unschedule = () => outcome('backup schedule remove db0 --to nas')
+  assert.is((await shoal('schedule add --volume db0 --to nas --every 52w --keep 520w')).code, 0)
+  const unschedule = () => outcome('schedule remove nas/db0')
   assert.match(String(await unschedule()), /^would_lose_data: schedule short/)
   await backUp()
   assert.is(await unschedule(), true)

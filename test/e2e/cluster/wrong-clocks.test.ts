@@ -63,7 +63,7 @@ before(test, async () => {
   await net.up()
   await succeed('volume create db --size 16MiB')
   await succeed('snapshot create db@a --lock-for 90d --keep 180d')
-  await succeed('snapshot schedule add db --every 1s --keep 1h --lock-for 1m')
+  await succeed('schedule add --volume db --every 1s --keep 1h --lock-for 1m')
   await api().call('token.create', { body: { name: 'ci', role: 'viewer', ttl_ms: 30 * dayMs } })
 })
 test.after(() => net.down())

@@ -71,7 +71,7 @@ const isBlocked = ({ code }: { code: string }) => code === 'placement_blocked'
 
 /** Starts a disk check, and removes the quorum for longer than a proposal's timeout. */
 async function checkWithoutQuorum(id: number): Promise<void> {
-  await demo.json('p3', 'disk', 'check', String(id))
+  await demo.json('p3', 'disk', 'scrub', String(id))
   const others = ['p1', 'p2'].map(name => demo.peer(name).data_pid!)
   await pause(others)
   await sleep(20_000)
@@ -79,7 +79,7 @@ async function checkWithoutQuorum(id: number): Promise<void> {
 }
 
 async function check(id: number): Promise<void> {
-  await demo.json('p3', 'disk', 'check', String(id), '--wait')
+  await demo.json('p3', 'disk', 'scrub', String(id), '--wait')
 }
 
 async function disk(peer = 'p3'): Promise<DiskView | undefined> {

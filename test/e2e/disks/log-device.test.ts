@@ -30,7 +30,7 @@ function file(name: string, bytes: number, content = ''): string {
 }
 
 async function check(): Promise<void> {
-  await demo.json('p3', 'disk', 'check', `${added.id}`, '--wait')
+  await demo.json('p3', 'disk', 'scrub', `${added.id}`, '--wait')
 }
 
 before(test, async () => {

@@ -32,7 +32,7 @@ test('the last replica is a source again once the damaged volume is purged', asy
   const { id, peer, path } = (await api().call('disk.list')).find(disk => disk.only_copies > 0)!
   const stats = async () => (await api(peer).call('disk.show', { params: { id } })).stats
   await demo.waitForFold(peer)
-  await demo.json(peer, 'disk', 'check', `${id}`, '--wait')
+  await demo.json(peer, 'disk', 'scrub', `${id}`, '--wait')
   await until('a checkpoint', async () => ((await stats())?.checkpoints ?? 0) > 0)
 
   await demo.act('stop', peer)
@@ -45,7 +45,7 @@ test('the last replica is a source again once the damaged volume is purged', asy
   writeFileSync(path, disk, { flag: 'r+' })
   await demo.act('start', peer)
   await until('the store', async () => (await stats())?.used_bytes !== undefined)
-  await demo.shoal(peer, 'disk', 'check', `${id}`, '--wait')
+  await demo.shoal(peer, 'disk', 'scrub', `${id}`, '--wait')
   await demo.waitFor('the warning', isReported, hangGuardMs, peer === 'p1' ? 'p2' : 'p1')
   await demo.waitForEvent('index_page_lost')
   const events = await api().call('event.list')

@@ -59,7 +59,7 @@ test('the new size and the data in the new space survive a crash', async () => {
   assert.is((await demo.json<DiskView>('p2', 'disk', 'show', `${disk.id}`)).size, 128 * mib)
   await io('read -P 1 0 40M')
   await io('read -P 2 40M 50M')
-  const args = ['disk', 'check', `${disk.id}`, '--wait']
+  const args = ['disk', 'scrub', `${disk.id}`, '--wait']
   const { result } = await demo.json<{ result: { bad: number; metadata: number } }>('p1', ...args)
   assert.equal([result.bad, result.metadata], [0, 0])
 })

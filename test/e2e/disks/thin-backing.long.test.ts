@@ -74,7 +74,7 @@ test('writes continue on the other replica, and the disk catches up later', asyn
   await demo.waitFor('a degraded volume', status => isFull(status) && status.volumes.degraded > 0)
   rmSync(ballast)
   await demo.waitFor('a resync', status => !isFull(status) && status.volumes.degraded === 0)
-  const check = await demo.json<{ result: { bad: number } }>('p1', 'disk', 'check', '2', '--wait')
+  const check = await demo.json<{ result: { bad: number } }>('p1', 'disk', 'scrub', '2', '--wait')
   assert.is(check.result.bad, 0)
   await io(uri, 'read -P 3 0 32M')
 })

@@ -93,7 +93,7 @@ test('schedules freeze the guest in turn, and take its disks at one instant', as
   assert.not(await agent.isFrozen())
 
   const { name } = [one!, other!].find(({ volume }) => volume === 'system')!
-  assert.match(await site.run(`snapshot show ${name}`), /^consistency:? +frozen$/m)
+  assert.match(await site.run(`snapshot list ${name}`), /^consistency:? +frozen$/m)
   const copy = join(site.dir, 'copy')
   await tool(
     'qemu-img',
@@ -113,7 +113,7 @@ test('a guest that does not reply gets a crash-consistent copy of one instant, m
     await site.run('schedule add silent --all --freeze --every 1d --keep 2d')
     const [one, other] = await takenBy('silent')
     assert.equal([one!.frozen, other!.frozen, one!.group], [false, false, other!.group])
-    assert.match(await site.run(`snapshot show ${one!.name}`), /^consistency:? +crash-consistent$/m)
+    assert.match(await site.run(`snapshot list ${one!.name}`), /^consistency:? +crash-consistent$/m)
     await site.waitForEvent('schedule_not_frozen')
   } finally {
     process.kill(agent.pid, 'SIGCONT')

@@ -104,7 +104,7 @@ test('a pinned backup cannot be deleted, and a dry run shows what a retention ke
     'pinned',
   )
   const rules = '--every 1s --keep 1s,2d --keep-min 1'
-  const plan = await site.run(`backup schedule add paused --to nas ${rules} --dry-run`)
+  const plan = await site.run(`schedule add --volume paused --to nas ${rules} --dry-run`)
   assert.match(plan, new RegExp(`${first!.name} +keep +pinned`))
   assert.is((await jobOf('paused')).schedule, null)
   const selector = { target: 'nas', volume: 'paused', snapshot: first!.snapshot }

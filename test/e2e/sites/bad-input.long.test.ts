@@ -146,13 +146,13 @@ test('after a rollback to before the base, a full copy replaces what the destina
 })
 
 test('a paused destination refuses points, and its own retention deletes them', async () => {
-  await b.run('mirror pause m')
+  await b.run('mirror set m --pause')
   assert.match(await a.run('mirror sync m --wait', exitCode.conflict), 'paused at cluster')
   assert.match(
     (await await a.api.text('/metrics')) + (await a.api.onPeer('p1').text('/metrics')),
     /shoal_mirror_failing\{mirror="m".*\} 1/,
   )
-  await b.run('mirror resume m')
+  await b.run('mirror set m --no-pause')
   await b.run('mirror set m --every 1s --keep 1s')
   await b.run('schedule release db --confirm db')
   await a.sync('m')
@@ -246,7 +246,7 @@ test('objects that disappear during a backup are uploaded again before it is lis
 })
 
 test('the backups of a deleted volume stay, and its schedule rests', async () => {
-  await a.run('backup schedule add good --to nas --every 1d --keep 7d')
+  await a.run('schedule add --volume good --to nas --every 1d --keep 7d')
   await a.backUp('good', 'nas')
   assert.match(
     await a.run('backup target remove nas', exitCode.conflict),

@@ -201,7 +201,7 @@ test('after a forced promotion, both sides report it, and the one that yields ke
     )
   assert.is(await verify(b, ''), diverged)
   const sent = a.sentBytes
-  await b.run('mirror resync m --confirm m')
+  await b.run('mirror demote m --force --confirm m')
   assert.is(await verify(b, `@${await a.sync('m')}`), written)
   assert.ok(a.sentBytes - sent < 4 * MiB)
   const kept = (await b.snapshotsOf('data')).filter(name => name.startsWith('diverged-'))

@@ -116,7 +116,7 @@ test('a backup resumes on another peer after the loss of its own', async () => {
 test('a schedule with retention survives cut connections', async () => {
   proxy.cutEvery = 2_500_000
   await old.run(
-    'backup schedule add db --to s3 --every 4s --keep 20s --full-every 12s --limit 1MiB',
+    'schedule add --volume db --to s3 --every 4s --keep 20s --full-every 12s --limit 1MiB --confirm db',
   )
   const [first] = await list(old)
   for (let round = 2; round < 12 || (await list(old))[0]!.chain === first!.chain; round++) {
@@ -130,7 +130,7 @@ test('a schedule with retention survives cut connections', async () => {
       return snapshot !== last!.snapshot
     })
   }
-  await old.run('backup schedule remove db --to s3')
+  await old.run('schedule remove s3/db')
   await until('the last backup', async () => (await jobOf()).state === 'idle')
   const { snapshot } = (await jobOf()).last!
   contents.set(snapshot, await old.read(`db@${snapshot}`))

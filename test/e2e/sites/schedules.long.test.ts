@@ -51,7 +51,7 @@ test('adding and removing a schedule can be repeated, and mistakes are refused',
   assert.match(await site.run('schedule remove night'), 'nothing was changed')
   assert.match(await site.run('schedule list --problems'), /other +lost/)
   await releaseAll()
-  assert.match(await site.run('schedule status --problems'), /other +unprotected/)
+  assert.match(await site.run('schedule list --problems'), /other +unprotected/)
   assert.match((await site.snapshotsOf('other')).join(), /^night-\d{8}-\d{6}$/)
 })
 

@@ -92,10 +92,10 @@ test('a backup is restored encrypted, and its target keeps its key', async () =>
   await verify(['restored'])
   assertNoPlaintext()
 
-  await run('backup', 'schedule', 'add', 'copies', '--to', 'far', '--every', '1d', '--keep', '7d')
+  await run('schedule', 'add', '--volume', 'copies', '--to', 'far', '--every', '1d', '--keep', '7d')
   const replaced = await demo.shoal('p1', ...add('bare'), '--replace')
   assert.match(replaced.stderr, 'copies is encrypted, but its next backups in far would not be')
-  await run('backup', 'schedule', 'remove', 'copies', '--to', 'far')
+  await run('schedule', 'remove', 'far/copies')
 })
 
 test('a clone reports that its inherited data is not encrypted', async () => {

@@ -164,7 +164,7 @@ test('a group across two peers holds a prefix of the writes', async () => {
 
 test('the leader takes scheduled snapshots, thins them out, and deletes expired ones', async () => {
   await demo.json('p2', 'snapshot', 'create', 'copy@brief', '--keep', '3s')
-  await demo.json('p2', 'snapshot', 'schedule', 'add', 'copy', '--every', '2s', '--keep', '4s')
+  await demo.json('p2', 'schedule', 'add', '--volume', 'copy', '--every', '2s', '--keep', '4s')
   const seen = new Set<string>()
   await until('thinned out', async () => {
     const { snapshots } = await at('p1').call('volume.show', { params: { name: 'copy' } })
@@ -172,7 +172,7 @@ test('the leader takes scheduled snapshots, thins them out, and deletes expired 
     return seen.size >= 5 && snapshots.length === 2 && !snapshots.includes('brief')
   })
   assert.match((await demo.shoal('p2', 'volume', 'show', 'copy')).stdout, 'every 2s, keep 2 x 2s')
-  await demo.json('p2', 'snapshot', 'schedule', 'remove', 'copy')
+  await demo.json('p2', 'schedule', 'remove', 'copy@2s')
   const [newest] = (await at('p2').call('snapshot.list', { query: { volume: 'copy' } })).slice(-1)
   await compare('p2', newest!.name, images.get('db@4')!)
 })

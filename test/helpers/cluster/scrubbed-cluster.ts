@@ -46,7 +46,7 @@ export class ScrubbedCluster extends DemoCluster {
     const { id } = await this.diskOf(peer)
     // A peer stays in sync across a brief absence, so its store may still be opening.
     const ran = await poll(hangGuardMs, 200, async () => {
-      const one = await this.shoal(peer, 'disk', 'check', String(id), '--wait', '--json')
+      const one = await this.shoal(peer, 'disk', 'scrub', String(id), '--wait', '--json')
       return one.stderr.includes('has no open store') ? undefined : one
     })
     assert.is(ran?.code, 0, ran?.stderr ?? `disk ${id} is not opened`)

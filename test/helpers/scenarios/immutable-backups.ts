@@ -115,11 +115,13 @@ async function checkRetention(rig: ImmutableRig): Promise<void> {
     (await lockEnds(store, 'short')).map(endMs => endMs >= firstEnd! + 8_000),
     [true, true, true, true],
   )
-  await old.run('backup schedule add brief --to short --every 2s --keep 2s --full-every 2s')
+  await old.run(
+    'schedule add --volume brief --to short --every 2s --keep 2s --full-every 2s --confirm brief',
+  )
   await until('the expiry', async () =>
     (await store.versions('locked')).every(one => !one.key.includes(full!.chain)),
   )
-  await old.run('backup schedule remove brief --to short')
+  await old.run('schedule remove short/brief')
   const codes = (await old.api.call('event.list')).map(one => one.code)
   assert.not(codes.includes('backup_retention_failed'))
 }
@@ -143,7 +145,7 @@ async function checkSetup(rig: ImmutableRig): Promise<void> {
     contents.set(await old.backUp('db0', 'vault'), Buffer.from(image))
   }
   assert.match(await old.run('backup verify vault --every 7d'), /starting \d{4}-/)
-  const tooRare = 'backup schedule add db0 --to vault --every 2w --keep 8w'
+  const tooRare = 'schedule add --volume db0 --to vault --every 2w --keep 8w'
   assert.match(await old.run(tooRare, exitCode.conflict), 'locks')
   const replace = rig.addTarget('vault', 'locked/site', '--replace')
   assert.match(await old.run(`${replace} --immutable-for 1h`, exitCode.conflict), 'locks')

@@ -95,11 +95,13 @@ test('an admin sets the longest lock, for snapshots and for schedules', async ()
   assert.match(tooLong.message, '365d')
   assert.is((await shoal('cluster set --longest-lock 7d')).code, 0)
   const add = (lockFor: string, every = '1h') =>
-    shoal(`snapshot schedule add plain --every ${every} --keep 24h --lock-for ${lockFor}`)
+    shoal(`schedule add --volume plain --every ${every} --keep 24h --lock-for ${lockFor}`)
   assert.match((await add('8d')).stderr, 'at most 1w')
   assert.match((await add('7d', '1m')).stderr, 'would keep 10080 snapshots')
-  assert.match((await add('7d')).stdout, 'locked for 1w')
-  assert.match((await add('6d')).stderr, 'already has a schedule')
+  assert.is((await add('7d')).code, 0)
+  assert.match((await shoal('volume show plain')).stdout, 'locked for 1w')
+  const body = { every_ms: 3_600_000, keep: [{ period_ms: dayMs, count: 1 }], lock_ms: null }
+  await failure(operator.call('schedule.add', { params: { name: 'plain' }, body }), 'exists')
 })
 
 test.run()

@@ -18,7 +18,7 @@ const commands = [
   'volume create db0',
   'volume lst',
   'volume list --jsn',
-  'snapshot schedule list',
+  'backup target add',
   'status extra',
   'help daemon run',
   '__complete volume',

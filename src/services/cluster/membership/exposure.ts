@@ -132,13 +132,8 @@ function credentialItems(state: ClusterState, hasVoted: boolean): ExposedItem[] 
   const withSecret = iscsi.hosts.filter(host => host.chap)
   const withoutSecret = iscsi.hosts.filter(host => !host.chap)
   return [
-    item('remote', hasVoted, sites.remotes, hasVoted ? remoteStep : check('remote list')),
-    item(
-      'backup_target',
-      hasVoted,
-      sites.targets,
-      hasVoted ? targetStep : check('backup target list'),
-    ),
+    item('remote', hasVoted, sites.remotes, hasVoted ? remoteStep : check('mirror list --remotes')),
+    item('backup_target', hasVoted, sites.targets, hasVoted ? targetStep : check('backup status')),
     item('tie_breaker', hasVoted, buckets, 'with new credentials: shoal cluster tie-breaker URL'),
     item('alert_target', true, alerts.targets, 'remove it, and add it with a new URL or password'),
     item('host', true, withSecret, 'shoal host set NAME --chap'),

@@ -193,7 +193,7 @@ function withIds(
   const unknown = targets?.find(name => !state.sites.targets.some(one => one.name === name))
   if (unknown === undefined) return result
   throw new ShoalError('not_found', `backup target ${unknown} does not exist`, {
-    next: 'shoal backup target list',
+    next: 'shoal backup status',
   })
 }
 
