@@ -13,6 +13,7 @@ import { ConversionStarter } from './reconcile/conversion-starter.ts'
 import { ReconcileLoop } from './reconcile/loop.ts'
 import { SnapshotScheduler } from './reconcile/snapshot-scheduler.ts'
 import { tableLimits } from './reconcile/tables.ts'
+import { createRecordUpgrade } from './record-upgrade.ts'
 
 /** Dependencies of `LeaderLoops`. */
 export interface LeaderLoopsInit {
@@ -49,6 +50,7 @@ export class LeaderLoops {
       new SnapshotScheduler(cluster, { clock, log, loops }),
       new BinExpiry(cluster, { loops, log, history: services.history }),
       new ConversionStarter(cluster, loops),
+      createRecordUpgrade(cluster, loops),
     ]
   }
 

@@ -8,6 +8,9 @@ import type { ClusterState, DocumentRecord } from './state.ts'
 /** How often `transact` decides again after another peer has changed one of its documents. */
 const attemptsMax = 10
 
+/** The number of documents that a loop writes with one command. */
+export const writesPerCommandMax = 64
+
 /**
  * The documents of one kind, by name. A value is JSON of at most 64 KiB, and every role can read it.
  * Peers of several versions share it, so a new field must be optional. Do not modify a returned value.

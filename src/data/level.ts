@@ -1,5 +1,41 @@
-// Refuses a request that needs a higher cluster level, with the same error as the cluster state does.
+// Decides whether the features of this release may be used yet (decision 0165). No other module compares
+// cluster levels: a request calls `requireUpgrade`, and a job waits until `isUpgraded`.
 import { ShoalError } from '../common/errors.ts'
+import { Collection } from './documents.ts'
+import type { ClusterState } from './state.ts'
 
-/** The next step after such a refusal. */
+/** The next step after a refusal because of the cluster level. */
 export const levelAdvice = 'upgrade every peer, then: shoal cluster upgrade'
+
+/**
+ * The document `unfinishedUpgrade` holds the level whose old records are still to be converted. It is written
+ * before the level is raised, and the leader deletes it after the last conversion.
+ */
+export const upgrades = new Collection<number>('upgrade')
+/** The name of the only document in `upgrades`. */
+export const unfinishedUpgrade = 'unfinished'
+
+/** Returns whether the level has been raised, and the leader has yet to convert old records. */
+export function hasOldRecords(state: ClusterState): boolean {
+  const level = upgrades.get(state, unfinishedUpgrade)
+  return level !== undefined && state.level >= level
+}
+
+/** Returns whether the cluster is at the newest level of this release, and all its records are converted. */
+export function isUpgraded(state: ClusterState): boolean {
+  return state.level >= state.level_newest && !hasOldRecords(state)
+}
+
+/**
+ * Refuses a request until `isUpgraded`. `what` is a singular, such as "changing the failure domain".
+ * @throws ShoalError `unsupported`, whose next step is `shoal cluster upgrade`.
+ */
+export function requireUpgrade(state: ClusterState, what: string): void {
+  if (isUpgraded(state)) return
+  throw new ShoalError('unsupported', `${what} needs cluster level ${state.level_newest}`, {
+    why: hasOldRecords(state)
+      ? 'the leader is still converting the records of the previous level'
+      : `the cluster is at level ${state.level}`,
+    next: levelAdvice,
+  })
+}

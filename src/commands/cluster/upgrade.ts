@@ -5,7 +5,8 @@ export default class ClusterUpgrade extends ShoalCommand {
   static override description =
     'Raises the cluster level. Run it after upgrading every peer; if a peer is down or runs an ' +
     'older version, the command names it and changes nothing. The upgrade cannot be undone, ' +
-    'and peers with an older version can no longer participate.\n\n' +
+    'and peers with an older version can no longer participate. The command then waits ' +
+    'until the leader has converted the records of earlier releases.\n\n' +
     'On a terminal, it asks for the name of the cluster, unless --json is given. ' +
     'Without a terminal, it needs no confirmation.'
   static override examples = ['<%= config.bin %> cluster upgrade']

@@ -7,7 +7,7 @@ import type { Loop, Loops } from '../../common/loop.ts'
 import { revise } from '../../data/batches.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Command, DocumentWrite } from '../../data/command.ts'
-import { writeCommands } from '../../data/documents.ts'
+import { writeCommands, writesPerCommandMax } from '../../data/documents.ts'
 import { type ClusterState, isActive } from '../../data/state.ts'
 import { volumeNamed } from '../../data/state-delta.ts'
 import { volumeWithId } from '../../state/lookups.ts'
@@ -27,7 +27,6 @@ import type { ReleaseSchema } from './schemas.ts'
 const passGapMs = { min: 1_000, max: 60_000 }
 /** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
 const stateAgeMsMax = 10_000
-const writesPerCommandMax = 64
 
 /** A term that has been given up. */
 export type ReleaseView = Static<typeof ReleaseSchema>

@@ -22,7 +22,7 @@ export interface ProjectLimits {
 export interface Project extends ProjectLimits {
   name: string
   prefix: string
-  /** Release 1.1 has no such field, so read it with `keepsDeleted`. */
+  /** Read it with `keepsDeleted`, because a project of release 1.1 lacks it below cluster level 4. */
   keep_deleted?: boolean
   /** The names of the backup targets that its tokens may use. */
   targets?: string[]
@@ -33,7 +33,7 @@ export interface Project extends ProjectLimits {
 /** By the name of the project. */
 export const projects = new Collection<Project>('project')
 
-/** Whether its deleted volumes stay although it needs their room, as they always did in release 1.1. */
+/** Whether its deleted volumes stay although it needs their room. */
 export function keepsDeleted(project: Project): boolean {
   return project.keep_deleted ?? true
 }

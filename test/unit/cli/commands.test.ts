@@ -10,7 +10,11 @@ import { promisify } from 'node:util'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { loadCommands } from '../../../src/cli/main.ts'
+import { systemClock } from '../../../src/common/clock.ts'
+import { createLog } from '../../../src/common/log.ts'
+import { Loops } from '../../../src/common/loop.ts'
 import { packageRoot } from '../../../src/common/version.ts'
+import { createRecordUpgrade } from '../../../src/daemon/record-upgrade.ts'
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import {
@@ -240,20 +244,24 @@ cli('--yes fails instead of prompting on a terminal', async ({ fixture }) => {
 
 cli('cluster upgrade asks on a terminal, but not in a script', async () => {
   for (const isScript of [false, true]) {
+    const newest = threePeers().level_newest
     const old = await startApi(data => {
-      data.state = { ...threePeers(), level: 1, level_newest: 2 }
+      data.state = { ...threePeers(), level: newest - 1 }
       data.selfId = 1
     })
+    const leader = createRecordUpgrade(old.cluster, new Loops(systemClock, createLog('error')))
+    old.peer.onChange(() => leader.wake())
     const show = () => old.api.call('cluster.show')
     const command = `${shoalPath} cluster upgrade --server unix:${old.api.socketPath}`
     const answer = (text: string) =>
       promisify(execFile)('sh', ['-c', `echo ${text} | script -qc "$0" /dev/null`, command])
     try {
       await (isScript ? shoal(old, 'cluster', 'upgrade', '--confirm', 'other') : answer('no'))
-      assert.is((await show()).level, 1)
+      assert.is((await show()).level, newest - 1)
       await (isScript ? shoal(old, 'cluster', 'upgrade') : answer((await show()).name))
-      assert.is((await show()).level, 2)
+      assert.is((await show()).level, newest)
     } finally {
+      leader.stop()
       await old.close()
     }
   }

@@ -6,6 +6,7 @@ import type { Static } from 'typebox'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
+import { isUpgraded, unfinishedUpgrade, upgrades } from '../../../data/level.ts'
 import type { RecoveredCluster, RestoredCluster } from '../../../data/protocol.ts'
 import type { Address } from '../../../data/state.ts'
 import { type GrantRecord, peerName } from '../../../data/state.ts'
@@ -15,6 +16,9 @@ import { joinTokenId } from './join-tokens.ts'
 import { type LeavingView, leavingView } from './leave.ts'
 import type { JoinedSchema } from './schemas.ts'
 import { describeFaultTolerance, votersView } from './voters.ts'
+
+/** How long `upgrade` waits for the leader. That covers the replacement of one whose control process hangs. */
+const upgradeMs = 60_000
 
 /** The name, addresses and failure domains with which the local peer registers. */
 export interface Self {
@@ -207,14 +211,24 @@ export class Membership {
   }
 
   /**
-   * Raises the cluster level to the newest that this peer supports. This enables the commands of
-   * that level and locks out older versions.
+   * Raises the cluster level to the newest that this peer supports, which locks out older versions, and
+   * waits until the leader has converted the old records. Idempotent.
+   * @throws ShoalError `timeout` if the conversion is still running, and the errors of `ClusterPort.propose`.
    */
   async upgrade(): Promise<{ was: number; level: number }> {
-    const { level: was, level_newest } = await this.#cluster.state()
-    const level = Math.max(was, level_newest)
-    if (level > was) await this.#cluster.propose({ type: 'set_cluster_level', level })
-    return { was, level }
+    const cluster = this.#cluster
+    const { level: was, level_newest: level } = await cluster.state()
+    if (level > was) {
+      // The document comes first, so that the leader converts even if this peer fails after the raise.
+      await upgrades.update(cluster, unfinishedUpgrade, () => level)
+      await cluster.propose({ type: 'set_cluster_level', level })
+    }
+    const probe = async () => isUpgraded(await cluster.state()) || undefined
+    if (await cluster.until(upgradeMs, probe)) return { was, level }
+    throw new ShoalError('timeout', `the upgrade to cluster level ${level} has not finished`, {
+      why: 'the level is raised, and the leader is still converting the old records',
+      next: 'check shoal status, then repeat the command',
+    })
   }
 
   #joined(joined: { cluster_id: string; peer_id: number }): JoinedView {

@@ -1,0 +1,55 @@
+// Converts the records of earlier releases, once, after the cluster level has been raised (decision 0165). It
+// runs on the leader. Each pass derives its batch from the cluster state alone, so any leader can continue.
+import type { Loop, Loops } from '../common/loop.ts'
+import { revise } from '../data/batches.ts'
+import type { ClusterPort } from '../data/cluster-port.ts'
+import type { Command } from '../data/command.ts'
+import { writeCommands, writesPerCommandMax } from '../data/documents.ts'
+import { hasOldRecords, unfinishedUpgrade, upgrades } from '../data/level.ts'
+import type { ClusterState } from '../data/state.ts'
+import { keepsDeleted, projects } from '../state/documents/projects.ts'
+
+/**
+ * Returns one batch of commands that convert some old records of one kind, or none once all are converted.
+ * A step must recognize a converted record, because it is called until it returns nothing.
+ */
+type UpgradeStep = (state: ClusterState) => Command[]
+
+/** The steps to the newest level. Each one starts when those before it have nothing left to do. */
+const upgradeSteps: readonly UpgradeStep[] = [completeProjects]
+
+/** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
+const stateAgeMsMax = 10_000
+const retryMs = 2_000
+
+/** Returns the loop that performs the steps. Wake it after every change of the cluster state. */
+export function createRecordUpgrade(cluster: ClusterPort, loops: Loops): Loop {
+  const pass = async () => {
+    const state = await cluster.state(stateAgeMsMax)
+    if (!state.is_leader || !hasOldRecords(state)) return Infinity
+    await revise(cluster, 'upgrade', nextBatch)
+    return 0
+  }
+  return loops.create({ task: 'convert the records of the previous level', pass, retryMs })
+}
+
+/** Returns the commands of the first step that has work left, or else the one that ends the upgrade. */
+function nextBatch(state: ClusterState): Command[] {
+  if (!hasOldRecords(state)) return []
+  for (const step of upgradeSteps) {
+    const commands = step(state)
+    if (commands.length > 0) return commands
+  }
+  return writeCommands([upgrades.write(state, unfinishedUpgrade, undefined)])
+}
+
+/** Gives the projects of release 1.1 the field `keep_deleted`, with the value that its absence means. */
+function completeProjects(state: ClusterState): Command[] {
+  const writes = [...projects.all(state).values()]
+    .filter(project => project.keep_deleted === undefined)
+    .slice(0, writesPerCommandMax)
+    .map(project =>
+      projects.write(state, project.name, { ...project, keep_deleted: keepsDeleted(project) }),
+    )
+  return writeCommands(writes)
+}
