@@ -245,8 +245,8 @@ export const configKeys = {
     doc:
       'Memory budget for the index caches, checksums and dirty blocks of all disks of this peer. ' +
       'Default: the larger of 512 MiB and 0.5 GiB per TiB of disk, limited to half of the ' +
-      "machine's memory. In-flight NBD requests use up to 25 % more, plus one request per " +
-      'connection.',
+      "machine's memory. The requests in flight share a further sixteenth of it, plus 1 MiB and " +
+      'one request per client.',
   },
   'data.lease': {
     kind: 'duration',

@@ -66,6 +66,15 @@ test('QEMU reads and writes through the URIs of the export', async () => {
   await qemuIo(head.uri, 'read -P 9 8M 64k')
 })
 
+test('requests beyond the memory budgets of a gateway and of the head wait, and all complete', async () => {
+  const { other } = await cluster.paths()
+  const load = ['bench', '-f', 'raw', '-d', '32', '-c', '32', '-s', '1M', '-o', '16M']
+  await tool('qemu-img', ...load, '-w', '--pattern=5', other.uri)
+  // The reads of several sessions together exceed the forwarder's share at the head.
+  await Promise.all([1, 2, 3].map(() => tool('qemu-img', ...load, other.uri)))
+  await qemuIo(other.uri, 'read -P 5 16M 32M')
+})
+
 test('an initiator that ignores NOP-Ins can write', async () => {
   const session = await Initiator.login((await cluster.paths()).other.uri, initiators.a)
   session.isFirmware = true

@@ -5,6 +5,7 @@ use std::io::IoSlice;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use shoal_budget::{RequestBudget, Share};
 use shoal_types::buffer::BufferPool;
 
 use crate::login::{LastResponse, Negotiation};
@@ -46,6 +47,7 @@ enum Phase {
 pub struct Connection {
     directory: Arc<dyn Directory>,
     pool: BufferPool,
+    budget: Option<RequestBudget>,
     input: Input,
     outbox: Outbox,
     negotiation: Negotiation,
@@ -64,12 +66,31 @@ impl Connection {
         Self {
             directory,
             pool,
+            budget: None,
             input: Input::new(),
             outbox: Outbox::default(),
             negotiation: Negotiation::new(source, random),
             phase: Phase::Negotiating,
             fault: None,
         }
+    }
+
+    /// Subjects the session to a shared budget. The owner must then call [`Self::review_memory`].
+    pub fn with_budget(self, budget: &RequestBudget) -> Self {
+        Self { budget: Some(budget.clone()), ..self }
+    }
+
+    /// Releases the memory of the commands that have ended, and of the data that has been sent. Returns
+    /// whether that lets a waiting command continue in [`Self::next_event`].
+    pub fn review_memory(&mut self) -> bool {
+        let Phase::Running(session) = &mut self.phase else { return false };
+        session.update_share(&self.outbox);
+        session.may_resume()
+    }
+
+    /// Returns whether a command waits for memory, which a completed send may release.
+    pub fn waits_for_memory(&self) -> bool {
+        matches!(&self.phase, Phase::Running(session) if session.waits_for_memory())
     }
 
     /// Returns the buffer to receive into, which stays in place until the next call. `None` applies
@@ -94,6 +115,11 @@ impl Connection {
     }
 
     fn parse(&mut self, mark: u64) -> Result<Option<Event>, Fault> {
+        if let Phase::Running(session) = &mut self.phase
+            && let Some(event) = session.resume(&mut self.outbox)?
+        {
+            return Ok(Some(event));
+        }
         while matches!(self.phase, Phase::Negotiating | Phase::Running(_))
             && self.outbox.ready_bytes() < OUTGOING_BYTES_MAX
             && let Some((header, data)) = self.input.next_pdu()?
@@ -123,7 +149,9 @@ impl Connection {
         let parameters = self.negotiation.parameters;
         self.outbox.digests = parameters.digests;
         self.input.end_login(parameters.digests, SEGMENT_BYTES);
-        self.phase = Phase::Running(Box::new(Session::new(login, parameters, self.pool.clone())));
+        let memory = self.budget.as_ref().map_or_else(Share::unlimited, RequestBudget::share);
+        let session = Session::new(login, parameters, self.pool.clone(), memory);
+        self.phase = Phase::Running(Box::new(session));
     }
 
     /// Answers an [`Event::Command`].

@@ -1,9 +1,10 @@
 //! The full feature phase (RFC 7143, 11): it collects the data of commands, sends their responses, and
 //! answers pings and `SendTargets`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Buf, Bytes};
+use shoal_budget::Share;
 use shoal_types::AlignedBuf;
 use shoal_types::buffer::BufferPool;
 
@@ -21,6 +22,8 @@ const OVERFLOW: u8 = 0x04;
 const TASKS_MAX: usize = 2 * WINDOW as usize;
 /// A response with at most this much data overtakes the longer ones that wait to be sent.
 const SHORT_BYTES_MAX: u32 = 4096;
+/// A command with at most this much data never waits for memory. That includes those of rule G18.
+const SMALL_BYTES_MAX: u32 = 16 << 10;
 /// The most data that a [`DataPing`] requests.
 const PING_BYTES_MAX: u32 = 512;
 
@@ -52,7 +55,7 @@ pub enum Event {
         /// The caller's value at the time when the command began.
         mark: u64,
     },
-    /// It has asked for tasks to be ended. Those that still waited for data are gone already.
+    /// It has asked for tasks to be ended. Those that still waited for data or memory are gone already.
     Manage {
         /// The tag of the request.
         tag: u32,
@@ -104,6 +107,16 @@ struct Receiving {
     is_damaged: bool,
 }
 
+/// A large command that waits for room in the memory budget (`docs/internals/request-memory.md`).
+enum Waiting {
+    Read {
+        command: Header,
+        mark: u64,
+    },
+    /// It has its unsolicited data, in a buffer of just that size, and has sent no R2T.
+    Write(Receiving),
+}
+
 /// A command that the caller has.
 struct Running {
     expected_bytes: u32,
@@ -131,16 +144,26 @@ enum NopIns {
 }
 
 enum Task {
+    Waiting(Box<Waiting>),
     Receiving(Box<Receiving>),
     Running(Running),
     Managing { opcode: u8, response: u8, ends_session: bool },
 }
 
 impl Task {
-    /// Returns whether the task waits for the initiator's data, and is unknown to the caller.
-    fn only_awaits_data(&self) -> bool {
+    /// Returns the memory that the task holds, or will hold once its read has completed, in bytes.
+    fn held_bytes(&self) -> u64 {
         match self {
-            Self::Receiving(_) => true,
+            Self::Waiting(_) | Self::Managing { .. } => 0,
+            Self::Receiving(receiving) => receiving.wanted_bytes.into(),
+            Self::Running(running) => running.expected_bytes.min(COMMAND_BYTES_MAX).into(),
+        }
+    }
+
+    /// Returns whether the task waits for memory or for the initiator's data, and is unknown to the caller.
+    fn is_unknown_to_caller(&self) -> bool {
+        match self {
+            Self::Waiting(_) | Self::Receiving(_) => true,
             Self::Running(running) => running.ping.as_ref().is_some_and(|p| p.completion.is_some()),
             Self::Managing { .. } => false,
         }
@@ -152,7 +175,10 @@ pub struct Session {
     target: Option<String>,
     parameters: Parameters,
     pool: BufferPool,
+    memory: Share,
     tasks: BTreeMap<u32, Task>,
+    /// The tags of the tasks that wait for memory, oldest first.
+    waiting: VecDeque<u32>,
     last_transfer_tag: u32,
     nop_ins: NopIns,
     /// The rest of a text response that did not fit one PDU.
@@ -160,13 +186,15 @@ pub struct Session {
 }
 
 impl Session {
-    pub fn new(login: &Login, parameters: Parameters, pool: BufferPool) -> Self {
+    pub fn new(login: &Login, parameters: Parameters, pool: BufferPool, memory: Share) -> Self {
         Self {
             initiator: login.initiator.clone(),
             target: login.target.clone(),
             parameters,
             pool,
+            memory,
             tasks: BTreeMap::new(),
+            waiting: VecDeque::new(),
             last_transfer_tag: 0,
             nop_ins: NopIns::NoneSent,
             text: Bytes::new(),
@@ -226,6 +254,63 @@ impl Session {
         }
     }
 
+    // The memory budget.
+
+    /// Sets the session's share to what its commands and unsent responses hold. The unsolicited data of
+    /// waiting writes is left out, because they would otherwise wait for themselves.
+    pub fn update_share(&mut self, outbox: &Outbox) {
+        self.memory.set(self.tasks.values().map(Task::held_bytes).sum::<u64>() + outbox.bytes());
+    }
+
+    pub fn waits_for_memory(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Returns whether a command waits for memory, and there is room for it now.
+    pub fn may_resume(&self) -> bool {
+        self.waits_for_memory() && self.memory.has_room()
+    }
+
+    /// Returns whether a new command that transfers `bytes` has to wait.
+    fn must_wait(&mut self, bytes: u32, outbox: &Outbox) -> bool {
+        if bytes <= SMALL_BYTES_MAX {
+            return false;
+        }
+        self.update_share(outbox);
+        self.waits_for_memory() || !self.memory.has_room()
+    }
+
+    fn wait(&mut self, tag: u32, command: Waiting) -> Result<Option<Event>, Fault> {
+        self.insert(tag, Task::Waiting(Box::new(command)))?;
+        self.waiting.push_back(tag);
+        Ok(None)
+    }
+
+    /// Continues the waiting commands for which there is room, up to the first that has an event.
+    pub fn resume(&mut self, outbox: &mut Outbox) -> Result<Option<Event>, Fault> {
+        while self.may_resume()
+            && let Some(tag) = self.waiting.pop_front()
+        {
+            let Some(Task::Waiting(command)) = self.tasks.remove(&tag) else {
+                unreachable!("task {tag} waits for memory");
+            };
+            let event = match *command {
+                Waiting::Read { command, mark } => self.run(&command, Bytes::new(), 0, mark)?,
+                Waiting::Write(mut receiving) => {
+                    let mut whole = self.pool.take(receiving.wanted_bytes as usize);
+                    whole.extend_from_slice(&receiving.data);
+                    receiving.data = whole;
+                    self.request_data(receiving, outbox)?
+                }
+            };
+            self.update_share(outbox);
+            if event.is_some() {
+                return Ok(event);
+            }
+        }
+        Ok(None)
+    }
+
     // Commands.
 
     fn on_command(
@@ -241,6 +326,9 @@ impl Session {
             return Err(Fault::Protocol("more data than its command announced"));
         }
         if wanted_bytes == 0 {
+            if self.must_wait(command.word(20), outbox) {
+                return self.wait(command.tag(), Waiting::Read { command: *command, mark });
+            }
             return self.run(command, Bytes::new(), 0, mark);
         }
         let mut receiving = Receiving {
@@ -302,17 +390,32 @@ impl Session {
             }
             return Ok(event);
         }
-        if has_sequence_ended {
-            let length = (receiving.wanted_bytes - offset).min(self.parameters.burst_bytes);
-            self.last_transfer_tag = (self.last_transfer_tag + 1) % NO_TAG;
-            let r2t = Header::new(opcode::R2T, FINAL, command.tag()).with_lun(command.lun());
-            let r2t = r2t.with(20, self.last_transfer_tag).with(36, receiving.r2t_sn);
-            outbox.push(r2t.with(40, offset).with(44, length), &[]);
-            receiving.transfer_tag = self.last_transfer_tag;
-            receiving.sequence_end = offset + length;
-            receiving.data_sn = 0;
-            receiving.r2t_sn = receiving.r2t_sn.wrapping_add(1);
+        if !has_sequence_ended {
+            return self.insert(command.tag(), Task::Receiving(Box::new(receiving))).map(|()| None);
         }
+        if receiving.r2t_sn == 0 && self.must_wait(receiving.wanted_bytes, outbox) {
+            receiving.data = AlignedBuf::from_slice(&receiving.data);
+            return self.wait(command.tag(), Waiting::Write(receiving));
+        }
+        self.request_data(receiving, outbox)
+    }
+
+    /// Sends the R2T for the next burst of a command.
+    fn request_data(
+        &mut self,
+        mut receiving: Receiving,
+        outbox: &mut Outbox,
+    ) -> Result<Option<Event>, Fault> {
+        let (command, offset) = (receiving.command, receiving.data.len() as u32);
+        let length = (receiving.wanted_bytes - offset).min(self.parameters.burst_bytes);
+        self.last_transfer_tag = (self.last_transfer_tag + 1) % NO_TAG;
+        let r2t = Header::new(opcode::R2T, FINAL, command.tag()).with_lun(command.lun());
+        let r2t = r2t.with(20, self.last_transfer_tag).with(36, receiving.r2t_sn);
+        outbox.push(r2t.with(40, offset).with(44, length), &[]);
+        receiving.transfer_tag = self.last_transfer_tag;
+        receiving.sequence_end = offset + length;
+        receiving.data_sn = 0;
+        receiving.r2t_sn = receiving.r2t_sn.wrapping_add(1);
         self.insert(command.tag(), Task::Receiving(Box::new(receiving))).map(|()| None)
     }
 
@@ -453,7 +556,8 @@ impl Session {
             return Ok(None);
         };
         let is_hit = |tag: u32| !matches!(function, Function::AbortTask(only) if only != tag);
-        self.tasks.retain(|tag, task| !(task.only_awaits_data() && is_hit(*tag)));
+        self.tasks.retain(|tag, task| !(task.is_unknown_to_caller() && is_hit(*tag)));
+        self.waiting.retain(|tag| !is_hit(*tag));
         Ok(Some(Event::Manage { tag, function }))
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
+use shoal_budget::RequestBudget;
 use shoal_types::buffer::BufferPool;
 use shoal_types::checksum::crc32c;
 use shoal_types::rng::SeededRng;
@@ -235,6 +236,66 @@ fn commands_beyond_the_window_are_ignored_until_one_completes() {
     initiator.command_sn -= 1;
     initiator.target.complete(0, Completion::default());
     assert_eq!(initiator.send(command(0, 64, 0), &[]).len(), 1);
+}
+
+const LARGE: u32 = 64 << 10;
+
+/// Returns a session that has room for one large command, and its budget.
+fn short_of_memory() -> (Initiator, RequestBudget) {
+    let (mut initiator, budget) = (Initiator::new(), RequestBudget::new(0, 4096));
+    initiator.target = initiator.target.with_budget(&budget);
+    initiator.login(TO_FULL_FEATURE, "InitiatorName=open TargetName=t");
+    (initiator, budget)
+}
+
+fn tags_of(events: impl IntoIterator<Item = Event>) -> Vec<u32> {
+    let tag = |event| match event {
+        Event::Command { tag, .. } => tag,
+        other => panic!("{other:?}"),
+    };
+    events.into_iter().map(tag).collect()
+}
+
+#[test]
+fn a_large_read_waits_until_the_previous_one_has_been_sent_and_small_commands_overtake_it() {
+    let (mut initiator, budget) = short_of_memory();
+    let events = [(1, LARGE), (2, LARGE), (3, LARGE), (4, 4096)]
+        .map(|(tag, bytes)| initiator.send(command(0x40, tag, bytes), &[]));
+    assert_eq!(tags_of(events.into_iter().flatten()), [1, 4]);
+    assert_eq!(initiator.pong(7), [Event::Pong(7)]);
+    initiator.send(Header::new(0x40 | opcode::MANAGEMENT, FINAL | 1, 9).with(20, 2), &[]);
+    initiator.target.drop_task(4);
+    let data = vec![vec![0; LARGE as usize].into()];
+    let completion = Completion { data, transfer_bytes: LARGE, ..Completion::default() };
+    initiator.target.complete(1, completion);
+    assert!(!initiator.target.review_memory(), "the unsent data still counts");
+    initiator.receive();
+    assert!(initiator.target.review_memory());
+    assert_eq!(tags_of(initiator.target.next_event(0)), [3], "the aborted read never runs");
+    initiator.target.drop_task(3);
+    assert_eq!((initiator.target.review_memory(), budget.used_bytes()), (false, 0));
+}
+
+#[test]
+fn the_data_of_a_large_write_is_requested_only_when_there_is_room() {
+    let (mut initiator, _) = short_of_memory();
+    for tag in 1..=3 {
+        initiator.send(command(0x20, tag, LARGE), &[tag as u8; 8192]);
+    }
+    for tag in 1..=3 {
+        let mut r2ts = initiator.receive();
+        r2ts.retain(|(header, _)| header.opcode() == opcode::R2T);
+        assert_eq!(Vec::from_iter(r2ts.iter().map(|(header, _)| header.tag())), [tag]);
+        let data = vec![tag as u8; LARGE as usize];
+        let events = initiator.data_out(&r2ts[0].0, 0, 8192, &data[8192..]);
+        assert_eq!(
+            events,
+            [Event::Command { tag, lun: 0, cdb: [0; 16], data: data.into(), mark: 5 }]
+        );
+        initiator.target.complete(tag, Completion::default());
+        assert_eq!(initiator.target.review_memory(), tag < 3);
+        assert_eq!(initiator.target.next_event(0), None);
+    }
 }
 
 #[test]

@@ -12,10 +12,10 @@ use std::mem::MaybeUninit;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
+use shoal_budget::{RequestBudget, Share};
 use shoal_types::buffer::BufferPool;
 
 use crate::admission::{Admission, Negotiated};
-use crate::budget::{MemoryBudget, Reservation};
 use crate::constants::{
     FLAG_C_FIXED_NEWSTYLE, FLAG_C_NO_ZEROES, FLAG_FIXED_NEWSTYLE, FLAG_NO_ZEROES, IHAVEOPT,
     NBDMAGIC, cmd,
@@ -40,7 +40,7 @@ use crate::request::{Event, Header, Request};
 /// 4. Send [`Connection::slices`] and call [`Connection::advance`].
 pub struct Connection {
     limits: Limits,
-    reservation: Option<Reservation>,
+    memory: Share,
     exports: Arc<dyn Exports + Send + Sync>,
     input: Input,
     phase: Phase,
@@ -136,8 +136,8 @@ impl Connection {
     }
 
     /// Subjects the connection to a shared budget, in addition to its own [`Limits`].
-    pub fn with_budget(self, budget: Arc<MemoryBudget>) -> Self {
-        Self { reservation: Some(Reservation::new(budget)), ..self }
+    pub fn with_budget(self, budget: &RequestBudget) -> Self {
+        Self { memory: budget.share(), ..self }
     }
 
     fn in_phase(
@@ -148,7 +148,7 @@ impl Connection {
     ) -> Self {
         Self {
             limits,
-            reservation: None,
+            memory: Share::unlimited(),
             exports,
             input: Input::new(pool),
             phase,
@@ -292,17 +292,13 @@ impl Connection {
     fn has_room(&self, cost: u64) -> bool {
         let held = self.held_bytes().saturating_add(cost);
         let idle = self.requests.is_empty() && self.out.is_empty();
-        let in_budget = self.reservation.as_ref().is_none_or(|share| share.allows(held));
-        let fits = held <= self.limits.bytes_max && in_budget;
+        let fits = held <= self.limits.bytes_max && self.memory.has_room();
         self.requests.len() < self.limits.requests_max && (fits || idle)
     }
 
-    /// Sets the reservation to the bytes held plus the `cost` of a request being accepted.
-    fn update_reservation(&mut self, cost: u64) {
-        let held = self.held_bytes() + cost;
-        if let Some(reservation) = &mut self.reservation {
-            reservation.set(held);
-        }
+    /// Sets the share of the budget to the bytes held plus the `cost` of a request being accepted.
+    fn update_share(&mut self, cost: u64) {
+        self.memory.set(self.held_bytes() + cost);
     }
 
     fn held_bytes(&self) -> u64 {
@@ -311,7 +307,7 @@ impl Connection {
 
     /// Resumes parsing, if it was paused, after a request or its reply has released memory.
     fn resume(&mut self) {
-        self.update_reservation(0);
+        self.update_share(0);
         if std::mem::take(&mut self.paused) {
             self.parse();
         }
@@ -411,7 +407,7 @@ impl Connection {
         if !self.has_room(cost) {
             return Ok(Step::Paused);
         }
-        self.update_reservation(cost);
+        self.update_share(cost);
         self.input.consume(Header::BYTES);
         match admission {
             Admission::Accept if header.command == cmd::WRITE => {

@@ -5,7 +5,6 @@
 #![warn(missing_docs)]
 
 mod admission;
-mod budget;
 pub mod client;
 mod connection;
 mod constants;
@@ -22,7 +21,6 @@ mod outbox;
 mod reply;
 mod request;
 
-pub use budget::MemoryBudget;
 pub use connection::Connection;
 pub use context::{Bitmap, MetaContext};
 pub use error::{CloseReason, Errno, Violation};

@@ -27,7 +27,7 @@ use crate::os::{clock, machine, random, socket_file};
 use crate::ring::{self, Reactor, Sender, mailbox};
 use crate::supervisor::{
     ConnectionRouter, Context, DEFAULT_MEMORY_BYTES, Event, EventSender, IoPlacement, Keyring,
-    PeerFiles, StoreDirectory, Supervisor, event_channel, install_credentials,
+    PeerFiles, StoreDirectory, Supervisor, event_channel, install_credentials, request_budget,
 };
 use crate::threads::io::fronts::FrontParts;
 use crate::threads::io::fronts::nbd::{self, ExportDirectory};
@@ -81,7 +81,8 @@ pub fn run(config: &str) -> io::Result<i32> {
         io::Error::other(format!("another data process serves {dir}"))
     })?;
     let (events, queue) = event_channel();
-    let context = start_threads(config, &events)?;
+    let mut context = start_cluster_threads(config, &events)?;
+    start_io_threads(&mut context)?;
     let on_call = move |call| events.post(Event::Control(call));
     termination.forward(on_call.clone())?;
     let server = ControlServer::start(&context.config.control_socket, on_call)?;
@@ -114,7 +115,7 @@ fn abort_on_panic() {
     }));
 }
 
-fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context> {
+fn start_cluster_threads(config: DataConfig, events: &EventSender) -> io::Result<Context> {
     let files = PeerFiles::new(&config.dir);
     let identity = files.identity().map_err(io::Error::other)?;
     let keys = MemberKeys::new([]);
@@ -155,7 +156,7 @@ fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context
         events.clone(),
     );
     let listener = Listener::start(&config.listen, trust.clone(), Arc::new(router))?;
-    let mut context = Context {
+    Ok(Context {
         files,
         events: events.clone(),
         trust,
@@ -174,15 +175,14 @@ fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context
         open_stores,
         slow_log: Arc::new(SlowLog::default()),
         pool,
+        request_budget: request_budget(memory_bytes),
         listener,
         process,
         started_at_ms: clock::wall_ms(),
         server: OnceLock::new(),
         machine_memory: machine::memory_bytes(),
         config,
-    };
-    start_io_threads(&mut context)?;
-    Ok(context)
+    })
 }
 
 fn start_io_threads(context: &mut Context) -> io::Result<()> {
@@ -207,10 +207,12 @@ fn start_io_threads(context: &mut Context) -> io::Result<()> {
             targets: context.targets.clone(),
             warnings: warnings.clone(),
             pool: context.pool.clone(),
+            budget: context.request_budget.clone(),
         };
         let volumes = VolumeParts {
             inbox: senders[index].clone(),
             pool: context.pool.clone(),
+            budget: context.request_budget.clone(),
             links: Links::new(port, context.book.clone(), context.dialer.clone()),
             link_threads: LinkThreadSettings {
                 lender: index.to_string(),

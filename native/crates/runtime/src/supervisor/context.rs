@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::sync::{Arc, OnceLock};
 use std::thread;
 
+use shoal_budget::RequestBudget;
 use shoal_control::event::OperatorEvent;
 use shoal_control::reply::StoreStatus;
 use shoal_control::{ControlError, DataConfig, Event as ControlEvent};
@@ -59,6 +60,7 @@ pub struct Context {
     pub loss_consents: super::LossConsents,
     pub slow_log: Arc<SlowLog>,
     pub pool: BufferPool,
+    pub request_budget: RequestBudget,
     /// Accepts the connections of other peers.
     pub listener: Listener,
     /// A random ID that distinguishes this data process from earlier ones of the same peer.

@@ -56,7 +56,7 @@ use tracing::warn;
 pub use context::Context;
 use devices::Devices;
 use disks::{Cause, Disks, Resyncs};
-pub use disks::{DEFAULT_MEMORY_BYTES, StoreDirectory};
+pub use disks::{DEFAULT_MEMORY_BYTES, StoreDirectory, request_budget};
 use event::Followup;
 pub use event::{Event, EventSender, event_channel};
 use gateways::Gateways;

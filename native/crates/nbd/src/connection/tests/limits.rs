@@ -1,5 +1,7 @@
 //! Tests of backpressure, memory limits and fragmented input.
 
+use shoal_budget::RequestBudget;
+
 use super::*;
 
 #[test]
@@ -37,15 +39,17 @@ fn the_byte_limit_pauses_requests_but_always_admits_one() {
 #[test]
 fn clients_share_the_budget_without_waiting_for_each_other() {
     const READ_BYTES: u32 = 512 << 10;
-    let budget = MemoryBudget::new(8 * u64::from(READ_BYTES));
+    let budget = RequestBudget::new(14 * u64::from(READ_BYTES), READ_BYTES.into());
     let greedy = || {
-        let mut connection = open("db0", false, Limits::default()).with_budget(budget.clone());
+        let mut connection = open("db0", false, Limits::default()).with_budget(&budget);
         connection.feed(&request(cmd::READ, 0, 1, 0, READ_BYTES).repeat(20));
         connection
     };
-    let first = greedy();
+    // These clients never read their replies.
+    let stalled = [(); 4].map(|()| greedy());
+    assert_eq!(stalled.each_ref().map(Connection::in_flight), [8, 5, 3, 2]);
     let mut second = greedy();
-    assert_eq!((first.in_flight(), second.in_flight()), (8, 1));
+    assert_eq!(second.in_flight(), 1);
     let serve_one = |connection: &mut Connection| {
         let tag = next_request(connection).tag;
         connection.reply_read(tag, vec![ReadPart::Hole(READ_BYTES)]);
@@ -53,8 +57,8 @@ fn clients_share_the_budget_without_waiting_for_each_other() {
         connection.in_flight()
     };
     assert_eq!(serve_one(&mut second), 1, "one request at a time");
-    drop(first);
-    assert_eq!(serve_one(&mut second), 8, "the first client's share is released");
+    drop(stalled);
+    assert_eq!(serve_one(&mut second), 8, "the other shares are released");
     while serve_one(&mut second) > 0 {}
     assert_eq!(greedy().in_flight(), 8, "an idle client holds nothing");
 }

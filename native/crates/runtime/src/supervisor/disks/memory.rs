@@ -1,8 +1,10 @@
-//! Divides the peer's memory budget among its stores. These are pure functions on sizes in bytes,
-//! which `Stores` calls whenever a store opens or closes.
+//! Divides the peer's memory budget among its stores, and derives the budget of the requests in flight
+//! from it. These are pure functions on sizes in bytes, which `Stores` calls whenever a store opens or
+//! closes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use shoal_budget::RequestBudget;
 use shoal_store::Budget;
 use shoal_types::DiskId;
 
@@ -29,6 +31,21 @@ const CRC_CACHE_DIVISOR: u64 = 16;
 const GUARANTEED_DIVISOR: u64 = 4;
 /// The base size of an index, which gives each PG a few pages.
 const INDEX_BASE_BYTES: u64 = 8 << 20;
+
+/// The requests in flight may hold this fraction of the memory budget, in addition to it.
+const REQUESTS_DIVISOR: u64 = 16;
+/// What each client may always have in flight. It covers 256 requests of one block.
+const CLIENT_GUARANTEED_BYTES: u64 = 1 << 20;
+
+/// Returns the budget of the requests in flight, for a peer whose memory budget is `memory` bytes.
+pub fn request_budget(memory: u64) -> RequestBudget {
+    RequestBudget::new(request_bytes(memory), CLIENT_GUARANTEED_BYTES)
+}
+
+/// Returns the size of that budget.
+pub(super) fn request_bytes(memory: u64) -> u64 {
+    memory / REQUESTS_DIVISOR
+}
 
 pub(super) fn total_bytes(budget: &Budget) -> u64 {
     budget.dirty_bytes + budget.crc_cache_bytes + budget.index_bytes

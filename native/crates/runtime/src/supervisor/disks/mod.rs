@@ -42,7 +42,7 @@ use tracing::{error, info};
 use discovery::HotplugWatch;
 use health::HealthMonitor;
 use medium_watch::{MediumWatch, SizeCheck};
-pub use memory::DEFAULT_MEMORY_BYTES;
+pub use memory::{DEFAULT_MEMORY_BYTES, request_budget};
 pub use outage::Cause;
 use outage::Symptom;
 use provisioning::{ProvisionEvent, Provisioner};

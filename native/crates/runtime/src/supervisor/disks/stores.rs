@@ -543,6 +543,8 @@ impl Stores {
 
     /// Called whenever a store opens, grows or closes, to keep their sum within the peer's budget.
     pub(super) fn redistribute_memory(&self) {
+        let memory = self.peer_memory_bytes(&self.disk_sizes());
+        self.context.request_budget.resize(memory::request_bytes(memory));
         for (disk, budget) in self.budgets() {
             self.send(disk, StoreMessage::Budget(budget));
         }
@@ -550,14 +552,18 @@ impl Stores {
 
     fn budgets(&self) -> BTreeMap<DiskId, Budget> {
         let sizes = self.disk_sizes();
-        let default = || memory::default_budget(sizes.values().sum(), self.context.machine_memory);
         let rotating = self.context.meta.read(|state| {
             let is_rotating =
                 |id: &DiskId| state.disks().get(id).is_some_and(|d| d.class == DiskClass::Hdd);
             sizes.keys().copied().filter(is_rotating).collect()
         });
-        let memory = self.context.config.memory_budget_bytes.unwrap_or_else(default);
-        memory::divide(memory, &sizes, &rotating.unwrap_or_default())
+        memory::divide(self.peer_memory_bytes(&sizes), &sizes, &rotating.unwrap_or_default())
+    }
+
+    /// Returns the configured memory budget, or else the default for disks of these sizes.
+    fn peer_memory_bytes(&self, sizes: &BTreeMap<DiskId, u64>) -> u64 {
+        let default = || memory::default_budget(sizes.values().sum(), self.context.machine_memory);
+        self.context.config.memory_budget_bytes.unwrap_or_else(default)
     }
 
     /// Returns the size in bytes of every disk that is listed or has an entry, open or not.

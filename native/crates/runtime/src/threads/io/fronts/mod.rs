@@ -18,6 +18,7 @@ use std::any::{Any, TypeId};
 use std::sync::Arc;
 use std::vec::Drain;
 
+use shoal_budget::RequestBudget;
 use shoal_engine::client::{ClientOp, OpResult};
 use shoal_engine::shared::{GatewayRequest, Verdict};
 use shoal_types::buffer::BufferPool;
@@ -54,6 +55,8 @@ pub struct FrontParts {
     pub targets: Arc<iscsi::TargetDirectory>,
     pub warnings: crate::warnings::Warnings,
     pub pool: BufferPool,
+    /// Every front end that holds the data of requests gives each client a share of this.
+    pub budget: RequestBudget,
 }
 
 /// One thread's part of a protocol through which clients use volumes. No method may block.

@@ -80,6 +80,11 @@ pub unsafe trait Connection: Send + 'static {
     /// Returns whether the server is ending the connection, so that a send may be the last event.
     fn is_ending(&self) -> bool;
 
+    /// Returns whether a request waits for the memory that a send releases, although receiving continues.
+    fn waits_for_memory(&self) -> bool {
+        false
+    }
+
     /// Returns whether the socket should be closed.
     fn is_finished(&self) -> bool;
 }
@@ -196,6 +201,10 @@ impl<P: Protocol> StreamFront<P> {
         }
     }
 
+    pub fn protocol(&self) -> &P {
+        &self.protocol
+    }
+
     /// Returns the message that makes a thread accept clients on a listening socket, for all volumes or
     /// for `only` one.
     pub fn listen(listener: OwnedFd, only: Option<VolumeId>) -> FrontMessage {
@@ -226,7 +235,7 @@ impl<P: Protocol> StreamFront<P> {
     }
 
     /// Returns the message that hands a client to the thread of its port.
-    pub fn hand_over(client: MovedClient<P::Connection>) -> FrontMessage {
+    fn hand_over(client: MovedClient<P::Connection>) -> FrontMessage {
         FrontMessage::new(|front: &mut Self, io| front.adopt(client, io))
     }
 
@@ -243,7 +252,7 @@ impl<P: Protocol> StreamFront<P> {
 
     /// Takes over a client that negotiated elsewhere. If its port or its export has ended in the
     /// meantime, it is disconnected and must reconnect.
-    fn adopt(&mut self, moved: MovedClient<P::Connection>, io: &mut FrontIo) {
+    pub fn adopt(&mut self, moved: MovedClient<P::Connection>, io: &mut FrontIo) {
         let MovedClient { port, socket, connection, token } = moved;
         let is_offered = self.protocol.is_device(&connection) || self.protocol.is_exported(port);
         let key = self.insert(socket, connection, token);

@@ -7,6 +7,7 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use shoal_budget::RequestBudget;
 use shoal_engine::client::ClientOp;
 use shoal_engine::head::{Chain, HeadConfig, HeadEvent, HeadTiming, ReadMode};
 use shoal_engine::shared::{ForwarderId, Roster, SharedEvent, SharedTiming, SharedVolume};
@@ -39,6 +40,7 @@ pub const VOLUME: VolumeId = VolumeId(1);
 /// The initial size of the volume.
 pub const VOLUME_BLOCKS: u64 = 8;
 pub const BLOCK: u64 = BLOCK_BYTES as u64;
+pub const BUDGET_BYTES: u64 = 32 << 20;
 
 const DISK: DiskId = DiskId(1);
 const PEER: PeerId = PeerId(1);
@@ -95,6 +97,8 @@ pub struct Rig {
     threads: Vec<IoThread>,
     /// What the threads have reported for the operator.
     pub warnings: std::sync::mpsc::Receiver<Warning>,
+    /// It guarantees one block to each client.
+    pub budget: RequestBudget,
     exports: Arc<ExportDirectory>,
     metrics: Arc<VolumeMetrics>,
     store: Arc<StoreQueue>,
@@ -123,9 +127,11 @@ impl Rig {
     pub fn new(route: Route) -> Self {
         let exports = Arc::new(ExportDirectory::default());
         let (sender, warnings) = Warnings::collected();
+        let budget = RequestBudget::new(BUDGET_BYTES, BLOCK);
         let mut rig = Self {
-            threads: threads(&exports, &sender),
+            threads: threads(&exports, &sender, &budget),
             warnings,
+            budget,
             exports,
             metrics: Arc::default(),
             store: Arc::default(),
@@ -449,7 +455,11 @@ impl Rig {
     }
 }
 
-fn threads(exports: &Arc<ExportDirectory>, warnings: &Warnings) -> Vec<IoThread> {
+fn threads(
+    exports: &Arc<ExportDirectory>,
+    warnings: &Warnings,
+    budget: &RequestBudget,
+) -> Vec<IoThread> {
     let pool = BufferPool::new(16 << 20);
     let keys = MemberKeys::new([]);
     let identity = SecretKey::generate().unwrap();
@@ -469,10 +479,12 @@ fn threads(exports: &Arc<ExportDirectory>, warnings: &Warnings) -> Vec<IoThread>
                 threads: senders.clone(),
                 exports: exports.clone(),
                 pool: pool.clone(),
+                budget: budget.clone(),
             },
             volumes: VolumeParts {
                 inbox: senders[index].clone(),
                 pool: pool.clone(),
+                budget: budget.clone(),
                 links: Links::new(Arc::new(|_| {}), Arc::<AddressBook>::default(), dialer.clone()),
                 link_threads: Default::default(),
                 // Only one of the threads reaches the scripted store.

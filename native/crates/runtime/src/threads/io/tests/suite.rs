@@ -4,11 +4,16 @@
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
-use super::rig::{BLOCK, Rig, Route, VOLUME_BLOCKS};
+use shoal_budget::Share;
+use shoal_engine::client::OpKind;
+
+use super::rig::{BLOCK, BUDGET_BYTES, Rig, Route, VOLUME_BLOCKS};
 use crate::threads::io::IoMessage;
 use crate::threads::io::fronts::load::{self, Load, LoadError, LoadRequest};
 
 const ROUTES: [Route; 2] = [Route::Head, Route::Forwarder];
+/// The number of requests in a burst.
+pub const BURST: u32 = 3;
 
 /// What a client knows about its latest write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +55,30 @@ pub trait TestClient {
     /// Returns the outcome of the latest write. Any outcome but `Pending` is requested only once.
     fn outcome(&mut self, rig: &mut Rig) -> Outcome;
 }
+
+/// A client that can have several requests in flight, and so is subject to the memory budget.
+pub trait QueueingClient: TestClient {
+    /// Sends a read or a write for each of the first [`BURST`] blocks, without running the rig.
+    fn start_burst(&mut self, rig: &mut Rig, kind: OpKind);
+
+    /// Returns the outcomes of the writes that have ended since the previous call.
+    fn take_outcomes(&mut self, rig: &mut Rig) -> Vec<Outcome>;
+}
+
+/// Defines a module `$name` that runs the tests of the memory budget with a [`QueueingClient`].
+macro_rules! memory_budget_suite {
+    ($name:ident, $client:ty) => {
+        $crate::threads::io::tests::suite::front_end_suite!(
+            $name,
+            $client,
+            requests_count_against_the_budget_and_wait_when_it_is_used_up,
+            waiting_writes_complete_although_another_client_never_releases_the_budget,
+            waiting_writes_never_run_after_a_fence,
+            the_removal_of_a_port_releases_the_memory_and_fails_no_waiting_write
+        );
+    };
+}
+pub(crate) use memory_budget_suite;
 
 /// Defines a module `$name` that runs the suite with a [`TestClient`].
 macro_rules! front_end_suite {
@@ -253,6 +282,78 @@ pub fn a_write_load_yields_to_a_user<C: TestClient>() {
             assert_eq!((error, rig.writes.len()), (Some(LoadError::InUse), 0), "{route:?}");
         } else {
             assert_eq!((error, rig.writes.len()), (None, 2), "{route:?}");
+        }
+    }
+}
+
+/// Returns a client that has sent a burst, which the store does not answer, and the share of a blocked
+/// client of another volume, which holds `taken_bytes`.
+fn burst<C: QueueingClient>(route: Route, kind: OpKind, taken_bytes: u64) -> (Rig, C, Share) {
+    let (mut rig, mut client) = connect::<C>(route);
+    let mut blocked = rig.budget.share();
+    blocked.add(taken_bytes);
+    rig.hold_writes();
+    client.start_burst(&mut rig, kind);
+    rig.run();
+    (rig, client, blocked)
+}
+
+pub fn requests_count_against_the_budget_and_wait_when_it_is_used_up<C: QueueingClient>() {
+    for route in ROUTES {
+        for kind in [OpKind::Read, OpKind::Write] {
+            for (taken_bytes, started) in [(0, BURST), (2 * BUDGET_BYTES, 1)] {
+                let case = format!("{route:?}, {kind:?}, {taken_bytes}");
+                let (mut rig, _client, blocked) = burst::<C>(route, kind, taken_bytes);
+                assert_eq!(rig.report().status.ops_in_flight, started, "{case}");
+                drop(blocked);
+                assert_eq!(rig.budget.used_bytes(), u64::from(started - 1) * BLOCK, "{case}");
+            }
+        }
+    }
+}
+
+pub fn waiting_writes_complete_although_another_client_never_releases_the_budget<
+    C: QueueingClient,
+>() {
+    for route in ROUTES {
+        let (mut rig, mut client, blocked) = burst::<C>(route, OpKind::Write, 2 * BUDGET_BYTES);
+        assert_eq!(client.take_outcomes(&mut rig), [], "{route:?}");
+        rig.release_writes();
+        assert_eq!(take_written(&mut rig), [0, 1, 2], "{route:?}");
+        assert_eq!(client.take_outcomes(&mut rig), [Outcome::Done; 3], "{route:?}");
+        drop(blocked);
+        assert_eq!(rig.budget.used_bytes(), 0, "{route:?}");
+    }
+}
+
+pub fn waiting_writes_never_run_after_a_fence<C: QueueingClient>() {
+    for route in ROUTES {
+        let (mut rig, mut client, _blocked) = burst::<C>(route, OpKind::Write, 2 * BUDGET_BYTES);
+        rig.fence();
+        rig.run();
+        rig.release_writes();
+        rig.remove();
+        rig.open();
+        assert_eq!(take_written(&mut rig), [0], "{route:?}");
+        let outcomes = client.take_outcomes(&mut rig);
+        assert!(!outcomes.contains(&Outcome::Done), "{route:?}");
+        assert!(outcomes.len() == 3 || outcomes.contains(&Outcome::Disconnected), "{route:?}");
+    }
+}
+
+pub fn the_removal_of_a_port_releases_the_memory_and_fails_no_waiting_write<C: QueueingClient>() {
+    for route in ROUTES {
+        for taken_bytes in [0, 2 * BUDGET_BYTES] {
+            let case = format!("{route:?}, {taken_bytes}");
+            let (mut rig, mut client, _blocked) = burst::<C>(route, OpKind::Write, taken_bytes);
+            rig.remove();
+            rig.run();
+            assert_eq!(rig.budget.used_bytes(), taken_bytes.saturating_sub(BLOCK), "{case}");
+            rig.release_writes();
+            rig.open();
+            let expected: &[Outcome] =
+                if C::OUTLIVES_PORT { &[Outcome::Done; 3] } else { &[Outcome::Disconnected] };
+            assert_eq!(client.take_outcomes(&mut rig), expected, "{case}");
         }
     }
 }

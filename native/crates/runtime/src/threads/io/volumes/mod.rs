@@ -8,6 +8,7 @@
 mod cache;
 mod decryptions;
 mod direct_reads;
+mod forwarded;
 mod heads;
 mod network;
 mod port;
@@ -17,6 +18,7 @@ mod shared_links;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use shoal_budget::RequestBudget;
 use shoal_engine::cache::CacheEvent;
 use shoal_engine::client::{ClientError, ClientOp, ClientReply};
 use shoal_engine::head::{AvoidedDisks, HeadCommand, HeadEvent, HeadStatus, OpTrace, ReportReason};
@@ -84,6 +86,7 @@ pub struct VolumeParts {
     /// The sender of this thread's own inbox.
     pub inbox: Sender<IoMessage>,
     pub pool: BufferPool,
+    pub budget: RequestBudget,
     pub links: Links,
     pub link_threads: LinkThreadSettings,
     pub shared_links: SharedLinks,
@@ -126,7 +129,7 @@ impl Volumes {
             ports: Ports::default(),
             heads: HeadTable::default(),
             decryptions: Decryptions::new(parts.inbox.clone()),
-            shared: SharedVolumes::new(parts.inbox),
+            shared: SharedVolumes::new(parts.inbox, parts.budget),
             cache: CacheIo::new(parts.pool.clone()),
             network: Network::new(conns, parts.links, parts.shared_links, parts.pool),
             finished: VecDeque::new(),
@@ -186,7 +189,7 @@ impl Volumes {
                     return Some(finished);
                 }
             }
-            match self.shared.run(&mut self.network)? {
+            match self.shared.run(context.now_us, &mut self.network)? {
                 LocalWork::Submit { head, op_id, op } => {
                     context.busy_poll.on_started(context.now_us);
                     self.heads.dispatch(context.now_us, head, HeadEvent::Request { op_id, op });

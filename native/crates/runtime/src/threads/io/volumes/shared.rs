@@ -6,15 +6,17 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
+use shoal_budget::RequestBudget;
 use shoal_engine::client::ClientOp;
 use shoal_engine::head::HeadStatus;
 use shoal_engine::shared::{
-    Notice, SharedCommand, SharedEvent, SharedVolume, Verdict, WINDOW_BYTES,
+    FromHead, Notice, SharedCommand, SharedEvent, SharedVolume, Verdict, WINDOW_BYTES,
 };
 use shoal_types::{PeerId, VolumeId};
 use shoal_wire::forward::{encode_from_head, encode_to_head};
 use shoal_wire::hello::Purpose;
 
+use super::forwarded::ForwardedRequests;
 use super::heads::HeadTable;
 use super::network::Network;
 use super::{Finished, HeadKey, NewHead, PortKey, VolumeMessage};
@@ -86,6 +88,9 @@ pub struct SharedVolumes {
     inbox: Sender<IoMessage>,
     volumes: BTreeMap<PortKey, Hosted>,
     by_conn: HashMap<usize, (PortKey, End)>,
+    /// The requests of the connections that other peers have dialled, by their keys.
+    forwarded: HashMap<usize, ForwardedRequests>,
+    budget: RequestBudget,
     accepted: u64,
     commands: VecDeque<(PortKey, SharedCommand)>,
     /// No volume has an earlier deadline.
@@ -94,11 +99,13 @@ pub struct SharedVolumes {
 }
 
 impl SharedVolumes {
-    pub fn new(inbox: Sender<IoMessage>) -> Self {
+    pub fn new(inbox: Sender<IoMessage>, budget: RequestBudget) -> Self {
         Self {
             inbox,
             volumes: BTreeMap::new(),
             by_conn: HashMap::new(),
+            forwarded: HashMap::new(),
+            budget,
             accepted: 0,
             commands: VecDeque::new(),
             due_us: None,
@@ -142,6 +149,7 @@ impl SharedVolumes {
     pub fn remove(&mut self, key: PortKey, conns: &mut PeerConns) {
         self.volumes.remove(&key);
         for (conn, _) in self.by_conn.extract_if(|_, (owner, _)| *owner == key) {
+            self.forwarded.remove(&conn);
             conns.close(conn);
         }
     }
@@ -194,6 +202,7 @@ impl SharedVolumes {
             self.accepted += 1;
             let link = self.accepted << 32 | conn as u64;
             self.by_conn.insert(conn, (key, End::Head { link, peer }));
+            self.forwarded.insert(conn, ForwardedRequests::new(&self.budget));
         }
     }
 
@@ -237,6 +246,7 @@ impl SharedVolumes {
                 self.by_conn.get(&conn).map(|(key, end)| (*key, *end, Some(message)))
             }
             ConnEvent::Closed { conn } => {
+                self.forwarded.remove(&conn);
                 self.by_conn.remove(&conn).map(|(key, end)| (key, end, None))
             }
             _ => None,
@@ -245,6 +255,7 @@ impl SharedVolumes {
         let Some((key, end, message)) = found else { return };
         let event = match (end, message) {
             (End::Head { link, peer }, Some(Forwarded::ToHead(message))) => {
+                let Some(message) = self.requests_of(link).on_message(message) else { return };
                 SharedEvent::ToHead { link, peer, message }
             }
             (End::Forwarder { attempt }, Some(Forwarded::FromHead(message))) => {
@@ -261,13 +272,33 @@ impl SharedVolumes {
     }
 
     /// Executes the queued commands up to the next one that is for another component.
-    pub fn run(&mut self, network: &mut Network) -> Option<LocalWork> {
+    pub fn run(&mut self, now_us: u64, network: &mut Network) -> Option<LocalWork> {
         while let Some((key, command)) = self.commands.pop_front() {
+            if let SharedCommand::Reply { link, message } = &command {
+                self.on_answer(now_us, *link, message);
+            }
             if let Some(work) = self.execute(key, command, network) {
                 return Some(work);
             }
         }
         None
+    }
+
+    /// Releases the memory of a forwarded request, and starts the reads that have waited for it.
+    fn on_answer(&mut self, now_us: u64, link: u64, answer: &FromHead) {
+        // The connection may have closed while the head had the request.
+        let Some(conn) = self.conn_of(link) else { return };
+        let (key, End::Head { peer, .. }) = self.by_conn[&conn] else {
+            unreachable!("only the head's end has a link")
+        };
+        self.requests_of(link).on_answer(answer);
+        while let Some(message) = self.requests_of(link).next_ready() {
+            self.dispatch(now_us, key, SharedEvent::ToHead { link, peer, message });
+        }
+    }
+
+    fn requests_of(&mut self, link: u64) -> &mut ForwardedRequests {
+        self.forwarded.get_mut(&(link as u32 as usize)).expect("the link is open")
     }
 
     fn execute(

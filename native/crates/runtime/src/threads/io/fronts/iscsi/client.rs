@@ -127,6 +127,10 @@ unsafe impl Connection for shoal_iscsi::Connection {
         Self::is_ending(self)
     }
 
+    fn waits_for_memory(&self) -> bool {
+        Self::waits_for_memory(self)
+    }
+
     fn is_finished(&self) -> bool {
         Self::is_ending(self) && Self::outgoing_bytes(self) == 0
     }

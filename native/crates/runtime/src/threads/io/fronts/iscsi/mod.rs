@@ -13,6 +13,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
+use shoal_budget::RequestBudget;
 use shoal_control::reply::IscsiSession;
 use shoal_engine::client::OpResult;
 use shoal_engine::shared::Verdict;
@@ -54,6 +55,7 @@ pub(super) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
         threads: parts.threads.clone(),
         directory: parts.targets.clone(),
         pool: parts.pool.clone(),
+        budget: parts.budget.clone(),
         listeners: Listeners::default(),
         clients: Slab::new(),
         tokens: ClientToken::default(),
@@ -110,6 +112,7 @@ struct IscsiFront {
     threads: Vec<Sender<IoMessage>>,
     directory: Arc<TargetDirectory>,
     pool: BufferPool,
+    budget: RequestBudget,
     listeners: Listeners,
     clients: Slab<Client>,
     /// The token of the clients that this thread has accepted.
@@ -141,7 +144,8 @@ impl IscsiFront {
             self.abort(self.transient[0].1, reason, io);
         }
         let (directory, pool) = (self.directory.clone(), self.pool.clone());
-        let connection = Connection::new(directory, source.ip(), random::bytes(), pool);
+        let connection = Connection::new(directory, source.ip(), random::bytes(), pool)
+            .with_budget(&self.budget);
         self.insert(Socket::new(socket.into(), connection), source, self.tokens.clone(), io.now_us);
     }
 
@@ -349,6 +353,10 @@ impl IscsiFront {
         {
             let thread = grant.place.thread;
             return self.move_client(key, thread);
+        }
+        if !socket.is_closed() && socket.connection.review_memory() {
+            // This touches the client again.
+            return self.take_events(key, io);
         }
         socket.start_io(key, !matches!(stage, Stage::Moving(_)), io);
         if socket.is_closed() && socket.is_idle() {

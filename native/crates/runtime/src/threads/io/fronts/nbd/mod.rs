@@ -13,8 +13,9 @@ mod translate;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
+use shoal_budget::RequestBudget;
 use shoal_engine::client::{ClientError, ClientOp, ClientReply, OpKind, OpResult, Segment};
-use shoal_nbd::{Connection, Exports, Limits, MemoryBudget};
+use shoal_nbd::{Connection, Exports, Limits};
 use shoal_types::VolumeId;
 use shoal_types::buffer::BufferPool;
 
@@ -60,8 +61,10 @@ pub fn serve_kernel(
     connection: Connection,
     token: ClientToken,
 ) -> FrontMessage {
-    let connection = Session::for_kernel(connection);
-    NbdFront::hand_over(MovedClient { port, socket, connection, token })
+    FrontMessage::new(move |front: &mut NbdFront, io| {
+        let connection = Session::for_kernel(connection.with_budget(&front.protocol().budget));
+        front.adopt(MovedClient { port, socket, connection, token }, io);
+    })
 }
 
 /// One thread's instance of the protocol.
@@ -69,8 +72,7 @@ pub(super) struct Nbd {
     directory: Arc<ExportDirectory>,
     clients: Arc<LocalClients>,
     pool: BufferPool,
-    /// The memory budget of all clients accepted by this thread, including moved ones.
-    budget: Arc<MemoryBudget>,
+    budget: RequestBudget,
 }
 
 /// An operation that was submitted for an NBD request.
@@ -86,10 +88,8 @@ pub(super) struct PendingOp {
 
 impl Nbd {
     pub(super) fn new(parts: &FrontParts) -> Self {
-        // The budget equals the pool's idle limit, which is a share of the peer's memory.
-        let budget = MemoryBudget::new(parts.pool.idle_bytes_max() as u64);
         let (directory, clients) = (parts.exports.clone(), parts.clients.clone());
-        Self { directory, clients, pool: parts.pool.clone(), budget }
+        Self { directory, clients, pool: parts.pool.clone(), budget: parts.budget.clone() }
     }
 
     /// Returns `None` if the export has ended or changed since the connection looked it up.
@@ -126,7 +126,7 @@ impl Protocol for Nbd {
             None => offered,
         };
         let connection = Connection::new(exports, Limits::default(), self.pool.clone());
-        let mut session = Session::new(connection.with_budget(self.budget.clone()));
+        let mut session = Session::new(connection.with_budget(&self.budget));
         session.visitor = visitor;
         Some(session)
     }

@@ -11,8 +11,11 @@ use crate::threads::io::fronts::stream::tests::{
 };
 use crate::threads::io::fronts::tests::PORT;
 use crate::threads::io::tests::rig::{BLOCK, Rig, VOLUME_BLOCKS, export};
-use crate::threads::io::tests::suite::{Outcome, TestClient, front_end_suite};
+use crate::threads::io::tests::suite::{
+    BURST, Outcome, QueueingClient, TestClient, front_end_suite, memory_budget_suite,
+};
 
+const READ: u16 = 0;
 const FAST_ZERO: u16 = 16;
 const BLOCK_STATUS: u16 = 7;
 
@@ -51,6 +54,29 @@ impl<const IS_KERNEL: bool> TestClient for NbdClient<IS_KERNEL> {
     }
 }
 
+impl<const IS_KERNEL: bool> QueueingClient for NbdClient<IS_KERNEL> {
+    fn start_burst(&mut self, rig: &mut Rig, kind: OpKind) {
+        for block in 0..u64::from(BURST) {
+            if kind == OpKind::Write {
+                self.start_write(rig, block);
+            } else {
+                self.0.write_all(&request(0, READ, block * BLOCK, BLOCK as u32)).unwrap();
+            }
+        }
+    }
+
+    fn take_outcomes(&mut self, rig: &mut Rig) -> Vec<Outcome> {
+        let mut outcomes = Vec::new();
+        while outcomes.last() != Some(&Outcome::Disconnected) {
+            match self.outcome(rig) {
+                Outcome::Pending => break,
+                ended => outcomes.push(ended),
+            }
+        }
+        outcomes
+    }
+}
+
 fn connect_kernel(rig: &mut Rig) -> UnixStream {
     let (theirs, ours) = UnixStream::pair().unwrap();
     let pool = BufferPool::new(1 << 20);
@@ -74,6 +100,8 @@ fn negotiate(rig: &mut Rig) -> UnixStream {
 
 front_end_suite!(export_client, NbdClient<false>);
 front_end_suite!(kernel_client, NbdClient<true>);
+memory_budget_suite!(export_budget, NbdClient<false>);
+memory_budget_suite!(kernel_budget, NbdClient<true>);
 
 #[test]
 fn the_kernel_client_outlives_the_export_and_drops_its_token_on_disconnect() {

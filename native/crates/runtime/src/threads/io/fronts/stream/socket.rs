@@ -99,7 +99,8 @@ impl<C: Connection> Socket<C> {
 
     fn start_send(&mut self, key: usize, io: &mut FrontIo) {
         if self.sends.in_flight() {
-            if self.connection.outgoing_bytes() > self.sends.length() {
+            let has_more = self.connection.outgoing_bytes() > self.sends.length();
+            if has_more || self.connection.waits_for_memory() {
                 io.reactor.expedite_quiet();
             }
             return;
@@ -120,7 +121,10 @@ impl<C: Connection> Socket<C> {
         let length: usize = slices[..count].iter().map(|slice| slice.len()).sum();
         let has_more = (length as u64) < self.connection.outgoing_bytes();
         // Without a receive in flight, the client is closing or waiting for buffer space.
-        let is_awaited = self.connection.is_ending() || !self.is_receiving || has_more;
+        let is_awaited = self.connection.is_ending()
+            || self.connection.waits_for_memory()
+            || !self.is_receiving
+            || has_more;
         let flags = self.sends.prepare(length, is_awaited);
         let entry = opcode::SendMsg::new(fd, (&raw const self.vectors.send_header).cast())
             .flags(flags as u32)

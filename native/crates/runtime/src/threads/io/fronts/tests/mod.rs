@@ -37,6 +37,7 @@ impl Host {
                 targets: Arc::default(),
                 warnings: Default::default(),
                 pool: BufferPool::new(1 << 20),
+                budget: RequestBudget::new(32 << 20, 1 << 20),
             },
             inbox,
         }

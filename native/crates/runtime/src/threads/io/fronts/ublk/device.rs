@@ -6,6 +6,7 @@ use std::sync::Arc;
 use shoal_types::VolumeId;
 use shoal_ublk::{Device, Request};
 
+use super::lanes::DeviceMemory;
 use crate::threads::io::volumes::PortKey;
 
 /// An opened ublk device that an I/O thread is to serve.
@@ -34,6 +35,8 @@ pub struct ServedDevice {
     pub is_stalled: bool,
     /// The keys of its open queues.
     pub queues: Vec<usize>,
+    /// What its requests hold while they are [`OpState::Submitted`].
+    pub memory: DeviceMemory,
 }
 
 impl ServedDevice {
@@ -57,6 +60,8 @@ pub enum OpState {
     Submitted(PortKey),
     /// It is waiting for a port.
     Parked,
+    /// It is waiting in its lane for room in the memory budget.
+    Waiting,
     /// It was failed with EIO while this port was still processing it.
     Abandoned(PortKey),
 }

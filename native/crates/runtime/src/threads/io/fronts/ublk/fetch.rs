@@ -5,6 +5,7 @@ use std::io;
 
 use shoal_ublk::{Features, Queue};
 
+use super::lanes::DeviceMemory;
 use super::{NewDevice, ServedDevice, Slot, UblkFront};
 use crate::process;
 use crate::threads::io::fronts::FrontIo;
@@ -56,6 +57,7 @@ impl UblkFront {
             stalls_if_fenced: new.stalls_if_fenced,
             is_stalled: false,
             queues: Vec::new(),
+            memory: DeviceMemory::new(&self.budget),
         };
         if new.fenced && new.stalls_if_fenced {
             served.stall();

@@ -11,10 +11,14 @@
 
 mod device;
 mod fetch;
+mod lanes;
 mod request;
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeMap, VecDeque};
+
+use shoal_budget::RequestBudget;
 use shoal_engine::client::{ClientError, ClientReply, OpResult};
 use shoal_types::VolumeId;
 use shoal_types::buffer::BufferPool;
@@ -23,13 +27,14 @@ use slab::Slab;
 
 pub use device::NewDevice;
 use device::{OpState, PendingOp, ServedDevice};
+use lanes::Lane;
 
 use super::{FrontEnd, FrontIo, FrontMessage, FrontParts, VolumeChange};
 use crate::ring::FrontTag;
 use crate::threads::io::volumes::{Completed, PortKey};
 
 pub(super) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
-    Box::new(UblkFront::new(parts.pool.clone()))
+    Box::new(UblkFront::new(parts))
 }
 
 /// Returns the message that makes the I/O thread of a volume serve its device.
@@ -51,9 +56,12 @@ struct Slot {
 /// The ublk devices of one thread, and their requests in flight.
 struct UblkFront {
     pool: BufferPool,
+    budget: RequestBudget,
     devices: Slab<ServedDevice>,
     queues: Slab<Slot>,
     ops: Slab<PendingOp>,
+    /// The keys of the operations that wait for memory, by the key of their device. No queue is empty.
+    waiting: BTreeMap<(usize, Lane), VecDeque<usize>>,
     /// The devices whose tags have not been fetched yet.
     starting: Vec<NewDevice>,
     /// The results committed to the kernel, as (queue, tag, result).
@@ -68,7 +76,7 @@ impl FrontEnd for UblkFront {
         match self.queues[queue].queue.on_cqe(tag.detail, result) {
             Event::Request(request) => {
                 let key = self.ops.insert(PendingOp { queue, request, state: OpState::Parked });
-                self.submit(key, io);
+                self.admit(key, io);
             }
             Event::Refuse { tag, errno } => self.commit(queue, tag, Err(errno), io),
             Event::Draining | Event::Closed => self.close_if_done(queue),
@@ -83,13 +91,16 @@ impl FrontEnd for UblkFront {
     fn on_result(&mut self, key: u64, result: OpResult, io: &mut FrontIo) -> Option<Completed> {
         let key = key as usize;
         let PendingOp { queue, request, state } = self.ops[key];
+        if let OpState::Submitted(_) = state {
+            self.take_back(key);
+        }
         match result {
             _ if matches!(state, OpState::Abandoned(_)) => drop(self.ops.remove(key)),
-            Err(ClientError::Closed) => self.ops[key].state = OpState::Parked,
+            // The request stays parked.
+            Err(ClientError::Closed) => {}
             Err(ClientError::Fenced)
                 if self.devices[self.queues[queue].device].stalls_if_fenced =>
             {
-                self.ops[key].state = OpState::Parked;
                 self.devices[self.queues[queue].device].stall();
             }
             Err(ClientError::Fenced) => {
@@ -125,6 +136,7 @@ impl FrontEnd for UblkFront {
 
     fn flush(&mut self, io: &mut FrontIo) -> Option<u64> {
         self.start_devices(io);
+        self.submit_waiting(io);
         None
     }
 
@@ -143,16 +155,52 @@ impl FrontEnd for UblkFront {
 }
 
 impl UblkFront {
-    fn new(pool: BufferPool) -> Self {
+    fn new(parts: &FrontParts) -> Self {
         Self {
-            pool,
+            pool: parts.pool.clone(),
+            budget: parts.budget.clone(),
             devices: Slab::new(),
             queues: Slab::new(),
             ops: Slab::new(),
+            waiting: BTreeMap::new(),
             starting: Vec::new(),
             #[cfg(test)]
             committed: Vec::new(),
         }
+    }
+
+    /// Submits a request if its lane has room, and otherwise queues it for [`Self::submit_waiting`].
+    fn admit(&mut self, key: usize, io: &mut FrontIo) {
+        let op = &mut self.ops[key];
+        let device = self.queues[op.queue].device;
+        let is_full = |lane: &Lane| {
+            self.waiting.contains_key(&(device, *lane))
+                || !self.devices[device].memory.has_room(*lane)
+        };
+        let Some(lane) = Lane::of(&op.request).filter(is_full) else { return self.submit(key, io) };
+        op.state = OpState::Waiting;
+        self.waiting.entry((device, lane)).or_default().push_back(key);
+    }
+
+    /// Submits the waiting requests for which there is room now.
+    fn submit_waiting(&mut self, io: &mut FrontIo) {
+        let mut waiting = std::mem::take(&mut self.waiting);
+        waiting.retain(|&(device, lane), keys| {
+            while self.devices[device].memory.has_room(lane)
+                && let Some(key) = keys.pop_front()
+            {
+                self.submit(key, io);
+            }
+            !keys.is_empty()
+        });
+        self.waiting = waiting;
+    }
+
+    /// Parks a submitted request, and releases its memory.
+    fn take_back(&mut self, key: usize) {
+        let op = &mut self.ops[key];
+        op.state = OpState::Parked;
+        self.devices[self.queues[op.queue].device].memory.release(&op.request);
     }
 
     /// Submits a request to the device's port, or parks it if there is none.
@@ -166,6 +214,7 @@ impl UblkFront {
         match request::client_op(&slot.queue, &op.request, &self.pool) {
             Ok(Some(submitted)) => {
                 op.state = OpState::Submitted(port);
+                self.devices[slot.device].memory.add(&op.request);
                 io.submit(port, key as u64, submitted);
             }
             Ok(None) => self.finish(key, Ok(0), io),
@@ -198,7 +247,7 @@ impl UblkFront {
         }
         let of = |op: &PendingOp| self.devices[self.queues[op.queue].device].volume;
         for key in self.ops_where(|op| op.state == OpState::Parked && of(op) == volume) {
-            self.submit(key, io);
+            self.admit(key, io);
         }
     }
 
@@ -209,10 +258,8 @@ impl UblkFront {
         for device in devices.filter(|device| device.port == Some(port)) {
             device.port = None;
         }
-        for (_, op) in &mut self.ops {
-            if op.state == OpState::Submitted(port) {
-                op.state = OpState::Parked;
-            }
+        for key in self.ops_where(|op| op.state == OpState::Submitted(port)) {
+            self.take_back(key);
         }
         // The port will never complete its abandoned operations.
         self.ops.retain(|_, op| op.state != OpState::Abandoned(port));
@@ -255,9 +302,11 @@ impl UblkFront {
         for queue in &self.devices[device].queues {
             self.queues[*queue].queue.fence();
         }
+        self.waiting.retain(|(owner, _), _| *owner != device);
         for key in self.ops_where(|op| self.queues[op.queue].device == device) {
             let PendingOp { queue, request, state } = self.ops[key];
             if let OpState::Submitted(port) = state {
+                self.take_back(key);
                 // Keep the entry, because the port will still complete the operation.
                 self.ops[key].state = OpState::Abandoned(port);
             } else {

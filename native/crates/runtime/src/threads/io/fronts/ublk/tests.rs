@@ -6,7 +6,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-use shoal_engine::client::Segment;
+use shoal_engine::client::{OpKind, Segment};
 use shoal_types::rng::SeededRng;
 use shoal_ublk::device_info::DeviceState;
 use shoal_ublk::device_spec::DeviceSpec;
@@ -16,8 +16,10 @@ use super::*;
 use crate::os::random;
 use crate::threads::io::IoMessage;
 use crate::threads::io::fronts::tests::Host;
-use crate::threads::io::tests::rig::{BLOCK, Rig, VOLUME, VOLUME_BLOCKS};
-use crate::threads::io::tests::suite::{Outcome, TestClient, front_end_suite};
+use crate::threads::io::tests::rig::{BLOCK, Rig, Route, VOLUME, VOLUME_BLOCKS};
+use crate::threads::io::tests::suite::{
+    BURST, Outcome, QueueingClient, TestClient, front_end_suite, memory_budget_suite,
+};
 use crate::threads::io::volumes::Ports;
 
 const DEPTH: u16 = 4;
@@ -71,10 +73,7 @@ impl TestClient for Driver {
     }
 
     fn start_write(&mut self, rig: &mut Rig, block: u64) {
-        // The newest command is used, so that each write after the first needs the previous commit.
-        let fetch = rig.driver_commands.pop().expect("a tag is being fetched");
-        describe(&self.0, fetch.detail, WRITE, block);
-        rig.complete_driver_command(fetch, 0);
+        self.start(rig, WRITE, block);
     }
 
     fn outcome(&mut self, rig: &mut Rig) -> Outcome {
@@ -90,7 +89,42 @@ impl TestClient for Driver {
     }
 }
 
+impl Driver {
+    fn start(&mut self, rig: &mut Rig, op: u32, block: u64) {
+        // The newest command is used, so that each request after the first needs the previous commit.
+        let fetch = rig.driver_commands.pop().expect("a tag is being fetched");
+        describe(&self.0, fetch.detail, op, block);
+        rig.complete_driver_command(fetch, 0);
+    }
+}
+
+impl QueueingClient for Driver {
+    fn start_burst(&mut self, rig: &mut Rig, kind: OpKind) {
+        let op = if kind == OpKind::Write { WRITE } else { READ };
+        (0..BURST).for_each(|block| self.start(rig, op, block.into()));
+    }
+
+    fn take_outcomes(&mut self, rig: &mut Rig) -> Vec<Outcome> {
+        let committed = rig.front::<UblkFront>().committed.drain(..);
+        committed.map(|(_, _, result)| result.map_or(Outcome::Failed, |_| Outcome::Done)).collect()
+    }
+}
+
 front_end_suite!(suite, Driver);
+memory_budget_suite!(budget, Driver);
+
+#[test]
+fn a_read_overtakes_the_writes_that_wait_for_memory() {
+    let mut rig = Rig::new(Route::Head);
+    let mut driver = Driver::connect(&mut rig);
+    rig.run();
+    rig.budget.resize(0);
+    rig.hold_writes();
+    driver.start_burst(&mut rig, OpKind::Write);
+    driver.start(&mut rig, READ, 7);
+    rig.run();
+    assert_eq!((rig.writes.len(), rig.report().status.ops_in_flight), (1, 2));
+}
 
 /// Two devices, for volumes 1 and 2, which have no ports. The ring's completions are never reaped.
 struct Fixture {
@@ -102,7 +136,7 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         let host = Host { ports: Ports::default(), ..Host::new() };
-        let front = UblkFront::new(host.parts.pool.clone());
+        let front = UblkFront::new(&host.parts);
         let mut fixture = Self { files: Vec::new(), front, host };
         VOLUMES.iter().for_each(|volume| fixture.add_unstarted(*volume));
         fixture.front.flush(&mut fixture.host.io());

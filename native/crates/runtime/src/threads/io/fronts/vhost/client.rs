@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
+use shoal_budget::Share;
 use shoal_types::VolumeId;
 use shoal_vhost::{Device, Inbox, Output, Violation};
 
@@ -43,6 +44,8 @@ pub struct Client {
     key: usize,
     pub volume: VolumeId,
     pub device: Device,
+    /// What its submitted operations hold.
+    pub memory: Share,
     socket: Arc<OwnedFd>,
     inbox: Inbox,
     /// The socket for the requests of the back end.
@@ -58,12 +61,19 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(key: usize, volume: VolumeId, device: Device, socket: Arc<OwnedFd>) -> Self {
+    pub fn new(
+        key: usize,
+        volume: VolumeId,
+        device: Device,
+        memory: Share,
+        socket: Arc<OwnedFd>,
+    ) -> Self {
         let (inbox, channel, calls, pass, running) = Default::default();
         Self {
             key,
             volume,
             device,
+            memory,
             socket,
             inbox,
             channel,

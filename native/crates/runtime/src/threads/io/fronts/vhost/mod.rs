@@ -18,6 +18,7 @@ use std::io::ErrorKind;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
+use shoal_budget::{RequestBudget, Share};
 use shoal_engine::client::{ClientError, ClientOp, ClientReply, OpResult, Segment};
 use shoal_types::VolumeId;
 use shoal_types::buffer::BufferPool;
@@ -45,6 +46,7 @@ const SPACE_PROBE_US: u64 = 250_000;
 pub(super) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
     Box::new(VhostFront {
         pool: parts.pool.clone(),
+        budget: parts.budget.clone(),
         thread: parts.threads[parts.thread].clone(),
         processes: parts.clients.clone(),
         warnings: parts.warnings.clone(),
@@ -111,10 +113,19 @@ struct PendingOp {
     volume: VolumeId,
     port: PortKey,
     description: Completed,
+    /// The size of the data that it writes or reads.
+    data_bytes: u64,
+}
+
+/// The operations of one volume that have no requester.
+struct Orphans {
+    count: usize,
+    memory: Share,
 }
 
 struct VhostFront {
     pool: BufferPool,
+    budget: RequestBudget,
     /// This thread's own inbox.
     thread: Sender<IoMessage>,
     processes: Arc<LocalClients>,
@@ -125,9 +136,9 @@ struct VhostFront {
     /// The clients that the next flush has to visit.
     touched: Vec<usize>,
     ops: Slab<PendingOp>,
-    /// The number of each volume's operations that have no requester. The next client waits for them, so
-    /// that an old write cannot follow its own resubmission (rule V5).
-    orphans: BTreeMap<VolumeId, usize>,
+    /// The next client of a volume waits for these, so that an old write cannot follow its own
+    /// resubmission (rule V5).
+    orphans: BTreeMap<VolumeId, Orphans>,
     waits: Waits,
     /// When each listener that has failed accepts again.
     backoffs: BTreeMap<VolumeId, u64>,
@@ -154,11 +165,12 @@ impl FrontEnd for VhostFront {
 
     fn on_result(&mut self, key: u64, result: OpResult, io: &mut FrontIo) -> Option<Completed> {
         let op = self.ops.remove(key as usize);
-        let PendingOp { requester, others, volume, port, description } = op;
+        let PendingOp { requester, others, volume, port, description, data_bytes } = op;
         let Some((client, request)) = requester else {
-            self.forget_orphan(volume);
+            self.forget_orphan(volume, data_bytes);
             return None;
         };
+        self.clients[client].memory.release(data_bytes);
         let device = &mut self.clients[client].device;
         let mut requests = std::iter::once(request).chain(others);
         let done = match result {
@@ -256,6 +268,9 @@ impl VhostFront {
         }
         let mut merger = Merger::default();
         for _ in 0..STEPS_PER_TURN_MAX {
+            if !self.clients[key].memory.has_room() {
+                break;
+            }
             let (request, work) = match self.clients[key].device.step(&self.pool)? {
                 Step::Start(request, work) => (request, work),
                 Step::Continue => continue,
@@ -279,7 +294,9 @@ impl VhostFront {
         let description =
             Completed { kind: op.kind(), offset: range.start, length: range.end - range.start };
         let requester = Some((key, request));
-        let pending = PendingOp { requester, others, volume, port, description };
+        let data_bytes = op.data_bytes();
+        self.clients[key].memory.add(data_bytes);
+        let pending = PendingOp { requester, others, volume, port, description, data_bytes };
         io.submit(port, self.ops.insert(pending) as u64, op);
         Ok(())
     }
@@ -299,9 +316,10 @@ impl VhostFront {
 
     /// A fenced client needs no port, because its requests fail.
     fn may_start(&self, key: usize) -> bool {
-        let Client { volume, device, .. } = &self.clients[key];
+        let Client { volume, device, memory, .. } = &self.clients[key];
         let has_port = || self.exports[volume].is_open && !self.orphans.contains_key(volume);
-        !self.is_stopped && device.has_work() && (device.is_fenced() || has_port())
+        let has_work = device.has_work() && memory.has_room();
+        !self.is_stopped && has_work && (device.is_fenced() || has_port())
     }
 
     /// Arranges for the work that a client still has after this iteration.
@@ -362,14 +380,15 @@ impl VhostFront {
         self.park(port);
         let lost = self.ops.iter().filter(|(_, op)| op.port == port);
         for key in Vec::from_iter(lost.map(|(key, _)| key)) {
-            let PendingOp { requester, others, volume, .. } = self.ops.remove(key);
+            let PendingOp { requester, others, volume, data_bytes, .. } = self.ops.remove(key);
             match requester {
                 Some((client, request)) => {
-                    let device = &mut self.clients[client].device;
+                    let Client { device, memory, .. } = &mut self.clients[client];
+                    memory.release(data_bytes);
                     std::iter::once(request).chain(others).for_each(|one| device.retry(one));
                     self.touch(client);
                 }
-                None => self.forget_orphan(volume),
+                None => self.forget_orphan(volume, data_bytes),
             }
         }
     }
@@ -377,15 +396,20 @@ impl VhostFront {
     fn orphan_ops_of(&mut self, key: usize) {
         for (_, op) in &mut self.ops {
             if op.requester.take_if(|(client, _)| *client == key).is_some() {
-                *self.orphans.entry(op.volume).or_default() += 1;
+                let none = || Orphans { count: 0, memory: self.budget.share() };
+                let orphans = self.orphans.entry(op.volume).or_insert_with(none);
+                orphans.count += 1;
+                orphans.memory.add(op.data_bytes);
+                self.clients[key].memory.release(op.data_bytes);
             }
         }
     }
 
-    fn forget_orphan(&mut self, volume: VolumeId) {
-        let count = self.orphans.get_mut(&volume).expect("every orphan is counted");
-        *count -= 1;
-        if *count == 0 {
+    fn forget_orphan(&mut self, volume: VolumeId, data_bytes: u64) {
+        let orphans = self.orphans.get_mut(&volume).expect("every orphan is counted");
+        orphans.count -= 1;
+        orphans.memory.release(data_bytes);
+        if orphans.count == 0 {
             self.orphans.remove(&volume);
             self.touch_clients_of(volume);
         }
@@ -434,7 +458,7 @@ impl VhostFront {
             Some(Admission::Deferred) => return,
         };
         let (key, device) = (self.clients.vacant_key(), Device::new(export.disk.clone()));
-        let mut client = Client::new(key, volume, device, socket.clone());
+        let mut client = Client::new(key, volume, device, self.budget.share(), socket.clone());
         client.pass = pass;
         self.clients.insert(client);
         if is_fenced {
@@ -447,12 +471,12 @@ impl VhostFront {
     }
 
     fn close(&mut self, key: usize, end: End) {
+        self.orphan_ops_of(key);
         let client = self.clients.remove(key);
         let volume = client.volume;
         client.end(&end);
         self.touched.retain(|other| *other != key);
         self.waits.abandon(|awaited| matches!(awaited, Awaited::Client(owner, _) if owner == key));
-        self.orphan_ops_of(key);
         // The export of a fenced client may have ended.
         let Some(export) = self.exports.get_mut(&volume) else { return };
         export.remove_client(key);

@@ -6,6 +6,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::net::{SocketAddr, UnixStream};
 use std::thread;
 
+use shoal_engine::client::OpKind;
 use shoal_engine::head::{Chain, HeadEvent, RateLimits};
 use shoal_vhost::Attachment;
 use shoal_vhost::testing::*;
@@ -17,7 +18,9 @@ use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 use super::*;
 use crate::threads::io::fronts::stream::tests::listener;
 use crate::threads::io::tests::rig::{BLOCK, Rig, Route, VOLUME, VOLUME_BLOCKS, head_config};
-use crate::threads::io::tests::suite::{Outcome, TestClient, front_end_suite};
+use crate::threads::io::tests::suite::{
+    BURST, Outcome, QueueingClient, TestClient, front_end_suite, memory_budget_suite,
+};
 
 /// Exports the rig's volume under an attachment, and returns the address of the socket.
 fn export(rig: &mut Rig, generation: u64) -> SocketAddr {
@@ -151,7 +154,36 @@ impl TestClient for Machine {
     }
 }
 
+impl QueueingClient for Machine {
+    fn start_burst(&mut self, _rig: &mut Rig, kind: OpKind) {
+        let op = if kind == OpKind::Write { WRITE } else { READ };
+        for block in 0..u64::from(BURST) {
+            self.guest.submit(3 * block as u16, op, block * BLOCK, &[(DATA, BLOCK as u32)]);
+        }
+        self.kick.write(1).unwrap();
+    }
+
+    fn take_outcomes(&mut self, _rig: &mut Rig) -> Vec<Outcome> {
+        let outcome = |(_, status)| if status == 0 { Outcome::Done } else { Outcome::Failed };
+        std::iter::from_fn(|| self.guest.take_used()).map(outcome).collect()
+    }
+}
+
 front_end_suite!(suite, Machine);
+memory_budget_suite!(budget, Machine);
+
+#[test]
+fn the_writes_of_a_closed_connection_keep_their_memory_until_they_end() {
+    let (mut rig, _, mut machine) = started(Route::Head);
+    rig.hold_writes();
+    machine.start_burst(&mut rig, OpKind::Write);
+    rig.run();
+    drop(machine);
+    rig.run();
+    assert_eq!((rig.report().clients, rig.budget.used_bytes()), (0, 2 * BLOCK));
+    rig.release_writes();
+    assert_eq!(rig.budget.used_bytes(), 0);
+}
 
 fn started(route: Route) -> (Rig, SocketAddr, Machine) {
     let mut rig = Rig::new(route);

@@ -54,7 +54,7 @@ impl Protocol for NbdTls {
             return None;
         }
         let nbd = Connection::requiring_tls(Limits::default(), pool.clone());
-        let plain = Session::new(nbd.with_budget(budget.clone()));
+        let plain = Session::new(nbd.with_budget(budget));
         Some(TlsSession::new(plain, directory.clone(), address, source))
     }
 
