@@ -155,4 +155,18 @@ test('a preempted host stays fenced when the gateway with the head is killed', a
   for (const session of [loser, winner, returned]) session.socket.destroy()
 })
 
+test('a reservation survives a crash of all gateways', async () => {
+  const holder = await cluster.login((await cluster.paths('quorum')).head.uri, initiators.a)
+  assert.equal(
+    [await holder.reserveOut('register', 0, 1), await holder.reserveOut('reserve', 1)],
+    [good, good],
+  )
+  holder.socket.destroy()
+  await demo.killAtOnce('p1', 'p2', 'p3')
+  for (const peer of ['p1', 'p2', 'p3']) await demo.act('start', peer)
+  const rival = await cluster.login((await cluster.paths('quorum')).head.uri, initiators.b)
+  assert.is(await rival.write(0, 5), reservationConflict)
+  rival.socket.destroy()
+})
+
 test.run()

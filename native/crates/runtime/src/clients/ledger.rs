@@ -102,6 +102,12 @@ impl Ledger {
         ticket
     }
 
+    /// Returns the processes that have a ticket of `export`, with or without a connection (rule C8).
+    pub fn holders(&self, export: u64, protocol: Protocol) -> Vec<Process> {
+        let is_wanted = |one: &&Ticket| one.export == export && one.client.protocol == protocol;
+        self.tickets.keys().filter(is_wanted).map(|ticket| ticket.client.process).collect()
+    }
+
     pub fn contains(&self, ticket: Ticket) -> bool {
         self.tickets.contains_key(&ticket)
     }

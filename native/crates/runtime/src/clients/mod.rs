@@ -95,16 +95,26 @@ impl LocalClients {
         }
     }
 
+    /// Returns a running process to which the vhost-user export `export` belongs, even if it is not
+    /// connected at the moment (rule C8). Returns `None` if `newcomer` has a ticket of the export itself.
+    pub fn other_owner(&self, export: u64, newcomer: Option<Process>) -> Option<Process> {
+        let holders = self.lock().holders(export, Protocol::VhostUser);
+        if newcomer.is_some_and(|process| holders.contains(&process)) {
+            return None;
+        }
+        holders.into_iter().find(|process| !processes::has_exited(*process))
+    }
+
     /// Returns `None` if the ticket is new, and cannot be stored.
     fn issue(self: &Arc<Self>, ledger: &mut Ledger, ticket: Ticket) -> Option<Pass> {
-        if !ledger.contains(ticket)
-            && let Some(Err(error)) = self.files.as_ref().map(|files| files.create(ticket))
+        let is_first = !ledger.contains(ticket);
+        if is_first && let Some(Err(error)) = self.files.as_ref().map(|files| files.create(ticket))
         {
             warn!(%error, "failed to store the ticket of a client in run/clients");
             return None;
         }
         ledger.connect(ticket);
-        Some(Pass { clients: self.clone(), ticket, has_departed: false })
+        Some(Pass { clients: self.clone(), ticket, is_first, has_departed: false })
     }
 
     /// Deletes the tickets of the processes that have exited, and returns the others.
@@ -138,10 +148,16 @@ impl LocalClients {
 pub struct Pass {
     clients: Arc<LocalClients>,
     ticket: Ticket,
+    is_first: bool,
     has_departed: bool,
 }
 
 impl Pass {
+    /// Returns whether the ticket was created for this connection, and not left by a broken one.
+    pub fn is_first(&self) -> bool {
+        self.is_first
+    }
+
     /// Gives the ticket up, because the client has closed the export in an orderly way (rule C3).
     pub fn depart(mut self) {
         self.has_departed = true;

@@ -6,7 +6,9 @@ use std::{fs, io};
 use super::Process;
 use crate::process::peer_credentials;
 
-/// The position of `starttime` among the fields that follow the command's name.
+/// The positions of `state`, `num_threads` and `starttime` among the fields that follow the command's name.
+const STATE_FIELD: usize = 0;
+const THREADS_FIELD: usize = 17;
 const START_FIELD: usize = 19;
 
 /// Returns the process that has connected `socket`. `None` means that it has exited, or that it is
@@ -31,7 +33,8 @@ pub fn boot_id() -> io::Result<String> {
     Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().replace('-', ""))
 }
 
-fn with_id(pid: u32) -> io::Result<Option<Process>> {
+/// Returns the running process with this ID, if there is one.
+pub fn with_id(pid: u32) -> io::Result<Option<Process>> {
     let is_absent = |error: &io::Error| {
         matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESRCH | libc::EPERM))
     };
@@ -42,7 +45,11 @@ fn with_id(pid: u32) -> io::Result<Option<Process>> {
     };
     // The name may contain any bytes, including blanks and parentheses.
     let text = String::from_utf8_lossy(&stat);
-    let field = text.rsplit_once(") ").and_then(|(_, rest)| rest.split(' ').nth(START_FIELD));
-    let start_ticks = field.and_then(|field| field.parse().ok());
+    let field = |index| text.rsplit_once(") ").and_then(|(_, rest)| rest.split(' ').nth(index));
+    // Such a process has exited, and only its parent has yet to notice.
+    if field(STATE_FIELD) == Some("Z") && field(THREADS_FIELD) == Some("1") {
+        return Ok(None);
+    }
+    let start_ticks = field(START_FIELD).and_then(|field| field.parse().ok());
     Ok(Some(Process { pid, start_ticks: start_ticks.ok_or(io::ErrorKind::InvalidData)? }))
 }

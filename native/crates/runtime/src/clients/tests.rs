@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
+use std::process::{Command, Stdio};
 
 use shoal_types::VolumeId;
 use shoal_types::rng::SeededRng;
@@ -192,5 +193,27 @@ fn only_the_tickets_of_running_processes_outlast_a_restart() {
 
     fs::write(dir.join("run/control.pid"), format!("{pid} {start_ticks} 1:2\n")).unwrap();
     assert_eq!(second.identify(socket.as_fd()).unwrap(), None);
+    fs::remove_dir_all(&dir).unwrap();
+}
+
+#[test]
+fn an_export_belongs_to_its_machine_across_a_restart_until_that_has_exited() {
+    let dir = std::env::temp_dir().join(format!("shoal-owners-{}", std::process::id()));
+    let mut machine = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+    let owner = processes::with_id(machine.id()).unwrap().unwrap();
+    let newcomer = processes::with_id(std::process::id()).unwrap();
+    let first = Arc::new(LocalClients::load(&dir).unwrap());
+    drop(first.admit(client(owner.pid, owner.start_ticks), 5, &[5]));
+
+    let second = LocalClients::load(&dir).unwrap();
+    assert_eq!([newcomer, None].map(|one| second.other_owner(5, one)), [Some(owner); 2]);
+    assert_eq!(second.other_owner(5, Some(owner)), None);
+    assert_eq!(second.other_owner(6, newcomer), None, "a new export has no owner");
+    // The export is free even before the machine's parent has waited for it.
+    drop(machine.stdin.take());
+    while second.other_owner(5, newcomer).is_some() {
+        std::thread::yield_now();
+    }
+    machine.wait().unwrap();
     fs::remove_dir_all(&dir).unwrap();
 }

@@ -170,6 +170,14 @@ pub fn delete(
         let message = format!("clients {are} connected; disconnect them, or use --force");
         return responder.answer(Err(ControlError::new(ErrorCode::Busy, message)));
     }
+    if !request.force
+        && let Some(owner) = context.clients.other_owner(export, None)
+    {
+        let pid = owner.pid;
+        let message =
+            format!("process {pid} has the disk and may reconnect; stop it, or use --force");
+        return responder.answer(Err(ControlError::new(ErrorCode::Busy, message)));
+    }
     context.propose(Command::DeleteExport { export }, move |result| {
         let reply = responder.prepare(applied(result).map(|_| Empty {}));
         Followup::follow_changes_then(Event::Reply(reply))

@@ -86,8 +86,12 @@ impl Client {
     }
 
     /// Ends the connection. A client that has stopped its queues before it hung up has removed the disk.
+    /// So has one that never started a queue, on this connection or on an earlier one.
     pub fn end(self, end: &End) {
-        let has_stopped = self.running.is_some_and(|queues| queues.is_empty());
+        let has_stopped = match &self.running {
+            Some(queues) => queues.is_empty(),
+            None => self.pass.as_ref().is_some_and(Pass::is_first),
+        };
         let has_departed = matches!(end, End::HungUp) && has_stopped && !self.device.is_fenced();
         if has_departed && let Some(pass) = self.pass {
             pass.depart();

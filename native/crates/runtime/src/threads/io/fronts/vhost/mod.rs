@@ -32,7 +32,7 @@ use merge::{Merged, Merger};
 use waits::{Awaited, ClientEvent, Waits};
 
 use super::{FrontEnd, FrontIo, FrontMessage, FrontParts, VolumeChange, discard};
-use crate::clients::{self, Admission, LocalClients, Pass, Protocol};
+use crate::clients::{self, Admission, LocalClients, Pass, Process, Protocol};
 use crate::ring::{FrontTag, Sender};
 use crate::threads::io::IoMessage;
 use crate::threads::io::volumes::{Completed, PortKey, VolumeMessage};
@@ -446,11 +446,11 @@ impl VhostFront {
             volume,
             protocol: Protocol::VhostUser,
         });
-        let export = self.exports.get_mut(&volume).expect("only an export has a listener");
         let is_acceptable = |owner| self.processes.check(owner, &[id]).is_ok();
-        if export.clients.len() >= export.clients_max && owner.is_none_or(is_acceptable) {
+        if owner.is_none_or(is_acceptable) && self.is_taken(volume, process) {
             return;
         }
+        let export = self.exports.get_mut(&volume).expect("only an export has a listener");
         let (pass, is_fenced) = match owner.map(|owner| self.processes.admit(owner, id, &[id])) {
             None => (None, false),
             Some(Admission::Admitted(pass)) => (Some(pass), false),
@@ -468,6 +468,27 @@ impl VhostFront {
             export.clients.push(key);
         }
         self.waits.start(Awaited::Client(key, ClientEvent::Message), socket, io);
+    }
+
+    /// Returns whether the export has no room for `newcomer`. A machine keeps its place while it is
+    /// disconnected, because it will resend its writes (rule C8 of `docs/internals/clients.md`).
+    fn is_taken(&self, volume: VolumeId, newcomer: Option<Process>) -> bool {
+        let export = &self.exports[&volume];
+        if export.clients.len() >= export.clients_max {
+            return true;
+        }
+        // The readers of a snapshot have no owner.
+        if export.clients_max > 1 {
+            return false;
+        }
+        let owner = self.processes.other_owner(export.id, newcomer);
+        let Some(Process { pid, .. }) = owner else { return false };
+        let message = format!(
+            "a second vhost-user client was refused, because process {pid} has the disk and may \
+             reconnect; stop that process, or delete the export with --force and create it again"
+        );
+        self.warnings.send("vhost_refused", Some(volume), message);
+        true
     }
 
     fn close(&mut self, key: usize, end: End) {

@@ -201,6 +201,26 @@ fn a_second_client_is_refused() {
 }
 
 #[test]
+fn a_disconnected_machine_keeps_its_export_unless_it_never_used_the_disk() {
+    let mut rig = Rig::new(Route::Head);
+    let address = export(&mut rig, 1);
+    let has_owner = |rig: &mut Rig| {
+        rig.run();
+        rig.front::<VhostFront>().processes.other_owner(1, None).is_some()
+    };
+    let connect_and_hang_up = |rig: &mut Rig| {
+        let idle = Frontend::from_stream(UnixStream::connect_addr(&address).unwrap(), 1);
+        while_running(rig, || idle.get_features()).unwrap();
+    };
+    connect_and_hang_up(&mut rig);
+    assert!(!has_owner(&mut rig));
+    drop(Machine::start(&mut rig, &address, Guest::default()));
+    assert!(has_owner(&mut rig));
+    connect_and_hang_up(&mut rig);
+    assert!(has_owner(&mut rig), "the earlier connection may have left writes to resend");
+}
+
+#[test]
 fn a_snapshot_has_several_clients_which_all_stay_connected_when_it_is_withdrawn() {
     let mut rig = Rig::new(Route::Head);
     let address = export_as(&mut rig, 1, 1, true);
