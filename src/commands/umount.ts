@@ -11,8 +11,9 @@ export default class Umount extends ShoalCommand {
   static override description =
     'The command needs root, and is refused while the file system is in use. It removes the ' +
     'entry that shoal mount --persist added to /etc/fstab. The volume stays attached if it is ' +
-    'also mounted elsewhere on this machine. If a container holds a copy of the mount, the ' +
-    'command names it and fails; repeat the command when that container has stopped.'
+    'also mounted elsewhere on this machine, or if a pod or a libvirt domain uses it. If a ' +
+    'container holds a copy of the mount, the command names it and fails; repeat the ' +
+    'command when that container has stopped.'
   static override examples = ['<%= config.bin %> umount /srv/db0']
   static override args = { dir: Args.string({ required: true, description: 'mount point' }) }
   static override flags = ifExistsFlag

@@ -1,6 +1,7 @@
 // The CSI node service, which attaches and mounts volumes through the daemon on its own host. The kernel's
-// mount table and the daemon's device list are its only state, so it can be restarted at any time without
-// disturbing I/O. It acts only locally: a node that returns may be told to unstage a volume that has moved.
+// mount table, the daemon's device list and the host's records of users are its only state, so it can be
+// restarted at any time without disturbing I/O. It acts only locally: a node that returns may be told to
+// unstage a volume that has moved. Nomad stages one volume at several paths, and the last one detaches it.
 import { mkdir, rm, rmdir, writeFile } from 'node:fs/promises'
 import { basename, dirname } from 'node:path'
 import type { ApiClient } from '../../api/client.ts'
@@ -9,6 +10,13 @@ import { poll } from '../../common/clock.ts'
 import { defaults } from '../../common/defaults.ts'
 import { isName } from '../../common/names.ts'
 import * as bindMounts from '../../filesystems/bind-mounts.ts'
+import {
+  addUser,
+  forgetUsers,
+  hasUsers,
+  isNodeBound,
+  removeUser,
+} from '../../filesystems/device-users.ts'
 import { grow } from '../../filesystems/file-systems.ts'
 import { withLock } from '../../filesystems/lock.ts'
 import { deviceBytes, deviceNumber, mountAt, ownMounts } from '../../filesystems/mount-table.ts'
@@ -76,8 +84,13 @@ export class NodeService implements Methods {
     }
     const attach = { via, transient: true, no_probe: true }
     if (fileSystem === null) {
-      await this.#api.call('device.attach', {
-        body: { volume, read_only: isReadOnly, queues: 0, ...attach },
+      // Nothing is mounted at the staging path of a raw volume, so only a record shows its use.
+      await withLock(volume, async () => {
+        if (!(await this.#mounter.deviceOf(volume))) await forgetUsers(volume)
+        const device = await this.#api.call('device.attach', {
+          body: { volume, read_only: isReadOnly, queues: 0, ...attach },
+        })
+        await addUser(device, await canonicalDir(dir))
       })
     } else {
       const options = [...mountFlags, ...(isReadOnly ? ['ro'] : [])]
@@ -103,12 +116,23 @@ export class NodeService implements Methods {
     const dir = required('staging_target_path', staging_target_path)
     if (!isName(required('volume_id', volume))) return {}
     await this.#discardFenced(volume, dir)
-    await this.#removeViews(volume)
+    const path = await canonicalDir(dir)
     // A forced release may have removed the device from under its mount.
-    if (!(await this.#mounter.deviceOf(volume)))
-      await bindMounts.unmountAll(await canonicalDir(dir), { isLazy: true })
-    await this.#mounter.unmount(volume, dir)
+    if ((await this.#mounter.volumeAt(path)) === null)
+      await bindMounts.unmountAll(path, { isLazy: true })
+    await this.#mounter.unmount(volume, path, () => this.#endRawUse(volume, path))
     return {}
+  }
+
+  /** Removes the record of a staging path, and the read-only views unless another user may need them. */
+  async #endRawUse(volume: string, stagingPath: string): Promise<void> {
+    const device = await this.#mounter.deviceOf(volume)
+    if (!device) return
+    await removeUser(device, stagingPath)
+    if (await hasUsers(device)) return
+    const views = await bindMounts.readOnlyViews(device.path)
+    const areBound = await Promise.all(views.map(isNodeBound))
+    if (!areBound.includes(true)) await this.#removeViews(volume)
   }
 
   async #removeViews(volume: string): Promise<void> {

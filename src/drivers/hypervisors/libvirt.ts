@@ -1,6 +1,7 @@
 // Attaches, hands over and releases the volumes of a libvirt domain, for `shoal libvirt-hook`
 // (https://libvirt.org/hooks.html). It uses only the API and the domain's XML, because a hook that called
-// libvirt would deadlock. A label records which domain last started with an exclusive volume.
+// libvirt would deadlock. A label records which domain last started with an exclusive volume. Several
+// domains on a host may use a shared volume or a snapshot, and the last of them releases it.
 import { stat } from 'node:fs/promises'
 import { basename, dirname } from 'node:path'
 import type { ApiClient } from '../../api/client.ts'
@@ -8,6 +9,7 @@ import type { Reply } from '../../api/contract.ts'
 import { outageCodes, ShoalError } from '../../common/errors.ts'
 import { isSnapshotName } from '../../common/names.ts'
 import { retry } from '../../common/retry.ts'
+import { addUser, forgetUsers, hasUsers, removeUser } from '../../filesystems/device-users.ts'
 import { findHolders } from '../../filesystems/holders.ts'
 import { withLock } from '../../filesystems/lock.ts'
 import type { Handover } from './libvirt-note.ts'
@@ -132,7 +134,7 @@ export class DomainVolumes {
           if (volume?.attachments.every(one => one.peer !== peer)) added.push(known)
           const isOurs = volume?.labels[domainLabel] === this.#domain.uuid
           const source = volume && isOurs ? this.#sourceOf(volume, peer, handover) : undefined
-          await this.#attachOne(known, source)
+          await this.#attachAsUser(known, source)
           if (volume && !volume.shared && !isOurs) await this.#claim(volume)
         })
     } catch (thrown) {
@@ -210,6 +212,20 @@ export class DomainVolumes {
     await this.#api.call('volume.label', { params: { name }, body, ifId: id })
   }
 
+  /** QEMU opens the disk only later, so until then the kernel would not keep it from being detached. */
+  async #attachAsUser(disk: DomainDisk, source: string | undefined): Promise<void> {
+    if (!(await this.#attachmentOf(disk.volume))) await forgetUsers(disk.volume)
+    await this.#attachOne(disk, source)
+    const attachment = await this.#attachmentOf(disk.volume)
+    if (attachment) await addUser(attachment, this.#domain.uuid)
+  }
+
+  /** Returns the device or the export through which this host serves a volume, if there is one. */
+  async #attachmentOf(volume: string) {
+    const served = await this.#api.call('device.list')
+    return served.find(one => one.volume === volume && one.state !== 'fenced')
+  }
+
   async #attachOne(
     { volume, socket, id: ifId, kind }: DomainDisk,
     handover_from: string | undefined,
@@ -234,10 +250,17 @@ export class DomainVolumes {
     })
   }
 
-  /** The daemon may not have noticed yet that QEMU has gone. */
-  async #releaseOne({ volume: name, id: ifId }: DomainDisk): Promise<void> {
-    const body = { peer: null, force: false }
-    await retry('busy', () => this.#api.call('volume.release', { params: { name }, body, ifId }))
+  #releaseOne({ volume: name, id: ifId }: DomainDisk): Promise<void> {
+    return withLock(name, async () => {
+      const attachment = await this.#attachmentOf(name)
+      if (attachment) {
+        await removeUser(attachment, this.#domain.uuid)
+        if (await hasUsers(attachment)) return
+      }
+      const body = { peer: null, force: false }
+      // The daemon may not have noticed yet that QEMU has gone.
+      await retry('busy', () => this.#api.call('volume.release', { params: { name }, body, ifId }))
+    })
   }
 }
 

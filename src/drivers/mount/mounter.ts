@@ -12,6 +12,7 @@ import { checkName, isSnapshotName, parseSnapshotName } from '../../common/names
 import { makeDir } from '../../common/os/make-dir.ts'
 import { retry } from '../../common/retry.ts'
 import { shellQuote } from '../../common/text/shell-quote.ts'
+import { forgetUsers, hasUsers, isNodeBound } from '../../filesystems/device-users.ts'
 import * as fileSystems from '../../filesystems/file-systems.ts'
 import { withLock } from '../../filesystems/lock.ts'
 import {
@@ -81,6 +82,7 @@ export class Mounter implements VolumeMounter {
     refuseUnusable(volume)
     refuseShared(volume)
     if (mounted && before) await unmountStopped(before, mounted)
+    if (!before) await forgetUsers(volume.name)
     try {
       const view = await this.#attachAndMount(request, volume)
       await clearPendingDetach(dir)
@@ -103,7 +105,7 @@ export class Mounter implements VolumeMounter {
 
   /**
    * Unmounts `dir` if the volume is mounted there, and detaches the volume unless it has other
-   * mounts. Idempotent.
+   * mounts, or users of another driver (device-users.ts). Idempotent.
    *
    * @param afterUnmount Runs between the two steps.
    * @throws ShoalError `busy` if the mount or the device is in use.
@@ -296,17 +298,23 @@ export class Mounter implements VolumeMounter {
 
   async #detachUnused(volume: string): Promise<void> {
     const device = await this.deviceOf(volume)
-    const number = device ? await deviceNumber(device.path) : null
-    const isMounted = (await ownMounts()).some(one => one.device === number)
     // The number of a fenced nbd device may belong to another volume by now.
-    if (isMounted && device?.state !== 'fenced') return
+    if (device && device.state !== 'fenced' && (await isInUse(device))) return
     // Even without a device there may be an attachment, whose device is still being restored.
     await retry('busy', () =>
       this.#api.call('device.detach', { params: { volume } }).catch(thrown => {
         if (device || !isNotAttachedHere(thrown)) throw thrown
       }),
     )
+    await forgetUsers(volume)
   }
+}
+
+/** Returns whether a device is mounted in this namespace, or has a user that may not have it open. */
+async function isInUse(device: Device): Promise<boolean> {
+  const number = await deviceNumber(device.path)
+  if ((await ownMounts()).some(one => one.device === number)) return true
+  return (await hasUsers(device)) || isNodeBound(device.path)
 }
 
 /** Returns `dir` as the mount table shows it: absolute, with symbolic links resolved. */

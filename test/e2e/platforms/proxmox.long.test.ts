@@ -1,5 +1,7 @@
 // Calls the packaged Proxmox VE plugin in the order in which Proxmox does, against a real cluster and QEMU.
 // It needs none of Proxmox's code, which test/e2e/manual/proxmox.long.test.ts runs.
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -30,6 +32,11 @@ const failure = (call: Promise<unknown>) => call.then(() => 'it succeeded', Stri
 
 /** Returns the results of a method on a node. `NODE<SOURCE` is the target of a migration. */
 async function call<T = string>(node: string, method: string, ...rest: unknown[]): Promise<T[]> {
+  return JSON.parse(await tool('env', ...commandFor(node, method, rest)))
+}
+
+/** Returns the arguments of `env` for such a call. */
+function commandFor(node: string, method: string, rest: unknown[]): string[] {
   const [peer, source] = node.split('<') as [string, string?]
   const scfg = {
     'shoal-prefix': 'pve-',
@@ -52,7 +59,7 @@ async function call<T = string>(node: string, method: string, ...rest: unknown[]
     `${tools}/call`,
   ]
   const env = source ? [`PVE_MIGRATED_FROM=${source}`] : []
-  return JSON.parse(await tool('env', ...env, ...perl, method, JSON.stringify(args)))
+  return [...env, ...perl, method, JSON.stringify(args)]
 }
 
 async function activate(node: string, volname: string, snapshot?: string): Promise<string> {
@@ -135,6 +142,23 @@ test('a template is read on two nodes at once, and has linked clones', async () 
     'store:base-101-disk-0/vm-103-disk-0',
   ])
   await qemuIo(await activate('p1', 'base-101-disk-0/vm-103-disk-0'), 'read -P 4 0 4k')
+})
+
+test('a template stays active until the last task on the node has deactivated it', async () => {
+  const isActive = () => hosts.attached().includes('p1:pve-base-101-disk-0@base')
+  const command = commandFor('p1', 'activate_volume', ['base-101-disk-0'])
+  const task = spawn('env', ['STAY=1', ...command], { stdio: ['pipe', 'pipe', 'inherit'] })
+  try {
+    await once(task.stdout, 'data')
+    await activate('p1', 'base-101-disk-0')
+    await call('p1', 'deactivate_volume', 'base-101-disk-0')
+    assert.ok(isActive(), 'the other task has not opened the device yet')
+  } finally {
+    task.stdin.end()
+    await once(task, 'exit')
+  }
+  await call('p1', 'deactivate_volume', 'base-101-disk-0')
+  assert.not(isActive())
 })
 
 test('special disks keep their names, and a mounted one is not deleted', async () => {

@@ -1,6 +1,6 @@
 package PVE::Storage::Custom::ShoalPlugin;
 
-# The Proxmox VE storage plugin for Shoal (docs/operating/proxmox.md). It keeps no state, and calls the
+# The Proxmox VE storage plugin for Shoal (docs/operating/proxmox.md). It stores nothing, and calls the
 # daemon of its own node. A disk is a volume; a template is a volume with the snapshot `base`, through
 # which it is read and cloned.
 
@@ -8,6 +8,7 @@ use strict;
 use warnings;
 
 use Digest::SHA qw(sha256_hex);
+use Fcntl qw(:flock);
 use JSON::PP;
 use Time::HiRes qw(sleep);
 use Time::Local qw(timegm);
@@ -24,6 +25,7 @@ my $PAGE_SIZE = 1000;
 my $ALIGN_BYTES = 4096;
 my $NAME_LENGTH_MAX = 63;
 my $BASE_SNAPSHOT = 'base';
+my $LOCK_DIR = '/run/lock';
 # A device can stay open for a moment after its user has gone.
 my ($RELEASE_ATTEMPTS, $RELEASE_PAUSE_S) = (20, 0.25);
 my %CURRENT = (usage => 'false', current => 'true');
@@ -243,14 +245,14 @@ sub alloc_image {
 
 # Without `force`, this fails while a reachable node has the device open.
 my sub release {
-    my ($scfg, $source, $peer) = @_;
+    my ($scfg, $source, $peer, %last_attempt) = @_;
     my $url = url(volumes => $source->{name}, 'release');
     my @request = ($scfg, POST => $url, query => same_as($source), body => { peer => $peer });
     for (2 .. $RELEASE_ATTEMPTS) {
         return if call(@request, accept => 'busy');
         sleep($RELEASE_PAUSE_S);
     }
-    call(@request);
+    call(@request, %last_attempt);
 }
 
 # Proxmox does not deactivate every disk that it has activated, on this node or on another.
@@ -365,12 +367,38 @@ my sub ask_to_release {
     eval { call($scfg, @request, peer => $_, timeout => $ASK_TIMEOUT_S) } for @peers;
 }
 
+# Several tasks on a node may read one template or snapshot, as parallel full clones do. Each holds a shared
+# lock from its activation on, because it opens the device only later. The lock ends with the task's process.
+my %reader_locks;
+
+my sub open_reader_lock {
+    my ($device) = @_;
+    my ($key) = sha256_hex($device) =~ /^(\w{32})/;
+    open(my $lock, '>>', "$LOCK_DIR/shoal-pve-$key") or die "shoal: cannot create a lock in $LOCK_DIR: $!\n";
+    return $lock;
+}
+
+my sub begin_reading {
+    my ($device) = @_;
+    $reader_locks{$device} //= open_reader_lock($device);
+    flock($reader_locks{$device}, LOCK_SH) or die "shoal: cannot lock $device: $!\n";
+}
+
+# Returns a lock that keeps further readers waiting, or undef if this task was not the last reader.
+my sub end_reading {
+    my ($device) = @_;
+    my $lock = delete($reader_locks{$device}) // open_reader_lock($device);
+    return flock($lock, LOCK_EX | LOCK_NB) ? $lock : undef;
+}
+
 # Only a live migration, which sets PVE_MIGRATED_FROM, may attach a disk beside the node that has it.
 sub activate_volume {
     my ($class, $storeid, $scfg, $volname, $snapname) = @_;
     my $source = source_of($scfg, $volname, $snapname);
     my %request = (volume => $source, transient => $TRUE, no_probe => $TRUE);
-    if ($source !~ /@/) {
+    if ($source =~ /@/) {
+        begin_reading(device_of($scfg, $source));
+    } else {
         my $volume = show($scfg, $source);
         my $self = call($scfg, GET => '/v1/cluster')->{peer};
         my @holders = grep { $_ ne $self } map { $_->{peer} } @{ $volume->{attachments} };
@@ -387,8 +415,16 @@ sub activate_volume {
 sub deactivate_volume {
     my ($class, $storeid, $scfg, $volname, $snapname) = @_;
     my $source = source_of($scfg, $volname, $snapname);
+    my $is_snapshot = $source =~ /@/;
+    my $lock = $is_snapshot && end_reading(device_of($scfg, $source));
+    return 1 if $is_snapshot && !$lock;
     return 1 if !grep { $_->{volume} eq $source } @{ call($scfg, GET => '/v1/devices') };
-    release($scfg, $source =~ /@/ ? show_snapshot($scfg, $source) : show($scfg, $source), undef);
+    if ($is_snapshot) {
+        # A reader whose task has ended, such as a running machine, may still have the device open.
+        release($scfg, show_snapshot($scfg, $source), undef, accept => 'busy');
+    } else {
+        release($scfg, show($scfg, $source), undef);
+    }
     return 1;
 }
 
