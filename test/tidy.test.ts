@@ -11,9 +11,7 @@ import {
   renderOpenApi,
 } from '../scripts/endpoint-table.ts'
 import { manPages } from '../scripts/man-pages/pages.ts'
-import { Background } from '../scripts/testing/background.ts'
 import { Journal, tablePath } from '../scripts/testing/journal.ts'
-import { allStages, longTests } from '../scripts/testing/stages.ts'
 import { staticFault } from '../scripts/testing/uvu-file.ts'
 import { routes } from '../src/api/contract.ts'
 import { loadCommands } from '../src/cli/main.ts'
@@ -479,20 +477,8 @@ tidy('every command that creates or deletes an object can be repeated', async ()
   )
 })
 
-tidy('the nightly workflow runs every stage and every folder of the long tier', () => {
-  const workflow = readFileSync(join(root, '.github/workflows/nightly.yml'), 'utf8')
-  const parts = workflow.match(/(?<=^ {10}- ).+/gm)!.flatMap(part => part.split(','))
-  const stages = allStages(root, 'long', new Background(() => undefined))
-  const whole = stages.filter(one => one.tier !== null && one.name !== 'e2e').map(one => one.name)
-  // The tests in `manual` need a program that no package registry has.
-  const folders = readdirSync(join(root, 'test/e2e'))
-    .filter(name => name !== 'manual')
-    .map(name => `e2e:e2e/${name}/`)
-  assert.equal(parts.sort(), [...whole, ...folders].sort())
-})
-
 tidy('the table of the long tests matches their journal', () => {
-  const table = new Journal(root, longTests(root)).table()
+  const table = new Journal(root).table()
   assert.ok(readFileSync(join(root, tablePath), 'utf8') === table, 'run npm run fix')
 })
 

@@ -1,4 +1,5 @@
-# Runs the long tier in parts, fresh seeds of the simulator, and the checks whose results change without a commit.
+# Runs the long tests at their full size, in parts, as well as fresh seeds of the simulators and the checks
+# whose results change without a commit. docs/RELEASING.md says how to take over the results of the parts.
 name: Nightly
 
 on:
@@ -16,19 +17,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # A tidy test checks that these parts cover all stages and all folders of test/e2e, except `manual`.
-        only:
-          - tidy,style,rust,unit,golden,binding
-          - crash,search
-          - e2e:e2e/cluster/,e2e:e2e/network/
-          - e2e:e2e/crashes/,e2e:e2e/recovery/
-          - e2e:e2e/disks/,e2e:e2e/integrity/,e2e:e2e/placement/
-          - e2e:e2e/volumes/,e2e:e2e/iscsi/,e2e:e2e/shares/,e2e:e2e/sites/
-          - e2e:e2e/console/,e2e:e2e/containers/,e2e:e2e/monitoring/,e2e:e2e/platforms/
-          - e2e:e2e/crossings/
-          - e2e:e2e/upgrades/
-          - e2e:e2e/soak/
-          - vm
+        # The runner divides the tests by their recorded durations, so a new test needs no entry here.
+        part: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]
     container:
       image: rust:1.95-bookworm
       options: --init --privileged --volume /dev:/dev
@@ -42,9 +32,14 @@ jobs:
         with:
           cache: long
           micromamba: true
-      - run: npm run test:long -- --only "$ONLY"
+      - run: npm run test:long -- --record --part "$PART"
         env:
-          ONLY: ${{ matrix.only }}
+          PART: ${{ matrix.part }}/${{ strategy.job-total }}
+      - if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: long-results-${{ matrix.part }}
+          path: test/long-results.jsonl
 
   seeds:
     runs-on: ubuntu-24.04

@@ -1,14 +1,22 @@
 // The `rust` stage: builds and lints the workspace, then runs each crate's test programs.
 import { readdirSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
+import { buildLimitMs, buildResult, isUnbuilt, rustTestsBuild } from './builds.ts'
 import { clippyEnv } from './clippy.ts'
 import type { Test } from './inputs/cache.ts'
 import { runLimited } from './process.ts'
 import { failedOne, type Result, type Skip } from './result.ts'
-import { rustTestArgs, type Tier } from './tiers.ts'
+import { includesTier, rustTestArgs, type Tier } from './tiers.ts'
 
-const buildLimitMs = 120 * 60_000
 const programLimitMs = 30 * 60_000
+
+/** The variables with which each tier selects the size of the seeded tests and of the explorations. */
+export const sizeVariables: Record<Tier, NodeJS.ProcessEnv> = {
+  fast: {},
+  standard: {},
+  gate: { SHOAL_SIM_LONG: 'short' },
+  long: { SHOAL_SIM_LONG: '1' },
+}
 
 /** A compiled test executable and the crate that it belongs to. */
 interface TestProgram {
@@ -22,47 +30,57 @@ export interface Compiled {
   launch: (run: typeof runLimited) => Promise<Result>
 }
 
-/**
- * Returns the tests of the crates that `isSelected` accepts, or a failure if the build or a lint
- * fails. The workspace is built as a whole, because building crate by crate would recompile
- * dependencies with different features.
- */
-export async function compileCrates(
-  root: string,
-  tier: Tier,
-  isSelected: (crate: string) => boolean,
-): Promise<Compiled[] | Result> {
-  const selected = crates(root).filter(isSelected)
-  if (selected.length === 0) return []
-  // This includes the addon and the examples that the guest tests run.
-  const args = ['build', '--workspace', '--lib', '--bins', '--tests', '--examples']
-  const programs = await buildTests(root, 'rust build', args, clippyEnv())
-  if (!Array.isArray(programs)) return programs
-  return selected.flatMap(crate => {
-    const testArgs = rustTestArgs(tier, crate)
-    if (!testArgs) return []
-    const paths = programs.filter(one => one.crate === crate).map(one => one.path)
-    const test = { ...crateTest(crate), variant: testArgs.join(' '), programs: paths }
-    const options = { args: testArgs, env: {}, limitMs: programLimitMs * (tier === 'long' ? 4 : 1) }
-    return { test, launch: run => runPrograms(run, root, test, options) } satisfies Compiled
-  })
+/** A build of test programs in the checkout `root`. It has none if `result` is a failure. */
+export interface Built {
+  root: string
+  result: Result
+  programs: TestProgram[]
 }
 
-/** Runs cargo with `args`. Returns the test programs, or a failure that is called `name`. */
+/**
+ * Builds and lints the tests of all crates. The workspace is built as a whole, because building crate by
+ * crate would recompile dependencies with different features.
+ */
+export function buildCrates(root: string): Promise<Built> {
+  // This includes the addon and the examples that the guest tests run.
+  const args = ['build', '--workspace', '--lib', '--bins', '--tests', '--examples']
+  return buildTests(root, rustTestsBuild, args, clippyEnv())
+}
+
+/** Returns the tests that `tier` has of `crate`, if it has any. `name` is that of their result. */
+export function compiledCrate(
+  { root, programs }: Built,
+  crate: string,
+  tier: Tier,
+  name?: string,
+): Compiled | undefined {
+  const args = rustTestArgs(tier, crate)
+  if (!args) return undefined
+  const paths = programs.filter(one => one.crate === crate).map(one => one.path)
+  const env = sizeVariables[tier]
+  const test = { ...crateTest(crate, name), variant: JSON.stringify([args, env]), programs: paths }
+  const limitMs = programLimitMs * (includesTier(tier, 'gate') ? 4 : 1)
+  return { test, launch: run => runPrograms(run, root, test, { args, env, limitMs }) }
+}
+
+/** Runs cargo with `args`. The result of the build is called `name`. */
 export async function buildTests(
   root: string,
   name: string,
   args: string[],
   env: NodeJS.ProcessEnv,
-): Promise<TestProgram[] | Result> {
+): Promise<Built> {
   // Without --quiet, a progress message could land in the middle of a JSON line.
   const options = ['--locked', '--quiet', '--message-format=json-render-diagnostics']
   const limits = { limitMs: buildLimitMs, cwd: join(root, 'native'), env }
-  const build = await runLimited('cargo', [...args, ...options], limits)
-  const diagnostics = build.output.split('\n').filter(line => !line.startsWith('{"reason":'))
-  if (build.code !== 0) return failedOne(name, build.ms, diagnostics.join('\n'))
-  const programs = testPrograms(build.output)
-  return programs.length > 0 ? programs : failedOne(name, build.ms, 'there is no test program')
+  const isCold = isUnbuilt(root, args.includes('--release') ? 'release' : 'debug')
+  const run = await runLimited('cargo', [...args, ...options], limits)
+  const programs = run.code === 0 ? testPrograms(run.output) : []
+  if (run.code === 0 && programs.length === 0)
+    return { root, result: failedOne(name, run, 'there is no test program'), programs }
+  const diagnostics = run.output.split('\n').filter(line => !line.startsWith('{"reason":'))
+  const result = buildResult(name, { ...run, output: diagnostics.join('\n') }, isCold)
+  return { root, result, programs }
 }
 
 /** Lists the folder names of the workspace's crates. */
@@ -107,6 +125,7 @@ export async function runPrograms(
     failed: 0,
     skipped: [],
     ms: 0,
+    cpuMs: 0,
     detail: '',
     build: 'checked',
   }
@@ -119,6 +138,7 @@ export async function runPrograms(
     result.failed += failed + crashed
     result.skipped.push(...ignored)
     result.ms += run.ms
+    result.cpuMs += run.cpuMs
     result.detail += run.output
     if (run.timedOut) result.detail += `\nhit its time limit after ${Math.round(run.ms / 1000)} s`
   }

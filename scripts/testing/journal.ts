@@ -18,16 +18,20 @@ export interface Run {
   /** An abbreviated commit ID. It ends in `+` if the sources had uncommitted changes. */
   commit: string
   build: Build
-  /** The day in UTC, as YYYY-MM-DD. */
+  /** The end of the test in the form of ISO 8601, in UTC. Old entries have only the day. */
   date: string
 }
 
-interface Entry extends Run {
+/** The latest result of one test. */
+export interface Entry extends Run {
   name: string
   outcome: 'passed' | 'failed' | 'skipped'
   passed: number
   failed: number
+  /** The elapsed time. */
   seconds: number
+  /** The processor time. Old entries lack it. */
+  cpu_seconds?: number
   /** Starts as the first failed case or the reason for a skip. A maintainer replaces it with the cause. */
   note: string
   /** See `Result.inputs`. A pass without it is stale. */
@@ -36,71 +40,69 @@ interface Entry extends Run {
   last_pass?: string | undefined
 }
 
-/** Why a long test has to run. `stale` means that it has passed, but with other inputs. */
-export type Reason = 'missing' | 'failed' | 'skipped' | 'stale'
-
 const introduction = `# Results of the long tests
 
-This table has the latest result of each test of the long tier. It is generated from
-\`${journalPath}\`. [Contributing](../../CONTRIBUTING.md#recording-the-long-tier) describes
+This table has the latest result of each test of the gate and of the full run that has run. It is generated
+from \`${journalPath}\`. [Contributing](../../CONTRIBUTING.md#the-gate-and-the-full-run) describes
 how to continue a run or to repeat one test. A commit that ends in \`+\` had uncommitted changes.
-A checked build has debug assertions and little optimization.
+The shipped build is that of the packages. A release build has no link-time optimization, and a checked
+build has debug assertions. The processor time of a test includes its daemons and guests.
 
 A result may be older than the sources. \`bin/with-node scripts/long-tests.ts --pending\` lists the
-tests whose inputs have changed since.`
+tests that have never run, and those whose code has changed since.`
 
 /** Reads and writes the journal of one repository. */
 export class Journal {
   readonly #root: string
-  readonly #names: readonly string[]
 
-  /** `names` lists all long tests, as their results name them, in the order of the table. */
-  constructor(root: string, names: readonly string[]) {
+  constructor(root: string) {
     this.#root = root
-    this.#names = names
   }
 
-  /** Returns undefined if the latest run of the test has passed with inputs that have one of `digests`. */
-  whyPending(name: string, digests: readonly string[]): Reason | undefined {
-    const entry = this.#read().get(name)
-    if (!entry) return 'missing'
-    if (entry.outcome !== 'passed') return entry.outcome
-    return entry.inputs !== undefined && digests.includes(entry.inputs) ? undefined : 'stale'
+  /** Returns the entries by name. The file is read each time, so that a run keeps edited notes. */
+  entries(): Map<string, Entry> {
+    const path = join(this.#root, journalPath)
+    return new Map(existsSync(path) ? readEntries(path).map(entry => [entry.name, entry]) : [])
   }
 
-  /** Returns the duration of the test's latest run, if it has run. */
-  secondsOf(name: string): number | undefined {
-    return this.#read().get(name)?.seconds
-  }
-
-  /** Replaces the entry of a long test, and rewrites the table. Other results are ignored. */
-  record(result: Result, run: Run): void {
-    if (!this.#names.includes(result.name)) return
-    const entries = this.#read()
+  /**
+   * Replaces the entry of a long test, and rewrites the table. `names` lists all long tests. A result of
+   * another name is ignored, and the entries of deleted tests are dropped.
+   */
+  record(result: Result, run: Run, names: readonly string[]): void {
+    if (!names.includes(result.name)) return
+    const entries = this.entries()
     entries.set(result.name, successorOf(entries.get(result.name), entryOf(result, run)))
-    const kept = this.#names.flatMap(name => entries.get(name) ?? [])
-    this.#write(journalPath, kept.map(entry => `${JSON.stringify(entry)}\n`).join(''))
+    this.#replace([...entries.values()].filter(entry => names.includes(entry.name)))
     const output = join(outputPath, `${result.name}.txt`)
     if (result.failed > 0) this.#write(output, result.detail)
     else rmSync(join(this.#root, output), { force: true })
-    this.writeTable()
   }
 
-  /** Returns the page in Markdown. It has a row for every long test, whether it has run or not. */
+  /** Takes over each entry of the journal at `path` that is newer than the own one. */
+  merge(path: string): void {
+    const entries = this.entries()
+    for (const entry of readEntries(path)) {
+      const own = entries.get(entry.name)
+      if (!own || own.date < entry.date) entries.set(entry.name, entry)
+    }
+    this.#replace([...entries.values()])
+  }
+
+  /** Returns the page in Markdown. It depends only on the journal, so a new test does not change it. */
   table(): string {
-    const entries = this.#read()
-    const outcomes = this.#names.map(name => entries.get(name)?.outcome ?? 'not run')
-    const totals = ['passed', 'failed', 'skipped', 'not run'].map(
-      outcome => `${outcomes.filter(one => one === outcome).length} ${outcome}`,
+    const entries = [...this.entries().values()]
+    const totals = ['passed', 'failed', 'skipped'].map(
+      outcome => `${entries.filter(entry => entry.outcome === outcome).length} ${outcome}`,
     )
     return [
       introduction,
       '',
-      `Of ${this.#names.length} tests: ${totals.join(', ')}.`,
+      `Of ${entries.length} results: ${totals.join(', ')}.`,
       '',
-      '| Test | Result | Cases passed | Seconds | Commit | Build | Date | Note |',
-      '|---|---|--:|--:|---|---|---|---|',
-      ...this.#names.map(name => row(name, entries.get(name))),
+      '| Test | Result | Cases passed | Seconds | Processor seconds | Commit | Build | Date | Note |',
+      '|---|---|--:|--:|--:|---|---|---|---|',
+      ...entries.map(row),
       '',
     ].join('\n')
   }
@@ -110,12 +112,10 @@ export class Journal {
     this.#write(tablePath, this.table())
   }
 
-  /** The file is read each time, so that notes which are edited during a run are kept. */
-  #read(): Map<string, Entry> {
-    const path = join(this.#root, journalPath)
-    const lines = existsSync(path) ? readFileSync(path, 'utf8').split('\n') : []
-    const entries = lines.filter(line => line !== '').map(line => JSON.parse(line) as Entry)
-    return new Map(entries.map(entry => [entry.name, entry]))
+  #replace(entries: Entry[]): void {
+    const sorted = entries.toSorted((a, b) => (a.name < b.name ? -1 : 1))
+    this.#write(journalPath, sorted.map(entry => `${JSON.stringify(entry)}\n`).join(''))
+    this.writeTable()
   }
 
   /** Replaces the file by a rename, so that an interrupted run leaves it complete. */
@@ -127,9 +127,15 @@ export class Journal {
   }
 }
 
+function readEntries(path: string): Entry[] {
+  const lines = readFileSync(path, 'utf8').split('\n')
+  return lines.filter(line => line !== '').map(line => JSON.parse(line) as Entry)
+}
+
 function entryOf(result: Result, run: Run): Entry {
   const { name, passed, failed } = result
-  const counts = { passed, failed, seconds: Math.round(result.ms / 1000), ...run }
+  const seconds = Math.round(result.ms / 1000)
+  const counts = { passed, failed, seconds, cpu_seconds: Math.round(result.cpuMs / 1000), ...run }
   if (failed > 0) return { name, outcome: 'failed', ...counts, note: firstFailure(result.detail) }
   const [skip] = result.skipped
   if (skip) return { name, outcome: 'skipped', ...counts, note: skip.reason }
@@ -152,13 +158,14 @@ function firstFailure(output: string): string {
   return (match?.[1] ?? output.trimEnd().split('\n').at(-1)!).replace(/\s+/g, ' ').trim()
 }
 
-function row(name: string, entry: Entry | undefined): string {
-  const test = `\`${name.replace(/\.(long|timed)\.test\.ts$/, '')}\``
-  if (!entry) return `| ${test} | not run | | | | | | |`
-  const { outcome, passed, failed, seconds, commit, build, date } = entry
+function row(entry: Entry): string {
+  const { name, outcome, passed, failed, seconds, commit, build, date } = entry
+  const test = `\`${name.replace(/\.(long|timed)\.test\.ts/, '')}\``
   const lastPass = entry.last_pass ? ` (passed on ${entry.last_pass})` : ''
   const result = outcome === 'failed' ? '**failed**' : outcome + lastPass
   const cases = `${passed} of ${passed + failed}`
   const note = entry.note.replace(/[|<]/g, '\\$&')
-  return `| ${[test, result, cases, seconds, commit, build, date, note].join(' | ')} |`
+  const times = [seconds, entry.cpu_seconds ?? '']
+  const cells = [test, result, cases, ...times, commit, build, date.slice(0, 10), note]
+  return `| ${cells.join(' | ')} |`
 }

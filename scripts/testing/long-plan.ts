@@ -1,17 +1,21 @@
-// Assigns each long test its lane in the pool, its priority and its expected duration.
-import type { Test } from './inputs/cache.ts'
-import { InputRules } from './inputs/rules.ts'
-import { Tree } from './inputs/tree.ts'
-import type { Journal } from './journal.ts'
+// Assigns each long test its lane in the pool and its expected cost, and divides a run into parts.
+import type { Digests } from './inputs/digests.ts'
+import type { Entry, Journal } from './journal.ts'
+import { fullNameOf, type LongTest } from './long-catalog.ts'
 import type { Lane, Planned } from './pool.ts'
+import { isLongFile } from './tiers.ts'
 
-/** The duration that is assumed for a test that has never run. */
-const unknownSeconds = 20 * 60
+/** The processor time of a test. An estimate assumes that the test kept one core busy. */
+export interface Cost {
+  name: string
+  cpuSeconds: number
+  isMeasured: boolean
+}
 
-const dataGuards = [
-  /^(crash|search) |^rust (engine|meta|sim|store)$/,
-  /^e2e\/(crashes|crossings|integrity|recovery|soak)\/|partition|takeover/,
-]
+/** The durations that are assumed for a test that has never run. */
+const unknownSeconds = { long: 300, standard: 20 }
+/** A short form that has never run is assumed to take this share of its full form. */
+const shortShare = 1 / 3
 
 /** The programs that need the machine's network, or a lock of its package managers. */
 const hostPrograms =
@@ -20,38 +24,73 @@ const hostPrograms =
 /** `npm pack` replaces the addon and the bundles, which the other tests are running. */
 const rebuildsCheckout = /npm\('pack'/
 
-/** Plans the long tests of one checkout. It reads the sources when it first needs them. */
+/** Plans the long tests of one checkout, by the results that its journal had at the start. */
 export class LongPlan {
-  readonly #root: string
-  readonly #journal: Journal
-  #sources: { tree: Tree; rules: InputRules } | undefined
+  readonly #digests: Digests
+  readonly #entries: ReadonlyMap<string, Entry>
 
-  constructor(root: string, journal: Journal) {
-    this.#root = root
-    this.#journal = journal
+  constructor(digests: Digests, journal: Journal) {
+    this.#digests = digests
+    this.#entries = journal.entries()
   }
 
   /** Without `canIsolate`, the tests with real processes share the machine's network. */
-  of(test: Test, canIsolate: boolean): Planned {
+  of(test: LongTest, canIsolate: boolean): Planned {
     const lane = this.#laneOf(test)
     return {
       lane: !canIsolate && (lane === 'isolated' || lane === 'soak') ? 'host' : lane,
-      guardsData: dataGuards.some(pattern => pattern.test(test.name)),
-      seconds: this.#journal.secondsOf(test.name) ?? unknownSeconds,
+      seconds: this.#secondsOf(test),
     }
   }
 
-  #laneOf({ name, subject }: Test): Lane {
+  /** A time counts as measured if the test has passed in this form, and on the build that it needs. */
+  costOf(test: LongTest): Cost {
+    const { name } = test
+    const entry = this.#entries.get(name)
+    if (entry?.outcome !== 'passed' || entry.cpu_seconds === undefined)
+      return { name, cpuSeconds: this.#secondsOf(test), isMeasured: false }
+    const isMeasured = test.addon !== 'shipped' || entry.build === 'shipped'
+    return { name, cpuSeconds: entry.cpu_seconds, isMeasured }
+  }
+
+  /**
+   * Divides `tests` into `count` parts of similar duration. Every test is in exactly one part. The result
+   * depends only on the checkout, so separate machines compute the same parts.
+   */
+  divide(tests: readonly LongTest[], count: number): LongTest[][] {
+    const parts = Array.from({ length: count }, () => ({ tests: [] as LongTest[], seconds: 0 }))
+    for (const test of tests.toSorted((a, b) => this.#secondsOf(b) - this.#secondsOf(a))) {
+      const shortest = parts.reduce((best, part) => (part.seconds < best.seconds ? part : best))
+      shortest.tests.push(test)
+      shortest.seconds += this.#secondsOf(test)
+    }
+    return parts.map(part => part.tests)
+  }
+
+  #secondsOf({ name, subject }: LongTest): number {
+    const own = this.#lastSeconds(name)
+    if (own !== undefined) return own
+    const fullName = fullNameOf(name)
+    const full = this.#lastSeconds(fullName)
+    // The short form of a crate keeps nearly all of its tests.
+    if (full !== undefined) return fullName.startsWith('rust ') ? full : full * shortShare
+    const isStandard = 'module' in subject && !isLongFile(subject.module)
+    return isStandard ? unknownSeconds.standard : unknownSeconds.long
+  }
+
+  /** The duration of a skip says nothing about the test. */
+  #lastSeconds(name: string): number | undefined {
+    const entry = this.#entries.get(name)
+    return entry?.outcome === 'skipped' ? undefined : entry?.seconds
+  }
+
+  #laneOf({ name, subject }: LongTest): Lane {
     if (!('module' in subject)) return 'rust'
-    if (name.endsWith('.timed.test.ts')) return 'alone'
-    const tree = this.#sources?.tree ?? Tree.read(this.#root)
-    if (!tree) return 'alone'
-    this.#sources ??= { tree, rules: new InputRules(tree) }
-    const inputs = this.#sources.rules.inputsOf(subject)
-    if (!inputs || rebuildsCheckout.test(tree.text(subject.module))) return 'alone'
-    const modules = inputs.filter(path => /^test\/.*\.ts$/.test(path))
-    if (name.startsWith('vm/') || modules.some(path => hostPrograms.test(tree.text(path))))
-      return 'host'
+    const { module } = subject
+    if (module.endsWith('.timed.test.ts')) return 'alone'
+    if (rebuildsCheckout.test(this.#digests.textOf(module))) return 'alone'
+    const texts = this.#digests.modulesOf(module).map(path => this.#digests.textOf(path))
+    if (name.startsWith('vm/') || texts.some(text => hostPrograms.test(text))) return 'host'
     return name.startsWith('e2e/soak/') ? 'soak' : 'isolated'
   }
 }

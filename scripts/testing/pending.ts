@@ -1,33 +1,52 @@
-// Compares the journal of the long tier with the checkout. `--resume` runs what this module finds, and a
-// release needs it to find nothing that `blocksRelease`.
+// Compares the journal of the long tests with the checkout. `--resume` runs what this module finds, and a
+// release needs it to find no test of the gate.
 import { spawnSync } from 'node:child_process'
 import { portableDigest, settingsIn, type Test } from './inputs/cache.ts'
-import { InputRules } from './inputs/rules.ts'
-import { Tree } from './inputs/tree.ts'
-import type { Journal, Reason } from './journal.ts'
+import { type Digests, digestNameOf } from './inputs/digests.ts'
+import type { Entry, Journal } from './journal.ts'
 
-/** Lists those of `tests` that have no pass in `journal` for the files of `root` and the settings in `env`. */
-export function pendingTests(
-  root: string,
+/** Why a long test has to run. `stale` means that it has passed, but with other inputs. */
+export type Reason = 'missing' | 'failed' | 'skipped' | 'stale'
+
+const dayMs = 86_400_000
+
+/** Lists those of `tests` that have no pass in `journal` for the present files and the settings in `env`. */
+export function pendingTests<T extends Test>(
+  digests: Digests,
   journal: Journal,
-  tests: readonly Test[],
+  tests: readonly T[],
   env: NodeJS.ProcessEnv,
-): { test: Test; reason: Reason }[] {
-  const tree = Tree.read(root)
-  const rules = tree && new InputRules(tree)
+): { test: T; reason: Reason }[] {
+  const entries = journal.entries()
   return tests.flatMap(test => {
-    const inputs = rules?.inputsOf(test.subject)
-    // A machine that could hide no file from the test has recorded the digest of all files.
-    const views = tree && inputs ? [inputs, tree.files] : []
-    const digests = views.map(files => portableDigest(tree!, test, files, env))
-    const reason = journal.whyPending(test.name, digests)
+    const reason = whyPending(entries.get(test.name), portableDigest(digests, test, env))
     return reason ? [{ test, reason }] : []
   })
 }
 
-/** Only the tests in `e2e/manual` may be skipped, because no registry has the software that they need. */
-export function blocksRelease({ test, reason }: { test: Test; reason: Reason }): boolean {
-  return reason !== 'skipped' || !test.name.startsWith('e2e/manual/')
+/** Formats a line for each of `tests`: whether its last result still counts, and its age at `nowMs`. */
+export function resultAges(
+  digests: Digests,
+  journal: Journal,
+  tests: readonly Test[],
+  nowMs: number,
+): string[] {
+  const entries = journal.entries()
+  return tests.map(test => {
+    const entry = entries.get(test.name)
+    const state = whyPending(entry, portableDigest(digests, test, {})) ?? 'current'
+    const start = `${state.padEnd(7)}  ${test.name}`
+    if (!entry) return start
+    const days = Math.floor((nowMs - Date.parse(entry.date)) / dayMs)
+    const age = `${days} ${days === 1 ? 'day' : 'days'} old`
+    return `${start}: ${age}, from ${entry.commit}, examines ${digestNameOf(test.name)}`
+  })
+}
+
+function whyPending(entry: Entry | undefined, digest: string): Reason | undefined {
+  if (!entry) return 'missing'
+  if (entry.outcome !== 'passed') return entry.outcome
+  return entry.inputs === digest ? undefined : 'stale'
 }
 
 /** Warns of what keeps the passes of a run in `root` with `env` from counting in a clean checkout. */

@@ -1,4 +1,4 @@
-// Runs the tests of the long tier, several at a time. A test's lane says what may run beside it.
+// Runs the tests of the gate and of the full run, several at a time. A test's lane says what may run beside it.
 // The choice of the next test is pure, so that the same code also estimates the time of a run.
 import type { Result } from './result.ts'
 
@@ -14,8 +14,6 @@ export type Lane = 'rust' | 'host' | 'isolated' | 'soak' | 'alone'
 /** What the schedule needs to know about a test. */
 export interface Planned {
   lane: Lane
-  /** Its failure would mean lost or wrong data, so its result is wanted early. */
-  guardsData: boolean
   /** Its expected duration. */
   seconds: number
 }
@@ -31,9 +29,9 @@ export function widthFor(cores: number): number {
   return Math.min(cores + 1, 6)
 }
 
-/** Sorts the tests that guard data first. Long tests precede short ones, which then fill the gaps. */
+/** Long tests precede short ones, which then fill the gaps. */
 function inOrder<T extends Planned>(tests: readonly T[]): T[] {
-  return tests.toSorted((a, b) => +b.guardsData - +a.guardsData || b.seconds - a.seconds)
+  return tests.toSorted((a, b) => b.seconds - a.seconds)
 }
 
 /** Removes from `waiting` and returns the test that may start now beside `running`, if there is one. */
@@ -70,7 +68,7 @@ export function estimateSeconds(tests: readonly Planned[], width: number): numbe
   return now
 }
 
-/** Collects jobs from all stages, and runs them once everything has been built. */
+/** Collects jobs, and runs them once their programs have been built. */
 export class Pool {
   readonly #jobs: Job[] = []
   readonly #width: number

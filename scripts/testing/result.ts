@@ -6,24 +6,34 @@ export interface Skip {
   reason: string
 }
 
-/** A kind of Rust build. A checked build has debug assertions and little optimization. */
-export type Build = 'release' | 'checked'
+/**
+ * A kind of Rust build. `shipped` is that of the packages, `release` is optimized without LTO, and
+ * `checked` has debug assertions and little optimization.
+ */
+export type Build = 'shipped' | 'release' | 'checked'
 
-/** The outcome of one test file, crate or tool. `ms` is its elapsed time. */
-export interface Result {
+/** How long something has taken, in milliseconds. */
+export interface Times {
+  /** The elapsed time. */
+  ms: number
+  /** The processor time, including that of the daemons which have ended meanwhile. */
+  cpuMs: number
+}
+
+/** The outcome of one test file, crate, tool or build. */
+export interface Result extends Times {
   name: string
   passed: number
   failed: number
   skipped: Skip[]
-  ms: number
   /** Printed when something failed. */
   detail: string
-  /** Printed after `detail`. */
-  advice?: string
   /** What a search covered, such as `120000 crash states`. */
   coverage?: string
-  /** Set by the tests that build their own programs. The others test the addon. */
+  /** The build that was tested, unless `--addon` names it. */
   build?: Build
+  /** Set for a build that has succeeded: whether it has started from nothing. */
+  isColdBuild?: boolean
   /** The test did not run, because it has passed before with the same inputs. */
   isCached?: boolean
   /** The portable digest of the inputs with which it has passed, if they stayed unchanged meanwhile. */
@@ -35,21 +45,23 @@ export interface Result {
 const detailLinesMax = 120
 
 /** The result of a check that counts as a single test and passed. */
-export function passedOne(name: string, ms: number): Result {
-  return { name, passed: 1, failed: 0, skipped: [], ms, detail: '' }
+export function passedOne(name: string, { ms, cpuMs }: Times): Result {
+  return { name, passed: 1, failed: 0, skipped: [], ms, cpuMs, detail: '' }
 }
 
 /** The result of a check that counts as a single test and failed. */
-export function failedOne(name: string, ms: number, detail: string): Result {
-  return { name, passed: 0, failed: 1, skipped: [], ms, detail }
+export function failedOne(name: string, { ms, cpuMs }: Times, detail: string): Result {
+  return { name, passed: 0, failed: 1, skipped: [], ms, cpuMs, detail }
 }
 
 /** Formats the line that the runner prints for each result. */
 export function line(result: Result): string {
   const mark = result.failed > 0 ? 'FAIL' : result.skipped.length > 0 ? 'skip' : 'ok  '
-  const counts = `${result.passed} passed${result.failed > 0 ? `, ${result.failed} failed` : ''}`
+  const failures = result.failed > 0 ? `, ${result.failed} failed` : ''
+  const counts = result.isColdBuild === undefined ? `${result.passed} passed${failures}` : 'built'
   const name = result.coverage ? `${result.name} (${result.coverage})` : result.name
-  const time = result.isCached ? 'cached' : `${(result.ms / 1000).toFixed(1)} s`
+  const seconds = (ms: number) => `${(ms / 1000).toFixed(1)} s`
+  const time = result.isCached ? 'cached' : `${seconds(result.ms)}, CPU ${seconds(result.cpuMs)}`
   const stale = result.changed ? `  stale: "${result.changed}" changed during the run` : ''
   return `${mark}  ${name}  ${counts}  ${time}${stale}`
 }
@@ -60,7 +72,6 @@ export function detailTail(result: Result): string {
   const tail = lines.slice(-detailLinesMax).map(text => `      ${text}`)
   if (lines.length > detailLinesMax)
     tail.unshift(`      ... ${lines.length - detailLinesMax} lines before`)
-  if (result.advice) tail.push(`      ${result.advice}`)
   return tail.join('\n')
 }
 

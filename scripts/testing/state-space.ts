@@ -1,14 +1,15 @@
-// The `crash` and `search` stages of the long tier. They run the state-space tests at full size in
+// The `crash` and `search` stages of the full run. They run the state-space tests at full size in
 // a release build: crash enumeration for the store and the Raft log, and exhaustive search for the
 // replication protocol. A run that covers too few states fails.
-import { buildTests, type Compiled, crateTest, runPrograms } from './cargo.ts'
+import { buildTests, type Compiled, crateTest, runPrograms, sizeVariables } from './cargo.ts'
 import type { Result } from './result.ts'
 
 const storeEffort = 20
 
 /** One state space, with the tests that cover it. */
-export interface Subject {
+export interface StateSpace {
   name: string
+  stage: 'crash' | 'search'
   /** The folder name of the crate. */
   crate: string
   /** A substring of the paths of its tests. */
@@ -19,17 +20,20 @@ export interface Subject {
   limitMs: number
 }
 
-const crashed = { unit: 'crash states', statesMin: 100_000, limitMs: 180 * 60_000 }
-/** The subjects of the `crash` stage. */
-export const crashEnumerations: Subject[] = [
+const crashed = {
+  stage: 'crash',
+  unit: 'crash states',
+  statesMin: 100_000,
+  limitMs: 180 * 60_000,
+} as const
+
+/** All state spaces. */
+export const stateSpaces: StateSpace[] = [
   { name: 'crash store', crate: 'store', tests: 'tests::', ...crashed },
   { name: 'crash consensus log', crate: 'meta', tests: 'crash_states', ...crashed },
-]
-
-/** The subjects of the `search` stage. */
-export const searches: Subject[] = [
   {
     name: 'search replication',
+    stage: 'search',
     crate: 'sim',
     tests: '',
     unit: 'states in all orders',
@@ -39,31 +43,28 @@ export const searches: Subject[] = [
 ]
 
 /**
- * Builds the tests of `subject`, or returns a failure. `filter` selects tests by name and waives the
- * minimum state count.
+ * Builds the tests of `space`, and returns them with the result of the build. `filter` selects tests by
+ * name and waives the minimum state count.
  */
 export async function compileStateSpace(
   root: string,
-  subject: Subject,
+  space: StateSpace,
   filter: string | undefined,
-): Promise<Compiled | Result> {
-  // A filtered run has another name, so that it is not recorded as a run of the whole subject.
-  const name = filter ? `${subject.name}: ${filter}` : subject.name
-  const build = ['test', '--no-run', '--release', '--tests', '-p', `shoal-${subject.crate}`]
-  const programs = await buildTests(root, name, build, process.env)
-  if (!Array.isArray(programs)) return programs
-  const test = { ...crateTest(subject.crate, name), programs: programs.map(one => one.path) }
+): Promise<{ result: Result; compiled: Compiled }> {
+  // A filtered run has another name, so that it is not recorded as a run of the whole space.
+  const name = filter ? `${space.name}: ${filter}` : space.name
+  const build = ['test', '--no-run', '--release', '--tests', '-p', `shoal-${space.crate}`]
+  const { result, programs } = await buildTests(root, `build of ${name}`, build, process.env)
+  const test = { ...crateTest(space.crate, name), programs: programs.map(one => one.path) }
   const options = {
-    args: [filter ?? subject.tests, '--nocapture'],
-    env: { SHOAL_STORE_EFFORT: String(storeEffort), SHOAL_SIM_LONG: '1' },
-    limitMs: subject.limitMs,
+    args: [filter ?? space.tests, '--nocapture'],
+    env: { SHOAL_STORE_EFFORT: String(storeEffort), ...sizeVariables.long },
+    limitMs: space.limitMs,
   }
-  const statesMin = filter ? 0 : subject.statesMin
-  return {
-    test,
-    launch: async run =>
-      withCoverage(await runPrograms(run, root, test, options), subject.unit, statesMin),
-  }
+  const statesMin = filter ? 0 : space.statesMin
+  const launch: Compiled['launch'] = async run =>
+    withCoverage(await runPrograms(run, root, test, options), space.unit, statesMin)
+  return { result, compiled: { test, launch } }
 }
 
 /** Adds the number of states that the output reports, and a failure if they are fewer than `statesMin`. */

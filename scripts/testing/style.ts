@@ -51,8 +51,9 @@ async function* runChecks(list: Check[], cache: Cache): AsyncGenerator<Result> {
   for (const { name: tool, command, args, cwd } of list) {
     const name = `style ${tool}`
     yield await cache.run({ name, subject: { tool }, variant: '', programs: [] }, async () => {
-      const { code, ms, output } = await runLimited(command, args, { limitMs: checkLimitMs, cwd })
-      return code === 0 ? passedOne(name, ms) : failedOne(name, ms, `${output}\nnext: npm run fix`)
+      const run = await runLimited(command, args, { limitMs: checkLimitMs, cwd })
+      if (run.code === 0) return passedOne(name, run)
+      return failedOne(name, run, `${run.output}\nnext: npm run fix`)
     })
   }
 }

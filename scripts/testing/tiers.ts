@@ -1,19 +1,22 @@
-// The three test tiers and the rules that assign tests to them. CONTRIBUTING.md gives each tier's
-// time budget.
+// The four test tiers and the rules that assign tests to them. CONTRIBUTING.md gives each tier's
+// time budget, and long-catalog.ts lists the tests of the last two.
 
-const tiers = ['fast', 'standard', 'long'] as const
+const tiers = ['fast', 'standard', 'gate', 'long'] as const
 
-/** `npm run test:fast`, `npm test` or `npm run test:long`. Each tier contains the ones before it. */
+/** `npm run test:fast`, `npm test`, `npm run test:gate` or the full run, `npm run test:long`. */
 export type Tier = (typeof tiers)[number]
+
+/** The tiers whose results the journal records. */
+export type LongTier = Extract<Tier, 'gate' | 'long'>
 
 /** Whether a run of tier `running` includes the tests of tier `other`. */
 export function includesTier(running: Tier, other: Tier): boolean {
   return tiers.indexOf(running) >= tiers.indexOf(other)
 }
 
-/** Whether a run of `tier` includes this file, given that it includes the file's stage. */
-export function includesFile(tier: Tier, path: string): boolean {
-  return path.endsWith('.test.ts') && (tier === 'long' || !/\.(long|timed)\.test\.ts$/.test(path))
+/** Whether this test file is too slow for `npm test`. */
+export function isLongFile(path: string): boolean {
+  return /\.(long|timed)\.test\.ts$/.test(path)
 }
 
 /** Crates that the fast tier builds and lints, but does not test. */
@@ -22,9 +25,9 @@ const slowCrates = ['sim']
 /** Crates whose tests take long and read no real clock, so that their speed cannot affect them. */
 const simulatedCrates = ['meta', 'sim', 'state', 'store']
 
-/** Whether a crate's tests run beside the later stages. The long tier has its pool instead. */
-export function runsInBackground(tier: Tier, crate: string): boolean {
-  return tier !== 'long' && simulatedCrates.includes(crate)
+/** Whether a crate's tests run beside the later stages of `npm test`. */
+export function runsInBackground(crate: string): boolean {
+  return simulatedCrates.includes(crate)
 }
 
 /**
@@ -37,33 +40,33 @@ const slowRustTests: Record<string, Record<string, Tier>> = {
     chaos_never_lets_two_heads_serve_reads: 'standard',
     random_restarts_and_lost_logs: 'standard',
     mixed_versions: 'standard',
-    'raft::tests::churn': 'long',
-    each_mutant_of_the_levels_is_detected: 'long',
+    'raft::tests::churn': 'gate',
+    each_mutant_of_the_levels_is_detected: 'gate',
     with_500_peers: 'long',
     among_1000_peers: 'long',
   },
   nbd: { a_hundred_thousand_hostile_streams: 'long' },
   runtime: {
     a_connection_stays_usable_after_a_multi_frame_reply: 'standard',
-    an_oversized_reply_becomes_an_error: 'long',
-    long_messages_are_split_into_frames: 'long',
-    no_hole_zeros_are_written_in_pieces: 'long',
+    an_oversized_reply_becomes_an_error: 'gate',
+    long_messages_are_split_into_frames: 'gate',
+    no_hole_zeros_are_written_in_pieces: 'gate',
   },
   sim: {
-    the_other_mutants_are_detected: 'long',
+    the_other_mutants_are_detected: 'gate',
     each_mutant_is_detected_within_a_thousand_seeds: 'long',
-    the_same_seeds_pass_without_mutants: 'long',
+    the_same_seeds_pass_without_mutants: 'gate',
     // The seeds with the liveness check have these workloads too.
-    seeds_with_snapshots_pass: 'long',
-    seeds_with_shared_volumes_pass: 'long',
-    seeds_with_erasure_coding_pass: 'long',
+    seeds_with_snapshots_pass: 'gate',
+    seeds_with_shared_volumes_pass: 'gate',
+    seeds_with_erasure_coding_pass: 'gate',
   },
   state: { 'properties::': 'standard', 'random_sequences::': 'standard' },
   store: {
     random_crashes: 'standard',
-    'random_crashes::catches_recovery_without_sync': 'long',
-    'random_crashes::catches_packing_under_an_overwrite': 'long',
-    'random_crashes::every_crash_state_of_packing': 'long',
+    'random_crashes::catches_recovery_without_sync': 'gate',
+    'random_crashes::catches_packing_under_an_overwrite': 'gate',
+    'random_crashes::every_crash_state_of_packing': 'gate',
     near_full: 'standard',
     random_ops: 'standard',
   },

@@ -2,7 +2,7 @@
 // that uvu accepts: a missing `.run()`, a leftover `.only`, and an open handle that prevents exit.
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { runLimited } from './process.ts'
+import { type Finished, runLimited } from './process.ts'
 import { failedOne, type Result } from './result.ts'
 
 /**
@@ -35,7 +35,7 @@ export interface UvuFile {
 /** Runs the file. Crashes and timeouts are reported as a failed result. */
 export async function runUvuFile(file: UvuFile): Promise<Result> {
   const fault = staticFault(readFileSync(file.path, 'utf8'))
-  if (fault) return failedOne(file.name, 0, fault)
+  if (fault) return failedOne(file.name, { ms: 0, cpuMs: 0 }, fault)
   const [command, ...args] = [...(file.prefix ?? []), process.execPath, cacheOption, file.path]
   const run = await runLimited(command!, args, {
     limitMs: file.limitMs,
@@ -49,30 +49,25 @@ export async function runUvuFile(file: UvuFile): Promise<Result> {
   if (run.code === skipExitCode && !counted) {
     const reason = output.trimEnd().split('\n').at(-1) || 'no reason was given'
     const skipped = [{ name: file.name, reason }]
-    return { name: file.name, passed: 0, failed: 0, skipped, ms: run.ms, detail: output }
+    return { ...failedOne(file.name, run, output), failed: 0, skipped }
   }
   if (run.timedOut) {
     const why = counted
       ? 'did not end after its summary: something holds it open'
       : `hit its limit of ${file.limitMs / 1000} s`
-    return failedOne(file.name, run.ms, `${output}\n${file.name} ${why}`)
+    return failedOne(file.name, run, `${output}\n${file.name} ${why}`)
   }
-  if (!counted) return failedOne(file.name, run.ms, `${output}\n${file.name} printed no summary`)
-  return tally(file.name, counted, run.code, run.ms, output)
+  if (!counted) return failedOne(file.name, run, `${output}\n${file.name} printed no summary`)
+  return tally(file.name, counted, run)
 }
 
-function tally(
-  name: string,
-  counted: RegExpExecArray,
-  code: number | null,
-  ms: number,
-  output: string,
-): Result {
+function tally(name: string, counted: RegExpExecArray, run: Finished): Result {
+  const { code, ms, cpuMs, output } = run
   const [total, passed, skipped] = counted.slice(1).map(Number) as [number, number, number]
-  if (total === 0) return failedOne(name, ms, `${output}\n${name} ran no test`)
-  if (skipped > 0) return failedOne(name, ms, `${output}\n${name} skips tests by itself`)
+  if (total === 0) return failedOne(name, run, `${output}\n${name} ran no test`)
+  if (skipped > 0) return failedOne(name, run, `${output}\n${name} skips tests by itself`)
   const failed = Math.max(total - passed, code === 0 ? 0 : 1)
-  return { name, passed, failed, skipped: [], ms, detail: output }
+  return { name, passed, failed, skipped: [], ms, cpuMs, detail: output }
 }
 
 /** Describes a mistake that would keep tests in `source` from running, if there is one. */

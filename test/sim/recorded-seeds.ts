@@ -52,7 +52,7 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
 const seedsPerMutantMax = 150
 
 /** Returns the first seed from the recorded one on that breaks the check only with the mutant, or null. */
-export async function findDetection(mutant: Mutant): Promise<number | null> {
+async function findDetection(mutant: Mutant): Promise<number | null> {
   const { seed: first, names, rounds, check } = recordedSeeds[mutant]
   const options = { with: [...names.split(','), 'only'], rounds }
   const breaks = async (seed: number, active?: Mutant) =>
@@ -60,6 +60,13 @@ export async function findDetection(mutant: Mutant): Promise<number | null> {
   for (let seed = first; seed < first + seedsPerMutantMax; seed++)
     if ((await breaks(seed, mutant)) && !(await breaks(seed))) return seed
   return null
+}
+
+/** Fails unless a seed detects the mutant. If that is not the recorded seed, it prints the new one. */
+export async function expectDetection(mutant: Mutant): Promise<void> {
+  const seed = await findDetection(mutant)
+  if (seed === null) throw new Error('see docs/internals/control-simulator.md, "Mutants"')
+  if (seed !== recordedSeeds[mutant].seed) console.log(`record the seed ${seed} for ${mutant}`)
 }
 
 /** Returns the command that prints the trace of a seed. */

@@ -11,6 +11,9 @@ const ofSession = /^(_|PWD|OLDPWD|SHLVL|EDITOR|WINDOWID|STY|(SSH|TMUX|XDG_SESSIO
 /** The variables that npm sets for a script, except those that lead to the registry. */
 const ofNpm = /^(INIT_CWD|NODE|COLOR|npm_(?!config_(registry|(https_)?proxy|cafile)).*)$/
 
+/** The runner sets this variable for the short form of a test, and no other run may inherit it. */
+const ofRunner = /^TEST_SIZE$/
+
 /** These change when a package or a library is installed. */
 const packageDatabases = [
   '/var/lib/dpkg/status',
@@ -24,7 +27,8 @@ const packageDatabases = [
  * terminal. The variables that differ are removed and not merely ignored, so no test can depend on them.
  */
 export function testEnvironment(root: string, env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
-  const kept = Object.entries(env).filter(([name]) => !ofSession.test(name) && !ofNpm.test(name))
+  const removed = [ofSession, ofNpm, ofRunner]
+  const kept = Object.entries(env).filter(([name]) => !removed.some(one => one.test(name)))
   const own = (env.PATH ?? '').split(':').filter(dir => !dir.includes('/node_modules/'))
   const dirs = new Set([join(root, 'node_modules/.bin'), ...own, join(cargoHome(env), 'bin')])
   return { ...Object.fromEntries(kept), PATH: [...dirs].join(':') }

@@ -16,7 +16,7 @@ export function digestOf(parts: readonly string[]): string {
 }
 
 /** Returns the folders that contain one of `paths`, at any depth, including `.`. */
-export function foldersAbove(paths: readonly string[]): Set<string> {
+function foldersAbove(paths: readonly string[]): Set<string> {
   const folders = new Set(paths.map(path => dirname(path)))
   for (const folder of folders) folders.add(dirname(folder))
   return folders
@@ -72,11 +72,6 @@ export class Tree {
   /** Lists the files at or below `path`. */
   below(path: string): readonly string[] {
     return this.has(path) ? [path] : (this.#contents.get(path) ?? [])
-  }
-
-  /** Whether `path` was a regular file, and not a link or a nested repository. */
-  isRegular(path: string): boolean {
-    return this.#stats.get(path)?.isFile() ?? false
   }
 
   /** Returns the content of a file, or an empty text if it is not a regular file any more. */

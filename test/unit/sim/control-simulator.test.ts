@@ -1,11 +1,11 @@
-// Runs the control plane's simulator: short seeds, the repeatability of a trace, and the mutants. The cases
+// Runs the control plane's simulator: short seeds, the repeatability of a trace, and some mutants. The cases
 // share a file, because the first seeds of a process take several times as long as the others.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Mutant } from '../../../src/common/mutants.ts'
 import { missingCommands, rare } from '../../sim/commands.ts'
 import { rounds, workloads } from '../../sim/plan.ts'
-import { commandLine, findDetection, recordedSeeds } from '../../sim/recorded-seeds.ts'
+import { commandLine, expectDetection, recordedSeeds } from '../../sim/recorded-seeds.ts'
 import { runSeed } from '../../sim/run.ts'
 
 const test = suite('control simulator')
@@ -66,12 +66,9 @@ for (const workload of workloads) {
   })
 }
 
-for (const mutant of Object.keys(recordedSeeds) as Mutant[]) {
-  test(`the mutant ${mutant} is detected`, async () => {
-    const seed = await findDetection(mutant)
-    assert.ok(seed !== null, 'see docs/internals/control-simulator.md, "Mutants"')
-    if (seed !== recordedSeeds[mutant].seed) console.log(`record the seed ${seed} for ${mutant}`)
-  })
-}
+// control-mutants.long.test.ts has all of them.
+const everyFourthMutant = (Object.keys(recordedSeeds) as Mutant[]).filter((_, at) => at % 4 === 0)
+for (const mutant of everyFourthMutant)
+  test(`the mutant ${mutant} is detected`, () => expectDetection(mutant))
 
 test.run()

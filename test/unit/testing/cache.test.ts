@@ -5,13 +5,9 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { noCache, openCache } from '../../../scripts/testing/inputs/cache.ts'
 import { testEnvironment } from '../../../scripts/testing/inputs/machine.ts'
-import { InputRules } from '../../../scripts/testing/inputs/rules.ts'
-import { Tree } from '../../../scripts/testing/inputs/tree.ts'
-import { detailTail, line, passedOne, summary } from '../../../scripts/testing/result.ts'
-import { requireRoot } from '../../helpers/require-root.ts'
-import { SampleCheckout, sampleNames, sampleTest } from './sample-checkout.ts'
+import { line, passedOne, summary } from '../../../scripts/testing/result.ts'
+import { noTime, SampleCheckout, sampleNames, sampleTest } from './sample-checkout.ts'
 
-requireRoot('hiding files from a test')
 const test = suite('cached results')
 const all = sampleNames.join(' ')
 const units = sampleTest('units')
@@ -31,7 +27,7 @@ async function started(env = {}): Promise<string> {
   for (const name of sampleNames) {
     await cache.run(sampleTest(name), async () => {
       names.push(name)
-      return passedOne(name, 0)
+      return passedOne(name, noTime)
     })
   }
   return names.join(' ')
@@ -41,29 +37,27 @@ test('a second run starts nothing, and counts the same cases', async () => {
   assert.is(await started(), all)
   assert.is(await started(), '')
   const result = await sample.run(open(), units, 'false')
-  assert.is(line(result), 'ok    units  1 passed  cached')
+  assert.is(line(result), 'ok    unit/units.test.ts  1 passed  cached')
   assert.is(summary([result]), '1 passed, 0 failed')
 })
 
 test('a changed file repeats the tests that depend on it, and no others', async () => {
   const repeated = {
-    'native/crates/engine/src/lib.rs': 'data engine backup cli units tsc',
-    'native/crates/engine/tests/heads.rs': 'engine tsc',
-    'native/crates/wire/src/lib.rs': 'wire tsc',
-    'test/golden/frames.txt': 'wire backup cli units tsc',
-    'test/helpers/cli.ts': 'cli tsc',
-    'test/helpers/sleep.ts': 'cli tsc',
+    'native/crates/types/src/lib.rs': 'crash search ublk backup units tsc',
+    'native/crates/engine/src/lib.rs': 'search ublk backup units tsc',
+    'native/crates/ublk/src/lib.rs': 'ublk backup units tsc',
+    'native/Cargo.lock': 'crash search ublk backup units tsc',
+    'test/golden/frames.txt': 'ublk backup units tsc',
+    'integrations/cinder/driver.py': 'backup cinder units tsc',
+    'test/helpers/sleep.ts': 'backup cinder units tsc',
+    'test/helpers/other.ts': 'backup units tsc',
     'test/unit/units.test.ts': 'units tsc',
     'test/long-results.jsonl': 'tsc',
-    'scripts/build': 'backup cli units tsc',
-    'scripts/testing/tiers.ts': all,
-    'native/Cargo.lock': all,
-    'package-lock.json': 'backup cli units tsc',
-    'src/common/units.ts': 'backup cli units tsc',
-    'src/commands/rename.ts': 'backup cli tsc',
-    'docs/operating/backup.md': 'backup',
-    'docs/operating/disks.md': '',
-    'docs/internals/commands.md': 'data',
+    'src/commands/rename.ts': 'backup units tsc',
+    'docs/operating/backup.md': 'backup tsc',
+    'docs/operating/disks.md': 'tsc',
+    'man/shoal.1': 'tsc',
+    'README.md': 'tsc',
     'node_modules/uvu/index.js': all,
     'tools/fio': all,
   }
@@ -85,7 +79,7 @@ test('a file that is added, renamed, made executable or deleted is a change', as
   ]
   for (const step of steps) {
     step()
-    assert.is(await started(), 'backup cli tsc', String(step))
+    assert.is(await started(), 'backup units tsc', String(step))
   }
 })
 
@@ -109,7 +103,12 @@ test('the order in which cargo reports the programs of a crate repeats nothing',
 
 test('npm and the terminal do not change the environment of the tests', () => {
   const env = { PATH: '/bin', HOME: '/h', npm_config_registry: 'r' }
-  const added = { npm_lifecycle_event: 'test', SSH_TTY: '1', PATH: '/r/node_modules/.bin:/bin' }
+  const added = {
+    TEST_SIZE: 'short',
+    npm_lifecycle_event: 'test',
+    SSH_TTY: '1',
+    PATH: '/r/node_modules/.bin:/bin',
+  }
   assert.equal(testEnvironment('/r', { ...env, ...added }), testEnvironment('/r', env))
   assert.is(testEnvironment('/r', env).npm_config_registry, 'r')
 })
@@ -125,7 +124,10 @@ test('a failure or a skip is not cached, and removes an earlier pass', async () 
   await started()
   await sample.run(openCache(sample.root, sample.env, 'repeat'), units, 'false')
   assert.is(await started(), 'units')
-  const skipped = { ...passedOne('units', 0), skipped: [{ name: 'units', reason: 'no kernel' }] }
+  const skipped = {
+    ...passedOne('units', noTime),
+    skipped: [{ name: 'units', reason: 'no kernel' }],
+  }
   await openCache(sample.root, sample.env, 'repeat').run(units, async () => skipped)
   assert.is(await started(), 'units')
 })
@@ -143,51 +145,17 @@ test('a pass is not recorded if an input changed meanwhile, even if that was und
   assert.not(open().find(units))
 })
 
-test('a test whose inputs cannot be determined always runs', async () => {
-  sample.write('test/unit/local.ts', '')
-  sample.change('test/unit/units.test.ts', `import '${'./local.ts'}'`)
+test('a new release repeats the seeds, but not the crash enumeration of the store', async () => {
   await started()
-  assert.is(await started(), 'units')
+  sample.write('native/Cargo.toml', '[workspace.package]\nversion = "2.0.0"\n')
+  sample.write('native/Cargo.lock', 'name = "shoal-store"\nversion = "2.0.0"\n')
+  assert.is(await started(), 'search ublk backup units tsc')
+})
+
+test('without git, every test runs', async () => {
+  await started()
   rmSync(at('.git'), { recursive: true })
   assert.is(await started(), all)
-})
-
-test('a test cannot pass with a file that is not its input', async () => {
-  sample.write('dist/bundle', '')
-  const scripts = [
-    'cat docs/operating/disks.md',
-    'cat dist/bundle',
-    'cat README.md; true',
-    'ls src/commands; true',
-    "unshare --mount sh -c 'cat test/unit/cli.test.ts'; true",
-  ]
-  for (const script of scripts) {
-    const result = await sample.run(open(), units, script)
-    assert.is(result.failed, 1, script)
-    assert.match(detailTail(result), 'write its path as a literal')
-  }
-  const allowed = await sample.run(open(), units, 'grep hint src/common/units.ts && ls test/golden')
-  assert.is(allowed.failed, 0)
-})
-
-test('in this repository, the slow tests depend neither on the guide nor on each other', () => {
-  const tree = Tree.read(join(import.meta.dirname, '../../..'))!
-  const rules = new InputRules(tree)
-  const slow = tree.files.filter(path => /^test\/(e2e|vm)\/[^.]+\.test\.ts$/.test(path))
-  for (const module of slow) {
-    const inputs = rules.inputsOf({ module })!
-    assert.ok(inputs.includes('native/crates/engine/src/lib.rs'), module)
-    const others = inputs.filter(path => path === 'README.md' || slow.includes(path))
-    assert.equal(others, [module])
-  }
-  const ofRecipe = rules.inputsOf({ module: 'test/e2e/volumes/luks-recipe.long.test.ts' })!
-  assert.equal(
-    ofRecipe.filter(path => path.endsWith('.md')),
-    ['docs/operating/encryption.md'],
-  )
-  const ofSimulator = rules.inputsOf({ crate: 'sim' })!
-  assert.ok(ofSimulator.includes('native/crates/engine/src/lib.rs'))
-  assert.not(ofSimulator.some(path => /^(src|docs)\//.test(path)))
 })
 
 test.run()

@@ -1,11 +1,9 @@
 // Tests the journal from which a run of the long tier resumes.
-import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { Background } from '../../../scripts/testing/background.ts'
-import { noCache } from '../../../scripts/testing/inputs/cache.ts'
 import {
   Journal,
   journalPath,
@@ -13,8 +11,8 @@ import {
   type Run,
   tablePath,
 } from '../../../scripts/testing/journal.ts'
-import { failedOne, passedOne } from '../../../scripts/testing/result.ts'
-import { allStages, longTests } from '../../../scripts/testing/stages.ts'
+import { failedOne, passedOne, type Result } from '../../../scripts/testing/result.ts'
+import { noTime } from './sample-checkout.ts'
 
 const test = suite('journal of the long tier')
 const names = [
@@ -26,7 +24,8 @@ const names = [
 const [crate, a, b] = names
 const run: Run = { commit: '0123abcd', build: 'release', date: '2026-01-02' }
 let dir: string
-const open = () => new Journal(dir, names)
+const open = () => new Journal(dir)
+const record = (result: Result, date = run.date) => open().record(result, { ...run, date }, names)
 const read = (path: string) => readFileSync(join(dir, path), 'utf8')
 
 test.before.each(() => {
@@ -34,61 +33,62 @@ test.before.each(() => {
 })
 test.after.each(() => rmSync(dir, { recursive: true }))
 
-test('a later run repeats the tests that failed, were skipped or did not run', () => {
-  open().record({ ...passedOne(crate, 0), inputs: 'digest' }, run)
-  open().record(failedOne(a, 0, ''), run)
-  open().record({ ...passedOne(b, 0), skipped: [{ name: b, reason: 'needs root' }] }, run)
-  assert.equal(
-    names.map(name => open().whyPending(name, ['digest'])),
-    [undefined, 'failed', 'skipped', 'missing'],
-  )
-  assert.match(read(tablePath), 'Of 4 tests: 1 passed, 1 failed, 1 skipped, 1 not run.')
-  assert.match(read(tablePath), '| needs root |\n| `vm/c` | not run |')
+test('the table counts the outcomes', () => {
+  record(passedOne(crate, noTime))
+  record(failedOne(a, noTime, ''))
+  record({ ...passedOne(b, noTime), skipped: [{ name: b, reason: 'needs root' }] })
+  assert.match(read(tablePath), 'Of 3 results: 1 passed, 1 failed, 1 skipped.')
+  assert.match(read(tablePath), '| needs root |')
 })
 
-test('other tests are not recorded', () => {
-  open().record(failedOne('e2e/a.test.ts', 0, ''), run)
+test('other tests are not recorded, and a deleted test loses its entry', () => {
+  record(failedOne('e2e/a.test.ts', noTime, ''))
   assert.not(existsSync(join(dir, journalPath)))
+  record(passedOne(a, noTime))
+  open().record(passedOne(b, noTime), run, [b])
+  assert.equal([...open().entries().keys()], [b])
 })
 
 test('a failure keeps its output and names its case until the test passes', () => {
   const output = 'before\n   FAIL  disks  "a | b"\n    after\n'
-  open().record(failedOne(a, 61_400, output), run)
+  record(failedOne(a, { ms: 61_400, cpuMs: 90_000 }, output), '2026-01-02T03:04:05.000Z')
   assert.is(read(`${outputPath}/${a}.txt`), output)
   const row =
-    '| `e2e/a` | **failed** | 0 of 1 | 61 | 0123abcd | release | 2026-01-02 | disks "a \\| b" |'
+    '| `e2e/a` | **failed** | 0 of 1 | 61 | 90 | 0123abcd | release | 2026-01-02 | disks "a \\| b" |'
   assert.match(read(tablePath), row)
-  open().record(passedOne(a, 0), run)
+  record(passedOne(a, noTime))
   assert.not(existsSync(join(dir, outputPath, `${a}.txt`)))
   assert.not.match(read(tablePath), 'disks')
 })
 
 test('a cause that is entered during a run survives the results of other tests', () => {
   const journal = open()
-  journal.record(failedOne(a, 0, 'output\nhit its limit'), run)
+  journal.record(failedOne(a, noTime, 'output\nhit its limit'), run, names)
   writeFileSync(join(dir, journalPath), read(journalPath).replace('hit its limit', 'the cause'))
-  journal.record(passedOne(b, 0), run)
+  journal.record(passedOne(b, noTime), run, names)
   assert.match(read(tablePath), '| the cause |')
 })
 
-test('the stages ask for every long test by the name of its row', async () => {
-  const root = join(import.meta.dirname, '../../..')
-  const asked: string[] = []
-  const isWanted = (name: string) => {
-    asked.push(name)
-    return false
-  }
-  const stages = allStages(root, 'long', new Background(() => undefined), {
-    isWanted,
-    keepsAddon: true,
-    cache: noCache,
-  })
-  for (const stage of stages.filter(({ name }) => name !== 'style' && name !== 'lint'))
-    assert.ok((await stage.run(undefined).next()).done, stage.name)
-  assert.ok(longTests(root).includes('vm/shoal.long.test.ts'))
+test('a skip shows the last pass, and does not replace a failure', () => {
+  const skip = { ...passedOne(a, noTime), skipped: [{ name: a, reason: 'absent' }] }
+  for (const result of [passedOne(a, noTime), skip, skip]) record(result)
+  assert.match(read(tablePath), 'skipped (passed on 0123abcd)')
+  for (const result of [failedOne(a, noTime, ''), skip]) record(result)
+  assert.is(open().entries().get(a)!.outcome, 'failed')
+})
+
+test('a merge keeps the newest result of each test, also if that is a failure', () => {
+  const other = join(dir, 'other.jsonl')
+  record(failedOne(a, noTime, ''), '2026-01-02T10:00:00.000Z')
+  record(failedOne(b, noTime, ''))
+  record(passedOne(crate, noTime))
+  renameSync(join(dir, journalPath), other)
+  record(passedOne(a, noTime))
+  record(passedOne(b, noTime), '2026-01-02T09:00:00.000Z')
+  open().merge(other)
   assert.equal(
-    longTests(root).filter(name => !asked.includes(name)),
-    [],
+    [a, b, crate].map(name => open().entries().get(name)!.outcome),
+    ['failed', 'passed', 'passed'],
   )
 })
 

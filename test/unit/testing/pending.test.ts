@@ -1,20 +1,19 @@
 // Tests which results in the journal of the long tier count for a checkout.
 import { execFileSync } from 'node:child_process'
-import { chmodSync, copyFileSync, readFileSync } from 'node:fs'
+import { copyFileSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { openCache } from '../../../scripts/testing/inputs/cache.ts'
 import { Journal, journalPath } from '../../../scripts/testing/journal.ts'
-import { pendingTests, recordingWarnings } from '../../../scripts/testing/pending.ts'
+import { LongCatalog } from '../../../scripts/testing/long-catalog.ts'
+import { pendingTests, recordingWarnings, resultAges } from '../../../scripts/testing/pending.ts'
 import { line } from '../../../scripts/testing/result.ts'
 import { packageRoot } from '../../../src/common/version.ts'
-import { requireRoot } from '../../helpers/require-root.ts'
 import { SampleCheckout, sampleTest } from './sample-checkout.ts'
 
-requireRoot('hiding files from a test')
 const test = suite('pending long tests')
-const [wire, backup, units] = [sampleTest('wire'), sampleTest('backup'), sampleTest('units')]
+const [ublk, backup, units] = [sampleTest('ublk'), sampleTest('backup'), sampleTest('units')]
 let here: SampleCheckout
 
 test.before.each(() => {
@@ -22,32 +21,37 @@ test.before.each(() => {
 })
 test.after.each(() => here.remove())
 
-const journalOf = ({ root }: SampleCheckout) => new Journal(root, ['wire', 'backup', 'units'])
+const journalOf = ({ root }: SampleCheckout) => new Journal(root)
+const digestsOf = ({ root }: SampleCheckout) => new LongCatalog(root).digests
 
 async function record(one = backup, script = 'true', env = {}): Promise<void> {
   const cache = openCache(here.root, { ...here.env, ...env }, 'journal')
   const run = { commit: '0123abcd', build: 'release', date: '2026-01-02' } as const
-  journalOf(here).record(await here.run(cache, one, script), run)
+  journalOf(here).record(await here.run(cache, one, script), run, [
+    ublk.name,
+    backup.name,
+    units.name,
+  ])
 }
 
-function pending(tests = [wire, backup, units], checkout = here): string {
-  const found = pendingTests(checkout.root, journalOf(checkout), tests, {})
-  return found.map(one => `${one.test.name} ${one.reason}`).join(', ')
+function pending(tests = [ublk, backup, units], checkout = here): string {
+  const found = pendingTests(digestsOf(checkout), journalOf(checkout), tests, {})
+  return found.map(one => `${/ublk|backup|units/.exec(one.test.name)} ${one.reason}`).join(', ')
 }
 
 test('exactly the stale, failed and missing tests are pending, and the table stays', async () => {
-  await record(wire, 'false')
+  await record(ublk, 'false')
   await record(backup)
-  assert.is(pending(), 'wire failed, units missing')
-  await record(wire)
+  assert.is(pending(), 'ublk failed, units missing')
+  await record(ublk)
   await record(units)
   here.change('README.md')
   assert.is(pending(), '')
   const table = journalOf(here).table()
-  here.change('src/commands/rename.ts')
+  here.change('test/e2e/backup.test.ts')
   assert.is(pending(), 'backup stale')
   here.change('test/golden/frames.txt')
-  assert.is(pending(), 'wire stale, backup stale, units stale')
+  assert.is(pending(), 'ublk stale, backup stale, units stale')
   assert.is(journalOf(here).table(), table)
 })
 
@@ -69,19 +73,20 @@ test('a pass of a shortened test, of a foreign addon or of changing inputs is st
   const withAddon = { ...backup, programs: [join(here.root, 'tools/fio')] }
   await record(withAddon)
   assert.is(pending([withAddon, backup]), 'backup stale')
-  await record(backup, 'touch src/common/units.ts')
+  await record(backup, 'touch src/commands/rename.ts')
   assert.is(pending([backup]), 'backup stale')
 })
 
-test('a machine that cannot hide files records all of them as inputs', async () => {
-  const { PATH } = process.env
-  here.write('tools/unshare', '#!/bin/sh\nexit 1')
-  chmodSync(join(here.root, 'tools/unshare'), 0o755)
-  process.env.PATH = `${here.env.PATH}:${PATH}`
-  await record(backup, 'cat README.md').finally(() => Object.assign(process.env, { PATH }))
-  assert.is(pending([backup]), '')
-  here.change('README.md')
-  assert.is(pending([backup]), 'backup stale')
+test('the age of a result is listed with the code that it examines', async () => {
+  await record(ublk)
+  await record(backup)
+  here.change('src/commands/rename.ts')
+  const nowMs = Date.parse('2026-01-12T12:00:00Z')
+  assert.equal(resultAges(digestsOf(here), journalOf(here), [ublk, backup, units], nowMs), [
+    'current  rust ublk: 10 days old, from 0123abcd, examines rust',
+    'stale    e2e/backup.test.ts: 10 days old, from 0123abcd, examines code',
+    'missing  unit/units.test.ts',
+  ])
 })
 
 test('the log of a run and an editor on the journal make no pass stale', async () => {

@@ -13,9 +13,10 @@ import {
   summary,
   withoutSkips,
 } from '../../../scripts/testing/result.ts'
-import { includesFile, includesTier, rustTestArgs } from '../../../scripts/testing/tiers.ts'
+import { includesTier, isLongFile, rustTestArgs } from '../../../scripts/testing/tiers.ts'
 import { runUvuFile, staticFault } from '../../../scripts/testing/uvu-file.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
+import { noTime } from './sample-checkout.ts'
 
 const runner = suite('test runner')
 const root = join(import.meta.dirname, '../../..')
@@ -124,8 +125,8 @@ runner('reports every background job, and stops yielding when asked to finish', 
   const addPolicyProbe = (name: string) =>
     background.add(async runProgram => {
       const probe = ['-c', 'chrt --pid $$; exit 3']
-      const { code, ms, output } = await runProgram('sh', probe, { limitMs: hangGuardMs })
-      return failedOne(name, ms, `${/SCHED_\w+/.exec(output)} ${code}`)
+      const ended = await runProgram('sh', probe, { limitMs: hangGuardMs })
+      return failedOne(name, ended, `${/SCHED_\w+/.exec(ended.output)} ${ended.code}`)
     })
   addPolicyProbe('early')
   await first.promise
@@ -138,15 +139,14 @@ runner('reports every background job, and stops yielding when asked to finish', 
 })
 
 runner('leaves the skips out of the last line when there are none', () => {
-  assert.is(summary([passedOne('a', 1), passedOne('b', 1)]), '2 passed, 0 failed')
+  assert.is(summary([passedOne('a', noTime), passedOne('b', noTime)]), '2 passed, 0 failed')
 })
 
 runner('each tier contains the shorter ones', () => {
   assert.ok(includesTier('long', 'fast') && includesTier('standard', 'standard'))
   assert.not(includesTier('fast', 'standard'))
-  assert.ok(includesFile('long', 'a.long.test.ts') && includesFile('fast', 'a.test.ts'))
-  assert.not(includesFile('standard', 'a.long.test.ts') || includesFile('long', 'helper.ts'))
-  assert.not(includesFile('standard', 'a.timed.test.ts'))
+  assert.ok(isLongFile('a.long.test.ts') && isLongFile('a.timed.test.ts'))
+  assert.not(isLongFile('a.test.ts'))
   assert.is(rustTestArgs('fast', 'sim'), null)
   assert.equal(rustTestArgs('standard', 'state'), [])
   assert.ok(rustTestArgs('fast', 'meta')!.length > rustTestArgs('standard', 'meta')!.length)

@@ -4,66 +4,67 @@ import { appendFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import type { Cache, Test } from '../../../scripts/testing/inputs/cache.ts'
-import type { Subject } from '../../../scripts/testing/inputs/rules.ts'
-import { prefixed } from '../../../scripts/testing/process.ts'
+import type { Subject } from '../../../scripts/testing/inputs/digests.ts'
+import { runLimited } from '../../../scripts/testing/process.ts'
 import { failedOne, passedOne, type Result } from '../../../scripts/testing/result.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 const importOf = (path: string) => `import '${path}'\n`
 
 const files = {
-  '.gitignore': 'node_modules/\n.cache\ndist/\ntools/\nlocal.ts\n',
+  '.gitignore': 'node_modules/\n.cache\ndist/\ntools/\n',
   'README.md': '',
-  'bin/shoal': '',
   'docs/operating/backup.md': '',
   'docs/operating/disks.md': '',
-  'docs/internals/commands.md': '',
-  'native/Cargo.lock': '',
-  'native/crates/data/Cargo.toml': 'shoal-engine.workspace = true',
-  'native/crates/data/tests/generated.rs': 'check("docs/internals/commands.md");',
-  'native/crates/engine/Cargo.toml': '',
+  'integrations/cinder/driver.py': '',
+  'man/shoal.1': '',
+  'native/Cargo.lock': 'name = "shoal-store"\nversion = "1.0.0"\n',
+  'native/Cargo.toml': '[workspace.package]\nversion = "1.0.0"\n',
   'native/crates/engine/src/lib.rs': '',
-  'native/crates/engine/tests/heads.rs': '',
-  'native/crates/wire/Cargo.toml': '',
-  'native/crates/wire/src/lib.rs': 'include_str!("../../../../test/golden/frames.txt")',
+  'native/crates/sim/Cargo.toml': 'shoal-engine.workspace = true\nshoal-store.workspace = true',
+  'native/crates/store/Cargo.toml': 'shoal-types.workspace = true',
+  'native/crates/types/src/lib.rs': '',
+  'native/crates/ublk/src/lib.rs': '',
   'node_modules/uvu/index.js': '',
-  'package-lock.json': '',
   'scripts/build': '',
-  'scripts/testing/tiers.ts': '',
-  'src/commands/rename.ts': importOf('../common/units.ts'),
-  'src/common/units.ts': "export const hint = 'see docs/operating/disks.md'",
-  'test/e2e/backup.test.ts': "readFileSync(join(root, 'docs', 'operating', 'backup.md'))",
+  'src/commands/rename.ts': '',
+  'test/e2e/backup.test.ts': "readFileSync(join(root, 'docs/operating/backup.md'))",
+  'test/e2e/platforms/cinder.long.test.ts': importOf('../../helpers/cli.ts'),
   'test/golden/frames.txt': '',
-  'test/helpers/cli.ts': "spawn('../../bin/shoal', [join(import.meta.dirname, 'preload.ts')])",
-  'test/helpers/preload.ts': importOf('./sleep.ts'),
+  'test/helpers/cli.ts': importOf('./sleep.ts'),
+  'test/helpers/other.ts': '',
   'test/helpers/sleep.ts': '',
-  'test/unit/cli.test.ts': importOf('../helpers/cli.ts'),
-  'test/unit/units.test.ts': importOf('../../src/common/units.ts'),
+  'test/unit/units.test.ts': '',
   'tools/fio': '',
 }
 
-const subjects = {
-  data: { crate: 'data' },
-  engine: { crate: 'engine' },
-  wire: { crate: 'wire' },
-  backup: { module: 'test/e2e/backup.test.ts' },
-  cli: { module: 'test/unit/cli.test.ts' },
-  units: { module: 'test/unit/units.test.ts' },
-  tsc: { tool: 'tsc' },
-} satisfies Record<string, Subject>
+const fileTest = (name: string) => ({ name, subject: { module: `test/${name}` } })
+
+const tests = {
+  crash: { name: 'crash store', subject: { crate: 'store' } },
+  search: { name: 'search replication', subject: { crate: 'sim' } },
+  ublk: { name: 'rust ublk', subject: { crate: 'ublk' } },
+  backup: fileTest('e2e/backup.test.ts'),
+  cinder: fileTest('e2e/platforms/cinder.long.test.ts'),
+  units: fileTest('unit/units.test.ts'),
+  tsc: { name: 'style tsc', subject: { tool: 'tsc' } },
+} satisfies Record<string, { name: string; subject: Subject }>
+
+/** The times of a result for which they do not matter. */
+export const noTime = { ms: 0, cpuMs: 0 }
 
 /** The name of one of the sample's tests. */
-export type SampleName = keyof typeof subjects
+export type SampleName = keyof typeof tests
 
 /** All tests of the sample. */
-export const sampleNames = Object.keys(subjects) as SampleName[]
+export const sampleNames = Object.keys(tests) as SampleName[]
 
 /** Describes one of the sample's tests. */
 export function sampleTest(name: SampleName): Test {
-  return { name, subject: subjects[name], variant: '', programs: [] }
+  return { ...tests[name], variant: '', programs: [] }
 }
 
-/** Owns a temporary folder. Its name has a space, which a table of mounts must escape. */
+/** Owns a temporary folder. */
 export class SampleCheckout {
   readonly root = mkdtempSync(join(tmpdir(), 'shoal checkout-'))
   /** An environment whose only installed program is `tools/fio`. */
@@ -87,10 +88,10 @@ export class SampleCheckout {
 
   /** Runs a shell script as the test, which passes if the script succeeds. */
   run(cache: Cache, test: Test, script = 'true'): Promise<Result> {
-    return cache.run(test, async prefix => {
+    return cache.run(test, async () => {
       const limits = { limitMs: hangGuardMs, cwd: this.root }
-      const { code, ms, output } = await prefixed(prefix)('sh', ['-c', script], limits)
-      return code === 0 ? passedOne(test.name, ms) : failedOne(test.name, ms, output)
+      const run = await runLimited('sh', ['-c', script], limits)
+      return run.code === 0 ? passedOne(test.name, run) : failedOne(test.name, run, run.output)
     })
   }
 

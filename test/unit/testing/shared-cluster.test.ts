@@ -12,7 +12,7 @@ test('files share a directory until one of them fails, and none is left', async 
   const results = runOnSharedCluster(root, [0, 1, 0, 0], async (failed, prefix) => {
     dirs.push(prefix[1]!.split('=')[1]!)
     assert.ok(existsSync(dirs.at(-1)!))
-    return { ...failedOne('file', 0, ''), failed }
+    return { ...failedOne('file', { ms: 0, cpuMs: 0 }, ''), failed }
   })
   const failures = []
   for await (const { failed } of results) failures.push(failed)
