@@ -5,6 +5,7 @@ import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
 import { phasesOf } from '../../helpers/faults/partition-phases.ts'
 import { fromVoters } from '../../helpers/faults/partitions.ts'
 import { PartitionHarness } from '../../helpers/scenarios/partition-harness.ts'
+import { sampled } from '../../helpers/size.ts'
 
 const partitionMs = 8_000
 
@@ -21,8 +22,8 @@ before(test, async () => {
 })
 test.after(() => net.down())
 
-for (const phase of Object.values(phasesOf(harness)))
-  for (const partition of fromVoters)
+for (const [row, phase] of Object.values(phasesOf(harness)).entries())
+  for (const partition of sampled(fromVoters, 2, row))
     test(`${partition.name}, ${phase.name}`, async () => {
       await harness.runCase(partition, phase, partitionMs)
     })

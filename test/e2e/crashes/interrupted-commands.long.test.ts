@@ -19,8 +19,9 @@ import {
   type Victim,
   victims,
 } from '../../helpers/scenarios/interrupted-command.ts'
+import { sized } from '../../helpers/size.ts'
 
-const rounds = Number(process.env.SHOAL_ROUNDS ?? 3)
+const rounds = Number(process.env.SHOAL_ROUNDS ?? sized(1, 3))
 const seed = Number(process.env.SHOAL_SEED ?? 1)
 const limitMs = 120_000
 const mebibyte = 2 ** 20
@@ -47,8 +48,9 @@ for (let round = 1; round <= rounds; round++) {
     test(`round ${round}, ${victim.name}: volumes`, () => testVolumeCommands(victim))
     test(`round ${round}, ${victim.name}: peers and disks`, () => testPeerCommands(victim))
   }
-  for (const victim of victims.filter(({ isLeader }) => !isLeader))
-    test(`round ${round}, ${victim.name}: cluster init`, () => testClusterInit(victim, round))
+  for (const [at, victim] of victims.filter(({ isLeader }) => !isLeader).entries())
+    test(`round ${round}, ${victim.name}: cluster init`, () =>
+      testClusterInit(victim, (round + at) % 2 === 0))
 }
 
 async function testVolumeCommands(victim: Victim): Promise<void> {
@@ -126,10 +128,8 @@ function diskAdd(peer: NetPeer): Stage {
   }
 }
 
-/**
- * Interrupts `cluster init`. Odd rounds then repeat it; even rounds try to join the main cluster.
- */
-async function testClusterInit(victim: Victim, round: number): Promise<void> {
+/** Interrupts `cluster init`, and then repeats it, or tries to join the main cluster instead. */
+async function testClusterInit(victim: Victim, triesJoin: boolean): Promise<void> {
   const peer = await net.addPeer(`p${++newest}`)
   const { name } = peer
   await interrupter.interrupt(victim, {
@@ -141,9 +141,9 @@ async function testClusterInit(victim: Victim, round: number): Promise<void> {
   )
   const join = () => peer.api.call('cluster.join', { body: { token, witness: false } })
   const init = () => peer.api.call('cluster.init', { body: { name: 'own' } })
-  const result = await interrupter.repeat(round % 2 === 0 ? join : init, ['exists'])
+  const result = await interrupter.repeat(triesJoin ? join : init, ['exists'])
   const shown = await retry(limitMs, () => peer.api.call('cluster.show'))
-  assert.is(shown.name, round % 2 === 0 && result === 'ok' ? 'net' : 'own')
+  assert.is(shown.name, triesJoin && result === 'ok' ? 'net' : 'own')
   if (shown.name === 'net') {
     const input = { params: { name }, query: { force: true } } as const
     await retry(limitMs, () => api().call('peer.remove', input))

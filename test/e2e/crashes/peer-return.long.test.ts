@@ -10,6 +10,7 @@ import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
 import { WallClock } from '../../helpers/faults/wall-clock.ts'
 import { PartitionHarness } from '../../helpers/scenarios/partition-harness.ts'
 import { orders } from '../../helpers/scenarios/return-orders.ts'
+import { sampled } from '../../helpers/size.ts'
 import { sleep } from '../../helpers/sleep.ts'
 import { until } from '../../helpers/until.ts'
 
@@ -38,7 +39,7 @@ function startClients(): Promise<void> {
   return harness.waitForReplies(100)
 }
 
-for (const order of orders) {
+for (const order of sampled(orders, 3)) {
   test(`peers that failed one after another return in the order ${order}`, async () => {
     await startClients()
     // I/O continues without p3, but p1 alone accepts no writes, because `min_in_sync` is 2.

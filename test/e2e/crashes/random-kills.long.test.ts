@@ -6,9 +6,10 @@ import { seededRandom } from '../../../src/common/random.ts'
 import { before } from '../../helpers/before.ts'
 import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
 import { PartitionHarness } from '../../helpers/scenarios/partition-harness.ts'
+import { sized } from '../../helpers/size.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
-const rounds = Number(process.env.SHOAL_ROUNDS ?? 100)
+const rounds = Number(process.env.SHOAL_ROUNDS ?? sized(20, 100))
 const seed = Number(process.env.SHOAL_SEED ?? 1)
 const limitMs = 180_000
 const checkEvery = 10
@@ -45,7 +46,8 @@ test('the cluster recovers automatically after each kill', async () => {
   for (const [at, client] of harness.clients.entries()) client.start(at)
   await harness.waitForReplies(100)
   for (let round = 1; round <= rounds; round++) {
-    const kind = anyOf(kinds)
+    // Each kind comes once at the start, so that a short run has them all.
+    const kind = kinds[round - 1] ?? anyOf(kinds)
     const victims = await kind.victims()
     const startedAt = Date.now()
     await Promise.all(victims.map(name => net.kill(name, kind.part)))

@@ -12,6 +12,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { before } from '../../helpers/before.ts'
+import { sized } from '../../helpers/size.ts'
 import { audit, checkAll } from './checks.ts'
 import { addTargets, backupSteps } from './steps/backups.ts'
 import { clockSteps } from './steps/clocks.ts'
@@ -24,7 +25,7 @@ import { createToken, tokenSteps } from './steps/tokens.ts'
 import { createVolume, volumeSteps } from './steps/volumes.ts'
 import { type Steps, World } from './world.ts'
 
-const durationMs = Number(process.env.SHOAL_CROSSINGS_MINUTES ?? 30) * 60_000
+const durationMs = Number(process.env.SHOAL_CROSSINGS_MINUTES ?? sized(8, 30)) * 60_000
 const seed = Number(process.env.SHOAL_CROSSINGS_SEED ?? 1)
 const leftOut = process.env.SHOAL_CROSSINGS_WITHOUT?.split(',') ?? []
 /** After this many decks, each kind of step must have applied at least once. */

@@ -15,6 +15,7 @@ import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
 import { FaultyDisk } from '../../helpers/faults/faulty-disk.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
+import { sized } from '../../helpers/size.ts'
 import { sleep } from '../../helpers/sleep.ts'
 import { until } from '../../helpers/until.ts'
 
@@ -279,7 +280,8 @@ class Site {
 
 requireRoot('a network namespace for each peer')
 const test = suite('survival')
-const selected = new RegExp(process.env.SHOAL_LAYOUTS ?? '')
+const shortLayouts = 'two servers and a storage|erasure code|two sites$'
+const selected = new RegExp(process.env.SHOAL_LAYOUTS ?? sized(shortLayouts, ''))
 
 for (const [title, layout] of Object.entries(layouts).filter(([name]) => selected.test(name))) {
   test(`${title}: every single fault has the outcome that the status gives`, async () => {

@@ -6,6 +6,7 @@ import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
 import { phasesOf } from '../../helpers/faults/partition-phases.ts'
 import { partitions } from '../../helpers/faults/partitions.ts'
 import { PartitionHarness } from '../../helpers/scenarios/partition-harness.ts'
+import { sampled } from '../../helpers/size.ts'
 
 const limitMs = 180_000
 const partitionMs = 8_000
@@ -23,8 +24,10 @@ before(test, async () => {
 })
 test.after(() => net.down())
 
-for (const phase of Object.values(phasesOf(harness))) {
-  for (const partition of partitions) {
+const phases = Object.values(phasesOf(harness))
+// The short form applies each partition in one phase.
+for (const [row, phase] of phases.entries()) {
+  for (const partition of sampled(partitions, phases.length, row)) {
     const name = `${partition.name}, ${phase.name}`
     if (name.includes(only))
       test(name, async () => void (await harness.runCase(partition, phase, partitionMs)))

@@ -11,6 +11,7 @@ import { requireRoot } from '../../helpers/require-root.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 import { PartitionHarness } from '../../helpers/scenarios/partition-harness.ts'
 import { measureSiteTraffic } from '../../helpers/scenarios/site-traffic.ts'
+import { sampled } from '../../helpers/size.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
 const stallMsMax = 5_000
@@ -96,8 +97,8 @@ test('one replica is resynced across the link, and reads stay in their site', as
   assert.ok(resync >= 1 && resync < 1.2 && read < 0.05)
 })
 
-for (const leader of ['east', 'west', 'witness'] as const) {
-  for (const [failed, survivors] of cases) {
+for (const [row, leader] of (['east', 'west', 'witness'] as const).entries()) {
+  for (const [failed, survivors] of sampled(cases, 3, row)) {
     test(`the leader is in the ${leader}, and these links fail: ${failed.join(', ')}`, async () => {
       // A suspended leader would stall the clients, and be evicted.
       do {

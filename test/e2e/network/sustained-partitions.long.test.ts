@@ -6,6 +6,7 @@ import { before } from '../../helpers/before.ts'
 import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
 import { partitions } from '../../helpers/faults/partitions.ts'
 import { PartitionHarness } from '../../helpers/scenarios/partition-harness.ts'
+import { sampled } from '../../helpers/size.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
 const limitMs = 180_000
@@ -24,7 +25,7 @@ before(test, async () => {
 })
 test.after(() => net.down())
 
-for (const partition of partitions) {
+for (const partition of sampled(partitions, 3)) {
   test(partition.name, async () => {
     const head = partition.headLeads ? await net.leader() : net.names[0]!
     const others = net.names.filter(name => name !== head)

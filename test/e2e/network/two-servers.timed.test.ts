@@ -20,6 +20,7 @@ import { s3Account } from '../../helpers/object-stores/object-store.ts'
 import { RcloneServer } from '../../helpers/object-stores/rclone.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
+import { sampled } from '../../helpers/size.ts'
 import { sleep } from '../../helpers/sleep.ts'
 import { until } from '../../helpers/until.ts'
 
@@ -204,7 +205,7 @@ test('a server that ignores If-None-Match is refused, and one that honours it is
   )
 })
 
-for (const leader of pair) {
+for (const [row, leader] of pair.entries()) {
   test(`${leader} leads, and the peers need no S3 server while they reach each other`, async () => {
     await lead(leader)
     const records = await recordsInBucket()
@@ -217,7 +218,7 @@ for (const leader of pair) {
     assert.equal(await recordsInBucket(), records)
   })
 
-  for (const cutOff of [[], [otherOf(leader)], pair, [leader]]) {
+  for (const cutOff of sampled([[], [otherOf(leader)], pair, [leader]], 2, row)) {
     test(`${leader} leads, and the peers are cut from each other and [${cutOff}] from S3`, async () => {
       await lead(leader)
       await cutPeers(leader, cutOff)
@@ -225,7 +226,7 @@ for (const leader of pair) {
   }
 }
 
-for (const victim of pair) {
+for (const victim of sampled(pair, 2)) {
   test(`the other peer continues when ${victim} dies as the follower, and then as the leader`, async () => {
     const survivor = otherOf(victim)
     await lead(survivor)

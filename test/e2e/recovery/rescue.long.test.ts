@@ -26,6 +26,7 @@ import { waitForStateBackups } from '../../helpers/cluster/state-backups.ts'
 import { crc32c } from '../../helpers/crc32c.ts'
 import { cellsOf, corruptRoots, flipAt } from '../../helpers/faults/disk-corruption.ts'
 import { LoopDevices } from '../../helpers/faults/loop-devices.ts'
+import { sized } from '../../helpers/size.ts'
 import { until } from '../../helpers/until.ts'
 
 const test = suite('rescue of three peers')
@@ -265,7 +266,7 @@ test('random damage to all disks never yields a wrong block that is not reported
     const offsets = Array.from({ length: disk.length / blockBytes }, (_, cell) => cell * blockBytes)
     return offsets.filter(at => !empty.equals(disk.subarray(at, at + blockBytes)))
   })
-  for (let seed = 1; seed <= 6; seed++) {
+  for (const seed of sized([1, 6], [1, 2, 3, 4, 5, 6])) {
     const disks = all.map((path, at) => {
       const [copy, cells] = [copyOf(path), used[at]!]
       const dice = noise(seed * 10 + at, 4 * cells.length)
@@ -316,7 +317,7 @@ test('a peer that missed writes and a split supplies nothing as current', async 
 })
 
 test('every acknowledged write is found after all peers were killed under load', async () => {
-  for (let round = 0; round < 3; round++) {
+  for (let round = 0; round < sized(1, 3); round++) {
     await restart(...peers)
     await waitForStateBackups(demo, ['main'])
     const inFlight = { rep: new Map<number, Buffer>(), ec: new Map<number, Buffer>() }

@@ -15,6 +15,7 @@ import { isHealthy } from '../../helpers/cluster/health.ts'
 import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
 import { Dice } from '../../helpers/dice.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
+import { isShortForm, sized } from '../../helpers/size.ts'
 import { sleep } from '../../helpers/sleep.ts'
 import { fillHistory } from './aging.ts'
 import { chores } from './chores.ts'
@@ -28,7 +29,7 @@ import { diskBytes, provision, sharingClients, soleClients, volumeNames } from '
 
 requireRoot('creating network namespaces')
 
-const durationMs = Number(process.env.SHOAL_SOAK_MINUTES ?? 120) * 60_000
+const durationMs = Number(process.env.SHOAL_SOAK_MINUTES ?? sized(20, 120)) * 60_000
 const seed = Number(process.env.SHOAL_SOAK_SEED ?? 1)
 const calmMsMax = 20_000
 const sampleMs = 2_000
@@ -146,9 +147,12 @@ step('no process has crashed, and no command has failed with an internal error',
   assert.ok(run.bugs.size === 0, [...run.bugs].join('; '))
 })
 
-step('memory, descriptors and threads have stayed flat', () => {
-  const grown = watched.flatMap(one => one.report()).filter(line => !line.isFlat)
-  assert.ok(grown.length === 0, grown.map(line => line.text).join('; '))
-})
+// The short form ends before the processes have warmed up.
+if (!isShortForm) {
+  step('memory, descriptors and threads have stayed flat', () => {
+    const grown = watched.flatMap(one => one.report()).filter(line => !line.isFlat)
+    assert.ok(grown.length === 0, grown.map(line => line.text).join('; '))
+  })
+}
 
 test.run()

@@ -4,6 +4,7 @@ import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { SmallPool } from '../../helpers/cluster/small-pool.ts'
 import { VolumeModel } from '../../helpers/scenarios/volume-model.ts'
+import { sized } from '../../helpers/size.ts'
 
 const test = suite('volume model')
 const pool = new SmallPool()
@@ -13,7 +14,7 @@ before(test, async () => {
 })
 test.after(() => pool.down())
 
-for (const seed of [2, 3, 4]) {
+for (const seed of sized([2], [2, 3, 4])) {
   test(`seed ${seed} keeps every byte`, async () => {
     const model = new VolumeModel(pool, seed)
     await model.run(12)

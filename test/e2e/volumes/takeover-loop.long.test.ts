@@ -10,9 +10,11 @@ import { NbdSocket } from '../../helpers/clients/nbd-socket.ts'
 import { apiOf, exportAt, retry, waitUntilServed } from '../../helpers/cluster/api.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
 import { pause, resume } from '../../helpers/faults/pause.ts'
+import { sized } from '../../helpers/size.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
-const rounds = Number(process.env.SHOAL_ROUNDS ?? 60)
+/** Twelve rounds give each of the three peers each of the four kinds of takeover. */
+const rounds = Number(process.env.SHOAL_ROUNDS ?? sized(12, 60))
 const volumes = ['t0', 't1', 't2', 't3', 't4', 't5']
 const blocks = 4
 const clientsPerVolume = 3
@@ -53,7 +55,7 @@ test('the history of old and new clients is linearizable across takeovers', asyn
   assert.is(counts.acknowledged, 0, 'no write is acknowledged after the takeover')
 })
 
-for (const seconds of [1, 10, 60]) {
+for (const seconds of sized([1, 10], [1, 10, 60])) {
   test(`a peer that was paused for ${seconds} s cannot write`, async () => {
     const counts = { late: 0, acknowledged: 0 }
     // As in round 2, the next peer takes over, serves writes and detaches before the old one

@@ -6,9 +6,10 @@ import { suite } from 'uvu'
 import { before } from '../../helpers/before.ts'
 import { pause, resume } from '../../helpers/faults/pause.ts'
 import { ManyVolumes } from '../../helpers/scenarios/many-volumes.ts'
+import { sized } from '../../helpers/size.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
-const count = Number(process.env.SHOAL_VOLUMES ?? 1_000)
+const count = Number(process.env.SHOAL_VOLUMES ?? sized(200, 1_000))
 const limitMs = 600_000
 const idleMs = 10_000
 const ticksPerSecond = 100

@@ -4,6 +4,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type PgTable, type Policy, planTables } from '../../../src/placement/index.ts'
+import { sized } from '../../helpers/size.ts'
 import {
   deviation,
   randomChange,
@@ -30,8 +31,8 @@ const POLICIES: readonly Policy[] = [
   { name: 'a', ec: '12+4' },
 ]
 
-test('4,000 topologies x 10 changes: constraints and shares hold', () => {
-  for (let seed = 1; seed <= 4000; seed++) {
+test('topologies with 10 changes: constraints and shares hold', () => {
+  for (let seed = 1; seed <= sized(200, 4_000); seed++) {
     const rng = new SeededRng(seed * 104_729)
     let disks = randomDisks(rng, { zones: 4, racks: 4, peers: 6, disks: 6 })
     const policy = { ...rng.pick(POLICIES), pgs: rng.pick([1, 2, 4, 16, 64, 256]) }
@@ -47,10 +48,10 @@ test('4,000 topologies x 10 changes: constraints and shares hold', () => {
   }
 })
 
-test('1,500 topologies x 5 changes: movement is optimal or nearly so', () => {
+test('topologies with 5 changes: movement is optimal or nearly so', () => {
   let steps = 0
   let optimal = 0
-  for (let seed = 1; seed <= 1500; seed++) {
+  for (let seed = 1; seed <= sized(150, 1_500); seed++) {
     const rng = new SeededRng(seed * 15_485_863)
     let disks = randomDisks(rng, { zones: 4, racks: 4, peers: 6, disks: 4 })
     const policy = { ...rng.pick(POLICIES), pgs: rng.pick([16, 64, 128]) }
