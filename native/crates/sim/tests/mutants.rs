@@ -315,15 +315,18 @@ fn every_mutant_has_a_test() {
     assert!(untested.is_empty(), "mutants without a test: {untested:?}");
 }
 
-/// The mutants are divided between two tests. Only the long tier runs the second.
+/// `npm test` replays one in this many of the recorded seeds.
+const SAMPLE_STEP: usize = 16;
+
+/// The mutants are divided between two tests. `npm test` runs only the first.
 #[test]
-fn every_fourth_mutant_is_detected() {
-    assert_detected(DETECTED_BY_SEED.iter().step_by(4));
+fn a_sample_of_the_mutants_is_detected() {
+    assert_detected(DETECTED_BY_SEED.iter().step_by(SAMPLE_STEP));
 }
 
 #[test]
 fn the_other_mutants_are_detected() {
-    assert_detected(DETECTED_BY_SEED.chunks(4).flat_map(|rows| &rows[1..]));
+    assert_detected(DETECTED_BY_SEED.chunks(SAMPLE_STEP).flat_map(|rows| &rows[1..]));
 }
 
 fn assert_detected(recorded: impl Iterator<Item = &'static (Mutant, &'static str, u64)>) {

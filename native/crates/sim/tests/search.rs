@@ -1,5 +1,7 @@
 //! Runs the exhaustive search and random walks over one PG. The default bounds are small;
-//! `SHOAL_SIM_LONG=1`, which `npm run test:long -- --only search` sets, raises them.
+//! the gate and `npm run test:long -- --only search` raise them.
+
+mod size;
 
 use shoal_engine::mutants::{Mutant, enable};
 use shoal_sim::search::{
@@ -7,13 +9,11 @@ use shoal_sim::search::{
     walk_from,
 };
 
-fn is_long() -> bool {
-    std::env::var_os("SHOAL_SIM_LONG").is_some()
-}
+use size::{Size, sized};
 
 #[test]
 fn walks_pass() {
-    let walks = if is_long() { 200_000 } else { 3_000 };
+    let walks = sized(3_000, 20_000, 200_000);
     let mut steps = 0;
     for seed in 0..walks {
         let result = walk(seed);
@@ -25,10 +25,14 @@ fn walks_pass() {
 
 #[test]
 fn all_interleavings_of_small_configurations_pass() {
-    let states_max = if is_long() { 150_000 } else { 350 };
+    let size = Size::current();
+    let states_max = sized(350, 150_000, 150_000);
     let mut configurations = small_configurations();
-    if is_long() {
+    if size != Size::Sample {
         configurations.extend(large_configurations());
+    }
+    if size == Size::Short {
+        configurations.retain(|configuration| MUST_COMPLETE.contains(&configuration.name));
     }
     let result: Vec<(usize, usize)> = std::thread::scope(|scope| {
         let spawn = |one| scope.spawn(move || search(one, states_max));
@@ -43,12 +47,12 @@ fn all_interleavings_of_small_configurations_pass() {
     let named = configurations.iter().zip(&result).filter(|(_, one)| one.1 == SEARCHES);
     let complete: Vec<&str> = named.map(|(configuration, _)| configuration.name).collect();
     assert!(
-        !is_long() || MUST_COMPLETE.iter().all(|name| complete.contains(name)),
+        size == Size::Sample || MUST_COMPLETE.iter().all(|name| complete.contains(name)),
         "completed: {complete:?}"
     );
 }
 
-/// Configurations that the long run must search completely, from every start and in both read
+/// Configurations that the gate and the full run must search completely, from every start and in both read
 /// modes.
 const MUST_COMPLETE: [&str; 7] = [
     "a join",
@@ -95,7 +99,7 @@ fn regression_walks_pass() {
 
 #[test]
 fn walks_from_prepared_starts_pass() {
-    let walks = if is_long() { 10_000 } else { 60 };
+    let walks = sized(60, 1_000, 10_000);
     for start in STARTS.len()..STARTS.len() + PREPARED.len() {
         for seed in 0..walks {
             let result = walk_from(start, seed);

@@ -1,14 +1,21 @@
 //! Runs regression seeds, a sample of other seeds, and determinism checks. Use
 //! `scripts/sim --seeds A..B` to run more.
 
+mod size;
+
 use std::ops::Range;
 use std::process::Command;
 
 use shoal_sim::report::Report;
 use shoal_sim::{Exemption, Outcome, run};
 
-/// The number of regression seeds that `npm test` runs. The long tier runs all of them.
-const NEWEST_REGRESSION_SEEDS: usize = 12;
+use size::{Size, sized};
+
+/// The number of regression seeds that `npm test` runs. The gate runs all of them.
+const NEWEST_REGRESSION_SEEDS: usize = 4;
+
+/// The gate runs one in this many of the full run's fresh seeds.
+const SHORT_DIVISOR: u64 = 8;
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself, oldest first. A trace
 /// drifts unnoticed, so prefer a mutant with a seed in `mutants.rs`, which fails when that happens.
@@ -64,19 +71,17 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("reversals,cache", 102),
 ];
 
-/// Returns `fixed`, or in the long tier `count` seeds that no other version has tested.
+/// Returns the `fixed` seeds. The full run adds `count` seeds that no other version has tested, and
+/// the gate some of those.
 ///
-/// Both tiers must give the same result for every commit that does not change behaviour.
-fn sample(fixed: Range<u64>, count: u64) -> Range<u64> {
-    if !is_long() {
-        return fixed;
-    }
+/// Each tier must give the same result for every commit that does not change behaviour.
+fn sample(fixed: Range<u64>, count: u64) -> impl Iterator<Item = u64> {
     let first = first_seed_of_version();
-    first..first + count
+    fixed.chain(first..first + sized(0, count / SHORT_DIVISOR, count))
 }
 
 fn is_long() -> bool {
-    std::env::var_os("SHOAL_SIM_LONG").is_some()
+    Size::current() != Size::Sample
 }
 
 fn run_one(features: &str, seed: u64) -> Outcome {
@@ -266,7 +271,7 @@ fn seeds_with_the_liveness_check_pass() {
     assert!(report.to_string().contains("abandoned PG"), "{report}");
 }
 
-/// These seeds once exposed bugs. The long tier adds fresh ones.
+/// These seeds once exposed bugs. The gate adds fresh ones.
 #[test]
 fn seeds_with_erasure_coding_pass() {
     // A sweep began within a row after a resize; a recovery blocked a PG because of a write that was in flight;
@@ -283,7 +288,7 @@ fn requests_succeed_during_a_metadata_outage() {
 #[test]
 fn block_status_reports_only_zeros_as_holes() {
     let mut queries = 0;
-    for seed in 0..if is_long() { 32 } else { 8 } {
+    for seed in 0..sized(8, 8, 32) {
         let outcome = assert_passes("block-status", seed);
         queries += outcome.counts.op_kinds.get("allocation").unwrap_or(&0);
     }
@@ -292,7 +297,7 @@ fn block_status_reports_only_zeros_as_holes() {
 
 #[test]
 fn reads_from_the_cache_are_linearizable() {
-    let count = if is_long() { 110 } else { 2 };
+    let count = sized(2, 14, 110);
     let hits: u64 =
         (0..count).map(|seed| assert_passes("mixed,cache", seed).counts.cache_hits).sum();
     assert!(hits > 100, "the caches served only {hits} lookups");
