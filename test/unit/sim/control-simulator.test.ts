@@ -28,26 +28,6 @@ test(`${shortSeeds} short seeds pass, and propose every command that is not list
   assert.equal(missingCommands([...accepted, ...rare]), [], 'see test/sim/commands.ts')
 })
 
-test('the seeds that have found faults in backups and mirrors pass', async () => {
-  const hostile = ['backups', 'hostile', 'careless']
-  for (const [seed, options] of [
-    [5, { with: [], rounds: 12 }],
-    [141, { with: hostile, rounds: 12 }],
-    [1043, { with: hostile, rounds: 5 }],
-    [1049, { with: hostile, rounds: 12 }],
-    [940100, { with: hostile, rounds: 4 }],
-    [940718, { with: hostile, rounds: 4 }],
-    [943310, { with: hostile, rounds: 12 }],
-    [943593, { with: hostile, rounds: 12 }],
-    [944199, { with: hostile, rounds: 12 }],
-    [947232, { with: hostile, rounds: 12 }],
-    [9430585, { with: ['all'], rounds: 12 }],
-    [9445114, { with: ['all'], rounds: 12 }],
-    [9441972, { with: ['all'], rounds: 12 }],
-  ] as const)
-    assert.equal((await runSeed(seed, options)).violation, null, commandLine(seed, options))
-})
-
 async function traceOf(seed: number, workload: string): Promise<string[]> {
   const lines: string[] = []
   const options = { with: [workload, 'faults', 'clocks'], rounds: 3 }

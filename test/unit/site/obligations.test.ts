@@ -1,5 +1,5 @@
 // Tests what volumes stay owed when labels, names and schedules change, through the API and the real state
-// machine. test/e2e/sites/hostile-bucket.test.ts checks the backups and their locks.
+// machine. test/e2e/sites/hostile-bucket.long.test.ts checks the backups and their locks.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { parseRetention } from '../../../src/common/retention.ts'
