@@ -35,7 +35,7 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   StepIgnored: row(22, 'snapshots,faults,clocks,tenant', 14, 'snapshot-owed'),
   EndedRunContinues: row(220, 'backups,faults,hostile,careless,tenant,chores', 4, 'copy-differs'),
   RestoreKeepsOldData: row(4, 'backups', 4, 'restore-differs'),
-  MirrorResumesLate: row(68, 'mirrors,faults', 3, 'copy-differs'),
+  MirrorResumesLate: row(147, 'mirrors,faults', 3, 'copy-differs'),
   PointsExpireByAge: row(1, 'mirrors', 4, 'point-retention'),
   DivergedDataDeleted: row(4, 'mirrors', 3, 'diverged-lost'),
   ServesUnconfirmed: row(5, 'shares,faults', 3, 'hold-time'),
@@ -45,7 +45,7 @@ export const recordedSeeds: Record<Mutant, Recorded> = {
   NeverFences: row(5, 'services', 1, 'eventually-one'),
   RetriesForever: row(2, 'services', 1, 'gives-up'),
   BarredForever: row(29, 'services,faults', 3, 'eventually-one'),
-  ClaimsIgnored: row(5, 'snapshots,tenant', 3, 'project-limit'),
+  ClaimsIgnored: row(7, 'snapshots,tenant', 3, 'project-limit'),
 }
 
 /** A change of the product shifts the traces, so the seeds that follow a recorded one count too. */
