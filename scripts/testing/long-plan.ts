@@ -12,8 +12,8 @@ export interface Cost {
   isMeasured: boolean
 }
 
-/** The durations that are assumed for a test that has never run. */
-const unknownSeconds = { long: 300, standard: 20 }
+/** The durations that are assumed for a test that has never run. The median long test takes 100 s. */
+const unknownSeconds = { long: 100, standard: 20 }
 /** A short form that has never run is assumed to take this share of its full form. */
 const shortShare = 1 / 3
 

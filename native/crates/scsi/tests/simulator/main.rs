@@ -18,7 +18,11 @@ use shoal_engine::mutants::{self, Mutant};
 use checker::Violation;
 
 fn seeds() -> Range<u64> {
-    let default = if std::env::var_os("SHOAL_SIM_LONG").is_some() { 0..5_000 } else { 0..30 };
+    let default = match std::env::var("SHOAL_SIM_LONG").as_deref() {
+        Err(_) => 0..30,
+        Ok("short") => 0..600,
+        Ok(_) => 0..5_000,
+    };
     let Ok(text) = std::env::var("SHOAL_SIM_SEEDS") else { return default };
     let (start, end) = text.split_once("..").expect("the seeds have the form START..END");
     start.parse().unwrap()..end.parse().unwrap()
