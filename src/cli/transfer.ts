@@ -151,12 +151,30 @@ export async function writeToExport(
   body: Contract['transfer.receive']['body'],
   write: (target: TransferExport) => Promise<void>,
 ): Promise<void> {
+  await writeInSession(api, await api.call('transfer.receive', { body }), body.size, write)
+}
+
+/** Lets `write` change the volume of an unfinished import. What it has written stays, also if it fails. */
+export async function continueImport(
+  api: ApiClient,
+  volume: string,
+  write: (target: TransferExport) => Promise<void>,
+): Promise<void> {
+  const session = await api.call('transfer.import', { body: { volume } })
+  await writeInSession(api, session, session.size, write)
+}
+
+async function writeInSession(
+  api: ApiClient,
+  session: { id: string; socket: string; export: string },
+  size: number,
+  write: (target: TransferExport) => Promise<void>,
+): Promise<void> {
   const transfer = new (native().Transfer)()
-  const session = await api.call('transfer.receive', { body })
   const target = { socket: session.socket, name: session.export }
   await runSession(api, session, transfer, null, async () => {
     // Unlike other programs, the addon waits until the data process has published the export.
-    const totals = unwrap(await transfer.measure(target, null, body.size - (body.size % 4096)))
+    const totals = unwrap(await transfer.measure(target, null, size - (size % 4096)))
     await write(target)
     return totals
   })

@@ -1,7 +1,8 @@
 import { text } from 'node:stream/consumers'
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
-import { importImage, inspectImage } from '../cli/import-image.ts'
+import { inspectImage } from '../cli/import/image.ts'
+import { importAtomically } from '../cli/import/volumes.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { Importer } from '../drivers/hypervisors/opennebula/datastore.ts'
 
@@ -52,11 +53,10 @@ export default class OpennebulaDriver extends ShoalCommand {
     const { DatastoreScripts } = await import('../drivers/hypervisors/opennebula/datastore.ts')
     const { parseImageAction } = await import('../drivers/hypervisors/opennebula/documents.ts')
     const importer: Importer = async (file, format, volume, policy) => {
-      const image = await inspectImage(file, format, false)
-      const stream = { from: null, to: 'import', identities: null, size: image.size }
-      await importImage(api, image, { volume, policy, block_size: 512, ...stream }, false)
-      const body = { snapshots: [`${volume}@import`], force: false, dry_run: false }
-      await api.call('snapshot.delete', { body })
+      // The file is a private copy, and OpenNebula's users have no way to pass --force.
+      const image = await inspectImage(file, { format, isForced: true })
+      const options = { verifies: true, showsProgress: false }
+      await importAtomically(api, image, { volume, policy, block_size: 512 }, null, options)
     }
     const action = parseImageAction(await text(process.stdin))
     const scripts = new DatastoreScripts(api, action, flags['remotes-dir'], importer)

@@ -21,6 +21,9 @@ export const serialLabel = 'virtio.serial'
 /** The label of a snapshot that a named schedule has taken. Its value is the schedule's name. */
 export const scheduleLabel = 'shoal.schedule'
 
+/** Marks the volume of an unfinished import. Its value is the name that the complete volume will get. */
+export const importLabel = 'shoal.import'
+
 /** Marks a volume that `shoal qualify` has created, and may overwrite and delete. */
 export const scratchLabel = 'shoal.qualify'
 

@@ -1,6 +1,6 @@
 // Names the processes and containers that keep a mount or its device busy, for error messages. It
 // reads only /proc, and never touches the file system itself, whose I/O may be blocked.
-import { readdir, readFile, readlink } from 'node:fs/promises'
+import { constants, lstat, readdir, readFile, readlink } from 'node:fs/promises'
 import { deviceNumber, mountNamespaces, processIds } from './mount-table.ts'
 
 const namedMax = 5
@@ -28,6 +28,22 @@ export async function processesUsing(dir: string): Promise<string[]> {
     )
     if ((await Promise.all(links)).some(path => `${path}/`.startsWith(`${dir}/`)))
       found.push(await describeProcess(pid))
+  }
+  return shorten(found)
+}
+
+/** Describes the processes that have one of `paths` open for writing. No path may contain a link. */
+export async function processesWriting(paths: string[]): Promise<string[]> {
+  const found: string[] = []
+  for (const pid of await processIds()) {
+    const isWriting = async (fd: string) => {
+      if (!paths.includes(await readlink(`/proc/${pid}/fd/${fd}`))) return false
+      // The permissions of the link itself are those with which the file was opened.
+      return ((await lstat(`/proc/${pid}/fd/${fd}`)).mode & constants.S_IWUSR) !== 0
+    }
+    const files = await readdir(`/proc/${pid}/fd`).catch(() => [])
+    const results = await Promise.all(files.map(fd => isWriting(fd).catch(() => false)))
+    if (results.includes(true)) found.push(await describeProcess(pid))
   }
   return shorten(found)
 }

@@ -96,6 +96,7 @@ const projectSubjects: Partial<Record<EndpointName | typeof eventStreamOperation
   'history.list': none,
   'transfer.send': inBody,
   'transfer.receive': inBody,
+  'transfer.import': inBody,
   'transfer.hold': none,
   'transfer.end': none,
   'channel.wait': none,

@@ -109,6 +109,7 @@ export const endpoints = {
   'snapshot.digest': 'GET /v1/snapshots/:name/digest',
   'transfer.send': 'POST /v1/transfers/send',
   'transfer.receive': 'POST /v1/transfers/receive',
+  'transfer.import': 'POST /v1/transfers/import',
   'transfer.hold': 'POST /v1/transfers/:id/hold',
   'transfer.end': 'POST /v1/transfers/:id/end',
   'remote.add': 'POST /v1/remotes',

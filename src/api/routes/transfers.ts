@@ -120,6 +120,21 @@ export const transferRoutes = {
       return { ...session, channel: await services.sites.offerReceive(session, watch) }
     },
   ),
+  'transfer.import': define(
+    {
+      endpoint: 'POST /v1/transfers/import',
+      summary:
+        'Export the volume of an unfinished import temporarily; nothing is undone afterwards',
+      body: Type.Object({ volume: Name }),
+      reply: Type.Object({
+        id: transferFields.id,
+        socket: transferFields.socket,
+        export: transferFields.export,
+        size: Type.Integer({ description: 'bytes' }),
+      }),
+    },
+    ({ services, body, signal }) => services.transfers.continueImport(body.volume, signal),
+  ),
   'transfer.hold': define(
     {
       endpoint: 'POST /v1/transfers/:id/hold',

@@ -1,48 +1,83 @@
-import { Args, Flags } from '@oclif/core'
+import { Args, Flags, type Interfaces } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { type Image, inspectImage } from '../../cli/import/image.ts'
+import { imageFormats } from '../../cli/import/layers.ts'
+import { sectorWarning } from '../../cli/import/partition-table.ts'
+import { importPipe, pipedSize } from '../../cli/import/pipe.ts'
+import { parseChecksum, Staging } from '../../cli/import/staging.ts'
 import {
-  imageFormats,
-  importImage,
-  importPipe,
-  inspectImage,
-  pipedImage,
-  sectorWarning,
-} from '../../cli/import-image.ts'
+  findVolume,
+  type ImportTarget,
+  importAtomically,
+  importResumably,
+  refuseTaken,
+  volumeSizeFor,
+} from '../../cli/import/volumes.ts'
 import { encryptFlag } from '../../cli/parse/encryption-flags.ts'
-import { unlessAbsent } from '../../cli/repeatable.ts'
+import { hasCode } from '../../cli/repeatable.ts'
+import { parseBase } from '../../cli/transfer.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { formatSize } from '../../common/units.ts'
 
+type Values = Interfaces.InferredFlags<typeof VolumeImport.flags> & { json: boolean }
+
+/** What `--json` reports about an import, beside the fields of the volume. */
+interface Report {
+  format: string
+  /** Whether the volume was read back and compared with the source. */
+  verified: boolean
+  /** Whether an earlier import was continued. */
+  resumed: boolean
+  /** The parts of the source that the volume lacks. */
+  omitted: string[]
+}
+
 export default class VolumeImport extends ShoalCommand {
-  static override summary = 'Create a volume from a disk image'
+  static override summary = 'Create a volume from a disk image, or update it'
   static override description =
-    'qemu-img reads the image, which may be raw, qcow2, VMDK or VHDX, or a block device such as ' +
-    'a logical volume or a zvol. The command must then run on a peer. A raw image can also come ' +
-    'from standard input, on any machine. Zeros and unallocated ranges take no space. If the ' +
-    'import fails or is interrupted, the volume is deleted.'
+    'The source is a file, a block device, an http or https URL, or an nbd: or rbd: address. A ' +
+    'file may be compressed, or be an OVA, tar or zip archive with one disk. The command runs on ' +
+    'a peer that has qemu-img. It refuses a source that is damaged or in use, and compares the ' +
+    'volume with the source. Zeros take no space. The volume is called NAME.partial until it is ' +
+    'complete, and the same command continues an import that was interrupted. With --from, only ' +
+    'the blocks that differ are written to an existing volume, which is rolled back after a ' +
+    'failure. A raw image can also come from standard input, on any machine; such an import is ' +
+    'not compared, and its volume is deleted after a failure.'
   static override examples = [
     '<%= config.bin %> volume import debian debian-13.qcow2 --snapshot base',
-    '<%= config.bin %> volume import legacy /dev/vg0/legacy --format raw',
+    '<%= config.bin %> volume import app https://example.org/app.raw.xz --checksum $sha256',
+    '<%= config.bin %> volume import vm /dev/vg0/vm-snapshot --format raw --snapshot first',
+    '<%= config.bin %> volume import vm /dev/vg0/vm --format raw --from first',
     'ssh old cat /dev/vg0/vm | <%= config.bin %> volume import vm - --size 40GiB',
   ]
   static override args = {
-    name: Args.string({ required: true, description: 'name of the new volume' }),
+    name: Args.string({ required: true, description: 'name of the volume' }),
     image: Args.string({
       required: true,
-      description: 'path of the image, or - for standard input',
+      description: 'path, URL or address of the image, or - for standard input',
       ignoreStdin: true,
     }),
   }
   static override flags = {
     encrypt: encryptFlag,
     format: Flags.option({
-      description: 'format of the image (default: detected)',
+      description:
+        'format of the image; vpc is VHD, and raw also prevents unpacking (default: detected)',
       options: imageFormats,
     })(),
     size: Flags.string({
       description: 'exact size of the image on standard input',
       helpValue: 'SIZE',
+    }),
+    checksum: Flags.string({
+      description: 'SHA-256 or SHA-512 that the file must have, before it is unpacked',
+      helpValue: 'HEX',
+    }),
+    from: Flags.string({
+      description: 'update the volume, which must not have changed since this snapshot',
+      helpValue: 'NAME',
+      exclusive: ['if-absent', 'policy', 'block-size'],
     }),
     'if-absent': Flags.boolean({ description: 'succeed if the volume exists, whatever it holds' }),
     policy: Flags.string({
@@ -50,63 +85,110 @@ export default class VolumeImport extends ShoalCommand {
       helpValue: 'NAME',
     }),
     'block-size': Flags.string({
-      description: 'logical block size in bytes',
+      description: 'logical block size in bytes (default: 512)',
       options: ['512', '4096'],
-      default: '512',
     }),
     snapshot: Flags.string({
-      description: 'also keep the imported content as this snapshot, for clones',
+      description: 'also keep the imported content as this snapshot, for clones and for --from',
       helpValue: 'NAME',
     }),
     'follow-references': Flags.boolean({
       description: 'read the backing files and extents that the image names',
-      default: false,
     }),
+    force: Flags.boolean({
+      description: 'accept a source that is in use, or a raw one that seems to be truncated',
+    }),
+    'no-verify': Flags.boolean({ description: 'do not compare the volume with the source' }),
   }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(VolumeImport)
-    const isPipe = args.image === '-'
-    if (!isPipe && flags.size !== undefined)
-      throw new ShoalError('usage', '--size is only for an image on standard input')
+    const { name, image: source } = args
+    const isPipe = source === '-'
+    refuseUnusedFlags(flags, isPipe)
     const api = isPipe ? this.client(flags) : this.localClient(flags)
-    const { name } = args
     const existing = flags['if-absent'] ? await findComplete(api, name) : undefined
     if (existing)
       return this.print(flags.json, { ...existing, changed: false }, () => `found volume ${name}`)
-    const image = isPipe
-      ? pipedImage(flags.format, flags.size)
-      : await inspectImage(args.image, flags.format, flags['follow-references'])
-    const warning = flags['block-size'] === '4096' ? await sectorWarning(image) : null
-    if (warning) this.note(`warning: ${warning}`)
-    const to = flags.snapshot ?? 'import'
-    const target = {
+    const target: ImportTarget = {
       volume: name,
-      from: null,
-      to,
-      identities: null,
-      size: image.size,
+      snapshot: flags.snapshot,
       policy: flags.policy ?? null,
       block_size: flags['block-size'] === '4096' ? 4096 : 512,
       encrypt: flags.encrypt,
-    } as const
-    if (isPipe) await importPipe(api, flags.format === 'raw', target, !flags.json)
-    else await importImage(api, image, target, !flags.json)
-    if (flags.snapshot === undefined)
-      await api.call('snapshot.delete', {
-        body: { snapshots: [`${name}@${to}`], force: false, dry_run: false },
-      })
+    }
+    const report = isPipe
+      ? await this.#importPipe(api, target, flags)
+      : await this.#importSource(api, source, target, flags)
     const volume = await api.call('volume.show', { params: { name } })
+    const verb = flags.from === undefined ? 'imported' : 'updated'
+    const proof = report.verified ? 'equal to the source' : 'not compared with the source'
     this.print(
       flags.json,
-      { ...volume, changed: true },
-      () => `imported ${name}: ${formatSize(volume.size)}, from a ${image.format} image`,
+      { ...volume, import: report, changed: true },
+      () => `${verb} ${name}: ${formatSize(volume.size)}, from a ${report.format} image, ${proof}`,
     )
   }
+
+  async #importPipe(api: ApiClient, target: ImportTarget, flags: Values): Promise<Report> {
+    const size = pipedSize(flags.format, flags.size)
+    this.#warn(sectorWarning(undefined, target.block_size))
+    await importPipe(api, { size, isRaw: flags.format === 'raw' }, target, !flags.json)
+    return { format: 'raw', verified: false, resumed: false, omitted: [] }
+  }
+
+  async #importSource(api: ApiClient, source: string, target: ImportTarget, flags: Values) {
+    const checksum = flags.checksum === undefined ? undefined : parseChecksum(flags.checksum)
+    if (flags.from === undefined) await refuseTaken(api, target)
+    const staging = new Staging(target.volume, source, !flags.json)
+    let image: Image | undefined
+    try {
+      image = await inspectImage(await staging.prepare(checksum, flags.format === 'raw'), {
+        format: flags.format,
+        followsReferences: flags['follow-references'],
+        isForced: flags.force,
+      })
+      const omitted = [...staging.omissions, ...image.omissions]
+      for (const part of omitted) this.#warn(`the import leaves out ${part}`)
+      return { ...(await this.#copy(api, image, target, flags)), omitted }
+    } catch (thrown) {
+      if (!hasCode(thrown, 'bad_request', 'no_space')) staging.keepDownload()
+      throw thrown
+    } finally {
+      await image?.guard.release()
+      await staging.close()
+    }
+  }
+
+  async #copy(api: ApiClient, image: Image, target: ImportTarget, flags: Values) {
+    const options = { verifies: !flags['no-verify'], showsProgress: !flags.json }
+    const report = { format: image.format, verified: options.verifies, resumed: false }
+    if (flags.from !== undefined) {
+      await importAtomically(api, image, target, parseBase(target.volume, flags.from), options)
+      return report
+    }
+    this.#warn(sectorWarning(image.table, target.block_size))
+    const padding = volumeSizeFor(image.size) - image.size
+    if (padding > 0)
+      this.#warn(`the volume is ${padding} bytes larger than the disk, and ends in zeros`)
+    return { ...report, resumed: await importResumably(api, image, target, options) }
+  }
+
+  #warn(text: string | null): void {
+    if (text !== null) this.note(`warning: ${text}`)
+  }
+}
+
+function refuseUnusedFlags(flags: Values, isPipe: boolean): void {
+  if (!isPipe && flags.size !== undefined)
+    throw new ShoalError('usage', '--size is only for an image on standard input')
+  if (isPipe && (flags.from ?? flags.checksum) !== undefined)
+    throw new ShoalError('usage', '--from and --checksum are not for an image on standard input')
 }
 
 /** Returns the volume, unless it is the target of an import that is running or was interrupted. */
 async function findComplete(api: ApiClient, name: string) {
-  const volume = await unlessAbsent(api.call('volume.show', { params: { name } }))
-  return volume?.exports.some(one => one.kind === 'transfer') ? undefined : volume
+  const volume = await findVolume(api, name)
+  if (!volume || volume.exports.some(one => one.kind === 'transfer')) return undefined
+  return api.call('volume.show', { params: { name } })
 }

@@ -45,7 +45,7 @@ export function refuseIfReceiving(state: ClusterState, volume: Pick<VolumeRecord
  * A mirror or a restore is no command that the operator could wait for or interrupt. The error is the one
  * that the cluster returns between the job's transfers.
  */
-function refuseIfReserved({ sites }: ClusterState, id: number, name: string): void {
+export function refuseIfReserved({ sites }: ClusterState, id: number, name: string): void {
   const reserved = (by: 'mirror' | 'restore', by_name: string) => {
     const message = `volume ${name} is reserved by ${by} ${by_name}`
     return rejectionError({ code: 'reserved', what: 'volume', name, by, by_name, message })

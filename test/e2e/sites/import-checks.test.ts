@@ -5,7 +5,9 @@ import { join } from 'node:path'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { inspectImage, sectorWarning } from '../../../src/cli/import-image.ts'
+import { inspectImage } from '../../../src/cli/import/image.ts'
+import { redact } from '../../../src/cli/import/layers.ts'
+import { sectorWarning } from '../../../src/cli/import/partition-table.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { noise } from '../../helpers/cluster/site.ts'
 
@@ -16,7 +18,7 @@ writeFileSync(raw, noise(1, 2 ** 20))
 
 /** Returns the format of a file, or the error that refuses it. */
 const inspect = (file: string, format?: string) =>
-  inspectImage(file, format, false).then(image => image.format, String)
+  inspectImage(file, { format }).then(image => image.format, String)
 
 test.after(() => rmSync(dir, { recursive: true }))
 
@@ -49,7 +51,7 @@ test('a partition table for sectors of 512 bytes is recognized inside an image',
     const [plain, image] = [join(dir, 'disk.raw'), join(dir, 'disk.qcow2')]
     writeFileSync(plain, bytes)
     await tool('qemu-img', 'convert', '-f', 'raw', '-O', 'qcow2', plain, image)
-    return String(await sectorWarning(await inspectImage(image, undefined, false)))
+    return String(sectorWarning((await inspectImage(image)).table, 4096))
   }
   const mbr = { 510: '\x55\xaa' }
   assert.match(await warningFor(mbr), 'is probably for sectors of 512')
@@ -59,7 +61,12 @@ test('a partition table for sectors of 512 bytes is recognized inside an image',
 })
 
 test('a URL is not taken for a relative path', async () => {
-  assert.match(await inspect('https://example.org/image.raw'), 'cannot be imported from a URL')
+  assert.match(await inspect('ftp://example.org/image.raw'), 'cannot be imported from ftp:')
+})
+
+test('a message shows no secret of an address', () => {
+  assert.is(redact('https://me:pw@example.org/a.img?sig=1'), 'https://example.org/a.img')
+  assert.is(redact('rbd:pool/a:id=me:key=AQ\\:x==:conf=/c'), 'rbd:pool/a:id=me:key=...:conf=/c')
 })
 
 test.run()

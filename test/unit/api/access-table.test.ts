@@ -81,6 +81,7 @@ const named: Record<string, (v: string) => { query?: string; body?: object; path
   'export.create': volume => [{ body: { volume, kind: 'nbd' } }],
   'export.delete_of_volume': path => [{ path }],
   'transfer.send': volume => [{ body: { volume, to: 's' } }],
+  'transfer.import': volume => [{ body: { volume } }],
   'transfer.receive': volume => [{ body: { volume, to: 's', size: 4096 } }],
   'backup.list': v => [{ path: target, query: `volume=${v}` }],
   'backup.create': volume => [{ body: { volume, target } }],

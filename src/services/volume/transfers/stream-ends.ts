@@ -2,6 +2,7 @@
 // do not fit. These are pure functions of the cluster state, which `Transfers` calls.
 import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
+import { importLabel } from '../../../common/labels.ts'
 import {
   type ClusterState,
   isActive,
@@ -10,7 +11,7 @@ import {
   type VolumeRecord,
 } from '../../../data/state.ts'
 import { refuseIfAttached } from '../../../state/exports/held-elsewhere.ts'
-import { refuseIfReceiving } from '../../../state/exports/transfer-exports.ts'
+import { refuseIfReceiving, refuseIfReserved } from '../../../state/exports/transfer-exports.ts'
 import { refuseUnlessOwner } from '../../../state/exports/workloads.ts'
 import { findSnapshot, findVolume } from '../../../state/lookups.ts'
 import { scheduledPrefix } from '../../schedule-rules/own-schedules.ts'
@@ -97,6 +98,24 @@ export function findTarget(state: ClusterState, target: Target, from: string) {
   refuseIfAttached(state, volume)
   if (chainOf(volume, volume.tree.top).includes(base)) return { volume, base }
   throw changedError(volume.name, base.name)
+}
+
+/**
+ * Looks up the volume of an unfinished import.
+ * @throws ShoalError `not_found`; `conflict` for any other volume; `busy` if it is in use.
+ */
+export function findUnfinishedImport(state: ClusterState, name: string): VolumeRecord {
+  const volume = findVolume(state, name)
+  if (!(importLabel in volume.labels)) {
+    throw new ShoalError('conflict', `${name} is not the volume of an unfinished import`, {
+      why: `it lacks the label ${importLabel}`,
+    })
+  }
+  refuseUnlessOwner(state, volume.id, null, {})
+  refuseIfReserved(state, volume.id, name)
+  refuseIfReceiving(state, volume)
+  refuseIfAttached(state, volume)
+  return volume
 }
 
 function refuseReceived(volume: VolumeRecord, identity: string): void {

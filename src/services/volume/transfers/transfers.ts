@@ -22,6 +22,7 @@ import {
   changedError,
   findSource,
   findTarget,
+  findUnfinishedImport,
   type Identities,
   type Source,
   type Target,
@@ -210,6 +211,26 @@ export class Transfers {
       export: name,
       from: found?.base.name ?? null,
     }
+  }
+
+  /**
+   * Exports the volume of an unfinished import for writing. Its content stays however the transfer ends.
+   * @throws ShoalError `not_found`; `conflict` for any other volume; `busy` if it is in use.
+   */
+  async continueImport(
+    name: string,
+    signal: AbortSignal,
+  ): Promise<TransferView & { size: number }> {
+    await this.sessions.sweep()
+    const state = await this.#cluster.state()
+    refuseIfPeerRemoved(state, this.#init.selfId())
+    const volume = findUnfinishedImport(state, name)
+    const id = await this.sessions.begin(signal, async id => {
+      await this.#ownedVolume(id, await this.sessions.export(id, volume.id))
+      return undefined
+    })
+    const exported = canonicalName(volume)
+    return { id, socket: this.#init.socketPath, export: exported, size: volume.size_bytes }
   }
 
   /** Creates the volume of a full stream, and returns the ID of its export. */

@@ -1,0 +1,142 @@
+// Decides whether an image can be imported, before any volume exists. It checks every file that QEMU will
+// read, and the resulting `Image` watches those files until the import has ended.
+
+import { open, realpath, stat } from 'node:fs/promises'
+import { resolve } from 'node:path'
+import { ShoalError } from '../../common/errors.ts'
+import { containerOf } from '../transfer.ts'
+import { refuseDamaged } from './damage.ts'
+import { detectFormat, isAddress, type Layer, nameOf, readLayer, redact } from './layers.ts'
+import { type PartitionTable, readPartitionTable } from './partition-table.ts'
+import { nodeName } from './programs.ts'
+import { SourceGuard } from './source-guard.ts'
+
+/** What the operator has said about an image. */
+export interface ImageOptions {
+  /** By default, the format is detected. */
+  format?: string | undefined
+  /** Whether the image may name other files. It could copy any file of this machine into the volume. */
+  followsReferences?: boolean
+  /** Accepts a source that is in use, or that is shorter than expected but may be meant to be. */
+  isForced?: boolean
+}
+
+/** An image that has passed the checks. Release its `guard` after the import. */
+export interface Image {
+  /** Names the image in messages. */
+  title: string
+  /** The file name by which QEMU opens the image. */
+  name: string
+  format: string
+  /** The size of the disk in bytes. */
+  size: number
+  table: PartitionTable | null
+  /** Describes each part of the source that the import leaves out. */
+  omissions: string[]
+  guard: SourceGuard
+}
+
+/**
+ * Inspects the image in a file, on a block device or at an address.
+ * @throws ShoalError `unsupported` without QEMU's tools; `bad_request` for an image that is unreadable,
+ *   packed or damaged; `refused` or `busy` for one that `options` could allow.
+ */
+export async function inspectImage(source: string, options: ImageOptions = {}): Promise<Image> {
+  const guard = new SourceGuard()
+  try {
+    const layers = await readChain(locate(source), options)
+    const local = layers.filter(layer => layer.options !== null)
+    const top = layers[0]!
+    const title = redact(top.path)
+    if (top.size === 0) throw new ShoalError('bad_request', `${title} is empty`)
+    if (!options.isForced) await guard.add([...new Set(local.flatMap(pathsOf))])
+    for (const layer of local) await refuseDamaged(layer)
+    const isShared = options.isForced && top.options
+    const name = isShared ? nodeName({ ...top.options, 'force-share': true }) : nameOf(top)
+    const table = await readPartitionTable(name, top.format)
+    if (!options.isForced) refuseShort(layers, table)
+    const omissions = top.snapshots.map(snapshot => `the snapshot ${snapshot} inside the image`)
+    return { title, name, format: top.format, size: top.size, table, omissions, guard }
+  } catch (thrown) {
+    await guard.release()
+    throw thrown
+  }
+}
+
+/** Returns an address as it is, and a path in its absolute form, which QEMU cannot take for a protocol. */
+function locate(source: string): string {
+  if (isAddress(source)) return source
+  if (!/^[a-z][a-z0-9+]*:\/\//.test(source)) return resolve(source)
+  throw new ShoalError('usage', `an image cannot be imported from ${redact(source)}`, {
+    next: 'name a file, a block device, an http or https URL, or an nbd: or rbd: address',
+  })
+}
+
+function pathsOf(layer: Layer): string[] {
+  return [layer.path, ...layer.files.map(file => file.path)]
+}
+
+/** Returns the image and its backing files, from the top down. */
+async function readChain(path: string, options: ImageOptions): Promise<Layer[]> {
+  if (options.format === undefined) await refusePacked(path)
+  const top = await readLayer(path, options.format ?? (await detectFormat(path)))
+  const other = top.backing?.path ?? top.files.find(file => file.path !== path)?.path
+  if (other !== undefined && !options.followsReferences) {
+    throw new ShoalError('refused', `${path} refers to the file ${JSON.stringify(other)}`, {
+      why: 'an image from elsewhere could use that to copy files of this machine into the volume',
+      next: 'if you trust the image, add --follow-references',
+    })
+  }
+  const layers = [top]
+  const seen = new Set<string>()
+  for (let { backing } = top; backing; backing = layers.at(-1)!.backing) {
+    const identity = await realpath(backing.path).catch(() => backing!.path)
+    if (seen.has(identity))
+      throw new ShoalError('bad_request', `${redact(backing.path)} is its own backing file`)
+    seen.add(identity)
+    layers.push(await readLayer(backing.path, backing.format))
+  }
+  return layers
+}
+
+/** Names the format of a regular file that looks like an archive, or like an image that is not raw. */
+export async function containerOfFile(path: string): Promise<string | undefined> {
+  if (!(await stat(path).catch(() => null))?.isFile()) return undefined
+  const file = await open(path)
+  return containerOf(file.fd).finally(() => file.close())
+}
+
+/** qemu-img takes a compressed file, an archive or a stream for a raw image. */
+async function refusePacked(path: string): Promise<void> {
+  const container = await containerOfFile(path)
+  if (container === undefined || ['qcow2', 'VMDK', 'VHDX'].includes(container)) return
+  const isStream = ['Shoal stream', 'rbd diff'].includes(container)
+  const remedy = isStream
+    ? 'pass it to "shoal snapshot receive"'
+    : 'unpack it and import the image inside'
+  throw new ShoalError('bad_request', `${path} is a ${container} file, not a disk image`, {
+    next: `${remedy}; to import these bytes as they are, add --format raw`,
+  })
+}
+
+/** A raw file does not record its length, so only what lies above it or in it shows a missing end. */
+function refuseShort(layers: Layer[], table: PartitionTable | null): void {
+  const [top, base, above] = [layers[0]!, layers.at(-1)!, layers.at(-2)]
+  if (above && base.format === 'raw' && base.size < above.size)
+    throw shortError(
+      base,
+      `${above.path} is a disk of ${above.size} bytes`,
+      'the disk was enlarged',
+    )
+  if (table && top.size < table.diskBytes) {
+    const expectation = `its partition table needs ${table.diskBytes} bytes`
+    throw shortError(top, expectation, 'the disk was shrunk')
+  }
+}
+
+function shortError({ path, size }: Layer, expectation: string, excuse: string): ShoalError {
+  return new ShoalError('refused', `${redact(path)} seems to be truncated`, {
+    why: `it has ${size} bytes, but ${expectation}`,
+    next: `copy or download it again; if ${excuse} on purpose, add --force`,
+  })
+}

@@ -1,0 +1,56 @@
+// Imports a raw image from standard input. The addon turns it into a stream, so this works on any machine
+// and needs no QEMU. A pipe cannot be read twice, so such an import is neither compared nor resumed.
+
+import { isatty } from 'node:tty'
+import type { ApiClient } from '../../api/client.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { parseSize } from '../../common/units.ts'
+import { isInvalidStream, receiveImage } from '../transfer.ts'
+import { asStream, type ImportTarget } from './volumes.ts'
+
+/**
+ * Returns the size of the image on standard input, in bytes. A pipe that breaks looks like one that has
+ * ended, so the operator must give the size.
+ * @throws ShoalError `usage`.
+ */
+export function pipedSize(format: string | undefined, size: string | undefined): number {
+  if (format !== undefined && format !== 'raw') {
+    throw new ShoalError('usage', `a ${format} image cannot be read from a pipe`, {
+      next: 'save it in a file, and import that',
+    })
+  }
+  if (size === undefined || isatty(0)) {
+    throw new ShoalError(
+      'usage',
+      'an import from - needs a pipe, and the exact --size of the image',
+      {
+        why: 'nothing else tells a complete image from one whose pipe has broken',
+        next: 'get the size from "blockdev --getsize64 DEVICE", "stat -c %s FILE" or "xz --robot --list FILE"',
+      },
+    )
+  }
+  return parseSize(size)
+}
+
+/** Creates a volume from `size` bytes. `isRaw` accepts input that looks like another format. */
+export async function importPipe(
+  api: ApiClient,
+  { size, isRaw }: { size: number; isRaw: boolean },
+  target: ImportTarget,
+  showsProgress: boolean,
+): Promise<void> {
+  const refuseContainer = (container: string | undefined) => {
+    if (container === undefined || isRaw) return
+    throw new ShoalError('bad_request', `the input is a ${container} file, not a raw image`, {
+      next: 'unpack it in the pipe, or import an image from a file; to import these bytes as they are, add --format raw',
+    })
+  }
+  await asStream(api, target, size, null, body =>
+    receiveImage(api, body, refuseContainer, showsProgress),
+  ).catch(thrown => {
+    if (!isInvalidStream(thrown)) throw thrown
+    throw new ShoalError('bad_request', thrown.message, {
+      next: 'check --size and the command that writes to the pipe, and import the image again',
+    })
+  })
+}

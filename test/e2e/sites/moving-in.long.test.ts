@@ -1,0 +1,291 @@
+// Runs `shoal volume import` against one real peer, with sources that are in use, remote, interrupted or
+// changing, and the recipes of docs/operating/moving-in.md. import-formats.long.test.ts covers damaged images.
+import { type ChildProcess, spawn } from 'node:child_process'
+import { hash } from 'node:crypto'
+import { once } from 'node:events'
+import {
+  closeSync,
+  existsSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { gzipSync } from 'node:zlib'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { exitCode } from '../../../src/common/exit-code.ts'
+import { before } from '../../helpers/before.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
+import { noise, Site } from '../../helpers/cluster/site.ts'
+import { sampleDisk } from '../../helpers/disk-image.ts'
+import { codeBlocks } from '../../helpers/guide.ts'
+import { requireRoot } from '../../helpers/require-root.ts'
+import { shoalPath } from '../../helpers/run-shoal.ts'
+import { until } from '../../helpers/until.ts'
+
+requireRoot('creating loop devices')
+const test = suite('moving in')
+const site = new Site()
+const MiB = 2 ** 20
+const disk = sampleDisk(1)
+const inDir = (name: string) => join(site.dir, name)
+const servers: ChildProcess[] = []
+
+const sh = (script: string) =>
+  tool(
+    'bash',
+    '-ec',
+    `cd "$0"; export SHOAL_SERVER=$1 PATH=\${2%/*}:$PATH; ${script}`,
+    site.dir,
+    site.peer('p1').server,
+    shoalPath,
+  )
+
+async function namesLike(prefix: string): Promise<string[]> {
+  const query = { prefix, active: true, usage: false, current: true }
+  return (await site.api.call('volume.list', { query })).map(one => one.name)
+}
+
+async function changes(name: string, from: string, to: string) {
+  return (await site.api.call('snapshot.diff', { params: { name }, query: { from, to } })).ranges
+}
+
+/** Starts nbdkit, and returns its address. */
+async function serve(...args: string[]): Promise<string> {
+  const socket = inDir(`nbd-${servers.length}`)
+  servers.push(
+    spawn('nbdkit', ['--exit-with-parent', '-r', '-U', socket, '-P', `${socket}.pid`, ...args], {
+      stdio: 'ignore',
+    }),
+  )
+  await until('nbdkit', () => existsSync(`${socket}.pid`))
+  return `nbd+unix:///?socket=${socket}`
+}
+
+/** Serves the file `name`. Each read that reaches the byte `offset` first runs the shell script `NAME.hook`. */
+function serveWithHook(name: string, offset: number): Promise<string> {
+  const path = inDir(name)
+  const read = `if [ $(($3 + $4)) -gt ${offset} ] && [ -e ${path}.hook ]; then . ${path}.hook; fi
+    dd if=${path} skip=$4 count=$3 iflag=skip_bytes,count_bytes bs=1M status=none`
+  return serve('eval', `get_size=stat -c %s ${path}`, `pread=${read}`, 'thread_model=echo parallel')
+}
+
+before(test, async () => {
+  await site.up('--peers', '1')
+  writeFileSync(inDir('disk'), disk)
+  mkdirSync(inDir('tmp'))
+  process.env.TMPDIR = inDir('tmp')
+})
+
+test.after(async () => {
+  for (const server of servers) server.kill('SIGKILL')
+  await site.down()
+})
+
+const stagedFiles = () => readdirSync(inDir('tmp')).filter(name => name.startsWith('shoal-import'))
+
+test('a truncated backing file is refused, and a grown overlay needs --force', async () => {
+  await sh(`qemu-img convert -O qcow2 disk base; qemu-img create -f qcow2 -b base -F qcow2 top
+    qemu-img create -f qcow2 -b disk -F raw grown 5M; qemu-img snapshot -c monday grown`)
+  truncateSync(inDir('base'), MiB)
+  const line = (file: string) => `volume import chain ${inDir(file)} --follow-references`
+  assert.match(await site.run(line('top'), exitCode.usage), 'base is truncated')
+  assert.match(await site.run(line('grown'), exitCode.conflict), 'seems to be truncated')
+  assert.equal(await namesLike('chain'), [])
+  assert.match(
+    await site.run(`${line('grown')} --force`),
+    /equal to the source.*leaves out the snapshot monday/s,
+  )
+  await site.assertContent('chain', Buffer.concat([disk], 5 * MiB))
+})
+
+test('a source that is mounted or open for writing is refused', async () => {
+  const device = (await sh('mkfs.ext4 -q fs 8M >&2; losetup --find --show fs')).trim()
+  try {
+    await sh(`mount -m ${device} mnt; echo new >mnt/file`)
+    assert.match(
+      await site.run(`volume import fs ${device}`, exitCode.conflict),
+      'in use by the mount at',
+    )
+    assert.match(
+      await site.run(`volume import fs ${inDir('fs')}`, exitCode.conflict),
+      `loop device ${device}`,
+    )
+    await sh('umount mnt')
+    await site.run(`volume import fs ${device}`)
+    await site.assertContent('fs', readFileSync(inDir('fs')))
+  } finally {
+    await sh(`umount -q mnt || true; losetup --detach ${device}`)
+  }
+  const file = openSync(inDir('disk'), 'r+')
+  const line = `volume import open ${inDir('disk')}`
+  assert.match(
+    await site.run(line, exitCode.conflict).finally(() => closeSync(file)),
+    `process ${process.pid}`,
+  )
+})
+
+test('an image that QEMU has locked is copied only with --force', async () => {
+  await sh('qemu-img convert -O qcow2 disk locked')
+  const flags = ['-k', inDir('locked.sock'), '--pid-file', inDir('locked.pid')]
+  servers.push(spawn('qemu-nbd', [...flags, inDir('locked')]))
+  await until('qemu-nbd', () => existsSync(inDir('locked.pid')))
+  const line = `volume import locked ${inDir('locked')}`
+  assert.match(await site.run(line, exitCode.conflict), 'qemu-nbd')
+  await site.run(`${line} --force --snapshot a`)
+  await site.run(`${line} --force --from a`)
+  await site.assertContent('locked', disk)
+})
+
+test('a source that changes during the copy fails the comparison', async () => {
+  writeFileSync(inDir('busy'), noise(2, 4 * MiB))
+  const uri = await serveWithHook('busy', 3 * MiB)
+  const scribble = `head -c 16 /dev/urandom | dd of=${inDir('busy')} bs=1M seek=3 conv=notrunc status=none`
+  writeFileSync(inDir('busy.hook'), scribble)
+  assert.match(await site.run(`volume import busy ${uri}`, exitCode.conflict), 'at byte 3145728')
+  assert.equal(await namesLike('busy'), ['busy.partial'])
+  rmSync(inDir('busy.hook'))
+  await site.run(`volume import busy ${uri}`)
+  await site.assertContent('busy', readFileSync(inDir('busy')))
+})
+
+test('a killed import continues where it was, and has its name only at the end', async () => {
+  const data = noise(3, 16 * MiB)
+  writeFileSync(inDir('large'), data)
+  const uri = await serveWithHook('large', 8 * MiB)
+  writeFileSync(inDir('large.hook'), `while [ -e ${inDir('large.hook')} ]; do sleep 0.2; done`)
+  const env = { ...process.env, SHOAL_SERVER: site.peer('p1').server }
+  const command = spawn(shoalPath, ['volume', 'import', 'large', uri], { env, stdio: 'ignore' })
+  servers.push(command)
+  const partial = () => site.api.call('volume.show', { params: { name: 'large.partial' } })
+  await until('the first half', async () => (await partial()).used! >= 8 * MiB)
+  assert.match(await site.run(`volume import large ${uri}`, exitCode.conflict), 'is receiving')
+  command.kill('SIGKILL')
+  rmSync(inDir('large.hook'))
+  await until('the end of the export', async () => (await partial()).exports.length === 0)
+  assert.equal(await namesLike('large'), ['large.partial'])
+  assert.match(
+    await site.run(`volume import large ${inDir('disk')}`, exitCode.conflict),
+    'another size',
+  )
+
+  await site.run('snapshot create large.partial@killed')
+  const result = JSON.parse(
+    await site.run(`volume import large ${uri} --if-absent --snapshot done --json`),
+  )
+  assert.equal(result.import, { format: 'raw', verified: true, resumed: true, omitted: [] })
+  assert.equal([result.labels, await namesLike('large')], [{}, ['large']])
+  assert.equal(await changes('large', 'killed', 'done'), [
+    { offset: 8 * MiB, length: 8 * MiB, zero: false },
+  ])
+  await site.assertContent('large', data)
+})
+
+test('an import takes over no other volume', async () => {
+  await site.run('volume create mine.partial --size 4MiB')
+  assert.match(
+    await site.run(`volume import mine ${inDir('disk')}`, exitCode.conflict),
+    'already exists',
+  )
+  const call = site.api.call('transfer.import', { body: { volume: 'mine.partial' } })
+  assert.match(
+    await call.then(() => 'it succeeded', String),
+    'not the volume of an unfinished import',
+  )
+})
+
+test('a download continues only with the same version, and has its checksum', async () => {
+  const versions = [gzipSync(sampleDisk(5)), gzipSync(disk)]
+  let [version, breaks] = [0, true]
+  const starts: number[] = []
+  const server = createServer(({ headers }, response) => {
+    const file = versions[version]!
+    const start = Number(/\d+/.exec(headers.range ?? '0'))
+    const range = { 'content-range': `bytes ${start}-${file.length - 1}/${file.length}` }
+    const fields = { etag: `"${version}"`, 'content-length': file.length - start }
+    starts.push(start)
+    response.writeHead(start ? 206 : 200, start ? { ...fields, ...range } : fields)
+    if (breaks) response.write(file.subarray(start, start + 100_000), () => response.socket!.end())
+    else response.end(file.subarray(start))
+  })
+  await once(server.listen(0, '127.0.0.1').unref(), 'listening')
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/disk.img.gz?secret=1`
+  const line = (name: string, of = version) =>
+    `volume import ${name} ${url} --checksum ${hash('sha256', versions[of]!)}`
+  for (const name of ['same', 'changed'])
+    assert.not.match(await site.run(line(name), exitCode.failed), 'secret')
+  breaks = false
+  await site.run(line('same'))
+  version = 1
+  await site.run(`volume import changed ${url}`)
+  assert.equal(starts, [0, 0, 99_999, 99_999, 0])
+  await site.assertContent('same', sampleDisk(5))
+  await site.assertContent('changed', disk)
+  assert.match(await site.run(line('wrong', 0), exitCode.usage), 'does not have this checksum')
+  assert.equal([await namesLike('wrong'), stagedFiles()], [[], []])
+})
+
+test('an archive must hold one disk, and its other files are named', async () => {
+  await sh(
+    'cp disk a.img; cp disk b.img; echo >a.ovf; tar -cf one.ova a.ovf a.img; tar -cf two.ova ?.img',
+  )
+  assert.match(
+    await site.run(`volume import ova ${inDir('two.ova')}`, exitCode.usage),
+    '["a.img","b.img"]',
+  )
+  assert.match(
+    await site.run(`volume import ova ${inDir('one.ova')}`),
+    'leaves out the file "a.ovf"',
+  )
+  assert.equal(stagedFiles(), [])
+})
+
+test('a repeated import writes only the differences, and only to an unchanged volume', async () => {
+  const next = Buffer.concat([disk, noise(6, 4096)])
+  next[20_000]! ^= 1
+  next.fill(0, MiB / 2, MiB)
+  writeFileSync(inDir('next'), next)
+  const [first, last] = codeBlocks(
+    'docs/operating/moving-in.md',
+    'Move a large disk with a short stop',
+  )
+  await sh(`snapshot=disk; ${first}`)
+  const uri = await serveWithHook('next', 3 * MiB)
+  writeFileSync(inDir('next.hook'), 'echo EIO >&2; exit 1')
+  await site.run(`volume import vm1 ${uri} --from first`, exitCode.failed)
+  await site.assertContent('vm1', Buffer.concat([disk], next.length))
+  await sh(`disk=next; ${last}`)
+  await site.assertContent('vm1', next)
+  assert.equal(await changes('vm1', 'first', 'moved'), [
+    { offset: 16_384, length: 4096, zero: false },
+    { offset: MiB / 2, length: MiB / 2, zero: true },
+    { offset: 4 * MiB, length: 4096, zero: false },
+  ])
+  const update = (file: string) =>
+    site.run(`volume import vm1 ${inDir(file)} --from moved`, exitCode.conflict)
+  assert.match(await update('disk'), 'smaller than the volume')
+  await site.write('vm1', next, 8192, noise(7, 4096))
+  assert.match(await update('next'), 'has changed since')
+  await site.assertContent('vm1', next)
+})
+
+test('a volume leaves again as an image', async () => {
+  await sh(codeBlocks('docs/operating/moving-in.md', 'Move out again')[0]!)
+  await sh('qemu-img convert -O raw vm1.qcow2 back')
+  await site.assertContent('vm1', readFileSync(inDir('back')))
+})
+
+test('an import that fills the cluster frees its space again', async () => {
+  const uri = await serve('pattern', '1G')
+  assert.match(await site.run(`volume import huge ${uri}`, exitCode.failed), 'No space left')
+  assert.equal(await namesLike('huge'), [])
+})
+
+test.run()
