@@ -2,7 +2,8 @@
 // It needs none of Proxmox's code, which test/e2e/manual/proxmox.long.test.ts runs.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { join } from 'node:path'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { packageRoot } from '../../../src/common/version.ts'
@@ -10,6 +11,7 @@ import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
 import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { sampleDisk } from '../../helpers/disk-image.ts'
 import {
   buildCountingGuest,
   CountingGuest,
@@ -17,6 +19,7 @@ import {
 } from '../../helpers/platforms/counting-guest.ts'
 import { LoopHosts } from '../../helpers/platforms/loop-hosts.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
+import { shoalPath } from '../../helpers/run-shoal.ts'
 
 requireRoot('creating loop devices')
 const test = suite('Proxmox VE')
@@ -58,7 +61,8 @@ function commandFor(node: string, method: string, rest: unknown[]): string[] {
     `-I${demo.dir}/root/usr/share/perl5`,
     `${tools}/call`,
   ]
-  const env = source ? [`PVE_MIGRATED_FROM=${source}`] : []
+  const env = [`PATH=${dirname(shoalPath)}:/usr/bin:/bin`]
+  if (source) env.push(`PVE_MIGRATED_FROM=${source}`)
   return [...env, ...perl, method, JSON.stringify(args)]
 }
 
@@ -186,6 +190,39 @@ test('special disks keep their names, and a mounted one is not deleted', async (
   )
   assert.match(await failure(call('p2', 'free_image', rootfs)), 'clients')
   await tool('umount', join(demo.dir, 'rootfs'))
+})
+
+test('a disk is imported from a stream only as a whole, and is exported again', async () => {
+  const [path, disk] = [join(demo.dir, 'stream'), sampleDisk(1)]
+  const stream = Buffer.concat([Buffer.alloc(8), disk])
+  stream.writeBigUInt64LE(BigInt(disk.length))
+  const load = (bytes: Buffer, volname: string, mayRename = 0) => {
+    writeFileSync(path, bytes)
+    const rest = ['raw+size', null, null, 0, mayRename]
+    return call('p1', 'volume_import', { open: '<', path }, volname, ...rest)
+  }
+  const save = async (volname: string, snapshot?: string) => {
+    await call('p2', 'volume_export', { open: '>', path }, volname, 'raw+size', snapshot)
+    return readFileSync(path)
+  }
+  assert.equal(await call('p1', 'volume_import_formats', 'vm-107-disk-0'), ['raw+size'])
+  assert.equal(await call('p1', 'volume_export_formats', 'vm-107-disk-0', null, null, 1), [])
+  assert.match(await failure(load(stream.subarray(0, 5), 'vm-107-disk-0')), 'ends before the size')
+  assert.match(await failure(load(stream.subarray(0, -1), 'vm-107-disk-0')), 'image ends after')
+  assert.equal(await listed(107), [])
+  assert.equal(await load(stream, 'vm-107-disk-0'), ['store:vm-107-disk-0'])
+  assert.match(await failure(load(stream, 'vm-107-disk-0')), 'already exists')
+  assert.equal(await load(stream, 'vm-107-disk-0', 1), ['store:vm-107-disk-1'])
+  assert.equal(await load(stream, 'base-108-disk-0'), ['store:base-108-disk-0'])
+  for (const volname of ['vm-107-disk-0', 'base-108-disk-0'])
+    assert.ok((await save(volname)).equals(stream))
+  await call('p1', 'volume_snapshot', 'vm-107-disk-1', 'Before')
+  await qemuIo(await activate('p1', 'vm-107-disk-1'), 'write -P 1 0 4k')
+  assert.ok((await save('vm-107-disk-1', 'Before')).equals(stream))
+  assert.equal(
+    hosts.attached().filter(one => /-10[78]-/.test(one)),
+    ['p1:pve-vm-107-disk-1'],
+  )
 })
 
 test('an unreachable daemon is an error, and deletion leaves nothing', async () => {

@@ -10,6 +10,7 @@ use warnings;
 use Digest::SHA qw(sha256_hex);
 use Fcntl qw(:flock);
 use JSON::PP;
+use POSIX ();
 use Time::HiRes qw(sleep);
 use Time::Local qw(timegm);
 
@@ -26,6 +27,8 @@ my $ALIGN_BYTES = 4096;
 my $NAME_LENGTH_MAX = 63;
 my $BASE_SNAPSHOT = 'base';
 my $LOCK_DIR = '/run/lock';
+# A stream of this format is the size of a disk, as 8 bytes in little-endian order, and then its content.
+my ($STREAM_FORMAT, $HEADER_BYTES) = ('raw+size', 8);
 # A device can stay open for a moment after its user has gone.
 my ($RELEASE_ATTEMPTS, $RELEASE_PAUSE_S) = (20, 0.25);
 my %CURRENT = (usage => 'false', current => 'true');
@@ -74,10 +77,11 @@ sub on_add_hook {
     return undef;
 }
 
+my sub socket_of { return $_[0]->{'shoal-socket'} // $DEFAULT_SOCKET }
+
 my sub call {
     my ($scfg, @request) = @_;
-    my $socket = $scfg->{'shoal-socket'} // $DEFAULT_SOCKET;
-    return PVE::Storage::Custom::Shoal::Client->new($socket)->call(@request);
+    return PVE::Storage::Custom::Shoal::Client->new(socket_of($scfg))->call(@request);
 }
 
 my sub url {
@@ -497,6 +501,87 @@ sub volume_has_feature {
     my ($class, $scfg, $feature, $storeid, $volname, $snapname) = @_;
     my $state = $snapname ? 'snapshot' : ($class->parse_volname($volname))[5] ? 'base' : 'current';
     return (grep { $_ eq $state } @{ $STATES_WITH_FEATURE{$feature} // [] }) ? 1 : undef;
+}
+
+# Streams, for `pvesm export`, `pvesm import` and migration to another cluster.
+
+sub volume_import_formats {
+    my ($class, $scfg, $storeid, $volname, $snapname, $base_snapname, $with_snapshots) = @_;
+    return defined($base_snapname) || $with_snapshots ? () : ($STREAM_FORMAT);
+}
+
+sub volume_export_formats { return shift->volume_import_formats(@_) }
+
+my sub check_stream {
+    my ($format, $base_snapname, $with_snapshots) = @_;
+    die "unsupported stream format '$format'; use $STREAM_FORMAT\n" if $format ne $STREAM_FORMAT;
+    die "a stream of Shoal holds one whole disk, without snapshots\n" if defined($base_snapname) || $with_snapshots;
+}
+
+# Runs a program with these file handles as its standard input and output, and dies if it fails.
+my sub run {
+    my ($input, $output, @command) = @_;
+    my $pid = fork() // die "cannot start $command[0]: $!\n";
+    if ($pid == 0) {
+        my $is_ready = defined(POSIX::dup2(fileno($input), 0)) && defined(POSIX::dup2(fileno($output), 1));
+        # The child must never return into Proxmox's code.
+        eval { exec { $command[0] } @command } if $is_ready;
+        print STDERR "cannot run $command[0]: ", $@ || "$!\n";
+        POSIX::_exit(127);
+    }
+    waitpid($pid, 0);
+    die "shoal: $command[0] has failed with the wait status $?\n" if $? != 0;
+}
+
+sub volume_export {
+    my ($class, $scfg, $storeid, $stream, $volname, $format, $snapname, $base_snapname, $with_snapshots) = @_;
+    check_stream($format, $base_snapname, $with_snapshots);
+    my $source = source_of($scfg, $volname, $snapname);
+    my $was_active = grep { $_->{volume} eq $source } @{ call($scfg, GET => '/v1/devices') };
+    my $path = $class->map_volume($storeid, $scfg, $volname, $snapname);
+    eval {
+        open(my $device, '<', $path) or die "cannot open $path: $!\n";
+        my ($size) = sysseek($device, 0, POSIX::SEEK_END) =~ /^(\d+)/;
+        sysseek($device, 0, POSIX::SEEK_SET);
+        syswrite($stream, pack('Q<', $size)) or die "cannot write the stream: $!\n";
+        run($device, $stream, 'dd', 'bs=1M', "count=$size", 'iflag=direct,count_bytes', 'status=none');
+    };
+    my $error = $@;
+    # A snapshot counts its readers, but a disk that was active belongs to its machine.
+    $class->deactivate_volume($storeid, $scfg, $volname, $snapname) if $source =~ /@/ || !$was_active;
+    die $error if $error;
+    return undef;
+}
+
+# Reads without a buffer, because another process reads the rest of the stream.
+my sub read_size {
+    my ($stream) = @_;
+    my $header = '';
+    while (length($header) < $HEADER_BYTES) {
+        sysread($stream, $header, $HEADER_BYTES - length($header), length($header))
+            or die "the stream ends before the size of its disk\n";
+    }
+    my ($untainted) = unpack('Q<', $header) =~ /^(\d+)\z/;
+    return $untainted;
+}
+
+# The command stores no zeros, and deletes the volume unless the stream has exactly its announced size.
+sub volume_import {
+    my ($class, $scfg, $storeid, $stream, $volname, $format, undef, $base_snapname, $with_snapshots, $may_rename) = @_;
+    check_stream($format, $base_snapname, $with_snapshots);
+    my (undef, $name, $vmid) = $class->parse_volname($volname);
+    if (show($scfg, volume_of($scfg, $name), accept => 'not_found')) {
+        die "the disk $name already exists\n" if !$may_rename;
+        my ($kind) = $name =~ /^(vm|base)/;
+        $name = $class->find_free_diskname($storeid, $scfg, $vmid) =~ s/^vm/$kind/r;
+    }
+    my $volume = volume_of($scfg, $name);
+    my @flags = ('--format', 'raw', '--size', read_size($stream), '--policy', policy($scfg));
+    push @flags, '--snapshot', $BASE_SNAPSHOT if $name =~ /^base-/;
+    # Proxmox parses the standard output of an import.
+    run($stream, \*STDERR, 'shoal', 'volume', 'import', $volume, '-', @flags, '--server', 'unix:' . socket_of($scfg));
+    call($scfg, POST => url(volumes => $volume, 'labels'), body => { labels => { 'pve.name' => $name } });
+    return "$storeid:$name";
 }
 
 # The base class would look for these attributes in files.
