@@ -21,7 +21,7 @@ export const serialLabel = 'virtio.serial'
 /** The label of a snapshot that a named schedule has taken. Its value is the schedule's name. */
 export const scheduleLabel = 'shoal.schedule'
 
-/** Marks the volume of an unfinished import. Its value is the name that the complete volume will get. */
+/** Marks the volume of an unfinished import. Its value is its final name, or the disk of a domain. */
 export const importLabel = 'shoal.import'
 
 /** Marks a volume that `shoal qualify` has created, and may overwrite and delete. */

@@ -115,6 +115,7 @@ const exceptions: Record<string, readonly string[]> = {
   'src/cli/host-certificates.ts': ['services/remote-api/x509'],
   'src/cli/erase-disk.ts': ['native'],
   'src/cli/format/rescue.ts': ['data/generated'],
+  'src/cli/import/live-move.ts': ['drivers/hypervisors'],
   'src/cli/import/staging.ts': ['native'],
   'src/cli/rescue.ts': ['native', 'data/generated'],
   'src/cli/transfer.ts': ['native'],

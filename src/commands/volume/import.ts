@@ -18,12 +18,14 @@ import { encryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { hasCode } from '../../cli/repeatable.ts'
 import { parseBase } from '../../cli/transfer.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { importLabel } from '../../common/labels.ts'
 import { formatSize } from '../../common/units.ts'
 
 type Values = Interfaces.InferredFlags<typeof VolumeImport.flags> & { json: boolean }
 
 /** What `--json` reports about an import, beside the fields of the volume. */
 interface Report {
+  /** The format of the image, or `live` for the disk of a running domain. */
   format: string
   /** Whether the volume was read back and compared with the source. */
   verified: boolean
@@ -43,12 +45,14 @@ export default class VolumeImport extends ShoalCommand {
     'complete, and the same command continues an import that was interrupted. With --from, only ' +
     'the blocks that differ are written to an existing volume, which is rolled back after a ' +
     'failure. A raw image can also come from standard input, on any machine; such an import is ' +
-    'not compared, and its volume is deleted after a failure.'
+    'not compared, and its volume is deleted after a failure. The source libvirt:DOMAIN/DISK moves a disk ' +
+    'of a running domain to the volume; after a failure, the domain keeps its old disk.'
   static override examples = [
     '<%= config.bin %> volume import debian debian-13.qcow2 --snapshot base',
     '<%= config.bin %> volume import app https://example.org/app.raw.xz --checksum $sha256',
     '<%= config.bin %> volume import vm /dev/vg0/vm-snapshot --format raw --snapshot first',
     '<%= config.bin %> volume import vm /dev/vg0/vm --format raw --from first',
+    '<%= config.bin %> volume import vm libvirt:vm/vda',
     'ssh old cat /dev/vg0/vm | <%= config.bin %> volume import vm - --size 40GiB',
   ]
   static override args = {
@@ -117,9 +121,7 @@ export default class VolumeImport extends ShoalCommand {
       block_size: flags['block-size'] === '4096' ? 4096 : 512,
       encrypt: flags.encrypt,
     }
-    const report = isPipe
-      ? await this.#importPipe(api, target, flags)
-      : await this.#importSource(api, source, target, flags)
+    const report = await this.#import(api, source, target, flags)
     const volume = await api.call('volume.show', { params: { name } })
     const verb = flags.from === undefined ? 'imported' : 'updated'
     const proof = report.verified ? 'equal to the source' : 'not compared with the source'
@@ -128,6 +130,22 @@ export default class VolumeImport extends ShoalCommand {
       { ...volume, import: report, changed: true },
       () => `${verb} ${name}: ${formatSize(volume.size)}, from a ${report.format} image, ${proof}`,
     )
+  }
+
+  #import(api: ApiClient, source: string, target: ImportTarget, flags: Values): Promise<Report> {
+    if (source === '-') return this.#importPipe(api, target, flags)
+    if (source.startsWith('libvirt:')) return this.#importDomainDisk(api, source, target, flags)
+    return this.#importSource(api, source, target, flags)
+  }
+
+  async #importDomainDisk(api: ApiClient, source: string, target: ImportTarget, flags: Values) {
+    const imageFlags = ['from', 'snapshot', 'checksum', 'format', 'block-size'] as const
+    const unused = imageFlags.find(name => flags[name] !== undefined)
+    if (unused) throw new ShoalError('usage', `--${unused} is not for the disk of a running domain`)
+    // Imported lazily, so that other commands do not load the XML parser.
+    const { LiveMove } = await import('../../cli/import/live-move.ts')
+    await new LiveMove(api, source, target).run(!flags.json)
+    return { format: 'live', verified: false, resumed: false, omitted: [] }
   }
 
   async #importPipe(api: ApiClient, target: ImportTarget, flags: Values): Promise<Report> {
@@ -190,5 +208,6 @@ function refuseUnusedFlags(flags: Values, isPipe: boolean): void {
 async function findComplete(api: ApiClient, name: string) {
   const volume = await findVolume(api, name)
   if (!volume || volume.exports.some(one => one.kind === 'transfer')) return undefined
+  if (volume.labels[importLabel]?.startsWith('libvirt:')) return undefined
   return api.call('volume.show', { params: { name } })
 }

@@ -1,8 +1,7 @@
 // Runs two libvirt daemons with Shoal's hook, each beside a peer of a real cluster, and migrates a guest that
 // writes to its volume. The boot disk is an NBD export; a second disk is a block device.
-import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdirSync, openSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { connect, createServer } from 'node:net'
 import { dirname, join } from 'node:path'
 import { pipeline } from 'node:stream'
@@ -14,27 +13,24 @@ import { DomainVolumes } from '../../../src/drivers/hypervisors/libvirt.ts'
 import { before } from '../../helpers/before.ts'
 import { apiOf, createVolume } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
-import { installedProgram } from '../../helpers/debian.ts'
 import { buildCountingGuest, countedSectors } from '../../helpers/platforms/counting-guest.ts'
 import { ConfinedAgent } from '../../helpers/platforms/guest-agent.ts'
+import { LibvirtHosts } from '../../helpers/platforms/libvirt-hosts.ts'
 import { LoopHosts } from '../../helpers/platforms/loop-hosts.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
 import { shoalPath } from '../../helpers/run-shoal.ts'
 import { until } from '../../helpers/until.ts'
 
 requireRoot('running libvirt')
-installedProgram('libvirt-daemon', '/usr/sbin/libvirtd')
-installedProgram('libvirt-clients', '/usr/bin/virsh')
 const test = suite('libvirt')
 const demo = new DemoCluster()
 const hosts = new LoopHosts(demo)
 const agent = new ConfinedAgent(demo.dir)
-const daemons: ChildProcess[] = []
-const sockets: Record<string, string> = {}
+const libvirt = new LibvirtHosts(demo, hosts)
+const { sockets } = libvirt
 const api = () => apiOf(demo.peer('p3').server)
-const dirOf = (peer: string) => join(demo.dir, `libvirt-${peer}`)
-const uriOf = (peer: string) => `qemu+unix:///system?socket=${dirOf(peer)}/libvirt-sock`
-const virsh = (peer: string, ...args: string[]) => tool('virsh', '-c', uriOf(peer), ...args)
+const uriOf = (peer: string) => libvirt.uriOf(peer)
+const virsh = (peer: string, ...args: string[]) => libvirt.virsh(peer, ...args)
 const failure = (call: Promise<unknown>) => call.then(() => 'it succeeded', String)
 
 const domain = (name: string, digit: number) => `
@@ -48,40 +44,6 @@ const domain = (name: string, digit: number) => `
     <disk type='block'><driver type='raw' cache='none'/><target dev='vdb'/><source dev='/run/links/data'/></disk>
   </devices>
 </domain>`
-
-/** Each daemon has its own host name and directories, and ends with all its guests when it is killed. */
-async function startHost(peer: string): Promise<void> {
-  const dir = dirOf(peer)
-  for (const path of [join(dir, 'etc/hooks/qemu.d'), hosts.linkDir(peer)])
-    mkdirSync(path, { recursive: true })
-  sockets[peer] = await hosts.listen(peer)
-  const hook = `#!/bin/sh\nexec ${shoalPath} libvirt-hook --server unix:${sockets[peer]} --link-dir /run/links -- "$@"\n`
-  writeFileSync(join(dir, 'etc/hooks/qemu.d/shoal'), hook, { mode: 0o755 })
-  const uuid = `${peer.slice(1)}0000000-0000-4000-8000-000000000000`
-  writeFileSync(
-    join(dir, 'etc/libvirtd.conf'),
-    `unix_sock_dir="${dir}"\nauth_unix_rw="none"\nhost_uuid="${uuid}"\n`,
-  )
-  const qemu =
-    'user="root"\ngroup="root"\nsecurity_driver="none"\n' +
-    'cgroup_controllers=[]\nnamespaces=[]\nstdio_handler="file"\nremember_owner=0\n'
-  writeFileSync(join(dir, 'etc/qemu.conf'), qemu)
-  const script = `set -e; hostname ${peer}
-    for path in /run /var/lib /var/log /var/cache; do mount -t tmpfs none $path; done
-    mkdir -p /run/peer /run/links /run/etc/upper /run/etc/work
-    mount -t overlay -o lowerdir=/etc,upperdir=/run/etc/upper,workdir=/run/etc/work none /etc
-    mkdir -p /etc/libvirt; mount --bind ${dir}/etc /etc/libvirt
-    echo libvirt-qemu:x:64055:64055::/:/bin/false >>/etc/passwd
-    echo libvirt-qemu:x:64055: >>/etc/group
-    mount --bind ${peerPaths(demo.peer(peer).dir).run} /run/peer
-    mount --bind ${hosts.linkDir(peer)} /run/links
-    libvirtd & wait`
-  const log = openSync(join(dir, 'log'), 'a')
-  const flags = ['--mount', '--uts', '--pid', '--fork', '--mount-proc', '--kill-child']
-  daemons.push(spawn('unshare', [...flags, 'sh', '-c', script], { stdio: ['ignore', log, log] }))
-  await until(`libvirt on ${peer}`, () => existsSync(join(dir, 'libvirt-sock')))
-  await virsh(peer, 'version')
-}
 
 async function users(): Promise<string> {
   const volumes = await api().call('volume.list', { query: { usage: false, current: true } })
@@ -119,11 +81,11 @@ before(test, async () => {
   await api().call('export.delete', { params: { id }, query: { force: true } })
   writeFileSync(join(demo.dir, 'vm.xml'), domain('vm', 1))
   writeFileSync(join(demo.dir, 'other.xml'), domain('other', 2))
-  await Promise.all(['p1', 'p2'].map(startHost))
+  await Promise.all(['p1', 'p2'].map(peer => libvirt.start(peer)))
 })
 
 test.after(async () => {
-  for (const daemon of daemons) daemon.kill('SIGKILL')
+  libvirt.stop()
   await agent.stop()
   await hosts.close()
   await demo.down()
@@ -273,10 +235,10 @@ test('a guest is frozen through libvirt, which holds the socket of its agent', a
     const isFrozen = async () => spawnSync('fsfreeze', ['--freeze', '${agent.dir}']).status !== 0
     const frozen = await whileGuestsFrozen(guests, new AbortController().signal, isFrozen)
     console.log(guests.map(one => one.agent.domain).join(), frozen)`
-  const ns = `/proc/${daemons[0]!.pid}/ns`
+  const ns = `/proc/${libvirt.daemons.p1!.pid}/ns`
   const enter = [`--mount=${ns}/mnt`, `--pid=${ns}/pid_for_children`]
   // The program finds the daemon at its usual place. The host's mounts are older than the agent's.
-  const line = `ln -s ${dirOf('p1')}/libvirt-sock /run/libvirt && mount -m $0 ${agent.dir} && exec "$@"`
+  const line = `ln -s ${libvirt.dirOf('p1')}/libvirt-sock /run/libvirt && mount -m $0 ${agent.dir} && exec "$@"`
   const node = [process.execPath, '--input-type=module', '-e', code]
   const freeze = tool('nsenter', ...enter, 'sh', '-c', line, await agent.device(), ...node)
   assert.is(await freeze, '77777777-7777-7777-7777-777777777777 true\n')
