@@ -1,8 +1,8 @@
 import { text } from 'node:stream/consumers'
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
+import { Destination } from '../cli/import/destination.ts'
 import { inspectImage } from '../cli/import/image.ts'
-import { importAtomically } from '../cli/import/volumes.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { Importer } from '../drivers/hypervisors/opennebula/datastore.ts'
 
@@ -56,7 +56,8 @@ export default class OpennebulaDriver extends ShoalCommand {
       // The file is a private copy, and OpenNebula's users have no way to pass --force.
       const image = await inspectImage(file, { format, isForced: true })
       const options = { verifies: true, showsProgress: false }
-      await importAtomically(api, image, { volume, policy, block_size: 512 }, null, options)
+      const destination = new Destination(api, { volume, policy, block_size: 512 })
+      await destination.importAtomically(image, null, options)
     }
     const action = parseImageAction(await text(process.stdin))
     const scripts = new DatastoreScripts(api, action, flags['remotes-dir'], importer)

@@ -3,7 +3,7 @@ import { noise } from './cluster/site.ts'
 
 const MiB = 2 ** 20
 
-/** Returns a disk of 4 MiB with one partition. It has random data, a hole, and text that can be compressed. */
+/** Returns a disk of 4 MiB with one partition. It has random data, a hole, and some text. */
 export function sampleDisk(seed: number): Buffer<ArrayBuffer> {
   const disk = Buffer.alloc(4 * MiB)
   noise(seed, MiB).copy(disk, 8192)

@@ -11,7 +11,7 @@ import { createOverlay, nodeName, run, runOrThrow, start, withScratchDir } from 
 
 /** The exit statuses of `qemu-img check` for: no fault, only wasted space, a format without a check. */
 const passedStatuses = [0, 3, 63]
-/** The formats in which a table of zeros is valid, and which keep nothing at a fixed distance from the end. */
+/** The formats in which a table of zeros is valid. They have no footer, so bytes can be appended. */
 const formatsWithTables = ['qcow2', 'qcow', 'qed', 'parallels']
 const sectorBytes = 512
 /** Twice the largest cluster of qcow2. */

@@ -9,8 +9,8 @@ import { importLabel } from '../../common/labels.ts'
 import { Progress } from '../../common/text/progress.ts'
 import { DomainVolumes } from '../../drivers/hypervisors/libvirt.ts'
 import { parseXml, select, textAt } from '../../drivers/hypervisors/xml.ts'
+import { type Destination, volumeSizeFor } from './destination.ts'
 import { run, start } from './programs.ts'
-import { findVolume, type ImportTarget, refuseTaken, volumeSizeFor } from './volumes.ts'
 
 const hookPath = '/etc/libvirt/hooks/qemu.d/shoal'
 const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
@@ -27,12 +27,12 @@ interface DiskState {
 /** The move of one disk. */
 export class LiveMove {
   readonly #api: ApiClient
-  readonly #target: ImportTarget
+  readonly #destination: Destination
   readonly #domain: string
   readonly #disk: string
 
   /** `source` is `libvirt:DOMAIN/DISK`. @throws ShoalError `usage` for another form. */
-  constructor(api: ApiClient, source: string, target: ImportTarget) {
+  constructor(api: ApiClient, source: string, destination: Destination) {
     const [, domain, disk] = /^libvirt:([^/]+)\/(\w+)$/.exec(source) ?? []
     if (!domain || !disk) {
       throw new ShoalError('usage', `invalid source "${source}"`, {
@@ -40,7 +40,7 @@ export class LiveMove {
       })
     }
     this.#api = api
-    this.#target = target
+    this.#destination = destination
     this.#domain = domain
     this.#disk = disk
   }
@@ -50,25 +50,15 @@ export class LiveMove {
    * @throws ShoalError `refused` for a domain that cannot move; `exists`; `busy`; `io`.
    */
   async run(showsProgress: boolean): Promise<void> {
-    const { volume: name, policy, encrypt } = this.#target
+    const name = this.#destination.target.volume
     const { uuid, isRunning } = await this.#read()
     const size = await this.#checkedSize(isRunning)
     // The device has the volume's name, so only this label marks the volume as unfinished.
     const mark = `libvirt:${uuid}/${this.#disk}`
-    let volume = await findVolume(this.#api, name)
+    let volume = await this.#destination.find()
     if (volume?.labels[importLabel] !== mark) {
-      await refuseTaken(this.#api, this.#target)
-      const labels = { [importLabel]: mark }
-      const body = {
-        name,
-        size,
-        policy,
-        block_size: 512,
-        encrypt,
-        labels,
-        if_absent: false,
-      } as const
-      volume = await this.#api.call('volume.create', { body })
+      await this.#destination.refuseTaken()
+      volume = await this.#destination.createUnfinished(name, size, mark)
     }
     const ifId = volume.id
     const attachment = new DomainVolumes(this.#api, {
@@ -92,8 +82,7 @@ export class LiveMove {
         next: `check "shoal df" and /var/log/libvirt/qemu/${this.#domain}.log, and run the command again`,
       })
     }
-    const body = { labels: { [importLabel]: null } }
-    await this.#api.call('volume.label', { params: { name }, body, ifId })
+    await this.#destination.markFinished(ifId)
     await this.#refuseOldDefinition(device)
   }
 
@@ -122,7 +111,8 @@ export class LiveMove {
   async #attach(attachment: DomainVolumes): Promise<string> {
     await attachment.attach()
     const devices = await this.#api.call('device.list')
-    return devices.find(one => one.volume === this.#target.volume && one.kind !== 'export')!.device
+    const { volume } = this.#destination.target
+    return devices.find(one => one.volume === volume && one.kind !== 'export')!.device
   }
 
   /** Returns null once the domain uses `device`. Otherwise no job is left, and it returns the cause. */

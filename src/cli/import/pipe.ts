@@ -2,11 +2,10 @@
 // and needs no QEMU. A pipe cannot be read twice, so such an import is neither compared nor resumed.
 
 import { isatty } from 'node:tty'
-import type { ApiClient } from '../../api/client.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { parseSize } from '../../common/units.ts'
-import { isInvalidStream, receiveImage } from '../transfer.ts'
-import { asStream, type ImportTarget } from './volumes.ts'
+import { isInvalidStream } from '../transfer.ts'
+import type { Destination } from './destination.ts'
 
 /**
  * Returns the size of the image on standard input, in bytes. A pipe that breaks looks like one that has
@@ -34,9 +33,8 @@ export function pipedSize(format: string | undefined, size: string | undefined):
 
 /** Creates a volume from `size` bytes. `isRaw` accepts input that looks like another format. */
 export async function importPipe(
-  api: ApiClient,
+  destination: Destination,
   { size, isRaw }: { size: number; isRaw: boolean },
-  target: ImportTarget,
   showsProgress: boolean,
 ): Promise<void> {
   const refuseContainer = (container: string | undefined) => {
@@ -45,9 +43,7 @@ export async function importPipe(
       next: 'unpack it in the pipe, or import an image from a file; to import these bytes as they are, add --format raw',
     })
   }
-  await asStream(api, target, size, null, body =>
-    receiveImage(api, body, refuseContainer, showsProgress),
-  ).catch(thrown => {
+  await destination.importInput(size, refuseContainer, showsProgress).catch(thrown => {
     if (!isInvalidStream(thrown)) throw thrown
     throw new ShoalError('bad_request', thrown.message, {
       next: 'check --size and the command that writes to the pipe, and import the image again',

@@ -1,19 +1,12 @@
 import { Args, Flags, type Interfaces } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { Destination, volumeSizeFor } from '../../cli/import/destination.ts'
 import { type Image, inspectImage } from '../../cli/import/image.ts'
 import { imageFormats } from '../../cli/import/layers.ts'
 import { sectorWarning } from '../../cli/import/partition-table.ts'
 import { importPipe, pipedSize } from '../../cli/import/pipe.ts'
 import { parseChecksum, Staging } from '../../cli/import/staging.ts'
-import {
-  findVolume,
-  type ImportTarget,
-  importAtomically,
-  importResumably,
-  refuseTaken,
-  volumeSizeFor,
-} from '../../cli/import/volumes.ts'
 import { encryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { hasCode } from '../../cli/repeatable.ts'
 import { parseBase } from '../../cli/transfer.ts'
@@ -109,19 +102,24 @@ export default class VolumeImport extends ShoalCommand {
     const { args, flags } = await this.parse(VolumeImport)
     const { name, image: source } = args
     const isPipe = source === '-'
+    const isDomainDisk = source.startsWith('libvirt:')
     refuseUnusedFlags(flags, isPipe)
     const api = isPipe ? this.client(flags) : this.localClient(flags)
-    const existing = flags['if-absent'] ? await findComplete(api, name) : undefined
-    if (existing)
-      return this.print(flags.json, { ...existing, changed: false }, () => `found volume ${name}`)
-    const target: ImportTarget = {
+    const destination = new Destination(api, {
       volume: name,
       snapshot: flags.snapshot,
       policy: flags.policy ?? null,
       block_size: flags['block-size'] === '4096' ? 4096 : 512,
       encrypt: flags.encrypt,
+    })
+    if (flags['if-absent'] && (await isComplete(destination))) {
+      const existing = await api.call('volume.show', { params: { name } })
+      return this.print(flags.json, { ...existing, changed: false }, () => `found volume ${name}`)
     }
-    const report = await this.#import(api, source, target, flags)
+    let report: Report
+    if (isPipe) report = await this.#importPipe(destination, flags)
+    else if (isDomainDisk) report = await this.#importDomainDisk(source, destination, api, flags)
+    else report = await this.#importSource(source, destination, flags)
     const volume = await api.call('volume.show', { params: { name } })
     const verb = flags.from === undefined ? 'imported' : 'updated'
     const proof = report.verified ? 'equal to the source' : 'not compared with the source'
@@ -132,33 +130,27 @@ export default class VolumeImport extends ShoalCommand {
     )
   }
 
-  #import(api: ApiClient, source: string, target: ImportTarget, flags: Values): Promise<Report> {
-    if (source === '-') return this.#importPipe(api, target, flags)
-    if (source.startsWith('libvirt:')) return this.#importDomainDisk(api, source, target, flags)
-    return this.#importSource(api, source, target, flags)
-  }
-
-  async #importDomainDisk(api: ApiClient, source: string, target: ImportTarget, flags: Values) {
+  async #importDomainDisk(source: string, destination: Destination, api: ApiClient, flags: Values) {
     const imageFlags = ['from', 'snapshot', 'checksum', 'format', 'block-size'] as const
     const unused = imageFlags.find(name => flags[name] !== undefined)
     if (unused) throw new ShoalError('usage', `--${unused} is not for the disk of a running domain`)
     // Imported lazily, so that other commands do not load the XML parser.
     const { LiveMove } = await import('../../cli/import/live-move.ts')
-    await new LiveMove(api, source, target).run(!flags.json)
+    await new LiveMove(api, source, destination).run(!flags.json)
     return { format: 'live', verified: false, resumed: false, omitted: [] }
   }
 
-  async #importPipe(api: ApiClient, target: ImportTarget, flags: Values): Promise<Report> {
+  async #importPipe(destination: Destination, flags: Values): Promise<Report> {
     const size = pipedSize(flags.format, flags.size)
-    this.#warn(sectorWarning(undefined, target.block_size))
-    await importPipe(api, { size, isRaw: flags.format === 'raw' }, target, !flags.json)
+    this.#warn(sectorWarning(undefined, destination.target.block_size))
+    await importPipe(destination, { size, isRaw: flags.format === 'raw' }, !flags.json)
     return { format: 'raw', verified: false, resumed: false, omitted: [] }
   }
 
-  async #importSource(api: ApiClient, source: string, target: ImportTarget, flags: Values) {
+  async #importSource(source: string, destination: Destination, flags: Values) {
     const checksum = flags.checksum === undefined ? undefined : parseChecksum(flags.checksum)
-    if (flags.from === undefined) await refuseTaken(api, target)
-    const staging = new Staging(target.volume, source, !flags.json)
+    if (flags.from === undefined) await destination.refuseTaken()
+    const staging = new Staging(destination.target.volume, source, !flags.json)
     let image: Image | undefined
     try {
       image = await inspectImage(await staging.prepare(checksum, flags.format === 'raw'), {
@@ -168,7 +160,7 @@ export default class VolumeImport extends ShoalCommand {
       })
       const omitted = [...staging.omissions, ...image.omissions]
       for (const part of omitted) this.#warn(`the import leaves out ${part}`)
-      return { ...(await this.#copy(api, image, target, flags)), omitted }
+      return { ...(await this.#copy(image, destination, flags)), omitted }
     } catch (thrown) {
       if (!hasCode(thrown, 'bad_request', 'no_space')) staging.keepDownload()
       throw thrown
@@ -178,18 +170,22 @@ export default class VolumeImport extends ShoalCommand {
     }
   }
 
-  async #copy(api: ApiClient, image: Image, target: ImportTarget, flags: Values) {
+  async #copy(image: Image, destination: Destination, flags: Values) {
     const options = { verifies: !flags['no-verify'], showsProgress: !flags.json }
     const report = { format: image.format, verified: options.verifies, resumed: false }
     if (flags.from !== undefined) {
-      await importAtomically(api, image, target, parseBase(target.volume, flags.from), options)
+      await destination.importAtomically(
+        image,
+        parseBase(destination.target.volume, flags.from),
+        options,
+      )
       return report
     }
-    this.#warn(sectorWarning(image.table, target.block_size))
+    this.#warn(sectorWarning(image.table, destination.target.block_size))
     const padding = volumeSizeFor(image.size) - image.size
     if (padding > 0)
       this.#warn(`the volume is ${padding} bytes larger than the disk, and ends in zeros`)
-    return { ...report, resumed: await importResumably(api, image, target, options) }
+    return { ...report, resumed: await destination.importResumably(image, options) }
   }
 
   #warn(text: string | null): void {
@@ -204,10 +200,9 @@ function refuseUnusedFlags(flags: Values, isPipe: boolean): void {
     throw new ShoalError('usage', '--from and --checksum are not for an image on standard input')
 }
 
-/** Returns the volume, unless it is the target of an import that is running or was interrupted. */
-async function findComplete(api: ApiClient, name: string) {
-  const volume = await findVolume(api, name)
-  if (!volume || volume.exports.some(one => one.kind === 'transfer')) return undefined
-  if (volume.labels[importLabel]?.startsWith('libvirt:')) return undefined
-  return api.call('volume.show', { params: { name } })
+/** Returns whether the volume exists, and is not the target of an import that is running or was killed. */
+async function isComplete(destination: Destination): Promise<boolean> {
+  const volume = await destination.find()
+  if (!volume || volume.exports.some(one => one.kind === 'transfer')) return false
+  return !volume.labels[importLabel]?.startsWith('libvirt:')
 }

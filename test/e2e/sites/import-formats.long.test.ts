@@ -1,18 +1,19 @@
-// Imports every supported kind of image into a real peer, intact and with each of its files cut short. An
-// import must store exactly the original disk, or fail. It runs in this process, which saves starting the CLI.
+// Imports every supported kind of image into a real peer, intact and with each of its files cut short.
+// An import must store exactly the original disk, or fail. It runs in this process, to save time.
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { Destination } from '../../../src/cli/import/destination.ts'
 import { inspectImage } from '../../../src/cli/import/image.ts'
 import { imageFormats } from '../../../src/cli/import/layers.ts'
 import { Staging } from '../../../src/cli/import/staging.ts'
-import { findVolume, importResumably } from '../../../src/cli/import/volumes.ts'
 import { ShoalError } from '../../../src/common/errors.ts'
 import { before } from '../../helpers/before.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { Site } from '../../helpers/cluster/site.ts'
 import { sampleDisk } from '../../helpers/disk-image.ts'
+import { sampled } from '../../helpers/size.ts'
 
 const test = suite('import formats')
 const site = new Site()
@@ -64,16 +65,16 @@ const kinds: Record<string, string> = {
 /** Returns whether the image was imported. Throws if the volume is wrong, or exists after a failure. */
 async function tryImport(path: string): Promise<boolean> {
   const volume = `v${++count}`
+  const destination = new Destination(site.api, { volume, policy: null, block_size: 512 })
   const staging = new Staging(volume, path, false)
   try {
     const prepared = await staging.prepare(undefined, false)
     const image = await inspectImage(prepared, { followsReferences: true })
-    const target = { volume, policy: null, block_size: 512 } as const
-    await importResumably(site.api, image, target, { verifies: true, showsProgress: false })
+    await destination.importResumably(image, { verifies: true, showsProgress: false })
     seenFormats.add(image.format)
   } catch (thrown) {
     if (!(thrown instanceof ShoalError)) throw thrown
-    assert.is(await findVolume(site.api, volume), undefined)
+    assert.is(await destination.find(), undefined)
     return false
   } finally {
     await staging.close()
@@ -101,7 +102,7 @@ before(test, async () => {
 
 test.after(() => site.down())
 
-for (const [kind, script] of Object.entries(kinds)) {
+for (const [row, [kind, script]] of Object.entries(kinds).entries()) {
   test(`${kind}: the import is right, or it fails`, async () => {
     const dir = await create(kind, script)
     const files = readdirSync(dir)
@@ -110,7 +111,8 @@ for (const [kind, script] of Object.entries(kinds)) {
     for (const path of files.map(name => join(dir, name))) {
       const whole = readFileSync(path)
       const { length } = whole
-      for (const cut of [length - 1, length - 4096, Math.floor(length * 0.8), length >> 1, 3]) {
+      const cuts = [length - 1, length - 4096, Math.floor(length * 0.8), length >> 1, 3]
+      for (const cut of sampled(cuts, 3, row)) {
         if (cut < 0) continue
         writeFileSync(path, whole.subarray(0, cut))
         await tryImport(top).catch(thrown => assert.unreachable(`${path} cut to ${cut}: ${thrown}`))

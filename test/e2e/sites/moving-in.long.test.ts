@@ -1,5 +1,5 @@
 // Runs `shoal volume import` against one real peer, with sources that are in use, remote, interrupted or
-// changing, and the recipes of docs/operating/moving-in.md. import-formats.long.test.ts covers damaged images.
+// changing, and the recipes of docs/operating/moving-in.md. Another file covers damaged images.
 import { type ChildProcess, spawn } from 'node:child_process'
 import { hash } from 'node:crypto'
 import { once } from 'node:events'

@@ -1,0 +1,214 @@
+// The ways in which an import fills a volume. A new volume gets its name only when it is complete, and an
+// existing one is rolled back if its update fails (decision 0179).
+
+import type { ApiClient } from '../../api/client.ts'
+import type { Contract, Reply } from '../../api/contract.ts'
+import { ShoalError, toShoalError } from '../../common/errors.ts'
+import { importLabel } from '../../common/labels.ts'
+import { checkName, checkNewVolumeName } from '../../common/names.ts'
+import { hasCode, unlessAbsent } from '../repeatable.ts'
+import { continueImport, receiveImage, writeToExport } from '../transfer.ts'
+import { ImageCopy } from './copy.ts'
+import type { Image } from './image.ts'
+
+const blockBytes = 4096
+const partialSuffix = '.partial'
+const nameLengthMax = 63
+
+type Volume = Reply<'volume.show'>
+
+/** The volume that an import creates or updates. */
+export interface ImportTarget {
+  volume: string
+  /** The name under which the imported content is also kept as a snapshot. */
+  snapshot?: string | undefined
+  /** The policy, block size and encryption apply only to a new volume. */
+  policy: string | null
+  block_size: 512 | 4096
+  encrypt?: boolean | undefined
+}
+
+/** How an image is copied. */
+export interface CopyOptions {
+  /** Whether to read the volume back, and compare it with the image. */
+  verifies: boolean
+  showsProgress: boolean
+}
+
+/** Returns the size of the volume for a disk of `size` bytes. */
+export function volumeSizeFor(size: number): number {
+  return Math.ceil(size / blockBytes) * blockBytes
+}
+
+/** The volume into which an import writes. It need not exist yet. */
+export class Destination {
+  readonly target: ImportTarget
+  readonly #api: ApiClient
+
+  constructor(api: ApiClient, target: ImportTarget) {
+    this.#api = api
+    this.target = target
+  }
+
+  /** Returns the volume, or undefined if there is none of this name. */
+  find(name = this.target.volume): Promise<Volume | undefined> {
+    const query = { usage: false, current: true }
+    return unlessAbsent(this.#api.call('volume.show', { params: { name }, query }))
+  }
+
+  /**
+   * Checks the names of a new volume, before an import spends time on its source.
+   * @throws ShoalError `usage` for an invalid name; `exists`.
+   */
+  async refuseTaken(): Promise<void> {
+    const { volume, snapshot } = this.target
+    if (snapshot !== undefined) checkName('snapshot', snapshot)
+    if (!(await this.find(checkNewVolumeName(volume)))) return
+    throw new ShoalError('exists', `volume ${volume} already exists`, {
+      next: 'choose another name; to update an earlier import, name its snapshot with --from',
+    })
+  }
+
+  /** Creates an empty volume for a disk of `diskBytes`. `mark` is the value of its `importLabel`. */
+  createUnfinished(name: string, diskBytes: number, mark: string): Promise<Volume> {
+    const { policy, block_size, encrypt } = this.target
+    const [size, labels] = [volumeSizeFor(diskBytes), { [importLabel]: mark }]
+    const body = { name, size, policy, block_size, encrypt, labels, if_absent: false }
+    return this.#api.call('volume.create', { body })
+  }
+
+  /** Removes the `importLabel` of the volume, which has its final name and the ID `ifId`. */
+  async markFinished(ifId: number): Promise<void> {
+    const body = { labels: { [importLabel]: null } }
+    await this.#api.call('volume.label', { params: { name: this.target.volume }, body, ifId })
+  }
+
+  /**
+   * Creates the volume from an image, or continues an import that has failed. The data goes to the volume
+   * `NAME.partial`, which stays after a failure unless it has filled the cluster.
+   * @returns Whether an earlier import was continued.
+   * @throws ShoalError `exists` if that volume has other settings; `busy`; the errors of `ImageCopy`.
+   */
+  async importResumably(image: Image, options: CopyOptions): Promise<boolean> {
+    const { volume, snapshot } = this.target
+    const name = volume.slice(0, nameLengthMax - partialSuffix.length) + partialSuffix
+    const earlier = await this.find(name)
+    if (earlier) refuseOtherImport(earlier, image, this.target)
+    const { id: ifId, snapshots } =
+      earlier ?? (await this.createUnfinished(name, image.size, volume))
+    try {
+      await continueImport(this.#api, name, async exported => {
+        const copy = new ImageCopy(image, exported, options.showsProgress)
+        await (earlier ? copy.resume() : copy.fill())
+        await check(copy, image, options)
+      })
+    } catch (thrown) {
+      if (hasCode(thrown, 'busy')) throw thrown
+      if (!hasCode(thrown, 'no_space')) throw withPartialAdvice(toShoalError(thrown), name)
+      await this.#api.call('volume.delete', { params: { name }, query: { purge: true }, ifId })
+      throw thrown
+    }
+    if (snapshot !== undefined) {
+      // An attempt that was interrupted just before the rename may have read other content.
+      if (snapshots.includes(snapshot)) await this.#deleteSnapshot(`${name}@${snapshot}`)
+      const body = {
+        snapshots: [`${name}@${snapshot}`],
+        keep_ms: null,
+        lock_ms: null,
+        freeze: false,
+      }
+      await this.#api.call('snapshot.create', { body })
+    }
+    await this.#api.call('volume.rename', { params: { name }, body: { name: volume }, ifId })
+    await this.markFinished(ifId)
+    return earlier !== undefined
+  }
+
+  /**
+   * Imports an image as if it were a stream, which the daemon undoes unless it completes. With the snapshot
+   * `from`, it writes only the differences to the existing volume, which must still equal that snapshot.
+   * @throws ShoalError as the route `transfer.receive` and `ImageCopy` do.
+   */
+  async importAtomically(image: Image, from: string | null, options: CopyOptions): Promise<void> {
+    const existing = from === null ? undefined : await this.find()
+    if (existing && existing.size > volumeSizeFor(image.size)) {
+      throw new ShoalError(
+        'conflict',
+        `${image.title} is smaller than the volume ${existing.name}`,
+        {
+          next: 'check that it is the same disk; if it has shrunk, import it into a new volume',
+        },
+      )
+    }
+    await this.#asStream(image.size, from, body =>
+      writeToExport(this.#api, body, async exported => {
+        const copy = new ImageCopy(image, exported, options.showsProgress)
+        await (from === null ? copy.fill() : copy.update())
+        await check(copy, image, options)
+      }),
+    )
+  }
+
+  /** Creates the volume from `size` bytes on standard input, as `receiveImage` does. */
+  importInput(
+    size: number,
+    checkStart: (container: string | undefined) => void,
+    showsProgress: boolean,
+  ): Promise<void> {
+    return this.#asStream(size, null, body =>
+      receiveImage(this.#api, body, checkStart, showsProgress),
+    )
+  }
+
+  /** Calls `receive` with the header of a stream, and deletes its end snapshot unless that is wanted. */
+  async #asStream(
+    size: number,
+    from: string | null,
+    receive: (body: Contract['transfer.receive']['body']) => Promise<void>,
+  ): Promise<void> {
+    const { snapshot, ...target } = this.target
+    const to = snapshot ?? (from === 'import' ? 'import-2' : 'import')
+    await receive({ ...target, from, to, identities: null, size })
+    if (snapshot === undefined) await this.#deleteSnapshot(`${target.volume}@${to}`)
+  }
+
+  async #deleteSnapshot(name: string): Promise<void> {
+    const body = { snapshots: [name], force: false, dry_run: false }
+    await this.#api.call('snapshot.delete', { body })
+  }
+}
+
+async function check(copy: ImageCopy, image: Image, { verifies }: CopyOptions): Promise<void> {
+  if (verifies) await copy.verify()
+  await image.guard.refuseChanged()
+}
+
+function refuseOtherImport(partial: Volume, image: Image, target: ImportTarget): void {
+  if (partial.labels[importLabel] !== target.volume) {
+    throw new ShoalError('exists', `volume ${partial.name} already exists`, {
+      why: `an import uses that name until ${target.volume} is complete`,
+      next: 'rename that volume, or choose another name',
+    })
+  }
+  const differences = {
+    size: partial.size !== volumeSizeFor(image.size),
+    policy: target.policy !== null && partial.policy !== target.policy,
+    'block size': partial.block_size !== target.block_size,
+    encryption: target.encrypt !== undefined && partial.encrypted !== target.encrypt,
+  }
+  const differing = Object.entries(differences).find(([, differs]) => differs)
+  if (!differing) return
+  throw new ShoalError(
+    'exists',
+    `the unfinished import ${partial.name} has another ${differing[0]}`,
+    {
+      next: `repeat the command that began it, or delete it: shoal volume delete ${partial.name}`,
+    },
+  )
+}
+
+function withPartialAdvice({ code, message, why, next, data }: ShoalError, name: string) {
+  const advice = `it then continues in ${name}; to give up instead: shoal volume delete ${name}`
+  const parts = { why, next: `${next ?? 'run the command again'}; ${advice}` }
+  return new ShoalError(code, message, { ...parts, data: { ...data, partial: name } })
+}
