@@ -145,7 +145,7 @@ async function checkSetup(rig: ImmutableRig): Promise<void> {
     contents.set(await old.backUp('db0', 'vault'), Buffer.from(image))
   }
   assert.match(await old.run('backup verify vault --every 7d'), /starting \d{4}-/)
-  const tooRare = 'schedule add --volume db0 --to vault --every 2w --keep 8w'
+  const tooRare = 'schedule add --volume db0 --to vault --every 2w --keep 8w --confirm db0'
   assert.match(await old.run(tooRare, exitCode.conflict), 'locks')
   const replace = rig.addTarget('vault', 'locked/site', '--replace')
   assert.match(await old.run(`${replace} --immutable-for 1h`, exitCode.conflict), 'locks')
