@@ -1,11 +1,16 @@
 // Corrects uneven disk usage. A disk that is fuller than the others of its class gets a lower fill
 // factor, and so a smaller share in placement; an emptier one gets a higher factor. `decide` calls
-// this when there is nothing else to do. While space is ample, an overloaded disk gets a lower factor too.
+// this when there is nothing else to do. While space is ample, an overloaded disk gets a lower factor too,
+// until it has been quiet again.
 
 import type { Command } from '../../data/command.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { nextFillFactors } from '../../placement/index.ts'
-import { type DiskQueues, overloadedDisks } from '../../services/cluster/health/overload.ts'
+import {
+  type DiskQueues,
+  overloadedDisks,
+  quietDisks,
+} from '../../services/cluster/health/overload.ts'
 import { fillFactorOne, topologyOf } from '../../services/cluster/placement-input.ts'
 
 /** Time between corrections, so that the effect of one is measured before the next. */
@@ -35,7 +40,7 @@ export function planFillFactors(
     disk => disk.state === 'in' && (disk.fill ?? 0) > fillThreshold,
   )
   if (isMoving(state)) return []
-  if (!isFull) return planShedding(state, queues)
+  if (!isFull) return planShedding(state, usedBytes, queues)
   const known = new Map(state.disks.map(disk => [disk.id, disk.fill_factor]))
   const factors = nextFillFactors(topology)
     .map(({ id, factor }): [number, number] => [Number(id), Math.round(factor * fillFactorOne)])
@@ -43,8 +48,12 @@ export function planFillFactors(
   return factors.length === 0 ? [] : [{ type: 'set_fill_factors', factors }]
 }
 
-/** The correction by fill returns the share once the space is needed. */
-function planShedding(state: ClusterState, queues: DiskQueues): Command[] {
+/** Lowers the factor of each overloaded disk by one step, and raises that of each quiet one towards 1. */
+function planShedding(
+  state: ClusterState,
+  usedBytes: ReadonlyMap<number, number>,
+  queues: DiskQueues,
+): Command[] {
   const floor = Math.round(shedFloor * fillFactorOne)
   const factors = overloadedDisks(state, queues)
     .filter(({ disk }) => disk.fill_factor > floor)
@@ -52,6 +61,13 @@ function planShedding(state: ClusterState, queues: DiskQueues): Command[] {
       disk.id,
       Math.max(floor, Math.round(disk.fill_factor * shedStep)),
     ])
+  for (const { id, fill_factor, size_bytes } of quietDisks(state, queues)) {
+    // The correction by fill would lower the factor again if the disk passed its threshold.
+    const hasRoom = (usedBytes.get(id) ?? size_bytes) / shedStep <= fillThreshold * size_bytes
+    if (fill_factor < fillFactorOne && hasRoom)
+      factors.push([id, Math.min(fillFactorOne, Math.round(fill_factor / shedStep))])
+  }
+  factors.sort(([a], [b]) => a - b)
   return factors.length === 0 ? [] : [{ type: 'set_fill_factors', factors }]
 }
 

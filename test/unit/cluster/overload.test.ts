@@ -34,4 +34,19 @@ test('an overloaded disk sheds data step by step, down to a floor', () => {
   assert.equal(factors, [922, 830, 747, 717])
 })
 
+test('a disk takes its share back step by step, once it is quiet and has room', () => {
+  const state = makeState(4)
+  const next = (queue: number, fill: number) => {
+    const used = new Map([[2, fill * state.disks[1]!.size_bytes]])
+    const [command] = planFillFactors(state, used, queuesOf(2, queue, 3, 2))
+    if (command?.type === 'set_fill_factors') state.disks[1]!.fill_factor = command.factors[0]![1]
+    return state.disks[1]!.fill_factor
+  }
+  state.disks[1]!.fill_factor = 717
+  assert.is(next(9, 0.1), 717, 'it is still near the limit')
+  assert.is(next(1, 0.58), 717, 'more data would make it too full')
+  const steps = Array.from({ length: 5 }, () => next(1, 0.1))
+  assert.equal(steps, [797, 886, 984, 1024, 1024])
+})
+
 test.run()

@@ -1,5 +1,5 @@
 // Finds the disks that stay much busier than the others of their class. `clusterStatus` reports them,
-// and the reconciler lowers their share of the data.
+// and the reconciler lowers their share of the data until they are quiet again.
 import type { ClusterState, DiskRecord } from '../../../data/state.ts'
 import type { Finding } from './status.ts'
 
@@ -14,13 +14,26 @@ const classDisksMin = 4
 
 /** Returns the overloaded disks, each with its queue and the median of its class. */
 export function overloadedDisks(state: ClusterState, queues: DiskQueues) {
+  return loadsOf(state, queues).filter(({ queue, limit }) => queue >= limit)
+}
+
+/**
+ * Returns the disks whose queue is below half of the limit, so that a little more data will not
+ * overload them.
+ */
+export function quietDisks(state: ClusterState, queues: DiskQueues): DiskRecord[] {
+  return loadsOf(state, queues).flatMap(({ disk, queue, limit }) =>
+    queue < limit / 2 ? [disk] : [],
+  )
+}
+
+function loadsOf(state: ClusterState, queues: DiskQueues) {
   const serving = state.disks.filter(disk => disk.state === 'in' && queues.has(disk.id))
   const queueOf = (disk: DiskRecord) => queues.get(disk.id)!
   return [...Map.groupBy(serving, disk => disk.class).values()].flatMap(disks => {
     const median = disks.map(queueOf).sort((a, b) => a - b)[disks.length >> 1]!
     const limit = disks.length < classDisksMin ? Infinity : Math.max(queueMin, median * medianRatio)
-    const overloaded = disks.filter(disk => queueOf(disk) >= limit)
-    return overloaded.map(disk => ({ disk, queue: queueOf(disk), median }))
+    return disks.map(disk => ({ disk, queue: queueOf(disk), median, limit }))
   })
 }
 
