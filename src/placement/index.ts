@@ -20,6 +20,7 @@ export {
   type RowChange,
   type SpaceBudget,
 } from './migration/batch.ts'
+export { chooseRetained } from './migration/leaving-members.ts'
 export { type PlanInput, plan, planTables } from './plan.ts'
 export { capacityOffLoop, planOffLoop } from './plan-worker.ts'
 export {
@@ -31,6 +32,7 @@ export {
   type PolicyOutput,
   planCapacity,
 } from './reports/capacity.ts'
+export { type Tolerance, toleranceIn } from './reports/fault-tolerance.ts'
 export { slowDisks } from './reports/slow-disks.ts'
 export { type TreeNode, treeOf } from './reports/tree-view.ts'
 export { type DiskShares, diskSharesIn } from './shares/disk-shares.ts'

@@ -4,6 +4,7 @@
 import { moveDirectly } from './assignment/direct-moves.ts'
 import { DiskSampler } from './assignment/disk-sampler.ts'
 import { fillHoles } from './assignment/fill-holes.ts'
+import { Occupancy } from './assignment/occupancy.ts'
 import { keepPositions } from './assignment/positions.ts'
 import {
   checkGrowth,
@@ -37,6 +38,8 @@ export interface PolicyInput {
   readonly domains: DomainTree
   readonly policy: CheckedPolicy
   readonly previous: PgTable | undefined
+  /** If `policy` is a later part of a hybrid policy: the whole policy, and its members so far. */
+  readonly earlier?: { policy: CheckedPolicy; rows: readonly (readonly number[])[] } | undefined
 }
 
 /** A policy that is ready to be assigned. `target` is zero until `roundPolicies` fills it in. */
@@ -47,7 +50,7 @@ export interface Prepared extends Rounding {
 }
 
 /** The previous table, resized to the policy's current shape. */
-interface Baseline {
+export interface Baseline {
   readonly pgs: number
   /** Positions per PG. This exceeds the policy's width if the width has just been reduced. */
   readonly width: number
@@ -60,15 +63,17 @@ interface Baseline {
  * @throws PlacementError if the previous table is malformed or has more PGs than the policy.
  */
 export function preparePolicy(input: PolicyInput): Prepared {
-  const { topology, policy, domains: all } = input
+  const { topology, policy, domains: all, earlier } = input
   const tree = buildPolicyTree(topology, policy)
   const baseline = baselineOf(input, tree)
-  const share = fairShares(tree, baseline.pgs)
+  const occupancy = earlier && new Occupancy(tree, all, earlier.policy, earlier.rows)
+  const share = fairShares(tree, baseline.pgs, occupancy?.bounds())
   const table = new WorkingTable(
     tree,
     toTreeIndexes(baseline.slots, tree),
     baseline.pgs,
     baseline.width,
+    occupancy,
   )
   const domains = domainsOf(tree, all)
   const load = table.diskLoads()
@@ -110,12 +115,8 @@ export function planPolicy(
   const slots = narrow(wide, baseline.width, policy.width)
   const shares = sharesInTopology(tree, share, topology.disks.length)
   const spread = spreadOf(topology, loadsOf(slots, topology.disks.length), shares)
-  addWarnings(
-    prepared,
-    holes,
-    Math.max(spread.disk, spread.peer, spread.rack, spread.zone),
-    warnings,
-  )
+  const deviation = Math.max(spread.disk, spread.peer, spread.rack, spread.zone)
+  warnings.push(...shortageWarnings(policy, tree), ...balanceWarnings(policy, holes, deviation))
   const name = policy.name
   return {
     table: { name, pgs: baseline.pgs, width: policy.width, disks: topology.ids, slots },
@@ -128,7 +129,11 @@ export function planPolicy(
   }
 }
 
-function baselineOf(input: PolicyInput, tree: PolicyTree): Baseline {
+/**
+ * Returns the previous table in the policy's current shape.
+ * @throws PlacementError if that table is malformed or has more PGs than the policy.
+ */
+export function baselineOf(input: PolicyInput, tree: PolicyTree): Baseline {
   const { topology, policy, previous } = input
   const pgs = policy.pgs ?? previous?.pgs ?? choosePgCount(tree.diskCount, policy.width)
   if (previous === undefined) {
@@ -163,7 +168,7 @@ function assignMembers(
   const chainChecks = resolveChains(table, sampler, order)
   cancelNegativeCycles(table, windows, table.countNewMembers() > bound)
   keepPositions(table)
-  if (!policy.isErasureCoded) balanceReaders(table, order)
+  if (!policy.isErasureCoded && !table.occupancy) balanceReaders(table, order)
   return { bound, holes, chainChecks }
 }
 
@@ -182,7 +187,8 @@ function sharesInTopology(tree: PolicyTree, share: Float64Array, disks: number):
   return shares
 }
 
-function loadsOf(slots: Uint16Array, disks: number): Int32Array {
+/** Counts the members on each of the topology's `disks`. */
+export function loadsOf(slots: Uint16Array, disks: number): Int32Array {
   const loads = new Int32Array(disks)
   for (const disk of slots) if (disk !== HOLE) loads[disk] += 1
   return loads
@@ -204,13 +210,10 @@ function countMoved({ slots: baseline, width }: Baseline, after: Uint16Array): n
   return moved
 }
 
-function addWarnings(
-  { input: { policy }, tree }: Prepared,
-  holes: number,
-  deviation: number,
-  warnings: PlanWarning[],
-): void {
+/** Returns the warnings about disks or failure domains that the policy lacks. */
+export function shortageWarnings(policy: CheckedPolicy, tree: PolicyTree): PlanWarning[] {
   const subject = policy.name
+  const warnings: PlanWarning[] = []
   if (tree.diskCount === 0) {
     warnings.push({
       code: 'no_eligible_disk',
@@ -225,9 +228,16 @@ function addWarnings(
     const message = 'the peer or zone given by localize has no eligible disk for this policy'
     warnings.push({ code: 'localize_unmet', message, subject })
   }
+  return warnings
+}
+
+function balanceWarnings(policy: CheckedPolicy, holes: number, deviation: number): PlanWarning[] {
+  const subject = policy.name
+  const warnings: PlanWarning[] = []
   if (holes > 0) warnings.push({ code: 'holes', message: `${holes} members have no disk`, subject })
   if (deviation >= 1) {
     const message = `a domain is ${deviation.toFixed(2)} slots from its share`
     warnings.push({ code: 'deviation', message, subject })
   }
+  return warnings
 }

@@ -4,6 +4,7 @@ import { PlacementError } from './errors.ts'
 import { compareIds } from './input/ids.ts'
 import { checkPolicies } from './input/policy.ts'
 import { type CheckedTopology, checkTopology } from './input/topology.ts'
+import { planHybrid } from './plan-hybrid.ts'
 import { planPolicy, preparePolicy } from './plan-policy.ts'
 import { slowDisks } from './reports/slow-disks.ts'
 import { spreadOf } from './reports/spread.ts'
@@ -34,9 +35,13 @@ export function plan(input: PlanInput): Plan {
     .sort((a, b) => compareText(String(a.name), String(b.name)) || compareIds(a.name, b.name))
   const previous = previousByName(input.previous ?? [])
   const domains = domainTreeOf(topology)
-  const prepared = sorted.map(policy =>
-    preparePolicy({ topology, domains, policy, previous: previous.get(policy.name) }),
-  )
+  const inputs = sorted.map(policy => ({
+    topology,
+    domains,
+    policy,
+    previous: previous.get(policy.name),
+  }))
+  const prepared = inputs.filter(one => one.policy.parts.length === 0).map(preparePolicy)
   roundPolicies(domains, prepared)
   const errors = totalRoundingError(domains, prepared)
   const warnings: PlanWarning[] = []
@@ -47,6 +52,8 @@ export function plan(input: PlanInput): Plan {
     // If the constraints kept this policy from its targets, later policies can compensate.
     addRoundingError(errors, one, one.table.load, 1)
   }
+  for (const one of inputs.filter(({ policy }) => policy.parts.length > 0))
+    planned.set(one.policy.name, planHybrid(one, warnings))
   warnings.push(...slowDisks(topology.disks))
   return summarize(
     topology,

@@ -19,6 +19,8 @@ export interface TopologyDisk {
   /** An unspecified rack or zone is a failure domain of its own. */
   readonly rack?: Id | null
   readonly zone?: Id | null
+  /** Disks of one peer that name the same drive fail together, so a PG uses only one of them. */
+  readonly drive?: Id | null
   /** Relative share of the data. Defaults to `size`, or else to 1. */
   readonly weight?: number | null
   readonly size?: number | null
@@ -54,6 +56,10 @@ export interface Policy {
   readonly domain?: Domain | null
   /** Maximum members per failure domain. An entry for `domain` overrides its limit of 1. */
   readonly max_per?: Readonly<Partial<Record<Domain, number>>> | null
+  /**
+   * Restricts the policy to one class of disks; `flash` stands for `nvme` and `ssd`. With counts, as in
+   * `flash:1,hdd:2`, each class gets that many replicas, and one that lacks disks borrows another.
+   */
   readonly class?: string | null
   /** Restricts the policy to disks that have all of these labels. */
   readonly labels?: readonly string[] | null
@@ -83,6 +89,7 @@ export interface PgTable {
 export type WarningCode =
   | 'short_pgs'
   | 'localize_unmet'
+  | 'class_unmet'
   | 'deviation'
   | 'holes'
   | 'slow_disk'

@@ -1,7 +1,7 @@
 // Assigns a disk to every empty slot of the working table (docs/internals/placement.md, step 5). A
 // new table consists only of holes, so this step builds it entirely.
 import { HOLE } from '../limits.ts'
-import { ROOT } from '../tree/policy-tree.ts'
+import { DISK, DRIVE, type PolicyTree, ROOT } from '../tree/policy-tree.ts'
 import type { DiskSampler } from './disk-sampler.ts'
 import type { WorkingTable } from './working-table.ts'
 
@@ -13,7 +13,7 @@ import type { WorkingTable } from './working-table.ts'
  * may take a slot, any allowed disk takes it.
  */
 export function fillHoles(table: WorkingTable, sampler: DiskSampler, order: Uint32Array): number {
-  const incomplete = order.filter(pg => table.members(pg) < table.tree.membersPerPg)
+  const incomplete = order.filter(pg => table.members(pg) < table.wanted(pg))
   const urgent = new UrgentNodes(table, incomplete.length)
   let holes = 0
   incomplete.forEach((pg, i) => {
@@ -24,7 +24,7 @@ export function fillHoles(table: WorkingTable, sampler: DiskSampler, order: Uint
 }
 
 function fillRow(table: WorkingTable, sampler: DiskSampler, pg: number): number {
-  for (let deficit = table.tree.membersPerPg - table.members(pg); deficit > 0; deficit--) {
+  for (let deficit = table.wanted(pg) - table.members(pg); deficit > 0; deficit--) {
     const hole = firstHole(table, pg)
     const under = sampler.sampleUnderfull(pg, hole, ROOT)
     const disk = under >= 0 ? under : sampler.findAllowed(pg)
@@ -32,6 +32,12 @@ function fillRow(table: WorkingTable, sampler: DiskSampler, pg: number): number 
     table.put(hole, disk)
   }
   return 0
+}
+
+/** Such a node is served through its only disk. */
+function isUndividedDrive({ levelFirst, diskFirst, diskEnd }: PolicyTree, node: number): boolean {
+  const isDrive = node >= levelFirst[DRIVE] && node < levelFirst[DISK]
+  return isDrive && diskEnd[node] - diskFirst[node] === 1
 }
 
 function firstHole(table: WorkingTable, pg: number): number {
@@ -57,7 +63,8 @@ class UrgentNodes {
     this.#head = new Int32Array(pgsLeft + 1).fill(-1)
     this.#next = new Int32Array(table.tree.nodeCount).fill(-1)
     // Push from the root down, so that each bucket starts with its deepest nodes.
-    for (let node = ROOT + 1; node < table.tree.nodeCount; node++) this.#push(node, pgsLeft)
+    for (let node = ROOT + 1; node < table.tree.nodeCount; node++)
+      if (!isUndividedDrive(table.tree, node)) this.#push(node, pgsLeft)
   }
 
   serve(pg: number, pgsLeft: number, sampler: DiskSampler): void {
@@ -80,7 +87,7 @@ class UrgentNodes {
   ): void {
     const later = table.tree.cap[node] * (pgsLeft - 1)
     while (table.target[node] - table.load[node] > later) {
-      if (table.members(pg) >= table.tree.membersPerPg) return
+      if (table.members(pg) >= table.wanted(pg)) return
       const hole = firstHole(table, pg)
       const disk = sampler.sampleUnderfull(pg, hole, node)
       if (disk < 0) return

@@ -15,10 +15,10 @@ export function removeViolations(table: WorkingTable, order: Uint32Array): numbe
     for (let node = table.violatedNode(pg); node >= 0; node = table.violatedNode(pg)) {
       table.take(mostOverfullSlot(table, pg, node))
     }
-    while (table.members(pg) > table.tree.membersPerPg) {
+    while (table.members(pg) > table.wanted(pg)) {
       table.take(mostOverfullSlot(table, pg, 0))
     }
-    vacant += table.tree.membersPerPg - table.members(pg)
+    vacant += table.wanted(pg) - table.members(pg)
   }
   return vacant
 }

@@ -5,6 +5,7 @@ import { HOLE } from '../limits.ts'
 import type { Windows } from '../shares/tree-rounding.ts'
 import { DISK, PEER, type PolicyTree, ROOT } from '../tree/policy-tree.ts'
 import { FenwickTree } from './fenwick-tree.ts'
+import type { Occupancy } from './occupancy.ts'
 
 /**
  * A PG table under construction. Disks are identified by their index in the policy tree, and a slot
@@ -29,12 +30,21 @@ export class WorkingTable {
   readonly unit: Int32Array
   /** How many members each disk is below its target, for weighted sampling. */
   readonly deficits: FenwickTree
+  /** Set for the later parts of a hybrid policy. */
+  readonly occupancy: Occupancy | undefined
   /** The `tree.above` arrays of the levels that have a cap between 1 and `width`, exclusive. */
   readonly #wide: readonly Int32Array[]
   readonly #diskBase: number
 
-  constructor(tree: PolicyTree, slots: Uint16Array, pgs: number, width: number) {
+  constructor(
+    tree: PolicyTree,
+    slots: Uint16Array,
+    pgs: number,
+    width: number,
+    occupancy?: Occupancy,
+  ) {
     this.tree = tree
+    this.occupancy = occupancy
     this.pgs = pgs
     this.width = width
     this.base = slots
@@ -42,7 +52,7 @@ export class WorkingTable {
     this.#diskBase = tree.levelFirst[DISK]
     this.load = new Int32Array(tree.nodeCount)
     this.target = new Int32Array(tree.nodeCount)
-    this.unit = unitsOf(tree)
+    this.unit = occupancy ? unitsOfPart(tree, occupancy) : unitsOf(tree)
     this.#wide = wideLevels(tree, width)
     for (const disk of slots) if (disk !== HOLE) this.load[this.#diskBase + disk] += 1
     for (let node = tree.nodeCount - 1; node > ROOT; node--) {
@@ -142,6 +152,11 @@ export class WorkingTable {
     return count
   }
 
+  /** Returns the number of members that a PG should have. */
+  wanted(pg: number): number {
+    return this.occupancy ? this.occupancy.wanted[pg] : this.tree.membersPerPg
+  }
+
   /** Returns whether `disk` may join the PG once slot `leaving` (-1 for none) is vacated. */
   hasRoom(pg: number, disk: number, leaving: number): boolean {
     const first = pg * this.width
@@ -155,7 +170,7 @@ export class WorkingTable {
       const node = above[disk]
       if (this.#countIn(pg, above, node, leaving) >= this.tree.cap[node]) return false
     }
-    return true
+    return this.#occupiedAround(pg, disk, leaving) < 0
   }
 
   /**
@@ -169,10 +184,23 @@ export class WorkingTable {
       const disk = this.slots[at]
       if (disk === HOLE) continue
       if (this.#countIn(pg, this.unit, this.unit[disk], at) > 0) return this.unit[disk]
+      const occupied = this.#occupiedAround(pg, disk, at)
+      if (occupied >= 0) return occupied
     }
     for (let level = this.#wide.length - 1; level >= 0; level--) {
       const node = this.#overfullOf(pg, this.#wide[level])
       if (node >= 0) return node
+    }
+    return -1
+  }
+
+  /** Returns the lowest ancestor of `disk` that all parts together fill without slot `leaving`, or -1. */
+  #occupiedAround(pg: number, disk: number, leaving: number): number {
+    if (!this.occupancy) return -1
+    for (const { level, members } of this.occupancy.limits) {
+      const above = this.tree.above[level]
+      const own = this.#countIn(pg, above, above[disk], leaving)
+      if (own + this.occupancy.countAround(pg, level, disk) >= members) return above[disk]
     }
     return -1
   }
@@ -223,6 +251,11 @@ function unitsOf(tree: PolicyTree): Int32Array {
     unit[disk] = tree.above[level][disk]
   }
   return unit
+}
+
+/** A larger node may have a cap of 1 too, but earlier parts can occupy some of its disks and not others. */
+function unitsOfPart(tree: PolicyTree, { limits }: Occupancy): Int32Array {
+  return tree.above[limits.findLast(limit => limit.members === 1)!.level]
 }
 
 function wideLevels(tree: PolicyTree, width: number): Int32Array[] {

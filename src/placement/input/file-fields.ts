@@ -25,6 +25,7 @@ export const DISK_FIELDS: readonly (keyof TopologyDisk)[] = [
   'peer',
   'rack',
   'zone',
+  'drive',
   'weight',
   'size',
   'reserve',

@@ -29,7 +29,7 @@ export function checkId(value: unknown, what: string): Id {
   )
 }
 
-/** Like `checkId`, but returns the empty string for an absent rack or zone. */
+/** Like `checkId`, but returns the empty string for an absent drive, rack or zone. */
 export function checkOptionalId(value: unknown, what: string): Id {
   return value === undefined || value === null || value === '' ? '' : checkId(value, what)
 }

@@ -1,5 +1,7 @@
 // Validates policies and normalizes them into a width and a cap per failure domain. It also chooses
 // the default PG count. The planner works only with the checked form.
+import { toShoalError } from '../../common/errors.ts'
+import { copiesOfRule, type MediaPart, partsOf } from '../../common/media.ts'
 import { formatValue, PlacementError } from '../errors.ts'
 import {
   COPIES_MAX,
@@ -23,7 +25,10 @@ export interface CheckedPolicy {
   readonly isErasureCoded: boolean
   /** Maximum members of one PG in a domain of each level; `width` where there is no constraint. */
   readonly caps: Readonly<Record<Domain, number>>
+  /** The only class that the policy may use, or empty if it may use any. */
   readonly class: string
+  /** The replicas that it wants on each class, the fastest first; empty unless its class has counts. */
+  readonly parts: readonly MediaPart[]
   readonly labels: readonly string[]
   readonly localize: Localize | null
   /** The PG count, or null to keep the previous count or derive it from the number of disks. */
@@ -80,13 +85,16 @@ function checkPolicy(policy: Policy, at: number): CheckedPolicy {
   }
   const name = checkId(policy.name, `policies[${at}].name`)
   const code = checkRedundancy(policy, name)
+  const rule = checkClass(policy.class, name)
+  const parts = checkParts(policy, rule, name)
   return {
     name,
     width: code.data + code.spare,
     spare: code.spare,
     isErasureCoded: code.isErasureCoded,
     caps: checkCaps(policy, name, code.data + code.spare),
-    class: checkClass(policy.class, name),
+    class: parts.length > 0 ? '' : rule,
+    parts,
     labels: checkLabels(policy.labels, name),
     localize: checkLocalize(policy.localize, name),
     pgs: checkPgs(policy.pgs, name),
@@ -157,6 +165,24 @@ function checkClass(value: unknown, name: Id): string {
   if (value === undefined || value === null) return ''
   if (typeof value === 'string') return value
   throw badPolicy(name, 'class is not a string', 'for example "nvme"')
+}
+
+function checkParts(policy: Policy, rule: string, name: Id): MediaPart[] {
+  let parts: MediaPart[]
+  try {
+    parts = partsOf(rule)
+  } catch (thrown) {
+    const { message, next } = toShoalError(thrown)
+    throw badPolicy(name, message, next!)
+  }
+  if (parts.length === 0) return parts
+  if (policy.copies !== copiesOfRule(rule)) {
+    const hint = 'make the counts add up to the replicas; an erasure code takes one class'
+    throw badPolicy(name, `class ${rule} does not match its redundancy`, hint)
+  }
+  if (parts.length > 1 && policy.localize != null)
+    throw badPolicy(name, 'has both several classes and localize', 'specify only one of them')
+  return parts
 }
 
 function checkLabels(value: unknown, name: Id): readonly string[] {

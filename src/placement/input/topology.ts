@@ -11,6 +11,8 @@ export interface CheckedDisk {
   readonly peer: Id
   readonly rack: Id
   readonly zone: Id
+  /** The lowest ID among the disks on the same drive, which is `id` unless the drive is shared. */
+  readonly drive: Id
   /** Effective weight: (weight − reserve) × fill factor. A disk of weight 0 receives no members. */
   readonly weight: number
   /** The weight as given, before the reserve and the fill factor. */
@@ -22,7 +24,7 @@ export interface CheckedDisk {
   readonly labels: ReadonlySet<string>
 }
 
-/** Disks sorted by (zone, rack, peer, disk), so that every failure domain is a contiguous range. */
+/** Disks sorted by (zone, rack, peer, drive, disk), so that every failure domain is a contiguous range. */
 export interface CheckedTopology {
   readonly disks: readonly CheckedDisk[]
   readonly ids: readonly Id[]
@@ -51,12 +53,26 @@ export function checkTopology(topology: Topology): CheckedTopology {
       'a PG table stores a member in 16 bits: split the cluster',
     )
   }
-  const disks = topology.disks.map(checkDisk)
+  const disks = withDriveIds(topology.disks.map(checkDisk))
   checkOneParent(disks, 'peer', 'rack')
   checkOneParent(disks, 'peer', 'zone')
   checkOneParent(disks, 'rack', 'zone')
   disks.sort(compareDisks)
   return index(disks)
+}
+
+/** Replaces the given name of each drive, which is empty if there is none, by its lowest disk ID. */
+function withDriveIds(disks: readonly CheckedDisk[]): CheckedDisk[] {
+  const keyOf = (disk: CheckedDisk) => JSON.stringify([disk.peer, disk.drive])
+  const lowest = new Map<string, Id>()
+  for (const disk of disks.filter(one => isNamed(one.drive))) {
+    const known = lowest.get(keyOf(disk))
+    if (known === undefined || compareIds(disk.id, known) < 0) lowest.set(keyOf(disk), disk.id)
+  }
+  return disks.map(disk => ({
+    ...disk,
+    drive: isNamed(disk.drive) ? lowest.get(keyOf(disk))! : disk.id,
+  }))
 }
 
 function index(disks: readonly CheckedDisk[]): CheckedTopology {
@@ -81,6 +97,7 @@ function compareDisks(left: CheckedDisk, right: CheckedDisk): number {
     compareIds(left.zone, right.zone) ||
     compareIds(left.rack, right.rack) ||
     compareIds(left.peer, right.peer) ||
+    compareIds(left.drive, right.drive) ||
     compareIds(left.id, right.id)
   )
 }
@@ -104,6 +121,7 @@ function checkDisk(disk: TopologyDisk, at: number): CheckedDisk {
     // An unspecified rack or zone is a domain of its own: nothing implies a shared failure.
     rack: isNamed(rack) ? rack : impliedDomain(peer),
     zone: isNamed(zone) ? zone : isNamed(rack) ? `rack ${rack}` : impliedDomain(peer),
+    drive: checkOptionalId(disk.drive, `${name}: drive`),
     weight: weight < WEIGHT_MIN ? 0 : weight,
     rawWeight,
     fill: checkFill(disk.fill, name),

@@ -1,6 +1,7 @@
 // Chooses which outgoing members a PG retains while their replacements are being filled. `batch.ts`
 // calls it for every row that differs from its target.
 
+import { mediumOf } from '../../common/media.ts'
 import {
   countUsable,
   memberPosition,
@@ -54,7 +55,7 @@ export function nextReplicaRow(
   const outgoing = current.members.filter(id => !members.includes(id))
   const isDone = settled.length === members.length
   const inSync = outgoing.filter(id => current.in_sync.includes(id) && (!isDone || mayStay(id)))
-  const kept = chooseRetained(inSync, settled, Math.max(0, width - settled.length), facts)
+  const kept = chooseRetained(inSync, settled, Math.max(0, width - settled.length), facts, members)
   const stale = outgoing.filter(id => !current.in_sync.includes(id) && mayStay(id))
   const holes = Math.max(0, width - members.length - kept.filter(mayStay).length)
   const keptStale = chooseRetained(stale, [...settled, ...kept], holes, facts)
@@ -134,18 +135,27 @@ function isInService(id: Id, { disksById }: DiskFacts): boolean {
  *
  * Unavailable disks are dropped first, because they may never return, and then disks that are
  * `out`. Next come disks that share a failure domain with another replica, so that the remaining
- * replicas are as far apart as possible.
+ * replicas are as far apart as possible. Among equals, a medium that has more replicas than in `target`
+ * gives one up, so that a new hard disk does not displace the only replica on flash.
  */
 export function chooseRetained(
   others: readonly Id[],
   settled: readonly Id[],
   count: number,
   { disksById: disks, isAvailable }: Pick<DiskFacts, 'disksById' | 'isAvailable'>,
+  target: readonly Id[] = [],
 ): Id[] {
   const kept = others.slice()
+  const mediumAt = (id: Id) => mediumOf(disks.get(id)?.class ?? '')
+  const countLike = (id: Id, all: readonly Id[]) =>
+    all.filter(other => mediumAt(other) === mediumAt(id)).length
   while (kept.length > count) {
+    const replicas = [...settled, ...kept]
     const penalties = kept.map(
-      id => (isAvailable(id) ? 0 : UNAVAILABLE) + penaltyOf(id, [...settled, ...kept], disks),
+      id =>
+        (isAvailable(id) ? 0 : UNAVAILABLE) +
+        (countLike(id, replicas) > countLike(id, target) ? SURPLUS_MEDIUM : 0) +
+        penaltyOf(id, replicas, disks),
     )
     kept.splice(penalties.lastIndexOf(Math.max(...penalties)), 1)
   }
@@ -153,11 +163,13 @@ export function chooseRetained(
 }
 
 // Penalties; the member with the highest sum is dropped first.
-const UNAVAILABLE = 32
-const OUT = 16
-const SAME_PEER = 8
-const SAME_RACK = 4
-const SAME_ZONE = 2
+const UNAVAILABLE = 128
+const OUT = 64
+const SAME_DRIVE = 32
+const SAME_PEER = 16
+const SAME_RACK = 8
+const SAME_ZONE = 4
+const SURPLUS_MEDIUM = 2
 const DRAINING = 1
 
 function penaltyOf(id: Id, replicas: readonly Id[], disks: DisksById): number {
@@ -167,11 +179,16 @@ function penaltyOf(id: Id, replicas: readonly Id[], disks: DisksById): number {
   const shares = (domainOf: (disk: TopologyDisk) => string) =>
     rest.some(other => domainOf(other) === domainOf(own))
   return (
+    (shares(driveOf) ? SAME_DRIVE : 0) +
     (shares(disk => `${disk.peer}`) ? SAME_PEER : 0) +
     (shares(rackOf) ? SAME_RACK : 0) +
     (shares(zoneOf) ? SAME_ZONE : 0) +
     (own.state === 'draining' ? DRAINING : 0)
   )
+}
+
+function driveOf(disk: TopologyDisk): string {
+  return disk.drive ? `drive ${disk.drive} of ${disk.peer}` : `disk ${disk.id}`
 }
 
 /** A peer without a rack or zone is a failure domain of its own. */

@@ -1,11 +1,14 @@
 // Computes how many failure domains a PG table can lose without losing data. It examines the actual
 // rows and not the policy's constraints. Capacity planning reports the result.
-import type { CheckedPolicy } from '../input/policy.ts'
-import type { CheckedDisk, CheckedTopology } from '../input/topology.ts'
+import { type CheckedPolicy, checkPolicies } from '../input/policy.ts'
+import { type CheckedDisk, type CheckedTopology, checkTopology } from '../input/topology.ts'
 import { HOLE } from '../limits.ts'
-import type { PgTable } from '../types.ts'
+import type { Id, PgTable, Policy, Topology } from '../types.ts'
 
-/** For each level, the number of arbitrary domains that can fail at once without data loss. */
+/**
+ * For each level, the number of arbitrary domains that can fail at once without data loss. Disks on
+ * one drive count as one.
+ */
 export interface Tolerance {
   readonly disk: number
   readonly peer: number
@@ -21,7 +24,7 @@ export function toleranceOf(
 ): Tolerance {
   const needed = policy.width - policy.spare
   const numbers = {
-    disk: numberDomains(topology, disk => [disk.id]),
+    disk: numberDomains(topology, disk => [disk.drive]),
     peer: numberDomains(topology, disk => [disk.peer]),
     rack: numberDomains(topology, disk => [disk.rack, disk.zone]),
     zone: numberDomains(topology, disk => [disk.zone]),
@@ -32,6 +35,29 @@ export function toleranceOf(
     peer: worst(numbers.peer),
     rack: worst(numbers.rack),
     zone: worst(numbers.zone),
+  }
+}
+
+/**
+ * Returns a function that gives the tolerance of a policy's rows, each of at most its width.
+ * @throws PlacementError if the topology is invalid.
+ */
+export function toleranceIn(
+  topology: Topology,
+): (policy: Policy, rows: readonly (readonly Id[])[]) => Tolerance {
+  const checked = checkTopology(topology)
+  return (unchecked, rows) => {
+    const [policy] = checkPolicies([unchecked])
+    const { name, width } = policy
+    const pgs = Math.max(1, rows.length)
+    const slots = new Uint16Array(pgs * width).fill(HOLE)
+    rows.forEach((row, pg) => {
+      slots.set(
+        row.map(id => checked.indexOf.get(id) ?? HOLE),
+        pg * width,
+      )
+    })
+    return toleranceOf(checked, policy, { name, pgs, width, disks: checked.ids, slots })
   }
 }
 

@@ -14,15 +14,22 @@ const TOLERANCE = 1 + 1e-12
  * a node would exceed its cap, the highest levels are lowered to a common level that meets the cap
  * exactly. The shares are then converted to integers such that the children of every node sum to
  * its share.
+ *
+ * `bounds` is the most members that each node can hold over all PGs, and at most its children's total.
  */
-export function fairShares(tree: PolicyTree, pgs: number): Float64Array {
+export function fairShares(
+  tree: PolicyTree,
+  pgs: number,
+  bounds: Int32Array = tree.cap.map(cap => cap * pgs),
+): Float64Array {
   const level = new Float64Array(tree.diskCount)
-  for (let i = 0; i < tree.diskCount; i++) level[i] = pgs / tree.weight[i]
+  for (let i = 0; i < tree.diskCount; i++)
+    level[i] = bounds[tree.levelFirst[DISK] + i] / tree.weight[i]
   for (let node = tree.levelFirst[DISK] - 1; node >= ROOT; node--) {
-    capLevels(tree, level, node, tree.cap[node] * pgs)
+    capLevels(tree, level, node, bounds[node])
   }
   const exact = sumUp(tree, level)
-  return toGrid(tree, exact, pgs)
+  return toGrid(tree, exact, bounds)
 }
 
 function capLevels(tree: PolicyTree, level: Float64Array, node: number, bound: number): void {
@@ -60,19 +67,19 @@ function sumUp(tree: PolicyTree, level: Float64Array): Float64Array {
   return exact
 }
 
-function toGrid(tree: PolicyTree, exact: Float64Array, pgs: number): Float64Array {
+function toGrid(tree: PolicyTree, exact: Float64Array, bounds: Int32Array): Float64Array {
   const share = new Float64Array(tree.nodeCount)
-  share[ROOT] = tree.cap[ROOT] * pgs * GRID
+  share[ROOT] = bounds[ROOT] * GRID
   for (let node = ROOT; node < tree.levelFirst[DISK]; node++) {
     const count = tree.childEnd[node] - tree.childFirst[node]
     if (count === 0) continue
     const scale = exact[node] > 0 ? share[node] / exact[node] : 0
     let left = share[node]
     for (let c = tree.childFirst[node]; c < tree.childEnd[node]; c++) {
-      share[c] = Math.min(snap(Math.floor(exact[c] * scale + 0.5)), tree.cap[c] * pgs * GRID)
+      share[c] = Math.min(snap(Math.floor(exact[c] * scale + 0.5)), bounds[c] * GRID)
       left -= share[c]
     }
-    distributeRemainder(tree, share, node, left, pgs)
+    distributeRemainder(tree, share, node, left, bounds)
   }
   return share
 }
@@ -92,7 +99,7 @@ function distributeRemainder(
   share: Float64Array,
   node: number,
   rest: number,
-  pgs: number,
+  bounds: Int32Array,
 ): void {
   let left = rest
   const first = tree.childFirst[node]
@@ -103,7 +110,7 @@ function distributeRemainder(
       let portion = Math.ceil(Math.abs(left) / (end - first))
       for (let c = first; c < end && left !== 0; c++) {
         portion = Math.min(portion, Math.abs(left))
-        const room = roomToShift(share[c], tree.cap[c] * pgs * GRID, left > 0, mayCrossSlot)
+        const room = roomToShift(share[c], bounds[c] * GRID, left > 0, mayCrossSlot)
         const shift = Math.min(portion, room)
         share[c] += left > 0 ? shift : -shift
         left += left > 0 ? -shift : shift

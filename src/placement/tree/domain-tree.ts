@@ -1,9 +1,9 @@
 // The failure-domain tree of the whole topology, independent of any policy. Rounding uses it to
 // balance the sum over all policies.
 import type { CheckedTopology } from '../input/topology.ts'
-import { type PolicyTree, ROOT, ZONE } from './policy-tree.ts'
+import { DISK, type PolicyTree, ROOT, ZONE } from './policy-tree.ts'
 
-/** The hierarchy of all disks. Nodes are numbered by level: root, zones, racks, peers, disks. */
+/** The hierarchy of all disks. Nodes are numbered by level: root, zones, racks, peers, drives, disks. */
 export interface DomainTree {
   readonly nodeCount: number
   /** The node of the first disk. The other disks follow in topology order. */
@@ -17,9 +17,8 @@ export interface DomainTree {
 
 /** Builds the tree from the sorted disks of a topology. */
 export function domainTreeOf({ disks }: CheckedTopology): DomainTree {
-  const above = [new Int32Array(disks.length), new Int32Array(disks.length)]
-  above.push(new Int32Array(disks.length), new Int32Array(disks.length))
-  const last = [0, -1, -1, -1]
+  const last = [0, -1, -1, -1, -1]
+  const above = last.map(() => new Int32Array(disks.length))
   disks.forEach((disk, i) => {
     const before = disks[i - 1]
     let isNew = before === undefined || disk.zone !== before.zone
@@ -28,6 +27,8 @@ export function domainTreeOf({ disks }: CheckedTopology): DomainTree {
     if (isNew) last[2]++
     isNew ||= disk.peer !== before!.peer
     if (isNew) last[3]++
+    isNew ||= disk.drive !== before!.drive
+    if (isNew) last[4]++
     for (let level = 0; level < above.length; level++) above[level][i] = last[level]
   })
   return layOut(
@@ -56,6 +57,13 @@ function layOut(above: readonly Int32Array[], counts: number[], disks: number): 
     if (childEnd[parent[node]] === 0) childEnd[parent[node]] = node + 1
   }
   return { nodeCount, diskBase, parent, childFirst, childEnd }
+}
+
+/** Returns the domain that contains a disk, given its topology index and a level of the policy tree. */
+export function domainAround(domains: DomainTree, disk: number, level: number): number {
+  let domain = domains.diskBase + disk
+  for (let at = DISK; at > level; at--) domain = domains.parent[domain]
+  return domain
 }
 
 /** Maps each node of a policy tree to the domain that contains it, or to -1 above the zones. */

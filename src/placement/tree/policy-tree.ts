@@ -1,5 +1,6 @@
 // Builds the constraint tree of one policy (docs/internals/placement.md, step 0). Every later step
 // of the planner identifies disks and failure domains by their index in this tree.
+import { isOfClass } from '../../common/media.ts'
 import type { CheckedPolicy } from '../input/policy.ts'
 import type { CheckedDisk, CheckedTopology } from '../input/topology.ts'
 import type { Localize } from '../types.ts'
@@ -14,14 +15,16 @@ export const ZONE = 2
 export const RACK = 3
 /** The level of peers. */
 export const PEER = 4
+/** The level of drives. A drive holds one member of a PG, however many disks it is divided into. */
+export const DRIVE = 5
 /** The level of disks, which are the leaves. */
-export const DISK = 5
-const LEVELS = 6
+export const DISK = 6
+const LEVELS = 7
 
 /**
  * The disks that a policy may use, as a tree in which every node has a cap on members per PG:
  *
- *     root → group → zone → rack → peer → disk
+ *     root → group → zone → rack → peer → drive → disk
  *
  * There is one group, or two if the policy is localized: the remote disks and the local ones. The
  * remote group is capped at one member less than the width, which forces one member to be local.
@@ -79,7 +82,7 @@ export function buildPolicyTree(topology: CheckedTopology, policy: CheckedPolicy
 function isEligible(disk: CheckedDisk, policy: CheckedPolicy): boolean {
   if (disk.state !== 'in' && disk.state !== 'down') return false
   if (disk.weight === 0) return false
-  if (policy.class !== '' && disk.class !== policy.class) return false
+  if (policy.class !== '' && !isOfClass(disk.class, policy.class)) return false
   return policy.labels.every(label => disk.labels.has(label))
 }
 
@@ -116,6 +119,8 @@ function numberNodes(leaves: readonly Leaf[]): Int32Array[] {
     numbers[RACK][i] = numbers[RACK][i - 1] + (isNew ? 1 : 0)
     isNew ||= disk.peer !== before.disk.peer
     numbers[PEER][i] = numbers[PEER][i - 1] + (isNew ? 1 : 0)
+    isNew ||= disk.drive !== before.disk.drive
+    numbers[DRIVE][i] = numbers[DRIVE][i - 1] + (isNew ? 1 : 0)
     numbers[DISK][i] = i
   }
   return numbers

@@ -13,6 +13,7 @@ import {
   SeededRng,
   violations,
 } from './support/fixtures.ts'
+import { checkMediaHistory } from './support/media-history.ts'
 import { leastMovement } from './support/oracle.ts'
 
 const test = suite('placement: thousands of random histories')
@@ -70,6 +71,10 @@ test('topologies with 5 changes: movement is optimal or nearly so', () => {
     }
   }
   assert.ok(optimal >= steps * 0.99, `${optimal} of ${steps} plans were optimal`)
+})
+
+test('2,000 topologies x 8 changes: hybrid policies and shared drives', () => {
+  for (let seed = 1; seed <= 2000; seed++) checkMediaHistory(seed, 8)
 })
 
 test.run()

@@ -163,7 +163,7 @@ export function capsOf(policy: Policy): [Domain, number][] {
 }
 
 export function nameOf(one: TopologyDisk, level: Domain): Id {
-  if (level === 'disk') return one.id
+  if (level === 'disk') return one.drive == null ? one.id : `${one.peer}/${one.drive}`
   if (level === 'peer') return one.peer
   const zone = one.zone ?? ''
   return level === 'rack' ? `${zone}/${one.rack ?? ''}` : zone
