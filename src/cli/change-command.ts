@@ -1,12 +1,19 @@
 // The base class of commands that can move data, such as `disk drain` and `policy set`. With
-// --dry-run it prints the placement plan. Otherwise it applies the change and summarizes the
-// resulting data movement.
+// --dry-run it prints what the change would do. Otherwise it asks before a change for the worse, applies
+// the change and summarizes the resulting data movement.
 import { Flags } from '@oclif/core'
-import type { CallInput } from '../api/client.ts'
+import type { ApiClient, CallInput } from '../api/client.ts'
 import { ShoalError } from '../common/errors.ts'
 import { formatSize, parseSize } from '../common/units.ts'
-import { type ClientValues, ShoalCommand } from './base-command.ts'
-import { formatEstimate, formatPlan, formatWarnings } from './format/placement.ts'
+import { type ClientValues, confirmFlags, ShoalCommand } from './base-command.ts'
+import type { ConfirmValues } from './confirm.ts'
+import {
+  type Forecast,
+  formatAutomatic,
+  formatEstimate,
+  formatForecast,
+  formatWarnings,
+} from './format/placement.ts'
 
 /** A change to the topology or to a policy, as the placement API accepts it. */
 export type Change = NonNullable<CallInput<'placement.plan'>['body']>['change']
@@ -15,9 +22,10 @@ export type PolicyChange = Extract<Change, { type: 'policy_set' }>['change']
 
 /** The flags of every `ChangeCommand`. */
 export const changeFlags = {
+  ...confirmFlags,
   'dry-run': Flags.boolean({
     char: 'n',
-    description: 'show what data would move, without changing anything',
+    description: 'show what would happen, without changing anything',
     default: false,
   }),
   rate: Flags.string({
@@ -27,8 +35,13 @@ export const changeFlags = {
   }),
 }
 
+/** The flag of the commands that can act on a whole drive. */
+export const driveFlag = {
+  drive: Flags.boolean({ description: 'include all disks on the same drive' }),
+}
+
 /** The parsed values of `changeFlags` and the global flags. */
-export interface ChangeValues extends ClientValues {
+export interface ChangeValues extends ClientValues, ConfirmValues {
   'dry-run': boolean
   rate: string
   json: boolean
@@ -40,6 +53,43 @@ function parseRate(text: string): number {
   throw new ShoalError('usage', '--rate must be greater than 0', {
     next: 'use a size, for example 100MiB',
   })
+}
+
+/**
+ * Returns the outcome of `change`, or null if the daemon cannot tell it. The change itself is then
+ * refused with a more precise error, or is one that needs no plan, such as the removal of a disk
+ * while no placement is valid.
+ */
+export function tryForecast(api: ApiClient, change: Change): Promise<Partial<Forecast> | null> {
+  const refusals = [
+    'usage',
+    'bad_request',
+    'not_found',
+    'exists',
+    'refused',
+    'unsupported',
+    'denied',
+  ]
+  return api.call('placement.plan', { body: { change, bytes_per_second: null } }).catch(thrown => {
+    if (thrown instanceof ShoalError && refusals.includes(thrown.code)) return null
+    throw thrown
+  })
+}
+
+/**
+ * Returns a phrase that completes "This will ..." for each way in which a change worsens existing
+ * volumes.
+ */
+export function describeRisks(plan: Partial<Forecast> | null): string[] {
+  return plan?.risks?.map(risk => risk.message) ?? []
+}
+
+/** Returns what the operator types to confirm a change. */
+function subjectOf(change: Change): string {
+  if ('disk' in change) return String(change.disk)
+  if ('policy' in change) return change.policy
+  if ('peers' in change) return change.peers.join()
+  return 'peer' in change ? String(change.peer) : ''
 }
 
 /** A command that changes where data is placed. */
@@ -57,9 +107,12 @@ export abstract class ChangeCommand extends ShoalCommand {
     if (flags['dry-run']) return this.preview(change, flags, await finish?.())
     const allow_short = flags['allow-short'] ?? false
     const body = { change, allow_short, bytes_per_second: parseRate(flags.rate) }
-    const plan = await this.client(flags).call('placement.change', { body })
+    const api = this.client(flags)
+    const risks = describeRisks(await tryForecast(api, change))
+    if (risks.length > 0) await this.confirmDestructive(risks.join('; '), subjectOf(change), flags)
+    const plan = await api.call('placement.change', { body })
     this.print(flags.json, { ...plan, ...(await finish?.()) }, () => successMessage)
-    for (const warning of formatWarnings(plan)) this.note(warning)
+    for (const line of [...formatAutomatic(plan), ...formatWarnings(plan)]) this.note(line)
     if (plan.moved === 0) return
     const time = formatEstimate(plan.seconds)
     this.note(
@@ -68,11 +121,11 @@ export abstract class ChangeCommand extends ShoalCommand {
     )
   }
 
-  /** Prints the data movement that `change` would cause. */
+  /** Prints what `change` would do. */
   protected async preview(change: Change, flags: ChangeValues, fields?: object): Promise<void> {
     const body = { change, bytes_per_second: parseRate(flags.rate) }
     const plan = await this.client(flags).call('placement.plan', { body })
-    this.print(flags.json, { ...plan, ...fields }, () => formatPlan(plan))
+    this.print(flags.json, { ...plan, ...fields }, () => formatForecast(plan))
     this.note('dry run: nothing was changed')
   }
 }

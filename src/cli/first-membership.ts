@@ -1,9 +1,11 @@
 // The steps that `cluster init` and `cluster join` share: recognizing a peer that is a member already,
 // and giving a new member its disks.
+
 import { Flags } from '@oclif/core'
 import type { ApiClient } from '../api/client.ts'
 import type { Reply } from '../api/contract.ts'
 import { ShoalError, toShoalError } from '../common/errors.ts'
+import { shellQuote } from '../common/text/shell-quote.ts'
 import { parseSize } from '../common/units.ts'
 import {
   addDisk,
@@ -14,6 +16,7 @@ import {
   type NewDisk,
 } from './add-disks.ts'
 import { confirmFlags } from './base-command.ts'
+import { describeRisks, tryForecast } from './change-command.ts'
 import { type ConfirmValues, confirm } from './confirm.ts'
 import { hasCode } from './repeatable.ts'
 
@@ -124,6 +127,15 @@ export async function addFirstDisks(
 ): Promise<Disk[]> {
   const added: Disk[] = []
   for (const disk of wanted) {
+    const { path, size } = disk
+    const change = { type: 'disk_add_path', path, size, class: null } as const
+    const risks = describeRisks(await tryForecast(api, change).catch(() => null))
+    if (risks.length > 0) {
+      note(`this peer is now a member, but ${path} and the disks after it were not added`)
+      throw new ShoalError('confirmation_required', `adding ${path} would ${risks.join('; ')}`, {
+        next: `see all effects, and then add it: shoal disk add ${shellQuote(path)}${size === null ? '' : ` --size ${size}`} --dry-run`,
+      })
+    }
     const one = await addDisk(api, disk).catch(thrown => {
       note('this peer is now a member; add its remaining disks with: shoal disk add DEV')
       throw thrown

@@ -6,6 +6,9 @@ import { formatSize } from './units.ts'
 const diskBytesMin = 8 * 2 ** 20
 const diskBytesMax = 256 * 2 ** 40
 
+/** The most disks into which a drive can be divided. */
+export const storesMax = 16
+
 /**
  * Checks that a disk of `size` bytes can hold a store.
  * @throws ShoalError `bad_request` if it is too small or too large.

@@ -21,6 +21,7 @@ import type { Random } from '../common/random.ts'
 import { programVersion } from '../common/version.ts'
 import { ClusterPort } from '../data/cluster-port.ts'
 import type { DataEvent } from '../data/protocol.ts'
+import { driveCheckMs } from '../disk/drives.ts'
 import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
 import { Grower } from '../drivers/mount/grower.ts'
 import { AlertDispatcher } from '../services/monitoring/alerts/dispatcher.ts'
@@ -96,6 +97,7 @@ export class Control {
   #grower: Grower | undefined
   #machine: MachineWatch | undefined
   #diskHealth: DiskHealthMonitor | undefined
+  #driveLabels: Loop | undefined
   #devices: Devices | undefined
   #leaderLoops: LeaderLoops | undefined
   #maintenance: Loop | undefined
@@ -176,6 +178,8 @@ export class Control {
     this.#sites.start(log, loops)
     this.#diskHealth = services.diskHealth
     this.#diskHealth.start(log, loops)
+    const { drives } = services.disks
+    this.#driveLabels = loops.repeat('label the drives', driveCheckMs, () => drives.label())
     this.#stopMonitoring = this.#startMonitoring(cluster, services)
     const onChange = () => this.#maintenance?.wake()
     const addresses = () => addressesOf(config)
@@ -277,6 +281,7 @@ export class Control {
     this.#sites?.stop()
     await this.#plugin?.close()
     this.#diskHealth?.stop()
+    this.#driveLabels?.stop()
     await this.#stopMonitoring?.()
     await this.#app?.close()
     await this.#history?.close()

@@ -9,14 +9,17 @@ import type { Static } from 'typebox'
 import { poll } from '../common/clock.ts'
 import { type DiskHealth, unknownHealth, wearOutDate } from '../common/disk-health.ts'
 import { checkDiskSize } from '../common/disk-size.ts'
+import { disksOnDriveOf } from '../common/drive-labels.ts'
 import { type ErrorCode, ShoalError, toShoalError } from '../common/errors.ts'
 import { logLabelOf } from '../common/log-labels.ts'
 import { findOverlap, layersOf } from '../common/os/device-stack.ts'
 import { statDisk } from '../common/os/unresponsive.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
 import { formatSize } from '../common/units.ts'
+import { proposeAll } from '../data/batches.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { setDisk } from '../data/command.ts'
+import { requireUpgrade } from '../data/level.ts'
 import {
   availableDisks,
   availableDisksWithout,
@@ -32,8 +35,10 @@ import { countReplicas, describeLoss, type ReplicaCounts } from '../state/holdin
 import { newKey } from '../state/keys.ts'
 import { refuseLockedReplicas } from '../state/locks.ts'
 import { checkBacking } from './backing.ts'
+import { Drives } from './drives.ts'
 import { withGrants } from './grants.ts'
 import { type BlockDevice, classOfLayers, listBlockDevices } from './lsblk.ts'
+import { divideDrive, requireWholeDrive } from './partitioning.ts'
 import { assessRemoval, type MaxReplicasQuery, type RemoveCheck, safeToRemove } from './removal.ts'
 import type { DiskSchema } from './schemas.ts'
 import { requireZone } from './zone-check.ts'
@@ -72,6 +77,8 @@ export interface NewDisk {
    * Allocate most of a new file without writing it. Creation is faster, first writes are slower.
    */
   reserve?: boolean | undefined
+  /** Divide the drive into this many partitions, and add each. */
+  stores?: number | undefined
 }
 
 /** Safety checks that the operator overrides for a removal. */
@@ -80,6 +87,8 @@ export interface RemovalOptions {
   force: boolean
   /** Remove the disk although some of its replicas cannot be rebuilt. */
   allow_degraded: boolean
+  /** Remove all disks on the same drive. */
+  drive?: boolean | undefined
 }
 
 /** The output of `shoal disk show`. Sizes are bytes; `stats` is null for a remote disk. */
@@ -111,12 +120,14 @@ export interface DisksInit {
 
 /** The disk service. Methods that take an ID throw `not_found` for an unknown disk. */
 export class Disks {
+  readonly drives: Drives
   readonly #cluster: ClusterPort
   readonly #init: DisksInit
 
   constructor(cluster: ClusterPort, init: DisksInit) {
     this.#cluster = cluster
     this.#init = init
+    this.drives = new Drives(cluster)
   }
 
   /** Lists the host's block devices, each with the reason why it cannot be added, if any. */
@@ -173,6 +184,25 @@ export class Disks {
     return probe
   }
 
+  /**
+   * Returns the size and class that `add` would give a disk, and the label of its drive if other disks
+   * are on that.
+   * @throws ShoalError `bad_request` or `not_found` for an unusable path; `exists` if it is a disk already.
+   */
+  async describeNew({ path, ...wanted }: Pick<NewDisk, 'path' | 'size' | 'class' | 'stores'>) {
+    await this.#refuseOwnDisk(path)
+    if ((wanted.stores ?? 1) > 1) await requireWholeDrive(path)
+    const stats = await statDisk(path)
+    if (stats && !stats.isFile() && !stats.isBlockDevice()) throw notADisk(path, stats)
+    if (!stats && wanted.size === null) throw noSuchDisk(path)
+    const size = stats?.isBlockDevice()
+      ? ((await layersOf(path))[0]?.end ?? (await this.#probe(path)).size)
+      : Math.max(wanted.size ?? 0, stats?.size ?? 0)
+    checkDiskSize(size)
+    const drive = stats?.isBlockDevice() ? await this.drives.labelAt(path) : null
+    return { size, class: wanted.class ?? (await classOfPath(path)), drive }
+  }
+
   async #refuseOwnDisk(path: string): Promise<void> {
     requireAbsolute(path)
     const own = (await this.#local()).find(disk => disk.path === path)
@@ -182,11 +212,13 @@ export class Disks {
   /**
    * Formats a local block device or file and adds it to the cluster. At the path of a disk that does
    * not open, it repeats the attempt with `existing`, and otherwise rebuilds the disk on a blank drive.
+   * With `stores`, it returns the first of the new disks.
    * @throws ShoalError `bad_request` or `not_found` for an unusable path or size; `exists` if it is
    *   already a disk of this peer; `refused` if it holds data, overlaps a disk or lies on a
    *   volume, or if this peer needs a zone; `busy` if it is in use.
    */
   async add(wanted: NewDisk): Promise<DiskView> {
+    if ((wanted.stores ?? 1) > 1) return this.#addDivided(wanted, wanted.stores!)
     if (!wanted.existing) await this.#awaitRelease(wanted.path)
     const own = (await this.#local()).find(disk => disk.path === wanted.path)
     if (own && notServingStates.includes(own.state) && isPlain(wanted))
@@ -228,7 +260,48 @@ export class Disks {
     if (labels.length > 0)
       await this.#cluster.propose({ type: 'set_disk_labels', disk: added.disk_id, labels })
     this.#cluster.invalidate()
+    // The disk has been added, and the peer's next check repeats this.
+    await this.drives.label().catch(() => undefined)
     return this.show(added.disk_id)
+  }
+
+  async #addDivided(wanted: NewDisk, count: number): Promise<DiskView> {
+    const { path, size, log, existing } = wanted
+    if (size !== null || log !== undefined || existing)
+      throw new ShoalError('usage', '--stores cannot be combined with --size, --log or --existing')
+    const state = await this.#cluster.state(0)
+    // An older leader would take the stores for separate drives.
+    requireUpgrade(state, 'dividing a drive')
+    requireZone(state, this.#init.selfId())
+    await this.#awaitRelease(path)
+    await this.#refuseOwnDisk(path)
+    await requireWholeDrive(path)
+    await this.#checkBacking(path)
+    await this.#refuseExistingData(wanted, true)
+    await this.#refuseClusterPartitions(path)
+    await newKey(this.#cluster, wanted.encrypt)
+    const paths = await divideDrive(path, count)
+    const added: DiskView[] = []
+    for (const partition of paths) {
+      const adding = this.add({ ...wanted, path: partition, stores: 1, wipe: true })
+      added.push(
+        await adding.catch(thrown => {
+          const { code, message, why } = toShoalError(thrown)
+          const next = `${path} is partitioned; add each of these with shoal disk add: ${paths.slice(added.length).join(' ')}`
+          throw new ShoalError(code, message, { why, next })
+        }),
+      )
+    }
+    return this.show(added[0]!.id)
+  }
+
+  /** The partitions of a drive may be disks of this cluster that are not open, or those of another peer. */
+  async #refuseClusterPartitions(drive: string): Promise<void> {
+    const { id } = (await layersOf(drive))[0]!
+    for (const { path, type } of await listBlockDevices()) {
+      if (type === 'part' && (await layersOf(path))[1]?.id === id)
+        await this.#refuseClusterData(path, await this.#probe(path))
+    }
   }
 
   /** A removed disk leaves the cluster state before its peer has erased and unlisted it. */
@@ -406,8 +479,11 @@ export class Disks {
    *   holds data and the removal is not forced.
    */
   async remove(id: number, options: RemovalOptions): Promise<DiskView> {
-    const { state, disk } = await this.#removable(id, options)
-    await this.#cluster.propose(setDisk(id, { state: 'out' }))
+    const { state, disk, ids } = await this.#removable(id, options)
+    await proposeAll(
+      this.#cluster,
+      ids.map(one => setDisk(one, { state: 'out' })),
+    )
     return diskView(this.#viewContext(state, await this.#local()), { ...disk, state: 'out' })
   }
 
@@ -421,24 +497,26 @@ export class Disks {
     const [state, seen] = await Promise.all([this.#cluster.state(), this.#init.seen()])
     const disk = findDisk(state, id)
     const available = availableDisks(state, seen)
-    const left = availableDisksWithout([id], state, seen)
-    const losses = assessRemoval(state, new Set([id]), left, this.#init.maxReplicasWithout)
+    const ids = options.drive ? disksOnDriveOf(state.disks, disk).map(one => one.id) : [id]
+    const target = `${id}${options.drive ? ' --drive' : ''}`
+    const left = availableDisksWithout(ids, state, seen)
+    const losses = assessRemoval(state, new Set(ids), left, this.#init.maxReplicasWithout)
     if (losses.lost > 0) {
       throw new ShoalError('would_lose_data', `disk ${id} holds the last replica of some data`, {
         why: describeLoss(losses),
         // While the disk is serving, its data can still be copied elsewhere.
-        next: available.has(id) ? `drain it first: shoal disk drain ${id}` : lastReplicaAdvice,
+        next: available.has(id) ? `drain it first: shoal disk drain ${target}` : lastReplicaAdvice,
         data: { ...losses },
       })
     }
-    if (losses.stuck > 0 && available.has(id)) {
-      const context = { nowMs: await this.#cluster.nowMs(), drain: `shoal disk drain ${id}` }
-      refuseLockedReplicas(state, new Set([id]), context)
+    if (losses.stuck > 0 && ids.some(one => available.has(one))) {
+      const context = { nowMs: await this.#cluster.nowMs(), drain: `shoal disk drain ${target}` }
+      refuseLockedReplicas(state, new Set(ids), context)
     }
     if (losses.stuck > 0 && !options.allow_degraded) {
       throw new ShoalError('would_lose_data', `removing disk ${id} would leave too few replicas`, {
         why: `${losses.stuck} placement groups would stay degraded: no other disk can take their replicas`,
-        next: `add a disk first, or accept it: shoal disk remove ${id} --allow-degraded`,
+        next: `add a disk first or lower the replicas (shoal policy set POLICY --replicas N), or accept it: shoal disk remove ${target} --allow-degraded`,
         data: { ...losses },
       })
     }
@@ -446,12 +524,12 @@ export class Disks {
       throw new ShoalError('busy', `disk ${id} holds data`, {
         why: `${losses.degraded} placement groups have a replica on it`,
         next:
-          `drain it first: shoal disk drain ${id}; ` +
-          `or rebuild its replicas elsewhere: shoal disk remove ${id} --force`,
+          `drain it first: shoal disk drain ${target}; ` +
+          `or rebuild its replicas elsewhere: shoal disk remove ${target} --force`,
         data: { ...losses },
       })
     }
-    return { state, disk }
+    return { state, disk, ids }
   }
 
   #viewContext(state: ClusterState, local: LocalDisk[]): ViewContext {
@@ -658,6 +736,7 @@ function refuseProbe(wanted: NewDisk, probe: DiskProbe): void {
     (wanted.size === null ? '' : ` --size ${wanted.size}`) +
     (wanted.class === null ? '' : ` --class ${wanted.class}`) +
     (wanted.log === undefined ? '' : ` --log ${shellQuote(wanted.log)}`) +
+    (wanted.stores === undefined ? '' : ` --stores ${wanted.stores}`) +
     (wanted.encrypt ? ' --encrypt' : '')
   const contents = wanted.log === undefined ? 'its contents' : 'the contents of both devices'
   throw new ShoalError('refused', `${wanted.path} was not added`, {

@@ -3,6 +3,7 @@
 
 import { Type } from 'typebox'
 import { verdicts } from '../common/disk-health.ts'
+import { storesMax } from '../common/disk-size.ts'
 import { Nullable } from '../common/schemas.ts'
 
 const HealthSchema = Type.Object(
@@ -69,3 +70,13 @@ export const BlockDeviceSchema = Type.Object({
     Type.String({ description: 'why the device cannot be added in its current state' }),
   ),
 })
+
+/** The number of disks into which `disk add` divides a drive. */
+export const StoreCount = Type.Integer({
+  minimum: 1,
+  maximum: storesMax,
+  description: 'divide the drive into this many partitions, and add each as a disk',
+})
+
+/** Extends a request about a disk to its drive. */
+export const WholeDrive = Type.Boolean({ description: 'include all disks on the same drive' })

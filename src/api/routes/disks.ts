@@ -2,10 +2,21 @@
 // (placement.ts), and disk checks are in scrubs.ts.
 
 import { Type } from 'typebox'
-import { BlockDeviceSchema, DiskClass, DiskSchema } from '../../disk/schemas.ts'
+import {
+  BlockDeviceSchema,
+  DiskClass,
+  DiskSchema,
+  StoreCount,
+  WholeDrive,
+} from '../../disk/schemas.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { ById, Flag, Name, OrNull, RemovalQuery, toRemovalOptions } from './schemas.ts'
+
+const DiskRemovalQuery = Type.Object({
+  ...RemovalQuery.properties,
+  drive: Type.Optional(WholeDrive),
+})
 
 /** The `disk.*` routes, except for checks. */
 export const diskRoutes = {
@@ -45,6 +56,7 @@ export const diskRoutes = {
         ),
         encrypt: Type.Optional(Type.Boolean({ description: 'it needs a cluster key' })),
         wipe: Flag(),
+        stores: Type.Optional(StoreCount),
         existing: Type.Optional(
           Type.Boolean({
             description: 'adopt the store of this cluster that is already on the disk',
@@ -119,13 +131,13 @@ export const diskRoutes = {
       worksWithoutQuorum: true,
       summary: 'Remove a disk; its data is rebuilt elsewhere, then its record is deleted',
       params: ById,
-      query: RemovalQuery,
+      query: DiskRemovalQuery,
       reply: DiskSchema,
     },
     ({ services, caller, params, query }) => {
       if (query.force || query.allow_degraded)
         requireLocalCaller({ caller, services }, 'a forced removal')
-      return services.disks.remove(params.id, toRemovalOptions(query))
+      return services.disks.remove(params.id, { ...toRemovalOptions(query), drive: query.drive })
     },
   ),
   'disk.check_removal': define(
@@ -133,9 +145,9 @@ export const diskRoutes = {
       endpoint: 'GET /v1/disks/:id/removal',
       summary: 'Check whether a removal would be accepted, without changing anything',
       params: ById,
-      query: RemovalQuery,
+      query: DiskRemovalQuery,
     },
     ({ services, params, query }) =>
-      services.disks.checkRemoval(params.id, toRemovalOptions(query)),
+      services.disks.checkRemoval(params.id, { ...toRemovalOptions(query), drive: query.drive }),
   ),
 }

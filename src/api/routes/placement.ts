@@ -4,8 +4,20 @@ import { type Static, Type } from 'typebox'
 import { widthMax } from '../../common/erasure-code.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { requireRole } from '../../common/roles.ts'
+import { StoreCount, WholeDrive } from '../../disk/schemas.ts'
+import { EffectSchema, RiskSchema } from '../../services/cluster/planning/schemas.ts'
+import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
-import { DomainLimits, Labels, Name, Nullable, OrNull, PgCount, Strict } from './schemas.ts'
+import {
+  ClassRule,
+  DomainLimits,
+  Labels,
+  Name,
+  Nullable,
+  OrNull,
+  PgCount,
+  Strict,
+} from './schemas.ts'
 
 const Domain = Type.Enum(['disk', 'peer', 'rack', 'zone'])
 const DiskClass = Type.Enum(['nvme', 'ssd', 'hdd'])
@@ -22,7 +34,7 @@ const PolicyChange = Strict({
   ec: Type.Optional(Nullable(Type.String({ description: 'only the current code is accepted' }))),
   min_in_sync: OrNull(Type.Integer({ minimum: 1, maximum: widthMax })),
   failure_domain: OrNull(Domain),
-  class: OrNull(Type.Enum(['nvme', 'ssd', 'hdd', 'any'])),
+  class: OrNull(ClassRule),
   reads: OrNull(Type.Enum(['lease', 'confirmed'])),
   max_per: OrNull(DomainLimits),
   labels: OrNull(Labels),
@@ -39,7 +51,19 @@ const Changes = Type.Union([
     size: Type.Integer({ minimum: 1, description: 'bytes' }),
     class: DiskClass,
   }),
-  Strict({ type: Type.Literal('disk_state'), disk: DiskId, state: AdminState }),
+  Strict({
+    type: Type.Literal('disk_add_path'),
+    path: Type.String({ minLength: 1, description: 'a device or file on this peer' }),
+    size: OrNull(Type.Integer({ minimum: 1, description: 'bytes; the size of a file to create' })),
+    class: OrNull(DiskClass),
+    stores: Type.Optional(StoreCount),
+  }),
+  Strict({
+    type: Type.Literal('disk_state'),
+    disk: DiskId,
+    state: AdminState,
+    drive: Type.Optional(WholeDrive),
+  }),
   Strict({
     type: Type.Literal('disk_set'),
     disk: DiskId,
@@ -83,6 +107,7 @@ const Id = Type.Union([Type.String(), Type.Number()])
 const WarningCode = Type.Enum([
   'short_pgs',
   'localize_unmet',
+  'class_unmet',
   'deviation',
   'holes',
   'slow_disk',
@@ -118,6 +143,9 @@ const PlanSchema = Type.Object({
     }),
   ),
   warnings: Type.Array(Type.Object({ code: WarningCode, message: Type.String(), subject: Id })),
+  automatic: Type.Array(Type.String({ description: 'a step that follows by itself, or does not' })),
+  effects: Type.Array(EffectSchema),
+  risks: Type.Array(RiskSchema),
 })
 
 /** The `placement.*` routes. */
@@ -126,7 +154,8 @@ export const placementRoutes = {
     {
       endpoint: 'POST /v1/placement/plan',
       role: 'operator',
-      summary: 'Show what data a change would move, without applying it',
+      summary:
+        'Show what a change would do, including its automatic consequences, without applying it',
       isReadOnly: true,
       body: Type.Object({
         change: Change,
@@ -134,7 +163,17 @@ export const placementRoutes = {
       }),
       reply: PlanSchema,
     },
-    ({ services, body }) => services.placement.preview(body.change, body.bytes_per_second),
+    async ({ services, caller, body: { change, bytes_per_second } }) => {
+      if (change.type !== 'disk_add_path')
+        return services.placement.preview(change, bytes_per_second)
+      requireRole(caller, 'admin', 'inspecting a path')
+      requireLocalCaller({ caller, services }, 'adding a disk')
+      const disk = await services.disks.describeNew(change)
+      return services.placement.preview(
+        { type: 'disk_add', peer: null, ...disk, stores: change.stores },
+        bytes_per_second,
+      )
+    },
   ),
   'placement.change': define(
     {
@@ -154,7 +193,8 @@ export const placementRoutes = {
       // The other changes can reduce redundancy.
       if (!('state' in change)) requireRole(caller, 'admin', `the change ${change.type}`)
       const isRemoval = 'state' in change && !settableStates.includes(change.state)
-      if (isRemoval || change.type === 'disk_add' || change.type === 'none') throw planOnlyError()
+      const isAddition = change.type === 'disk_add' || change.type === 'disk_add_path'
+      if (isRemoval || isAddition || change.type === 'none') throw planOnlyError()
       const { allow_short: mayBeShort, bytes_per_second: bytesPerSecond } = body
       return services.placement.change(change, { mayBeShort, bytesPerSecond })
     },

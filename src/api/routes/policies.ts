@@ -11,6 +11,7 @@ import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
 import { PolicyCapacitySchema } from './capacity.ts'
 import {
+  ClassRule,
   Default,
   DomainLimits,
   Flag,
@@ -65,7 +66,7 @@ export const policyRoutes = {
           Type.Enum(['disk', 'peer', 'rack', 'zone']),
           defaults.failureDomain,
         ),
-        class: OrNull(Type.Enum(['nvme', 'ssd', 'hdd'])),
+        class: OrNull(ClassRule),
         pg_count: OrNull(PgCount),
         max_per: Type.Optional(DomainLimits),
         stretch: Type.Optional(

@@ -25,6 +25,12 @@ export function Flag(description?: string) {
   return Default(Type.Boolean(description === undefined ? {} : { description }), false)
 }
 
+/** Which disks a policy uses. The service checks it. */
+export const ClassRule = Type.String({
+  maxLength: 64,
+  description: 'nvme, ssd, flash, hdd or any, or replicas per class, such as flash:1,hdd:2',
+})
+
 const Label = Type.String({ pattern: '^[a-z0-9][a-z0-9._-]{0,62}$' })
 
 /** The query of a route that removes a mirror, or a schedule of one volume. */

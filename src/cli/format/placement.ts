@@ -1,5 +1,6 @@
 // Formats a placement plan for --dry-run and `shoal placement plan`: how much data moves between
 // which peers, how long that takes, how balanced the result is, and which failures it tolerates.
+import type { Reply } from '../../api/contract.ts'
 import { renderTable } from '../../common/text/table.ts'
 import { formatSize } from '../../common/units.ts'
 import type { CapacityOutput, PolicyOutput, Spread } from '../../placement/index.ts'
@@ -13,6 +14,45 @@ export function formatPlan(plan: CapacityOutput): string {
   const parts = [formatSummary(plan), formatPolicies(plan.policies)]
   if (plan.moves.length > 0) parts.push(formatMoves(plan))
   return [...parts, ...formatWarnings(plan)].join('\n\n')
+}
+
+/** The outcome of a change of the cluster. */
+export type Forecast = Reply<'placement.plan'>
+type Effect = Forecast['effects'][number]
+
+/** Formats the dry run of a change: its summary, each policy before and after, the moves and the remarks. */
+export function formatForecast(plan: Forecast): string {
+  // A daemon of release 1.2 sends only the plan.
+  if (!('effects' in plan)) return formatPlan(plan)
+  const parts = [formatSummary(plan)]
+  if (plan.effects.length > 0) parts.push(formatEffects(plan.effects))
+  if (plan.moves.length > 0) parts.push(formatMoves(plan))
+  const risks = plan.risks.map(risk => `needs confirmation: this would ${risk.message}`)
+  const remarks = [...formatAutomatic(plan), ...formatWarnings(plan), ...risks]
+  return [...parts, remarks.join('\n')].filter(Boolean).join('\n\n')
+}
+
+/** Returns one `then:` line for each automatic consequence of a change. */
+export function formatAutomatic({ automatic = [] }: Partial<Forecast>): string[] {
+  return automatic.map(sentence => `then: ${sentence}`)
+}
+
+function formatEffects(effects: readonly Effect[]): string {
+  const change = (format: (side: Effect['before']) => string) => (row: Effect) => {
+    const [before, after] = [format(row.before), format(row.after)]
+    return before === after ? after : `${before} -> ${after}`
+  }
+  return renderTable(effects, [
+    { header: 'policy', value: row => row.policy },
+    { header: 'replicas', value: change(side => String(side.members)) },
+    { header: 'writes need', value: change(side => String(side.min_in_sync)) },
+    { header: 'class', value: change(side => side.class ?? 'any') },
+    {
+      header: 'available',
+      value: change(({ available }) => (available === null ? '-' : formatSize(available))),
+    },
+    { header: 'tolerates loss of', value: change(formatTolerance) },
+  ])
 }
 
 /** Returns one `warning:` line for each warning of a plan. */
@@ -47,7 +87,7 @@ function formatPolicies(policies: readonly PolicyOutput[]): string {
 }
 
 /** Formats the simultaneous failures that never lose data: "2 disks, or 2 peers, or 1 rack". */
-function formatTolerance({ tolerates }: PolicyOutput): string {
+function formatTolerance({ tolerates }: Pick<PolicyOutput, 'tolerates'>): string {
   const names = ['disk', 'peer', 'rack', 'zone'] as const
   const parts = names
     .filter(name => tolerates[name] > 0)

@@ -6,10 +6,12 @@ import {
   formatAddedDisk,
   stepAfterDisk,
 } from '../../cli/add-disks.ts'
-import { type ClientValues, confirmFlags } from '../../cli/base-command.ts'
-import { type Change, ChangeCommand, changeFlags } from '../../cli/change-command.ts'
+import { ChangeCommand, changeFlags, describeRisks, tryForecast } from '../../cli/change-command.ts'
 import { withTargetFlags } from '../../cli/errors/target-flags.ts'
+import { formatAutomatic } from '../../cli/format/placement.ts'
 import { differentError, ifAbsentFlag } from '../../cli/repeatable.ts'
+import { storesMax } from '../../common/disk-size.ts'
+import { disksOnDriveOf } from '../../common/drive-labels.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { parseSize } from '../../common/units.ts'
 
@@ -19,9 +21,10 @@ export default class DiskAdd extends ChangeCommand {
     'A disk that contains a file system, a partition table or the store of another cluster ' +
     'is refused unless --wipe is given. With --size, a file of that size is created at the ' +
     'path. A rotating disk should have a partition of an SSD as its --log device, with 0.5 % of ' +
-    "the disk's size plus 8GiB. The disk is lost if its log device is."
+    "the disk's size plus 8GiB. The disk is lost if its log device is. The command asks first if the disk would worsen existing volumes."
   static override examples = [
     '<%= config.bin %> disk add /dev/nvme1n1',
+    '<%= config.bin %> disk add /dev/nvme1n1 --stores 4',
     '<%= config.bin %> disk add /dev/sdb --log /dev/nvme0n1p3',
     '<%= config.bin %> disk add /dev/sdb --encrypt',
     '<%= config.bin %> disk add /srv/shoal/disk1 --size 10GiB',
@@ -35,7 +38,6 @@ export default class DiskAdd extends ChangeCommand {
   static override flags = {
     ...ifAbsentFlag,
     ...changeFlags,
-    ...confirmFlags,
     size: Flags.string({ description: 'create a file of this size', helpValue: 'SIZE' }),
     log: Flags.string({
       description: "keep the disk's logs and index on this faster block device or file",
@@ -44,6 +46,12 @@ export default class DiskAdd extends ChangeCommand {
     class: Flags.string({
       description: 'override the detected disk class',
       options: ['nvme', 'ssd', 'hdd'],
+    }),
+    stores: Flags.integer({
+      description: 'divide a fast drive into this many disks, so that it can use as many cores',
+      exclusive: ['size', 'log', 'existing', 'if-absent'],
+      min: 1,
+      max: storesMax,
     }),
     encrypt: Flags.boolean({ description: 'encrypt everything on the disk and its log device' }),
     wipe: Flags.boolean({ description: 'destroy any existing contents', default: false }),
@@ -61,9 +69,14 @@ export default class DiskAdd extends ChangeCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(DiskAdd)
-    if (flags['dry-run']) return this.preview(await this.#describeChange(args.path, flags), flags)
-    if (!flags.wipe && !flags.existing && flags.confirm !== undefined)
-      throw new ShoalError('usage', '--confirm requires --wipe or --existing')
+    const wanted = {
+      path: args.path,
+      size: flags.size === undefined ? null : parseSize(flags.size),
+      class: (flags.class ?? null) as 'nvme' | 'ssd' | 'hdd' | null,
+      ...(flags.stores !== undefined && { stores: flags.stores }),
+    }
+    const change = { type: 'disk_add_path', ...wanted } as const
+    if (flags['dry-run']) return this.preview(change, flags)
     if (flags['allow-data-loss'] && !flags.existing)
       throw new ShoalError('usage', '--allow-data-loss requires --existing')
     const api = this.client(flags)
@@ -75,12 +88,12 @@ export default class DiskAdd extends ChangeCommand {
     }
     const where = api.isLocal ? '' : ` on ${flags.peer ?? flags.server}`
     const log = flags.log === undefined ? '' : ` and ${flags.log}`
-    const action = `destroy the contents of ${args.path}${log}${where}`
-    if (flags.wipe) await this.confirmDestructive(action, args.path, flags)
+    const plan = flags.existing ? null : await tryForecast(api, change)
+    const actions = describeRisks(plan)
+    if (flags.wipe) actions.unshift(`destroy the contents of ${args.path}${log}${where}`)
+    if (actions.length > 0) await this.confirmDestructive(actions.join('; '), args.path, flags)
     const disk = await addDisk(api, {
-      path: args.path,
-      size: flags.size === undefined ? null : parseSize(flags.size),
-      class: (flags.class ?? null) as 'nvme' | 'ssd' | 'hdd' | null,
+      ...wanted,
       ...(flags.log !== undefined && { log: flags.log }),
       ...(flags.encrypt && { encrypt: true }),
       wipe: flags.wipe,
@@ -90,25 +103,15 @@ export default class DiskAdd extends ChangeCommand {
     }).catch(thrown => {
       throw api.isLocal ? thrown : withTargetFlags(toShoalError(thrown), flags)
     })
-    this.print(flags.json, { ...disk, changed: true }, () => formatAddedDisk(disk))
+    const all = flags.stores === undefined ? [disk] : await api.call('disk.list')
+    const added = disksOnDriveOf(all, all.find(one => one.id === disk.id)!)
+    const stores = flags.stores !== undefined && { stores: added.map(one => one.id) }
+    this.print(flags.json, { ...disk, ...stores, changed: true }, () =>
+      added.map(formatAddedDisk).join('\n'),
+    )
+    // Without a policy, the only consequence is its creation, which has its own note.
+    if (plan?.effects?.length) for (const line of formatAutomatic(plan)) this.note(line)
     await ensureDefaultPolicy(api, text => this.note(text))
     if (!flags.json) this.note(`next: ${await stepAfterDisk(api)}`)
   }
-
-  async #describeChange(path: string, flags: DiskFlags): Promise<Change> {
-    const found = (await this.client(flags).call('disk.scan')).find(one => one.path === path)
-    const size = flags.size === undefined ? found?.size : parseSize(flags.size)
-    if (size === undefined) {
-      throw new ShoalError('not_found', `${path} was not found on this peer`, {
-        next: 'shoal disk scan lists the block devices; for a file, give a size: --size 10GiB',
-      })
-    }
-    const diskClass = (flags.class ?? found?.class ?? 'ssd') as 'nvme' | 'ssd' | 'hdd'
-    return { type: 'disk_add', peer: null, size, class: diskClass }
-  }
-}
-
-interface DiskFlags extends ClientValues {
-  size?: string | undefined
-  class?: string | undefined
 }

@@ -1,4 +1,4 @@
-import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
+import { ChangeCommand, changeFlags, driveFlag } from '../../cli/change-command.ts'
 import { diskSettings } from '../../cli/observed.ts'
 import { idArg } from '../../cli/parse/id-arg.ts'
 
@@ -13,12 +13,21 @@ export default class DiskDrain extends ChangeCommand {
     '<%= config.bin %> disk drain 3',
   ]
   static override args = { id: idArg('disk', 'shoal disk list') }
-  static override flags = changeFlags
+  static override flags = { ...changeFlags, ...driveFlag }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(DiskDrain)
     await this.observe(() => diskSettings(this.client(flags), args.id))
-    const change = { type: 'disk_state' as const, disk: args.id, state: 'draining' as const }
-    await this.change(change, flags, `disk ${args.id} is draining`)
+    const change = {
+      type: 'disk_state' as const,
+      disk: args.id,
+      state: 'draining' as const,
+      ...(flags.drive && { drive: true }),
+    }
+    await this.change(
+      change,
+      flags,
+      `${flags.drive ? 'the drive of ' : ''}disk ${args.id} is draining`,
+    )
   }
 }

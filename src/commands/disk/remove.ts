@@ -1,10 +1,16 @@
 import { Flags } from '@oclif/core'
-import { confirmFlags } from '../../cli/base-command.ts'
-import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
+import {
+  ChangeCommand,
+  changeFlags,
+  describeRisks,
+  driveFlag,
+  tryForecast,
+} from '../../cli/change-command.ts'
 import { describeReplicas } from '../../cli/format/resources.ts'
 import { diskSettings } from '../../cli/observed.ts'
 import { idArg } from '../../cli/parse/id-arg.ts'
 import { ifExistsFlag } from '../../cli/repeatable.ts'
+import { disksOnDriveOf } from '../../common/drive-labels.ts'
 import { shellQuote } from '../../common/text/shell-quote.ts'
 
 export default class DiskRemove extends ChangeCommand {
@@ -22,7 +28,7 @@ export default class DiskRemove extends ChangeCommand {
   static override flags = {
     ...ifExistsFlag,
     ...changeFlags,
-    ...confirmFlags,
+    ...driveFlag,
     force: Flags.boolean({ description: 'remove the disk even if it holds data' }),
     'allow-degraded': Flags.boolean({
       description: 'accept fewer replicas than the policies require',
@@ -35,24 +41,29 @@ export default class DiskRemove extends ChangeCommand {
     await this.observe(() => diskSettings(api, args.id))
     const params = { id: args.id }
     const found = await api.call('disk.show', { params })
+    const all = flags.drive ? await api.call('disk.list') : [found]
+    const removed = disksOnDriveOf(all, all.find(one => one.id === args.id) ?? found)
+    const sum = (key: 'groups' | 'only_copies') => removed.reduce((n, one) => n + one[key], 0)
+    const held = describeReplicas({ groups: sum('groups'), only_copies: sum('only_copies') })
+    const drive = flags.drive ? { drive: true } : {}
+    const change = { type: 'disk_state', disk: args.id, state: 'out', ...drive } as const
     if (flags['dry-run']) {
-      this.note(describeReplicas(found))
-      return this.preview({ type: 'disk_state', disk: args.id, state: 'out' }, flags)
+      this.note(held)
+      return this.preview(change, flags)
     }
-    const query = { allow_degraded: flags['allow-degraded'], force: flags.force }
+    const query = { allow_degraded: flags['allow-degraded'], force: flags.force, ...drive }
     // Run the checks first, so that the operator never confirms a request that is then refused.
     await api.call('disk.check_removal', { params, query })
-    const where = `disk ${args.id} (${found.path} on ${found.peer})`
-    const action = `permanently remove ${where}; ${describeReplicas(found)}`
+    const where = removed.map(one => `disk ${one.id} (${one.path} on ${one.peer})`).join(', ')
+    const risks = describeRisks(await tryForecast(api, change).catch(() => null))
+    const action = [`permanently remove ${where}`, ...risks, held].join('; ')
     await this.confirmDestructive(action, String(args.id), flags)
     const disk = await api.call('disk.remove', { params, query })
-    this.print(
-      flags.json,
-      disk,
-      () => `disk ${disk.id} is out; it will be removed once it is empty`,
+    this.print(flags.json, disk, () =>
+      removed.map(one => `disk ${one.id} is out; it will be removed once it is empty`).join('\n'),
     )
     if (flags.json) return
-    const path = shellQuote(found.path)
-    this.note(`its data remains on it; to erase that, on ${found.peer}: shoal disk erase ${path}`)
+    const erase = removed.map(one => `shoal disk erase ${shellQuote(one.path)}`).join('; ')
+    this.note(`its data remains on it; to erase that, on ${found.peer}: ${erase}`)
   }
 }

@@ -1,4 +1,4 @@
-import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
+import { ChangeCommand, changeFlags, driveFlag } from '../../cli/change-command.ts'
 import { diskSettings } from '../../cli/observed.ts'
 import { idArg } from '../../cli/parse/id-arg.ts'
 
@@ -6,12 +6,17 @@ export default class DiskUndrain extends ChangeCommand {
   static override summary = 'Cancel the drain of a disk and let it receive data again'
   static override examples = ['<%= config.bin %> disk undrain 3']
   static override args = { id: idArg('disk', 'shoal disk list') }
-  static override flags = changeFlags
+  static override flags = { ...changeFlags, ...driveFlag }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(DiskUndrain)
     await this.observe(() => diskSettings(this.client(flags), args.id))
-    const change = { type: 'disk_state' as const, disk: args.id, state: 'in' as const }
-    await this.change(change, flags, `disk ${args.id} is in`)
+    const change = {
+      type: 'disk_state' as const,
+      disk: args.id,
+      state: 'in' as const,
+      ...(flags.drive && { drive: true }),
+    }
+    await this.change(change, flags, `${flags.drive ? 'the drive of ' : ''}disk ${args.id} is in`)
   }
 }

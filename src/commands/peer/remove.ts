@@ -1,7 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
-import { confirmFlags } from '../../cli/base-command.ts'
-import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
+import { ChangeCommand, changeFlags, describeRisks, tryForecast } from '../../cli/change-command.ts'
 import { describeReplicas } from '../../cli/format/resources.ts'
 import { peerSettings } from '../../cli/observed.ts'
 import { ifExistsFlag } from '../../cli/repeatable.ts'
@@ -30,7 +29,6 @@ export default class PeerRemove extends ChangeCommand {
   static override flags = {
     ...ifExistsFlag,
     ...changeFlags,
-    ...confirmFlags,
     force: Flags.boolean({
       description: 'remove the peer even if its disks hold data; fence a restricted client',
     }),
@@ -45,14 +43,18 @@ export default class PeerRemove extends ChangeCommand {
     await this.observe(() => peerSettings(api, [args.peer]))
     const params = { name: args.peer }
     const found = await api.call('peer.show', { params })
+    const change = { type: 'peer_state', peer: args.peer, state: 'out' } as const
     if (flags['dry-run']) {
       this.note(describeReplicas(found))
-      return this.preview({ type: 'peer_state', peer: args.peer, state: 'out' }, flags)
+      return this.preview(change, flags)
     }
     const query = { allow_degraded: flags['allow-degraded'], force: flags.force }
     // Run the checks first, so that the operator never confirms a request that is then refused.
     await api.call('peer.check_removal', { params, query })
-    const action = `permanently remove peer ${args.peer}; ${describeReplicas(found)}`
+    const risks = describeRisks(await tryForecast(api, change).catch(() => null))
+    const action = [`permanently remove peer ${args.peer}`, ...risks, describeReplicas(found)].join(
+      '; ',
+    )
     await this.confirmDestructive(action, args.peer, flags)
     const peer = await api.call('peer.remove', { params, query })
     if (!(await awaitVoterRemoval(api, args.peer)))

@@ -7,6 +7,7 @@ import { settingFlags } from '../../cli/parse/setting-flags.ts'
 import { createOnce, differentError, ifAbsentFlag, named } from '../../cli/repeatable.ts'
 import { defaults } from '../../common/defaults.ts'
 import { widthMax } from '../../common/erasure-code.ts'
+import { copiesOfRule, parseClassRule } from '../../common/media.ts'
 import { policySettings } from '../../common/settings/policy.ts'
 import { firstDifference, parseSettings } from '../../common/settings/table.ts'
 
@@ -24,6 +25,7 @@ export default class PolicyCreate extends ShoalCommand {
     '<%= config.bin %> policy create ec --ec 4+2',
     '<%= config.bin %> policy create default --stretch east,west',
     '<%= config.bin %> policy create fast --replicas 2 --class nvme --domain rack',
+    '<%= config.bin %> policy create hybrid --class flash:1,hdd:2',
     '<%= config.bin %> policy create wide --replicas 3 --max-per rack=2 --label new --localize zone:west',
   ]
   static override args = { name: Args.string({ required: true, description: 'policy name' }) }
@@ -58,8 +60,9 @@ export default class PolicyCreate extends ShoalCommand {
       default: defaults.failureDomain,
     }),
     class: Flags.string({
-      description: 'use only disks of this class',
-      options: ['nvme', 'ssd', 'hdd'],
+      description:
+        'use only disks of class nvme, ssd, flash (either) or hdd; or replicas per class, such as flash:1,hdd:2',
+      helpValue: 'CLASS',
     }),
     'max-per': Flags.string({
       description: 'additional replica limits per domain, such as rack=2,zone=2',
@@ -97,7 +100,7 @@ export default class PolicyCreate extends ShoalCommand {
       ec: flags.ec ?? null,
       min_in_sync: flags['min-in-sync'] ?? null,
       failure_domain: flags.domain as 'disk' | 'peer' | 'rack' | 'zone',
-      class: (flags.class ?? null) as 'nvme' | 'ssd' | 'hdd' | null,
+      class: parseClassRule(flags.class ?? 'any'),
       pg_count: flags.groups ?? null,
       max_per: parseDomainLimits(flags['max-per'] ?? 'none'),
       ...(flags.stretch !== undefined && { stretch: parseNames(flags.stretch) }),
@@ -112,7 +115,10 @@ export default class PolicyCreate extends ShoalCommand {
       return this.note('dry run: nothing was changed')
     }
     const { ec, failure_domain, labels, localize, stretch } = body
-    const copies = body.copies ?? (stretch ? defaults.stretchCopies : defaults.copies)
+    const copies =
+      body.copies ??
+      copiesOfRule(body.class) ??
+      (stretch ? defaults.stretchCopies : defaults.copies)
     const max_per = { ...body.max_per, ...(stretch && { zone: copies / 2 }) }
     const policy = await createOnce(flags, {
       what: `policy ${args.name}`,

@@ -1,5 +1,5 @@
 import { Args, Flags } from '@oclif/core'
-import { type ClientValues, confirmFlags } from '../../cli/base-command.ts'
+import type { ClientValues } from '../../cli/base-command.ts'
 import { ChangeCommand, changeFlags, type PolicyChange } from '../../cli/change-command.ts'
 import type { ConfirmValues } from '../../cli/confirm.ts'
 import { renderFields } from '../../cli/format/output.ts'
@@ -15,12 +15,12 @@ import { flagName, givenSettings, parseSettings } from '../../common/settings/ta
 export default class PolicySet extends ChangeCommand {
   static override summary = 'Change the replication or placement rules of a policy'
   static override description =
-    'Data moves as the new rules require. Reducing the number of replicas requires ' +
+    'Data moves as the new rules require. Fewer replicas, and any other change that worsens existing volumes, require ' +
     'confirmation. A change of --reads applies to each volume from its next attachment; all ' +
     'other changes apply immediately.\n\n' +
-    'Increasing --replicas also raises --min-in-sync to one less than the new number. If that ' +
-    'would block writes until the new replicas are built, the cluster raises it as soon as ' +
-    'enough replicas are in sync. Decreasing --replicas lowers a default --min-in-sync likewise.\n\n' +
+    'Increasing --replicas also raises --min-in-sync to one less than the new number. The cluster ' +
+    'raises it once so many replicas are in sync that writes would survive one ' +
+    'failure. Decreasing --replicas lowers a default --min-in-sync likewise.\n\n' +
     'The erasure code of a policy cannot be changed, and neither can a policy change between ' +
     'replicas and an erasure code. Use shoal volume set to move its volumes to another policy.\n\n' +
     'Increasing --groups splits each placement group on its disks, while all volumes stay ' +
@@ -31,6 +31,7 @@ export default class PolicySet extends ChangeCommand {
     '<%= config.bin %> policy set default --domain rack --dry-run',
     '<%= config.bin %> policy set default --replicas 3 --max-per rack=2',
     '<%= config.bin %> policy set fast --class nvme --label new',
+    '<%= config.bin %> policy set default --class flash:1,hdd:2',
     '<%= config.bin %> policy set default --groups 256',
     '<%= config.bin %> policy set default --groups auto',
     '<%= config.bin %> policy set bulk --iops-max 2000',
@@ -40,7 +41,6 @@ export default class PolicySet extends ChangeCommand {
   static override args = { name: Args.string({ required: true, description: 'policy name' }) }
   static override flags = {
     ...changeFlags,
-    ...confirmFlags,
     ...settingFlags(policySettings),
     rename: Flags.string({ description: 'new name of the policy', helpValue: 'NAME' }),
     replicas: Flags.integer({
@@ -61,8 +61,9 @@ export default class PolicySet extends ChangeCommand {
       options: [...domains],
     }),
     class: Flags.string({
-      description: 'use only disks of this class',
-      options: ['nvme', 'ssd', 'hdd', 'any'],
+      description:
+        'use only disks of class nvme, ssd, flash (either) or hdd, or any; or replicas per class, such as flash:1,hdd:2',
+      helpValue: 'CLASS',
     }),
     reads: Flags.string({
       description: 'how stale reads after a takeover are prevented',
@@ -96,7 +97,7 @@ export default class PolicySet extends ChangeCommand {
       ec: flags.ec ?? null,
       min_in_sync: flags['min-in-sync'] ?? null,
       failure_domain: (flags.domain ?? null) as PolicyChange['failure_domain'],
-      class: (flags.class ?? null) as PolicyChange['class'],
+      class: flags.class ?? null,
       reads: (flags.reads ?? null) as PolicyChange['reads'],
       max_per: flags['max-per'] === undefined ? null : parseDomainLimits(flags['max-per']),
       labels: flags.label === undefined ? null : parseNames(flags.label.join()),
@@ -113,7 +114,8 @@ export default class PolicySet extends ChangeCommand {
     if (first) return this.#setSettings(args.name, settings, flags)
     if (isUnchanged)
       throw new ShoalError('usage', 'nothing to set', { next: 'add --help to list the settings' })
-    if (!flags['dry-run']) await this.#confirmFewerReplicas(args.name, flags)
+    const isConfirmed = !flags['dry-run'] && (await this.#confirmFewerReplicas(args.name, flags))
+    if (isConfirmed) flags.confirm = args.name
     const policySet = { type: 'policy_set' as const, policy: args.name, change }
     const name = flags.rename ?? args.name
     await this.change(policySet, flags, `updated policy ${name}`)
@@ -145,20 +147,22 @@ export default class PolicySet extends ChangeCommand {
     if (deferred !== null) this.note(`this rises to ${deferred} once enough replicas are in sync`)
   }
 
+  /** Returns whether it has asked. */
   async #confirmFewerReplicas(
     name: string,
     flags: ConfirmValues &
       ClientValues & {
         replicas?: number | undefined
       },
-  ): Promise<void> {
-    if (flags.replicas === undefined) return
+  ): Promise<boolean> {
+    if (flags.replicas === undefined) return false
     const policy = await this.client(flags).call('policy.show', { params: { name } })
-    if (policy.copies === null || flags.replicas >= policy.copies) return
+    if (policy.copies === null || flags.replicas >= policy.copies) return false
     const action =
       `reduce the ${policy.volumes} volumes of policy ${name} ` +
       `from ${policy.copies} to ${flags.replicas} replicas`
     await this.confirmDestructive(action, name, flags)
+    return true
   }
 }
 

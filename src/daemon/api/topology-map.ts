@@ -3,6 +3,7 @@
 
 import { hasShards } from '../../common/shards.ts'
 import { type ClusterState, erasureCodeOf, peerName, width } from '../../data/state.ts'
+import { classRuleOf } from '../../state/documents/policy-classes.ts'
 
 /** Returns the topology map of `state`. Sizes are bytes, and PG members are disk IDs. */
 export function topologyMap(state: ClusterState): object {
@@ -32,7 +33,7 @@ export function topologyMap(state: ClusterState): object {
       ec: erasureCodeOf(policy),
       min_in_sync: policy.min_in_sync,
       failure_domain: policy.failure_domain,
-      class: policy.class,
+      class: classRuleOf(state, policy),
       pg_count: policy.pg_count,
       algorithm_version: policy.algorithm_version,
       pgs: policy.pgs.map(({ index, epoch, members, positions, in_sync, joining }) => ({

@@ -21,6 +21,7 @@ import {
 import type { DiskQueues } from '../../services/cluster/health/overload.ts'
 import { disksInJoinBackoff, flapBackoffs } from '../../services/cluster/health/resync-backoff.ts'
 import { byTopology, Planner } from '../../services/cluster/planning/planner.ts'
+import { automaticStep } from '../../services/cluster/policies/default-policy.ts'
 import { refuseOversizedSplit } from '../../services/cluster/policies/split-room.ts'
 import { AbsenceTracker, countOverdueDisks } from './absences.ts'
 import { decide, type Limits, presentDisks, type ReconcileInput } from './decide.ts'
@@ -154,7 +155,8 @@ export class ReconcileLoop {
     // Usage also changes outside the cluster state, and it can suspend or resume a copy.
     const watchesSpace =
       batch?.copies.some(copy => copy.state !== 'queued') === true ||
-      volumesWithoutSpace(state).length > 0
+      volumesWithoutSpace(state).length > 0 ||
+      automaticStep(state, spaces)?.postponed?.obstacle === 'unknown_space'
     this.#settled = commands.length === 0 && !awaitsStore && !watchesSpace ? summary : ''
     if (await this.#proposeAll(commands)) this.#pauseMs = this.#busyPauseMs()
     else if (commands.length === 0) this.#awaitJoins(state)

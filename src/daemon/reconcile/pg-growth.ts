@@ -4,7 +4,7 @@
 
 import type { Command } from '../../data/command.ts'
 import type { ClusterState, PolicyRecord } from '../../data/state.ts'
-import { allowedPgCount, isFullyPlaced } from '../../services/cluster/policies/pg-count.ts'
+import { automaticPgCount, isFullyPlaced } from '../../services/cluster/policies/pg-count.ts'
 
 /**
  * Returns the commands that grow at most one policy, which must be fully placed and in sync. PG
@@ -12,9 +12,9 @@ import { allowedPgCount, isFullyPlaced } from '../../services/cluster/policies/p
  */
 export function planGrowth(state: ClusterState, skipped?: ReadonlySet<number>): Command[] {
   for (const policy of state.policies) {
-    if (!policy.follows_disks || skipped?.has(policy.id) || !isFullyPlaced(policy)) continue
-    const wanted = allowedPgCount(state, policy, policy.pg_count)
-    if (wanted >= 2 * policy.pg_count) return grow(policy, wanted)
+    if (skipped?.has(policy.id) || !isFullyPlaced(policy)) continue
+    const wanted = automaticPgCount(state, policy)
+    if (wanted > policy.pg_count) return grow(policy, wanted)
   }
   return []
 }

@@ -2,6 +2,7 @@
 // current PG tables. The planner, the placement service and the reconciler all use these
 // conversions.
 
+import { driveLabelOf } from '../../common/drive-labels.ts'
 import {
   type ClusterState,
   type DiskRecord,
@@ -22,6 +23,7 @@ import {
   type Topology,
   type TopologyDisk,
 } from '../../placement/index.ts'
+import { classRuleOf } from '../../state/documents/policy-classes.ts'
 
 /** Version of the placement algorithm. It is committed with every PG table. */
 export const algorithmVersion = 2
@@ -49,6 +51,7 @@ export function topologyOf(
         peer: disk.peer,
         rack: peer?.domains.rack || null,
         zone: peer?.domains.zone || null,
+        drive: driveLabelOf(disk),
         weight,
         // The reserved part of the disk, in the unit of the weight.
         reserve: (weight * disk.reserve_bytes) / disk.size_bytes,
@@ -72,14 +75,14 @@ function effectiveState(disk: string, peer: string): 'in' | 'draining' | 'out' |
 }
 
 /** Converts a policy record. Placement identifies the policy by its ID. */
-export function placementPolicy(policy: PolicyRecord): Policy {
+export function placementPolicy(state: ClusterState, policy: PolicyRecord): Policy {
   const ec = erasureCodeOf(policy)
   return {
     name: policy.id,
     ...(ec === null ? { copies: width(policy) } : { ec }),
     domain: policy.failure_domain,
     max_per: policy.max_per,
-    class: policy.class,
+    class: classRuleOf(state, policy),
     labels: policy.labels,
     localize: policy.localize,
     pgs: policy.pg_count,
@@ -93,7 +96,7 @@ export function placementPolicy(policy: PolicyRecord): Policy {
 export function planInput(state: ClusterState): PlanInput {
   return {
     topology: topologyOf(state),
-    policies: state.policies.map(placementPolicy),
+    policies: state.policies.map(policy => placementPolicy(state, policy)),
     previous: state.policies
       .filter(policy => policy.pgs.length > 0)
       .map(policy =>
@@ -151,7 +154,7 @@ export function maxReplicasWithout(
   const disks = topologyOf(state).disks.filter(disk => !gone.has(Number(disk.id)))
   try {
     const places = maxMembersIn({ disks })
-    return policy => places(placementPolicy(policy))
+    return policy => places(placementPolicy(state, policy))
   } catch (thrown) {
     // The racks and zones are inconsistent. Nothing can be placed until the operator fixes them.
     if (thrown instanceof PlacementError) return () => 0

@@ -60,7 +60,9 @@ export const policyFields = {
   width: Type.Integer({ description: 'the number of replicas, or K+M shards' }),
   min_in_sync: Type.Integer(),
   failure_domain: Type.String(),
-  class: Nullable(Type.String()),
+  class: Nullable(
+    Type.String({ description: 'one class, or replicas per class as in flash:1,hdd:2' }),
+  ),
   reads: Type.String(),
   max_per: Type.Record(Type.String(), Type.Integer()),
   labels: Type.Array(Type.String()),

@@ -19,8 +19,9 @@ import {
   type VolumeRecord,
   width,
 } from '../../data/state.ts'
+import { classRuleOf } from '../../state/documents/policy-classes.ts'
 import { countReplicas, type ReplicaCounts } from '../../state/holdings.ts'
-import { recommendedPgCount } from './policies/pg-count.ts'
+import { recommendedPgCount, selectorOf } from './policies/pg-count.ts'
 import { policyStore } from './policies/settings.ts'
 import { grantView } from './projects/grant-names.ts'
 import type { PeerSchema, policyFields } from './schemas.ts'
@@ -115,13 +116,13 @@ export function policyView(
     width: width(policy),
     min_in_sync: policy.min_in_sync,
     failure_domain: policy.failure_domain,
-    class: policy.class,
+    class: classRuleOf(state, policy),
     reads: policy.reads,
     max_per: policy.max_per,
     labels: policy.labels,
     localize: localizeText(state, policy.localize),
     pg_count: policy.pg_count,
-    pg_count_wanted: recommendedPgCount(state, policy),
+    pg_count_wanted: recommendedPgCount(state, selectorOf(state, policy)),
     follows_disks: policy.follows_disks,
     follows_peers: policy.id === state.automatic_policy,
     deferred_min_in_sync: policy.deferred_min_in_sync ?? null,

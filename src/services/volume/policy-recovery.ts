@@ -4,6 +4,7 @@
 
 import type { Static } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
+import { namesClass } from '../../common/media.ts'
 import { countUsable, isRecovering } from '../../common/shards.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { pgResults } from '../../data/command.ts'
@@ -15,6 +16,7 @@ import {
   type PolicyRecord,
   placementsOf,
 } from '../../data/state.ts'
+import { classRuleOf } from '../../state/documents/policy-classes.ts'
 import { findPolicy } from '../../state/lookups.ts'
 import { lostRangesOf, volumesWithLosses } from '../cluster/health/lost-ranges.ts'
 import { chooseShard, chooseStale, hashOf, type Promotion } from './recovery.ts'
@@ -90,7 +92,7 @@ function restartDisks(
   const eligible = serving.filter(
     disk =>
       disk.state === 'in' &&
-      (policy.class ?? disk.class) === disk.class &&
+      namesClass(classRuleOf(state, policy), disk.class) &&
       policy.labels.every(label => disk.labels.includes(label)),
   )
   return (eligible.length > 0 ? eligible : serving).map(disk => disk.id)

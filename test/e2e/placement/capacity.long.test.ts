@@ -156,7 +156,8 @@ tight('the peer returns and restores the redundancy', async () => {
 
 tight('a drain stops too', async () => {
   assert.match((await demo.shoal('p1', 'peer', 'drain', 'p3', '--dry-run')).stdout, 'will not fit')
-  await demo.json('p1', 'peer', 'drain', 'p3')
+  assert.match((await demo.shoal('p1', 'peer', 'drain', 'p3')).stderr, '--confirm p3')
+  await demo.json('p1', 'peer', 'drain', 'p3', '--confirm', 'p3')
   await assertStops('rebalance_no_space')
   const drain = await demo.json<Reply<'task.show'>>('p1', 'task', 'show', 'drain-peer-p3')
   assert.is(drain.state, 'no_space')

@@ -87,7 +87,7 @@ async function replaceDisks(): Promise<void> {
   const flags = [
     ['--class', 'ssd'],
     ['--class', 'ssd', '--encrypt'],
-    ['--class', 'hdd', '--log', log],
+    ['--class', 'hdd', '--log', log, '--confirm', all[2]!],
   ]
   for (const [at, peer] of peers.entries())
     await demo.json(peer, 'disk', 'add', all[at]!, '--size', '256MiB', ...flags[at]!)

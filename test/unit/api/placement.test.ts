@@ -51,13 +51,14 @@ const unchangedPolicy = {
 
 api('a plan changes nothing, uses names and matches the applied change', async ({ fixture }) => {
   const change: Change = { type: 'disk_state', disk: 3, state: 'draining' }
+  await fixture.mutate(state => state.volumes.push(makeVolume(1, 'db')))
   const shown = await plan(fixture, change)
   assert.is(shown.moved, 4)
   assert.is(shown.policies[0]!.name, 'default')
   assert.equal(shown.moves, [{ from: 'p3', to: 'p4', members: 4 }])
-  // 12 members share the 4096 bytes that are known to be used.
-  assert.is(shown.moved_bytes, Math.floor((4 * 4096) / 12))
-  assert.is(shown.seconds, Math.ceil((4 * 4096) / 12))
+  // The only disk that has reported uses 4096 bytes for as many members.
+  assert.is(shown.moved_bytes, 4096)
+  assert.is(shown.seconds, 4096)
   assert.equal(fixture.data.proposals, [])
   const applied = await fixture.api.call('placement.change', { body: { change } })
   assert.equal(applied.policies, shown.policies)
@@ -279,6 +280,7 @@ api('an idle rebalance is shown as done, or as paused after a pause', async one 
 
 api('the time estimate of a change uses the given rate', async ({ fixture }) => {
   const change: Change = { type: 'disk_state', disk: 1, state: 'draining' }
+  await fixture.mutate(state => state.volumes.push(makeVolume(1, 'db')))
   const request = { change, bytes_per_second: 1000 }
   const planned = await fixture.api.call('placement.plan', { body: request })
   const applied = await fixture.api.call('placement.change', { body: request })
@@ -534,7 +536,7 @@ api(
   },
 )
 
-api('more replicas raise min_in_sync as soon as that blocks no writes', async ({ fixture }) => {
+api('more replicas raise min_in_sync as soon as one replica stays spare', async ({ fixture }) => {
   const grow = async (name: string, from: number, hasVolume: boolean, more = {}) => {
     await fixture.api.call('policy.create', { body: { name, copies: from } as never })
     const volume = { name, size: 4096, policy: name, block_size: 512 as const }
@@ -545,7 +547,7 @@ api('more replicas raise min_in_sync as soon as that blocks no writes', async ({
     return (await fixture.api.call('policy.show', { params: { name } })).min_in_sync
   }
   assert.is(await grow('empty', 1, false), 2)
-  assert.is(await grow('pair', 2, true), 2)
+  assert.is(await grow('pair', 2, true), 1, 'a reboot would block writes')
   assert.is(await grow('single', 1, true), 1, 'the second replica is not in sync yet')
   assert.is(await grow('explicit', 2, true, { min_in_sync: 1 }), 1)
 
@@ -553,6 +555,8 @@ api('more replicas raise min_in_sync as soon as that blocks no writes', async ({
   const single = () => data.state!.policies.find(policy => policy.name === 'single')!
   assert.equal(planMinInSync(data.state!), [])
   for (const pg of single().pgs) Object.assign(pg, { members: [1, 2, 3], in_sync: [1, 2] })
+  assert.is(planMinInSync(data.state!).length, 0)
+  for (const pg of single().pgs) pg.in_sync = [1, 2, 3]
   const [raise, ...others] = planMinInSync(data.state!)
   data.apply(raise!)
   assert.equal([single().min_in_sync, single().deferred_min_in_sync, others], [2, undefined, []])

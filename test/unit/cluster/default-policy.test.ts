@@ -22,7 +22,8 @@ import { statusOf } from '../../helpers/fixtures/status-fixture.ts'
 const test = suite('default policy')
 
 function step(state: ClusterState): number[] {
-  for (const command of planAutomaticPolicy(state)) applyCommand(state, command)
+  const spaces = new Map(state.disks.map(disk => [disk.id, { used: 0, free: disk.size_bytes }]))
+  for (const command of planAutomaticPolicy(state, spaces)) applyCommand(state, command)
   return [width(state.policies[0]!), state.policies[0]!.min_in_sync]
 }
 
@@ -40,6 +41,8 @@ test('it gains replicas with the peers, and requires them only once they are in 
   assert.equal(step(state), [3, 1])
   place([1, 2, 3], [1])
   assert.equal(step(state), [3, 1])
+  place([1, 2, 3], [1, 2])
+  assert.equal(step(state), [3, 1], 'a reboot would block writes')
   place([1, 2, 3], [1, 2, 3])
   assert.equal(step(state), [3, 2])
   state.disks[2]!.state = 'out'

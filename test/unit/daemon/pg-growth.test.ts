@@ -180,7 +180,7 @@ growth('grows less near the limit, to leave room for further policies', () => {
   state.policies.push({ ...other, pg_count: pgsTotalMax - 2048 })
   assert.equal(proposedCounts(state), [1024])
   policy.pg_count = 1024
-  assert.is(allowedPgCount(state, policy, 0), 512, 'a new policy')
+  assert.is(allowedPgCount(state, { ...policy, rule: null }, 0), 512, 'a new policy')
 })
 
 growth('the limit matches that of the Rust state machine', () => {

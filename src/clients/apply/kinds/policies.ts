@@ -3,6 +3,7 @@
 import type { ApiClient } from '../../../api/client.ts'
 import { defaults } from '../../../common/defaults.ts'
 import { widthMax } from '../../../common/erasure-code.ts'
+import { copiesOfRule, parseClassRule } from '../../../common/media.ts'
 import { policySettings } from '../../../common/settings/policy.ts'
 import { pickSettings } from '../../../common/settings/table.ts'
 import * as is from '../fields.ts'
@@ -18,7 +19,7 @@ const fields = {
   ec: is.text,
   min_in_sync: is.count(widthMax),
   domain: is.choice(...domains),
-  class: is.choice('nvme', 'ssd', 'hdd', 'any'),
+  class: is.textual(text => parseClassRule(text) ?? 'any', String),
   max_per: is.table(is.count(16)),
   labels: is.set(is.text),
   localize: is.text,
@@ -36,8 +37,14 @@ export function isWeaker(previous: Policy, next: Policy): boolean {
 }
 
 /** Returns the number of replicas or shards of a block that may be lost. */
-function toleranceOf({ ec, replicas = defaults.copies }: Policy): number {
-  return ec === undefined ? replicas - 1 : Number(ec.split('+')[1])
+function toleranceOf(policy: Policy): number {
+  const { ec } = policy
+  return ec === undefined ? (replicasOf(policy) ?? defaults.copies) - 1 : Number(ec.split('+')[1])
+}
+
+/** Returns the number of replicas that an entry states, itself or by the counts of its class. */
+function replicasOf(policy: Policy): number | undefined {
+  return policy.replicas ?? copiesOfRule(policy.class ?? null) ?? undefined
 }
 
 /** The domain of a single replica protects nothing. */
@@ -58,7 +65,7 @@ export const policies = defineKind({
       ...(one.ec === null ? { replicas: one.width } : { ec: one.ec }),
       min_in_sync: one.deferred_min_in_sync ?? one.min_in_sync,
       domain: one.failure_domain as Policy['domain'],
-      class: (one.class ?? 'any') as Policy['class'],
+      class: one.class ?? 'any',
       max_per: one.max_per,
       labels: one.labels.toSorted(),
       localize: one.localize ?? 'none',
@@ -89,14 +96,14 @@ export const policies = defineKind({
   }),
   change: (current, changes, { api }, wanted) => {
     const { name, replicas = 0 } = current
-    const hasFewer = changes.replicas !== undefined && changes.replicas < replicas
+    const newReplicas = replicasOf(changes)
+    const hasFewer = newReplicas !== undefined && newReplicas < replicas
     const risks = settingRisks(policySettings, `policy ${name}`, changes)
-    if (hasFewer)
-      risks.push(`reduce policy ${name} from ${replicas} to ${changes.replicas} replicas`)
+    if (hasFewer) risks.push(`reduce policy ${name} from ${replicas} to ${newReplicas} replicas`)
     if (hasSmallerDomain(current, { ...current, ...changes }))
       risks.push(`let one ${current.domain} hold several replicas or shards of policy ${name}`)
     // Otherwise the cluster would adjust it to the new number of replicas.
-    const min_in_sync = changes.replicas === undefined ? changes.min_in_sync : wanted.min_in_sync
+    const min_in_sync = newReplicas === undefined ? changes.min_in_sync : wanted.min_in_sync
     return {
       risk: risks.join('; ') || undefined,
       run: () => update(api, name, { ...changes, min_in_sync }),

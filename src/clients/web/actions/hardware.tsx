@@ -51,9 +51,21 @@ function newDisk(form: Form) {
 }
 
 async function checkNewDisk(client: ConsoleClient, peer: string, form: Form) {
-  if (form.isSet('wipe'))
-    return <Callout tone="warn">All data on {form.text('path')} is lost.</Callout>
-  return client.call('disk.check_add', { peer, body: newDisk(form) })
+  const isWiped = form.isSet('wipe')
+  if (!isWiped) await client.call('disk.check_add', { peer, body: newDisk(form) })
+  const change = { type: 'disk_add_path', ...newDisk(form), class: null } as const
+  return (
+    <>
+      {isWiped && <Callout tone="warn">All data on {form.text('path')} is lost.</Callout>}
+      {await previewPlan(client, change, 0, peer).catch(unlessOwnDisk)}
+    </>
+  )
+}
+
+/** A blank drive at the path of a failed disk rebuilds that disk, which changes no placement. */
+function unlessOwnDisk(error: ShoalError): null {
+  if (error.code === 'exists') return null
+  throw error
 }
 
 function addCommand(peer: string, form: Form): string {

@@ -1,5 +1,5 @@
 // The preview of a change that moves data, like `--dry-run` on the command line.
-import type { Contract } from '../../../api/contract.ts'
+import type { Contract, Reply } from '../../../api/contract.ts'
 import { formatDuration } from '../../../common/duration.ts'
 import { Callout, Facts, Message } from '../components/ui.tsx'
 import type { ConsoleClient } from '../data/client.ts'
@@ -11,17 +11,32 @@ export type Change = Contract['placement.plan']['body']['change']
 /** The copy rate per disk that the time estimate assumes, as on the command line. */
 const bytes_per_second = 100 * 2 ** 20
 
-/** Shows what `change` would move. `emptied` is the number of replicas that should all move. */
-export async function previewPlan(client: ConsoleClient, change: Change, emptied = 0) {
-  const plan = await client.call('placement.plan', { body: { change, bytes_per_second } })
+/** Shows what `change` would do. `emptied` is the number of replicas that should all move, and `peer` the one that has a path. */
+export async function previewPlan(
+  client: ConsoleClient,
+  change: Change,
+  emptied = 0,
+  peer?: string,
+) {
+  const body = { change, bytes_per_second }
+  const plan = await client.call('placement.plan', { ...(peer && { peer }), body })
   const facts = {
     Moves: counted(plan.moved, 'replica'),
     Data: show.size(plan.moved_bytes),
     'Time, at least': formatDuration(1000 * Math.max(1, Math.ceil(plan.seconds))),
+    ...Object.fromEntries(plan.effects.map(one => [`Policy ${one.policy}`, describeEffect(one)])),
   }
   return (
     <>
       <Facts facts={facts} />
+      {plan.automatic.map(sentence => (
+        <p>
+          <Message text={sentence} />
+        </p>
+      ))}
+      {plan.risks.map(risk => (
+        <Callout tone="warn">This will {risk.message}.</Callout>
+      ))}
       {plan.warnings.map(({ subject, message }) => (
         <Callout tone="warn">
           {subject}: <Message text={message} />
@@ -32,4 +47,12 @@ export async function previewPlan(client: ConsoleClient, change: Change, emptied
       )}
     </>
   )
+}
+
+function describeEffect({ before, after }: Reply<'placement.plan'>['effects'][number]): string {
+  const [was, will] = [before, after].map(
+    ({ members, available }) =>
+      `${counted(members, 'replica')}, ${available === null ? 'unknown space' : show.size(available)} available`,
+  )
+  return was === will ? will! : `${was} → ${will}`
 }

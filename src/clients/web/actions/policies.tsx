@@ -1,6 +1,7 @@
 // The actions on policies.
 import type { Reply } from '../../../api/contract.ts'
 import { defaults } from '../../../common/defaults.ts'
+import { copiesOfRule, parseClassRule } from '../../../common/media.ts'
 import { checkName } from '../../../common/names.ts'
 import { Facts } from '../components/ui.tsx'
 import { type Action, type Field, type Form, parseCount } from '../data/action.ts'
@@ -10,20 +11,26 @@ type Policy = Reply<'policy.list'>[number]
 
 /** From the narrowest to the widest. */
 const domains = ['disk', 'peer', 'rack', 'zone'] as const
-const classes = ['nvme', 'ssd', 'hdd'] as const
 
 function placementFields(domain: string, diskClass: string | null): Field[] {
   const hint = 'No two replicas or shards of a block share one.'
   return [
     { name: 'failure_domain', label: 'Failure domain', options: domains, initial: domain, hint },
-    { name: 'class', label: 'Disk class', options: ['', ...classes], initial: diskClass ?? '' },
+    {
+      name: 'class',
+      label: 'Disk class',
+      placeholder: 'any',
+      initial: diskClass ?? '',
+      isOptional: true,
+      hint: 'One of nvme, ssd, flash and hdd, or replicas per class, such as flash:1,hdd:2.',
+    },
   ]
 }
 
 function placementOf(form: Form) {
   return {
     failure_domain: domains.find(one => one === form.text('failure_domain'))!,
-    class: classes.find(one => one === form.text('class')) ?? null,
+    class: form.optional('class', parseClassRule),
   }
 }
 
@@ -84,12 +91,14 @@ export function editPolicy(policy: Policy): Action {
       copies: wanted === copies ? null : wanted,
       min_in_sync: form.optional('min_in_sync', parseCount),
       failure_domain: placement.failure_domain,
-      class: placement.class ?? ('any' as const),
+      // The count of an unchanged class follows the replicas.
+      class: placement.class === policy.class ? null : (placement.class ?? 'any'),
     }
     return { type: 'policy_set', policy: name, change } as const
   }
   const rank = (domain: string) => (domains as readonly string[]).indexOf(domain)
   const isWeaker = (form: Form) =>
+    hasFewerCounts(form.text('class'), policy.width) ||
     Number(form.text('copies') || Infinity) < policy.width ||
     Number(form.text('min_in_sync') || Infinity) < policy.min_in_sync ||
     rank(form.text('failure_domain')) < rank(policy.failure_domain)
@@ -113,12 +122,23 @@ export function editPolicy(policy: Policy): Action {
     command: form => {
       const count = form.text('copies') === String(copies) ? '' : form.flags({ replicas: 'copies' })
       const others = form.flags({ 'min-in-sync': 'min_in_sync', domain: 'failure_domain' })
-      return `shoal policy set ${name}${count}${others} --class ${form.text('class') || 'any'}`
+      const isSameClass = form.text('class') === (policy.class ?? '')
+      const rule = isSameClass ? '' : form.flags({ class: 'class' }) || ' --class any'
+      return `shoal policy set ${name}${count}${others}${rule}`
     },
     run: async (client, form) => {
       await client.call('placement.change', { body: { change: changeOf(form) } })
       return `Changed policy ${name}`
     },
+  }
+}
+
+function hasFewerCounts(rule: string, replicas: number): boolean {
+  try {
+    return (copiesOfRule(rule) ?? replicas) < replicas
+  } catch {
+    // The rule is still being typed, and the form shows the error.
+    return false
   }
 }
 

@@ -112,7 +112,7 @@ function sharesWithout({ state, dead }: PeerLossInput, peer: number | null): Dis
     disk => disk.peer !== peer && !dead.has(Number(disk.id)),
   )
   const sharesOf = diskSharesIn({ disks })
-  return state.policies.map(policy => sharesOf(placementPolicy(policy), policy.pg_count))
+  return state.policies.map(policy => sharesOf(placementPolicy(state, policy), policy.pg_count))
 }
 
 /** Counts the PGs of which each disk holds data. */

@@ -1,6 +1,7 @@
 // Finds PGs that have more replicas in one peer, rack or zone than their policy allows, or
-// behind one log device. `clusterStatus` shows the result as the `copies_together` warning.
+// on one drive or log device. `clusterStatus` shows the result as the `copies_together` warning.
 
+import { isDriveLabel } from '../../../common/drive-labels.ts'
 import { isLogLabel } from '../../../common/log-labels.ts'
 import { countPositions } from '../../../common/shards.ts'
 import {
@@ -15,21 +16,35 @@ import {
 } from '../../../data/state.ts'
 import type { Finding } from './status.ts'
 
+/** The devices that several disks of a peer can depend on, and the labels that name them. */
+const sharedDevices = [
+  { isLabel: isDriveLabel, where: 'on one drive', remedy: 'add a disk on another drive' },
+  { isLabel: isLogLabel, where: 'behind one log device', remedy: 'put the logs on separate SSDs' },
+]
+
 /** Returns one warning for each policy and domain level whose replica limit is exceeded. */
 export function failureDomainFindings(state: ClusterState): Finding[] {
   return state.policies.flatMap(policy => [
     ...limitsOf(policy).flatMap(([domain, limit]) => findViolations(state, policy, domain, limit)),
-    ...findSharedLogs(state, policy),
+    ...sharedDevices.flatMap(device => findSharing(state, policy, device)),
   ])
 }
 
-/** Disks that share a log device are on one peer, so only the domain `disk` can combine them. */
-function findSharedLogs(state: ClusterState, policy: PolicyRecord): Finding[] {
-  if (policy.failure_domain !== 'disk') return []
-  const logsOf = ({ labels, peer }: DiskRecord) =>
-    labels.filter(isLogLabel).map(label => `${label} on ${peerName(state, peer)}`)
-  const logs = new Map(state.disks.map(disk => [disk.id, logsOf(disk)]))
-  const namesOf = (pg: PgRecord) => pg.members.flatMap(disk => logs.get(disk) ?? [])
+/**
+ * Disks that share a device are on one peer, so only a policy that allows several members there can
+ * combine them.
+ */
+function findSharing(
+  state: ClusterState,
+  policy: PolicyRecord,
+  device: (typeof sharedDevices)[number],
+): Finding[] {
+  if (policy.failure_domain !== 'disk' && (policy.max_per[policy.failure_domain] ?? 1) === 1)
+    return []
+  const devicesOf = ({ labels, peer }: DiskRecord) =>
+    labels.filter(device.isLabel).map(label => `${label} on ${peerName(state, peer)}`)
+  const devices = new Map(state.disks.map(disk => [disk.id, devicesOf(disk)]))
+  const namesOf = (pg: PgRecord) => pg.members.flatMap(disk => devices.get(disk) ?? [])
   const pgs = policy.pgs.filter(pg => !isMoving(pg, policy))
   const shared = pgs.map(pg => firstOverLimit(namesOf(pg), 1)).filter(isNamed)
   if (shared.length === 0) return []
@@ -40,8 +55,8 @@ function findSharedLogs(state: ClusterState, policy: PolicyRecord): Finding[] {
       code: 'copies_together',
       message:
         `policy ${policy.name}: ${shared.length} of ${policy.pgs.length} placement groups have ` +
-        `several ${memberNoun(policy)}s behind one log device (${where}): its failure would affect several`,
-      next: `put the logs on separate SSDs, or: shoal policy set ${policy.name} --domain peer`,
+        `several ${memberNoun(policy)}s ${device.where} (${where}): its failure would affect several`,
+      next: `${device.remedy}, or: shoal policy set ${policy.name} --domain peer`,
     },
   ]
 }

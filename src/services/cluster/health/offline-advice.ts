@@ -1,5 +1,6 @@
 // Chooses the next step for hardware that may be permanently lost. The step must be one that the
 // cluster accepts: a disk or peer cannot be removed while an offline placement group waits for it.
+import { groupByDrive } from '../../../common/drive-labels.ts'
 import { countUsable } from '../../../common/shards.ts'
 import { downDisks } from '../../../data/presence.ts'
 import { type ClusterState, type DiskRecord, dataShards, width } from '../../../data/state.ts'
@@ -28,7 +29,7 @@ export function writeOffAdvice(
   const peers = new Set(left.map(disk => disk.peer)).size
   const lacksRoom = state.policies.some(
     policy =>
-      (policy.failure_domain === 'disk' ? left.length : peers) < width(policy) &&
+      (policy.failure_domain === 'disk' ? groupByDrive(left).length : peers) < width(policy) &&
       policy.pgs.some(pg => pg.members.some(disk => ids.has(disk))),
   )
   return lacksRoom ? replace : `${remove} --force`

@@ -1,5 +1,8 @@
 // Reports data that has no redundancy by design. `clusterStatus` collects the findings.
-import { type ClusterState, type PolicyRecord, width } from '../../../data/state.ts'
+import { groupByDrive } from '../../../common/drive-labels.ts'
+import { partsOf } from '../../../common/media.ts'
+import { type ClusterState, erasureCodeOf, type PolicyRecord, width } from '../../../data/state.ts'
+import { classRuleOf } from '../../../state/documents/policy-classes.ts'
 import { volumesOf, volumesText } from '../views.ts'
 import type { Finding } from './status.ts'
 
@@ -19,9 +22,18 @@ function adviceFor(state: ClusterState, { id, name }: PolicyRecord): string {
   const disks = state.disks.filter(disk => disk.state !== 'out')
   const raise = `shoal policy set ${name} --replicas 2`
   if (new Set(disks.map(disk => disk.peer)).size > 1) return `to keep two: ${raise}`
-  if (disks.length > 1) return `to keep two, on different disks: ${raise} --domain disk`
-  const addDisk = 'add a second disk, or a peer with disks'
+  if (groupByDrive(disks).length > 1)
+    return `to keep two, on different disks: ${raise} --domain disk`
+  const addDisk = `add a second ${disks.length > 1 ? 'drive' : 'disk'}, or a peer with disks`
   return id === state.automatic_policy
     ? addDisk
     : `${addDisk}, and then raise --replicas of the policy`
+}
+
+/** Returns the alternative to more disks for a policy of which only `places` replicas fit, or else nothing. */
+export function shrinkAdvice(state: ClusterState, policy: PolicyRecord, places: number): string {
+  if (erasureCodeOf(policy) !== null || places === 0) return ''
+  const isHybrid = partsOf(classRuleOf(state, policy)).length > 1
+  const flags = `--replicas ${places}${isHybrid ? ' --class CLASS' : ''}`
+  return `; or, if the cluster is to stay smaller: shoal policy set ${policy.name} ${flags}`
 }

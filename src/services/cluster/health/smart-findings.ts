@@ -1,6 +1,7 @@
 // Health findings from the SMART data of drives: failing, worn, too hot or with media errors. A drive
 // without data causes none. `clusterStatus` collects them.
 import { type DiskHealth, wearOutDate } from '../../../common/disk-health.ts'
+import { groupByDrive } from '../../../common/drive-labels.ts'
 import { type ClusterState, type DiskRecord, peerName } from '../../../data/state.ts'
 import { countReplicas } from '../../../state/holdings.ts'
 import type { Finding } from './status.ts'
@@ -16,17 +17,25 @@ export interface SmartData {
   nowMs: number
 }
 
-/** Reports the drives that need attention, except those that are being removed. */
+/** Reports each drive that needs attention once, except those that are being removed. */
 export function smartFindings(state: ClusterState, smart: SmartData | undefined): Finding[] {
-  return state.disks.flatMap((disk): Finding[] => {
-    const health = smart?.disks.get(disk.id)
-    if (!smart || !health || disk.state === 'out') return []
-    const name = `disk ${disk.id} (${disk.path}) on ${peerName(state, disk.peer)}`
+  const staying = state.disks.filter(disk => disk.state !== 'out')
+  return groupByDrive(staying).flatMap((drive): Finding[] => {
+    // Each disk reads its drive at another time.
+    const readings = drive.flatMap(disk => smart?.disks.get(disk.id) ?? [])
+    const health = readings.find(one => one.verdict === 'failing') ?? readings[0]
+    if (!smart || !health) return []
+    const disk = drive[0]!
+    const what =
+      drive.length === 1
+        ? `disk ${disk.id} (${disk.path})`
+        : `the drive of disks ${drive.map(one => one.id).join(', ')}`
+    const name = `${what} on ${peerName(state, disk.peer)}`
     const warn = (code: string, problem: string, next: string): Finding[] => [
       { health: 'warn', code, message: `${name} ${problem}`, next },
     ]
     if (health.verdict === 'failing')
-      return warn('disk_failing', 'reports that it is failing', replacementStep(state, disk))
+      return warn('disk_failing', 'reports that it is failing', replacementStep(state, drive))
     const heat = health.temperature_celsius === null ? '' : `: ${health.temperature_celsius} °C`
     const cooling = `check the cooling of ${peerName(state, disk.peer)}`
     return [
@@ -34,10 +43,10 @@ export function smartFindings(state: ClusterState, smart: SmartData | undefined)
         ? warn('disk_too_hot', `is outside its temperature limits${heat}`, cooling)
         : []),
       ...((health.wear_percent ?? 0) >= wornPercent
-        ? warn('disk_worn', describeWear(health, smart.nowMs), replacementStep(state, disk))
+        ? warn('disk_worn', describeWear(health, smart.nowMs), replacementStep(state, drive))
         : []),
       ...((health.new_media_errors ?? 0) > 0 || (health.media_errors ?? 0) >= manyErrors
-        ? warn('disk_media_errors', describeErrors(health), replacementStep(state, disk))
+        ? warn('disk_media_errors', describeErrors(health), replacementStep(state, drive))
         : []),
     ]
   })
@@ -54,8 +63,12 @@ function describeWear(health: DiskHealth, nowMs: number): string {
   return `has used ${health.wear_percent} % of its rated endurance${projection}`
 }
 
-function replacementStep(state: ClusterState, { id, state: diskState }: DiskRecord): string {
-  if (diskState !== 'draining') return `add a replacement, then: shoal disk drain ${id}`
-  if (countReplicas(state)(id).pgs === 0) return `it is drained; remove it: shoal disk remove ${id}`
+function replacementStep(state: ClusterState, drive: readonly DiskRecord[]): string {
+  const target = `${drive[0]!.id}${drive.length > 1 ? ' --drive' : ''}`
+  if (drive.some(disk => disk.state !== 'draining'))
+    return `add a replacement, then: shoal disk drain ${target}`
+  const held = countReplicas(state)
+  if (drive.every(disk => held(disk.id).pgs === 0))
+    return `it is drained; remove it: shoal disk remove ${target}`
   return 'it is being drained; if its replicas have no destination, add a disk: shoal disk add DEV'
 }

@@ -78,12 +78,13 @@ import { lostRangeFindings } from './lost-ranges.ts'
 import { lostWritesFinding } from './lost-writes.ts'
 import { withMaintenance } from './maintenance-findings.ts'
 import { marginFindings } from './margin-findings.ts'
+import { mediaFindings } from './media-findings.ts'
 import { downPeerAdvice, writeOffAdvice } from './offline-advice.ts'
 import { keyFindings, reservationFindings } from './option-findings.ts'
 import { type DiskQueues, overloadFindings } from './overload.ts'
 import { projectFindings } from './project-findings.ts'
 import { rebuildForecast } from './rebuild-forecast.ts'
-import { singleReplicaFindings } from './redundancy-findings.ts'
+import { shrinkAdvice, singleReplicaFindings } from './redundancy-findings.ts'
 import { replacementAdvice, replacementFindings } from './replacement-findings.ts'
 import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
@@ -184,6 +185,7 @@ function reportedDiskFindings({ state, ...input }: StatusInput): Finding[] {
     ...closedStoreFindings(state, input.storeStates, input.self),
     ...smartFindings(state, input.smart),
     ...slowDiskFindings(state, input.writeUs),
+    ...mediaFindings(state, input.spaces),
     ...overloadFindings(state, input.queues ?? new Map()),
     ...diskFullFindings(state, input.fullness),
     ...reservationFindings(state, input.overcommitted ?? new Set()),
@@ -617,9 +619,9 @@ function adviceFor(
   if (isRebuilding) return `wait for the ${memberNoun(policy)}s to be rebuilt on other disks`
   // Every PG has all its members, and none of them is down.
   if (policy.pgs.every(pg => countPositions(pg, pg.members) >= width(policy))) return waitForResync
-  if (maxReplicasWithout(state, away)(policy) >= width(policy))
-    return `wait for the ${memberNoun(policy)}s to be created`
-  return 'add disks on more peers: shoal disk add DEV'
+  const places = maxReplicasWithout(state, away)(policy)
+  if (places >= width(policy)) return `wait for the ${memberNoun(policy)}s to be created`
+  return `add disks on more peers: shoal disk add DEV${shrinkAdvice(state, policy, places)}`
 }
 
 /** Converts a task that the data process reported. Such tasks have no rate or time estimate. */
@@ -639,7 +641,7 @@ function movementFindings(movement: readonly TaskView[]): Finding[] {
       message: task.message ?? task.id,
       next:
         task.kind === 'drain'
-          ? 'add disks that the policies can use, or cancel the drain; to exchange a peer: shoal peer replace OLD NEW'
+          ? 'add disks that the policies can use, or cancel the drain; to continue with fewer peers: shoal policy set POLICY --replicas N; to exchange a peer: shoal peer replace OLD NEW'
           : 'correct the rack and zone of the peers named above: shoal peer set PEER --domain rack=RACK,zone=ZONE',
     }))
 }

@@ -2,6 +2,7 @@
 // cluster as it is now. It is a pure function, and the only source of that answer: the status shows it,
 // and `marginFindings` compares it with what was promised (docs/decisions/0126-the-status-says-what-is-survived.md).
 
+import { groupByDrive } from '../../../common/drive-labels.ts'
 import { parseHostPort } from '../../../common/host-port.ts'
 import { countPositions, countUsable, needsFullRebuild } from '../../../common/shards.ts'
 import {
@@ -87,9 +88,11 @@ export function assessLosses(state: ClusterState, seen: Observations, paths: Pat
     ...network.without(ids),
     services: served.filter(one => one.peers.every(isLost)).map(one => one.title),
   })
+  const drives = groupByDrive(state.disks).map(drive => drive.map(disk => disk.id))
+  const driveOf = new Map(drives.flatMap(ids => ids.map(id => [id, ids])))
   const links = [...network.exposedLinks(), ...pairsOf([...zones])]
   return [
-    ...replicas.disks.map(id => loss('disk', `${id}`, ofDisks([id]))),
+    ...replicas.disks.map(id => loss('disk', `${id}`, ofDisks(driveOf.get(id)!))),
     ...peers.map(({ id, name }) =>
       loss(
         'peer',

@@ -239,7 +239,7 @@ function refuseLoss(
   if (loss.stuck > 0 && !options.allow_degraded) {
     throw new ShoalError('would_lose_data', `removing ${peer.name} would leave too few replicas`, {
       why: `${loss.stuck} placement groups would stay degraded`,
-      next: `add disks elsewhere first, or accept it: shoal peer remove ${peer.name} --allow-degraded`,
+      next: `first add disks elsewhere or lower the replicas (shoal policy set POLICY --replicas N), or accept it: shoal peer remove ${peer.name} --allow-degraded`,
       data: { ...loss },
     })
   }

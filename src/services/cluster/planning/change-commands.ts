@@ -11,11 +11,11 @@ import type {
   PolicyRecord,
 } from '../../../data/state.ts'
 import { recordDrain } from '../../../state/documents/drains.ts'
+import { classRuleOf, storeClassRule } from '../../../state/documents/policy-classes.ts'
 import { replacements, replacementTaskId } from '../../../state/documents/replacements.ts'
-import { findPolicy } from '../../../state/lookups.ts'
 import { followPolicyRename } from '../../schedule-rules/records.ts'
 import { findPeer } from '../membership/peers.ts'
-import { findDisk, type PolicyChange, type TopologyChange } from './topology-change.ts'
+import { affectedDisks, findDisk, type TopologyChange } from './topology-change.ts'
 
 /**
  * Returns the commands that turn `state` into `after`, in the order in which to propose them.
@@ -32,7 +32,7 @@ export function commandsFor(
     case 'disk_add':
       return []
     case 'disk_state':
-      return diskState(state, findDisk(state, change.disk), change.state)
+      return affectedDisks(state, change).flatMap(disk => diskState(state, disk, change.state))
     case 'disk_set':
       return diskSettings(findDisk(state, change.disk), findDisk(after, change.disk))
     case 'peer_state':
@@ -43,10 +43,7 @@ export function commandsFor(
         return updatePeer(id, { domains })
       })
     case 'policy_set':
-      return [
-        ...endAutomation(state, change.policy, change.change),
-        ...policyCommands(state, after),
-      ]
+      return policyCommands(state, after)
   }
 }
 
@@ -97,19 +94,12 @@ function diskSettings(before: DiskRecord, updated: DiskRecord): Command[] {
   return commands
 }
 
-/** The operator's choice of a redundancy or of eligible disks is final, even if nothing changes. */
-function endAutomation(state: ClusterState, name: string, change: PolicyChange): Command[] {
-  const { copies, min_in_sync, failure_domain, max_per, labels } = change
-  const choices = [copies, min_in_sync, failure_domain, change.class, max_per, labels]
-  const isAutomatic = findPolicy(state, name).id === state.automatic_policy
-  if (!isAutomatic || choices.every(one => one === null)) return []
-  return [{ type: 'set_automatic_policy', policy: null }]
-}
-
 function policyCommands(state: ClusterState, after: ClusterState): Command[] {
   const updated = after.policies.find((policy, at) => policy !== state.policies[at])!
   const before = state.policies.find(policy => policy.id === updated.id)!
   const commands: Command[] = []
+  if (after.automatic_policy !== state.automatic_policy)
+    commands.push({ type: 'set_automatic_policy', policy: null })
   // The rename goes first, because it can be rejected for a name conflict. All placement rules
   // change in a single command.
   if (updated.name !== before.name || updated.reads !== before.reads) {
@@ -127,6 +117,7 @@ function policyCommands(state: ClusterState, after: ClusterState): Command[] {
     commands.push({ type: 'grow_policy', policy, expected: before.pg_count, pg_count })
   }
   if (placementOf(updated) !== placementOf(before)) commands.push(placementCommand(updated))
+  commands.push(...storeClassRule(state, updated.id, classRuleOf(after, updated)))
   if (updated.deferred_min_in_sync !== before.deferred_min_in_sync) {
     const min_in_sync = updated.deferred_min_in_sync ?? null
     commands.push({ type: 'defer_min_in_sync', policy: updated.id, min_in_sync })

@@ -5,8 +5,6 @@ import type { ClusterPort } from '../../../data/cluster-port.ts'
 import { type ClusterState, peerName, policyName, width } from '../../../data/state.ts'
 import {
   CAPACITY_DEFAULTS,
-  type CapacityOutput,
-  capacityOffLoop,
   type Id,
   impliedDomain,
   planningBase,
@@ -16,11 +14,11 @@ import {
 import { explainLock } from '../../../state/locks.ts'
 import { findPolicy } from '../../../state/lookups.ts'
 import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
-import { noSpaceWarnings } from '../capacity/plan-fit.ts'
-import { refuseShortPolicy, rethrowPlacementError } from '../placement-errors.ts'
-import { planInput, topologyOf } from '../placement-input.ts'
+import { refuseShortPolicy } from '../placement-errors.ts'
+import { topologyOf } from '../placement-input.ts'
 import { refuseOversizedSplit } from '../policies/split-room.ts'
 import { commandsFor } from './change-commands.ts'
+import { type Forecast, forecast } from './forecast.ts'
 import { applyChange, type PolicyChange, type TopologyChange } from './topology-change.ts'
 
 /** Returns the last reported space of the disks. */
@@ -46,11 +44,24 @@ export class PlacementService {
     this.#spaces = spaces
   }
 
-  /** Returns the movement and capacity that `change` would result in, without committing it. */
-  async preview(change: TopologyChange, bytesPerSecond: number | null): Promise<CapacityOutput> {
+  /** Returns what `change` would result in, without committing it. */
+  async preview(change: TopologyChange, bytesPerSecond: number | null): Promise<Forecast> {
     const state = await this.#cluster.state()
+    const after = applyChange(state, change, this.#self)
+    // This refuses what the change itself would refuse.
+    commandsFor(state, change, after)
+    return this.#forecast(change, state, after, bytesPerSecond)
+  }
+
+  async #forecast(
+    change: TopologyChange,
+    before: ClusterState,
+    after: ClusterState,
+    rate: number | null,
+  ): Promise<Forecast> {
     const spaces = await this.#spaces()
-    return planCapacity(applyChange(state, change, this.#self), spaces, bytesPerSecond)
+    const bytesPerSecond = rate ?? CAPACITY_DEFAULTS.bytesPerSecond
+    return withNames(after, await forecast({ change, before, after, spaces, bytesPerSecond }))
   }
 
   /**
@@ -61,15 +72,15 @@ export class PlacementService {
   async change(
     change: TopologyChange,
     { mayBeShort = false, bytesPerSecond = null }: ChangeOptions = {},
-  ): Promise<CapacityOutput> {
-    let plan: CapacityOutput | undefined
+  ): Promise<Forecast> {
+    let plan: Forecast | undefined
     const explain = explainLock(
       await this.#cluster.state(),
       'a lock protects the redundancy of the policies that store it',
     )
     await revise(this.#cluster, 'placement', async state => {
       const after = applyChange(state, change, this.#self)
-      plan = await planCapacity(after, await this.#spaces(), bytesPerSecond)
+      plan = await this.#forecast(change, state, after, bytesPerSecond)
       if (change.type === 'policy_set' && affectsMembers(change.change) && !mayBeShort) {
         const name = change.change.name ?? change.policy
         refuseShortPolicy(plan.warnings, name, findPolicy(after, name))
@@ -103,24 +114,8 @@ function affectsMembers(change: PolicyChange): boolean {
   return [copies, failure_domain, change.class, max_per, labels].some(one => one !== null)
 }
 
-async function planCapacity(
-  state: ClusterState,
-  spaces: DiskSpaces,
-  bytesPerSecond: number | null,
-): Promise<CapacityOutput> {
-  const usedBytes = state.disks.reduce((sum, disk) => sum + (spaces.get(disk.id)?.used ?? 0), 0)
-  const options = {
-    bytesPerSecond: bytesPerSecond ?? CAPACITY_DEFAULTS.bytesPerSecond,
-    usedBytes,
-  }
-  const input = planInput(state)
-  const plan = await capacityOffLoop(input, options).catch(rethrowPlacementError)
-  const warnings = [...plan.warnings, ...noSpaceWarnings(state, plan.policies, spaces)]
-  return withNames(state, { ...plan, warnings })
-}
-
 /** Replaces the policy and peer IDs in the output of placement by names. */
-function withNames(state: ClusterState, output: CapacityOutput): CapacityOutput {
+function withNames(state: ClusterState, output: Forecast): Forecast {
   const policies = output.policies.map(policy => ({
     ...policy,
     name: policyOf(state, policy.name),

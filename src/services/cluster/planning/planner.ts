@@ -2,6 +2,7 @@
 // replan at every step. The reconciler and `Movement` each own a planner.
 import type { ClusterState } from '../../../data/state.ts'
 import { PlacementError, type Plan } from '../../../placement/index.ts'
+import { classRuleOf } from '../../../state/documents/policy-classes.ts'
 import { planState } from '../placement-input.ts'
 
 /** A plan, or the error that prevented planning. */
@@ -10,8 +11,13 @@ export type PlanResult = { plan: Plan } | { fault: PlacementError }
 /** Computes the cache key of a plan. A different key causes a new plan. */
 export type PlanKey = (state: ClusterState) => string
 
-/** The key for executing a plan: the targets stay fixed until the topology changes. */
-export const byTopology: PlanKey = state => `${state.cluster_id} ${state.topology_epoch}`
+/** The key for executing a plan: the targets stay fixed until the topology or a class rule changes. */
+export const byTopology: PlanKey = state =>
+  [
+    state.cluster_id,
+    state.topology_epoch,
+    ...state.policies.map(one => classRuleOf(state, one)),
+  ].join(' ')
 
 /** The key for showing the remaining work, which also changes with every PG table. */
 export const byTables: PlanKey = state =>

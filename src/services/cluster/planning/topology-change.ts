@@ -2,9 +2,16 @@
 // policy. `applyChange` applies one to a copy of the cluster state, so that `PlacementService` can
 // plan the movement before anything is committed.
 
+import {
+  disksOnDriveOf,
+  driveLabelFor,
+  driveLabelOf,
+  withDriveLabel,
+} from '../../../common/drive-labels.ts'
 import { formatErasureCode, parseErasureCode } from '../../../common/erasure-code.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { withLogLabel } from '../../../common/log-labels.ts'
+import { copiesOfRule, parseClassRule } from '../../../common/media.ts'
 import { formatSize } from '../../../common/units.ts'
 import {
   type ClusterState,
@@ -17,9 +24,15 @@ import {
   redundancyText,
   width,
 } from '../../../data/state.ts'
+import {
+  classRuleOf,
+  recordedClass,
+  withClassRule,
+} from '../../../state/documents/policy-classes.ts'
 import { findPolicy } from '../../../state/lookups.ts'
 import { findPeer } from '../membership/peers.ts'
 import { fillFactorOne, weightOfSize } from '../placement-input.ts'
+import { checkClassRule } from '../policies/class-rule.ts'
 import { adjustedMinInSync, checkMinInSync } from '../policies/min-in-sync.ts'
 import { parseLocalize } from '../policies/policies.ts'
 
@@ -31,7 +44,8 @@ export interface PolicyChange {
   ec?: string | null | undefined
   min_in_sync: number | null
   failure_domain: FailureDomain | null
-  class: DiskClass | 'any' | null
+  /** A class rule (src/common/media.ts) or `any`. Its counts are the default of `copies`. */
+  class: string | null
   reads: 'lease' | 'confirmed' | null
   max_per: Partial<Record<FailureDomain, number>> | null
   labels: string[] | null
@@ -43,13 +57,29 @@ export interface PolicyChange {
   follows_disks?: boolean | null | undefined
 }
 
+/** A disk that does not exist yet. */
+interface AddedDisk {
+  size: number
+  class: DiskClass
+  /** The label of its drive, if other disks are on that. */
+  drive?: string | null | undefined
+  /** The number of equal disks into which it is divided. The default is 1. */
+  stores?: number | undefined
+}
+
 /** A requested change. Disks are named by ID, peers and policies by name; sizes are bytes. */
 export type TopologyChange =
   /** Changes nothing; its plan shows the movement that is already pending. */
   | { type: 'none' }
   /** For previews only: a disk is really added by the peer that holds it. */
-  | { type: 'disk_add'; peer: string | null; size: number; class: DiskClass }
-  | { type: 'disk_state'; disk: number; state: 'in' | 'draining' | 'out' }
+  | ({ type: 'disk_add'; peer: string | null } & AddedDisk)
+  /** With `drive`, it applies to every disk on the same drive. */
+  | {
+      type: 'disk_state'
+      disk: number
+      state: 'in' | 'draining' | 'out'
+      drive?: boolean | undefined
+    }
   | {
       type: 'disk_set'
       disk: number
@@ -78,16 +108,18 @@ export function applyChange(
     case 'none':
       return state
     case 'disk_add':
-      return {
-        ...state,
-        disks: [...state.disks, newDisk(state, { ...change, peer: change.peer ?? self })],
-      }
+      return withNewDrive(state, { ...change, peer: change.peer ?? self })
     case 'disk_state':
-      return withDisk(state, change.disk, () => ({ state: change.state }))
+      return affectedDisks(state, change).reduce(
+        (next, { id }) => withDisk(next, id, () => ({ state: change.state })),
+        state,
+      )
     case 'disk_set':
       return withDisk(state, change.disk, disk => ({
         weight: change.weight ?? disk.weight,
-        labels: change.labels ? withLogLabel(change.labels, disk.labels) : disk.labels,
+        labels: change.labels
+          ? withDriveLabel(withLogLabel(change.labels, disk.labels), driveLabelOf(disk))
+          : disk.labels,
         reserve_bytes: checkReserve(disk, change.reserve ?? disk.reserve_bytes),
       }))
     case 'peer_state':
@@ -111,10 +143,28 @@ export function findDisk(state: ClusterState, id: number): DiskRecord {
   })
 }
 
-function newDisk(
+/**
+ * Returns the disks whose state a change sets. Those of the drive that are already being removed stay so.
+ * @throws ShoalError `not_found`.
+ */
+export function affectedDisks(
   state: ClusterState,
-  wanted: { peer: string; size: number; class: DiskClass },
-): DiskRecord {
+  change: Extract<TopologyChange, { type: 'disk_state' }>,
+): DiskRecord[] {
+  const disk = findDisk(state, change.disk)
+  if (!change.drive) return [disk]
+  return disksOnDriveOf(state.disks, disk).filter(one => one === disk || one.state !== 'out')
+}
+
+function withNewDrive(state: ClusterState, wanted: { peer: string } & AddedDisk): ClusterState {
+  const { stores = 1 } = wanted
+  const first = newDisk(state, { ...wanted, size: Math.floor(wanted.size / stores) })
+  const labels = [wanted.drive ?? driveLabelFor(first.id)]
+  const added = Array.from({ length: stores }, (_, at) => ({ ...first, id: first.id + at, labels }))
+  return { ...state, disks: [...state.disks, ...added] }
+}
+
+function newDisk(state: ClusterState, wanted: { peer: string } & AddedDisk): DiskRecord {
   return {
     id: Math.max(0, ...state.disks.map(disk => disk.id)) + 1,
     peer: findPeer(state, wanted.peer).id,
@@ -200,21 +250,48 @@ function refuseSchemeChange(policy: PolicyRecord, { copies, ec }: PolicyChange):
 }
 
 /** Returns the PGs after they have split into `count`. Each part has the members of its parent. */
-function splitPgs({ pgs, pg_count }: PolicyRecord, count: number): PolicyRecord['pgs'] {
+export function splitPgs({ pgs, pg_count }: PolicyRecord, count: number): PolicyRecord['pgs'] {
   if (count === pg_count) return pgs
   const offsets = Array.from({ length: count / pg_count }, (_, part) => part * pg_count)
   return offsets.flatMap(offset => pgs.map(pg => ({ ...pg, index: pg.index + offset })))
 }
 
+/** The operator's choice of a redundancy or of eligible disks is final, even if nothing changes. */
+function endsAutomation(change: PolicyChange): boolean {
+  const { copies, min_in_sync, failure_domain, max_per, labels } = change
+  return [copies, min_in_sync, failure_domain, change.class, max_per, labels].some(
+    one => one !== null,
+  )
+}
+
 function withPolicy(state: ClusterState, name: string, change: PolicyChange): ClusterState {
   const found = findPolicy(state, name)
+  const rule = change.class === null ? undefined : parseClassRule(change.class)
+  const counted = rule && erasureCodeOf(found) === null ? copiesOfRule(rule) : null
+  const changed = changedPolicy(state, found, { ...change, copies: change.copies ?? counted })
+  if (rule !== undefined) changed.class = recordedClass(rule)
+  const isTakenOver = found.id === state.automatic_policy && endsAutomation(change)
+  const after = {
+    ...state,
+    policies: state.policies.map(one => (one === found ? changed : one)),
+    automatic_policy: isTakenOver ? null : state.automatic_policy,
+  }
+  checkClassRule(rule === undefined ? classRuleOf(after, changed) : rule, changed)
+  return rule === undefined ? after : withClassRule(after, found.id, rule)
+}
+
+function changedPolicy(
+  state: ClusterState,
+  found: PolicyRecord,
+  change: PolicyChange,
+): PolicyRecord {
   refuseSchemeChange(found, change)
   const copies = change.copies ?? width(found)
   const redundancy = change.copies === null ? found.redundancy : { replicas: { copies } }
   const pg_count = change.pg_count ?? found.pg_count
   checkPgCount(found, pg_count)
   const { deferred_min_in_sync: _, ...kept } = found
-  const changed: PolicyRecord = {
+  return {
     ...kept,
     name: change.name ?? found.name,
     redundancy,
@@ -222,7 +299,6 @@ function withPolicy(state: ClusterState, name: string, change: PolicyChange): Cl
       ? adjustedMinInSync(state, found, copies, change.max_per ?? found.max_per)
       : { min_in_sync: checkMinInSync(change.min_in_sync, redundancy) }),
     failure_domain: change.failure_domain ?? found.failure_domain,
-    class: change.class === null ? found.class : change.class === 'any' ? null : change.class,
     reads: change.reads ?? found.reads,
     max_per: change.max_per ?? found.max_per,
     labels: change.labels ?? found.labels,
@@ -231,5 +307,4 @@ function withPolicy(state: ClusterState, name: string, change: PolicyChange): Cl
     pgs: splitPgs(found, pg_count),
     follows_disks: change.follows_disks ?? found.follows_disks,
   }
-  return { ...state, policies: state.policies.map(one => (one === found ? changed : one)) }
 }

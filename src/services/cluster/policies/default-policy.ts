@@ -1,26 +1,65 @@
-// Chooses the redundancy of the policy that a cluster creates for itself. A single peer with several
-// disks keeps two replicas on different disks. From two peers on, there is one replica per peer with
-// disks, up to three. The policy loses one only by `undoGrowth`, and the adjustments end once the operator chooses a
-// redundancy.
+// Chooses the redundancy and the media of the policy that a cluster creates for itself (decision
+// 0174). A single peer with several drives keeps two replicas on different drives. From two peers
+// on, there is one replica per peer with disks, up to three. No step may worsen existing volumes:
+// they stay on their medium, and gain a replica only if it fits. The policy loses one only by
+// `undoGrowth`, and the adjustments end once the operator chooses a redundancy.
 import { defaultMinInSync, defaults } from '../../../common/defaults.ts'
+import { driveLabelOf, groupByDrive, isDevicePath } from '../../../common/drive-labels.ts'
+import { mediumOf, partsOf } from '../../../common/media.ts'
 import type { Command } from '../../../data/command.ts'
+import { isUpgraded } from '../../../data/level.ts'
 import {
   type ClusterState,
   type DiskRecord,
+  type FailureDomain,
   type PolicyRecord,
   redundancyText,
   width,
 } from '../../../data/state.ts'
+import { diskSharesIn, PlacementError } from '../../../placement/index.ts'
+import {
+  classRuleOf,
+  storeClassRule,
+  withClassRule,
+} from '../../../state/documents/policy-classes.ts'
 import { replacements } from '../../../state/documents/replacements.ts'
-import { adjustedMinInSync } from './min-in-sync.ts'
+import type { DiskSpaces } from '../capacity/disk-space.ts'
+import { Projection } from '../capacity/projection.ts'
+import { placementPolicy, topologyOf } from '../placement-input.ts'
+import { volumesOf } from '../views.ts'
+import { highestWithSpare } from './min-in-sync.ts'
 
-/** The used and the free bytes of the disks that have reported them, by disk ID. */
-type Spaces = ReadonlyMap<number, { used: number; free: number }>
+/** The replicas of the policy, and what separates them. */
+export interface Shape {
+  copies: number
+  failure_domain: FailureDomain
+}
 
-/** A second replica is added only if the data then fills at most this part of the space. */
-const mirroredFillMax = 0.75
-/** Nor is it added if less than this part of the disks could be used, because one is much larger. */
-const mirroredShareMin = 0.25
+/** Why the policy does not take a shape for which the cluster has enough drives or peers. */
+export type Obstacle =
+  /** The data would fill a disk beyond `grownFillMax`. */
+  | 'too_full'
+  /** The smallest disks would limit the policy to less than its volumes may still write. */
+  | 'too_small'
+  /** A replica would be on the other medium. */
+  | 'other_medium'
+  /** The space of a disk is not known yet. */
+  | 'unknown_space'
+
+/** What the automatic policy should be now. */
+export interface AutomaticStep {
+  policy: PolicyRecord
+  shape: Shape
+  /** The medium that it keeps to, or null if it uses every disk. */
+  medium: string | null
+  /** The best shape, if the policy does not take it. */
+  postponed: (Shape & { obstacle: Obstacle }) | null
+}
+
+/** The policy changes its shape only if the data then fills at most this part of every disk. */
+export const grownFillMax = 0.75
+/** A shape wastes disks if it can use less than this part of their space, because some are much larger. */
+const usableShareMin = 0.5
 
 /** A peer that is being replaced does not count beside its successor. */
 function usableDisks(state: ClusterState): DiskRecord[] {
@@ -30,37 +69,80 @@ function usableDisks(state: ClusterState): DiskRecord[] {
   return state.disks.filter(disk => disk.state === 'in' && disk.weight > 0 && peers.has(disk.peer))
 }
 
+function onMedium(disks: readonly DiskRecord[], medium: string | null): DiskRecord[] {
+  return disks.filter(disk => medium === null || mediumOf(disk.class) === medium)
+}
+
+function copiesOn(disks: readonly DiskRecord[]): number {
+  return Math.min(defaults.copies, new Set(disks.map(disk => disk.peer)).size)
+}
+
 /** Returns the number of replicas that fit on different peers; 0 if no disk is in service. */
 export function feasibleCopies(state: ClusterState): number {
-  return Math.min(defaults.copies, new Set(usableDisks(state).map(disk => disk.peer)).size)
+  return copiesOn(usableDisks(state))
 }
 
-/** Returns the bytes that fit on disks of these sizes with two replicas on different disks. */
-function mirroredBytes(sizes: readonly number[]): number {
+/**
+ * Returns whether the cluster's disks are all in one peer, and `disks` can hold two replicas on
+ * different drives.
+ */
+function canMirror(state: ClusterState, disks: readonly DiskRecord[]): boolean {
+  // A new block device gets the label of its drive only after it has been added.
+  const isUnlabelled = (disk: DiskRecord) => isDevicePath(disk.path) && driveLabelOf(disk) === null
+  if (isUpgraded(state) && disks.some(isUnlabelled)) return false
+  const sizes = groupByDrive(disks).map(drive =>
+    drive.reduce((sum, one) => sum + one.size_bytes, 0),
+  )
   const total = sizes.reduce((sum, size) => sum + size, 0)
-  return Math.min(total / 2, total - Math.max(0, ...sizes))
-}
-
-/** Returns whether all disks are in one peer, and can hold two replicas. */
-function canMirrorDisks(state: ClusterState): boolean {
-  const sizes = usableDisks(state).map(disk => disk.size_bytes)
-  const total = sizes.reduce((sum, size) => sum + size, 0)
+  const mirrored = Math.min(total / 2, total - Math.max(0, ...sizes))
   const isOnePeer = new Set(state.disks.map(disk => disk.peer)).size === 1
-  const isEven = sizes.length > 1 && mirroredBytes(sizes) >= mirroredShareMin * total
-  return isOnePeer && isEven
+  return isOnePeer && sizes.length > 1 && 2 * mirrored >= usableShareMin * total
+}
+
+function bestShapeOn(state: ClusterState, disks: readonly DiskRecord[]): Shape {
+  if (canMirror(state, disks)) return { copies: 2, failure_domain: 'disk' }
+  return { copies: copiesOn(disks), failure_domain: defaults.failureDomain }
 }
 
 /** Returns the redundancy of a new default policy. `copies` is 0 if no disk is in service. */
-export function initialRedundancy(state: ClusterState) {
-  if (canMirrorDisks(state)) return { copies: 2, failure_domain: 'disk' as const }
-  return { copies: feasibleCopies(state), failure_domain: defaults.failureDomain }
+export function initialRedundancy(state: ClusterState): Shape {
+  return bestShapeOn(state, onMedium(usableDisks(state), preferredMedium(state)))
 }
 
-function hasRoomToMirror(state: ClusterState, spaces: Spaces): boolean {
-  const reported = usableDisks(state).map(disk => spaces.get(disk.id))
-  if (!reported.every(one => one !== undefined)) return false
-  const used = reported.reduce((sum, one) => sum + one.used, 0)
-  return used <= mirroredFillMax * mirroredBytes(reported.map(one => one.used + one.free))
+/** Returns the class rule of a new default policy. */
+export function initialClassRule(state: ClusterState): string | null {
+  return ruleOf(preferredMedium(state), initialRedundancy(state))
+}
+
+/** The count lets the policy borrow the other medium, so keeping to one never costs a replica. */
+function ruleOf(medium: string | null, { copies }: Shape): string | null {
+  return medium && `${medium}:${copies}`
+}
+
+/**
+ * Without volumes, the policy avoids hard disks if that costs no redundancy. A disk that is down
+ * may return.
+ */
+function preferredMedium(state: ClusterState): string | null {
+  const all = state.disks.filter(({ state }) => state === 'in' || state === 'down')
+  const flash = onMedium(all, 'flash')
+  if (!isUpgraded(state) || flash.length === all.length) return null
+  const isAsGood =
+    copiesOn(flash) === copiesOn(all) &&
+    bestShapeOn(state, flash).copies >= bestShapeOn(state, all).copies
+  return isAsGood ? 'flash' : null
+}
+
+/** With volumes, the policy stays on the medium of its replicas once the cluster has another one. */
+function keptMedium(state: ClusterState, policy: PolicyRecord): string | null {
+  if (volumesOf(state, policy.id).length === 0) return preferredMedium(state)
+  const [kept] = partsOf(classRuleOf(state, policy))
+  if (kept) return kept.class
+  const mediaOf = (disks: DiskRecord[]) => [...new Set(disks.map(disk => mediumOf(disk.class)))]
+  if (!isUpgraded(state) || mediaOf(state.disks).length < 2) return null
+  const members = new Set(policy.pgs.flatMap(pg => pg.members))
+  const media = mediaOf(state.disks.filter(disk => members.has(disk.id)))
+  return media.length === 1 ? media[0]! : null
 }
 
 /** The cluster rejects a smaller failure domain for data that a lock protects. */
@@ -70,12 +152,79 @@ function hasLocks({ volumes, time_ms }: ClusterState): boolean {
   )
 }
 
-function wantedRedundancy(state: ClusterState, policy: PolicyRecord, spaces: Spaces) {
-  const copies = Math.max(width(policy), feasibleCopies(state))
-  if (feasibleCopies(state) > 1) return { copies, failure_domain: defaults.failureDomain }
-  const isMirrorDue =
-    copies === 1 && canMirrorDisks(state) && hasRoomToMirror(state, spaces) && !hasLocks(state)
-  return isMirrorDue ? initialRedundancy(state) : { copies, failure_domain: policy.failure_domain }
+/** Returns the shapes on `disks` that are better than the present one, the best first. */
+function betterShapes(state: ClusterState, policy: PolicyRecord, disks: DiskRecord[]): Shape[] {
+  const best = bestShapeOn(state, disks)
+  if (best.failure_domain === 'disk') return width(policy) === 1 && !hasLocks(state) ? [best] : []
+  const fewest = policy.failure_domain === 'disk' ? width(policy) : width(policy) + 1
+  const shapes: Shape[] = []
+  for (let copies = best.copies; copies >= fewest; copies--) shapes.push({ ...best, copies })
+  return shapes
+}
+
+/** Returns the next step of the automatic policy, or null if the cluster has none. */
+export function automaticStep(state: ClusterState, spaces: DiskSpaces): AutomaticStep | null {
+  const policy = state.policies.find(one => one.id === state.automatic_policy)
+  if (!policy) return null
+  const medium = keptMedium(state, policy)
+  const disks = usableDisks(state)
+  const own = betterShapes(state, policy, onMedium(disks, medium))
+  const [best] = betterShapes(state, policy, disks)
+  const obstacles = own.map(shape => obstacleTo(state, { policy, shape, medium }, spaces))
+  const present = { copies: width(policy), failure_domain: policy.failure_domain }
+  const step = { policy, medium, shape: own[obstacles.indexOf(null)] ?? present }
+  if (obstacles[0]) return { ...step, postponed: { ...own[0]!, obstacle: obstacles[0] } }
+  if (best && best.copies > (own[0]?.copies ?? 0))
+    return { ...step, postponed: { ...best, obstacle: 'other_medium' } }
+  return { ...step, postponed: null }
+}
+
+/** Returns `state` as it would be once the policy has taken the step, and all its replicas are in sync. */
+export function withAutomaticStep(
+  state: ClusterState,
+  { policy, shape, medium }: Omit<AutomaticStep, 'postponed'>,
+): ClusterState {
+  const { copies, failure_domain } = shape
+  const min_in_sync = Math.max(policy.min_in_sync, defaultMinInSync(copies))
+  const changed = { ...policy, redundancy: { replicas: { copies } }, failure_domain, min_in_sync }
+  const policies = state.policies.map(one => (one === policy ? changed : one))
+  return withClassRule({ ...state, policies }, policy.id, ruleOf(medium, shape))
+}
+
+function obstacleTo(
+  state: ClusterState,
+  step: Omit<AutomaticStep, 'postponed'>,
+  spaces: DiskSpaces,
+): Obstacle | null {
+  const { policy, shape } = step
+  const volumes = volumesOf(state, policy.id)
+  if (volumes.length === 0) return null
+  const projection = projectionOf(withAutomaticStep(state, step), spaces)
+  const fill = projection?.highestFill(policy) ?? null
+  if (!projection || fill === null) return 'unknown_space'
+  if (fill > grownFillMax) return 'too_full'
+  const capacity = projection.capacity(policy)!
+  const wastesDisks = shape.copies * capacity < usableShareMin * projection.rawCapacity(policy)!
+  const provisioned = volumes.reduce((sum, volume) => sum + volume.size_bytes, 0)
+  return wastesDisks && provisioned > grownFillMax * capacity ? 'too_small' : null
+}
+
+/** Returns null if the racks and zones are inconsistent, so that nothing can be placed. */
+function projectionOf(state: ClusterState, spaces: DiskSpaces): Projection | null {
+  try {
+    const sharesOf = diskSharesIn(topologyOf(state))
+    const distributions = state.policies.map(policy => {
+      const { pgs } = sharesOf(placementPolicy(state, policy), policy.pg_count)
+      const fractions = [...pgs].map(
+        ([id, count]) => [Number(id), count / policy.pg_count] as const,
+      )
+      return [policy.id, new Map(fractions)] as const
+    })
+    return new Projection(state, spaces, new Map(distributions))
+  } catch (thrown) {
+    if (thrown instanceof PlacementError) return null
+    throw thrown
+  }
 }
 
 /**
@@ -109,29 +258,52 @@ export function undoGrowth(state: ClusterState, old: number, successor: number) 
   return { command, effect: `reduce policy ${policy.name} to ${kept}` }
 }
 
+/** Returns a sentence for each change of the medium or the shape that `step` makes. */
+export function describeStep(
+  state: ClusterState,
+  { policy, shape, medium }: AutomaticStep,
+): string[] {
+  const { copies, failure_domain } = shape
+  const changes: string[] = []
+  if (medium !== (partsOf(classRuleOf(state, policy))[0]?.class ?? null)) {
+    const disks = medium === 'hdd' ? 'hard disks' : (medium ?? 'disks of every class')
+    changes.push(`policy ${policy.name} keeps its replicas on ${disks}`)
+  }
+  if (copies !== width(policy) || failure_domain !== policy.failure_domain)
+    changes.push(`policy ${policy.name} keeps ${copies} replicas, one per ${failure_domain}`)
+  return changes
+}
+
 /**
- * Returns the commands for the next step of the automatic policy: more replicas, a larger failure
- * domain, or a higher `min_in_sync` once the new replicas are in sync. No step blocks writes.
+ * Returns the commands for the next step of the automatic policy: its medium, more replicas, a
+ * larger failure domain, or a higher `min_in_sync` once the new replicas are in sync. No step
+ * lowers what is survived.
  */
-export function planAutomaticPolicy(state: ClusterState, spaces: Spaces = new Map()): Command[] {
-  const policy = state.policies.find(one => one.id === state.automatic_policy)
-  if (!policy) return []
-  const { copies, failure_domain } = wantedRedundancy(state, policy, spaces)
-  const isComplete = policy.pgs.every(pg => pg.in_sync.length >= copies)
-  const min_in_sync = isComplete
-    ? defaultMinInSync(copies)
-    : adjustedMinInSync(state, policy, copies).min_in_sync
-  const isSame = copies === width(policy) && failure_domain === policy.failure_domain
-  if (isSame && min_in_sync <= policy.min_in_sync) return []
+export function planAutomaticPolicy(
+  state: ClusterState,
+  spaces: DiskSpaces = new Map(),
+): Command[] {
+  const step = automaticStep(state, spaces)
+  if (!step) return []
+  const { policy, shape, medium } = step
+  const { copies, failure_domain } = shape
+  const wanted = highestWithSpare(state, policy, defaultMinInSync(copies))
+  const min_in_sync = Math.max(policy.min_in_sync, wanted)
+  const changes = describeStep(state, step)
+  if (min_in_sync > policy.min_in_sync)
+    changes.push(`policy ${policy.name} needs ${min_in_sync} of ${copies} replicas in sync`)
+  if (changes.length === 0) return []
   const placement = { redundancy: { replicas: { copies } }, min_in_sync, failure_domain }
-  return [
+  const commands: Command[] = [
+    ...storeClassRule(state, policy.id, ruleOf(medium, shape)),
     { type: 'set_policy_placement', policy: policy.id, ...placement, class: null, rules: null },
     {
       type: 'record_event',
       severity: 'info',
       code: 'policy_adjusted',
-      message: `policy ${policy.name} now keeps ${copies} replicas and needs ${min_in_sync} in sync, because ${failure_domain}s were added`,
+      message: `the disks have changed, so ${changes.join('; ')}`,
       subject: `policy ${policy.name}`,
     },
   ]
+  return [{ type: 'batch', commands }]
 }

@@ -39,8 +39,8 @@ export type MinInSync = Pick<PolicyRecord, 'min_in_sync' | 'deferred_min_in_sync
  * Returns the minimum of `policy` when its number of replicas becomes `copies`, and its limits `maxPer`.
  *
  * More replicas raise it to the default of a new policy. If the policy has volumes, it rises only as
- * far as replicas are in sync now, and the rest is deferred; otherwise writes would block until the
- * new replicas are built. Fewer replicas lower a default minimum to the new default, because writes
+ * far as one in-sync replica stays spare, and the rest is deferred; otherwise a reboot would block writes
+ * until the new replicas are built. Fewer replicas lower a default minimum to the new default, because writes
  * would otherwise block as soon as one peer fails.
  */
 export function adjustedMinInSync(
@@ -56,28 +56,32 @@ export function adjustedMinInSync(
   const current = Math.min(policy.min_in_sync, isDefault ? usual : copies)
   const isRaising = copies > width(policy) || policy.deferred_min_in_sync !== undefined
   const wanted = isRaising ? usual : current
-  const min_in_sync = Math.max(current, highestUnblocked(state, policy, wanted))
+  const min_in_sync = Math.max(current, highestWithSpare(state, policy, wanted))
   return min_in_sync < wanted ? { min_in_sync, deferred_min_in_sync: wanted } : { min_in_sync }
 }
 
-/** Returns the commands that raise each deferred minimum as far as that blocks no writes now. */
+/** Returns the commands that raise each deferred minimum as far as one replica stays spare. */
 export function planMinInSync(state: ClusterState): Command[] {
   return state.policies.flatMap((policy): Command[] => {
     const wanted = Math.min(policy.deferred_min_in_sync ?? 0, width(policy))
     if (wanted <= policy.min_in_sync) return []
-    const min_in_sync = highestUnblocked(state, policy, wanted)
+    const min_in_sync = highestWithSpare(state, policy, wanted)
     if (min_in_sync <= policy.min_in_sync) return []
     return [{ type: 'set_policy', policy: policy.id, name: null, min_in_sync, reads: null }]
   })
 }
 
-/** Returns the highest minimum up to `wanted` that blocks no more writes than the current one. */
-function highestUnblocked(state: ClusterState, policy: PolicyRecord, wanted: number): number {
+/** Returns the highest minimum up to `wanted` with which writes survive one failure, or else the current one. */
+export function highestWithSpare(
+  state: ClusterState,
+  policy: PolicyRecord,
+  wanted: number,
+): number {
   const hasVolumes = volumesOf(state, policy.id).length > 0
   const down = downDisks(state)
   const wouldBlock = (min_in_sync: number) =>
     hasVolumes && availabilityOf({ ...policy, min_in_sync }, down).state === 'blocked'
   let count = wanted
-  while (count > policy.min_in_sync && wouldBlock(count)) count--
+  while (count > policy.min_in_sync && wouldBlock(count + 1)) count--
   return count
 }

@@ -1,5 +1,6 @@
 // Chooses the number of PGs for a policy from the disks that it may use. Policy creation and the
 // reconciler's automatic PG growth both use it.
+import { namesClass, partsOf } from '../../../common/media.ts'
 import {
   type ClusterState,
   type DiskRecord,
@@ -7,9 +8,18 @@ import {
   width,
 } from '../../../data/state.ts'
 import { choosePgCount } from '../../../placement/index.ts'
+import { classRuleOf } from '../../../state/documents/policy-classes.ts'
 
 /** The fields of a policy that determine which disks it may use and how many a PG needs. */
-export type DiskSelector = Pick<PolicyRecord, 'redundancy' | 'class' | 'labels'>
+export interface DiskSelector extends Pick<PolicyRecord, 'redundancy' | 'labels'> {
+  /** Unlike the `class` of a record, this can be any class rule. */
+  rule: string | null
+}
+
+/** Returns the selector of an existing policy. */
+export function selectorOf(state: ClusterState, policy: PolicyRecord): DiskSelector {
+  return { redundancy: policy.redundancy, labels: policy.labels, rule: classRuleOf(state, policy) }
+}
 
 /**
  * Returns the PG count that a new policy with these rules would get. Disks that are down are
@@ -18,7 +28,10 @@ export type DiskSelector = Pick<PolicyRecord, 'redundancy' | 'class' | 'labels'>
 export function recommendedPgCount(state: ClusterState, policy: DiskSelector): number {
   const staying = new Set(state.peers.filter(({ state }) => isStaying(state)).map(({ id }) => id))
   const disks = state.disks.filter(disk => staying.has(disk.peer) && isEligible(disk, policy))
-  return choosePgCount(Math.max(1, disks.length), width(policy))
+  const counts = partsOf(policy.rule).map(part =>
+    choosePgCount(disks.filter(disk => namesClass(part.class, disk.class)).length, part.copies),
+  )
+  return Math.max(choosePgCount(Math.max(1, disks.length), width(policy)), ...counts)
 }
 
 /** Limit on the PGs of all policies together: `PGS_TOTAL_MAX` in the cluster state machine. */
@@ -35,15 +48,22 @@ export function allowedPgCount(state: ClusterState, policy: DiskSelector, curren
   return count
 }
 
+/** Returns the PG count to which the leader grows a policy once it is fully placed, which may be its own. */
+export function automaticPgCount(state: ClusterState, policy: PolicyRecord): number {
+  if (!policy.follows_disks) return policy.pg_count
+  const wanted = allowedPgCount(state, selectorOf(state, policy), policy.pg_count)
+  return Math.max(wanted, policy.pg_count)
+}
+
 /** Returns whether every PG of the policy has a row, with all of its members in sync. */
 export function isFullyPlaced({ pgs, pg_count }: PolicyRecord): boolean {
   return pgs.length === pg_count && pgs.every(pg => pg.in_sync.length === pg.members.length)
 }
 
-/** Returns whether a policy may place members on the disk. */
+/** Returns whether a policy asks for members on the disk. */
 export function isEligible(disk: DiskRecord, policy: Omit<DiskSelector, 'redundancy'>): boolean {
   if (!isStaying(disk.state) || disk.weight === 0) return false
-  if (policy.class !== null && disk.class !== policy.class) return false
+  if (!namesClass(policy.rule, disk.class)) return false
   return policy.labels.every(label => disk.labels.includes(label))
 }
 

@@ -5,6 +5,7 @@
 import { defaultMinInSync, defaultMinShards, defaults } from '../../../common/defaults.ts'
 import { parseErasureCode } from '../../../common/erasure-code.ts'
 import { ShoalError } from '../../../common/errors.ts'
+import { copiesOfRule, parseClassRule } from '../../../common/media.ts'
 import { checkName } from '../../../common/names.ts'
 import { type PolicySettings, policySettings } from '../../../common/settings/policy.ts'
 import { pickSettings } from '../../../common/settings/table.ts'
@@ -14,13 +15,17 @@ import type { Command, NewPolicyRecord, PgMembers } from '../../../data/command.
 import { writeCommands } from '../../../data/documents.ts'
 import {
   type ClusterState,
-  type DiskClass,
   type FailureDomain,
   type PolicyRecord,
   type Redundancy,
   usesPolicy,
 } from '../../../data/state.ts'
 import { nextBatch } from '../../../placement/index.ts'
+import {
+  recordedClass,
+  storeClassRule,
+  withClassRule,
+} from '../../../state/documents/policy-classes.ts'
 import { findPolicy } from '../../../state/lookups.ts'
 import { effectivePolicyState } from '../blocked-io.ts'
 import { policySpaceLimits } from '../capacity/space-limits.ts'
@@ -30,7 +35,8 @@ import { refuseShortPolicy, rethrowPlacementError } from '../placement-errors.ts
 import { algorithmVersion, planState, tablesWithTargets, topologyOf } from '../placement-input.ts'
 import { sweepAdvice } from '../sweeps.ts'
 import { type PolicyView, type PresenceOf, policyView, volumesOf } from '../views.ts'
-import { initialRedundancy } from './default-policy.ts'
+import { checkClassRule } from './class-rule.ts'
+import { initialClassRule, initialRedundancy } from './default-policy.ts'
 import { checkMinInSync } from './min-in-sync.ts'
 import { allowedPgCount } from './pg-count.ts'
 import { policyStore } from './settings.ts'
@@ -51,7 +57,8 @@ export interface NewPolicy extends Partial<PolicySettings> {
   /** If null, `defaultMinInSync` or `defaultMinShards`. */
   min_in_sync: number | null
   failure_domain: FailureDomain
-  class: DiskClass | null
+  /** A class rule (src/common/media.ts). Its counts are the default of `copies`. */
+  class: string | null
   pg_count: number | null
   max_per?: Partial<Record<FailureDomain, number>> | undefined
   /** Two zones, each of which gets half of the replicas. */
@@ -106,7 +113,10 @@ export class Policies {
       })
     }
     const others = state.policies.filter(policy => policy !== taken)
-    const shaped = wanted.stretch ? stretched(state, wanted, wanted.stretch) : wanted
+    const rule = parseClassRule(wanted.class ?? 'any')
+    const copies = wanted.copies ?? (wanted.ec == null ? copiesOfRule(rule) : null)
+    const parsed = { ...wanted, class: rule, copies }
+    const shaped = wanted.stretch ? stretched(state, parsed, wanted.stretch) : parsed
     return this.#create({ ...state, policies: others }, shaped, { replaces: taken?.id })
   }
 
@@ -118,8 +128,8 @@ export class Policies {
     const state = await this.#cluster.state()
     const redundancy = initialRedundancy(state)
     if (state.policies.length > 0 || redundancy.copies === 0) return null
-    const unset = { min_in_sync: null, class: null, pg_count: null, dry_run: false }
-    const wanted = { name: defaults.policyName, ...redundancy }
+    const unset = { min_in_sync: null, pg_count: null, dry_run: false }
+    const wanted = { name: defaults.policyName, class: initialClassRule(state), ...redundancy }
     return this.#create(state, { ...wanted, ...unset }, { isAutomatic: true }).catch(thrown => {
       // Another request has just created it.
       if (thrown instanceof ShoalError && thrown.code === 'exists') return null
@@ -137,7 +147,9 @@ export class Policies {
     // Plan before proposing, so that a policy that cannot be placed is never created.
     const rules = rulesOf(state, wanted)
     const follows_disks = wanted.pg_count === null
-    const draft = withDraft(state, record, { ...rules, follows_disks })
+    checkClassRule(wanted.class, { ...record, ...rules })
+    const classed = withClassRule(state, draftId, wanted.class)
+    const draft = withDraft(classed, record, { ...rules, follows_disks })
     const plan = await planState(draft).catch(rethrowPlacementError)
     if (!wanted.allow_short) refuseShortPolicy(plan.warnings, draftId, record)
     const settings = pickSettings(policySettings, wanted)
@@ -150,6 +162,7 @@ export class Policies {
       command: { type: 'create_policy', policy: record },
       completion: id => [
         ...completionOf(id, rules, follows_disks, isAutomatic),
+        ...storeClassRule(state, id, wanted.class),
         ...policyStore.initialize(state, id, settings),
       ],
     })
@@ -248,7 +261,11 @@ function completionOf(
 function deletionOf(state: ClusterState, policy: number): Command[] {
   const hasLimits = policySpaceLimits.get(state, `${policy}`) !== undefined
   const writes = hasLimits ? [policySpaceLimits.write(state, `${policy}`, undefined)] : []
-  return [{ type: 'delete_policy', policy }, ...writeCommands(writes)]
+  return [
+    { type: 'delete_policy', policy },
+    ...writeCommands(writes),
+    ...storeClassRule(state, policy, null),
+  ]
 }
 
 function redundancyOf({ copies, ec }: NewPolicy): Redundancy {
@@ -266,12 +283,12 @@ function newRecord(state: ClusterState, name: string, wanted: NewPolicy): NewPol
       ? defaultMinShards(redundancy.erasure)
       : defaultMinInSync(redundancy.replicas.copies, wanted.max_per)
   const min_in_sync = checkMinInSync(wanted.min_in_sync ?? usual, redundancy)
-  const rules = { redundancy, class: wanted.class, labels: wanted.labels ?? [] }
+  const rules = { redundancy, rule: wanted.class, labels: wanted.labels ?? [] }
   return {
     name,
     redundancy,
     failure_domain: wanted.failure_domain,
-    class: wanted.class,
+    class: recordedClass(wanted.class),
     min_in_sync,
     reads: wanted.reads ?? 'lease',
     blocks_per_extent: blocksPerExtent,

@@ -4,10 +4,11 @@ import { defaults } from '../../../common/defaults.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { type ClusterState, peerName } from '../../../data/state.ts'
 import { checkZone } from '../membership/zones.ts'
-import { type DiskSelector, isEligible } from './pg-count.ts'
+import { isEligible } from './pg-count.ts'
 
 /** The fields of a new policy that a stretch depends on or sets. */
-interface Shape extends Pick<DiskSelector, 'class'> {
+interface Shape {
+  class: string | null
   copies: number | null
   ec?: string | null | undefined
   labels?: string[] | undefined
@@ -38,7 +39,7 @@ export function stretched<T extends Shape>(state: ClusterState, wanted: T, zones
   }
   for (const name of zones) checkZone(state, name)
   const inside = state.peers.filter(peer => zones.includes(peer.domains.zone)).map(peer => peer.id)
-  const selector = { class: wanted.class, labels: wanted.labels ?? [] }
+  const selector = { rule: wanted.class, labels: wanted.labels ?? [] }
   const outside = state.disks.find(one => isEligible(one, selector) && !inside.includes(one.peer))
   if (outside) {
     const peer = peerName(state, outside.peer)

@@ -1,0 +1,113 @@
+// Finds out which of this peer's disks are on one drive, and records that in their labels
+// (src/common/drive-labels.ts). `Disks` does so for a new disk, and a loop for those that existed
+// or have moved.
+import {
+  driveLabelFor,
+  driveLabelOf,
+  isDevicePath,
+  withDriveLabel,
+} from '../common/drive-labels.ts'
+import { type Layer, layersOf } from '../common/os/device-stack.ts'
+import { proposeAll } from '../data/batches.ts'
+import type { ClusterPort } from '../data/cluster-port.ts'
+import type { Command } from '../data/command.ts'
+import { isUpgraded } from '../data/level.ts'
+import type { DiskRecord } from '../data/state.ts'
+
+/** How often a peer checks the labels of its disks. */
+export const driveCheckMs = 30_000
+
+/**
+ * Returns names for the devices beneath a disk. Two disks that have one in common fail together.
+ * A file stands for a drive, whatever is beneath it, so that one machine can try out a cluster.
+ */
+export function devicesOf(layers: readonly Layer[]): string[] {
+  const file = layers.findIndex(layer => layer.id.startsWith('file '))
+  // The namespaces of an NVMe drive are separate devices, such as nvme0n1 and nvme0n2.
+  return (file < 0 ? layers : layers.slice(0, file + 1)).map(layer =>
+    layer.id.replace(/^(\/dev\/nvme\d+)n\d+$/, '$1'),
+  )
+}
+
+/**
+ * Returns the commands that correct the drive labels of one peer's `disks`. `devices` has the result of
+ * `devicesOf` by disk ID; a disk without an entry keeps its label.
+ */
+export function planDriveLabels(
+  disks: readonly DiskRecord[],
+  devices: ReadonlyMap<number, readonly string[]>,
+): Command[] {
+  const taken = new Set<string>()
+  return drivesAmong(disks, devices).flatMap(drive => {
+    // A drive keeps its label, which the disks that are not open now may have too.
+    let label = drive.map(driveLabelOf).find(one => one !== null && !taken.has(one))
+    for (let id = drive[0]!.id; !label; id++) {
+      const fresh = driveLabelFor(id)
+      if (!taken.has(fresh) && !disks.some(one => one.labels.includes(fresh))) label = fresh
+    }
+    taken.add(label)
+    return drive
+      .filter(disk => driveLabelOf(disk) !== label)
+      .map((disk): Command => {
+        const labels = withDriveLabel(disk.labels, label).sort()
+        return { type: 'set_disk_labels', disk: disk.id, labels }
+      })
+  })
+}
+
+/** A logical volume that spans two drives joins the disks of both. */
+function drivesAmong(
+  disks: readonly DiskRecord[],
+  devices: ReadonlyMap<number, readonly string[]>,
+): DiskRecord[][] {
+  let drives: DiskRecord[][] = []
+  for (const disk of disks) {
+    const own = devices.get(disk.id) ?? []
+    if (own.length === 0) continue
+    const isShared = (other: DiskRecord) => devices.get(other.id)!.some(one => own.includes(one))
+    const joined = drives.filter(drive => drive.some(isShared))
+    drives = [...drives.filter(drive => !joined.includes(drive)), [...joined.flat(), disk]]
+  }
+  return drives
+}
+
+/** The drives of the local disks. */
+export class Drives {
+  readonly #cluster: ClusterPort
+
+  constructor(cluster: ClusterPort) {
+    this.#cluster = cluster
+  }
+
+  /**
+   * Corrects the labels of the local disks. It waits for the upgrade, because an older leader
+   * ignores them.
+   */
+  async label(): Promise<void> {
+    const devices = await this.#devices()
+    if (devices.size === 0) return
+    const state = await this.#cluster.state()
+    const peer = state.disks.find(disk => devices.has(disk.id))?.peer
+    if (!isUpgraded(state) || !state.reachable) return
+    const own = state.disks.filter(disk => disk.peer === peer)
+    await proposeAll(this.#cluster, planDriveLabels(own, devices))
+  }
+
+  /** Returns the label of the drive beneath `path`, or null if none of the local disks is on it. */
+  async labelAt(path: string): Promise<string | null> {
+    const wanted = devicesOf(await layersOf(path))
+    const [devices, state] = await Promise.all([this.#devices(), this.#cluster.state()])
+    const other = state.disks.find(disk => devices.get(disk.id)?.some(one => wanted.includes(one)))
+    return other ? driveLabelOf(other) : null
+  }
+
+  /** Unless a store is open, its path may lead to another drive. Paths outside /dev are taken for files. */
+  async #devices(): Promise<Map<number, string[]>> {
+    const devices = new Map<number, string[]>()
+    for (const { disk_id, path, state } of await this.#cluster.data.request('disk.list', {})) {
+      if (state === 'open' && isDevicePath(path))
+        devices.set(disk_id, devicesOf(await layersOf(path)))
+    }
+    return devices
+  }
+}

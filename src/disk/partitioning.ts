@@ -1,0 +1,83 @@
+// Divides a drive into equal partitions with sfdisk, for `shoal disk add --stores`. Each store has
+// one thread, so several let a fast drive use several cores. `Disks` checks first that the drive
+// may be overwritten.
+import { execFile } from 'node:child_process'
+import { readFile, realpath } from 'node:fs/promises'
+import { basename } from 'node:path'
+import { promisify } from 'node:util'
+import { poll } from '../common/clock.ts'
+import { checkDiskSize } from '../common/disk-size.ts'
+import { ShoalError } from '../common/errors.ts'
+import { layersOf } from '../common/os/device-stack.ts'
+import { runBounded, statDisk } from '../common/os/unresponsive.ts'
+import { shellQuote } from '../common/text/shell-quote.ts'
+
+const MiB = 2 ** 20
+const sfdiskMs = 60_000
+/** How long the nodes of the new partitions may take to appear. */
+const nodesMs = 15_000
+
+/** Returns the script for sfdisk that divides `size` bytes. The first and the last MiB hold the GPT. */
+export function partitionScript(size: number, count: number): string {
+  const each = Math.floor((Math.floor(size / MiB) - 2) / count)
+  checkDiskSize(Math.max(0, each) * MiB)
+  const lines = Array.from(
+    { length: count },
+    (_, at) => `start=${1 + at * each}MiB, size=${each}MiB, name=shoal-${at + 1}`,
+  )
+  return ['label: gpt', ...lines, ''].join('\n')
+}
+
+/**
+ * Returns the size of the drive at `path` in bytes.
+ * @throws ShoalError `bad_request` unless the kernel can partition it.
+ */
+export async function requireWholeDrive(path: string): Promise<number> {
+  const [top] = (await statDisk(path))?.isBlockDevice() ? await layersOf(path) : []
+  const range =
+    top && (await readFile(`/sys/block/${basename(top.path)}/ext_range`, 'utf8').catch(() => ''))
+  if (top && Number(range) > 1) return top.end
+  throw new ShoalError('bad_request', `${path} cannot be divided into stores`, {
+    why: 'it is not a whole drive that the kernel can partition',
+    next: 'give a drive, such as /dev/nvme1n1; or create several partitions or logical volumes, and add each',
+  })
+}
+
+/**
+ * Replaces the contents of the drive at `path` by `count` partitions, and returns their paths.
+ * @throws ShoalError `bad_request` if it is no drive or too small; `unsupported` without sfdisk; `io`.
+ */
+export async function divideDrive(path: string, count: number): Promise<string[]> {
+  const script = partitionScript(await requireWholeDrive(path), count)
+  const device = await realpath(path)
+  await runSfdisk(device, script)
+  // A kernel that cannot read a GPT learns of the partitions only this way. If it fails, the wait
+  // below tells.
+  await runBounded('partx', ['--update', device], sfdiskMs)
+  // This is how the kernel names partitions.
+  const stem = /\d$/.test(device) ? `${device}p` : device
+  const paths = Array.from({ length: count }, (_, at) => `${stem}${at + 1}`)
+  const exist = async () => (await Promise.all(paths.map(statDisk))).every(Boolean) || undefined
+  if (await poll(nodesMs, 100, exist)) return paths
+  throw new ShoalError('io', `${path} was partitioned, but ${paths[0]} has not appeared`, {
+    next: `run partx -a ${shellQuote(device)}, and add each partition with shoal disk add`,
+  })
+}
+
+async function runSfdisk(device: string, script: string): Promise<void> {
+  const args = ['--quiet', '--wipe', 'always', '--wipe-partitions', 'always', device]
+  const running = promisify(execFile)('sfdisk', args, { timeout: sfdiskMs, killSignal: 'SIGKILL' })
+  // If sfdisk ends before it has read the script, its exit status tells why.
+  running.child.stdin?.on('error', () => undefined).end(script)
+  await running.catch(({ code, stderr }: { code: unknown; stderr?: string }) => {
+    if (code === 'ENOENT') {
+      throw new ShoalError('unsupported', 'sfdisk is not installed', {
+        next: 'install it (Debian: fdisk), or partition the drive yourself and add each partition',
+      })
+    }
+    throw new ShoalError('io', `${device} could not be partitioned`, {
+      why: stderr?.trim().split('\n')[0] || 'sfdisk did not finish',
+      next: 'check that nothing uses the drive, and the kernel log',
+    })
+  })
+}

@@ -1,0 +1,244 @@
+// Predicts the whole outcome of a change, including what the leader then does by itself (decision
+// 0177): the data that moves, and the replicas, the space and the tolerance of every policy before
+// and after. `PlacementService` returns it for a dry run and for the change itself.
+import type { Static } from 'typebox'
+import { defaults } from '../../../common/defaults.ts'
+import { formatSize } from '../../../common/units.ts'
+import { type ClusterState, dataShards, type PolicyRecord, width } from '../../../data/state.ts'
+import {
+  type CapacityOutput,
+  capacityOffLoop,
+  chooseRetained,
+  toleranceIn,
+} from '../../../placement/index.ts'
+import { classRuleOf } from '../../../state/documents/policy-classes.ts'
+import type { DiskSpaces } from '../capacity/disk-space.ts'
+import { noSpaceWarnings } from '../capacity/plan-fit.ts'
+import { distributionOf, Projection, withNewDisks } from '../capacity/projection.ts'
+import { ReplicaSizes } from '../capacity/replica-sizes.ts'
+import { rethrowPlacementError } from '../placement-errors.ts'
+import { placementPolicy, planInput, topologyOf } from '../placement-input.ts'
+import {
+  automaticStep,
+  describeStep,
+  initialRedundancy,
+  withAutomaticStep,
+} from '../policies/default-policy.ts'
+import { automaticPgCount } from '../policies/pg-count.ts'
+import { describePostponement } from '../policies/postponed-growth.ts'
+import { volumesOf } from '../views.ts'
+import type { EffectSchema, RiskSchema } from './schemas.ts'
+import { splitPgs, type TopologyChange } from './topology-change.ts'
+
+/** One policy before a change, and after all data has moved. */
+export type Effect = Static<typeof EffectSchema>
+/** A way in which a change worsens existing volumes. */
+export type Risk = Static<typeof RiskSchema>
+
+/** The outcome of a change. The fields of `CapacityOutput` name policies and peers by their IDs. */
+export interface Forecast extends CapacityOutput {
+  /** One sentence for each step that the leader takes afterwards, or does not take. */
+  automatic: string[]
+  effects: Effect[]
+  risks: Risk[]
+}
+
+/** A change, and what is known when it is requested. */
+export interface ForecastInput {
+  change: TopologyChange
+  before: ClusterState
+  /** The result of `applyChange`. */
+  after: ClusterState
+  spaces: DiskSpaces
+  /** The rate at which one disk copies. */
+  bytesPerSecond: number
+}
+
+/** The disk IDs of every PG, by policy ID. */
+type Tables = Map<number, number[][]>
+
+/** Removing one of two equal disks halves the space, and is no surprise. Keeping less than this part is. */
+const spaceKeptMin = 0.4
+
+const domains = ['disk', 'peer', 'rack', 'zone'] as const
+
+/**
+ * Returns the outcome of a change. `risks` omits what would happen without it too.
+ * @throws ShoalError `bad_request` if the result cannot be placed.
+ */
+export async function forecast(input: ForecastInput): Promise<Forecast> {
+  const outcome = await outcomeOf(input)
+  if (outcome.risks.length === 0) return outcome
+  // Without a plan for the present state, every risk is new.
+  const { risks: pending } = await outcomeOf({ ...input, after: input.before }).catch(() => ({
+    risks: [] as Risk[],
+  }))
+  const isNew = ({ code, policy }: Risk) =>
+    // Redundancy that is already being lost can still fall further.
+    code === 'less_redundancy' || !pending.some(one => one.code === code && one.policy === policy)
+  return { ...outcome, risks: outcome.risks.filter(isNew) }
+}
+
+async function outcomeOf(input: ForecastInput): Promise<Forecast> {
+  const { before, spaces, bytesPerSecond } = input
+  const { state, automatic } = withAutomaticChanges(input.after, spaces)
+  const options = { bytesPerSecond, usedBytes: 0 }
+  const plan = await capacityOffLoop(planInput(state), options).catch(rethrowPlacementError)
+  const noSpace = noSpaceWarnings(state, plan.policies, withNewDisks(state, spaces))
+  const tables = finalTables(state, plan)
+  const was = servicesOf(before, presentTables(before), spaces)
+  const will = servicesOf(state, tables, spaces)
+  const effects = state.policies.map((policy, at) => ({
+    policy: policy.name,
+    before: was[at]!,
+    after: { ...will[at]!, min_in_sync: finalMinInSync(policy, will[at]!.members) },
+  }))
+  const risks = state.policies.flatMap((policy, at) => {
+    const overflow = noSpace.find(warning => warning.subject === policy.id)?.message
+    return risksOf(input, before.policies[at]!, effects[at]!, overflow)
+  })
+  const moved_bytes = movedBytes(state, tables, spaces)
+  const busiest = plan.disks.reduce((most, one) => Math.max(most, one.arriving, one.leaving), 0)
+  const seconds = Math.ceil((busiest * moved_bytes) / Math.max(1, plan.moved) / bytesPerSecond)
+  const warnings = [...plan.warnings, ...noSpace]
+  return { ...plan, moved_bytes, seconds, warnings, automatic, effects, risks }
+}
+
+/** Applies the steps of the leader's reconciler that change a policy. */
+function withAutomaticChanges(changed: ClusterState, spaces: DiskSpaces) {
+  const automatic: string[] = []
+  const first = initialRedundancy(changed)
+  if (changed.policies.length === 0 && first.copies > 0)
+    automatic.push(
+      `policy ${defaults.policyName} is created, with ${first.copies} of ${defaults.copies} replicas`,
+    )
+  const step = automaticStep(changed, spaces)
+  const state = step ? withAutomaticStep(changed, step) : changed
+  if (step) automatic.push(...describeStep(changed, step))
+  const postponement = step && describePostponement(changed, step)
+  if (postponement) automatic.push(`${postponement.message}; ${postponement.next}`)
+  const policies = state.policies.map(policy => {
+    const pg_count = automaticPgCount(state, policy)
+    if (pg_count === policy.pg_count) return policy
+    automatic.push(
+      `policy ${policy.name} grows from ${policy.pg_count} to ${pg_count} placement groups`,
+    )
+    return { ...policy, pg_count, pgs: splitPgs(policy, pg_count) }
+  })
+  return { state: { ...state, policies }, automatic }
+}
+
+/** Returns the members that the PGs have or are getting, without those on disks that are being removed. */
+function presentTables(state: ClusterState): Tables {
+  const staying = new Set(
+    topologyOf(state).disks.flatMap(disk => (disk.state === 'out' ? [] : [disk.id])),
+  )
+  const rowsOf = (policy: PolicyRecord) =>
+    policy.pgs.map(pg => pg.members.filter(disk => staying.has(disk)).slice(0, width(policy)))
+  return new Map(state.policies.map(policy => [policy.id, rowsOf(policy)]))
+}
+
+/** A member without a possible replacement stays, unless its disk is removed (`nextBatch`). */
+function finalTables(state: ClusterState, plan: CapacityOutput): Tables {
+  const present = presentTables(state)
+  const disksById = new Map(topologyOf(state).disks.map(disk => [disk.id, disk]))
+  const facts = { disksById, isAvailable: () => true }
+  return new Map(
+    state.policies.map((policy, at) => {
+      const current = new Map(policy.pgs.map((pg, i) => [pg.index, present.get(policy.id)![i]!]))
+      const rows = plan.policies[at]!.table.map((row, index) => {
+        const planned = row.filter(disk => disk !== null).map(Number)
+        const vacant = width(policy) - planned.length
+        if (vacant === 0) return planned
+        const others = (current.get(index) ?? []).filter(disk => !planned.includes(disk))
+        return [...planned, ...chooseRetained(others, planned, vacant, facts, planned).map(Number)]
+      })
+      return [policy.id, rows]
+    }),
+  )
+}
+
+function servicesOf(state: ClusterState, tables: Tables, spaces: DiskSpaces): Effect['before'][] {
+  const distributions = new Map([...tables].map(([id, rows]) => [id, distributionOf(rows)]))
+  const projection = new Projection(state, spaces, distributions)
+  const toleranceOf = toleranceIn(withoutConflicts(state))
+  const rotating = new Set(state.disks.filter(disk => disk.class === 'hdd').map(disk => disk.id))
+  return state.policies.map(policy => {
+    const rows = tables.get(policy.id)!
+    return {
+      members: rows.reduce((fewest, row) => Math.min(fewest, row.length), rows[0]?.length ?? 0),
+      min_in_sync: policy.min_in_sync,
+      class: classRuleOf(state, policy),
+      uses_hard_disks: rows.some(row => row.some(disk => rotating.has(disk))),
+      available: projection.available(policy),
+      tolerates: toleranceOf(placementPolicy(state, policy), rows),
+    }
+  })
+}
+
+/** A change may repair a rack that is in two zones. Until then, its parts count as separate racks. */
+function withoutConflicts(state: ClusterState) {
+  const zones = new Map<unknown, unknown>()
+  const disks = topologyOf(state).disks.map(disk => {
+    if (!zones.has(disk.rack)) zones.set(disk.rack, disk.zone)
+    const isSplit = disk.rack !== null && zones.get(disk.rack) !== disk.zone
+    return isSplit ? { ...disk, rack: null } : disk
+  })
+  return { disks }
+}
+
+/** A deferred minimum rises as far as one member stays spare (`planMinInSync`). */
+function finalMinInSync(policy: PolicyRecord, members: number): number {
+  return Math.max(policy.min_in_sync, Math.min(policy.deferred_min_in_sync ?? 0, members - 1))
+}
+
+function movedBytes(state: ClusterState, tables: Tables, spaces: DiskSpaces): number {
+  const sizes = new ReplicaSizes(state, spaces)
+  let bytes = 0
+  for (const { id, pgs } of state.policies) {
+    for (const { index, members } of pgs)
+      bytes += sizes.of(id) * tables.get(id)![index]!.filter(one => !members.includes(one)).length
+  }
+  return Math.round(bytes)
+}
+
+/** `policy` is the record before the change, and `overflow` says why its data would not fit. */
+function risksOf(
+  { change, before: state, spaces }: ForecastInput,
+  policy: PolicyRecord,
+  { policy: name, before, after }: Effect,
+  overflow: string | undefined,
+): Risk[] {
+  const volumes = volumesOf(state, policy.id)
+  if (volumes.length === 0) return []
+  const risks: Risk[] = []
+  const add = (code: Risk['code'], message: string) => risks.push({ code, policy: name, message })
+  const promised = domains.filter(
+    (one, level) => level <= domains.indexOf(policy.failure_domain) || one in policy.max_per,
+  )
+  const weaker = promised.find(one => after.tolerates[one] < before.tolerates[one])
+  // Naming the rack of a peer changes what is known, and not what is survived.
+  if (weaker && change.type !== 'peer_domains') {
+    const counts = `from ${before.tolerates[weaker]} to ${after.tolerates[weaker]}`
+    add('less_redundancy', `reduce the failed ${weaker}s that policy ${name} survives ${counts}`)
+  }
+  const choosesClass = change.type === 'policy_set' && change.change.class !== null
+  if (after.uses_hard_disks && !before.uses_hard_disks && before.members > 0 && !choosesClass)
+    add(
+      'slower_media',
+      `move replicas of policy ${name} from flash to hard disks, for which its writes then wait`,
+    )
+  const provisioned = volumes.reduce((sum, volume) => sum + volume.size_bytes, 0)
+  const unwritten =
+    provisioned - new ReplicaSizes(state, spaces).totalOf(policy) * dataShards(policy)
+  if (overflow) add('no_space', `overfill policy ${name} (${overflow})`)
+  else if (before.available !== null && after.available !== null) {
+    const sizes = `from ${formatSize(before.available)} to ${formatSize(after.available)}`
+    if (after.available < Math.min(unwritten, before.available * spaceKeptMin))
+      add(
+        'less_space',
+        `reduce the available space of policy ${name} ${sizes}, less than its volumes can still fill`,
+      )
+  }
+  return risks
+}

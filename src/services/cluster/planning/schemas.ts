@@ -1,0 +1,25 @@
+// The schemas of a forecast (forecast.ts), from which its types derive.
+import { Type } from 'typebox'
+import { Nullable } from '../../../common/schemas.ts'
+
+const Service = Type.Object({
+  members: Type.Integer({ description: 'the replicas or shards of the least protected PG' }),
+  min_in_sync: Type.Integer(),
+  class: Nullable(Type.String()),
+  uses_hard_disks: Type.Boolean(),
+  available: Nullable(Type.Integer({ description: 'bytes; null if a disk has not reported' })),
+  tolerates: Type.Object(
+    { disk: Type.Integer(), peer: Type.Integer(), rack: Type.Integer(), zone: Type.Integer() },
+    { description: 'the simultaneous failures that lose no data' },
+  ),
+})
+
+/** See `Effect`. */
+export const EffectSchema = Type.Object({ policy: Type.String(), before: Service, after: Service })
+
+/** See `Risk`. */
+export const RiskSchema = Type.Object({
+  code: Type.Enum(['less_redundancy', 'slower_media', 'no_space', 'less_space']),
+  policy: Type.String(),
+  message: Type.String({ description: 'it completes the sentence "This will ..."' }),
+})

@@ -1,0 +1,213 @@
+// Tests what new disks, peers and class rules do to existing volumes, and that a dry run predicts it.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { driveLabelOf } from '../../../src/common/drive-labels.ts'
+import { width } from '../../../src/data/state.ts'
+import { fillOf } from '../../../src/services/cluster/capacity/disk-space.ts'
+import type { TopologyChange } from '../../../src/services/cluster/planning/topology-change.ts'
+import { classRuleOf } from '../../../src/state/documents/policy-classes.ts'
+import { Dice } from '../../helpers/dice.ts'
+import { GrowingCluster, MiB, newDisk, setDefault } from '../../helpers/fixtures/growing-cluster.ts'
+
+const test = suite('growth of a cluster')
+
+const small = { size: 100, written: 50 }
+const ssds = (...peers: number[]) => peers.map(peer => newDisk(peer, 320))
+
+/** Returns the distinct numbers of replicas that the PGs have on hard disks. */
+function onHardDisks({ state, policy }: GrowingCluster): number[] {
+  const isRotating = (id: number) => state.disks.find(disk => disk.id === id)!.class === 'hdd'
+  return [...new Set(policy.pgs.map(pg => pg.members.filter(isRotating).length))]
+}
+
+async function risksOf(cluster: GrowingCluster, change: TopologyChange): Promise<string[]> {
+  return (await cluster.dryRun(change)).risks.map(risk => risk.code)
+}
+
+test('hard disks take no replica of the default policy until it is made hybrid', async () => {
+  const cluster = new GrowingCluster(ssds(1, 2, 3), small)
+  const plan = await cluster.dryRun(newDisk(1, 1280, 'hdd'))
+  assert.equal([plan.moved, plan.automatic], [0, ['policy default keeps its replicas on flash']])
+  for (const peer of [1, 2, 3]) cluster.change(newDisk(peer, 1280, 'hdd'))
+  assert.equal([cluster.copied, onHardDisks(cluster)], [0, [0]])
+  assert.match(cluster.finding('disks_unused')!.next, '--class flash:1,hdd:2')
+  const onFlash = cluster.available()
+  cluster.change(setDefault({ class: 'hdd:2,flash:1' }))
+  assert.equal(onHardDisks(cluster), [2])
+  assert.ok(cluster.available() > 2.9 * onFlash, 'a third of the flash is needed')
+  assert.equal(
+    [cluster.finding('disks_unused'), cluster.finding('class_borrowed')],
+    [undefined, undefined],
+  )
+  assert.ok(cluster.finding('log_device_advised'))
+  assert.throws(() => cluster.change(setDefault({ copies: 2 })), /has 3 replicas, not 2/)
+  assert.equal(await risksOf(cluster, setDefault({ class: 'flash:1,hdd:1' })), ['less_redundancy'])
+})
+
+test('keeping to flash never costs a replica', async () => {
+  const cluster = new GrowingCluster(ssds(1, 2, 3), small)
+  cluster.change(newDisk(3, 1280, 'hdd'))
+  const loss = { type: 'disk_state', disk: 3, state: 'out' } as const
+  assert.equal(await risksOf(cluster, loss), ['slower_media'])
+  cluster.change(loss)
+  assert.equal([onHardDisks(cluster), cluster.blockingLosses()], [[1], []])
+  assert.ok(cluster.finding('class_borrowed'))
+  cluster.change(newDisk(3, 320))
+  assert.equal([onHardDisks(cluster), cluster.finding('class_borrowed')], [[0], undefined])
+})
+
+test('a server with only hard disks is offered to volumes on flash, and used by a new cluster', () => {
+  const used = new GrowingCluster(ssds(1, 2), small)
+  used.change(newDisk(3, 1280, 'hdd'))
+  assert.equal([width(used.policy), used.copied], [2, 0])
+  assert.match(used.finding('growth_postponed')!.next, '--class flash:2,hdd:1')
+  const fresh = new GrowingCluster([...ssds(1, 2), newDisk(3, 1280, 'hdd')], small)
+  assert.equal([width(fresh.policy), classRuleOf(fresh.state, fresh.policy)], [3, null])
+})
+
+test('hard disks need a confirmation if the policy does not keep them out', async () => {
+  const [chosen, old] = [0, 1].map(() => new GrowingCluster(ssds(1, 2, 3), small))
+  chosen!.change(setDefault({ copies: 3 }))
+  old!.state.level_newest++
+  for (const cluster of [chosen!, old!])
+    assert.equal(await risksOf(cluster, newDisk(1, 1280, 'hdd')), ['slower_media'])
+  assert.throws(() => old!.change(setDefault({ class: 'flash' })), /needs cluster level/)
+})
+
+test('a small third server adds space, and a replica only once it is large enough', async () => {
+  for (const volume of [
+    { size: 100, written: 100 },
+    { size: 280, written: 10 },
+  ]) {
+    const cluster = new GrowingCluster(ssds(1, 2), volume)
+    const before = cluster.available()
+    assert.match(
+      (await cluster.dryRun(newDisk(3, 96))).automatic[0]!,
+      'does not change to 3 replicas',
+    )
+    cluster.change(newDisk(3, 96))
+    assert.equal([width(cluster.policy), cluster.policy.min_in_sync], [2, 1])
+    assert.ok(cluster.available() > before)
+    assert.match(cluster.finding('growth_postponed')!.next, 'policy set default --replicas 3')
+    const risk = volume.written === 100 ? 'no_space' : 'less_space'
+    assert.equal(await risksOf(cluster, setDefault({ copies: 3 })), [risk])
+    cluster.change(newDisk(3, 224))
+    assert.equal([width(cluster.policy), cluster.policy.min_in_sync], [3, 2])
+  }
+})
+
+test('a small second server does not take a whole replica', () => {
+  const cluster = new GrowingCluster(ssds(1, 1), { size: 200, written: 200 })
+  cluster.change(newDisk(2, 96))
+  assert.equal([width(cluster.policy), cluster.policy.failure_domain], [2, 'disk'])
+  assert.match(cluster.finding('growth_postponed')!.next, '--domain peer')
+})
+
+test('two partitions of one drive are one disk, for the default policy and for the status', () => {
+  const partition = newDisk(1, 320, 'ssd', 'drive-of-disk-1')
+  const cluster = new GrowingCluster([partition, partition], small)
+  assert.is(width(cluster.policy), 1)
+  assert.match(cluster.finding('single_replica')!.next, 'add a second drive')
+  cluster.change(newDisk(1, 640))
+  assert.ok(cluster.policy.pgs.every(pg => pg.members.length === 2 && pg.members.includes(3)))
+
+  const mirrored = new GrowingCluster(ssds(1, 1), small)
+  assert.not(mirrored.blockingLosses().includes('disk 1'))
+  for (const disk of mirrored.state.disks) disk.labels = ['drive-of-disk-1']
+  mirrored.change({ type: 'disk_set', disk: 1, weight: null, labels: ['new'] })
+  assert.equal(mirrored.blockingLosses().slice(0, 2), ['disk 1', 'disk 2'])
+  assert.ok(
+    mirrored.policy.pgs.every(pg => pg.in_sync.length === 2),
+    'no replica is dropped',
+  )
+  assert.match(mirrored.finding('copies_together')!.message, 'on one drive')
+})
+
+test('a cluster that has shrunk to two servers is told how to keep two replicas', () => {
+  const cluster = new GrowingCluster(ssds(1, 2, 3), small)
+  cluster.change({ type: 'disk_state', disk: 3, state: 'out' })
+  assert.match(cluster.finding('degraded')!.next, 'shoal policy set default --replicas 2')
+})
+
+function randomChange(dice: Dice, { state }: GrowingCluster): TopologyChange {
+  const disk = dice.pick(state.disks.filter(one => one.state !== 'out'))
+  const size = dice.pick([64, 96, 320, 320, 1280])
+  const draw = dice.below(20)
+  if (draw < 9) return newDisk(dice.between(1, 5), size, dice.pick(['ssd', 'nvme', 'hdd']))
+  if (draw < 11) return newDisk(disk.peer, size, disk.class, driveLabelOf(disk)!)
+  if (draw < 14)
+    return { type: 'disk_state', disk: disk.id, state: 'draining', drive: dice.chance(0.5) }
+  if (draw < 16) return { type: 'disk_state', disk: disk.id, state: 'out' }
+  if (draw < 18)
+    return { type: 'peer_state', peer: `p${disk.peer}`, state: dice.pick(['in', 'draining']) }
+  if (draw < 19) return { type: 'disk_set', disk: disk.id, weight: 2, labels: null }
+  return setDefault({ class: dice.pick(['flash:1,hdd:2', 'flash:1,hdd:1', 'any']) })
+}
+
+/** Makes the change unless it would not fit or would lose data, and compares the outcome with its dry run. */
+async function checkChange(cluster: GrowingCluster, change: TopologyChange, what: string) {
+  const { moved_bytes, effects, risks, warnings } = await cluster.dryRun(change)
+  const { before, after } = effects[0]!
+  if (warnings.some(one => one.code === 'no_space') || after.members === 0) return
+  const isAddition = change.type === 'disk_add'
+  const { disks, peers, automatic_policy } = cluster.state
+  // Replicas that wait to leave a draining disk take whatever disk is added.
+  const isComplete = [...disks, ...peers].every(one => one.state === 'in')
+  const wasOnFlash = !before.uses_hard_disks && automatic_policy !== null && isComplete
+  const widthBefore = width(cluster.policy)
+  const pgsBefore = cluster.policy.pg_count
+  cluster.copied = 0
+  cluster.onAutomaticStep = earlier => {
+    const lost = cluster.blockingLosses().filter(loss => !earlier.includes(loss))
+    assert.equal(lost, [], `${what}: an automatic step lowers what is survived`)
+  }
+  cluster.change(change)
+  const { state, policy } = cluster
+  const outcome = {
+    members: Math.min(...policy.pgs.map(pg => pg.members.length)),
+    min_in_sync: policy.min_in_sync,
+    class: classRuleOf(state, policy),
+    uses_hard_disks: Math.max(...onHardDisks(cluster)) > 0,
+    tolerates: (await cluster.dryRun({ type: 'none' })).effects[0]!.before.tolerates,
+  }
+  const { available, ...predicted } = after
+  assert.equal(outcome, predicted, what)
+  // The leader splits PGs only after a first movement, whose rounding differs by a PG on each disk.
+  const isSplit = policy.pg_count > pgsBefore
+  const near = (actual: number, expected: number, figure: string) => {
+    const slack = isSplit ? 0.1 * Math.max(expected, 40 * MiB) : 1024
+    assert.ok(Math.abs(actual - expected) <= slack, `${what}: ${figure} ${actual}, not ${expected}`)
+  }
+  near(cluster.available(), available!, 'available')
+  near(cluster.copied, moved_bytes, 'moved')
+  if (!isAddition) return
+  if (wasOnFlash && before.members === widthBefore)
+    assert.not(outcome.uses_hard_disks, `${what}: the medium has changed`)
+  assert.not(
+    risks.some(risk => risk.code === 'less_redundancy'),
+    what,
+  )
+  if (width(policy) === widthBefore) return
+  const members = [...cluster.spaces()].filter(([id]) =>
+    policy.pgs.some(pg => pg.members.includes(id)),
+  )
+  assert.ok(
+    members.every(([, space]) => fillOf(space) < 0.8),
+    `${what}: the growth fills a disk`,
+  )
+}
+
+test('in random histories, every dry run is the outcome, and no automatic step does harm', async () => {
+  const seeds = Number(process.env.SHOAL_GROWTH_SEEDS ?? 8)
+  for (let seed = 1; seed <= seeds; seed++) {
+    const dice = new Dice(seed)
+    const volume = { size: dice.pick([120, 400]), written: dice.pick([20, 120]) }
+    const cluster = new GrowingCluster([newDisk(1, 320, dice.pick(['ssd', 'ssd', 'hdd']))], volume)
+    for (let step = 0; step < 10; step++) {
+      const change = randomChange(dice, cluster)
+      await checkChange(cluster, change, `seed ${seed}, step ${step}, ${JSON.stringify(change)}`)
+    }
+  }
+})
+
+test.run()
