@@ -16,7 +16,7 @@ Summary: Replicated block storage from the disks of ordinary Linux servers
 License: Apache-2.0
 AutoProv: no
 Requires: gzip, kmod, tar
-Requires(pre): /usr/sbin/groupadd
+Requires(pre): /usr/sbin/groupadd, grep, sed
 Recommends: age, e2fsprogs, smartmontools, xfsprogs
 
 %description
@@ -29,6 +29,7 @@ mkdir -p %{buildroot}
 cp -al %{shoal_tree}/. %{buildroot}
 
 %pre
+%include %{shoal_check_level}
 getent group shoal >/dev/null || groupadd --system shoal
 # After an upgrade, this group would lock out the virtual machines that are in the group shoal.
 [ "$1" -gt 1 ] || getent group shoal-export >/dev/null || groupadd --system shoal-export

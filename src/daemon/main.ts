@@ -14,6 +14,7 @@ import { native } from '../native.ts'
 import { isSystemStopping } from '../ublk/unmount.ts'
 import { Control } from './control.ts'
 import { DataProcess } from './data-process/process.ts'
+import { refuseOldLevel } from './directory/old-level.ts'
 import { makeGossip } from './gossip/port.ts'
 import { hostDefaults, resolveListenAddresses } from './listen-addresses.ts'
 import { startLogRotation } from './log-rotation.ts'
@@ -36,7 +37,7 @@ export interface DaemonOptions {
 /**
  * Runs the control process until SIGTERM, SIGINT or `shoal cluster stop`, then
  * shuts the peer down cleanly.
- * @throws ShoalError if the configuration is invalid or startup fails; see `Control.start`.
+ * @throws ShoalError if the configuration is invalid, the peer is too old or startup fails; see `Control.start`.
  */
 export async function runDaemon(options: DaemonOptions): Promise<void> {
   const paths = peerPaths(options.dir)
@@ -51,6 +52,9 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   const config = await resolveListenAddresses(loadConfig(sources), hosts)
   const log = createLog(config['log.level'])
   const loops = new Loops(systemClock, log)
+  const dataProcess = new DataProcess(paths, config['log.level'], config['data.confine'])
+  // The files of a running data process may lag behind its state.
+  if (!dataProcess.isAlive()) refuseOldLevel(paths.dir)
   const stopped = Promise.withResolvers<'cluster'>()
   const control = new Control({
     stopDaemon: () => stopped.resolve('cluster'),
@@ -62,7 +66,7 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
     log,
     loops,
     onOutdated: () => process.exit(exitOutdated),
-    process: new DataProcess(paths, config['log.level'], config['data.confine']),
+    process: dataProcess,
     gossip: makeGossip(config['gossip.enabled'], {
       identityPath: paths.identity,
       listen: gossipListen(config),

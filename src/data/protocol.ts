@@ -5,9 +5,9 @@ import type { BenchParams, DataMethods } from './generated/protocol.ts'
 export type * from './generated/protocol.ts'
 
 /** The lowest protocol version that the control process speaks. */
-export const protocolMin = 3
+export const protocolMin = 4
 /** The highest protocol version that the control process speaks. */
-export const protocolMax = 3
+export const protocolMax = 4
 
 /** The name of a control method, such as `disk.add`. */
 export type MethodName = keyof DataMethods

@@ -5,7 +5,8 @@
 
 use std::path::PathBuf;
 
-fn path(name: &str) -> PathBuf {
+/// Returns the path of a golden file.
+pub fn path(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../test/golden").join(name)
 }
 
@@ -34,6 +35,18 @@ pub fn check(name: &str, content: &(impl AsRef<[u8]> + ?Sized)) {
     };
     let at = golden.iter().zip(found).take_while(|(one, other)| one == other).count();
     assert!(golden == found, "{name} differs from byte {at} on; {advice}");
+}
+
+/// Splits a golden file that [`joined`] has produced.
+pub fn read_parts(name: &str) -> Vec<Vec<u8>> {
+    let bytes = read_bytes(name);
+    let (mut rest, mut parts) = (&bytes[..], Vec::new());
+    while let Some((length, tail)) = rest.split_first_chunk() {
+        let (part, next) = tail.split_at(u32::from_le_bytes(*length) as usize);
+        parts.push(part.to_vec());
+        rest = next;
+    }
+    parts
 }
 
 /// Concatenates `parts`, each prefixed with its length.

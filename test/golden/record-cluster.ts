@@ -78,7 +78,7 @@ export async function recordCluster(name: string): Promise<void> {
       await demo.put(volume, 5, blockBytes)
     }
     const { level } = await demo.api.call('cluster.show')
-    const records = await readRecords(demo.api, demo.peer('p1').dir, level)
+    const records = await readRecords(demo.api, demo.peer('p1').dir)
     await demo.put('plain', 4, pattern(2))
     await demo.killAtOnce(...peers)
     const images = Object.fromEntries([...demo.images].map(([id, image]) => [id, sha256(image)]))
@@ -90,7 +90,7 @@ export async function recordCluster(name: string): Promise<void> {
 
 /** Each peer has a plain disk. p2 also has an encrypted one, and p3 one with a log device. */
 async function createPool(demo: ModelledCluster, diskSize: string): Promise<void> {
-  await demo.up('--disk-size', diskSize, '--no-volume')
+  await demo.up('--disk-size', diskSize, '--no-volume', '--timeout', '100s')
   await demo.run(`key create --recovery-file ${demo.recoveryFile}`)
   const { dir } = demo.peer('p1')
   const { settings } = await askData<ClusterState>(dir, 'state.get')

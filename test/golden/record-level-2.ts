@@ -50,9 +50,7 @@ async function useProject(demo: ModelledCluster, run: RunCommand): Promise<void>
 
   await demo.create('web-db', 8, '--policy three --encrypt --label tier=gold')
   await demo.put('web-db', 2, noise(2, blockBytes))
-  // Release 1.1 lacks the flag, and selects in all projects.
-  const { level } = await demo.api.call('cluster.show')
-  const selector = `--label tier=gold --group${level >= 3 ? ' --project web' : ''}`
+  const selector = '--label tier=gold --group --project web'
   await run(`schedule add gold ${selector} --every ${century} --keep ${century}`)
   await until('the first snapshot', async () => (await demo.snapshotsOf('web-db')).length > 0)
   await unexport(demo, 'web-db')

@@ -30,7 +30,7 @@ export const ofDataSimulator = words(`
 export const unsimulated: Record<string, string[]> = {
   'Both start at their final level, with one version.': words('set_cluster_level'),
   'A recovery changes the state directly, and its operator needs the real data process.': words(
-    'raise_incarnation report_newer_state finish_recovery clear_loss',
+    'raise_incarnation clear_loss',
   ),
   'The only join token is used at once.': words('revoke_token'),
   'There is no TLS.': words('set_api_endpoint set_api_ca set_api_certificate'),

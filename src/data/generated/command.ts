@@ -726,9 +726,9 @@ export type Command =
       peer: PeerId
       /** The path on that peer. */
       path: string
-      /** The newest epoch that the store has installed for each PG. Only level 1 uses it. */
+      /** Unused, and empty. The frozen layout of the command has it. */
       epochs: Array<[PgId, PgEpoch]>
-      /** The layers that the store holds. Only level 1 uses it. */
+      /** Unused, and empty, like `epochs`. */
       layers: HeldLayers
     }
   | {
@@ -763,7 +763,7 @@ export type Command =
       lost_writes: boolean
       /** The replicas that the store holds. */
       copies: Array<HeldReplica>
-      /** The splits of the store's replicas, and at level 1 its layers. */
+      /** The splits of the store's replicas. */
       layers: HeldLayers
     }
   | {
@@ -1165,18 +1165,6 @@ export type Command =
       limits: IoLimits
     }
   | {
-      /** Records that a peer has a newer state than the recovered one. Only release 1.0 proposes it. */
-      type: 'report_newer_state'
-      /** What that state has and this one lacks. */
-      newer: NewerState
-    }
-  | {
-      /** Ends the review of a recovery at level 1. Only release 1.0 proposes it. */
-      type: 'finish_recovery'
-      /** The number of findings that the operator has seen, for compare-and-set. */
-      findings: number
-    }
-  | {
       /** Gives up all data of PGs that have no replica left, with the operator's consent (rule 40). */
       type: 'pg_abandon'
       /** Each PG with its current epoch, and the disk on which it is to restart. */
@@ -1531,7 +1519,7 @@ export type Command =
     }
   | {
       /**
-       * Creates the cluster key, or begins its rotation, which at level 2 revokes the join tokens.
+       * Creates the cluster key, or begins its rotation, which revokes the join tokens.
        * Idempotent.
        */
       type: 'set_cluster_key'
@@ -1861,14 +1849,11 @@ export type Fault =
 /** The reason why an attachment is fenced. */
 export type FenceReason = 'ordered' | 'lease_over' | 'unresponsive'
 
-/**
- * The splits that the replicas on one disk are stored under, which it reports after a cluster recovery.
- * Only level 1 uses its layers.
- */
+/** The splits that the replicas on one disk are stored under, which it reports after a cluster recovery. */
 export type HeldLayers = {
-  /** The layers that are open. */
+  /** Unused, and empty. The frozen layout of the report has it. */
   live: Array<[VolumeId, LayerId]>
-  /** The layers that were deleted, but not yet forgotten. */
+  /** Unused, and empty, like `live`. */
   deleted: Array<[VolumeId, LayerId]>
   /** How often each PG that has an epoch on the disk has split there. */
   splits: Array<[PgId, number]>
@@ -2139,20 +2124,6 @@ export type NewSnapshot = {
   identity: string
   /** At most 32 labels, as for a volume. */
   labels?: { [key in string]: string }
-}
-
-/** A state that is newer than the one from which the cluster was recovered. */
-export type NewerState = {
-  /** The peer that has it. */
-  peer: PeerId
-  /** Its log index. */
-  index: number
-  /** Its cluster time, in ms since the Unix epoch. */
-  time_ms: number
-  /** The names of at most 32 volumes that it describes differently. */
-  volumes: Array<string>
-  /** The number of PGs that have continued from replicas which it knows to be stale. */
-  stale_pgs: number
 }
 
 /** The outcome of a command, in the form that the control process receives. */

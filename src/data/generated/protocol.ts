@@ -433,7 +433,7 @@ export type DataMethods = {
   'volume.scrub': { params: VolumeParams; result: StartedScrub }
   /** Returns the space that a volume uses on the disks of all peers that reply within a second. */
   'volume.usage': { params: VolumeUsageParams; result: VolumeUsage }
-  /** Like `volume.usage`, with one query for many volumes. Peers below level 3 do not reply. */
+  /** Like `volume.usage`, with one query for many volumes. */
   'volume.usages': { params: VolumeUsagesParams; result: VolumeUsages }
   /** Counts the rows that a sample of a volume would occupy under an erasure-coded policy. */
   'volume.rows': { params: VolumeRowsParams; result: RowCount }

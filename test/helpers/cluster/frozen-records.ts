@@ -8,15 +8,8 @@ import { formerNames } from '../../../src/state/documents/former-names.ts'
 import { apiOf } from './api.ts'
 import { askData } from './data-socket.ts'
 
-/**
- * Returns the values that do not change with time. `dir` is the directory of the shares' peer, and
- * `level` that of the cluster.
- */
-export async function readRecords(
-  api: ApiClient,
-  dir: string,
-  level: number,
-): Promise<Record<string, unknown>> {
+/** Returns the values that do not change with time. `dir` is the directory of the shares' peer. */
+export async function readRecords(api: ApiClient, dir: string): Promise<Record<string, unknown>> {
   const snapshots = await api.call('snapshot.list')
   const { backups } = await api.call('backup.status')
   const nvme = await api.call('nvme.show', { params: { name: 'nvme' } })
@@ -36,8 +29,8 @@ export async function readRecords(
     ),
     nvme: pick([nvme], 'nqn uuid transports hosts'),
     password_hashes: await openPasswordHashes(dir),
-    ...(level >= 2 && (await readLevel2(api))),
-    ...(level >= 3 && (await readLevel3(dir))),
+    ...(await readLevel2(api)),
+    ...(await readLevel3(dir)),
   }
 }
 

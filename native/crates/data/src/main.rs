@@ -12,9 +12,11 @@ use shoal_system::process::exit_immediately;
 #[global_allocator]
 static ALLOCATOR: allocator::Allocator = allocator::Allocator::new();
 
-const USAGE: &str = "usage: shoal-data CONFIG | --check CONFIG | --version\n\
+const USAGE: &str = "usage: shoal-data CONFIG | --check CONFIG | --check-level DIR | --version\n\
                      The daemon starts this program. To run a peer: shoal daemon run";
 const EXIT_USAGE: i32 = 2;
+/// `EX_DATAERR` of sysexits(3). The daemon then refuses to start (`src/daemon/directory/old-level.ts`).
+const EXIT_TOO_OLD: i32 = 65;
 
 fn main() {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
@@ -24,6 +26,14 @@ fn main() {
             match shoal_runtime::check_confinement(Path::new(path)) {
                 Ok(attempts) => print(&attempts),
                 Err(error) => fail(&error, 1),
+            }
+        }
+        [flag, dir] if flag == "--check-level" => {
+            match shoal_runtime::check_level(Path::new(dir)) {
+                Ok(()) => 0,
+                Err(error) => {
+                    fail(&format!("{}\n{}", error.cause(), error.next_step()), EXIT_TOO_OLD)
+                }
             }
         }
         [path] if !path.as_encoded_bytes().starts_with(b"-") => {

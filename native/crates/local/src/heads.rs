@@ -106,7 +106,7 @@ pub fn head_config(
         layout: policy.layout(),
         min_in_sync: u32::from(policy.min_in_sync),
         local_disks,
-        batches_installs: state.level() >= 2,
+        batches_installs: true,
         timing,
     })
 }

@@ -8,7 +8,7 @@ use shoal_state::*;
 use shoal_types::{DiskId, HeadEpoch, PeerId, PgId, PolicyId, VolumeId};
 
 use crate::follow::{FollowReply, FollowRequest};
-use crate::golden::{check, joined};
+use crate::golden::{check, joined, read_parts};
 use crate::log_store::{
     Dir, DirLog, HardState, LogEntry, LogStore, MemDir, Payload, Position, ProposalBytes, Snapshot,
 };
@@ -16,6 +16,9 @@ use crate::raft::{MessageKind, RaftMessage};
 use crate::service::{
     LinkReport, ProposeRefused, ReportKind, ServiceMessage, SkewedClock, TimeReport,
 };
+
+/// The message that only a recovery at level 1 used.
+const RETIRED_TAG: u8 = 40;
 
 fn entries() -> Vec<LogEntry> {
     let proposal =
@@ -82,7 +85,9 @@ fn messages() {
         K::TimeoutNow,
     ];
     check("meta-raft.bin", &joined(kinds.map(|kind| raft(kind).encode())));
-    check("meta-service.bin", &joined(services().iter().map(ServiceMessage::encode)));
+    let mut frozen = read_parts("meta-service.bin");
+    frozen.retain(|bytes| bytes[1] != RETIRED_TAG);
+    assert_eq!(Vec::from_iter(services().iter().map(ServiceMessage::encode)), frozen);
     let (cluster_id, incarnation, branch) = (Hex([1; 16]), 2, shoal_state::Branch(3));
     let (signer, last, entries) = (PeerId(4), 8, entries());
     let delta =
@@ -162,7 +167,6 @@ pub(crate) fn services() -> Vec<ServiceMessage> {
         M::Key { seed: Hex([18; 32]) },
         M::Superseded { incarnation: 19 },
         M::ControlSilent {},
-        M::NewerState { newer: fixture::newer_state() },
         M::NotProposed { id, why: ProposeRefused::Rejected { outcome: Err(served) } },
         M::NotProposed { id, why: ProposeRefused::Rejected { outcome: Err(behind) } },
     ]

@@ -90,9 +90,6 @@ impl<'a> Image<'a> {
         if has_missed_layers || levels.iter().any(Level::has_deleted_layer) {
             warnings.push("its layers changed after the newest cluster state on these disks; it is intact after a snapshot, but may be outdated or mixed after a rollback, a deletion or a change of policy or key".to_owned());
         }
-        if disks.state.is_held(volume) {
-            warnings.push("an unfinished cluster recovery has found that its layers differ from the cluster state".to_owned());
-        }
         let is_stored = |layer| disks.stores.iter().any(|store| store.layers.contains_key(&layer));
         if volume.head.epoch.0 > 0 && !volume.stored_layers().any(is_stored) {
             warnings.push(

@@ -26,5 +26,5 @@ mod warnings;
 
 pub use allocator::set_memory_release;
 pub use confinement::check as check_confinement;
-pub use run::run;
+pub use run::{check_level, run};
 use shoal_system::{broker, devices, disk, os, process};

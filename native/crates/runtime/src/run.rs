@@ -9,6 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use shoal_control::DataConfig;
+use shoal_meta::raft::OutdatedFiles;
 use shoal_types::buffer::BufferPool;
 use shoal_wire::identity::sealed_box::OpeningKey;
 use shoal_wire::stream::{Endpoint, StreamLimits};
@@ -88,6 +89,21 @@ pub fn run(config: &str) -> io::Result<i32> {
     let server = ControlServer::start(&context.config.control_socket, on_call)?;
     assert!(context.server.set(server).is_ok(), "the control server is set once");
     Ok(Supervisor::new(context).run(&queue))
+}
+
+/// Checks that the peer in `dir` is not too old for this version, and changes none of its files. Any
+/// other fault of them is left to [`run`].
+///
+/// # Errors
+/// If [`run`] would refuse the peer for its cluster level.
+pub fn check_level(dir: &Path) -> Result<(), OutdatedFiles> {
+    let files = PeerFiles::new(dir);
+    match files.cluster() {
+        Ok(Some(cluster)) if !cluster.removed => {
+            meta_thread::check_level(&files.meta_dir(), &cluster)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Locks the peer's directory, which the cleanup of the previous process may be about to release.

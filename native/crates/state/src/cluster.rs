@@ -10,8 +10,8 @@ use crate::{
     Access, Alerts, Branch, ClockRecord, ClusterKeys, Counters, Disks, Documents, Event,
     ExportRecords, Exports, Faults, Integrity, Invariants, Iscsi, Journal, Kind, Leases, Losses,
     Maintenance, NewPeer, OutcomeCache, Peer, Peers, PgTable, Placement, Policy, RecoveryHistory,
-    RecoveryInventory, RecoveryReview, Rejection, RequestHistory, RestoreProgress, Services, Sites,
-    SnapshotGroup, StoredUnit, TaskControls, Touched, Volumes, Voters, check_name,
+    RecoveryInventory, Rejection, RequestHistory, RestoreProgress, Services, Sites, SnapshotGroup,
+    StoredUnit, TaskControls, Touched, Volumes, Voters, check_name,
 };
 
 /// The initial values of a new cluster, chosen by the founding peer.
@@ -166,11 +166,6 @@ impl ClusterState {
     /// Returns the progress of a restore from disks.
     pub fn restored(&self) -> &RestoreProgress {
         &self.restored
-    }
-
-    /// Returns the review of a recovery at level 1 that the operator has not finished.
-    pub fn review(&self) -> Option<&RecoveryReview> {
-        self.history.review.as_ref()
     }
 
     /// Returns the permanent ID of the cluster.

@@ -6,7 +6,7 @@
 //! The JSON form, the binary codec and the dispatcher follow from the row, and `npm run fix`
 //! generates the TypeScript type and `docs/internals/formats/meta-commands.md` from it.
 //!
-//! A command's tag is stored in the log and is permanent. A new row starts with `TAG since LEVEL`, and a
+//! A command's tag is stored in the log and is permanent; 117 and 118 are retired. A new row starts with `TAG since LEVEL`, and a
 //! new field is written `name since LEVEL: Type`. The command's level follows from these.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,10 +24,9 @@ use crate::{
     CertificateRequest, ClassRule, CloneOptions, DamagedBackup, Domains, Endpoint, ExportOwner,
     FailureDomain, FenceReason, HeldLayers, InSyncItem, IoLimits, JoinItem, LayerReport,
     MemberState, MirrorSettings, MirrorStep, MirrorVolumes, NewDisk, NewPeer, NewPolicy,
-    NewSnapshot, NewerState, PausableTask, ReadMode, Redundancy, Remote, RemovalReason,
-    RequestReport, RestoreSource, RestoreStep, Role, Rules, Schedule, ScrubResult, Settings,
-    Severity, StepKind, TableDelta, TakeBasis, Target, TokenScope, VerifyStep, Via, VolumeCopy,
-    WrappedKey,
+    NewSnapshot, PausableTask, ReadMode, Redundancy, Remote, RemovalReason, RequestReport,
+    RestoreSource, RestoreStep, Role, Rules, Schedule, ScrubResult, Settings, Severity, StepKind,
+    TableDelta, TakeBasis, Target, TokenScope, VerifyStep, Via, VolumeCopy, WrappedKey,
 };
 
 commands! {
@@ -510,11 +509,11 @@ commands! {
         peer: PeerId,
         /// The path on that peer.
         path: String,
-        /// The newest epoch that the store has installed for each PG. Only level 1 uses it.
+        /// Unused, and empty. The frozen layout of the command has it.
         epochs: Vec<(PgId, PgEpoch)>,
-        /// The layers that the store holds. Only level 1 uses it.
+        /// Unused, and empty, like `epochs`.
         layers: HeldLayers,
-    } => cluster.recovery_handler().return_disk((*disk, *store), *peer, path, epochs, layers);
+    } => cluster.recovery_handler().return_disk((*disk, *store), *peer, path);
 
     /// Turns automatic growth of a policy's PG count on or off.
     48 => SetPolicyGrowth {
@@ -548,7 +547,7 @@ commands! {
         /// The replicas that the store holds.
         #[serde(rename = "copies")]
         replicas: Vec<HeldReplica>,
-        /// The splits of the store's replicas, and at level 1 its layers.
+        /// The splits of the store's replicas.
         layers: HeldLayers,
     } => cluster.recovery_handler().report_replicas(
         (*disk, *store), *log_position, *lost_writes, replicas, layers,
@@ -931,18 +930,6 @@ commands! {
         limits: IoLimits,
     } => cluster.pg_handler().set_policy_limits(*policy, *limits);
 
-    /// Records that a peer has a newer state than the recovered one. Only release 1.0 proposes it.
-    117 => ReportNewerState {
-        /// What that state has and this one lacks.
-        newer: NewerState,
-    } => cluster.history.report_newer_state(&mut cluster.journal, &cluster.peers, newer);
-
-    /// Ends the review of a recovery at level 1. Only release 1.0 proposes it.
-    118 => FinishRecovery {
-        /// The number of findings that the operator has seen, for compare-and-set.
-        findings: u64,
-    } => cluster.recovery_handler().finish_recovery(*findings);
-
     /// Gives up all data of PGs that have no replica left, with the operator's consent (rule 40).
     119 => PgAbandon {
         /// Each PG with its current epoch, and the disk on which it is to restart.
@@ -1292,7 +1279,7 @@ commands! {
         volume: VolumeId,
     } => cluster.volumes.pack_volume(*volume);
 
-    /// Creates the cluster key, or begins its rotation, which at level 2 revokes the join tokens.
+    /// Creates the cluster key, or begins its rotation, which revokes the join tokens.
     /// Idempotent.
     250 => SetClusterKey {
         /// The ID of a new key, which the proposing peer stores.

@@ -268,16 +268,6 @@ pub fn alert_notification(id: &str) -> AlertNotification {
     AlertNotification { id: id.into(), time_ms: 7, changes, pending: ["ops".into()].into() }
 }
 
-pub fn newer_state() -> NewerState {
-    NewerState {
-        peer: PeerId(2),
-        index: 41,
-        time_ms: 42,
-        volumes: vec!["db".into()],
-        stale_pgs: 43,
-    }
-}
-
 /// Returns the range in `SHOAL_SEEDS=A..B`, which is meant for long runs, or else `0..default`.
 pub fn seeds(default: u64) -> std::ops::Range<u64> {
     let Ok(text) = std::env::var("SHOAL_SEEDS") else { return 0..default };

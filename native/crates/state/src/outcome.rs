@@ -491,7 +491,7 @@ pub enum Fault {
     Scheme,
     /// The volume has snapshots or a parent, so its policy cannot change.
     Layered,
-    /// The volume or disk is kept unchanged until the cluster recovery is finished.
+    /// No command returns it any more, but the outcome cache may hold it from cluster level 1.
     Held,
     /// The volume is moving to another policy.
     Converting,

@@ -105,14 +105,8 @@ impl ClusterState {
         self.history.check_inventory_closed()
     }
 
-    /// Returns whether the volume, or one that it reads from, waits for the end of a recovery at
-    /// level 1.
-    pub fn is_held(&self, volume: &Volume) -> bool {
-        self.history.is_held(&self.volumes, volume)
-    }
-
     /// Returns the merge or flatten that the volume's head may run now.
     pub fn permitted_sweep(&self, volume: &Volume) -> Option<SweepTask> {
-        self.history.permitted_sweep(&self.losses, volume)
+        self.losses.permitted_sweep(volume)
     }
 }

@@ -156,7 +156,7 @@ impl<'a> Needs<'a> {
             | ConfirmFences { .. } | ConvertVolume { .. } | RecordFailedJoin { .. } | SetCutOff { .. } | MarkDiskFailing { .. }
             | ConfirmTime { .. } | SuspendExpiry { .. } | StepTime { .. } | RecycleVolume { .. } | RestoreVolume { .. }
             | PurgeVolume { .. } | ExpireVolume { .. } | SetProtected { .. } | RecordRequests { .. } | SetVolumeLimits { .. }
-            | SetPolicyLimits { .. } | ReportNewerState { .. } | FinishRecovery { .. } | PgAbandon { .. } | PgRestart { .. }
+            | SetPolicyLimits { .. } | PgAbandon { .. } | PgRestart { .. }
             | ClearLoss { .. } | PauseTask { .. } | CancelTask { .. } | SetRemote { .. } | RemoveRemote { .. } | CreateMirror { .. }
             | ChangeMirror { .. } | SetBackupTarget { .. } | RemoveBackupTarget { .. } | ChangeBackup { .. } | StartRestore { .. }
             | ChangeRestore { .. } | RecycleKeepingSnapshots { .. } | AddAlertTarget { .. } | RemoveAlertTarget { .. }

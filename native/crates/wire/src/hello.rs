@@ -38,13 +38,10 @@ use crate::Malformed;
 use crate::cursor::{Put, Reader};
 use crate::frame::Gate;
 
-/// The protocol version of the first cluster level. Each further level has the next version.
-pub const PROTOCOL_LOWEST: u16 = 3;
+/// The protocol version of the oldest supported cluster level. Each further level has the next version.
+pub const PROTOCOL_LOWEST: u16 = 5;
 /// The protocol version of the newest cluster level.
-pub const PROTOCOL_HIGHEST: u16 = 5;
-/// The first protocol version in which a peer relays connections, keeps those of probes open, and
-/// shortens TCP's timers.
-pub const PROTOCOL_PATHS: u16 = 4;
+pub const PROTOCOL_HIGHEST: u16 = 6;
 /// The feature bits that this build supports.
 pub const FEATURES_KNOWN: u64 = 0;
 

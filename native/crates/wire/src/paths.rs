@@ -75,8 +75,6 @@ pub struct Answer {
     pub small_us: u64,
     /// The round-trip time of the large ping.
     pub large_us: u64,
-    /// The protocol version of the connection.
-    pub protocol: u16,
 }
 
 /// What one connection has sent since its previous sample.

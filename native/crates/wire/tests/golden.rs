@@ -282,7 +282,7 @@ const CLUSTER: [u8; 16] = *b"0123456789abcdef";
 #[test]
 fn relay_hello_of_protocol_4() {
     let hello = Greeter::new(CLUSTER, 2, PeerId(3), 4).hello(Purpose::Relay(PeerId(5)));
-    let hello = Hello { protocol_highest: 4, ..hello };
+    let hello = Hello { protocol_lowest: 3, protocol_highest: 4, ..hello };
     assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
     check("wire-relay-4.txt", &[("hello-relay", hex(&hello.encode()))]);
 }
@@ -290,7 +290,11 @@ fn relay_hello_of_protocol_4() {
 #[test]
 fn hello() {
     // The samples are those of the first release, which offered only protocol 3.
-    let greeter = Greeter { protocol_highest: 3, ..Greeter::new(CLUSTER, 2, PeerId(3), 0xfeed) };
+    let greeter = Greeter {
+        protocol_lowest: 3,
+        protocol_highest: 3,
+        ..Greeter::new(CLUSTER, 2, PeerId(3), 0xfeed)
+    };
     let accepted = HelloReply::Accepted {
         protocol: 1,
         features: 0,

@@ -153,7 +153,7 @@ impl Departure {
             return None;
         }
         self.phase = Phase::Leaving { until_us, is_answered: false };
-        let is_idle = state.level() >= 2 && !(is_written && has_writers);
+        let is_idle = !(is_written && has_writers);
         mutant!(IdlePeerEvicted => let is_idle = false);
         Some(DepartureStep::Leave(Command::LeavePeer { peer, process: self.process, is_idle }))
     }

@@ -12,6 +12,7 @@ mod conf_change;
 mod config;
 mod election;
 mod log_cache;
+mod log_start;
 mod message;
 mod node;
 mod pending_reads;
@@ -20,9 +21,11 @@ mod rebuild;
 
 pub use admit::Refused;
 pub use config::RaftConfig;
+pub use log_start::{LogStart, OutdatedFiles};
+pub(crate) use log_start::{check_snapshot, compact_to};
 pub use message::{MESSAGE_BYTES_MAX, MessageKind, RaftMessage};
 pub use node::{Effects, Fatal, NotProposed, RaftNode};
-pub use node::{bootstrap, bootstrap_recovered, committed_state, holds_unfinished_recovery};
+pub use node::{bootstrap, bootstrap_recovered, committed_state};
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -12,6 +12,7 @@ use super::conf_change::to_library;
 use super::config::RaftConfig;
 use super::election::Elector;
 use super::log_cache::LogCache;
+use super::log_start::{OutdatedFiles, check_snapshot};
 use super::message::RaftMessage;
 use super::pending_reads::PendingReads;
 use crate::log_store::{HardState, LogEntry, LogError, LogStore, Position, Recovered, Snapshot};
@@ -52,12 +53,9 @@ pub enum Fatal {
          (shoal cluster recover) or from the disks (shoal cluster recover --from-disks)"
     )]
     SoleVoterLogDamaged(LogError),
-    /// Release 1.0 has recovered the cluster, and only that release can complete the recovery.
-    #[error(
-        "the cluster has an unfinished recovery of Shoal 1.0; run that version on this peer, bring \
-         back or remove every lost disk, run shoal cluster finish-recovery, and then upgrade"
-    )]
-    UnfinishedRecovery,
+    /// The peer's files, or the state that it has received, are of a level that this version cannot run.
+    #[error(transparent)]
+    Outdated(#[from] OutdatedFiles),
 }
 
 /// The reason why a request was not added to the log.
@@ -158,20 +156,12 @@ pub fn bootstrap_recovered(
 }
 
 /// Rebuilds the committed state from the contents of a log, for a peer that can only follow.
-/// Returns `None` if there is no readable snapshot.
+/// Returns `None` if there is no readable snapshot of a supported level.
 pub fn committed_state(log: &Recovered) -> Option<ClusterState> {
+    check_snapshot(log).ok()?;
     let state = ClusterState::decode(&log.snapshot.as_ref()?.state).ok()?;
     let committed = state.index() + 1..=log.hard_state.commit;
     Some(replay(state, log.entries.iter().filter(|e| committed.contains(&e.index)).cloned()))
-}
-
-/// Returns whether a log starts with a recovery of release 1.0 that none of its entries finishes.
-pub fn holds_unfinished_recovery(log: Recovered) -> bool {
-    let state = log.snapshot.and_then(|snapshot| ClusterState::decode(&snapshot.state).ok());
-    let Some(state) = state.filter(ClusterState::has_unfinished_recovery) else { return false };
-    let first_index = state.index() + 1;
-    let later = log.entries.into_iter().filter(|entry| entry.index >= first_index);
-    replay(state, later).has_unfinished_recovery()
 }
 
 /// Applies entries up to the first one that this version cannot decode.
@@ -204,7 +194,7 @@ impl<S: LogStore> RaftNode<S> {
     }
 
     /// Starts as a joining peer although the log is not empty, because its contents belong to an
-    /// earlier incarnation.
+    /// earlier incarnation, or are [superseded](super::LogStart::Superseded).
     ///
     /// The old log stays on disk until the new incarnation's snapshot replaces it atomically. After
     /// a crash before that, this peer is again simply an old voter that returns late.

@@ -29,8 +29,8 @@ pub struct ServiceConfig {
     pub report_age_ms: u64,
     /// Whether this peer, as the leader, chooses and replaces voters automatically.
     pub manages_voters: bool,
-    /// Whether read leases are used from cluster level 3 on. All peers must agree, so only a simulation of
-    /// the lower levels clears it.
+    /// Whether read leases are used. All peers must agree, so only the simulator clears it, for the seeds
+    /// that were recorded without them.
     pub has_read_leases: bool,
 }
 

@@ -165,7 +165,7 @@ impl<S: LogStore> Context<S> {
     }
 
     pub fn send(&mut self, to: PeerId, message: ServiceMessage) {
-        let level = self.state().map_or(shoal_state::level::FIRST, ClusterState::level);
+        let level = self.state().map_or(shoal_state::level::OLDEST, ClusterState::level);
         self.outbox.send(to, &message, level);
     }
 

@@ -19,8 +19,6 @@ use crate::service::leases::SessionTable;
 pub const REPEAT_MS: u64 = 300;
 /// A series of reports, or of requests for them, ends after a gap of this length.
 pub const GAP_MS_MAX: u64 = 1_500;
-/// The cluster level from which peers report their links.
-const LEVEL_MIN: u32 = 2;
 /// The interval between two attempts to hand the leadership over.
 const HAND_OVER_RETRY_MS: u64 = 1_000;
 /// The same for a witness. A leader accepts no proposal during an attempt, and this one can decide too.
@@ -90,7 +88,7 @@ impl LinkReporter {
 
     /// Returns the leader and the report for it, if one is due.
     pub fn take_due<S: LogStore>(&mut self, cx: &Context<S>) -> Option<(PeerId, LinkReport)> {
-        let state = cx.state().filter(|state| state.level() >= LEVEL_MIN)?;
+        let state = cx.state()?;
         let is_repeated = self.report != LinkReport::default() && cx.now_ms() >= self.repeat_at_ms;
         if !self.is_urgent && !is_repeated {
             return None;
@@ -130,7 +128,7 @@ impl LinkReporter {
         sessions: &SessionTable,
     ) -> Result<(), Fatal> {
         mutant!(SplitDecidedByLeadersZone => return Ok(()));
-        let Some(state) = cx.state().filter(|state| state.level() >= LEVEL_MIN) else {
+        let Some(state) = cx.state() else {
             return Ok(());
         };
         let is_due = cx.is_leader() && cx.now_ms() >= self.try_witness_at_ms;

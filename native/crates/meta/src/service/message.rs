@@ -8,7 +8,7 @@ use shoal_local::ReportKind;
 use shoal_state::codec::{DecodeError, Reader, codec_enum, encode_lowest};
 use shoal_state::hex::{Hex, ProcessNonce, ProposalId};
 use shoal_state::level;
-use shoal_state::{NewerState, Outcome, Proposal};
+use shoal_state::{Outcome, Proposal};
 use shoal_types::{DiskId, HeadEpoch, VolumeId};
 
 use crate::follow::{FollowReply, FollowRequest};
@@ -143,11 +143,6 @@ pub enum ServiceMessage {
         /// The encoded state, or nothing.
         state: Bytes,
     },
-    /// A peer of release 1.0 does not follow an unfinished recovery. It is ignored.
-    NewerState {
-        /// What the recovery lacks.
-        newer: NewerState,
-    },
     /// Sends the authority's secret key to a voter.
     Key {
         /// The Ed25519 seed.
@@ -231,6 +226,7 @@ impl ServiceMessage {
     }
 }
 
+// The tag 40 is retired.
 codec_enum!(ServiceMessage: u8 {
     1 => Raft { bytes },
     2 => Propose { proposal },
@@ -251,7 +247,6 @@ codec_enum!(ServiceMessage: u8 {
     17 => Key { seed },
     18 => Superseded { incarnation },
     19 => ControlSilent {},
-    40 => NewerState { newer },
     50 since 2 => Survey { wants_state },
     51 since 2 => Surveyed { index, disks, state },
     60 since 2 => Links { report },

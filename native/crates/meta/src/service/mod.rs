@@ -63,11 +63,11 @@ pub use self::voters::NotAlone;
 use self::voters::{ControlWatchdog, KeyRequest, LocalLog, Pair, successor};
 use crate::follow::Follower;
 use crate::log_store::{LogError, LogStore};
-use crate::raft::{Effects, Fatal, NotProposed, RaftNode, Refused};
+use crate::raft::{Effects, Fatal, NotProposed, OutdatedFiles, RaftNode, Refused};
 pub use shoal_local::ReportKind;
 use shoal_state::codec::DecodeError;
 use shoal_state::hex::{Hex, ProposalId};
-use shoal_state::{ClusterState, Command, ConfChange};
+use shoal_state::{ClusterState, Command, ConfChange, level};
 pub use shoal_tiebreak::Claim;
 
 /// One peer's metadata service, which persists its Raft log in `S`. After every call, act on
@@ -478,7 +478,7 @@ impl<S: LogStore> MetaService<S> {
             }
             M::KeyWanted {} if cx.is_voter(from) => cx.outbox.push(Output::KeyWanted { from }),
             M::OnlyVoter {} if cx.is_member(from) => self.on_only_voter(from),
-            M::ControlSilent {} | M::KeyWanted {} | M::NewerState { .. } | M::OnlyVoter {} => {}
+            M::ControlSilent {} | M::KeyWanted {} | M::OnlyVoter {} => {}
             M::Superseded { incarnation } => self.on_superseded(from, incarnation),
             M::Survey { wants_state } => self.survey.answer(cx, from, wants_state),
             M::Surveyed { index, disks, state } => {
@@ -546,8 +546,9 @@ impl<S: LogStore> MetaService<S> {
         while self.leadership.continue_voter_change(&mut self.cx, &self.clock)? {
             self.run_consensus()?;
         }
-        if self.state().is_some_and(ClusterState::has_unfinished_recovery) {
-            return Err(Fatal::UnfinishedRecovery);
+        // A peer without any state has just received its first one.
+        if let Some(state) = self.state() {
+            level::check_not_too_old(state.level()).map_err(OutdatedFiles::State)?;
         }
         self.track_role();
         if !self.recovery.is_superseded(&self.cx) {

@@ -184,8 +184,7 @@ impl<S: LogStore> MetaService<S> {
         self.restricted.on_applied(&mut self.cx, entry.proposal, &entry.outcome);
         self.finish_proposal(entry.proposal, entry.index, entry.outcome);
         let Some(failure) = entry.failure else { return };
-        let level = self.state().expect("it has applied the entry").level();
-        if let Some((id, command)) = failure.report(level) {
+        if let Some((id, command)) = failure.report() {
             self.proposals.add(id, Pending::Command(command), self.cx.now_ms() + FAILURE_REPORT_MS);
         }
         self.cx.outbox.push(Output::CommandFailed { failure });

@@ -247,7 +247,6 @@ impl<S: LogStore> MetaService<S> {
             | M::Superseded { .. }
             | M::Survey { .. }
             | M::Surveyed { .. }
-            | M::NewerState { .. }
             | M::Key { .. }
             | M::ControlSilent {}
             | M::Links { .. }

@@ -11,8 +11,6 @@ use crate::ranking::{Merit, side_of, zone_of};
 
 /// The largest number of voters that is chosen automatically.
 pub const VOTERS_WANTED_MAX: usize = 5;
-/// The cluster level from which two sites use the tie-breaker. A peer of an earlier version would add voters.
-const TWO_SITES_LEVEL: u32 = 3;
 
 /// The liveness of a peer, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,7 +110,7 @@ fn are_two_sites(state: &ClusterState, candidates: &[Candidate<'_>]) -> bool {
     mutant!(TwoSitesKeepMajority => return false);
     let zones: BTreeSet<_> = candidates.iter().map(|c| zone_of(state, c.peer.id)).collect();
     let may_shrink = state.voters().voters.len() <= 2 || candidates.iter().all(|c| c.is_present);
-    let has_tie_breaker = state.tie_break().is_some() && state.level() >= TWO_SITES_LEVEL;
+    let has_tie_breaker = state.tie_break().is_some();
     has_tie_breaker && zones.len() == 2 && !zones.contains(&None) && may_shrink
 }
 

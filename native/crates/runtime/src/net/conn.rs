@@ -19,7 +19,6 @@ use super::conn_health::ConnHealth;
 use super::conns::{ConnEvent, Forwarded};
 use super::established::{EarlyFrame, Established};
 use super::paths::{Observation, Origin};
-use super::protocol_levels::{for_protocol, request_for_protocol};
 use super::send_queue::{Addressed, Message, SendQueue};
 use super::socket_options::{discard_on_close, tcp_info};
 use crate::ring::Tag;
@@ -99,14 +98,14 @@ impl PeerConn {
         self.serial = self.serial.wrapping_add(1);
         let key = self.outstanding.insert(Outstanding { owner, request_id, serial: self.serial });
         let wire_id = key as u64 | u64::from(self.serial) << 32;
-        let message = Message::Request(request_for_protocol(request, self.greeting.protocol));
+        let message = Message::Request(request);
         self.queue.push(owner, Addressed { disk, wire_id, message }, &mut self.outgoing);
     }
 
     /// Queues the reply to the request that arrived with `wire_id`. The replies of one `flow` are sent
     /// in order.
     pub fn reply(&mut self, disk: DiskId, flow: u64, wire_id: u64, reply: Reply) {
-        let message = Message::Reply(for_protocol(reply, self.greeting.protocol));
+        let message = Message::Reply(reply);
         self.queue.push(flow, Addressed { disk, wire_id, message }, &mut self.outgoing);
     }
 

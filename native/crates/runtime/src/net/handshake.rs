@@ -8,16 +8,17 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use shoal_meta::codec::DecodeError;
+use shoal_meta::level::TooOld;
 use shoal_wire::codec::CodecError;
 use shoal_wire::frame::{Frame, Header, Kind, Outgoing};
-use shoal_wire::hello::{Duplicate, Greeter, Greeting, HelloRefusal, PROTOCOL_PATHS, Purpose};
+use shoal_wire::hello::{Duplicate, Greeter, Greeting, HelloRefusal, Purpose};
 use shoal_wire::link::{Link, LinkError, LinkHandler, LinkStatus};
 use shoal_wire::stream::SendBuf;
 use shoal_wire::trust::Dial;
 
 use super::established::{Branches, EarlyFrame, Established};
 use super::paths::Origin;
-use super::protocol_levels::outdated_by;
+use super::protocol_levels::{outdated_by, too_old_by};
 use super::socket_options::{limit_unsent, set_options, shorten_timers};
 use super::trust_root::{Membership, TrustRoot};
 use crate::os::clock;
@@ -64,6 +65,19 @@ impl HandshakeError {
             Self::Link(LinkError::Refused(refusal)) => outdated_by(*refusal),
             _ => None,
         }
+    }
+
+    /// Returns the remote side's highest level, if it refused because that is too old for this build.
+    pub fn too_old(&self) -> Option<TooOld> {
+        match self {
+            Self::Link(LinkError::Refused(refusal)) => too_old_by(*refusal),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the remote side supports none of the offered protocol versions.
+    pub fn has_no_common_protocol(&self) -> bool {
+        matches!(self, Self::Link(LinkError::Refused(HelloRefusal::NoCommonProtocol { .. })))
     }
 
     /// Returns both addresses if the remote side reported that this process is a clone.
@@ -271,9 +285,7 @@ impl Handshake {
         self.socket.set_read_timeout(None)?;
         self.socket.set_write_timeout(None)?;
         let greeting = self.greeting();
-        if greeting.protocol >= PROTOCOL_PATHS {
-            shorten_timers(&self.socket);
-        }
+        shorten_timers(&self.socket);
         let origin = Origin::Accepted(self.source);
         let Self { socket, link, branches, out, frames, .. } = self;
         let early = frames.into();

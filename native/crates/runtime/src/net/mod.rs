@@ -41,6 +41,6 @@ pub use local_store::{
     DirectRead, DiskRead, LocalReply, LocalRequest, LocalStore, StorePort, read_reply,
 };
 pub use paths::{Paths, Relay, Subscription, start_monitor};
-pub use protocol_levels::at_cluster_level;
+pub use protocol_levels::{at_cluster_level, at_unsupported_levels};
 pub use socket_options::{set_client_options, set_options};
 pub use trust_root::{Membership, TrustRoot};

@@ -5,18 +5,29 @@
 //! hello, before it receives any state or data.
 
 use shoal_meta::codec::DecodeError;
-use shoal_meta::level;
-use shoal_types::chain::{Access, ChainRequest};
-use shoal_types::{Refusal, Reply, Request};
+use shoal_meta::level::{self, TooOld};
 use shoal_wire::hello::{Greeter, HelloRefusal, PROTOCOL_LOWEST};
 
+/// A protocol version is this much higher than its cluster level.
+const PROTOCOL_OFFSET: u16 = PROTOCOL_LOWEST - level::OLDEST as u16;
+
 fn protocol_of(level: u32) -> u16 {
-    PROTOCOL_LOWEST + u16::try_from(level - level::FIRST).expect("a small level")
+    u16::try_from(level).expect("a small level") + PROTOCOL_OFFSET
+}
+
+fn level_of(protocol: u16) -> u32 {
+    protocol.saturating_sub(PROTOCOL_OFFSET).into()
 }
 
 /// Returns `greeter` with the protocol versions of this build in a cluster at `cluster_level`.
 pub fn at_cluster_level(greeter: Greeter, cluster_level: u32) -> Greeter {
     at_levels(greeter, cluster_level, level::supported())
+}
+
+/// Returns `greeter` with only the protocol versions of the levels that this build cannot run. A peer
+/// accepts its hello only if its cluster is at such a level.
+pub fn at_unsupported_levels(greeter: Greeter) -> Greeter {
+    at_levels(greeter, level::FIRST, level::OLDEST - 1)
 }
 
 fn at_levels(greeter: Greeter, lowest: u32, highest: u32) -> Greeter {
@@ -27,38 +38,22 @@ fn at_levels(greeter: Greeter, lowest: u32, highest: u32) -> Greeter {
     }
 }
 
-/// Returns `reply` as a peer understands it with which this protocol version was agreed.
-pub fn for_protocol(reply: Reply, protocol: u16) -> Reply {
-    match reply {
-        Reply::Refused(Refusal::Busy) if protocol < protocol_of(2) => {
-            Reply::Refused(Refusal::NoSpace)
-        }
-        reply => reply,
-    }
-}
-
-/// Like [`for_protocol`], for a request.
-pub fn request_for_protocol(mut request: Request, protocol: u16) -> Request {
-    if let Request::Chain(ChainRequest { access, .. }) = &mut request
-        && let Access::Descendant { epoch, .. } = *access
-        && protocol < protocol_of(3)
-    {
-        *access = Access::Snapshot(epoch);
-    }
-    request
-}
-
 /// Returns the error that names the cluster's level, if `refusal` shows that this build is too old.
 pub fn outdated_by(refusal: HelloRefusal) -> Option<DecodeError> {
     let HelloRefusal::NoCommonProtocol { lowest, .. } = refusal else { return None };
-    let level = u32::from(lowest.checked_sub(PROTOCOL_LOWEST)?) + level::FIRST;
+    let level = level_of(lowest);
     (level > level::supported()).then_some(DecodeError::Newer { level })
+}
+
+/// Returns the highest level of the refusing side, if `refusal` shows that it is too old for this build.
+pub fn too_old_by(refusal: HelloRefusal) -> Option<TooOld> {
+    let HelloRefusal::NoCommonProtocol { highest, .. } = refusal else { return None };
+    level::check_not_too_old(level_of(highest)).err()
 }
 
 #[cfg(test)]
 mod tests {
-    use shoal_types::chain::ChainQuery;
-    use shoal_types::{ChainEpoch, PeerId, PgEpoch, PgId, VolumeId};
+    use shoal_types::PeerId;
     use shoal_wire::hello::{PROTOCOL_HIGHEST, Purpose, negotiate};
     use shoal_wire::trust::PeerClass;
 
@@ -75,18 +70,11 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_of_level_2_is_not_sent_the_reader_of_a_snapshot() {
-        let read = |access| {
-            let (volume, pg, pg_epoch) = (VolumeId(1), PgId::new(1, 0), PgEpoch(1));
-            let (layers, query) = (Default::default(), ChainQuery::Read { block: 0, blocks: 1 });
-            Request::Chain(ChainRequest { volume, pg, pg_epoch, access, layers, query })
-        };
-        let named = read(Access::Descendant { epoch: ChainEpoch(4), reader: VolumeId(2) });
-        assert_eq!(request_for_protocol(named.clone(), protocol_of(3)), named);
-        assert_eq!(
-            request_for_protocol(named, protocol_of(2)),
-            read(Access::Snapshot(ChainEpoch(4)))
-        );
+    fn a_release_below_the_oldest_level_is_refused_in_both_directions() {
+        let (own, old) = ((level::OLDEST, level::NEWEST), (1, 2));
+        assert!(connect(old, own).is_err());
+        assert_eq!(too_old_by(connect(own, old).unwrap_err()), Some(TooOld { level: 2 }));
+        assert_eq!(too_old_by(connect(own, (9, 9)).unwrap_err()), None);
     }
 
     #[test]

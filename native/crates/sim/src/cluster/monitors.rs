@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_meta::service::LinkReport;
-use shoal_wire::hello::PROTOCOL_PATHS;
 use shoal_wire::paths::{Answer, Command, FaultyLinks, Outcome};
 
 use super::Connections;
@@ -20,7 +19,7 @@ const MOVE_RETRY_US: u64 = 500_000;
 /// The round trips of a new connection: TCP, TLS and the hello.
 const DIAL_ROUND_TRIPS: u64 = 3;
 /// The measurements of every probe. No simulated path is slow.
-const ANSWER: Answer = Answer { small_us: 100, large_us: 200, protocol: PROTOCOL_PATHS };
+const ANSWER: Answer = Answer { small_us: 100, large_us: 200 };
 
 /// The monitors of all peers.
 pub struct Monitors(PerPeer<Monitor>);

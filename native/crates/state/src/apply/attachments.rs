@@ -196,7 +196,6 @@ impl AttachmentHandler<'_> {
         };
         self.history.check_inventory_closed()?;
         let volume = self.volumes.with_data(*id)?;
-        self.claims().check_claims(*id, Action::RunJob)?;
         let is_restricted = self.peers.get(peer).is_some_and(Peer::is_restricted);
         let held = volume.generation_of(*peer) == Some(*generation) && !is_restricted;
         mutant!(GenerationUnchecked => let held = true);
@@ -217,7 +216,6 @@ impl AttachmentHandler<'_> {
         let head_epoch = head.epoch;
         self.leases.fix_read_mode(self.placement, self.volumes, *id);
         self.layer_handler().abort_for_new_head(*id);
-        self.history.inventory.resume(*id);
         if let Some(old) = fenced {
             let (from, to) = (self.peers.peer_name(old.peer), self.peers.peer_name(*peer));
             let message = format!("the head of {name} moved from {from} to {to}");
@@ -331,7 +329,6 @@ impl AttachmentHandler<'_> {
     /// Makes `export` the only way to write to a reserved volume.
     pub(crate) fn export_for_job(&mut self, id: VolumeId, export: &JobExport) -> Outcome {
         self.volumes.changeable(id)?;
-        self.claims().check_claims(id, Action::RunJob)?;
         self.peers.peer(export.peer)?.check_trusted()?;
         export.endpoint.check()?;
         if self.exports.len() >= EXPORTS_MAX {

@@ -107,7 +107,7 @@ impl AuthorityHandler<'_> {
             expected,
             previous,
         )?;
-        if is_rotation && self.journal.level() >= 2 {
+        if is_rotation {
             self.access.revoke_join_tokens();
         }
         Ok(Applied::Done)

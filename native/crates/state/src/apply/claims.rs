@@ -27,8 +27,6 @@ enum Claim {
     Secondary,
     /// A backup is being restored into it.
     Restore,
-    /// A cluster recovery has missed changes of it, and keeps it for review.
-    Review,
     /// The operator has protected it from deletion.
     Protection,
 }
@@ -38,8 +36,6 @@ enum Claim {
 pub(crate) enum Action {
     /// Attach it for clients, by any means.
     Serve,
-    /// Attach it for a mirror or a restore, or take its head.
-    RunJob,
     /// Attach it beside its iSCSI gateways, or make it exclusive.
     BypassTarget,
     /// Export it beside its service, share it or rename it.
@@ -67,31 +63,23 @@ pub(crate) enum Action {
 }
 
 impl Action {
-    /// Returns the claims that rule the action out at a cluster level. The first one that the volume has
-    /// determines the rejection, so the order is part of the level.
-    fn conflicts(self, level: u32) -> &'static [Claim] {
+    /// Returns the claims that rule the action out. The first one that the volume has determines the
+    /// rejection, so a change of the order needs a new cluster level.
+    fn conflicts(self) -> &'static [Claim] {
         use Claim::*;
-        match (self, level) {
-            (Self::Serve, _) => &[Review, Secondary, Restore],
-            (Self::RunJob, _) => &[Review],
-            (Self::BypassTarget, _) => &[Target],
-            (Self::BypassService, _) => &[Service],
-            (Self::CreateTarget, _) => &[Review, Secondary, Restore, Service],
-            (Self::CreateService, _) => &[Review, Secondary, Restore, Target, Service, Attachment],
-            (Self::EnableExport, 1) => &[],
-            (Self::EnableExport, _) => &[Secondary, Restore],
-            (Self::DeleteService | Self::CommitPoint, _) => &[Attachment],
-            (Self::Modify, _) => &[Secondary, Restore],
-            (Self::Shrink, _) => &[Review, Mirror, Restore, EnabledTarget, Service, Attachment],
-            (Self::RollBack, 1) => &[Attachment, EnabledTarget],
-            (Self::Demote, 1) => &[Attachment],
-            (Self::RollBack | Self::Demote, _) => &[Attachment, EnabledTarget, EnabledService],
-            (Self::RestoreInPlace, _) => {
-                &[Review, Mirror, Restore, Attachment, EnabledTarget, EnabledService]
-            }
-            (Self::CreateMirror, _) => &[Mirror, Restore],
-            (Self::Recycle, _) => &[Mirror, Restore, Target, Service, Protection, Attachment],
-            (Self::Delete, _) => &[Mirror, Target, Service, Protection, Attachment],
+        match self {
+            Self::Serve | Self::EnableExport | Self::Modify => &[Secondary, Restore],
+            Self::BypassTarget => &[Target],
+            Self::BypassService => &[Service],
+            Self::CreateTarget => &[Secondary, Restore, Service],
+            Self::CreateService => &[Secondary, Restore, Target, Service, Attachment],
+            Self::DeleteService | Self::CommitPoint => &[Attachment],
+            Self::Shrink => &[Mirror, Restore, EnabledTarget, Service, Attachment],
+            Self::RollBack | Self::Demote => &[Attachment, EnabledTarget, EnabledService],
+            Self::RestoreInPlace => &[Mirror, Restore, Attachment, EnabledTarget, EnabledService],
+            Self::CreateMirror => &[Mirror, Restore],
+            Self::Recycle => &[Mirror, Restore, Target, Service, Protection, Attachment],
+            Self::Delete => &[Mirror, Target, Service, Protection, Attachment],
         }
     }
 }
@@ -101,7 +89,7 @@ impl Claims<'_> {
     /// exist has no claims.
     pub(crate) fn check_claims(&self, id: VolumeId, action: Action) -> Result<(), Rejection> {
         let Some(volume) = self.volumes.get(&id) else { return Ok(()) };
-        let mut conflicts = action.conflicts(self.journal.level()).iter();
+        let mut conflicts = action.conflicts().iter();
         conflicts.find_map(|claim| self.find_claim(volume, *claim)).map_or(Ok(()), Err)
     }
 
@@ -135,9 +123,6 @@ impl Claims<'_> {
                 let job =
                     self.sites.restores.iter().find(|job| job.volume == id && !job.is_done)?;
                 Some(reserved(Kind::Restore, &job.source.snapshot))
-            }
-            Claim::Review => {
-                self.history.is_held(self.volumes, volume).then(|| invalid(Fault::Held))
             }
             Claim::Protection => volume.protected.then(|| invalid(Fault::Protected)),
         }

@@ -23,11 +23,8 @@ impl ClockHandler<'_> {
         groups.for_each(|group| step.shift_past(&mut group.begun_ms));
         self.access.shift_tokens(step);
         self.shift_absences(step);
-        // Level 1 leaves these times where they are, and its peers must reach the same state.
-        if self.journal.level() >= 2 {
-            self.sites.shift_job_times(step);
-            self.shift_waits(step);
-        }
+        self.sites.shift_job_times(step);
+        self.shift_waits(step);
         self.journal.set_time(to_ms);
         let (severity, reason) = match kind {
             StepKind::Outage => (Severity::Info, "advanced after an outage"),

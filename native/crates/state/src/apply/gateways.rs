@@ -125,8 +125,7 @@ impl GatewayHandler<'_> {
     fn end_gateways(&mut self, volume: VolumeId, must_end: impl Fn(PeerId) -> bool) {
         let attached = self.volumes[&volume].attachments.iter().map(|held| held.peer);
         // The attachment of a mirror's secondary belongs to the transfer, which has an export.
-        let is_gateway =
-            |peer: &PeerId| self.journal.level() < 2 || !self.exports.has_exports(volume, *peer);
+        let is_gateway = |peer: &PeerId| !self.exports.has_exports(volume, *peer);
         for peer in attached.filter(is_gateway).filter(|peer| must_end(*peer)).collect::<Vec<_>>() {
             self.attachment_handler().end_attachment(volume, peer);
         }

@@ -57,12 +57,10 @@ handler! {
     /// The tables in which something can hold a volume.
     Claims from claims(&self) of [AttachmentHandler<'_>, GatewayHandler<'_>, LayerHandler<'_>, SiteHandler<'_>, VolumeHandler<'_>]
     reads {
-        journal: Journal,
         volumes: Volumes,
         iscsi: Iscsi,
         services: Services,
         sites: Sites,
-        history: RecoveryHistory,
     }
 }
 
@@ -76,10 +74,10 @@ handler! {
         sites: Sites,
         leases: Leases,
         losses: Losses,
-        history: RecoveryHistory,
         integrity: Integrity,
     }
     reads {
+        history: RecoveryHistory,
         peers: Peers,
         placement: Placement,
         iscsi: Iscsi,

@@ -127,7 +127,7 @@ impl MemberHandler<'_> {
             (peer.state, state),
             (MemberState::Out, _) | (MemberState::Draining, Some(MemberState::Down))
         );
-        if !is_outdated || self.journal.level() < 2 {
+        if !is_outdated {
             peer.state = state.unwrap_or(peer.state);
         }
         peer.maintenance_until_ms = maintenance_until_ms.unwrap_or(peer.maintenance_until_ms);
@@ -144,9 +144,7 @@ impl MemberHandler<'_> {
             return Err(Rejection::InUse { what: Kind::Peer, id: id.0, by, by_id });
         }
         self.history.remove(id, key);
-        if self.journal.level() >= 2 {
-            self.access.authority.remove_peer(id, &name, self.maintenance.voted.contains(&id));
-        }
+        self.access.authority.remove_peer(id, &name, self.maintenance.voted.contains(&id));
         self.forget_peer(id);
         self.forget_access_of(id);
         let message = format!("{name} was removed from the cluster");
@@ -156,17 +154,12 @@ impl MemberHandler<'_> {
 
     /// Removes the peers that were lost before a restore from disks, once nothing depends on them.
     pub(crate) fn forget_lost_peers(&mut self) {
-        let is_needed = |id: PeerId| match self.journal.level() {
-            1 => self.peers.voters().contains(id) || self.disks.disks_of(id).next().is_some(),
-            _ => self.needs_peer(id).is_some(),
-        };
+        let is_needed = |id: PeerId| self.needs_peer(id).is_some();
         let gone: Vec<PeerId> =
             self.restored.lost_peers.iter().copied().filter(|id| !is_needed(*id)).collect();
         for id in gone {
             self.forget_peer(id);
-            if self.journal.level() >= 2 {
-                self.forget_access_of(id);
-            }
+            self.forget_access_of(id);
         }
     }
 
@@ -211,7 +204,7 @@ impl MemberHandler<'_> {
         // A report of the disk's health can be older than its removal, and must not undo it.
         let is_removed = disk.state == MemberState::Out && !self.maintenance.given_up.contains(id);
         let is_outdated = is_removed && *state != Some(MemberState::Out);
-        let new_state = if is_outdated && self.journal.level() >= 2 { None } else { *state };
+        let new_state = if is_outdated { None } else { *state };
         disk.state = new_state.unwrap_or(disk.state);
         disk.weight = weight.unwrap_or(disk.weight);
         check_weight(disk.weight)?;

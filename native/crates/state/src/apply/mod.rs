@@ -25,19 +25,16 @@ pub(crate) use batch::{BatchHandler, BatchRole};
 pub use recovery::NewerDisk;
 pub(crate) use restrictions::Restrictions;
 
-use crate::records::request_history::Eviction;
 use crate::{
     Applied, ClusterState, Command, ConfChange, Fault, Kind, Outcome, Proposal, Rejection,
-    RequestReport, Touched, level,
+    RequestReport, Touched,
 };
 
 impl ClusterState {
     pub(crate) fn record_requests(&mut self, requests: &[RequestReport]) -> Outcome {
         requests.iter().try_for_each(RequestReport::check)?;
-        let eviction =
-            if self.journal.level() >= 2 { Eviction::LargestAccount } else { Eviction::Oldest };
         for request in requests {
-            self.requests.record(request, self.journal.time_ms(), eviction);
+            self.requests.record(request, self.journal.time_ms());
         }
         Ok(Applied::Done)
     }
@@ -65,10 +62,7 @@ impl ClusterState {
     /// panicked on this same state.
     pub fn reject_failed(&mut self, index: u64, proposal: &Proposal) -> Outcome {
         self.journal.begin_entry(index, proposal.time_ms, false);
-        // The first level cannot express the true fault.
-        let fault =
-            if self.journal.level() == level::FIRST { Fault::Unsupported } else { Fault::Internal };
-        let outcome = Err(Rejection::Invalid { what: Kind::Cluster, fault });
+        let outcome = Err(Rejection::Invalid { what: Kind::Cluster, fault: Fault::Internal });
         self.outcomes.remember(proposal.id, &outcome);
         outcome
     }

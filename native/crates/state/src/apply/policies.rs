@@ -197,8 +197,6 @@ impl PgHandler<'_> {
         for loss in self.losses.records.iter_mut().filter(|loss| loss.policy == policy) {
             loss.pgs = loss.pgs.iter().flat_map(|pg| [*pg, pg + halves.pg_count]).collect();
         }
-        halves.inherit(&mut self.restored.base_epochs);
-        halves.inherit(&mut self.restored.newer_epochs);
         let inventory = &mut self.history.inventory;
         halves.include(&mut inventory.waiting);
         inventory.blocked.values_mut().for_each(|pgs| halves.include(pgs));

@@ -12,12 +12,14 @@ mod leveled;
 mod macros;
 mod primitive;
 mod reader;
+mod retired;
 mod writer;
 
 pub use envelope::{Envelope, Masks, open, peek_version, seal};
 pub use leveled::{decode_leveled, encode_leveled, encode_lowest, level_of};
 pub use macros::{codec_enum, codec_struct, get_field, put_field};
 pub use reader::{DecodeError, Reader, read_count};
+pub use retired::Retired;
 pub use writer::Writer;
 
 use crate::level;

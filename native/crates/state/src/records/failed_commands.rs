@@ -7,7 +7,7 @@ use ts_rs::TS;
 use crate::codec::codec_struct;
 use crate::hex::{Hex, ProposalId};
 use crate::limits::TEXT_BYTES_MAX;
-use crate::{Command, Proposal, Severity};
+use crate::{Command, Proposal};
 
 /// A peer's report of one such command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
@@ -44,21 +44,10 @@ impl CommandFailure {
         Self { index, proposal: proposal.id, command: proposal.command.name().into(), reason }
     }
 
-    /// Returns the proposal ID and the command that record the failure in a cluster at `level`. Every
-    /// peer derives the same ID, so the failure is recorded once. A failed report is not reported.
-    pub fn report(&self, level: u32) -> Option<(ProposalId, Command)> {
-        let record = Command::RecordFailedCommand { failure: self.clone() };
-        let command = if level >= record.level() {
-            record
-        } else {
-            let (code, subject) = (Self::EVENT.into(), "cluster".into());
-            Command::RecordEvent {
-                severity: Severity::Error,
-                code,
-                message: self.message(),
-                subject,
-            }
-        };
+    /// Returns the proposal ID and the command that record the failure. Every peer derives the same ID,
+    /// so the failure is recorded once. A failed report is not reported.
+    pub fn report(&self) -> Option<(ProposalId, Command)> {
+        let command = Command::RecordFailedCommand { failure: self.clone() };
         (command.name() != self.command).then(|| (Hex(self.proposal.0.map(|byte| !byte)), command))
     }
 

@@ -35,7 +35,7 @@ pub enum Encryption {
         /// Their key.
         key: WrappedKey,
     },
-    /// The key was changed after the state from which the cluster was recovered (rule K8).
+    /// A recovery at cluster level 1 has missed a change of the key (rule K8).
     Lost,
 }
 

@@ -183,34 +183,6 @@ impl LayerTree {
         self.top = id;
     }
 
-    /// Inserts a layer into the chain of the top, at the position that its ID gives it.
-    pub(crate) fn adopt(&mut self, id: LayerId) {
-        let above = self.down_from(self.top).take_while(|layer| *layer > id).last();
-        let base = match self.layers.iter_mut().find(|layer| Some(layer.id) == above) {
-            Some(child) => child.base.replace(id),
-            None => Some(std::mem::replace(&mut self.top, id)),
-        };
-        // Writes go to the layer of a pending snapshot until its cut. The new layer would hide them.
-        let pending = self.snapshots.iter_mut().filter(|one| one.state == SnapshotState::Pending);
-        pending.filter(|one| Some(one.layer) == base).for_each(|one| one.layer = id);
-        let at = self.layers.partition_point(|layer| layer.id < id);
-        self.layers.insert(at, Layer { id, base });
-    }
-
-    /// Removes the root of a tree without snapshots. Its child becomes the root, or else `spare`.
-    pub(crate) fn remove_root(&mut self, spare: LayerId) {
-        if self.layers.len() == 1 {
-            self.push_top(spare, self.top);
-        }
-        self.layers.remove(0);
-        self.layers[0].base = None;
-    }
-
-    /// Returns whether a snapshot or another layer depends on the top, so that it must not be written.
-    pub(crate) fn is_top_shared(&self) -> bool {
-        self.named().contains(&self.top) || self.children().contains_key(&self.top)
-    }
-
     /// Replaces `upper` by its base, which now holds its blocks.
     pub(crate) fn merge(&mut self, upper: LayerId, lower: LayerId, purge: &Disks) {
         let replace = |id: &mut LayerId| *id = if *id == upper { lower } else { *id };

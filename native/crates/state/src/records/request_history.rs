@@ -79,17 +79,6 @@ pub struct RequestHistory {
     refusals: Entries,
 }
 
-/// Selects the entry that leaves a full part of the history.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Eviction {
-    /// The oldest entry. This is the rule of level 1.
-    Oldest,
-    /// The oldest entry of the account with the most bytes, if that account exceeds its share
-    /// ([`HISTORY_SHARES`]), and otherwise the oldest of all. Without the share, thousands of
-    /// former tokens would keep their entries permanently, and leave the active callers no room.
-    LargestAccount,
-}
-
 /// Entries by ascending ID. They are shared, because the state is cloned for each backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Entries {
@@ -139,7 +128,7 @@ impl HistoryEntry {
 
 impl RequestHistory {
     /// Adds a report. It takes the ID and the time of the report of its start, if there was one.
-    pub(crate) fn record(&mut self, request: &RequestReport, now_ms: u64, eviction: Eviction) {
+    pub(crate) fn record(&mut self, request: &RequestReport, now_ms: u64) {
         let (id, time_ms) = match self.started.take(request.key) {
             Some(start) => (start.id, start.time_ms),
             None => {
@@ -155,7 +144,7 @@ impl RequestHistory {
             }
         };
         entries.insert(Arc::new(HistoryEntry { id, time_ms, request: request.clone() }));
-        entries.shrink_to(bytes_max, eviction);
+        entries.shrink_to(bytes_max);
     }
 
     /// Returns the entries whose ID is below `before`, newest first, until they fill `bytes_max`.
@@ -192,12 +181,12 @@ impl Entries {
         self.all.insert(self.position_of(entry.id), entry);
     }
 
-    fn shrink_to(&mut self, bytes_max: usize, eviction: Eviction) {
+    /// Drops the oldest entry of the account with the most bytes, if that account exceeds its share
+    /// ([`HISTORY_SHARES`]), and otherwise the oldest of all. Without the share, thousands of former
+    /// tokens would keep their entries permanently, and leave the active callers no room.
+    fn shrink_to(&mut self, bytes_max: usize) {
         while self.bytes > bytes_max {
-            let charged = match eviction {
-                Eviction::Oldest => None,
-                Eviction::LargestAccount => self.largest_above(bytes_max / HISTORY_SHARES),
-            };
+            let charged = self.largest_above(bytes_max / HISTORY_SHARES);
             let at = charged.map_or(0, |account| self.position_of(account.ids[0]));
             self.remove(at);
         }

@@ -172,12 +172,11 @@ pub struct Schedule {
 }
 
 /// The splits that the replicas on one disk are stored under, which it reports after a cluster recovery.
-/// Only level 1 uses its layers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
 pub struct HeldLayers {
-    /// The layers that are open.
+    /// Unused, and empty. The frozen layout of the report has it.
     pub live: Vec<(VolumeId, LayerId)>,
-    /// The layers that were deleted, but not yet forgotten.
+    /// Unused, and empty, like `live`.
     pub deleted: Vec<(VolumeId, LayerId)>,
     /// How often each PG that has an epoch on the disk has split there.
     #[serde(default)]

@@ -5,10 +5,9 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use shoal_types::{LayerId, MapEpoch, PgId};
+use shoal_types::{MapEpoch, PgId, invariant};
 
 use crate::limits::{EVENT_BYTES_MAX, EVENTS_MAX};
-use crate::records::recovery::history::JUMP;
 use crate::{
     Applied, ChangeLog, ClockRecord, Command, Counters, Event, Fault, Invariants, Kind, Mirror,
     Outcome, PgOutcome, PgResult, Rejection, ReservationPlan, Severity, Snapshot, SnapshotState,
@@ -104,6 +103,7 @@ impl Journal {
     /// Moves to the next log entry, which was proposed at `time_ms`. The time never goes back.
     pub(crate) fn begin_entry(&mut self, index: u64, time_ms: u64, keeps_outline: bool) {
         assert_eq!(index, self.index + 1, "entries are applied in order, each once");
+        invariant!(self.level >= level::OLDEST, "this version lacks the rules of a lower level");
         assert!(!self.has_touched(), "the previous command has closed its epoch");
         self.index = index;
         self.time_ms = self.time_ms.max(time_ms);
@@ -224,12 +224,6 @@ impl Journal {
         self.touch_pgs(results.iter().filter(changed).map(|r| r.pg));
     }
 
-    /// Raises level 1 to 2 for a recovery, whose records level 1 cannot hold. A test that acts as the
-    /// first release stays at its level.
-    pub(crate) fn leave_first_level(&mut self) {
-        self.level = self.level.max(level::supported().min(2));
-    }
-
     pub(crate) fn set_cluster_level(&mut self, level: u32) -> Outcome {
         if level <= self.level {
             let (expected, current) = (u64::from(level), u64::from(self.level));
@@ -271,11 +265,6 @@ impl Journal {
             return Err(Rejection::Level { needed, level: self.level });
         }
         Ok(())
-    }
-
-    /// Returns whether the layer's ID is from before the most recent jump of the IDs.
-    pub(crate) fn predates_recovery(&self, layer: LayerId) -> bool {
-        layer.0 + JUMP / 2 < self.counters.layer
     }
 
     pub(crate) fn mirror_event(

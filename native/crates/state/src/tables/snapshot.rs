@@ -40,7 +40,7 @@ impl ClusterState {
         Reader::at_level(body, u32::from(version - VERSION_BEFORE_LEVELS))
     }
 
-    /// Decodes the output of [`Self::encode`].
+    /// Decodes the output of [`Self::encode`], also for a level below [`level::OLDEST`].
     ///
     /// # Errors
     /// If the bytes are corrupt, contain dangling references, or have an unsupported version or

@@ -1,7 +1,7 @@
 //! Lets tests put a state into conditions that would take many commands to reach.
 
 use crate::fixture::Cluster;
-use crate::{ClusterState, Losses, RecoveryInventory};
+use crate::{ClusterState, Losses};
 
 impl ClusterState {
     /// Overrides the cluster level.
@@ -22,9 +22,9 @@ impl Cluster {
         self.state.journal.time_ms += ms;
     }
 
-    /// Returns the inventory of a recovery.
-    pub fn inventory_mut(&mut self) -> &mut RecoveryInventory {
-        &mut self.state.history.inventory
+    /// Enables every iSCSI target without a check, as a command at cluster level 1 could.
+    pub fn enable_targets(&mut self) {
+        self.state.iscsi.targets.iter_mut().for_each(|target| target.is_enabled = true);
     }
 
     /// Returns the records of lost data.

@@ -106,15 +106,6 @@ fn a_correction_moves_every_time_in_the_state_that_is_no_mere_timestamp() {
 }
 
 #[test]
-fn a_correction_at_level_1_moves_only_what_release_1_0_moves() {
-    let mut cluster = Cluster::new(3);
-    cluster.state = cluster.state.at_level(1);
-    let peers = cluster.state.peers().clone();
-    cluster.ok(step(&cluster, StepKind::Correct, DAY_MS as i64));
-    assert_eq!(*cluster.state.peers(), peers);
-}
-
-#[test]
 fn a_step_prolongs_only_the_tokens_that_were_created_at_a_wrong_time() {
     let kinds = [
         (StepKind::Outage, [false, false, false]),

@@ -11,10 +11,12 @@ use shoal_types::{
     DiskId, HeadEpoch, LayerId, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, SnapshotId, VolumeId,
 };
 
-use crate::golden::{check, joined};
+use crate::golden::{check, joined, read_bytes, read_parts};
 
 /// The highest command tag that belongs to cluster level 1.
 const LAST_OF_LEVEL_1: u16 = 256;
+/// The commands that only a recovery at level 1 used.
+const RETIRED_TAGS: [u16; 2] = [117, 118];
 
 const SCRUB_RESULT: ScrubResult =
     ScrubResult { blocks: 9, bad: 6, repaired: 1, lost: 2, postponed: 3, metadata: 4 };
@@ -359,17 +361,28 @@ fn commands() {
         assert_eq!(
             is_newer,
             tag > LAST_OF_LEVEL_1,
-            "a new command needs a new level, because level 1 peers halt on unknown commands"
+            "a new command needs a new level, because older peers halt on unknown commands"
         );
     }
     check("meta-commands.json", serde_json::to_string_pretty(&commands).unwrap().as_bytes());
-    for level in level::FIRST..=level::NEWEST {
-        let own = commands.iter().filter(|command| command.level().max(level::FIRST) == level);
-        let suffix = if level == level::FIRST { String::new() } else { format!("-level-{level}") };
-        check(
-            &format!("meta-proposals{suffix}.bin"),
-            &joined(own.cloned().enumerate().map(proposal)),
-        );
+    for level in level::FIRST + 1..=level::NEWEST {
+        let own = commands.iter().filter(|command| command.level() == level);
+        let name = format!("meta-proposals-level-{level}.bin");
+        check(&name, &joined(own.cloned().enumerate().map(proposal)));
+    }
+}
+
+#[test]
+fn commands_in_the_first_layout() {
+    let tag_of = |bytes: &[u8]| Reader::new(&bytes[24..]).u16().unwrap();
+    let mut frozen = read_parts("meta-proposals.bin");
+    frozen.retain(|bytes| !RETIRED_TAGS.contains(&tag_of(bytes)));
+    let mut commands = every_command();
+    commands.retain(|command| command.level() <= level::FIRST);
+    assert_eq!(frozen.len(), commands.len());
+    for (bytes, command) in frozen.into_iter().zip(commands) {
+        let proposal = Proposal::decode(&bytes).unwrap();
+        assert_eq!((&proposal.command, proposal.encode()), (&command, Ok(bytes)));
     }
 }
 
@@ -496,21 +509,32 @@ fn tokens_at_level_2() {
 
 #[test]
 fn state_snapshot() {
-    level::act_as(level::FIRST);
+    for level in level::OLDEST..=level::NEWEST {
+        level::act_as(level);
+        check_state(&populated_cluster(), "populated");
+    }
     let cluster = populated_cluster();
-    let bytes = cluster.state.encode();
-    check("meta-state.bin", &bytes);
-    assert_eq!(ClusterState::decode(&bytes).unwrap().encode(), bytes);
     let json = serde_json::to_string_pretty(&state_json(&cluster.state)).unwrap();
     check("meta-state.json", json.as_bytes());
     let rebuilt = ClusterState::from_view(serde_json::from_str(&json).unwrap());
     assert_eq!(state_json(&rebuilt), state_json(&cluster.state));
 }
 
+/// `shoal rescue` reads such states, and so does a peer whose disk has been absent since.
+#[test]
+fn states_of_the_first_level_are_still_read() {
+    let bytes = read_bytes("meta-state.bin");
+    assert_eq!(ClusterState::decode(&bytes).unwrap().encode(), bytes);
+    for name in ["inventory", "recovered", "peer-removed"] {
+        let state = ClusterState::decode(&read_bytes(&format!("meta-state-{name}.bin"))).unwrap();
+        assert_eq!((state.level(), state.incarnation(), state.peers().len()), (1, 2, 3), "{name}");
+    }
+}
+
 /// Covers the parts of the snapshot that only a recovery or the removal of a peer fills.
 #[test]
 fn states_after_a_recovery() {
-    level::act_as(level::FIRST);
+    level::act_as(level::OLDEST);
     let mut cluster = Cluster::new(3);
     cluster.state = cluster.state.recover_from(PeerId(1), fixture::key(77), 2_000);
     let report = |cluster: &mut Cluster, disk: u64| {
@@ -546,8 +570,6 @@ fn states_after_a_recovery() {
 fn recovery_commands() -> Vec<Command> {
     let (disk, volume, pg, epoch) = (DiskId(4), VolumeId(5), PgId::new(6, 7), PgEpoch(10));
     vec![
-        Command::ReportNewerState { newer: fixture::newer_state() },
-        Command::FinishRecovery { findings: 3 },
         Command::PgAbandon { items: vec![JoinItem { pg, disk, expected: epoch }] },
         Command::PgRestart { item: JoinItem { pg, disk, expected: epoch } },
         Command::ClearLoss { volume },
@@ -627,6 +649,6 @@ fn held_name_commands() -> Vec<Command> {
 
 fn check_state(cluster: &Cluster, name: &str) {
     let bytes = cluster.state.encode();
-    check(&format!("meta-state-{name}.bin"), &bytes);
+    check(&format!("meta-state-{name}-level-{}.bin", cluster.state.level()), &bytes);
     assert_eq!(ClusterState::decode(&bytes).unwrap().encode(), bytes);
 }

@@ -44,13 +44,10 @@ fn a_takeover_a_fence_and_a_rename_hold_the_name_of_an_export() {
 }
 
 #[test]
-fn a_vhost_user_export_needs_level_2_and_ends_with_a_takeover() {
+fn a_vhost_user_export_ends_with_a_takeover() {
     let endpoint = Endpoint::VhostUser { path: "/run/vhost.d/v~1.sock".into() };
     let (volume, peer, owner) = (VOLUME, PeerId(1), ExportOwner::Operator);
     let create = Command::CreateExport { volume, peer, endpoint, owner };
-    let mut cluster = Cluster::new(3);
-    cluster.state = cluster.state.at_level(1);
-    cluster.refused(create.clone());
     let mut cluster = Cluster::new(3);
     cluster.ok(create);
     cluster.ok(attach(VOLUME, 2, Some(1)));
@@ -58,12 +55,8 @@ fn a_vhost_user_export_needs_level_2_and_ends_with_a_takeover() {
 }
 
 #[test]
-fn nothing_is_held_at_the_first_level_or_without_an_export() {
+fn nothing_is_held_without_an_export() {
     for command in forced_releases() {
-        let (mut cluster, _) = exported();
-        cluster.state = cluster.state.at_level(1);
-        cluster.ok(command.clone());
-        assert_eq!(held(&cluster), []);
         let mut cluster = Cluster::new(3);
         cluster.ok(attach(VOLUME, 1, None));
         cluster.ok(command);

@@ -6,10 +6,7 @@ use shoal_state::fixture::{Cluster, POLICY};
 use shoal_state::hex::Hex;
 use shoal_state::*;
 use shoal_types::pg::HeldReplica;
-use shoal_types::{DiskId, LayerId, PeerId, PgEpoch, PgId, VolumeId};
-
-use super::first_level_recovery::in_first_release;
-use super::snapshots::{self, record, take_head};
+use shoal_types::{DiskId, PeerId, PgEpoch, PgId, VolumeId};
 
 /// The minimum distance by which a reformat advances the log position.
 const REFORMAT_GAP: u64 = 1 << 46;
@@ -133,82 +130,6 @@ fn a_late_disk_reports_before_it_serves() {
     assert_eq!(in_sync(&cluster), [1], "too late: others may have read and written since");
 }
 
-/// Recovers a cluster whose volume has one snapshot, as release 1.0 does.
-/// Returns it with the report of a disk on which
-/// the lost voters had the top layer merged and deleted. The other two disks have reported.
-fn recovered_before_a_merge() -> (Cluster, HeldLayers) {
-    let (mut before, volume) = (in_first_release(|| Cluster::new(3)), VolumeId(1));
-    snapshots::serve(&mut before, volume);
-    let group = before.begin_snapshot(&[volume], "a");
-    snapshots::report(&mut before, volume, LayerReport::Cut { group });
-    let mut after = Cluster::empty();
-    let state = in_first_release(|| before.state.recover_from(PeerId(1), fixture::key(77), 0));
-    after.state = ClusterState::decode(&state.encode_for_disk()).unwrap();
-    after.ok(Command::FinishRecovery { findings: 0 });
-    after.ok(report(1, 100, 5));
-    after.ok(report(2, 100, 5));
-    let tree = &record(&after, volume).tree;
-    let (live, deleted) = (vec![(volume, tree.root().unwrap())], vec![(volume, tree.top)]);
-    (after, HeldLayers { live, deleted, splits: vec![] })
-}
-
-fn report_layers(disk: u64, held: &HeldLayers) -> Command {
-    let mut command = report(disk, 100, 5);
-    if let Command::ReportReplicas { layers, .. } = &mut command {
-        layers.clone_from(held);
-    }
-    command
-}
-
-#[test]
-fn a_layer_that_a_disk_has_deleted_leaves_the_tree_before_the_first_head() {
-    let (mut cluster, held) = recovered_before_a_merge();
-    let (volume, layer) = held.deleted[0];
-    cluster.ok(Command::CloseInventory {});
-    cluster.ok(report_layers(3, &held));
-    assert_eq!(record(&cluster, volume).tree.layer(layer), None);
-}
-
-#[test]
-fn a_late_disk_cannot_drop_a_layer_that_may_have_been_written_since_the_recovery() {
-    let (mut cluster, held) = recovered_before_a_merge();
-    let (volume, layer) = held.deleted[0];
-    cluster.ok(Command::CloseInventory {});
-    take_head(&mut cluster, volume);
-    cluster.ok(report_layers(3, &held));
-    assert_eq!(record(&cluster, volume).tree.top, layer);
-}
-
-#[test]
-fn a_missed_layer_that_one_late_disk_has_deleted_is_not_adopted_from_another() {
-    let (mut cluster, held) = recovered_before_a_merge();
-    let (volume, top) = held.deleted[0];
-    let missed = vec![(volume, LayerId(top.0 + 1))];
-    cluster.ok(Command::CloseInventory {});
-    take_head(&mut cluster, volume);
-    cluster.inventory_mut().unreported.insert(DiskId(2));
-    cluster.ok(report_layers(3, &HeldLayers { deleted: missed.clone(), ..HeldLayers::default() }));
-    cluster.ok(report_layers(2, &HeldLayers { live: missed.clone(), ..HeldLayers::default() }));
-    let tree = &record(&cluster, volume).tree;
-    assert!(tree.stores(missed[0].1) && tree.layer(missed[0].1).is_none(), "{tree:?}");
-}
-
-#[test]
-fn a_layer_that_was_purged_since_the_recovery_is_not_adopted_from_a_late_disk() {
-    let (mut cluster, held) = recovered_before_a_merge();
-    let (volume, top) = held.deleted[0];
-    let layer = LayerId(top.0 + 1);
-    let missed = vec![(volume, layer)];
-    cluster.ok(Command::CloseInventory {});
-    take_head(&mut cluster, volume);
-    cluster.inventory_mut().unreported.insert(DiskId(2));
-    cluster.ok(report_layers(3, &HeldLayers { deleted: missed.clone(), ..HeldLayers::default() }));
-    cluster.ok(Command::LayerPurged { volume, layer, disks: (1..=3).map(DiskId).collect() });
-    assert!(!record(&cluster, volume).tree.stores(layer));
-    cluster.ok(report_layers(2, &HeldLayers { live: missed, ..HeldLayers::default() }));
-    assert!(!record(&cluster, volume).tree.stores(layer), "its members would refuse to open it");
-}
-
 /// Rule 47. Disk 2 was down during the split, and has missed the writes that followed.
 #[test]
 fn a_split_that_the_survivor_has_missed_is_repeated() {
@@ -258,15 +179,4 @@ fn a_late_report_does_not_overrule_the_replica_that_the_operator_chose() {
     cluster.ok(report(2, 100, 5));
     assert_eq!(in_sync(&cluster), [1]);
     assert!(cluster.state.pg(pg(0)).unwrap().has_valid_data(DiskId(1)));
-}
-
-#[test]
-fn a_volume_that_has_resumed_adopts_no_deleted_layer() {
-    let (mut cluster, mut held) = recovered_before_a_merge();
-    let (volume, top) = held.deleted[0];
-    held.deleted = vec![(volume, LayerId(top.0 + 1))];
-    cluster.ok(Command::CloseInventory {});
-    take_head(&mut cluster, volume);
-    cluster.ok(report_layers(3, &held));
-    assert_eq!(record(&cluster, volume).tree.top, top);
 }

@@ -8,9 +8,8 @@ use shoal_local::{KeyStep, chain_of, key_steps, unwrap_path};
 use shoal_state::fixture::Cluster;
 use shoal_state::hex::{Hex, KeyId};
 use shoal_state::*;
-use shoal_types::{LayerId, PeerId, VolumeId};
+use shoal_types::{PeerId, VolumeId};
 
-use super::first_level_recovery::recover_with_layers;
 use super::mutants::needs_rule;
 use super::snapshots::{record, report, serve};
 
@@ -59,11 +58,9 @@ fn a_volume_is_encrypted_by_a_conversion() {
 }
 
 #[test]
-fn a_first_level_recovery_that_has_missed_a_new_key_never_reads_the_volume() {
+fn only_the_first_layer_under_a_new_key_has_a_marked_id() {
     let root = record(&encrypting(), VOLUME).tree.top;
-    let with_layer = |layer| recover_with_layers(&[(VOLUME, LayerId(1)), (VOLUME, layer)]);
-    assert_eq!(keys(&with_layer(root)).0, LayerKey::Lost);
-    assert_eq!(keys(&with_layer(LayerId(root.0 + 1))).0, LayerKey::Plain);
+    assert!(Counters::is_rekeyed(root));
     let mut counters = Counters::default();
     assert!((0..3 * root.0).all(|_| !Counters::is_rekeyed(counters.next_layer())));
 }

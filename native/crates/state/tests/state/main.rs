@@ -13,7 +13,6 @@ mod costs;
 mod drivers;
 mod erasure;
 mod faults;
-mod first_level_recovery;
 mod formats;
 #[path = "../../../../../test/golden/golden.rs"]
 mod golden;
@@ -33,6 +32,7 @@ mod placement;
 mod properties;
 mod random;
 mod random_sequences;
+mod recorded_sequences;
 mod recycle_bin;
 mod removals;
 mod request_history;

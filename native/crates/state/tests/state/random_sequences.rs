@@ -6,23 +6,18 @@
 use std::collections::BTreeSet;
 
 use shoal_local as local;
-use shoal_state::codec::decode;
 use shoal_state::fixture::seeds;
 use shoal_state::fixture::{self, Cluster, content};
-use shoal_state::hex::Hex;
 use shoal_state::level;
 use shoal_state::*;
 use shoal_types::PeerId;
-use shoal_types::checksum::crc32c;
 
-use super::first_level_recovery::in_first_release;
 use super::properties::{check_invariants, check_monotonic};
 use super::random::Generator;
-use crate::golden;
 
 const COMMANDS_PER_SEED: usize = 500;
 
-fn recover(state: ClusterState) -> ClusterState {
+pub(super) fn recover(state: ClusterState) -> ClusterState {
     let Some(survivor) =
         state.peers().values().find(|peer| !peer.is_restricted()).map(|peer| peer.id)
     else {
@@ -31,7 +26,7 @@ fn recover(state: ClusterState) -> ClusterState {
     state.recover_from(survivor, fixture::key(77), 0)
 }
 
-fn restore(state: ClusterState) -> Option<ClusterState> {
+pub(super) fn restore(state: ClusterState) -> Option<ClusterState> {
     let restored = state.restore_from_disks(fixture::new_peer(100), fixture::key(78), 0);
     restored.ok().map(|(state, _)| state)
 }
@@ -40,13 +35,7 @@ fn restore(state: ClusterState) -> Option<ClusterState> {
 fn disturb(generator: &mut Generator, state: &mut ClusterState) {
     let peer = PeerId(1 + generator.random.below(5));
     let next = state.index() + 1;
-    // Release 1.0 stays at its level, and its recoveries behave differently.
-    let is_first = state.level() == level::FIRST && next.is_multiple_of(2);
     match generator.random.below(1_000) {
-        0 if is_first => *state = in_first_release(|| recover(state.clone())),
-        1 if is_first => {
-            *state = in_first_release(|| restore(state.clone())).unwrap_or_else(|| state.clone())
-        }
         0 => *state = recover(state.clone()),
         1 => *state = restore(state.clone()).unwrap_or_else(|| state.clone()),
         2..=4 => drop(state.apply_conf_change(next, ConfChange::AddLearner { peer })),
@@ -88,8 +77,8 @@ impl Drop for Trace {
 
 /// Runs one sequence, and returns the names of the commands that were accepted.
 fn run(seed: u64) -> BTreeSet<&'static str> {
-    // Every other sequence starts in a cluster of the first release, and may raise its level.
-    level::act_as(if seed.is_multiple_of(2) { level::NEWEST } else { level::FIRST });
+    // Every other sequence starts in a cluster of the previous release, and may raise its level.
+    level::act_as(if seed.is_multiple_of(2) { level::NEWEST } else { level::OLDEST });
     let (mut generator, mut cluster) = (Generator::new(seed), Cluster::new(4));
     level::act_as(level::NEWEST);
     // With the default, no volume would stay in the recycle bin until it expires.
@@ -109,9 +98,7 @@ fn run(seed: u64) -> BTreeSet<&'static str> {
         accepted.insert(name);
         check_monotonic(&before, &cluster.state);
         check_invariants(&cluster.state);
-        if seed.is_multiple_of(2) {
-            check_second_level(&cluster.state);
-        }
+        check_claims(&cluster.state);
         if generator.random.percent(20) {
             use_state(&cluster.state);
         }
@@ -120,8 +107,8 @@ fn run(seed: u64) -> BTreeSet<&'static str> {
     accepted
 }
 
-/// These hold only in a cluster that has never had the first level.
-fn check_second_level(state: &ClusterState) {
+/// `ClusterState::check` lacks these, because a cluster that began at level 1 may violate them.
+fn check_claims(state: &ClusterState) {
     for export in state.exports().values() {
         let held = state.volumes()[&export.volume].attachment_of(export.peer);
         assert!(held.is_some(), "an export holds its volume");
@@ -144,32 +131,4 @@ fn no_command_panics_and_a_rejection_changes_nothing() {
     let all = samples.iter().map(Command::name);
     let missing: Vec<&str> = all.filter(|name| !accepted.contains(name)).collect();
     assert!(missing.is_empty() || !is_enough, "add these to tests/random: {missing:?}");
-}
-
-/// Release 1.0 recorded these sequences, with the checksum of its state after each step. Peers of both
-/// versions apply the same log during an upgrade, and must reach the same bytes.
-#[test]
-fn the_first_level_behaves_as_in_its_release() {
-    type Step = (u8, (bytes::Bytes, u32));
-    let sequences: Vec<Vec<Step>> = decode(&golden::read_bytes("meta-sequences.bin")).unwrap();
-    for (number, steps) in sequences.into_iter().enumerate() {
-        level::act_as(level::FIRST);
-        let mut state = Cluster::new(4).state;
-        level::act_as(level::NEWEST);
-        for (id, (kind, (bytes, expected))) in (1_001..).zip(steps) {
-            let command: Option<Command> = decode(&bytes).ok();
-            match (kind, command.clone()) {
-                (0, Some(command)) => {
-                    let (id, time_ms) = (Hex::from_u128(id), state.time_ms() + 10);
-                    drop(state.apply(state.index() + 1, &Proposal { id, time_ms, command }));
-                }
-                (1, None) => state = in_first_release(|| recover(state)),
-                (2, None) => {
-                    state = in_first_release(|| restore(state)).expect("release 1.0 restored it")
-                }
-                _ => panic!("step {id} of sequence {number} is malformed"),
-            }
-            assert_eq!(crc32c(&state.encode()), expected, "sequence {number}, {id}: {command:?}");
-        }
-    }
 }

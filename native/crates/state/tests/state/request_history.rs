@@ -92,15 +92,6 @@ fn many_former_tokens_make_room_for_a_caller_up_to_its_share() {
 }
 
 #[test]
-fn level_1_drops_the_oldest_entry_of_any_caller() {
-    shoal_state::level::act_as(shoal_state::level::FIRST);
-    let mut cluster = Cluster::new(1);
-    record(&mut cluster, [request(0, Done)]);
-    record(&mut cluster, (1..100).map(|key| large(key, "token stolen", Done)));
-    assert_eq!(count_of(&cluster, "token ci"), 0);
-}
-
-#[test]
 fn a_report_cannot_carry_terminal_controls() {
     let mut cluster = Cluster::new(1);
     let forged = RequestReport { input: "\x1b[2J".into(), ..request(2, Done) };

@@ -4,9 +4,7 @@ use shoal_state::fixture;
 use shoal_state::fixture::{Cluster, POLICY};
 use shoal_state::hex::Hex;
 use shoal_state::*;
-use shoal_types::{DiskId, PeerId, PgEpoch, PgId, VolumeId};
-
-use super::first_level_recovery::in_first_release;
+use shoal_types::{DiskId, PeerId, PgId, VolumeId};
 
 const NOW_MS: u64 = 50_000;
 
@@ -21,26 +19,11 @@ fn restored(before: &Cluster) -> (Cluster, PeerId) {
     (cluster, id)
 }
 
-/// Creates a cluster of this size, and restores it, both as release 1.0 does.
-fn restored_at_first_level(peers: u64) -> (Cluster, Cluster, PeerId) {
-    in_first_release(|| {
-        let before = Cluster::new(peers);
-        let (after, me) = restored(&before);
-        (before, after, me)
-    })
-}
-
 fn pg(index: u32) -> PgId {
     PgId { policy: POLICY, index }
 }
 
-/// Returns the PG epochs of `before`, each increased by `ahead`.
-fn epochs(before: &Cluster, ahead: u32) -> Vec<(PgId, PgEpoch)> {
-    let records = before.state.table(POLICY).unwrap().records();
-    records.map(|record| (record.pg, PgEpoch(record.epoch.0 + ahead))).collect()
-}
-
-fn returned(disk: u64, peer: PeerId, epochs: Vec<(PgId, PgEpoch)>) -> Command {
+fn returned(disk: u64, peer: PeerId) -> Command {
     let store = Hex::from_u128(u128::from(disk));
     let path = format!("/dev/returned{disk}");
     Command::ReturnDisk {
@@ -48,7 +31,7 @@ fn returned(disk: u64, peer: PeerId, epochs: Vec<(PgId, PgEpoch)>) -> Command {
         store,
         peer,
         path,
-        epochs,
+        epochs: vec![],
         layers: HeldLayers::default(),
     }
 }
@@ -81,7 +64,7 @@ fn the_new_peer_is_the_only_voter_and_lost_peers_keep_their_missing_disks() {
     assert_eq!(in_sync(&after, 0).len(), 3, "in-sync sets are unchanged");
     after.ok(Command::AddPeer { peer: NewPeer { name: "p2".into(), ..fixture::new_peer(72) } });
     for disk in 1..=4 {
-        after.ok(returned(disk, me, epochs(&before, 0)));
+        after.ok(returned(disk, me));
     }
     assert_eq!(*after.state.restored(), RestoreProgress::default());
     assert_eq!(after.state.peers().len(), 2, "lost peers are removed");
@@ -95,8 +78,8 @@ fn the_new_peer_is_the_only_voter_and_lost_peers_keep_their_missing_disks() {
 
 #[test]
 fn only_the_operator_evicts_a_missing_disk() {
-    let (before, mut after, me) = restored_at_first_level(3);
-    after.ok(returned(1, me, epochs(&before, 0)));
+    let (mut after, me) = restored(&Cluster::new(3));
+    after.ok(returned(1, me));
     let gone = DiskId(2);
     for target in [Target::Disk(gone), Target::Peer(PeerId(2))] {
         let reason = RemovalReason::SessionLapsed;
@@ -108,93 +91,36 @@ fn only_the_operator_evicts_a_missing_disk() {
     let target = Target::Disk(gone);
     after.ok(Command::PgRemove { target, reason: RemovalReason::Ordered, only: None });
     assert_eq!(in_sync(&after, 0), [1, 3]);
-    after.ok(returned(2, me, epochs(&before, 0)));
-    let record = after.state.pg(pg(0)).unwrap();
-    assert!(record.member(gone).unwrap().full, "its missing writes are unknown");
-}
-
-/// Disk 1 was evicted from every PG after the restored state was saved.
-#[test]
-fn at_level_1_a_stale_replica_is_detected_in_any_order_of_return() {
-    for order in [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]] {
-        let (before, mut after, me) = restored_at_first_level(3);
-        for disk in order {
-            let ahead = if disk == 1 { 0 } else { 1 };
-            after.ok(returned(disk, me, epochs(&before, ahead)));
-        }
-        for index in 0..8 {
-            assert_eq!(in_sync(&after, index), [2, 3], "{order:?}");
-            let record = after.state.pg(pg(index)).unwrap();
-            assert!(record.member(DiskId(1)).unwrap().full, "{order:?}");
-        }
-        let has = |code| after.state.events().iter().any(|event| event.code == code);
-        assert!(has("stale_copies") && !has("copies_in_doubt"));
-    }
-}
-
-/// An event reports the cases that epochs cannot decide.
-#[test]
-fn at_level_1_pgs_that_changed_twice_or_moved_entirely_are_reported() {
-    let doubt = |ahead: [u32; 4]| {
-        let (before, mut after, me) = restored_at_first_level(4);
-        for (disk, ahead) in (1..).zip(ahead) {
-            after.ok(returned(disk, me, epochs(&before, ahead)));
-        }
-        let mut events = after.state.events().iter().rev();
-        events.find(|event| event.code == "copies_in_doubt").map(|event| event.message.clone())
-    };
-    assert_eq!(doubt([0; 4]), None);
-    assert_eq!(doubt([1, 1, 0, 1]), None);
-    assert!(doubt([2, 2, 0, 2]).unwrap().starts_with("8 "));
-    // Disk 4 is a member of three in four PGs. The others are not affected.
-    let moved = doubt([0, 0, 0, 1]).unwrap();
-    assert!(moved.starts_with("2 "), "{moved}");
-}
-
-#[test]
-fn at_level_1_epochs_older_than_the_restored_state_are_ignored() {
-    let (before, mut after, me) = restored_at_first_level(3);
-    after.ok(returned(1, me, vec![]));
-    after.ok(returned(2, me, epochs(&before, 0)));
-    after.ok(returned(
-        3,
-        me,
-        vec![(pg(0), PgEpoch(0)), (PgId { policy: POLICY, index: 99 }, PgEpoch(9))],
-    ));
-    assert!((0..8).all(|index| in_sync(&after, index) == [1, 2, 3]));
 }
 
 #[test]
 fn only_a_registered_store_returns_and_only_to_a_live_peer() {
     let before = Cluster::new(3);
     let (mut after, me) = restored(&before);
-    let mut other = returned(1, me, vec![]);
+    let mut other = returned(1, me);
     if let Command::ReturnDisk { store, .. } = &mut other {
         *store = Hex([9; 16]);
     }
     let invalid = |rejection| matches!(rejection, Rejection::Invalid { .. });
     assert!(invalid(after.refused(other)));
-    assert!(invalid(after.refused(returned(1, PeerId(2), vec![]))), "a lost peer");
+    assert!(invalid(after.refused(returned(1, PeerId(2)))), "a lost peer");
     let missing = |rejection| matches!(rejection, Rejection::NotFound { .. });
-    assert!(missing(after.refused(returned(9, me, vec![]))));
-    assert!(missing(after.refused(returned(1, PeerId(9), vec![]))));
+    assert!(missing(after.refused(returned(9, me))));
+    assert!(missing(after.refused(returned(1, PeerId(9)))));
     let witness = NewPeer { witness: true, ..fixture::new_peer(50) };
     let Applied::Peer { peer } = after.ok(Command::AddPeer { peer: witness }) else { panic!() };
-    assert!(invalid(after.refused(returned(1, peer, vec![]))));
-    after.ok(returned(1, me, vec![]));
+    assert!(invalid(after.refused(returned(1, peer))));
+    after.ok(returned(1, me));
     let index = after.state.map_epoch();
-    after.ok(returned(1, me, epochs(&before, 5)));
+    after.ok(returned(1, me));
     assert_eq!(after.state.map_epoch(), index, "the command is idempotent");
     let Applied::Peer { peer } = after.ok(Command::AddPeer { peer: fixture::new_peer(51) }) else {
         panic!()
     };
-    assert!(
-        invalid(after.refused(returned(1, peer, vec![]))),
-        "another peer already owns the disk"
-    );
+    assert!(invalid(after.refused(returned(1, peer))), "another peer already owns the disk");
     let mut normal = Cluster::new(3);
-    assert!(invalid(normal.refused(returned(1, PeerId(2), vec![]))), "nothing was restored");
-    normal.ok(returned(1, PeerId(1), vec![]));
+    assert!(invalid(normal.refused(returned(1, PeerId(2)))), "nothing was restored");
+    normal.ok(returned(1, PeerId(1)));
 }
 
 #[test]
@@ -282,24 +208,9 @@ fn a_disk_marked_out_by_the_operator_is_no_longer_missing() {
     let before = Cluster::new(3);
     let (mut after, me) = restored(&before);
     for disk in [1, 3] {
-        after.ok(returned(disk, me, epochs(&before, 0)));
+        after.ok(returned(disk, me));
     }
     let disk = DiskId(2);
     after.ok(shoal_local::set_disk_state(disk, MemberState::Out));
     assert!(!after.state.restored().missing.contains(&disk), "it would otherwise never be evicted");
-}
-
-#[test]
-fn at_level_1_a_layer_that_the_restored_state_lacks_becomes_the_top() {
-    let ((mut cluster, mut after, me), volume) = (restored_at_first_level(3), VolumeId(1));
-    let mut command = returned(1, me, epochs(&cluster, 0));
-    cluster.begin_snapshot(&[volume], "missed");
-    let tree = &cluster.state.volumes()[&volume].tree;
-    if let Command::ReturnDisk { layers, .. } = &mut command {
-        layers.live = tree.live().map(|layer| (volume, layer)).collect();
-    }
-    after.ok(command);
-    let adopted = &after.state.volumes()[&volume].tree;
-    assert_eq!((adopted.top, &adopted.layers), (tree.top, &tree.layers));
-    assert!(after.state.events().iter().any(|event| event.code == "snapshots_missed"));
 }

@@ -383,10 +383,8 @@ fn a_correction_keeps_the_age_of_every_job() {
 }
 
 /// Returns a mirror's former primary. Its iSCSI export is disabled, and it has received the handover.
-fn demoted_with_a_target(level: u32) -> Cluster {
-    shoal_state::level::act_as(level);
+fn demoted_with_a_target() -> Cluster {
     let mut cluster = Cluster::new(3);
-    shoal_state::level::act_as(shoal_state::level::NEWEST);
     cluster.ok(Command::CreateTarget {
         volume: VOLUME,
         name: "iqn.t".into(),
@@ -394,9 +392,7 @@ fn demoted_with_a_target(level: u32) -> Cluster {
         access: vec![],
     });
     cluster.ok(create(MirrorVolumes::Primary { volumes: vec![VOLUME] }));
-    if level > 1 {
-        cluster.refused(step(MirrorStep::Demote {}));
-    }
+    cluster.refused(step(MirrorStep::Demote {}));
     cluster.ok(enable_target(false));
     cluster.ok(step(MirrorStep::Demote {}));
     let id = Hex([1; 16]);
@@ -420,14 +416,14 @@ fn enable_target(is_enabled: bool) -> Command {
 
 #[test]
 fn the_iscsi_export_of_a_secondary_cannot_be_enabled() {
-    assert_reserved(&mut demoted_with_a_target(2), [enable_target(true)]);
+    assert_reserved(&mut demoted_with_a_target(), [enable_target(true)]);
 }
 
 /// Release 1.0 panicked at this point, and again at every start.
 #[test]
 fn a_point_disables_an_iscsi_export_that_the_first_level_has_enabled() {
-    let mut cluster = demoted_with_a_target(1);
-    cluster.ok(enable_target(true));
+    let mut cluster = demoted_with_a_target();
+    cluster.enable_targets();
     let MirrorState { revision, base, .. } = cluster.state.sites().mirrors[0].state;
     let point = RecoveryPoint { id: Hex([2; 16]), taken_ms: 0, is_final: false };
     let (from, sizes) = (base.map(|base| base.id), vec![1 << 30]);

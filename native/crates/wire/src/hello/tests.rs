@@ -287,9 +287,14 @@ fn a_reply_outside_the_offer_is_refused() {
         nonce: 0,
         credential: Vec::new(),
     };
-    assert!(check_reply(&one, &hello, &accepted(3, 0, 2), &class).is_ok());
-    for reply in [accepted(2, 0, 2), accepted(99, 0, 2), accepted(3, 1 << 63, 2), accepted(3, 0, 3)]
-    {
+    let known = PROTOCOL_LOWEST;
+    assert!(check_reply(&one, &hello, &accepted(known, 0, 2), &class).is_ok());
+    for reply in [
+        accepted(known - 1, 0, 2),
+        accepted(99, 0, 2),
+        accepted(known, 1 << 63, 2),
+        accepted(known, 0, 3),
+    ] {
         assert!(check_reply(&one, &hello, &reply, &class).is_err());
     }
 }

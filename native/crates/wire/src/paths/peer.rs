@@ -6,7 +6,6 @@ use shoal_types::{PeerId, mutant};
 use super::meters::OutageMeter;
 use super::state::{Ending, Health, PROBE_TIMEOUT_US, PathState, Rank};
 use super::{Class, Command, Fault, Member, Move, Networks, Outcome, Path, Report, Status};
-use crate::hello::PROTOCOL_PATHS;
 
 /// Silent connections start a round of probes at most this often.
 const ROUND_GAP_US: u64 = 200_000;
@@ -23,7 +22,6 @@ pub(super) struct PeerPaths {
     /// The direct paths in their registered order, followed by the relays.
     paths: Vec<PathState>,
     may_relay: bool,
-    protocol: u16,
     /// When the latest round of probes began.
     round_us: Option<u64>,
     /// A connection has fallen silent since then.
@@ -42,7 +40,6 @@ impl PeerPaths {
             peer,
             paths: Vec::new(),
             may_relay: false,
-            protocol: 0,
             round_us: None,
             is_suspected: false,
             has_tried_relays: false,
@@ -172,7 +169,6 @@ impl PeerPaths {
         match outcome {
             Outcome::Answered(answer) => {
                 state.on_answer(now_us, began_us, answer);
-                self.protocol = answer.protocol;
                 self.outages.on_answer();
             }
             Outcome::Silent => {
@@ -244,7 +240,7 @@ impl PeerPaths {
 
     /// Returns the round-trip time to this peer if it can serve as a relay.
     pub fn relay_distance_us(&self) -> Option<u64> {
-        if !self.may_relay || self.protocol < PROTOCOL_PATHS {
+        if !self.may_relay {
             return None;
         }
         let answering = self.direct().filter(|state| state.is_answering());

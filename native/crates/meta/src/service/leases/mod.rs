@@ -17,7 +17,7 @@ use shoal_engine::insync::Probe;
 use shoal_types::{PeerId, mutant};
 
 pub use self::client::LeaseClient;
-use self::read_leases::{has_read_leases, needs_read_lease};
+use self::read_leases::needs_read_lease;
 pub use self::table::SessionTable;
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
@@ -75,10 +75,7 @@ impl<S: LogStore> MetaService<S> {
     /// Probes a peer whose connection has closed. A restricted client neither probes nor is dialled.
     pub(super) fn suspect(&mut self, peer: PeerId) {
         let is_trusted = |peer| self.cx.is_member(peer) && self.cx.restricted(peer).is_none();
-        if has_read_leases(&self.cx.config, self.state())
-            && is_trusted(peer)
-            && is_trusted(self.peer())
-        {
+        if self.cx.config.has_read_leases && is_trusted(peer) && is_trusted(self.peer()) {
             self.leadership.sessions.dead.on_disconnected(peer, self.cx.now_ms());
             self.probe_suspects();
         }
@@ -93,8 +90,8 @@ impl<S: LogStore> MetaService<S> {
     /// Puts the grants into effect that the state has caught up with.
     pub(super) fn activate_grants(&mut self) {
         let (config, state) = (&self.cx.config, self.cx.state());
-        self.leadership.sessions.read_leases.follow_level(config, state, self.cx.now_ms());
-        self.lease.activate_grants(self.cx.applied_index(), has_read_leases(config, state));
+        self.leadership.sessions.read_leases.follow_state(config, state, self.cx.now_ms());
+        self.lease.activate_grants(self.cx.applied_index(), config.has_read_leases);
     }
 
     pub(super) fn drive_sessions(&mut self) -> Result<(), Fatal> {

@@ -1,5 +1,5 @@
-//! The leader's record of the read leases (rule 11). From cluster level 3 on, a grant lets the holder's
-//! heads read for only the first quarter of its session. Both sides derive that from the level.
+//! The leader's record of the read leases (rule 11). A grant lets the holder's heads read for only the
+//! first quarter of its session.
 
 use shoal_engine::lease::{Granter, granter_wait_ms};
 use shoal_state::ClusterState;
@@ -8,17 +8,11 @@ use shoal_types::{PeerId, mutant};
 
 use crate::service::ServiceConfig;
 
-/// Returns whether a peer with this state uses read leases. A grant takes effect only once the holder's
-/// state is as new as the leader's was, so the holder never assumes more than the leader.
-pub fn has_read_leases(config: &ServiceConfig, state: Option<&ClusterState>) -> bool {
-    config.has_read_leases && state.is_some_and(|state| state.level() >= 3)
-}
-
 /// Returns whether the peer runs a head that reads under its read lease. Others let that lease lapse.
 pub fn needs_read_lease(config: &ServiceConfig, state: Option<&ClusterState>) -> bool {
     let mut owners =
         state.into_iter().flat_map(|state| state.volumes().busy()).filter_map(|one| one.head.owner);
-    has_read_leases(config, state) && owners.any(|owner| owner.peer == config.peer)
+    config.has_read_leases && owners.any(|owner| owner.peer == config.peer)
 }
 
 /// Returns the length of the read lease within a session of `session_ms`.
@@ -31,20 +25,20 @@ pub fn read_lease_ms(session_ms: u64) -> u64 {
 pub struct ReadLeases {
     /// Exists while this peer leads.
     granter: Option<Granter>,
-    /// From this time on, no lease from before level 3 is valid. Such a lease was requested before
-    /// the level was committed, and so before this peer first saw that level.
+    /// From this time on, no lease from before level 3 is valid, under which a head reads for the whole
+    /// session. The previous release may have raised the level just before this process started.
     long_until_ms: Option<u64>,
 }
 
 impl ReadLeases {
     /// Every peer calls this after each change of its state, because it may lead later.
-    pub fn follow_level(
+    pub fn follow_state(
         &mut self,
         config: &ServiceConfig,
         state: Option<&ClusterState>,
         now_ms: u64,
     ) {
-        if !has_read_leases(config, state) {
+        if !config.has_read_leases || state.is_none() {
             self.long_until_ms = None;
             return;
         }
@@ -76,5 +70,30 @@ impl ReadLeases {
     pub(super) fn expires_at_ms(&self, peer: PeerId) -> Option<u64> {
         mutant!(ReadLeaseNotAwaited => return Some(0));
         Some(self.granter.as_ref()?.expires_at_ms(peer).max(self.long_until_ms?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_engine::mutants::{self, Mutant};
+    use shoal_state::hex::Hex;
+    use shoal_state::{Command, fixture};
+
+    use super::*;
+
+    #[test]
+    fn a_new_process_waits_for_a_lease_from_before_level_3() {
+        let mut cluster = fixture::Cluster::new(1);
+        cluster.ok(Command::SetLongestLease { lease_ms: 4_000, expected: 0 });
+        let config = ServiceConfig::new(PeerId(1), Hex([1; 16]), 1);
+        let waits = |mutant| {
+            mutants::enable(mutant);
+            let mut leases = ReadLeases::default();
+            leases.follow_state(&config, Some(&cluster.state), 0);
+            leases.reset(Some(0));
+            leases.inherit(0, 4_000);
+            leases.expires_at_ms(PeerId(2)) >= Some(4_000)
+        };
+        assert_eq!([Some(Mutant::LongLeasesForgotten), None].map(waits), [false, true]);
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use shoal_state::{ClusterState, level};
+use shoal_state::ClusterState;
 use shoal_types::{DiskId, PeerId, mutant};
 
 use crate::log_store::LogStore;
@@ -90,7 +90,7 @@ impl Survey {
         self.fetching = 0;
         let peers = self.newest(cx).into_iter().flat_map(trusted_peers);
         for peer in peers.filter(|peer| *peer != me).collect::<Vec<_>>() {
-            send(cx, peer, ServiceMessage::Survey { wants_state: false });
+            cx.send(peer, ServiceMessage::Survey { wants_state: false });
         }
     }
 
@@ -101,7 +101,7 @@ impl Survey {
         let Some(newest) = self.newest(cx) else { return };
         let state = if wants_state { newest.encode().into() } else { Bytes::new() };
         let (index, disks) = (newest.index(), self.disks.clone());
-        send(cx, to, ServiceMessage::Surveyed { index, disks, state });
+        cx.send(to, ServiceMessage::Surveyed { index, disks, state });
     }
 
     pub fn on_answer<S: LogStore>(
@@ -120,7 +120,7 @@ impl Survey {
             self.offer(cx, &state);
         } else if index > self.newest_index(cx).max(self.fetching) {
             self.fetching = index;
-            send(cx, from, ServiceMessage::Survey { wants_state: true });
+            cx.send(from, ServiceMessage::Survey { wants_state: true });
         }
     }
 }
@@ -128,12 +128,6 @@ impl Survey {
 /// A restricted client has only a view, from which no recovery can start.
 fn trusted_peers(state: &ClusterState) -> impl Iterator<Item = PeerId> {
     state.peers().values().filter(|peer| !peer.is_restricted()).map(|peer| peer.id)
-}
-
-/// Level 1 lacks these messages, but its clusters are recovered too. A peer of release 1.0 ignores them,
-/// and counts as absent.
-fn send<S: LogStore>(cx: &mut Context<S>, to: PeerId, message: ServiceMessage) {
-    cx.outbox.send(to, &message, level::supported());
 }
 
 impl<S: LogStore> MetaService<S> {

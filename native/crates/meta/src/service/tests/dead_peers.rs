@@ -1,18 +1,15 @@
 //! Tests of the failover from a peer that refuses connections. The cluster checks after every step that no
 //! deposed head has a read lease. Sessions last 4 s here, and read leases 1 s.
 
-use std::panic::catch_unwind;
-
 use shoal_engine::insync::Probe;
-use shoal_engine::mutants::{self, Mutant};
-use shoal_state::{Applied, Command, Rejection, fixture};
+use shoal_state::{Applied, Rejection, fixture};
 use shoal_types::PeerId;
 
 use super::cluster::{TestCluster, V};
 
 /// Returns three voters, of which peer 1 leads and `owner` has the head.
-fn serving_on(owner: u64, level: u32) -> TestCluster {
-    let mut cluster = TestCluster::at_level(1, 3, level);
+fn serving_on(owner: u64) -> TestCluster {
+    let mut cluster = TestCluster::new(1, 3);
     cluster.add_voter(2);
     cluster.add_voter(3);
     let Applied::Export { generation, .. } = cluster.ok(owner, fixture::export(V, owner)) else {
@@ -46,19 +43,19 @@ fn fail_over(cluster: &mut TestCluster, owner: u64) -> u64 {
 
 #[test]
 fn a_dead_peer_is_taken_over_after_its_read_lease() {
-    let elapsed_ms = fail_over(&mut serving_on(2, 3), 2);
+    let elapsed_ms = fail_over(&mut serving_on(2), 2);
     assert!((600..1_400).contains(&elapsed_ms), "{elapsed_ms}");
 }
 
 #[test]
 fn a_dead_leader_is_replaced_without_an_election_timeout() {
-    let elapsed_ms = fail_over(&mut serving_on(1, 3), 1);
+    let elapsed_ms = fail_over(&mut serving_on(1), 1);
     assert!((1_100..1_800).contains(&elapsed_ms), "{elapsed_ms}");
 }
 
 #[test]
 fn a_silent_peer_keeps_its_volume_for_its_session() {
-    let mut cluster = serving_on(2, 3);
+    let mut cluster = serving_on(2);
     cluster.isolated = vec![2];
     close(&mut cluster, 2, &[1, 3], Probe::Failed);
     cluster.run_ms(3_000);
@@ -68,7 +65,7 @@ fn a_silent_peer_keeps_its_volume_for_its_session() {
 
 #[test]
 fn a_block_device_waits_for_its_restart_unless_the_operator_takes_it_over() {
-    let mut cluster = serving_on(2, 3);
+    let mut cluster = serving_on(2);
     let Applied::Attached { generation } = cluster.ok(2, fixture::attach(V, 2, None)) else {
         panic!("not attached")
     };
@@ -83,7 +80,7 @@ fn a_block_device_waits_for_its_restart_unless_the_operator_takes_it_over() {
 
 #[test]
 fn a_takeover_in_the_log_is_not_refused_when_the_owner_reappears() {
-    let mut cluster = serving_on(2, 3);
+    let mut cluster = serving_on(2);
     cluster.isolated = vec![2];
     close(&mut cluster, 2, &[1, 3], Probe::Refused);
     let generation = cluster.attach(1, None);
@@ -102,7 +99,7 @@ fn a_takeover_in_the_log_is_not_refused_when_the_owner_reappears() {
 
 #[test]
 fn one_voter_that_is_refused_causes_no_election() {
-    let mut cluster = serving_on(1, 3);
+    let mut cluster = serving_on(1);
     let term = cluster.services[&1].node().unwrap().term();
     for observer in [2, 3] {
         close(&mut cluster, 1, &[observer], Probe::Refused);
@@ -114,7 +111,7 @@ fn one_voter_that_is_refused_causes_no_election() {
 #[test]
 fn a_leader_that_is_silent_for_a_second_keeps_its_term() {
     for phase_ms in (0..800).step_by(50) {
-        let mut cluster = TestCluster::at_level(1, 3, 3);
+        let mut cluster = TestCluster::new(1, 3);
         cluster.add_voter(2);
         cluster.add_voter(3);
         cluster.run_ms(2_000 + phase_ms);
@@ -129,27 +126,11 @@ fn a_leader_that_is_silent_for_a_second_keeps_its_term() {
 
 #[test]
 fn only_a_peer_with_a_head_keeps_its_read_lease() {
-    let (mut cluster, mut has_lapsed) = (serving_on(2, 3), false);
+    let (mut cluster, mut has_lapsed) = (serving_on(2), false);
     for _ in 0..100 {
         cluster.run_ms(50);
         assert!(cluster.services[&2].read_lease_until_ms() > cluster.now_ms);
         has_lapsed |= cluster.services[&3].read_lease_until_ms() <= cluster.now_ms;
     }
     assert!(has_lapsed);
-}
-
-#[test]
-fn a_lease_from_before_level_3_is_waited_for() {
-    let raise_and_fail_over = || {
-        let mut cluster = serving_on(2, 2);
-        cluster.settings.levels = [(1, 3), (2, 3), (3, 3)].into();
-        cluster.run_ms(3_000);
-        cluster.ok(1, Command::SetClusterLevel { level: 3 });
-        fail_over(&mut cluster, 2)
-    };
-    assert!(raise_and_fail_over() > 2_000);
-    mutants::enable(Some(Mutant::LongLeasesForgotten));
-    let result = catch_unwind(raise_and_fail_over);
-    mutants::enable(None);
-    assert!(result.is_err(), "the mutant is detected");
 }

@@ -2,9 +2,7 @@
 
 use shoal_engine::insync::Probe;
 use shoal_engine::mutants::{self, Mutant};
-use shoal_state::{
-    Command, Domains, ExclusionCause, MemberState, RemovalReason, Target, fixture, level,
-};
+use shoal_state::{Command, Domains, ExclusionCause, MemberState, RemovalReason, Target, fixture};
 use shoal_types::{DiskId, PeerId};
 
 use super::basics::{SETTLED_MS, in_sync, probed, report};
@@ -14,8 +12,8 @@ use crate::service::eviction::sever_zones;
 use crate::service::{LinkReport, ReportKind, ServiceMessage};
 
 /// Peers 1 to 3 have the replicas, and peer 1 leads. The volume's head is on `head`.
-fn cluster_with_head(head: u64, level: u32) -> TestCluster {
-    let mut cluster = TestCluster::at_level(1, 4, level);
+fn cluster_with_head(head: u64) -> TestCluster {
+    let mut cluster = TestCluster::new(1, 4);
     cluster.run_ms(SETTLED_MS);
     let generation = cluster.attach(head, None);
     cluster.take(head, generation).unwrap();
@@ -47,7 +45,7 @@ fn excluded(cluster: &TestCluster) -> Vec<(u64, ExclusionCause)> {
 
 #[test]
 fn the_side_with_the_head_is_kept_until_the_link_has_worked_for_a_while() {
-    let mut cluster = cluster_with_head(3, level::NEWEST);
+    let mut cluster = cluster_with_head(3);
     set_links(&mut cluster, 3, &[2], &[]);
     cluster.run_ms(20_000);
     assert_eq!(excluded(&cluster), [], "no head waits for the link");
@@ -67,7 +65,7 @@ fn the_side_with_the_head_is_kept_until_the_link_has_worked_for_a_while() {
 #[test]
 fn an_excluded_peer_hands_the_leadership_over() {
     let keeps_leading = |mutant| {
-        let mut cluster = cluster_with_head(3, level::NEWEST);
+        let mut cluster = cluster_with_head(3);
         [2, 3].into_iter().for_each(|peer| cluster.add_voter(peer));
         set_links(&mut cluster, 3, &[2], &[]);
         cluster.run_ms(5_000);
@@ -110,7 +108,7 @@ fn a_leader_that_is_removed_does_not_hand_over_to_an_excluded_peer() {
 fn peers_that_are_cut_off_together_evict_no_replica() {
     let evicts = |mutant| {
         mutants::enable(mutant);
-        let mut cluster = cluster_with_head(4, level::NEWEST);
+        let mut cluster = cluster_with_head(4);
         set_links(&mut cluster, 4, &[2, 3], &[]);
         set_links(&mut cluster, 3, &[2], &[]);
         stall(&mut cluster, &[(4, 2), (3, 2)], 1_200);
@@ -124,7 +122,7 @@ fn peers_that_are_cut_off_together_evict_no_replica() {
 fn the_death_of_a_peer_is_no_partition() {
     let excludes = |mutant| {
         mutants::enable(mutant);
-        let mut cluster = cluster_with_head(3, level::NEWEST);
+        let mut cluster = cluster_with_head(3);
         cluster.isolated.push(3);
         set_links(&mut cluster, 2, &[3], &[]);
         (0..10).for_each(|_| report(&mut cluster, 2, 3, ReportKind::Silent));
@@ -136,7 +134,7 @@ fn the_death_of_a_peer_is_no_partition() {
 
 #[test]
 fn a_bad_port_is_excluded_once_it_stalls_a_head_but_a_bad_network_is_not() {
-    let mut cluster = cluster_with_head(2, level::NEWEST);
+    let mut cluster = cluster_with_head(2);
     let all = [1, 2, 3, 4];
     for peer in all {
         let others: Vec<u64> = all.into_iter().filter(|other| *other != peer).collect();
@@ -173,7 +171,7 @@ fn two_observers_of_a_bad_port_suffice_among_many_peers() {
 #[test]
 fn no_side_is_chosen_while_the_links_of_a_port_return() {
     let excludes = |mutant| {
-        let mut cluster = cluster_with_head(3, level::NEWEST);
+        let mut cluster = cluster_with_head(3);
         set_links(&mut cluster, 3, &[2, 4], &[]);
         cluster.run_ms(3_000);
         mutants::enable(mutant);
@@ -186,15 +184,6 @@ fn no_side_is_chosen_while_the_links_of_a_port_return() {
         at_once
     };
     assert_eq!([None, Some(Mutant::SideChosenWhileLinksReturn)].map(excludes), [false, true]);
-}
-
-#[test]
-fn a_cluster_of_level_1_excludes_no_peer() {
-    let mut cluster = cluster_with_head(3, level::FIRST);
-    level::act_as(level::NEWEST);
-    set_links(&mut cluster, 3, &[2], &[]);
-    stall(&mut cluster, &[(3, 2)], 5_000);
-    assert_eq!(excluded(&cluster), []);
 }
 
 /// Puts the peers into these zones, in the order of their IDs.
@@ -237,7 +226,7 @@ fn a_silent_zone_is_excluded_before_its_leases_end() {
 #[test]
 fn an_impaired_link_between_two_zones_is_no_bad_port() {
     let excludes = |mutant, zones: &[&str]| {
-        let mut cluster = cluster_with_head(2, level::NEWEST);
+        let mut cluster = cluster_with_head(2);
         set_zones(&mut cluster, zones);
         mutants::enable(mutant);
         set_links(&mut cluster, 3, &[], &[1, 2]);
@@ -273,7 +262,7 @@ fn a_link_between_two_zones_counts_for_all_unless_an_end_is_cut_off_in_its_own()
 #[test]
 fn a_peer_that_cannot_reach_its_leader_turns_to_the_one_that_asks() {
     let leader_of_4 = |mutant| {
-        let mut cluster = cluster_with_head(4, level::NEWEST);
+        let mut cluster = cluster_with_head(4);
         set_links(&mut cluster, 4, &[1], &[]);
         let (now, request) = (cluster.now(), ServiceMessage::LinksWanted {}.encode_for(2));
         let service = cluster.services.get_mut(&4).unwrap();
@@ -289,7 +278,7 @@ fn a_peer_that_cannot_reach_its_leader_turns_to_the_one_that_asks() {
 #[test]
 fn a_bad_port_is_not_excluded_if_only_its_peer_has_current_data() {
     let excludes = || {
-        let mut cluster = cluster_with_head(2, level::NEWEST);
+        let mut cluster = cluster_with_head(2);
         let (policy, min_in_sync) = (fixture::POLICY, Some(1));
         cluster.ok(1, Command::SetPolicy { policy, name: None, min_in_sync, reads: None });
         for disk in [1, 2] {
@@ -306,7 +295,7 @@ fn a_bad_port_is_not_excluded_if_only_its_peer_has_current_data() {
 #[test]
 fn the_side_that_has_lost_does_not_evict_a_slow_peer_of_the_other() {
     let evicts = || {
-        let mut cluster = cluster_with_head(3, level::NEWEST);
+        let mut cluster = cluster_with_head(3);
         set_links(&mut cluster, 3, &[2], &[]);
         stall(&mut cluster, &[(2, 3), (3, 2)], 6_000);
         assert_eq!(excluded(&cluster), [(2, ExclusionCause::Partition)]);
@@ -327,7 +316,7 @@ fn the_side_that_has_lost_does_not_evict_a_slow_peer_of_the_other() {
 #[test]
 fn a_bad_port_that_fails_again_is_excluded_without_a_report_of_a_head() {
     let excludes = || {
-        let mut cluster = cluster_with_head(2, level::NEWEST);
+        let mut cluster = cluster_with_head(2);
         set_links(&mut cluster, 1, &[], &[3]);
         set_links(&mut cluster, 2, &[3], &[3]);
         cluster.run_ms(200);

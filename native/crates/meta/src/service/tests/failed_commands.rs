@@ -1,15 +1,14 @@
 //! Tests that a cluster survives a committed command whose handler panics.
 
 use shoal_engine::mutants::{self, Mutant};
-use shoal_state::level;
 use shoal_state::{Command, CommandFailure, Fault, Kind, Rejection, fixture};
 
 use super::cluster::{TestCluster, V};
 use crate::machine::StateMachine;
 
 /// Returns three voters and the follower 4, which serves the volume. Every rename panics in them.
-fn cluster_with_a_bug(level: u32) -> TestCluster {
-    let mut cluster = TestCluster::at_level(1, 4, level);
+fn cluster_with_a_bug() -> TestCluster {
+    let mut cluster = TestCluster::new(1, 4);
     (2..=3).for_each(|peer| cluster.add_voter(peer));
     let generation = cluster.attach(4, None);
     cluster.take(4, generation).unwrap();
@@ -29,7 +28,7 @@ fn count_events(cluster: &TestCluster) -> usize {
 
 #[test]
 fn every_peer_undoes_and_rejects_the_command_and_the_cluster_records_it() {
-    let mut cluster = cluster_with_a_bug(level::NEWEST);
+    let mut cluster = cluster_with_a_bug();
     let volume = cluster.state(4).volumes()[&V].clone();
     for _ in 0..2 {
         let internal = Rejection::Invalid { what: Kind::Cluster, fault: Fault::Internal };
@@ -50,7 +49,7 @@ fn every_peer_undoes_and_rejects_the_command_and_the_cluster_records_it() {
 
 #[test]
 fn a_version_without_the_bug_does_not_apply_the_rejected_command_at_its_start() {
-    let mut cluster = cluster_with_a_bug(level::NEWEST);
+    let mut cluster = cluster_with_a_bug();
     rename(&mut cluster);
     cluster.run_ms(2_000);
     mutants::enable(None);
@@ -59,15 +58,6 @@ fn a_version_without_the_bug_does_not_apply_the_rejected_command_at_its_start() 
     cluster.ok(4, Command::SetProtected { volume: V, protected: true });
     cluster.compare();
     assert_ne!(cluster.state(1).volumes()[&V].name, "new");
-}
-
-#[test]
-fn a_cluster_at_the_first_level_survives_too() {
-    let mut cluster = cluster_with_a_bug(level::FIRST);
-    rename(&mut cluster);
-    cluster.run_ms(2_000);
-    cluster.compare();
-    assert_eq!((cluster.state(1).level(), count_events(&cluster)), (level::FIRST, 1));
 }
 
 #[test]

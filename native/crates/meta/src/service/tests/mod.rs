@@ -14,6 +14,7 @@ mod levels;
 mod log_faults;
 mod log_gossip;
 mod mixed_versions;
+mod old_files;
 mod pair;
 mod reconnect;
 mod recovery;

@@ -320,13 +320,6 @@ fn a_recovery_on_either_branch_ends_the_split_and_keeps_the_other_disk_closed() 
 }
 
 #[test]
-fn at_level_2_both_report_the_split() {
-    let cluster = continued_twice(TestCluster::at_level(7, 2, 2));
-    let others = [1, 2].map(|id| cluster.services[&id].other_only_voter(cluster.now()));
-    assert_eq!(others, [Some(PeerId(2)), Some(PeerId(1))]);
-}
-
-#[test]
 fn a_new_generation_keeps_the_credentials_of_a_rotation_that_its_proposer_has_missed() {
     let sealed_with = |sealed: &str| {
         let place = BackupPlace::Directory { path: "/mnt/nas".into() };

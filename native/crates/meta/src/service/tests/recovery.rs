@@ -6,7 +6,7 @@ use shoal_types::{DiskId, PeerId, PolicyId};
 
 use super::cluster::TestCluster;
 use crate::log_store::DirLog;
-use crate::raft::{Fatal, bootstrap_recovered};
+use crate::raft::bootstrap_recovered;
 use crate::service::{Output, RecoveryBase, ServiceMessage};
 
 fn lost_two_of_three(seed: u64) -> TestCluster {
@@ -107,7 +107,7 @@ fn survey(cluster: &mut TestCluster, peer: u64) -> RecoveryBase {
 
 #[test]
 fn a_recovery_starts_from_the_newest_state_on_any_present_disk() {
-    for (owner, level) in [(3, level::NEWEST), (4, level::NEWEST), (4, level::FIRST)] {
+    for (owner, level) in [(3, level::NEWEST), (4, level::NEWEST), (4, level::OLDEST)] {
         let (mut cluster, newest) = stale_survivors(21, level);
         assert!(survey(&mut cluster, 3).state.index() < newest.index());
         cluster.services.get_mut(&owner).unwrap().record_disk_state(DiskId(owner), Some(&newest));
@@ -130,19 +130,6 @@ fn the_state_of_another_recovery_is_ignored() {
     let rival = rival.recover_from(PeerId(2), fixture::key(78), 1);
     cluster.services.get_mut(&3).unwrap().record_disk_state(DiskId(3), Some(&rival));
     assert_eq!(survey(&mut cluster, 3).state.incarnation(), 2);
-}
-
-#[test]
-fn this_version_does_not_run_an_unfinished_recovery_of_the_first_release() {
-    let mut cluster = TestCluster::at_level(23, 1, level::FIRST);
-    let RecoveryBase { state, term, .. } = cluster.services[&1].recovery_base().unwrap();
-    cluster.stop(1);
-    level::act_as(level::FIRST);
-    let recovered = state.recover_from(PeerId(1), fixture::key(77), 0);
-    let mut log = DirLog::open(cluster.dirs[&1].clone(), recovered.cluster_id(), 1);
-    bootstrap_recovered(&mut log, &recovered, term).unwrap();
-    cluster.settings.levels.clear();
-    assert!(matches!(cluster.try_start(1), Err(Fatal::UnfinishedRecovery)));
 }
 
 /// Otherwise it would commit different entries at used indexes, and its follower would not notice.

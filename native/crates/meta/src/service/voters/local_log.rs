@@ -4,12 +4,12 @@
 //! A peer without a usable log continues without voting. Its disks and heads do not need the log,
 //! and nothing was acknowledged that was not durable.
 
-use shoal_state::{ClusterState, Command, Severity};
+use shoal_state::{ClusterState, Command, Severity, level};
 use shoal_types::{PeerId, mutant};
 
 use crate::follow::Follower;
 use crate::log_store::{LogError, LogStore};
-use crate::raft::{Fatal, RaftNode, committed_state, holds_unfinished_recovery};
+use crate::raft::{Fatal, LogStart, RaftNode, check_snapshot, committed_state, compact_to};
 use crate::service::context::Context;
 use crate::service::{Output, ServiceMessage};
 
@@ -72,13 +72,19 @@ impl<S: LogStore> LocalLog<S> {
 
     /// Loads the log at startup, if there is one, and starts the Raft node from it.
     pub fn init(&mut self, cx: &mut Context<S>, mut log: S, has_log: bool) -> Result<(), Fatal> {
-        if !has_log {
+        // Loading rewrites the log, and a refused upgrade must change nothing.
+        let start = LogStart::of(&log.peek(), cx.replica.follower.state(), cx.config.peer)?;
+        if cx.state().is_some_and(|cached| cached.level() < level::OLDEST) {
+            // The snapshot of the log is newer.
+            cx.replica.follower = Follower::default();
+        }
+        if !has_log || start == LogStart::Superseded {
             self.closed = Some(log);
+            self.is_empty = !has_log;
             return Ok(());
         }
-        // Loading rewrites the log, and a refused upgrade must change nothing.
-        if holds_unfinished_recovery(log.peek()) {
-            return Err(Fatal::UnfinishedRecovery);
+        if let LogStart::Compact(snapshot) = start {
+            compact_to(&mut log, &snapshot)?;
         }
         match log.load() {
             Ok(recovered) => {
@@ -194,7 +200,7 @@ impl<S: LogStore> LocalLog<S> {
 
     /// Starts the Raft node. The contents of a log from an earlier incarnation are ignored;
     /// otherwise the old voters would elect each other under their old membership and commit
-    /// alongside the recovered cluster.
+    /// alongside the recovered cluster. So are those of a log that [`Self::init`] has found superseded.
     fn open(&mut self, cx: &mut Context<S>, mut log: S, incarnation: u32) -> Result<(), Fatal> {
         let is_lost = self.fault.as_ref().is_some_and(|fault| fault.is_lost);
         let loaded =
@@ -203,9 +209,10 @@ impl<S: LogStore> LocalLog<S> {
             Ok(recovered) => recovered,
             Err(error) => return self.on_error(cx, log, error),
         };
+        let is_superseded = check_snapshot(&recovered).is_err();
         let node = RaftNode::resume(cx.config.raft, log, recovered)?;
         self.fault = None;
-        cx.replica.node = Some(if node.predates_incarnation(incarnation) {
+        cx.replica.node = Some(if is_superseded || node.predates_incarnation(incarnation) {
             RaftNode::open_as_joiner(cx.config.raft, node.into_log())?
         } else {
             node

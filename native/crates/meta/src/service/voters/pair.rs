@@ -96,8 +96,8 @@ impl<S: LogStore> MetaService<S> {
         self.become_only_voter(other).map(Ok)
     }
 
-    /// Returns a peer of another side that has continued alone too. Below level 3 there are no branches, and
-    /// it is known only while it announces itself.
+    /// Returns a peer of another side that has continued alone too. Until a hello has revealed its
+    /// branch, it is known only while it announces itself.
     pub fn other_only_voter(&self, now: Now) -> Option<PeerId> {
         if let Some(rival) = self.rival() {
             return rival.branch.is_continuation().then_some(rival.peer);
@@ -200,12 +200,10 @@ pub fn keep_newest_credentials<S: LogStore>(node: &RaftNode<S>, proposed: &mut T
     }
 }
 
-/// Returns the entry that begins this peer's branch (rule T6), if the level of its whole log allows it.
+/// Returns the entry that begins this peer's branch (rule T6).
 fn new_branch<S: LogStore>(cx: &mut Context<S>) -> Option<Proposal> {
     mutant!(ContinuationWithoutBranch => return None);
-    let state = cx.replica.node.as_ref()?.state_with_log()?;
     let command = Command::BeginBranch { peer: cx.config.peer, wall_ms: cx.now().wall_ms };
-    state.check_level(&command).ok()?;
     Some(Proposal { id: cx.outbox.fresh_id(), time_ms: 0, command })
 }
 

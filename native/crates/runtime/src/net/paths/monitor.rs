@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use shoal_types::PeerId;
 use shoal_wire::frame::Kind;
-use shoal_wire::hello::PROTOCOL_PATHS;
 use shoal_wire::paths::{Answer, Command, Outcome, Path};
 
 use super::{MonitorInbox, Observation, Paths, route};
@@ -54,7 +53,6 @@ enum Step {
 
 struct OpenProber {
     key: PathKey,
-    protocol: u16,
     step: Step,
 }
 
@@ -206,11 +204,9 @@ impl Monitor {
         };
         match result {
             Ok(established) => {
-                let protocol = established.greeting.protocol;
                 let conn = self.conns.adopt(*established, &mut self.reactor, &mut self.events);
                 self.probers.insert(key.clone(), Prober::Open { conn });
-                self.by_conn
-                    .insert(conn, OpenProber { key: key.clone(), protocol, step: Step::Idle });
+                self.by_conn.insert(conn, OpenProber { key: key.clone(), step: Step::Idle });
                 self.probe(key);
             }
             Err(error) if error.is_silent => self.report(&key, Outcome::Silent),
@@ -251,13 +247,9 @@ impl Monitor {
                 self.send_ping(conn, Step::Large { sent_us: self.now_us, small_us }, PROBE_BYTES);
             }
             Step::Large { sent_us, small_us } => {
-                let (key, protocol) = (prober.key.clone(), prober.protocol);
+                let key = prober.key.clone();
                 let large_us = self.now_us.saturating_sub(sent_us);
-                self.report(&key, Outcome::Answered(Answer { small_us, large_us, protocol }));
-                // An older peer answers on a handshake thread, of which it has few.
-                if protocol < PROTOCOL_PATHS {
-                    self.close(&key);
-                }
+                self.report(&key, Outcome::Answered(Answer { small_us, large_us }));
             }
         }
     }

@@ -1,5 +1,5 @@
 //! Sends the stores what they need to know about volumes: the reservations of the thick ones, and the
-//! weights. It also permits the formats of the cluster level.
+//! weights. It also permits the formats of cluster level 3, which a new or long absent store lacks.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -61,7 +61,7 @@ impl VolumeSettings {
             self.update_weights(state, stores);
         }
         for (disk, sent) in &mut self.sent {
-            if state.level() >= 3 && !std::mem::replace(&mut sent.is_upgraded, true) {
+            if !std::mem::replace(&mut sent.is_upgraded, true) {
                 stores.send(*disk, StoreMessage::Upgrade);
             }
         }

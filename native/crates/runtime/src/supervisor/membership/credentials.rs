@@ -42,7 +42,7 @@ pub fn install_credentials(
     let record = MembershipRecord::verify(&credential, &PublicKey(file.authority_key.0))
         .map_err(|error| CredentialError::Invalid { reason: format!("{error:?}") })?;
     let greeter = Greeter::new(file.cluster_id.0, record.incarnation, file.peer(), nonce(process));
-    let greeter = net::at_cluster_level(greeter, level::FIRST);
+    let greeter = net::at_cluster_level(greeter, level::OLDEST);
     trust.set_membership(Some(net::Membership { greeter, credential }));
     // Until the cluster state is known, only the contacts are trusted.
     let contacts = file.contacts.iter();

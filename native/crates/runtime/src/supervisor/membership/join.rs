@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
 use shoal_meta::hex::Hex;
+use shoal_meta::level;
 use shoal_meta::state::NewPeer;
 use shoal_types::PeerId;
 use shoal_wire::frame::Kind;
-use shoal_wire::hello::{Greeter, Purpose};
+use shoal_wire::hello::{Greeter, PROTOCOL_LOWEST, Purpose};
 use shoal_wire::identity::join::{JoinRefusal, JoinReply, JoinRequest};
 use shoal_wire::identity::{JoinToken, SecretKey};
 use shoal_wire::trust::Dial;
@@ -45,6 +46,8 @@ enum JoinError {
     NameTaken(String),
     /// This version does not support the cluster level. Holds the explanation.
     Outdated(String),
+    /// The cluster is at a level below the oldest that this version supports.
+    ClusterTooOld,
     /// The member knows of no open token. Its state may be stale, and another one may know it.
     Denied,
     /// The member is unreachable, or cannot admit a peer at the moment.
@@ -101,6 +104,7 @@ fn try_addresses<T>(
                 let next = "install the version that the cluster runs; the token remains valid";
                 return Err(ControlError::new(ErrorCode::Refused, message).with_next(next));
             }
+            Err(JoinError::ClusterTooOld) => return Err(cluster_too_old()),
             Err(JoinError::NameTaken(name)) => return Err(name_taken(&name)),
             Err(JoinError::Denied) => is_denied = true,
             Err(JoinError::Unavailable(reason)) => unavailable.push(format!("{address}: {reason}")),
@@ -127,11 +131,12 @@ impl Joiner {
         let (token, key) = (&self.token, self.identity.public());
         let socket = net::connect(address).map_err(unavailable)?;
         let greeter = Greeter::new(token.cluster, 0, PeerId(0), nonce(self.process));
-        let greeter = net::at_cluster_level(greeter, shoal_meta::level::FIRST);
+        let greeter = net::at_cluster_level(greeter, level::OLDEST);
         let non_member = net::Membership { greeter, credential: Vec::new() };
         let dialed = Handshake::dial(socket, &self.trust, Dial::Join, &non_member, Purpose::Join);
         let mut handshake = dialed.map_err(|error| match error.outdated() {
             Some(level) => JoinError::Outdated(level.to_string()),
+            None if error.too_old().is_some() => JoinError::ClusterTooOld,
             None if error.is_denial() => JoinError::Denied,
             None => unavailable(error),
         })?;
@@ -140,6 +145,10 @@ impl Joiner {
         let credential = handshake.link.credential();
         if remote_key.is_none_or(|remote| token.verify_membership(credential, &remote).is_none()) {
             return Err(unavailable("it cannot prove that it belongs to the token's cluster"));
+        }
+        // A member that speaks a later protocol runs only clusters that this version supports.
+        if handshake.greeting().protocol == PROTOCOL_LOWEST {
+            self.check_cluster_level(address, greeter)?;
         }
         let peer = NewPeer {
             name: self.request.peer_name.clone(),
@@ -174,6 +183,29 @@ impl Joiner {
             }
         }
     }
+
+    /// Checks the level of a cluster whose member may also run older ones. The reply to a hello does not
+    /// name the level, but a member refuses the protocol versions below it.
+    fn check_cluster_level(&self, address: &str, greeter: Greeter) -> Result<(), JoinError> {
+        let socket = net::connect(address).map_err(unavailable)?;
+        let greeter = net::at_unsupported_levels(greeter);
+        let non_member = net::Membership { greeter, credential: Vec::new() };
+        match Handshake::dial(socket, &self.trust, Dial::Join, &non_member, Purpose::Join) {
+            Ok(_) => Err(JoinError::ClusterTooOld),
+            Err(error) if error.has_no_common_protocol() => Ok(()),
+            Err(error) => Err(unavailable(error)),
+        }
+    }
+}
+
+fn cluster_too_old() -> ControlError {
+    let message =
+        format!("the cluster is below level {}, which this version of Shoal needs", level::OLDEST);
+    let next = format!(
+        "upgrade its peers to {}, run 'shoal cluster upgrade' there, and join again",
+        level::INTERMEDIATE_RELEASE
+    );
+    ControlError::new(ErrorCode::Refused, message).with_next(next)
 }
 
 fn unavailable(reason: impl Display) -> JoinError {

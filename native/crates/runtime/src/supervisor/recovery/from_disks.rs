@@ -8,11 +8,11 @@ use std::path::PathBuf;
 use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
 use shoal_keys::Key;
 use shoal_meta::hex::Hex;
-use shoal_meta::local;
 use shoal_meta::log_store::{DirLog, FsDir};
 use shoal_meta::raft::bootstrap_recovered;
 use shoal_meta::service::RecoveryBase;
 use shoal_meta::state::{ClusterState, NewPeer};
+use shoal_meta::{level, local};
 use shoal_offline::backup_selection;
 use shoal_offline::disk_backup::{self, BackupError, DiskBackup, version_of};
 use shoal_offline::keyring::parse_key;
@@ -57,7 +57,7 @@ impl DiskScan {
             let message = [&[error.to_string()], &self.unreadable[..]].concat().join("; ");
             ControlError::new(ErrorCode::Refused, message)
         })?;
-        quorum_loss::check_finished(state)?;
+        check_level(state)?;
         if !request.without_keys {
             self.check_keys(state)?;
         }
@@ -94,6 +94,19 @@ impl DiskScan {
         let next = "add --recovery-file FILE, or --without-keys to restore only the rest";
         Err(ControlError::new(ErrorCode::Refused, message).with_next(next))
     }
+}
+
+/// Checks that this version can continue from `state`, which is the newest on the named disks.
+fn check_level(state: &ClusterState) -> Result<(), ControlError> {
+    level::check_not_too_old(state.level()).map_err(|error| {
+        let message = format!("the cluster on these disks is too old: {error}");
+        let next = format!(
+            "recover it with {}, and run 'shoal cluster upgrade' there; 'shoal rescue' of this \
+             version can also copy its volumes",
+            level::INTERMEDIATE_RELEASE
+        );
+        ControlError::new(ErrorCode::Refused, message).with_next(next)
+    })
 }
 
 /// Validates the request and reads the disks on a worker thread.

@@ -13,7 +13,7 @@ use std::sync::mpsc::sync_channel;
 use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
 use shoal_meta::hex::Hex;
 use shoal_meta::log_store::{DirLog, FsDir};
-use shoal_meta::raft::{Fatal, bootstrap_recovered};
+use shoal_meta::raft::bootstrap_recovered;
 use shoal_meta::service::RecoveryBase;
 use shoal_meta::state::ClusterState;
 use shoal_wire::identity::SecretKey;
@@ -113,7 +113,6 @@ pub(super) fn survey(
 ) -> Result<(RecoveryBase, reply::RecoveredCluster), ControlError> {
     let base = context.meta.shared().recovery_base().ok_or_else(no_cluster)?;
     let state = &base.state;
-    check_finished(state)?;
     check_membership(context, state)?;
     if !request.dry_run && !request.allow_data_loss {
         check_needed_disks(&base)?;
@@ -129,11 +128,10 @@ pub(super) fn survey(
     Ok((base, summary))
 }
 
-/// Refuses to recover without the last replicas (decision 0156). A cluster below level 3 recovers as
-/// release 1.1 did.
+/// Refuses to recover without the last replicas (decision 0156).
 fn check_needed_disks(base: &RecoveryBase) -> Result<(), ControlError> {
     let needed: Vec<String> = base.needed_disks().iter().map(|disk| disk.0.to_string()).collect();
-    if needed.is_empty() || base.state.level() < 3 {
+    if needed.is_empty() {
         return Ok(());
     }
     let message = format!(
@@ -143,14 +141,6 @@ fn check_needed_disks(base: &RecoveryBase) -> Result<(), ControlError> {
     );
     let next = "bring those disks back first; if they are permanently lost, add --allow-data-loss";
     Err(ControlError::new(ErrorCode::Refused, message).with_next(next))
-}
-
-/// Checks that this version can continue from `state`, which may come from a disk.
-pub(super) fn check_finished(state: &ClusterState) -> Result<(), ControlError> {
-    if state.has_unfinished_recovery() {
-        return Err(ControlError::new(ErrorCode::Refused, Fatal::UnfinishedRecovery.to_string()));
-    }
-    Ok(())
 }
 
 /// Checks that this peer is a member in `state`, which may be newer than its own.

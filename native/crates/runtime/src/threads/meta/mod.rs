@@ -14,9 +14,11 @@ mod thread;
 mod unreachable_disks;
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use shoal_meta::log_store::{DirLog, FsDir, LogStore};
+use shoal_meta::raft::{LogStart, OutdatedFiles};
 use shoal_types::DiskId;
 
 pub use cluster_file::{ClusterFile, Contact};
@@ -91,6 +93,21 @@ pub fn start(mut start: MetaStart) -> io::Result<MetaHandle> {
     })?;
     started.recv().map_err(|_| io::Error::other("the meta thread exited during startup"))??;
     Ok(handle)
+}
+
+/// Checks that the consensus files in `dir` are not too old for this version, and changes none of them.
+/// Any other fault of them is left to [`start`].
+///
+/// # Errors
+/// If [`start`] would refuse them for their cluster level.
+pub fn check_level(dir: &Path, file: &ClusterFile) -> Result<(), OutdatedFiles> {
+    let (Ok(files), Ok(cached)) =
+        (FsDir::open(dir), state_cache::load_cached(dir, file.cluster_id))
+    else {
+        return Ok(());
+    };
+    let log = DirLog::open(files, file.cluster_id, file.peer_id).peek();
+    LogStart::of(&log, cached.as_ref(), file.peer()).map(drop)
 }
 
 /// Aborts the process on a panic. The service catches panics of the Raft library and of the handlers

@@ -84,7 +84,7 @@ pub enum StoreMessage {
     Link(LinkMessage),
     /// The requests and events of one of this store's link threads.
     LinkThread(LinkThreadUpdate),
-    /// The cluster has reached level 3, so the store may use the formats of that level.
+    /// The store may use the formats of cluster level 3.
     Upgrade,
     /// Stops all writes permanently, because the supervisor has found a fault.
     Fence,

@@ -12,7 +12,7 @@ use crate::{
 
 impl LayerHandler<'_> {
     pub(crate) fn convert_volume(&mut self, id: VolumeId, policy: PolicyId) -> Outcome {
-        self.history.check_layers_known()?;
+        self.history.check_inventory_closed()?;
         let (volume, target) = (self.volumes.changeable(id)?, self.placement.policy(policy)?);
         let conversion = match volume.conversion {
             Some(Conversion::Draining { .. }) if policy == volume.policy => None,
@@ -42,7 +42,7 @@ impl LayerHandler<'_> {
     }
 
     pub(crate) fn rekey_volume(&mut self, id: VolumeId, key: WrappedKey) -> Outcome {
-        self.history.check_layers_known()?;
+        self.history.check_inventory_closed()?;
         self.keys.check_key(Some(&key))?;
         let volume = self.volumes.changeable(id)?;
         if !volume.keys().any(|known| known.id == key.id) {
@@ -72,7 +72,8 @@ impl LayerHandler<'_> {
     /// Gives a drained volume an empty root under its new policy.
     pub(crate) fn switch_policy(&mut self, id: VolumeId, epoch: ChainEpoch) {
         let volume = &self.volumes[&id];
-        let is_current = volume.tree.epoch == epoch && self.history.check_layers_known().is_ok();
+        let is_current =
+            volume.tree.epoch == epoch && self.history.check_inventory_closed().is_ok();
 
         if !is_current {
             return;

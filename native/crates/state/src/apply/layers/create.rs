@@ -31,7 +31,7 @@ impl LayerHandler<'_> {
         let Command::BeginSnapshots { snapshots, keep_ms, lock_ms, schedule_ms } = command else {
             unreachable!("dispatched by variant");
         };
-        self.history.check_layers_known()?;
+        self.history.check_inventory_closed()?;
         self.maintenance.check_lock_length(*lock_ms)?;
         let volumes = self.check_new_snapshots(snapshots)?;
         volumes

@@ -12,7 +12,7 @@ use crate::{Applied, Outcome, Parent, Rejection, Snapshot, SnapshotState, Sweeps
 
 impl LayerHandler<'_> {
     pub(crate) fn delete_snapshots(&mut self, all: &[(VolumeId, SnapshotId)]) -> Outcome {
-        self.history.check_layers_known()?;
+        self.history.check_inventory_closed()?;
         for &(volume, id) in all {
             let snapshot = self.volumes.sealed_or_kept(volume, id)?;
             self.journal.check_unlocked(snapshot)?;
@@ -113,7 +113,7 @@ impl LayerHandler<'_> {
         self.claims().check_claims(id, Action::Modify)?;
         let layer = self.volumes.sealed(id, snapshot)?.layer;
         self.volumes.check_space_for_top(self.journal, id)?;
-        self.history.check_layers_known()?;
+        self.history.check_inventory_closed()?;
         self.claims().check_claims(id, Action::RollBack)?;
         check_room_for_layer(&self.volumes[&id])?;
         self.roll_back(id, layer);
@@ -139,9 +139,6 @@ impl LayerHandler<'_> {
         if let Some(volume) = self.volumes.get_mut(&id) {
             let is_awaited = |of: LayerId, disk: &DiskId| of != layer || !disks.contains(disk);
             volume.tree.update_purges(|of, purge| purge.retain(|disk| is_awaited(of, disk)));
-            if !volume.tree.stores(layer) {
-                self.history.retire_layer(self.journal, layer);
-            }
         }
         Ok(Applied::Done)
     }

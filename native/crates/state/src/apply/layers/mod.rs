@@ -93,7 +93,7 @@ impl LayerHandler<'_> {
             && volume.attachments.is_empty()
             && (must_cut()
                 || volume.is_draining()
-                || self.history.permitted_sweep(self.losses, volume).is_some()
+                || self.losses.permitted_sweep(volume).is_some()
                 || !volume.fencing.is_empty())
     }
 

@@ -11,7 +11,7 @@ use crate::{
 impl LayerHandler<'_> {
     /// Idempotent: a volume without a conversion, or whose conversion is being reversed, stays as it is.
     pub(crate) fn cancel_conversion(&mut self, id: VolumeId) -> Result<(), Rejection> {
-        self.history.check_layers_known()?;
+        self.history.check_inventory_closed()?;
         let volume = self.volumes.changeable(id)?;
         match volume.conversion {
             Some(Conversion::Draining { .. }) => self.set_conversion(id, None, None),

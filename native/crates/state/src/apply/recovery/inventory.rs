@@ -32,12 +32,6 @@ impl RecoveryHandler<'_> {
         }
         let lost_writes = lost_writes || position < disk.log_position;
         let is_reset = lost_writes || position - disk.log_position >= SAME_LOG_CELLS;
-        if self.history.review.as_ref().is_some_and(|review| review.withheld.contains(&id)) {
-            return Err(Rejection::Invalid { what: Kind::Disk, fault: Fault::Held });
-        }
-        if !is_reset && self.withhold_if_newer(id, replicas, layers) {
-            return Ok(Applied::Done);
-        }
         if !self.history.inventory.unreported.remove(&id) {
             return Ok(Applied::Done);
         }
@@ -53,9 +47,6 @@ impl RecoveryHandler<'_> {
             let waiting = inventory.waiting.clone();
             self.compare_replicas(waiting);
         }
-        if self.is_first_level() {
-            self.infer_from_layers(id, layers);
-        }
         Ok(Applied::Done)
     }
 
@@ -66,10 +57,6 @@ impl RecoveryHandler<'_> {
         }
         let records = self.placement.pgs();
         self.compare_replicas(records.map(|record| record.pg).collect());
-        if self.is_first_level() {
-            self.mark_vanished_volumes();
-            self.history.inventory.end_adoption();
-        }
         Ok(Applied::Done)
     }
 
@@ -90,14 +77,7 @@ impl RecoveryHandler<'_> {
                 .copied()
                 .filter(|disk| record.has_valid_data(*disk))
                 .collect();
-            let diverged = inventory.diverged_members(record);
-            let state = |disk| {
-                if diverged.contains(&disk) {
-                    ReplicaState::Invalid
-                } else {
-                    inventory.replica_state(disk, pg)
-                }
-            };
+            let state = |disk| inventory.replica_state(disk, pg);
             let may_hold = |disk| {
                 !matches!(
                     state(disk),

@@ -5,7 +5,6 @@
 //! that they assigned, the incarnation is raised and the log index, all epochs and all IDs skip
 //! ahead.
 
-mod first_level;
 mod inventory;
 mod late_disks;
 mod restore;
@@ -18,7 +17,7 @@ use shoal_types::{HeadEpoch, PeerId, VolumeId, mutant};
 use crate::apply::handlers::RecoveryHandler;
 use crate::hex::PublicKey;
 use crate::records::recovery::history::{Ancestor, JUMP};
-use crate::{Branch, ClusterState, RecoveryInventory, Severity, level};
+use crate::{Branch, ClusterState, RecoveryInventory, Severity};
 pub use late_disks::NewerDisk;
 use late_disks::fingerprint;
 
@@ -29,7 +28,7 @@ const EPOCH_JUMP: u32 = RECOVERY_JUMP;
 impl ClusterState {
     /// Returns the first state of the next incarnation, with `survivor` as its only voter.
     /// `time_ms` is the wall clock in ms since the Unix epoch. It only orders rival recoveries, and
-    /// does not advance the cluster time. A cluster at level 1 continues at level 2.
+    /// does not advance the cluster time.
     ///
     /// # Panics
     /// If `survivor` is not a peer of the cluster, or if a 32-bit counter overflows.
@@ -41,10 +40,7 @@ impl ClusterState {
     ) -> Self {
         let is_key_new = self.authority_key != authority_key;
         self.authority_key = authority_key;
-        self.journal.leave_first_level();
-        if self.journal.level() >= 2 {
-            self.access.authority.recover(survivor, is_key_new, &self.maintenance.voted);
-        }
+        self.access.authority.recover(survivor, is_key_new, &self.maintenance.voted);
         self.recovery_handler().begin_incarnation(survivor, time_ms);
         self
     }
@@ -61,12 +57,7 @@ impl RecoveryHandler<'_> {
         assert!(self.peers.contains_key(&survivor), "the survivor is a member");
         let skipped = std::mem::take(&mut self.history.abandons);
         self.unblock_shards();
-        if self.is_first_level() {
-            self.begin_review();
-            self.begin_first_level_inventory(skipped);
-        } else {
-            self.begin_inventory();
-        }
+        self.begin_inventory();
         // The certificates depend on the old authority, and the lost voters may have revoked tokens.
         self.access.reset_api();
         // A reservation key that the lost voters have preempted may be back.
@@ -100,10 +91,6 @@ impl RecoveryHandler<'_> {
         let (index, volumes) = (self.journal.index(), self.fingerprints());
         self.history.add_ancestor(Ancestor { branch: self.history.branch, index, volumes });
         self.history.inventory = RecoveryInventory::begin(self.disks.keys().copied());
-    }
-
-    fn is_first_level(&self) -> bool {
-        self.journal.level() == level::FIRST
     }
 
     fn fingerprints(&self) -> BTreeMap<VolumeId, u32> {

@@ -6,14 +6,14 @@
 
 use std::collections::BTreeSet;
 
-use shoal_types::{DiskId, PeerId, PgEpoch, PgId};
+use shoal_types::{DiskId, PeerId};
 
 use crate::apply::handlers::RecoveryHandler;
 use crate::hex::{Hex, PublicKey, StoreUuid};
 use crate::limits::NAME_BYTES_MAX;
 use crate::{
-    Applied, ClusterState, Fault, HeldLayers, Kind, MemberState, NewPeer, Outcome, Peer, Rejection,
-    RestoreProgress, Severity, check_text,
+    Applied, ClusterState, Fault, Kind, MemberState, NewPeer, Outcome, Peer, Rejection, Severity,
+    check_text,
 };
 
 /// Appended to the name of a lost peer, which frees the name for its replacement.
@@ -48,7 +48,6 @@ impl ClusterState {
         authority_key: PublicKey,
         time_ms: u64,
     ) -> Result<(Self, PeerId), Rejection> {
-        self.journal.leave_first_level();
         let id = self.recovery_handler().replace_lost_peers(peer)?;
         Ok((self.recover_from(id, authority_key, time_ms), id))
     }
@@ -58,14 +57,8 @@ impl RecoveryHandler<'_> {
     /// Marks all peers as lost and all disks as missing, and adds `peer`. Returns its ID.
     fn replace_lost_peers(&mut self, peer: NewPeer) -> Result<PeerId, Rejection> {
         peer.check()?;
-        *self.restored = RestoreProgress {
-            missing: self.disks.keys().copied().collect(),
-            lost_peers: self.peers.keys().copied().collect(),
-            ..RestoreProgress::default()
-        };
-        if self.is_first_level() {
-            self.record_base_epochs();
-        }
+        self.restored.missing = self.disks.keys().copied().collect();
+        self.restored.lost_peers = self.peers.keys().copied().collect();
         self.peers.clear_voters();
         self.end_all_attachments();
         self.mark_lost_peers();
@@ -120,8 +113,6 @@ impl RecoveryHandler<'_> {
         (id, store): (DiskId, StoreUuid),
         peer: PeerId,
         path: &str,
-        epochs: &[(PgId, PgEpoch)],
-        layers: &HeldLayers,
     ) -> Outcome {
         let disk = self.disks.disk(id)?;
         let is_back = disk.peer == peer && !self.restored.missing.contains(&id);
@@ -137,24 +128,17 @@ impl RecoveryHandler<'_> {
         self.peers.peer(peer)?.check_may_have_disks()?;
         check_text(Kind::Disk, path)?;
         self.restored.missing.remove(&id);
-        if self.is_first_level() {
-            self.return_with_epochs(id, (peer, path), epochs, layers);
-        } else {
-            self.move_disk(id, peer, path);
-        }
+        self.move_disk(id, peer, path);
         self.member_handler().forget_lost_peers();
         if self.restored.missing.is_empty() {
             let message = "all disks have returned".to_owned();
             self.journal.push_event(Severity::Info, "disks_returned", message, "cluster".into());
-            if self.is_first_level() {
-                self.report_pgs_in_doubt();
-            }
             *self.restored = Default::default();
         }
         Ok(Applied::Done)
     }
 
-    pub(super) fn move_disk(&mut self, id: DiskId, peer: PeerId, path: &str) {
+    fn move_disk(&mut self, id: DiskId, peer: PeerId, path: &str) {
         let disk = self.disks.disk_mut(self.journal, id);
         disk.peer = peer;
         path.clone_into(&mut disk.path);

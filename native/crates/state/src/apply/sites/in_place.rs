@@ -86,7 +86,7 @@ impl SiteHandler<'_> {
             self.layer_handler().abort_snapshots_of(id);
             return Ok(());
         };
-        self.history.check_layers_known()?;
+        self.history.check_inventory_closed()?;
         self.volumes.check_space_for_top(self.journal, id)?;
         check_room_for_layer(&self.volumes[&id])?;
         self.attachment_handler().fence_job_exports(id);

@@ -188,7 +188,7 @@ impl SiteHandler<'_> {
     /// Fences the writers of a side that is no primary, aborts its pending snapshots, and rolls every
     /// volume back to `point` if there is one.
     fn return_to_point(&mut self, mirror: &Mirror, point: Option<SnapshotIdentity>) -> Checked {
-        self.history.check_layers_known()?;
+        self.history.check_inventory_closed()?;
         let mut targets: Vec<(VolumeId, LayerId)> = Vec::new();
         for (id, identity) in point.into_iter().flat_map(|point| members(mirror, point)) {
             let missing = Rejection::NotFound { what: Kind::Snapshot, id: 0 };
@@ -206,8 +206,8 @@ impl SiteHandler<'_> {
         Ok(())
     }
 
-    /// Level 1 lets the operator enable the iSCSI target of a secondary. Its hosts must not continue on
-    /// other data once the volume is promoted.
+    /// The iSCSI target of a secondary may have been enabled at cluster level 1. Its hosts must not
+    /// continue on other data once the volume is promoted.
     fn disable_target_of(&mut self, mirror: &Mirror, id: VolumeId) {
         let mut targets = self.iscsi.targets.iter_mut();
         if let Some(target) = targets.find(|target| target.volume == id && target.is_enabled) {

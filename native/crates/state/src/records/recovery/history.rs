@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use shoal_types::{PeerId, VolumeId};
 
-use crate::codec::{Codec, DecodeError, Reader, Writer, codec_struct};
+use super::retired::Review;
+use crate::codec::{Codec, DecodeError, Reader, Retired, Writer, codec_struct};
 use crate::hex::PublicKey;
 use crate::limits::REMOVED_MAX;
-use crate::{Applied, Outcome, RecoveryInventory, RecoveryReview};
+use crate::{Applied, Outcome, RecoveryInventory};
 
 /// The state that recoveries and the removal of peers leave behind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,8 +19,7 @@ pub struct RecoveryHistory {
     /// identifies it, so that it can be notified.
     pub removed: BTreeMap<PeerId, PublicKey>,
     pub inventory: RecoveryInventory,
-    /// Only a recovery at level 1 has one.
-    pub review: Option<RecoveryReview>,
+    pub(crate) retired: Retired<Option<Review>>,
     /// The number of later incarnations that a recovery from this state abandons. It is set only in
     /// the base of that recovery.
     pub abandons: u32,
@@ -74,7 +74,7 @@ impl Codec for Branch {
 /// epoch.
 pub(crate) const JUMP: u64 = 1 << 32;
 
-codec_struct!(RecoveryHistory { branch, removed, inventory, review, abandons, ancestors since 2 });
+codec_struct!(RecoveryHistory { branch, removed, inventory, retired, abandons, ancestors since 2 });
 codec_struct!(Ancestor { branch, index, volumes });
 
 /// Identifies the recovery that the cluster descends from; 0 if it was never recovered.

@@ -7,14 +7,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_engine::insync::{PgRecord, RECOVERY_JUMP, ReplicaState};
+use shoal_engine::insync::ReplicaState;
 use shoal_types::pg::HeldReplica;
-use shoal_types::{DiskId, LayerId, PgEpoch, PgId, VolumeId};
+use shoal_types::{DiskId, PgEpoch, PgId};
 
-use crate::codec::codec_struct;
+use super::retired::Adoption;
+use crate::codec::{Retired, codec_struct};
 
-/// The progress of the inventory. It is empty in normal operation. The fields from `newest_layer` on
-/// belong to level 1 (`apply/recovery/first_level`).
+/// The progress of the inventory. It is empty in normal operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryInventory {
     /// Whether the cluster is still waiting for reports. The leader closes the inventory.
@@ -29,21 +29,7 @@ pub struct RecoveryInventory {
     /// For each disk, the waiting PGs in which the comparison has marked its shards `full`. A later
     /// report may show that no write was acknowledged without them.
     pub blocked: BTreeMap<DiskId, BTreeSet<PgId>>,
-    /// The highest layer ID that the survivor knew to be committed. The lost voters may have
-    /// assigned higher ones.
-    pub newest_layer: LayerId,
-    /// The volumes that have had a head since the recovery. A disk that reports late must not take
-    /// a layer from them.
-    pub resumed: BTreeSet<VolumeId>,
-    /// The volumes that have had a head, and of which no disk has reported a known layer.
-    pub unseen: BTreeSet<VolumeId>,
-    /// The layers that were adopted from reports, or purged since the recovery. They do not count as
-    /// known, and no later report adds them.
-    pub adopted: BTreeSet<LayerId>,
-    /// The disks that have purged the root of each volume, until the replicas have been chosen.
-    pub purged: BTreeMap<VolumeId, BTreeSet<DiskId>>,
-    /// The number of incarnations that the recovery has abandoned for a newer state.
-    pub abandoned: u32,
+    pub(crate) retired: Retired<Adoption>,
 }
 
 /// The report of one disk.
@@ -90,43 +76,6 @@ impl RecoveryInventory {
         self.reports.get(&disk).map_or(ReplicaState::Invalid, |report| report.replica_state(pg))
     }
 
-    /// Returns the members of a PG that have served in an abandoned incarnation, provided that the
-    /// other in-sync members suffice. Their epochs are the highest, but they may lack older writes.
-    pub fn diverged_members(&self, record: &PgRecord) -> Vec<DiskId> {
-        if self.abandoned == 0 {
-            return Vec::new();
-        }
-        // The adopted state is one jump further back than the first abandoned incarnation.
-        let adopted = record
-            .epoch
-            .changes()
-            .saturating_sub(self.abandoned * RECOVERY_JUMP + RECOVERY_JUMP / 2);
-        let has_diverged = |disk| match self.replica_state(disk, record.pg) {
-            ReplicaState::Valid { until, .. } => Some(until.changes() > adopted),
-            _ => None,
-        };
-        let is_replaceable = record.is_served_by(|disk| has_diverged(disk) == Some(false));
-        let members = record.members.iter().map(|member| member.disk);
-        members.filter(|disk| is_replaceable && has_diverged(*disk) == Some(true)).collect()
-    }
-
-    /// Forgets the survivor's newest layer if no disk is left that could report a newer one.
-    pub fn end_adoption(&mut self) {
-        if !self.is_open && self.unreported.is_empty() {
-            self.newest_layer = LayerId::default();
-            self.resumed.clear();
-            self.unseen.clear();
-            self.adopted.clear();
-        }
-    }
-
-    /// Records that `volume` has a head, if a disk may still report layers.
-    pub fn resume(&mut self, volume: VolumeId) {
-        if self.newest_layer != LayerId::default() {
-            self.resumed.insert(volume);
-        }
-    }
-
     /// Stops waiting for a disk that the operator removed.
     pub fn forget_disk(&mut self, disk: DiskId) {
         self.unreported.remove(&disk);
@@ -159,16 +108,4 @@ impl RecoveryInventory {
 }
 
 codec_struct!(DiskReport { is_reset, replicas });
-codec_struct!(RecoveryInventory {
-    is_open,
-    unreported,
-    reports,
-    waiting,
-    blocked,
-    newest_layer,
-    resumed,
-    unseen,
-    adopted,
-    purged,
-    abandoned
-});
+codec_struct!(RecoveryInventory { is_open, unreported, reports, waiting, blocked, retired });

@@ -3,4 +3,4 @@
 pub mod history;
 pub mod inventory;
 pub mod restore;
-pub mod review;
+mod retired;

@@ -115,9 +115,6 @@ impl Exports {
 
     /// The client of a transfer does not reconnect.
     fn hold_names_of(&mut self, journal: &Journal, volumes: &Volumes, exports: &[u64]) {
-        if journal.level() < 2 {
-            return;
-        }
         let claims: Vec<NameClaim> = exports
             .iter()
             .map(|id| &self.records[id])
@@ -132,8 +129,7 @@ impl Exports {
             let is_in_use = |held: &HeldName| {
                 volumes.nbd_claim(VolumeId(held.claim.owner)).as_ref() == Some(&held.claim)
             };
-            if journal.level() >= 3
-                && self.held_names.len() >= HELD_NAMES_MAX
+            if self.held_names.len() >= HELD_NAMES_MAX
                 && let Some(at) = self.held_names.iter().position(is_in_use)
             {
                 self.name_log.mark(self.held_names.remove(at).claim);

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use shoal_engine::insync::{InsyncError, PgRecord};
-use shoal_types::{DiskId, PgEpoch, PgId, PolicyId};
+use shoal_types::{DiskId, PgEpoch, PgId};
 
 use crate::records::disk::SAME_LOG_CELLS;
 use crate::{
@@ -114,26 +114,6 @@ impl Placement {
         let results: Vec<PgResult> = items.map(&mut one).collect();
         journal.touch_changed(&results);
         Ok(Applied::Pgs { results })
-    }
-
-    /// Marks the stale replicas of a disk `full`, because it has purged a layer that is in use. A resync
-    /// would omit the blocks from before its eviction. A PG that no other member serves keeps the
-    /// replica, which may have the last data of other volumes.
-    pub(crate) fn require_rebuild(
-        &mut self,
-        journal: &mut Journal,
-        policy: PolicyId,
-        disk: DiskId,
-    ) {
-        let mut changed = Vec::new();
-        for record in self.tables.get_mut(&policy).into_iter().flat_map(|one| one.records_mut()) {
-            let is_stale = record.member(disk).is_some() && !record.is_in_sync(disk);
-            if is_stale && record.is_served_by(|_| true) {
-                record.mark_full(disk).expect("it is a member");
-                changed.push(record.pg);
-            }
-        }
-        journal.touch_pgs(changed.into_iter());
     }
 
     /// Returns whether to accept a log position that went backwards.

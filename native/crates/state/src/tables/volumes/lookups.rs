@@ -1,17 +1,16 @@
 //! Finds volumes and snapshots. A lookup for a command returns the rejection that says why the record
 //! cannot be used.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use shoal_types::{DiskId, HeadEpoch, LineageId, PeerId, PolicyId, SnapshotId, VolumeId, checksum};
+use shoal_types::{DiskId, HeadEpoch, LineageId, PeerId, PolicyId, SnapshotId, VolumeId};
 
-use crate::codec::{Codec, Writer};
 use crate::hex::{KeyId, SnapshotIdentity};
 use crate::limits::VOLUMES_MAX;
 use crate::records::volume::check_not_recycled;
 use crate::{
     Disks, Fault, Kind, NameClaim, NameKind, Parent, Placement, Recycled, Rejection, Snapshot,
-    SnapshotState, Volume, Volumes, WrappedKey, check_name, level,
+    SnapshotState, Volume, Volumes, WrappedKey, check_name,
 };
 
 impl Volumes {
@@ -157,31 +156,6 @@ impl Volumes {
             placed.map(|(_, lineage)| (lineage, volume.size_bytes))
         });
         lineages.collect()
-    }
-
-    /// Encodes, for each volume that has data, what determines how its blocks are found. The layout
-    /// is fixed, so that all versions compute the same digest.
-    pub(crate) fn definitions(&self) -> BTreeMap<VolumeId, Vec<u8>> {
-        let define = |volume: &Volume| {
-            let mut out = Writer::new(level::FIRST);
-            (volume.size_bytes, volume.lineage).put(&mut out);
-            (volume.is_active(), volume.parent.map(|parent| parent.snapshot)).put(&mut out);
-            volume.tree.layers.put(&mut out);
-            volume.tree.sealed().for_each(|snapshot| snapshot.id.put(&mut out));
-            (volume.id, out.into_bytes())
-        };
-        let has_data = |volume: &&Volume| volume.reader.is_none() && !volume.is_tombstone();
-        self.values().filter(has_data).map(define).collect()
-    }
-
-    pub(crate) fn digest(&self, placement: &Placement) -> u32 {
-        let mut out = Writer::new(level::FIRST);
-        self.definitions().put(&mut out);
-        for record in placement.pgs() {
-            record.pg.put(&mut out);
-            record.members.iter().for_each(|member| member.disk.put(&mut out));
-        }
-        checksum::crc32c(&out)
     }
 
     pub(crate) fn check_volume_name(&self, name: &str) -> Result<(), Rejection> {

@@ -31,14 +31,6 @@ impl Volumes {
         volume.generation += 1;
     }
 
-    /// Replaces the top of a reversal, if a cluster recovery has taken it away.
-    pub(crate) fn keep_top_of_reversal(&mut self, journal: &mut Journal, id: VolumeId) {
-        let volume = &self[&id];
-        if volume.reversal() == Some(ReversalStep::WritingBack) && volume.tree.layers.len() == 1 {
-            self.add_top_layer(journal, id, volume.tree.top);
-        }
-    }
-
     pub(crate) fn set_step(&mut self, id: VolumeId, next: ReversalStep) {
         let volume = self.volume_mut(id);
         if let Some(Conversion::Reversing { step, .. }) = &mut volume.conversion {

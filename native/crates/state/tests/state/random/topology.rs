@@ -5,7 +5,7 @@ use shoal_state::fixture::{self, key, new_disk, new_peer, new_policy};
 use shoal_state::hex::Hex;
 use shoal_state::*;
 use shoal_types::pg::HeldReplica;
-use shoal_types::{DiskId, LayerId, PgEpoch};
+use shoal_types::{DiskId, PgEpoch};
 
 use super::Draw;
 
@@ -173,16 +173,9 @@ pub fn pgs(draw: &mut Draw<'_>) -> Command {
     }
 }
 
-/// Returns what a disk may hold after a recovery: mostly the known layers, and some that were missed.
+/// Returns the splits that a disk may report after a recovery.
 fn held_layers(draw: &mut Draw<'_>) -> HeldLayers {
-    let volumes = draw.state.volumes().values();
-    let known = volumes.flat_map(|one| one.stored_layers().map(|layer| (one.id, layer)));
-    let newest = draw.state.inventory().newest_layer.0;
-    let missed = (draw.volume(), LayerId(newest + 1 + draw.below(3)));
     let mut held = HeldLayers::default();
-    for layer in draw.some(90, known).into_iter().chain(draw.maybe(30, missed)) {
-        if draw.percent(8) { held.deleted.push(layer) } else { held.live.push(layer) }
-    }
     let split = draw.pg_record().map(|record| (record.pg, record.epoch.splits() + 1));
     held.splits.extend(split.filter(|(_, splits)| *splits < 3 && draw.percent(10)));
     held
@@ -205,12 +198,10 @@ pub fn recovery(draw: &mut Draw<'_>) -> Command {
     let awaited = state.inventory().unreported.iter().chain(&state.restored().missing);
     let disk = draw.any(awaited.copied()).unwrap_or_else(|| draw.disk());
     let ((store, log_position), replicas) = (store_of(draw, disk), held_replicas(draw, disk));
-    match draw.below(12) {
+    match draw.below(10) {
         0..=2 => Command::CloseInventory {},
-        3 => Command::FinishRecovery { findings: state.review().map_or(0, RecoveryReview::findings) },
-        4 => Command::ReportNewerState { newer: NewerState { peer, index: 1, time_ms: 2, volumes: vec!["v".into()], stale_pgs: 3 } },
-        5 => Command::ClearLoss { volume: draw.volume() },
-        _ if state.restored().missing.contains(&disk) => Command::ReturnDisk { disk, store, peer, path: "/d".into(), epochs: replicas.iter().map(|one| (one.pg, one.until)).collect(), layers: held_layers(draw) },
+        3 => Command::ClearLoss { volume: draw.volume() },
+        _ if state.restored().missing.contains(&disk) => Command::ReturnDisk { disk, store, peer, path: "/d".into(), epochs: vec![], layers: HeldLayers::default() },
         _ => Command::ReportReplicas { disk, store, log_position, lost_writes: draw.percent(10), replicas, layers: held_layers(draw) },
     }
 }

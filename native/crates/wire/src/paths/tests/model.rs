@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 use shoal_types::PeerId;
 use shoal_types::rng::SeededRng;
 
-use crate::hello::PROTOCOL_PATHS;
 use crate::paths::*;
 
 pub const MS: u64 = 1_000;
@@ -242,7 +241,7 @@ impl Model {
             Some((timed, small_us, large_us)) if *timed == path => (*small_us, *large_us),
             _ => (100, 200),
         };
-        let answered = Outcome::Answered(Answer { small_us, large_us, protocol: PROTOCOL_PATHS });
+        let answered = Outcome::Answered(Answer { small_us, large_us });
         let host = if peer == PEER { self.host } else { Host::Running };
         let (delay_us, outcome) = match host {
             _ if host == Host::Dead || (peer == PEER && self.cuts.contains(&path)) => {

@@ -1,0 +1,60 @@
+//! The layout of the records with which cluster level 1 recovered a cluster. A snapshot still has their
+//! places, and an old disk may have their contents. They are skipped (decision 0168).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_types::{DiskId, LayerId, PeerId, PgEpoch, PgId, VolumeId};
+
+use crate::codec::codec_struct;
+
+/// The findings of a recovery that the operator had not finished.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Review {
+    bases: Vec<Base>,
+    newer: Vec<NewerState>,
+    changed: BTreeSet<VolumeId>,
+    held: BTreeSet<VolumeId>,
+    unknown: BTreeSet<VolumeId>,
+    withheld: BTreeSet<DiskId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Base {
+    incarnation: u32,
+    index: u64,
+    digest: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct NewerState {
+    peer: PeerId,
+    index: u64,
+    time_ms: u64,
+    volumes: Vec<String>,
+    stale_pgs: u64,
+}
+
+/// The layers that a recovery had inferred from the reports of the disks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Adoption {
+    newest_layer: LayerId,
+    resumed: BTreeSet<VolumeId>,
+    unseen: BTreeSet<VolumeId>,
+    adopted: BTreeSet<LayerId>,
+    purged: BTreeMap<VolumeId, BTreeSet<DiskId>>,
+    abandoned: u32,
+}
+
+/// The epochs by which a restore from disks had selected the replicas.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RestoredEpochs {
+    index: u64,
+    base: BTreeMap<PgId, PgEpoch>,
+    newer: BTreeMap<PgId, BTreeMap<DiskId, PgEpoch>>,
+}
+
+codec_struct!(Review { bases, newer, changed, held, unknown, withheld });
+codec_struct!(Base { incarnation, index, digest });
+codec_struct!(NewerState { peer, index, time_ms, volumes, stale_pgs });
+codec_struct!(Adoption { newest_layer, resumed, unseen, adopted, purged, abandoned });
+codec_struct!(RestoredEpochs { index, base, newer });
