@@ -1,4 +1,4 @@
-// The steps that the upgrades from all releases share. A cluster with every kind of record is upgraded one
+// The steps of an upgrade from the previous release. A cluster with every kind of record is upgraded one
 // peer at a time, under verified I/O over NBD and iSCSI. The partner of its mirrors stays at the old release.
 // test/vm/upgrades has the block devices, the served shares and the guests.
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -29,20 +29,8 @@ import { until } from '../../helpers/until.ts'
 
 const initiator = 'iqn.2026-01.test:load'
 
-/** The commands that need a cluster level, with that level. */
-const leveledCommands = {
-  'volume resize spare 8MiB --shrink --confirm spare': 2,
-  'volume set spare --snapshot-space-max 32MiB': 2,
-  'project create lab': 2,
-  'schedule add team --label team=a --every 1h --keep 24h': 2,
-  'cluster set --scrub-window 22:00-06:00': 2,
-  'share set nfs --privileged-ports': 2,
-  'token renew viewer --ttl 400d': 2,
-  'cluster token --restricted --volume spare': 2,
-  'schedule add listed --volume spare --volume packed --every 1h --keep 24h': 3,
-  'schedule add tenant --all --project lab --every 1h --keep 24h': 3,
-  'export create --from p3 --dry-run': 3,
-}
+/** The commands that are refused until the level is raised. A feature of the newest level adds its own. */
+const newCommands: string[] = []
 
 /** Commands that ask other peers for their part of the answer. */
 const reports = [
@@ -66,8 +54,6 @@ export class UpgradeSteps {
   readonly demo: UpgradedCluster
   readonly far: ModelledCluster
   readonly #s3 = new MinioServer()
-  /** The commands that need a higher level than that of the release. */
-  readonly #newCommands: string[]
   #access!: ExistingAccess
   #oldBackup = ''
   #changes = 0
@@ -75,19 +61,16 @@ export class UpgradeSteps {
   constructor(release: Release) {
     this.demo = new UpgradedCluster(release)
     this.far = new ModelledCluster(join(release.dir, 'bin/shoal'))
-    this.#newCommands = Object.entries(leveledCommands)
-      .filter(([, level]) => level > release.level)
-      .map(([line]) => line)
   }
 
-  /** Creates what release 1.0 already had, and starts the loads. */
+  /** Creates every kind of record with the previous release, and starts the loads. */
   async up(): Promise<void> {
     const { demo, far } = this
     const { backup, iscsi } = await populate(demo, far, '256MiB')
     this.#oldBackup = backup.snapshot
     await this.#addSites()
     this.#access = await ExistingAccess.create(demo, iscsi)
-    await demo.run('mirror resume sent')
+    await demo.run('mirror set sent --no-pause')
     // Two of its five disks are on one peer.
     await demo.run('policy set all --min-in-sync 3 --yes --confirm all')
 
@@ -100,6 +83,8 @@ export class UpgradeSteps {
     await createServices(demo)
     for (const { code } of (await demo.status()).reasons) demo.knownCodes.add(code)
     await demo.settle()
+    await this.#useLevel2()
+    await demo.settle()
   }
 
   async down(): Promise<void> {
@@ -107,33 +92,22 @@ export class UpgradeSteps {
     await Promise.all([this.demo.down(), this.far.down()])
   }
 
-  /** Adds what release 1.1 has introduced, with the version that is installed. */
-  async useLevel2(): Promise<void> {
-    const { demo } = this
-    await useLevel2(demo, line => demo.on('p1', line))
-    // The rotation of the authority has revoked the certificates that the clients know.
-    await demo.on('p1', `cluster ca --update ${join(demo.dir, 'tls/ca-cert.pem')}`)
-    await this.#trustAgain()
-    await demo.on('p2', `${this.addBucket('vault')} --immutable-for 1d`)
-    await demo.backUp('secret', 'vault')
-    const [locked] = await demo.api.call('backup.list', { params: { name: 'vault' } })
-    assert.ok(locked!.locked_until)
-  }
-
-  /** Runs commands of this version against an old daemon, which the `failing` ones must name as the cause. */
-  async useOldDaemon(working: string[], failing: string[]): Promise<void> {
+  /** Runs commands of this version against an old daemon. */
+  async useOldDaemon(): Promise<void> {
     const { demo } = this
     const env = { SHOAL_SERVER: demo.peer('p1').server }
     const program = installAsNewer(join(demo.dir, 'newer'))
     const run = (line: string) => runShoal(line.split(' '), { env, program })
-    const common = ['peer maintenance p3 on', 'peer maintenance p3 off', 'snapshot list plain']
-    for (const line of [...common, 'status', ...working]) {
+    const changes = [
+      'peer maintenance p3 on',
+      'peer maintenance p3 off',
+      'volume set shared --iops-max 6000',
+    ]
+    for (const line of [...changes, 'peer ok-to-stop p3 --restart', ...reports]) {
       const { code, stdout, stderr } = await run(line)
       assert.is(code, 0, `${line}: ${stderr}`)
       assert.not.match(stdout, /undefined|NaN/, line)
     }
-    for (const line of failing)
-      assert.match((await run(line)).stderr, 'the daemon is older than this command', line)
   }
 
   /** Upgrades p2, and checks that the new level and its commands are refused. */
@@ -142,11 +116,12 @@ export class UpgradeSteps {
     await demo.restartWith('p2', packageRoot)
     await this.#use('p2')
     await this.#use('p1')
-    for (const line of ['peer links', 'schedule status', 'cluster dump']) await demo.on('p2', line)
+    for (const line of ['peer links', 'schedule list --volumes', 'cluster dump'])
+      await demo.on('p2', line)
     assert.match(await demo.on('p2', 'cluster upgrade', 5), /unlike .*p1/)
     await demo.on('p1', 'volume create spare --size 16MiB --policy three')
     const dump = await demo.on('p2', 'cluster dump')
-    for (const line of this.#newCommands)
+    for (const line of newCommands)
       assert.match(await demo.on('p2', line, 1), 'shoal cluster upgrade')
     assert.is(await demo.on('p2', 'cluster dump'), dump)
     assert.is((await demo.api.call('cluster.show')).level, demo.release.level)
@@ -181,7 +156,7 @@ export class UpgradeSteps {
   async raiseLevel(): Promise<void> {
     const { demo } = this
     await demo.raiseLevel()
-    for (const line of this.#newCommands) await demo.on('p2', line)
+    for (const line of newCommands) await demo.on('p2', line)
     await this.#access.verify()
   }
 
@@ -266,7 +241,7 @@ export class UpgradeSteps {
   }
 
   /** Returns the command that adds a target in the bucket, whose backups are encrypted. */
-  addBucket(name: string): string {
+  #addBucket(name: string): string {
     const { demo } = this
     const files = `--key-file ${join(demo.dir, 'key')} --credentials-file ${join(demo.dir, 'account')}`
     return `backup target add ${name} s3://backups/${name} ${this.#s3.flags} ${files}`
@@ -307,7 +282,7 @@ export class UpgradeSteps {
     await this.#s3.createBucket('backups', { hasLock: true })
     writeFileSync(join(demo.dir, 'key'), goldenKey)
     writeFileSync(join(demo.dir, 'account'), s3AccountFile)
-    await demo.run(this.addBucket('bucket'))
+    await demo.run(this.#addBucket('bucket'))
     await demo.backUp('secret', 'bucket')
     await demo.create('pair1', 4, '--policy coded')
     await demo.create('pair2', 4, '--policy three --encrypt')
@@ -316,7 +291,20 @@ export class UpgradeSteps {
     )
   }
 
-  /** Gives the other site the current authority. Release 1.0 has no `remote set`. */
+  /** Adds projects, schedules, a rotated authority and an immutable target. */
+  async #useLevel2(): Promise<void> {
+    const { demo } = this
+    await useLevel2(demo, line => demo.on('p1', line))
+    // The rotation of the authority has revoked the certificates that the clients know.
+    await demo.on('p1', `cluster ca --update ${join(demo.dir, 'tls/ca-cert.pem')}`)
+    await this.#trustAgain()
+    await demo.on('p2', `${this.#addBucket('vault')} --immutable-for 1d`)
+    await demo.backUp('secret', 'vault')
+    const [locked] = await demo.api.call('backup.list', { params: { name: 'vault' } })
+    assert.ok(locked!.locked_until)
+  }
+
+  /** Gives the other site the current authority. */
   async #trustAgain(): Promise<void> {
     const { demo, far } = this
     const settings = { name: 'far-2', role: 'mirror', ttl_ms: 86_400_000 } as const

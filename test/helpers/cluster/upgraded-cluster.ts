@@ -1,4 +1,4 @@
-// A demo cluster that an earlier release creates, and whose peers each have an installation of their own.
+// A demo cluster that the previous release creates, and whose peers each have an installation of their own.
 // The inherited methods keep using the commands of that release, as an operator's workstation might.
 import { mkdtempSync, readFileSync, realpathSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

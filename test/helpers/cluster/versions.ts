@@ -26,18 +26,14 @@ import { apiOf } from './api.ts'
 import type { DemoCluster } from './demo-cluster.ts'
 import { sha256 } from './frozen-cluster.ts'
 
-/** The releases from which a cluster is upgraded. They have no tags. */
-const releases = {
-  '1.0': { commit: '38565611', level: 1 },
-  '1.1': { commit: 'a4f909cd', level: 2 },
-}
+/** The release from which a cluster is upgraded. It has no tag. */
+const previous = { commit: '4446dfd7', level: 3 }
 
 /** The cluster level of this version. */
-export const newestLevel = 3
+export const newestLevel = 4
 
-/** An earlier release, with its highest cluster level and the directory of its build. */
+/** The previous release, with its highest cluster level and the directory of its build. */
 export interface Release {
-  name: keyof typeof releases
   level: number
   dir: string
 }
@@ -109,10 +105,9 @@ export function oldVersion(): string {
   return revision ? builtVersion(revision) : packageRoot
 }
 
-/** Returns an earlier release, after building it if necessary. */
-export function builtRelease(name: Release['name']): Release {
-  const { commit, level } = releases[name]
-  return { name, level, dir: builtVersion(commit) }
+/** Returns the previous release, after building it if necessary. */
+export function previousRelease(): Release {
+  return { level: previous.level, dir: builtVersion(previous.commit) }
 }
 
 function builtVersion(revision: string): string {

@@ -1,7 +1,7 @@
 # Restarts one peer with another version, while its ublk device is mounted and under verified I/O: from
 # an earlier release to this version, back, forward again, and once more at the new cluster level.
 # SHOAL_VM_OLD_PROGRAM and SHOAL_VM_PROGRAM are directories with the packaged bin/shoal.
-# SHOAL_VM_OLD_LEVEL is the cluster level of the former.
+# SHOAL_VM_OLD_LEVEL and SHOAL_VM_LEVEL are their cluster levels.
 . "$SHOAL_ROOT/test/vm/scripts/daemon-lib.sh"
 dir=/var/lib/shoal
 
@@ -70,7 +70,7 @@ restart "$SHOAL_VM_OLD_PROGRAM"
 step "the second upgrade, and the new level"
 restart "$SHOAL_VM_PROGRAM"
 check "$SHOAL_VM_PROGRAM/bin/shoal" cluster upgrade --server unix:$socket
-check has_level 3
+check has_level "$SHOAL_VM_LEVEL"
 expect_progress
 restart "$SHOAL_VM_PROGRAM"
 

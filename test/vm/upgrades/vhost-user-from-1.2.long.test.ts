@@ -1,18 +1,18 @@
-// Upgrades release 1.1, the first with vhost-user, while a Linux guest verifies such a disk.
+// Upgrades release 1.2 while a Linux guest verifies a vhost-user disk.
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import { packageRoot } from '../../../src/common/version.ts'
 import { before } from '../../helpers/before.ts'
 import { UpgradedCluster } from '../../helpers/cluster/upgraded-cluster.ts'
-import { builtRelease } from '../../helpers/cluster/versions.ts'
+import { previousRelease } from '../../helpers/cluster/versions.ts'
 import { until } from '../../helpers/until.ts'
 import { requireGuest } from '../guest.ts'
 import { VhostGuest } from '../vhost-guest.ts'
 
 requireGuest()
-const test = suite('an upgrade from release 1.1 under a vhost-user guest')
-const demo = new UpgradedCluster(builtRelease('1.1'))
+const test = suite('an upgrade from release 1.2 under a vhost-user guest')
+const demo = new UpgradedCluster(previousRelease())
 let guest: VhostGuest
 
 async function exportOn(peer: string, ...flags: string[]): Promise<string> {
@@ -49,7 +49,7 @@ test.after(async () => {
   await demo.down()
 })
 
-test("the guest's peer is upgraded, returns to release 1.1, and is upgraded again", async () => {
+test("the guest's peer is upgraded, returns to release 1.2, and is upgraded again", async () => {
   for (const version of [packageRoot, demo.release.dir, packageRoot])
     await restartWith('p1', version)
 })

@@ -1,15 +1,14 @@
-// Upgrades clusters to which release 1.1 has given a tie-breaker, under verified I/O on both sides.
+// Upgrades clusters to which release 1.2 has given a tie-breaker, under verified I/O on both sides.
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
-import * as assert from 'uvu/assert'
 import { packageRoot } from '../../../src/common/version.ts'
 import { UpgradedCluster } from '../../helpers/cluster/upgraded-cluster.ts'
-import { builtRelease } from '../../helpers/cluster/versions.ts'
+import { previousRelease } from '../../helpers/cluster/versions.ts'
 import { until } from '../../helpers/until.ts'
 
-const test = suite('upgrade of a tie-breaker from release 1.1')
-const release = builtRelease('1.1')
+const test = suite('upgrade of a tie-breaker from release 1.2')
+const release = previousRelease()
 let demo: UpgradedCluster
 
 /** Starts the cluster. The first load is on p1, and the second on p2. */
@@ -61,7 +60,7 @@ test('two servers whose tie-breaker is the operator are upgraded without a decis
   await demo.finishLoads()
 })
 
-test('two sites get one voter each at the new level, and then survive the loss of either', async () => {
+test('two sites survive the loss of either, with mixed versions and at the new level', async () => {
   await up(
     4,
     'peer set p1,p3 --domain zone=east',
@@ -70,15 +69,12 @@ test('two sites get one voter each at the new level, and then survive the loss o
     'policy create default --stretch east,west --groups 4',
   )
   await useDirectory()
-  // Until level 3, one site has two of the three voters. Only the new version reports that.
-  demo.knownCodes.add('margin_lost')
-  for (const { name } of demo.peers) await demo.restartWith(name, packageRoot)
-  assert.is((await demo.api.call('cluster.show')).voters.length, 3)
-  demo.knownCodes.delete('margin_lost')
-  await demo.raiseLevel()
   await demo.waitForCluster('two voters', 'p1', ({ voters }) => voters.length === 2)
-  await lose('p1', 'p3')
+  for (const peer of ['p1', 'p3']) await demo.restartWith(peer, packageRoot)
   await lose('p2', 'p4')
+  for (const peer of ['p2', 'p4']) await demo.restartWith(peer, packageRoot)
+  await demo.raiseLevel()
+  await lose('p1', 'p3')
   await demo.finishLoads()
 })
 
