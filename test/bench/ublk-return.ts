@@ -2,10 +2,10 @@
 // in a guest whose clock counts instructions. Usage, as root: `bin/with-node
 // test/bench/ublk-return.ts [TRIALS]`
 import { makeCluster } from '../vm/cluster.ts'
-import { requireGuest, runInGuest, serverOf } from '../vm/guest.ts'
+import { peerClient, requireGuest, runInGuest } from '../vm/guest.ts'
 
 requireGuest()
-const SHOAL_VM_PEER = serverOf('SHOAL_VM_PEER', 'shoal-runtime', 'data-peer', 'release')
+const SHOAL_VM_PEER = peerClient()
 const args = [process.argv[2] ?? '50']
 const options = { limitSeconds: 3_600, memoryMib: 3072, countsInstructions: true, args }
 const cluster = await makeCluster({ peers: 3, disks: 1, volumeSize: '64MiB' })

@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { peerPaths } from '../../src/common/paths.ts'
 import { type CommandResult, runShoal } from '../helpers/run-shoal.ts'
+import { type GuestOptions, peerClient, runInGuest } from './guest.ts'
 
 /** Disks are small because all of them are kept in the guest's memory. */
 const diskSize = '256MiB'
@@ -27,11 +28,13 @@ export interface GuestShape {
   volumeSize?: string
   /** The erasure code of `vol`, as `K+M`. Without one, it has the default policy. */
   ec?: string
+  /** Further volumes, each as the arguments of `shoal volume create`, such as `big --size 1GiB`. */
+  moreVolumes?: string[]
 }
 
 /** Creates a cluster with the volume `vol`, stops it and packs it. */
 export async function makeCluster(shape: GuestShape): Promise<GuestCluster> {
-  const { peers, disks, volumeSize = '384MiB', ec } = shape
+  const { peers, disks, volumeSize = '384MiB', ec, moreVolumes = [] } = shape
   const dir = mkdtempSync(join(tmpdir(), 'shoal-guest-'))
   const demo = ['--dir', dir]
   const sizes = ['--peers', String(peers), '--disks', String(disks), '--disk-size', diskSize]
@@ -41,6 +44,8 @@ export async function makeCluster(shape: GuestShape): Promise<GuestCluster> {
   const policy = ['policy', 'create', 'ec', '--ec', `${ec}`, '--groups', '8', '--server', server]
   const results = ec ? [await runShoal(policy)] : []
   results.push(await runShoal(ec ? [...create, '--policy', 'ec'] : create))
+  for (const volume of moreVolumes)
+    results.push(await runShoal(['volume', 'create', ...volume.split(' '), '--server', server]))
   succeeded(await runShoal(['demo', 'down', ...demo, '--keep']))
   results.forEach(succeeded)
   const names = Array.from({ length: peers }, (_, index) => `p${index + 1}`)
@@ -49,6 +54,21 @@ export async function makeCluster(shape: GuestShape): Promise<GuestCluster> {
   const pack = ['-C', dir, '--sparse', '--exclude=*.sock', '-cf', join(dir, 'peers.tar'), ...names]
   execFileSync('tar', pack)
   return { dir, remove: () => rmSync(dir, { recursive: true, force: true }) }
+}
+
+/** Runs a script with a new cluster, and returns its output. Each peer is another emulated process. */
+export async function runWithCluster(
+  script: string,
+  shape: GuestShape,
+  options: GuestOptions = {},
+): Promise<string> {
+  const SHOAL_VM_PEER = peerClient()
+  const cluster = await makeCluster(shape)
+  try {
+    return runInGuest(script, { SHOAL_VM_PEER, SHOAL_VM_CLUSTER: cluster.dir }, options)
+  } finally {
+    cluster.remove()
+  }
 }
 
 function disksBelow(dir: string, names: string[]): string[] {

@@ -1,10 +1,10 @@
 // Tests ext4 on an erasure-coded volume while one of its peers is killed (scripts/shoal-erasure.sh).
 import { suite } from 'uvu'
 import { makeCluster } from './cluster.ts'
-import { requireGuest, runInGuest, serverOf } from './guest.ts'
+import { peerClient, requireGuest, runInGuest } from './guest.ts'
 
 requireGuest()
-const SHOAL_VM_PEER = serverOf('SHOAL_VM_PEER', 'shoal-runtime', 'data-peer', 'release')
+const SHOAL_VM_PEER = peerClient()
 const test = suite('device of an erasure-coded volume')
 
 test('ext4 on 2+1 passes verification with one peer killed', async () => {

@@ -2,10 +2,10 @@
 // (scripts/shoal-filesystems.sh). shoal.long.test.ts covers more cases.
 import { suite } from 'uvu'
 import { makeCluster } from './cluster.ts'
-import { requireGuest, runInGuest, serverOf } from './guest.ts'
+import { peerClient, requireGuest, runInGuest } from './guest.ts'
 
 requireGuest()
-const SHOAL_VM_PEER = serverOf('SHOAL_VM_PEER', 'shoal-runtime', 'data-peer', 'release')
+const SHOAL_VM_PEER = peerClient()
 const test = suite('device of a volume')
 
 test('a ublk device supports file systems, discard and detach, and survives kill -9', async () => {

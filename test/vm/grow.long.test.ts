@@ -2,10 +2,10 @@
 // device; set SHOAL_VM_KERNEL to Linux 6.16 or newer to cover that too.
 import { suite } from 'uvu'
 import { makeCluster } from './cluster.ts'
-import { requireGuest, runInGuest, serverOf } from './guest.ts'
+import { peerClient, requireGuest, runInGuest } from './guest.ts'
 
 requireGuest()
-const SHOAL_VM_PEER = serverOf('SHOAL_VM_PEER', 'shoal-runtime', 'data-peer')
+const SHOAL_VM_PEER = peerClient()
 const test = suite('growth of devices')
 
 test('a device grows with its volume or reports why not, and adds no iowait', async () => {

@@ -36,26 +36,18 @@ export function preparePackages(...packages: string[]): void {
   execFileSync(join(root, 'test', 'vm', 'prepare'), packages, { stdio: 'pipe' })
 }
 
-/**
- * Returns the path of the program that a script tests: the value of the environment variable
- * `variable` if it is set, and otherwise a Cargo example, which this function builds.
- */
-export function serverOf(
-  variable: string,
-  crate: string,
-  example: string,
-  profile: 'debug' | 'release' = 'debug',
-): string {
-  const named = process.env[variable]
-  if (named) return named
-  // Selecting the whole workspace enables the same features as the Rust tests.
-  const of = profile === 'release' ? ['--release', '-p', crate] : ['--workspace']
-  const args = ['build', '--quiet', ...of, '--example', example]
-  // Use the environment of the Rust tests, so that nothing is recompiled.
-  const env = profile === 'debug' ? clippyEnv() : process.env
-  execFileSync('cargo', args, { cwd: join(root, 'native'), stdio: 'inherit', env })
+/** Builds a Cargo example that a guest script runs, and returns its path. */
+export function buildExample(name: string): string {
+  // The whole workspace and the environment of the Rust tests, so that nothing is recompiled.
+  const args = ['build', '--quiet', '--workspace', '--example', name]
+  execFileSync('cargo', args, { cwd: join(root, 'native'), stdio: 'inherit', env: clippyEnv() })
   const target = process.env.CARGO_TARGET_DIR ?? join(root, 'native', 'target')
-  return join(target, profile, 'examples', example)
+  return join(target, 'debug', 'examples', name)
+}
+
+/** Returns the client of the control socket that scripts/shoal-lib.sh uses, unless $SHOAL_VM_PEER names one. */
+export function peerClient(): string {
+  return process.env.SHOAL_VM_PEER ?? buildExample('data-peer')
 }
 
 /** The resources and arguments of a guest. */

@@ -1,9 +1,9 @@
 // Tests the kernel's nbd client, which is the fallback on kernels without ublk.
 import { suite } from 'uvu'
-import { requireGuest, runInGuest, serverOf } from './guest.ts'
+import { buildExample, requireGuest, runInGuest } from './guest.ts'
 
 requireGuest()
-const SHOAL_VM_NBD_DEMO = serverOf('SHOAL_VM_NBD_DEMO', 'shoal-nbd', 'nbd-kernel-demo', 'release')
+const SHOAL_VM_NBD_DEMO = buildExample('nbd-kernel-demo')
 const test = suite('kernel nbd')
 
 test('an nbd device carries a file system, survives kill -9 of its server, and detaches', () => {

@@ -1,25 +1,18 @@
 // Tests volumes of real data processes as block devices of a real kernel. Each test runs one guest
 // script, whose header describes the scenario.
 import { suite } from 'uvu'
-import { type GuestShape, makeCluster } from './cluster.ts'
-import { preparePackages, requireGuest, runInGuest, serverOf } from './guest.ts'
+import { type GuestShape, runWithCluster } from './cluster.ts'
+import { preparePackages, requireGuest } from './guest.ts'
 
 requireGuest()
-const SHOAL_VM_PEER = serverOf('SHOAL_VM_PEER', 'shoal-runtime', 'data-peer', 'release')
 const sizes = { limitSeconds: 1_800, memoryMib: 3072 }
 const test = suite('devices of volumes')
 
-/** Runs a script with a new cluster. Each additional peer is another emulated process. */
 async function guest(script: string, shape: GuestShape): Promise<void> {
-  const cluster = await makeCluster(shape)
-  try {
-    runInGuest(script, { SHOAL_VM_PEER, SHOAL_VM_CLUSTER: cluster.dir }, sizes)
-  } finally {
-    cluster.remove()
-  }
+  await runWithCluster(script, shape, sizes)
 }
 
-test('a ublk device supports file systems, discard and read-only, and survives 20 kills', () =>
+test('a ublk device supports file systems, discard and read-only, and survives kills and stops', () =>
   guest('shoal-ublk', { peers: 1, disks: 3 }))
 
 test('open devices refuse detach; zeroing, partitions and a kill during attach work', () =>

@@ -1,13 +1,14 @@
-// Tests the ublk server against a real kernel, with the queues of several devices on one thread.
+// Tests the queues and the limits of ublk devices against a real kernel (scripts/ublk-queues.sh).
 import { suite } from 'uvu'
-import { requireGuest, runInGuest, serverOf } from './guest.ts'
+import { runWithCluster } from './cluster.ts'
+import { requireGuest } from './guest.ts'
 
 requireGuest()
-const SHOAL_VM_SERVER = serverOf('SHOAL_VM_SERVER', 'shoal-ublk', 'ublk-file', 'release')
 const test = suite('ublk queues')
 
-test('one ring serves three devices with two queues each; queues are capped by the CPUs', () => {
-  runInGuest('ublk-multiqueue', { SHOAL_VM_SERVER })
+test('one ring serves several devices and queues, within the limits that they announce', async () => {
+  const moreVolumes = ['other --size 16MiB', 'large-blocks --size 16MiB --block-size 4096']
+  await runWithCluster('ublk-queues', { peers: 1, disks: 1, volumeSize: '16MiB', moreVolumes })
 })
 
 test.run()

@@ -2,20 +2,16 @@
 // nanosecond per instruction. Real latencies are meaningless under emulation, but this count is the
 // same in every run.
 
-import { join } from 'node:path'
-import { tool } from '../../helpers/cluster/demo-cluster.ts'
-import { serverOf, whyNoGuest } from '../../vm/guest.ts'
+import { runWithCluster } from '../../vm/cluster.ts'
+import { whyNoGuest } from '../../vm/guest.ts'
 import { withSection } from './page.ts'
 
 export interface UblkRow {
-  /** The server's backend and its method of transferring data. */
-  server: string
   shape: string
   /** Thousands of instructions, summed over fio, the kernel and the server. */
   instructions: number
 }
 
-const limitSeconds = '600'
 export const ublkHeading = '## ublk: instructions per I/O'
 
 /** Runs the measurement. Returns null if no guest can run on this machine. */
@@ -25,37 +21,30 @@ export async function measureUblk(): Promise<UblkRow[] | null> {
     process.stderr.write(`ublk is not measured: ${reason}\n`)
     return null
   }
-  const server = serverOf('SHOAL_VM_SERVER', 'shoal-ublk', 'ublk-file', 'release')
-  const run = join(import.meta.dirname, '../../vm/run')
-  const env = ['--env', `SHOAL_VM_SERVER=${server}`]
-  return readRows(await tool(run, 'ublk-icount', '--icount', '--limit', limitSeconds, ...env))
+  const shape = { peers: 1, disks: 1, volumeSize: '16MiB' }
+  const options = { countsInstructions: true, limitSeconds: 1_200 }
+  return readRows(await runWithCluster('ublk-icount', shape, options))
 }
 
-/** Parses the lines `variant depth:size:direction thousands` of test/vm/scripts/ublk-icount.sh. */
+/** Parses the lines `depth:size:direction thousands` of test/vm/scripts/ublk-icount.sh. */
 export function readRows(output: string): UblkRow[] {
-  const found = output.matchAll(/^(\S+) (\d+):(\d+)k:(read|write) ([\d.]+)$/gm)
-  return [...found].map(([, server, depth, kib, direction, thousands]) => ({
-    server: server!.replace('-', ', ').replace('-', ' '),
+  const found = output.matchAll(/^(\d+):(\d+)k:(read|write) ([\d.]+)$/gm)
+  return [...found].map(([, depth, kib, direction, thousands]) => ({
     shape: `${kib} KiB random ${direction}, QD ${depth}`,
     instructions: Number(thousands),
   }))
 }
 
 export function ublkSection(rows: UblkRow[] | null): string {
-  const shapes = [...new Set(rows?.map(row => row.shape))]
-  const servers = [...new Set(rows?.map(row => row.server))]
-  const cell = (server: string, shape: string) =>
-    rows?.find(row => row.server === server && row.shape === shape)?.instructions.toFixed(1) ?? ''
   const table = [
-    `| | ${servers.join(' | ')} |`,
-    `|---|${servers.map(() => '--:|').join('')}`,
-    ...shapes.map(shape => `| ${[shape, ...servers.map(one => cell(one, shape))].join(' | ')} |`),
+    '| request | thousands of instructions |',
+    '|---|--:|',
+    ...(rows ?? []).map(row => `| ${row.shape} | ${row.instructions.toFixed(1)} |`),
   ]
   return `${ublkHeading}
 
-The figures are thousands of instructions of fio, the kernel and the server together, counted in an
-emulated guest (Linux 6.12). The server is \`native/crates/ublk/examples/ublk-file\`, which either
-discards data (null) or keeps it in an in-memory file. Replication is not included.
+The figures are the instructions of fio, the kernel and the data process together, counted in an
+emulated guest (Linux 6.12). The volume has one replica on tmpfs, and the data process does not poll.
 
 ${rows ? table.join('\n') : 'Not measured.'}
 `

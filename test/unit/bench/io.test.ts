@@ -50,13 +50,11 @@ bench('the page has one row for each shape', () => {
 })
 
 bench('the ublk results replace only their own section', () => {
-  const rows = readRows('variant depth:size:direction x\nnull-user-copy 32:4k:write 21.5\nnoise\n')
-  assert.equal(rows, [
-    { server: 'null, user copy', shape: '4 KiB random write, QD 32', instructions: 21.5 },
-  ])
+  const rows = readRows('depth:size:direction x\n32:4k:write 21.5\nnoise\n')
+  assert.equal(rows, [{ shape: '4 KiB random write, QD 32', instructions: 21.5 }])
   const page = '# Performance\n\nwords\n'
   const first = withUblkSection(page, rows)
-  assert.match(first, '| | null, user copy |\n|---|--:|\n| 4 KiB random write, QD 32 | 21.5 |')
+  assert.match(first, '|---|--:|\n| 4 KiB random write, QD 32 | 21.5 |')
   assert.match(first, /^# Performance\n\nwords\n\n## ublk/)
   assert.is(withUblkSection(first, rows), first)
   const between = `${first}\n## After\n`

@@ -10,6 +10,8 @@ cluster=$SHOAL_VM_CLUSTER
 peers=
 # Emulation is slow, so a long lease prevents false failure detection.
 lease_ms=10000
+# A script may set these fields of the data configuration before it starts the peers.
+io_threads= poll_us=
 
 show_failure() { show_peers; }
 show_peers() {
@@ -39,8 +41,13 @@ unpack_cluster() {
   mount --bind "$cluster" "$cluster.made"
   mount -t tmpfs -o size=80% tmpfs "$cluster"
   tar -xSf "$cluster.made/peers.tar" -C "$cluster"
-  sed -i "s/\"lease_ms\": [0-9]*/\"lease_ms\": $lease_ms/" "$cluster"/p?/run/data.json
+  configure lease_ms "$lease_ms"
+  configure io_threads "$io_threads"
+  configure poll_us "$poll_us"
 }
+
+# configure FIELD NUMBER: changes the data configuration of all peers, unless NUMBER is empty.
+configure() { [ -z "$2" ] || sed -i "s/\"$1\": [0-9]*/\"$1\": $2/" "$cluster"/p?/run/data.json; }
 
 # Unpacks the cluster and starts all its peers.
 bring_up() {

@@ -1,8 +1,9 @@
 # The long test of volumes as ublk devices of a real data process: file systems, verified I/O,
-# discard, kill -9, a clean stop, and read-only mode.
+# discard, kill -9, orderly stops, and read-only mode.
 . "$SHOAL_ROOT/test/vm/scripts/shoal-lib.sh"
 modprobe xfs
 kills=${SHOAL_VM_KILLS:-20}
+stops=5
 
 step "a device"
 bring_up
@@ -52,9 +53,19 @@ echo "written $full, then $(written p1 vol); free $stores_full, then $(free_in_s
 step "kill -9 of the data process $kills times in a row under verified I/O"
 load /mnt/v/file --size=2m --iodepth=8 --verify_backlog=64
 killed_under_load "$kills" p1 "$device" check_load
+print_recovery_times
+
+step "$stops orderly stops under the same load"
+for round in $(seq "$stops"); do
+  sleep 2
+  check_load
+  call p1 shutdown '{"deadline_ms":4000}' >/dev/null
+  wait "$(pid_of p1)" || die "p1 ended with $?"
+  start p1
+  probe_read "$device" || die "$device is not served again"
+done
 stop_load
 no_io_errors
-print_recovery_times
 
 step "I/O waits during a clean stop and continues after the restart"
 dd if=/dev/urandom of=/run/data bs=1M count=2 status=none
