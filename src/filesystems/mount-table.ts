@@ -15,6 +15,8 @@ export interface MountEntry {
   isReadOnly: boolean
   /** Whether the file system itself is read-only or shut down, as ext4 is after an error. */
   refusesWrites: boolean
+  /** Whether mounts and unmounts in other namespaces never reach this mount (mount_namespaces(7)). */
+  isPrivate: boolean
 }
 
 /** Parses the text of a `mountinfo` file. Later entries are mounted on top of earlier ones. */
@@ -34,6 +36,7 @@ export function parseMountTable(text: string): MountEntry[] {
         type: fields[fields.indexOf('-') + 1] ?? '',
         isReadOnly: options.split(',').includes('ro'),
         refusesWrites: ['ro', 'emergency_ro', 'shutdown'].some(one => superOptions.includes(one)),
+        isPrivate: !fields.some(field => /^(shared|master):\d+$/.test(field)),
       }
     })
 }

@@ -11,6 +11,9 @@ import {
   writeSync,
 } from 'node:fs'
 
+/** `PF_EXITING` in the flags of a process (field 9 of /proc/PID/stat). */
+const exitingFlag = 0x4
+
 /** Identifies a process even after its pid has been reused. */
 export interface ProcessIdentity {
   pid: number
@@ -37,7 +40,9 @@ export function parseStat(pid: number, stat: string): ProcessIdentity | undefine
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
   const startTicks = Number(fields[19])
   if (fields[0] === 'Z' || fields[0] === 'X' || !Number.isInteger(startTicks)) return undefined
-  return { pid, startTicks }
+  // A process can wait in its exit for an unmount, which in turn waits for the next data process.
+  const isBlockedInExit = fields[0] === 'D' && (Number(fields[6]) & exitingFlag) !== 0
+  return isBlockedInExit ? undefined : { pid, startTicks }
 }
 
 /** Returns true if this exact process is still running. */

@@ -40,6 +40,7 @@ export function machineChecks(machine: Machine, attempts: Attempts, isConfined =
     checkDeviceDrivers(machine, attempts.ublk),
     // Without io_uring, the attempts fail for that reason.
     ...(attempts.ioUring ? [] : [checkConfinement(attempts.confinement, isConfined)]),
+    ...checkIsolatedMounts(machine),
     checkSwap(machine),
     checkOpenFileLimit(machine),
     checkFileSystem(machine, attempts.directory),
@@ -109,6 +110,18 @@ function checkConfinement(attempts: Attempts['confinement'], isConfined: boolean
     message,
     missing.map(one => confinementAdvice[one] ?? seeLog).join('; '),
   )
+}
+
+/** The end of the container would unmount these, which waits for the data process that has just ended. */
+function checkIsolatedMounts({ isolatedMounts }: Machine): Check[] {
+  if (isolatedMounts.length === 0) return []
+  const message =
+    `the daemon's container or sandbox has its own mount of a volume at ${isolatedMounts.join(', ')}: ` +
+    'it keeps the device in use, and can hang when it is stopped'
+  const next =
+    'mount volumes on the host, and let its mounts propagate (rshared in a container, ' +
+    'no MountFlags=private in a unit); then restart the daemon'
+  return [finding('warn', 'mounts', message, next)]
 }
 
 function checkSwap({ swapCount, swapMaxBytes }: Machine): Check {

@@ -1,8 +1,12 @@
 // Collects the properties of this machine that Shoal depends on, mostly from /proc and /sys.
 // machine-checks.ts evaluates them.
-import { existsSync, readFileSync, statfsSync } from 'node:fs'
+import { existsSync, readFileSync, readlinkSync, statfsSync } from 'node:fs'
 import { release, totalmem } from 'node:os'
 import { dirname, join } from 'node:path'
+import { parseMountTable } from '../../filesystems/mount-table.ts'
+
+/** The link of the machine's first PID namespace, whose number is fixed (`PROC_PID_INIT_INO`). */
+const initialPidNamespace = 'pid:[4026531836]'
 
 /** The properties of a machine, as the calling process sees them. */
 export interface Machine {
@@ -22,6 +26,8 @@ export interface Machine {
   /** The soft limit on open files; infinite if unlimited or unknown. */
   openFilesMax: number
   dir: Directory
+  /** The directories at which only this process's container or sandbox keeps a volume mounted. */
+  isolatedMounts: string[]
 }
 
 /** The peer directory and the file system that it is on. */
@@ -50,6 +56,7 @@ export function readMachine(dir: string): Machine {
     memoryBytes: Math.min(totalmem(), groupFile('memory.max') ?? Number.POSITIVE_INFINITY),
     openFilesMax: readOpenFileLimit(),
     dir: statDirectory(dir),
+    isolatedMounts: findIsolatedMounts(),
   }
 }
 
@@ -62,6 +69,26 @@ function statDirectory(wanted: string): Directory {
 /** Returns `path` if it exists, and otherwise its nearest ancestor that does. */
 export function nearestExisting(path: string): string {
   return existsSync(path) || dirname(path) === path ? path : nearestExisting(dirname(path))
+}
+
+/** Finds the mounts of ublk and nbd devices that an unmount on the host would not end. */
+function findIsolatedMounts(): string[] {
+  const ownNamespace = readLink('/proc/self/ns/mnt')
+  const isSandboxed = ownNamespace !== (readLink('/proc/1/ns/mnt') ?? ownNamespace)
+  const isInContainer =
+    (readLink('/proc/self/ns/pid') ?? initialPidNamespace) !== initialPidNamespace
+  if (!isSandboxed && !isInContainer) return []
+  return parseMountTable(read('/proc/self/mountinfo') ?? '')
+    .filter(mount => /^\/dev\/(ublkb|nbd|shoal\/)/.test(mount.source) && mount.isPrivate)
+    .map(mount => mount.dir)
+}
+
+function readLink(path: string): string | null {
+  try {
+    return readlinkSync(path)
+  } catch {
+    return null
+  }
 }
 
 function detectHypervisor(): string | null {

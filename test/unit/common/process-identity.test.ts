@@ -50,6 +50,14 @@ processes('a killed process is no longer alive', async () => {
   assert.not(identity.isAlive(found))
 })
 
+processes('a process that is blocked in its exit counts as dead', () => {
+  const stat = (state: string, flags: number) =>
+    `42 (x) ${state} 1 1 1 0 0 ${flags}${' 0'.repeat(13)}`
+  assert.is(identity.parseStat(42, stat('D', 0x40c)), undefined)
+  assert.ok(identity.parseStat(42, stat('D', 0x400000)))
+  assert.ok(identity.parseStat(42, stat('R', 0x40c)))
+})
+
 processes('a command name cannot forge the fields after it', () => {
   const stat = `42 (x) Z 1 (y) S ${Array.from({ length: 18 }, (_, index) => index).join(' ')} 777 0`
   assert.equal(identity.parseStat(42, stat), { pid: 42, startTicks: 777 })

@@ -23,6 +23,7 @@ const healthy: Machine = {
   swapMaxBytes: null,
   memoryBytes: 2 ** 34,
   openFilesMax: 65536,
+  isolatedMounts: [],
   dir: { path: '/var/lib/shoal', fileSystem: 0xef53, freeBytes: 2 ** 33 },
 }
 
@@ -62,6 +63,7 @@ doctor('a healthy machine passes, and each problem is reported', () => {
   assert.equal(machineFindings({ kernel: '6.12.1' }), ['note devices'])
   assert.equal(machineFindings({ kernel: '10.0' }), [])
   assert.equal(machineFindings({ hasUblk: false }), ['note devices'])
+  assert.equal(machineFindings({ isolatedMounts: ['/srv/db'] }), ['warn mounts'])
   assert.equal(machineFindings({ swapCount: 1 }), ['warn swap'])
   assert.equal(machineFindings({ swapCount: 1, swapMaxBytes: 0 }), [])
   assert.equal(machineFindings({ openFilesMax: 1024 }), ['warn open_files'])
