@@ -1,5 +1,6 @@
+import { existsSync } from 'node:fs'
 import { realpath } from 'node:fs/promises'
-import { resolve } from 'node:path'
+import { basename, resolve } from 'node:path'
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
 import { ifExistsFlag } from '../cli/repeatable.ts'
@@ -12,7 +13,8 @@ export default class Detach extends ShoalCommand {
   static override description =
     'The command is refused while the device is in use. With --force, the device is removed ' +
     'even if it is in use or no daemon is running. The mappings of LVM, LUKS and RAID on it are ' +
-    'removed too, and those that must stay are named.'
+    'removed too, and those that must stay are named. A device that the kernel does not release ' +
+    'is abandoned, so that the volume can be attached again without a reboot.'
   static override examples = [
     '<%= config.bin %> detach db0',
     '<%= config.bin %> detach db0 --force',
@@ -49,7 +51,9 @@ export default class Detach extends ShoalCommand {
       const { detachWithoutDaemon } = await import('../ublk/force-detach.ts')
       await detachWithoutDaemon(findRunDir(api.socketPath, flags.dir), args.volume)
     }
-    if (device !== null) await this.#settle(device, mappings)
+    if (device !== null && wasAbandoned(device))
+      this.note(`warning: the kernel has not released ${device}, so its users stay blocked`)
+    else if (device !== null) await this.#settle(device, mappings)
     this.print(
       flags.json,
       { detached: args.volume, changed: true },
@@ -66,6 +70,12 @@ export default class Detach extends ShoalCommand {
       else this.note(`warning: ${mapping.path} is still on the dead device; ${adviceFor(mapping)}`)
     }
   }
+}
+
+/** A forced detach removes a ublk device at once, unless the device is stuck. */
+function wasAbandoned(device: string): boolean {
+  const name = basename(device)
+  return name.startsWith('ublkb') && existsSync(`/sys/block/${name}`)
 }
 
 /** Returns true if the control process, or its data process, is not reachable. */

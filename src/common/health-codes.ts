@@ -28,6 +28,7 @@ export const healthCodes: readonly string[] = [
   'continued_twice',
   'copies_together',
   'degraded',
+  'device_stuck',
   'disk_backing_full',
   'disk_down',
   'disk_enlarged',

@@ -80,9 +80,8 @@ export class MachineWatch {
 
   findings(): MachineFinding[] {
     const { devices, services } = this.#init
-    return [services.writeCaches, this.#mounts, devices.staleMappings].flatMap(one =>
-      one.findings(),
-    )
+    const sources = [services.writeCaches, this.#mounts, devices.staleMappings, devices.stuck]
+    return sources.flatMap(one => one.findings())
   }
 
   async #pass(): Promise<number> {
@@ -94,6 +93,9 @@ export class MachineWatch {
     })
     // While the data process restarts, the devices and their mounts remain.
     if (served === null) return gapMs
+    await devices.stuck.refresh().catch(thrown => {
+      if (!isOutage(thrown)) throw thrown
+    })
     const own = served.filter(one => one.kind !== 'export')
     await this.#mounts.check(own)
     await this.#resumeUnits(own.filter(one => one.state === 'active' && one.path !== ''))

@@ -2,7 +2,7 @@
 // them with an exclusive open, which does not reveal the holder.
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
-import { foreignMountsOf } from './mount-users.ts'
+import { foreignMountsOf, processesUsing } from './mount-users.ts'
 
 const run = promisify(execFile)
 const lsblkTimeoutMs = 5_000
@@ -21,6 +21,11 @@ export async function findHolders(device: string): Promise<string[]> {
   const own = await listing.then(({ stdout }) => holdersIn(stdout)).catch(() => [])
   // While the device is mounted here, most other namespaces have a copy that ends with that mount.
   return own.length > 0 ? own : foreignMountsOf(device)
+}
+
+/** Describes the holders of `device`, and the processes that have it open. This sends the device no I/O. */
+export async function usersOfDevice(device: string): Promise<string[]> {
+  return [...(await findHolders(device)), ...(await processesUsing(device))]
 }
 
 /** Extracts the holders from the `lsblk --json` output for one device. */

@@ -24,6 +24,7 @@ import { refuseIfReceiving } from '../state/exports/transfer-exports.ts'
 import { refuseUnlessOwner } from '../state/exports/workloads.ts'
 import type { DeviceLinks } from './links.ts'
 import type { DeviceSchema } from './schemas.ts'
+import { StuckDevices } from './stuck-devices.ts'
 
 /** Parameters of `shoal attach`. */
 export interface AttachRequest extends AttachSettings {
@@ -55,6 +56,7 @@ export interface DevicesInit {
 export class Devices {
   /** What forced detaches have left on the dead devices. */
   readonly staleMappings = new StaleMappings()
+  readonly stuck = new StuckDevices(() => this.#cluster.data.request('device.stuck', {}))
   readonly #cluster: ClusterPort
   readonly #links: DeviceLinks
   readonly #fstab: Fstab

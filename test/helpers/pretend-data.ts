@@ -319,6 +319,8 @@ export class PretendData {
     },
     'policy.usage': () => ({ disks: { 1: { 1: 8192 } } }),
     'store.usage': () => ({ disks: {} }),
+    'device.stuck': () => [],
+    'device.fail': () => ({}),
     'device.list': () =>
       (this.state ? attachedOn(this.state, this.selfId) : []).map(volume => ({
         volume_id: volume.id,

@@ -478,6 +478,10 @@ export type DataMethods = {
   'secret.open': { params: OpenSecretsParams; result: OpenedSecrets }
   /** Lists the devices and exports of this peer. A volume that is both appears twice. */
   'device.list': { params: ListDevicesParams; result: Array<ServedDevice> }
+  /** Lists the ublk devices that the kernel does not release from an earlier data process. */
+  'device.stuck': { params: Empty; result: Array<StuckDevice> }
+  /** Makes the device of a volume fail all I/O, so that the machine can shut down. The attachment remains. */
+  'device.fail': { params: FailDeviceParams; result: Empty }
   /** Lists the processes that use this peer's exports, and the fenced ones that keep trying. */
   'client.list': { params: Empty; result: Array<LocalClient> }
   /** Returns the status of this peer's stores and joining members. */
@@ -628,6 +632,12 @@ export type ErrorData =
 
 /** The protocol of an export on a Unix socket. */
 export type ExportKind = 'nbd' | 'vhost_user'
+
+/** The parameters of `device.fail`. */
+export type FailDeviceParams = {
+  /** The ID of the volume. */
+  volume_id: VolumeId
+}
 
 /** What one gateway does for a target. */
 export type GatewayStatus = {
@@ -1429,6 +1439,7 @@ export type ServeState =
   | 'fenced'
   | 'starting'
   | 'recovering'
+  | 'stuck'
   | 'failed'
   | 'detaching'
   | 'device'
@@ -1878,6 +1889,14 @@ export type StoreUsageParams = {
 export type StoreUsages = {
   /** The running stores, by disk. */
   disks: { [key in DiskId]: StoreUsage }
+}
+
+/** A ublk device that the kernel does not release from an earlier data process. Its I/O neither completes nor fails. */
+export type StuckDevice = {
+  /** The path of the device, such as `/dev/ublkb0`. */
+  path: string
+  /** The name of its volume, or null after a forced detach has abandoned the device. */
+  volume: string | null
 }
 
 /** The parameters of the methods that concern one iSCSI target. */

@@ -162,6 +162,10 @@ methods! {
     "secret.open" => OpenSecrets(OpenSecretsParams) -> OpenedSecrets;
     /// Lists the devices and exports of this peer. A volume that is both appears twice.
     "device.list" => ListDevices(ListDevicesParams) -> Vec<ServedDevice>;
+    /// Lists the ublk devices that the kernel does not release from an earlier data process.
+    "device.stuck" => ListStuckDevices(Empty) -> Vec<StuckDevice>;
+    /// Makes the device of a volume fail all I/O, so that the machine can shut down. The attachment remains.
+    "device.fail" => FailDevice(FailDeviceParams) -> Empty;
     /// Lists the processes that use this peer's exports, and the fenced ones that keep trying.
     "client.list" => ListClients(Empty) -> Vec<LocalClient>;
     /// Returns the status of this peer's stores and joining members.

@@ -367,6 +367,14 @@ pub struct DetachParams {
     pub force: bool,
 }
 
+/// The parameters of `device.fail`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct FailDeviceParams {
+    /// The ID of the volume.
+    pub volume_id: VolumeId,
+}
+
 /// The parameters of `volume.bench`.
 #[derive(Clone, Debug, Deserialize, TS)]
 #[serde(deny_unknown_fields)]

@@ -86,6 +86,24 @@ fn prepare_child() -> io::Result<()> {
     Ok(())
 }
 
+/// Keeps a descriptor of this process's mount namespace open until the process ends.
+///
+/// The last process that leaves a namespace unmounts its file systems, and the kernel would do that before it
+/// releases the process's files. A file system on a volume would then wait for a device that cannot be recovered
+/// until those files are released. With the descriptor, the unmount comes after them.
+pub fn hold_mount_namespace() {
+    match File::open("/proc/self/ns/mnt") {
+        Ok(namespace) => std::mem::forget(namespace),
+        Err(error) => tracing::warn!(%error, "failed to open the mount namespace"),
+    }
+}
+
+/// Returns whether `pid` is a data process that has not begun to exit.
+pub fn is_data_process(pid: u32) -> bool {
+    let read = |name| std::fs::read(format!("/proc/{pid}/{name}")).unwrap_or_default();
+    read("comm") == b"shoal-data\n" && !read("cmdline").is_empty()
+}
+
 /// Drops `CAP_SYS_ADMIN` from the calling thread only.
 ///
 /// The kernel does not read the partition table in START_DEV if the ublk server lacks that

@@ -11,7 +11,7 @@ use crate::device_info::DeviceState;
 pub enum RecoveryStart {
     /// The device is ready for a new server to open it and fetch its tags.
     Started,
-    /// The kernel is still cleaning up after the previous server. Retry in a few milliseconds.
+    /// The kernel has not finished cleaning up after the previous server. Retry in a few milliseconds.
     Busy,
 }
 
@@ -20,6 +20,11 @@ pub enum RecoveryStart {
 /// # Errors
 /// The [`ControlError`] of a command that fails, for example because the device is not quiesced.
 pub fn begin(control: &Control, device: u32) -> Result<RecoveryStart, ControlError> {
+    // The kernel may hold the device's lock for as long as the device is live. GET_DEV_INFO takes no lock,
+    // whereas any other command would wait in a thread that cannot be killed.
+    if control.info(device)?.state == DeviceState::Live {
+        return Ok(RecoveryStart::Busy);
+    }
     match control.start_recovery(device) {
         Ok(()) => Ok(RecoveryStart::Started),
         Err(error) if error.is_busy() => Ok(RecoveryStart::Busy),

@@ -55,6 +55,7 @@ const statesByTone: [Tone, string[]][] = [
       'failed',
       'fenced',
       'stalled',
+      'stuck',
       'unfit',
       'failing',
       'diverged',

@@ -97,6 +97,15 @@ pub struct ServedDevice {
     pub head: HeadStats,
 }
 
+/// A ublk device that the kernel does not release from an earlier data process. Its I/O neither completes nor fails.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct StuckDevice {
+    /// The path of the device, such as `/dev/ublkb0`.
+    pub path: PathBuf,
+    /// The name of its volume, or null after a forced detach has abandoned the device.
+    pub volume: Option<String>,
+}
+
 /// The gauges of a head. They are absent (the default) for a device without a head, and null if the
 /// head's I/O thread did not report in time.
 #[derive(Clone, Copy, Debug, Default, Serialize, TS)]
@@ -134,6 +143,8 @@ pub enum ServeState {
     Starting,
     /// A device that an earlier data process left is being taken back.
     Recovering,
+    /// The kernel has not released the device from an earlier data process for a minute.
+    Stuck,
     /// The device could not be started.
     Failed,
     /// The device is being removed.

@@ -81,6 +81,9 @@ fn execute(config: &DataConfig, request: Request, fd: Option<OwnedFd>) -> Reply 
             value(devices::users::search(&name, std::os::unix::process::parent_id())?)
         }
         Request::AddPartitions { number } => devices::ublk::add_partitions(number).and_then(value),
+        Request::ShortenUblkTimeout { number } => {
+            devices::ublk::shorten_request_timeout(number).and_then(value)
+        }
         Request::RaiseUblkLimit => devices::ublk::raise_limit().and_then(value),
         Request::SetNbdRetryInterval { index } => {
             devices::nbd::set_retry_interval(index).and_then(value)

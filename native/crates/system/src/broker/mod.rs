@@ -31,6 +31,8 @@ pub enum Request {
     FindUsers { name: String },
     /// Runs `partx` on a ublk device.
     AddPartitions { number: u32 },
+    /// Shortens the request timeout of a ublk device.
+    ShortenUblkTimeout { number: u32 },
     /// Doubles the ublk driver's limit on the number of devices.
     RaiseUblkLimit,
     /// Shortens the interval at which an nbd device retries its requests.

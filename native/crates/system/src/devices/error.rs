@@ -24,9 +24,12 @@ pub enum DeviceError {
     /// The ublk device with this number was added, but could not be recorded or opened.
     #[error("ublk device {0}: {1}")]
     UblkSetup(u32, io::Error),
-    /// The kernel has not detached the previous server from the ublk device with this number.
-    #[error("ublk device {0} is still held by its previous server")]
-    UblkStillHeld(u32),
+    /// The kernel has not released the ublk device with this number from its dead server.
+    #[error(
+        "the kernel has not released /dev/ublkb{0} from an earlier data process; \
+         to abandon the device, detach it with --force"
+    )]
+    UblkNotReleased(u32),
     /// The ublk driver lacks UPDATE_SIZE.
     #[error("a ublk device can grow only on Linux 6.16 or newer")]
     UblkCannotGrow,

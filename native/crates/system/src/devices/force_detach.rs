@@ -42,7 +42,9 @@ impl Candidate {
 
     fn remove(&self, dir: &Path) -> Result<(), DeviceError> {
         let taken = match &self.at {
-            At::Ublk(number) => ublk::take_down(dir, *number, true),
+            At::Ublk(number) => {
+                ublk::take_down(dir, *number, true, ublk::server_of(*number)).map(drop)
+            }
             At::Nbd(device) => nbd::take_down(dir, device, true),
         };
         taken.map_err(|error| match error {

@@ -4,11 +4,11 @@
 use std::io;
 use std::path::Path;
 
-use shoal_ublk::{Control, ControlError, DeviceDir, DeviceInfo, DeviceRecord, Verdict, list};
+use shoal_ublk::{ControlError, DeviceDir, DeviceInfo, DeviceRecord, Verdict, list};
 
 use super::DeviceError;
 use super::owner::Owner;
-use super::ublk::control;
+use super::ublk::{control, remove_if_released};
 
 /// The ublk devices found at startup.
 #[derive(Default)]
@@ -18,6 +18,8 @@ pub struct SweepResult {
     /// One explanation for each device that may be this peer's, but was left untouched because its
     /// volume is unknown.
     pub unknown: Vec<String>,
+    /// The numbers of the devices that serve no volume, but that the kernel has not released yet.
+    pub abandoned: Vec<u32>,
 }
 
 /// The classification of one kernel device.
@@ -53,7 +55,12 @@ pub fn sweep(dir: &Path) -> Result<SweepResult, DeviceError> {
         for number in numbers {
             match classify(control.info(number), files.read(number), owner) {
                 Found::Foreign => continue,
-                Found::Leftover => remove(&control, number),
+                Found::Leftover => {
+                    files.remove(number)?;
+                    if !try_to_remove(dir, number) {
+                        result.abandoned.push(number);
+                    }
+                }
                 Found::Ours(record) => {
                     kept.push(number);
                     result.ours.push(record);
@@ -99,11 +106,12 @@ fn classify(
     }
 }
 
-fn remove(control: &Control, number: u32) {
-    tracing::info!(device = number, "removing a ublk device that belongs to no volume");
-    if let Err(error) = control.stop(number).and_then(|()| control.delete_async(number)) {
+/// Removes a device that has neither a server nor a record, and returns whether it is gone. Logs a failure.
+pub fn try_to_remove(dir: &Path, number: u32) -> bool {
+    remove_if_released(dir, number).unwrap_or_else(|error| {
         tracing::warn!(device = number, %error, "failed to remove a ublk device");
-    }
+        false
+    })
 }
 
 #[cfg(test)]

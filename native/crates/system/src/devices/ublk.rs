@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_ublk::{
-    Control, ControlError, Device, DeviceDir, DeviceInfo, DeviceRecord, DeviceSpec, Features,
-    OwnerTag, RecoveryStart, limit, list, recovery,
+    Control, ControlError, Device, DeviceDir, DeviceInfo, DeviceRecord, DeviceSpec, DeviceState,
+    Features, OwnerTag, RecoveryStart, limit, list, recovery,
 };
 
 use super::owner::Owner;
 use super::users::users_of;
 use super::{
-    DEV_DIR, DeviceError, DeviceRequest, POLLS_MAX, TakeDownError, claim_unused, pause,
+    BLOCK_CLASS_DIR, DEV_DIR, DeviceError, DeviceRequest, TakeDownError, claim_unused, pause,
     retry_while_in_use, ublk_path,
 };
 use crate::broker::{self, Request};
@@ -28,6 +28,29 @@ const QUEUES_MAX: u16 = (IO_RING_ENTRIES / shoal_ublk::device_spec::DEPTH_DEFAUL
 const PARTX_TIMEOUT: Duration = Duration::from_secs(5);
 /// The default number of queues. One thread serves all of them.
 const QUEUES_DEFAULT: u16 = 4;
+/// How often [`recover`] asks whether the kernel has released a device: for one second.
+const RECOVERY_POLLS: usize = 50;
+/// How often a removal asks the same: for five seconds.
+const REMOVAL_POLLS: usize = 250;
+/// The block layer's request timeout, in milliseconds, as sysfs has it.
+const REQUEST_TIMEOUT_MS: &str = "1000";
+
+/// Whether a running process serves the queues of a device.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Server {
+    Running,
+    Absent,
+}
+
+/// The outcome of removing a device.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Removal {
+    /// The block device is gone.
+    Removed,
+    /// The kernel has not released the ublk device with this number from its dead server. Only its record was
+    /// removed, so no server will open it again. [`remove_if_released`] can finish the removal later.
+    Abandoned(u32),
+}
 
 /// Checks that the ublk driver is accessible and has the required features.
 ///
@@ -122,23 +145,22 @@ fn open(info: DeviceInfo, record: &DeviceRecord, owner: OwnerTag) -> io::Result<
     Device::open(Path::new(DEV_DIR), info, &record.spec(owner)).map(Arc::new)
 }
 
-/// Begins the recovery of a device whose server has exited, and opens it for serving.
+/// Begins the recovery of a device whose server has exited, and opens it for serving. Returns `None` if the
+/// kernel has not released the device from that server within a second.
 ///
 /// # Errors
-/// [`DeviceError::UblkStillHeld`] after 10 seconds, or the driver's error.
-pub fn recover(dir: &Path, record: &DeviceRecord) -> Result<Arc<Device>, DeviceError> {
+/// The driver's error.
+pub fn recover(dir: &Path, record: &DeviceRecord) -> Result<Option<Arc<Device>>, DeviceError> {
     let owner = Owner::of(dir)?.tag;
     let control = control()?;
-    let mut polls = 0;
-    while recovery::begin(&control, record.device)? == RecoveryStart::Busy {
-        polls += 1;
-        if polls == POLLS_MAX {
-            return Err(DeviceError::UblkStillHeld(record.device));
+    for _ in 0..RECOVERY_POLLS {
+        if recovery::begin(&control, record.device)? == RecoveryStart::Started {
+            let info = control.info(record.device)?;
+            return Ok(Some(open(info, record, owner)?));
         }
         pause();
     }
-    let info = control.info(record.device)?;
-    Ok(open(info, record, owner)?)
+    Ok(None)
 }
 
 /// Starts a new device (`is_new`), or ends the recovery of an existing one so that its I/O resumes.
@@ -154,6 +176,25 @@ pub fn start(number: u32, is_new: bool) -> Result<(), DeviceError> {
         tracing::warn!(device = number, %error, "failed to add the partitions of a ublk device");
     }
     Ok(())
+}
+
+/// Shortens the block layer's request timeout of a started device from 30 seconds to one. Idempotent.
+///
+/// If a server dies while it holds every tag of a queue, Linux 6.12 notices that only when a request times out.
+/// A timeout has no effect while the server lives, so a slow request still never fails.
+///
+/// # Errors
+/// If sysfs cannot be written, as in many containers.
+pub fn shorten_request_timeout(number: u32) -> io::Result<()> {
+    if broker::is_used() {
+        return broker::call(&Request::ShortenUblkTimeout { number });
+    }
+    let path = Path::new(BLOCK_CLASS_DIR).join(format!("ublkb{number}/queue/io_timeout"));
+    // A write drains the queue first, which is worth avoiding after a recovery.
+    if std::fs::read_to_string(&path)?.trim_end() == REQUEST_TIMEOUT_MS {
+        return Ok(());
+    }
+    std::fs::write(path, REQUEST_TIMEOUT_MS)
 }
 
 /// Runs `partx`, if it is installed, because the kernel skips the partition scan for this server
@@ -196,14 +237,26 @@ pub fn rewrite(dir: &Path, record: &DeviceRecord) -> io::Result<()> {
 }
 
 /// Removes a device. With `force` it is removed even while in use, and its number is freed when the
-/// last user closes it. This works with or without a server, unless a live server has unanswered
-/// requests.
+/// last user closes it. This works with or without a server, unless a running one has unanswered
+/// requests. With `force`, a device that the kernel does not release from a dead server is abandoned.
 ///
 /// # Errors
 /// [`TakeDownError::InUse`] if the device has users and `force` is not set,
 /// [`TakeDownError::Incomplete`] on a timeout, otherwise [`TakeDownError::Failed`].
-pub fn take_down(dir: &Path, number: u32, force: bool) -> Result<(), TakeDownError> {
+pub fn take_down(
+    dir: &Path,
+    number: u32,
+    force: bool,
+    server: Server,
+) -> Result<Removal, TakeDownError> {
     let control = control().map_err(DeviceError::from)?;
+    if server == Server::Absent && !wait_for_release(&control, number)? {
+        if !force {
+            return Err(DeviceError::UblkNotReleased(number).into());
+        }
+        DeviceDir::open(dir).and_then(|files| files.remove(number)).map_err(DeviceError::from)?;
+        return Ok(Removal::Abandoned(number));
+    }
     let stopped = if force { stopped(control.stop(number)) } else { stop_unused(&control, number) };
     stopped?;
     // The block device is gone. Only its number remains, which the next startup would also free.
@@ -212,7 +265,53 @@ pub fn take_down(dir: &Path, number: u32, force: bool) -> Result<(), TakeDownErr
     if let Err(error) = files.and_then(|files| free(&files, number, delete)) {
         tracing::warn!(device = number, %error, "failed to delete a stopped ublk device");
     }
-    Ok(())
+    Ok(Removal::Removed)
+}
+
+/// Removes a device that has neither a server nor a record, unless the kernel still has not released it.
+/// `dir` is the peer's device directory. Returns whether the device is gone.
+///
+/// # Errors
+/// The driver's error.
+pub fn remove_if_released(dir: &Path, number: u32) -> Result<bool, DeviceError> {
+    let control = control()?;
+    let info = match control.info(number) {
+        Err(error) if error.is_gone() => return Ok(true),
+        info => info?,
+    };
+    // Another program may have deleted the device, and its number may be in use again.
+    let has_record = DeviceDir::open(dir)?.read(number)?.is_some();
+    if has_record || info.owner != Some(Owner::of(dir)?.tag) {
+        return Ok(true);
+    }
+    if info.state == DeviceState::Live {
+        return Ok(false);
+    }
+    tracing::info!(device = number, "removing a ublk device that belongs to no volume");
+    control.stop(number)?;
+    control.delete_async(number)?;
+    Ok(true)
+}
+
+/// Returns whether the process that last started the device is a running data process.
+pub(super) fn server_of(number: u32) -> Server {
+    let pid = control().and_then(|control| control.info(number)).ok().and_then(|info| info.server);
+    if pid.is_some_and(crate::process::is_data_process) { Server::Running } else { Server::Absent }
+}
+
+/// Returns whether the kernel releases a device from its dead server within [`REMOVAL_POLLS`].
+///
+/// Until then, STOP_DEV and DEL_DEV could wait without a limit. DEL_DEV would also hold a lock that every
+/// program needs in order to add a device.
+fn wait_for_release(control: &Control, number: u32) -> Result<bool, DeviceError> {
+    for _ in 0..REMOVAL_POLLS {
+        match control.info(number) {
+            Ok(info) if info.state == DeviceState::Live => pause(),
+            Err(error) if !error.is_gone() => return Err(error.into()),
+            _ => return Ok(true),
+        }
+    }
+    Ok(false)
 }
 
 /// Removes the record, and only then calls `delete` to delete the kernel device. The number can be

@@ -110,6 +110,9 @@ impl Devices {
         if entry.is_fenced {
             return responder.answer(Err(device_fenced(entry)));
         }
+        if entry.is_stuck {
+            return responder.answer(Err(device_stuck(entry)));
+        }
         entry.waiters.push((deadline_ms, responder));
         if matches!(entry.phase, Phase::Active) {
             answer_attached(entry);
@@ -208,13 +211,20 @@ fn attached_differently(name: &str, difference: &str) -> ControlError {
     ControlError::new(ErrorCode::Conflict, message).with_next(next)
 }
 
-pub(super) fn detach_in_progress(name: &str) -> ControlError {
+fn detach_in_progress(name: &str) -> ControlError {
     ControlError::new(ErrorCode::Busy, format!("{name} is being detached; try again in a moment"))
 }
 
 fn unidentified_device(reason: &str) -> ControlError {
     let message = format!("no device is created while an existing one is unidentified: {reason}");
     ControlError::new(ErrorCode::Io, message).with_next(UNIDENTIFIED_HINT)
+}
+
+pub(super) fn device_stuck(entry: &DeviceEntry) -> ControlError {
+    let name = &entry.spec.name;
+    let message = format!("the device of {name} is stuck: the kernel does not release it");
+    let next = format!("shoal detach {name} --force, then attach it again");
+    ControlError::new(ErrorCode::Conflict, message).with_next(next)
 }
 
 fn device_fenced(entry: &DeviceEntry) -> ControlError {

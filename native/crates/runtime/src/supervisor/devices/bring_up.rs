@@ -21,21 +21,24 @@ use shoal_types::VolumeId;
 use shoal_ublk::{Device, DeviceRecord};
 use tracing::{info, warn};
 
-use super::attach::answer_attached;
+use super::attach::{answer_attached, device_stuck};
 use super::detach::Detach;
 use super::entry::{KernelConnection, KernelDevice, Phase};
 use super::{DeviceEvent, Devices, RETRY_MS, StepError};
 use crate::cleanup;
+use crate::devices::ublk::Server;
 use crate::devices::{nbd, ublk};
 use crate::os::clock;
+use crate::supervisor::Followup;
 use crate::supervisor::volumes::{HeadState, Heads, exports};
 use crate::threads::io::fronts::ublk::NewDevice;
 use crate::threads::io::volumes::PortKey;
 use crate::threads::io::{IoMessage, fronts};
 
 impl Devices {
-    /// Starts the bring-up if the device is waiting and its head is ready, or grows the device.
+    /// Starts the next step that is due: a queued detach, the growth, or the bring-up once the head is ready.
     pub(super) fn advance(&mut self, volume: VolumeId, heads: &mut Heads) {
+        self.start_queued_detach(volume, heads);
         self.detect_lost_nbd_connection(volume, heads);
         self.grow_if_due(volume, heads);
         if self.is_shutting_down || !self.is_ready(volume, heads) {
@@ -50,9 +53,9 @@ impl Devices {
                 // The device may have grown since its record was written.
                 let size_bytes = record.size_bytes.max(entry.spec.size_bytes);
                 let record = DeviceRecord { size_bytes, ..record.clone() };
-                self.run_step(volume, move || {
-                    let device = ublk::recover(&dir, &record)?;
-                    Ok(DeviceEvent::UblkReclaimed { volume, device })
+                self.run_step(volume, move || match ublk::recover(&dir, &record)? {
+                    Some(device) => Ok(DeviceEvent::UblkReclaimed { volume, device }),
+                    None => Ok(DeviceEvent::UblkNotReleased { volume }),
                 });
             }
             _ => {
@@ -92,6 +95,30 @@ impl Devices {
         });
     }
 
+    pub(super) fn on_reclaimed(&mut self, volume: VolumeId, device: Arc<Device>) {
+        if let Some(entry) = self.entries.get_mut(&volume) {
+            entry.clear_unreleased();
+        }
+        self.serve_ublk_queues(volume, device, false);
+    }
+
+    /// Repeats the recovery, which sends the device only queries until the kernel has released it.
+    pub(super) fn on_not_released(&mut self, volume: VolumeId, heads: &mut Heads) {
+        let Some(entry) = self.entries.get_mut(&volume) else { return };
+        let was_stuck = entry.is_stuck;
+        entry.note_unreleased(clock::now_ms());
+        entry.phase = Phase::Waiting;
+        if !entry.is_stuck {
+            return self.advance(volume, heads);
+        }
+        if !was_stuck {
+            warn!(volume = %entry.spec.name, "the kernel does not release a ublk device");
+        }
+        let reason = entry.reason().unwrap_or_default().to_owned();
+        entry.phase = Phase::Failed { retry_at_ms: clock::now_ms() + RETRY_MS, reason };
+        entry.answer_waiters(&Err(device_stuck(entry)));
+    }
+
     pub(super) fn serve_ublk_queues(&self, volume: VolumeId, device: Arc<Device>, is_new: bool) {
         let Some(entry) = self.entries.get(&volume) else { return };
         let fenced = entry.is_fenced;
@@ -109,13 +136,28 @@ impl Devices {
         self.send_to_io_thread(volume, IoMessage::Front(message));
     }
 
-    pub(super) fn start_ublk(&self, volume: VolumeId, number: u32, is_new: bool) {
+    pub(super) fn start_ublk(&mut self, volume: VolumeId, number: u32, is_new: bool) {
+        if let Some(entry) = self.entries.get_mut(&volume) {
+            entry.server = Server::Running;
+        }
         self.run_step(volume, move || {
             // If this command completed after the ring's release, the device would be live without a server.
             cleanup::wait_for_this_thread(cleanup::Wait::UntilExit);
             ublk::start(number, is_new)?;
-            Ok(DeviceEvent::UblkStarted { volume })
+            Ok(DeviceEvent::UblkStarted { volume, number })
         });
+    }
+
+    pub(super) fn on_ublk_started(&mut self, volume: VolumeId, number: u32) {
+        // This waits for the requests in flight, so the device does not wait for it.
+        self.spawn_worker(move || {
+            if let Err(error) = ublk::shorten_request_timeout(number) {
+                let risk = "a recovery under a heavy load may take 30 s";
+                warn!(device = number, %error, "failed to shorten the request timeout; {risk}");
+            }
+            Followup::None
+        });
+        self.on_up(volume);
     }
 
     fn connect_nbd(&mut self, volume: VolumeId, heads: &mut Heads) {
@@ -177,7 +219,7 @@ impl Devices {
             && entry.via == Via::Nbd
             && entry.is_fenced
         {
-            self.discard(device.clone(), "it is fenced");
+            self.discard(device.clone(), Server::Absent, "it is fenced");
         }
     }
 
@@ -217,7 +259,8 @@ impl Devices {
             matches!(device, KernelDevice::Ublk(_)) && !entry.was_started
         };
         if let Some(device) = entry.kernel.take_if(is_unused) {
-            self.discard(device, "it failed to start");
+            let server = std::mem::replace(&mut entry.server, Server::Absent);
+            self.discard(device, server, "it failed to start");
         }
     }
 }

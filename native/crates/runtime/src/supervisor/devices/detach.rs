@@ -7,11 +7,12 @@ use shoal_control::{ControlError, Empty, ErrorCode, Responder, params};
 use shoal_meta::state::{ClusterState, Command, Rejection};
 use shoal_types::VolumeId;
 
-use super::attach::{UNIDENTIFIED_HINT, detach_in_progress};
+use super::attach::{UNIDENTIFIED_HINT, device_stuck};
 use super::entry::{DeviceEntry, Phase};
 use super::grow::Growth;
 use super::leftovers::ScanState;
 use super::{DeviceEvent, Devices};
+use crate::devices::ublk::{Removal, Server};
 use crate::devices::{TakeDownError, ublk};
 use crate::supervisor::Followup;
 use crate::supervisor::context::ProposalResult;
@@ -36,6 +37,12 @@ impl Detach {
     /// Ends the attachment of a device that could not be created.
     pub(super) fn rollback(volume: VolumeId) -> Self {
         Self { volume, force: true, responder: None }
+    }
+
+    pub(super) fn succeed(self) {
+        if let Some(responder) = self.responder {
+            responder.answer(Ok(Empty {}));
+        }
     }
 
     fn fail(self, error: ControlError) {
@@ -83,17 +90,15 @@ impl Devices {
 
     pub(super) fn detach_device(&mut self, detach: Detach, heads: &mut Heads) {
         let Some(entry) = self.entries.get_mut(&detach.volume) else { return };
-        match entry.phase {
-            Phase::Detaching { .. } => return detach.fail(detach_in_progress(&entry.spec.name)),
-            Phase::Starting => {
-                let message = format!("{} is being brought up; try again", entry.spec.name);
-                return detach.fail(ControlError::new(ErrorCode::Busy, message));
+        if entry.is_stuck && !detach.force {
+            return detach.fail(device_stuck(entry));
+        }
+        if let Some(step) = entry.running_step() {
+            if detach.force {
+                return entry.queued_detaches.push(detach);
             }
-            _ if entry.growth.is_running => {
-                let message = format!("{} is being resized; try again", entry.spec.name);
-                return detach.fail(ControlError::new(ErrorCode::Busy, message));
-            }
-            _ => {}
+            let message = format!("{} is being {step}; try again in a moment", entry.spec.name);
+            return detach.fail(ControlError::new(ErrorCode::Busy, message));
         }
         entry.phase = Phase::Detaching { was_active: matches!(entry.phase, Phase::Active) };
         if entry.kernel.is_none() {
@@ -116,6 +121,16 @@ impl Devices {
         });
     }
 
+    /// Starts a forced detach that has waited for a running step, once that step has ended.
+    pub(super) fn start_queued_detach(&mut self, volume: VolumeId, heads: &mut Heads) {
+        if let Some(entry) = self.entries.get_mut(&volume)
+            && entry.running_step().is_none()
+            && let Some(detach) = entry.queued_detaches.pop()
+        {
+            self.detach_device(detach, heads);
+        }
+    }
+
     /// Fails the device's outstanding requests, because STOP_DEV would wait for them.
     pub(super) fn fence_queues(&self, detach: Detach) {
         let volume = detach.volume;
@@ -127,9 +142,12 @@ impl Devices {
     pub(super) fn take_down(&self, detach: Detach) {
         let Some(entry) = self.entries.get(&detach.volume) else { return };
         let dir = self.context.config.device_dir.clone();
-        let device = entry.kernel.clone();
+        let (device, server) = (entry.kernel.clone(), entry.server);
         self.spawn_worker(move || {
-            let result = device.map_or(Ok(()), |device| device.take_down(&dir, detach.force));
+            let result = match device {
+                Some(device) => device.take_down(&dir, detach.force, server),
+                None => Ok(Removal::Removed),
+            };
             DeviceEvent::TakenDown { detach, result }
         });
     }
@@ -137,15 +155,18 @@ impl Devices {
     pub(super) fn on_taken_down(
         &mut self,
         detach: Detach,
-        result: Result<(), TakeDownError>,
+        result: Result<Removal, TakeDownError>,
         heads: &mut Heads,
     ) {
+        self.track_removal(result.as_ref().ok().copied());
         let Some(entry) = self.entries.get_mut(&detach.volume) else { return };
         let name = entry.spec.name.clone();
         let path = entry.path().unwrap_or_default();
         let (error, is_stopping) = match result {
-            Ok(()) => {
+            Ok(_) => {
                 entry.kernel = None;
+                entry.server = Server::Absent;
+                entry.clear_unreleased();
                 entry.was_started = false;
                 entry.growth = Growth::default();
                 let generation = entry.spec.generation;

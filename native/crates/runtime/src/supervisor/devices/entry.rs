@@ -9,10 +9,16 @@ use shoal_control::{ControlError, Responder, reply};
 use shoal_meta::state::Via;
 use shoal_ublk::DeviceRecord;
 
+use super::detach::Detach;
 use super::grow::Growth;
 use crate::devices::nbd::{self, NbdDevice};
+use crate::devices::ublk::{Removal, Server};
 use crate::devices::{DeviceError, DeviceRequest, TakeDownError, ublk, ublk_path};
 use crate::threads::io::volumes::HeadKey;
+
+/// How long the kernel may take to release a ublk device from a dead server before the device counts as stuck.
+/// It takes up to 32 seconds for a device that still has the default request timeout.
+const STUCK_AFTER_MS: u64 = 60_000;
 
 pub struct DeviceEntry {
     /// The properties that the attachment asks for.
@@ -25,7 +31,15 @@ pub struct DeviceEntry {
     pub was_started: bool,
     /// Another attachment took over, so the device fails I/O with EIO until it is detached.
     pub is_fenced: bool,
+    /// Whether an I/O thread of this process has fetched the queues of the ublk device.
+    pub server: Server,
+    /// Since when the recovery has been waiting for the kernel to release the ublk device, in milliseconds.
+    pub unreleased_since_ms: Option<u64>,
+    /// Whether that has taken longer than [`STUCK_AFTER_MS`].
+    pub is_stuck: bool,
     pub growth: Growth,
+    /// The forced detaches that wait for the end of a running step.
+    pub queued_detaches: Vec<Detach>,
     /// The attach requests that wait for the device, with their deadlines in milliseconds.
     pub waiters: Vec<(u64, Responder<reply::AttachedDevice>)>,
 }
@@ -58,10 +72,17 @@ impl KernelDevice {
     }
 
     /// Removes the device from the kernel and its record from `dir`. Blocks.
-    pub fn take_down(&self, dir: &Path, force: bool) -> Result<(), TakeDownError> {
+    pub fn take_down(
+        &self,
+        dir: &Path,
+        force: bool,
+        server: Server,
+    ) -> Result<Removal, TakeDownError> {
         match self {
-            Self::Ublk(record) => ublk::take_down(dir, record.device, force),
-            Self::Nbd { device, .. } => nbd::take_down(dir, device, force),
+            Self::Ublk(record) => ublk::take_down(dir, record.device, force, server),
+            Self::Nbd { device, .. } => {
+                nbd::take_down(dir, device, force).map(|()| Removal::Removed)
+            }
         }
     }
 }
@@ -105,12 +126,20 @@ pub enum Phase {
 
 impl DeviceEntry {
     pub fn new(spec: DeviceRequest, via: Via) -> Self {
-        let phase = Phase::Waiting;
-        let growth = Growth::default();
-        let waiters = Vec::new();
-        let was_started = false;
-        let is_fenced = false;
-        Self { spec, via, kernel: None, phase, was_started, is_fenced, growth, waiters }
+        Self {
+            spec,
+            via,
+            kernel: None,
+            phase: Phase::Waiting,
+            was_started: false,
+            is_fenced: false,
+            server: Server::Absent,
+            unreleased_since_ms: None,
+            is_stuck: false,
+            growth: Growth::default(),
+            queued_detaches: Vec::new(),
+            waiters: Vec::new(),
+        }
     }
 
     /// Creates the entry for a device of an earlier process.
@@ -129,6 +158,28 @@ impl DeviceEntry {
     pub fn answer_waiters(&mut self, reply: &Result<reply::AttachedDevice, ControlError>) {
         for (_, responder) in std::mem::take(&mut self.waiters) {
             responder.answer(reply.clone());
+        }
+    }
+
+    /// Records that the kernel still has not released the ublk device from its previous server.
+    pub fn note_unreleased(&mut self, now_ms: u64) {
+        let since_ms = *self.unreleased_since_ms.get_or_insert(now_ms);
+        self.is_stuck = now_ms >= since_ms + STUCK_AFTER_MS;
+    }
+
+    /// Records that the device no longer waits for that release.
+    pub fn clear_unreleased(&mut self) {
+        self.unreleased_since_ms = None;
+        self.is_stuck = false;
+    }
+
+    /// Describes the step that a worker thread is performing on the device, if there is one.
+    pub fn running_step(&self) -> Option<&'static str> {
+        match self.phase {
+            Phase::Detaching { .. } => Some("detached"),
+            Phase::Starting => Some("brought up"),
+            _ if self.growth.is_running => Some("resized"),
+            _ => None,
         }
     }
 
@@ -180,6 +231,7 @@ impl DeviceEntry {
     pub fn serve_state(&self, head: Option<ServeState>) -> ServeState {
         match &self.phase {
             _ if self.is_fenced => ServeState::Fenced,
+            _ if self.is_stuck => ServeState::Stuck,
             Phase::Verifying | Phase::Unverified { .. } => ServeState::Recovering,
             Phase::Waiting | Phase::Starting if self.was_started => ServeState::Recovering,
             Phase::Waiting | Phase::Starting => ServeState::Starting,
@@ -189,10 +241,13 @@ impl DeviceEntry {
         }
     }
 
-    /// Returns why the bring-up failed.
+    /// Returns why the bring-up has failed, or what it waits for.
     pub fn reason(&self) -> Option<&str> {
         match &self.phase {
             Phase::Failed { reason, .. } => Some(reason),
+            _ if self.unreleased_since_ms.is_some() => {
+                Some("the kernel has not released the device from an earlier data process")
+            }
             _ => None,
         }
     }
@@ -266,6 +321,20 @@ mod tests {
         assert_eq!(entry.serve_state(None), ServeState::Starting);
         entry.was_started = true;
         assert_eq!(entry.serve_state(None), ServeState::Recovering);
+    }
+
+    #[test]
+    fn a_device_is_stuck_after_a_minute_and_until_the_kernel_releases_it() {
+        let mut entry = DeviceEntry::leftover(KernelDevice::Ublk(record()));
+        entry.phase = Phase::Waiting;
+        entry.note_unreleased(1_000);
+        entry.note_unreleased(STUCK_AFTER_MS + 999);
+        assert_eq!(entry.serve_state(None), ServeState::Recovering);
+        assert!(entry.reason().unwrap().contains("not released"));
+        entry.note_unreleased(STUCK_AFTER_MS + 1_000);
+        assert_eq!(entry.serve_state(None), ServeState::Stuck);
+        entry.clear_unreleased();
+        assert_eq!((entry.serve_state(None), entry.reason()), (ServeState::Recovering, None));
     }
 
     #[test]

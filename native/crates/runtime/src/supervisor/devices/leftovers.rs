@@ -15,6 +15,7 @@ use super::entry::{DeviceEntry, KernelDevice, Phase};
 use super::{DeviceEvent, Devices, RETRY_MS, StepError, attached_devices, is_same_attachment};
 use crate::devices::nbd::NbdDevice;
 use crate::devices::sweep::{SweepResult, sweep};
+use crate::devices::ublk::Server;
 use crate::devices::{detached, nbd};
 use crate::os::clock;
 use crate::supervisor::Followup;
@@ -79,6 +80,7 @@ impl Devices {
             }
         };
         self.set_unidentified(ublk.unknown);
+        ublk.abandoned.into_iter().for_each(|number| self.abandoned.add(number));
         let nbd = nbd.into_iter().map(|device| KernelDevice::Nbd { device, connection: None });
         let devices = ublk.ours.into_iter().map(KernelDevice::Ublk).chain(nbd);
         let (newest, older) = partition_newest(devices.map(DeviceEntry::leftover));
@@ -124,7 +126,7 @@ impl Devices {
         let adopted = self.entries.get(&entry.spec.volume);
         let is_older = adopted.is_some_and(|adopted| entry.is_fenced || age(adopted) > age(&entry));
         if is_older && let Some(device) = entry.kernel {
-            self.discard(device, "its attachment has ended");
+            self.discard(device, Server::Absent, "its attachment has ended");
         }
     }
 

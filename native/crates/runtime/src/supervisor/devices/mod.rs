@@ -6,6 +6,7 @@
 //! attachment generation. Otherwise it is fenced, so that its old dirty pages can never overwrite
 //! another peer's writes.
 
+mod abandoned;
 mod attach;
 mod bring_up;
 mod detach;
@@ -18,14 +19,17 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use shoal_control::reply::{ServeState, ServedDevice};
-use shoal_control::{ControlError, ErrorCode, Event as ControlEvent, Responder, params, reply};
+use shoal_control::reply::{ServeState, ServedDevice, StuckDevice};
+use shoal_control::{
+    ControlError, Empty, ErrorCode, Event as ControlEvent, Responder, params, reply,
+};
 use shoal_meta::local::Scope;
 use shoal_meta::state::{ClusterState, Severity, Via, Volume};
 use shoal_types::{PeerId, VolumeId};
 use shoal_ublk::{Device, DeviceRecord};
 use tracing::warn;
 
+use abandoned::AbandonedDevices;
 use detach::Detach;
 use entry::{DeviceEntry, KernelConnection, KernelDevice, Phase};
 use leftovers::{Leftovers, ScanState};
@@ -36,7 +40,8 @@ use super::volumes::{HeadObserver, Heads};
 use super::{Context, Event, Followup};
 use crate::cleanup;
 use crate::devices::nbd::NbdDevice;
-use crate::devices::{DeviceError, DeviceRequest, TakeDownError, ublk};
+use crate::devices::ublk::{Removal, Server};
+use crate::devices::{DeviceError, DeviceRequest, TakeDownError, sweep, ublk, ublk_path};
 use crate::os::clock;
 use crate::threads::io::{IoMessage, fronts};
 use crate::threads::meta::MetaError;
@@ -63,10 +68,12 @@ pub enum DeviceEvent {
     UblkAdded { volume: VolumeId, device: Arc<Device>, record: DeviceRecord },
     /// Bring-up: the kernel began the recovery of an existing ublk device.
     UblkReclaimed { volume: VolumeId, device: Arc<Device> },
+    /// Bring-up: the kernel has not released an existing ublk device from its previous server yet.
+    UblkNotReleased { volume: VolumeId },
     /// Bring-up: the I/O thread serves the queues of the ublk device.
     UblkQueuesReady { volume: VolumeId, number: u32, is_new: bool },
     /// Bring-up: the ublk device is live.
-    UblkStarted { volume: VolumeId },
+    UblkStarted { volume: VolumeId, number: u32 },
     /// Bring-up: the kernel's NBD client is connected.
     NbdConnected { volume: VolumeId, device: NbdDevice, connection: KernelConnection },
     /// Bring-up: a step failed.
@@ -82,11 +89,16 @@ pub enum DeviceEvent {
     /// Forced detach: the I/O thread fails all requests of the device.
     QueuesFenced { detach: Detach },
     /// Detach: the attempt to remove the kernel device has completed.
-    TakenDown { detach: Detach, result: Result<(), TakeDownError> },
+    TakenDown { detach: Detach, result: Result<Removal, TakeDownError> },
     /// Detach: the head was closed.
     HeadClosed { detach: Detach, generation: u64 },
     /// Detach: the proposal to end the attachment has completed.
     Detached { detach: Detach, result: ProposalResult },
+
+    /// The removal of a device that no request waits for has completed, or has failed (`None`).
+    Discarded(Option<Removal>),
+    /// An attempt to remove the abandoned devices has completed, and these are gone.
+    AbandonedRemoved { numbers: Vec<u32> },
 
     /// Leftovers: the scan has completed.
     Scanned(Result<Leftovers, StepError>),
@@ -103,6 +115,7 @@ pub struct Devices {
     context: Rc<Context>,
     entries: BTreeMap<VolumeId, DeviceEntry>,
     scan: ScanState,
+    abandoned: AbandonedDevices,
     /// Whether the entries have been reconciled with a current cluster state.
     is_reconciled: bool,
     /// Attach requests that arrived before that, with their deadlines in milliseconds.
@@ -131,6 +144,7 @@ impl Devices {
             context,
             entries: BTreeMap::new(),
             scan: ScanState::default(),
+            abandoned: AbandonedDevices::default(),
             is_reconciled: false,
             early_waiters: Vec::new(),
             reporting_vanished: HashSet::new(),
@@ -156,12 +170,13 @@ impl Devices {
                 self.serve_ublk_queues(volume, device, true);
             }
             DeviceEvent::UblkReclaimed { volume, device } => {
-                self.serve_ublk_queues(volume, device, false);
+                self.on_reclaimed(volume, device);
             }
+            DeviceEvent::UblkNotReleased { volume } => self.on_not_released(volume, heads),
             DeviceEvent::UblkQueuesReady { volume, number, is_new } => {
                 self.start_ublk(volume, number, is_new);
             }
-            DeviceEvent::UblkStarted { volume } => self.on_up(volume),
+            DeviceEvent::UblkStarted { volume, number } => self.on_ublk_started(volume, number),
             DeviceEvent::NbdConnected { volume, device, connection } => {
                 let connection = Some(connection);
                 self.set_kernel_device(volume, KernelDevice::Nbd { device, connection });
@@ -189,6 +204,9 @@ impl Devices {
                 self.propose_detach(detach, generation)
             }
             DeviceEvent::Detached { detach, result } => return self.on_detached(detach, result),
+
+            DeviceEvent::Discarded(removal) => self.track_removal(removal),
+            DeviceEvent::AbandonedRemoved { numbers } => self.abandoned.finish_attempt(&numbers),
 
             DeviceEvent::Scanned(result) => self.on_scanned(result, heads, startup),
             DeviceEvent::VerifyBarrier { volume, result } => {
@@ -237,6 +255,7 @@ impl Devices {
             self.scan_leftovers();
         }
         self.expire_early_waiters(now_ms);
+        self.remove_abandoned(now_ms);
         for volume in self.volumes() {
             self.expire_waiters(volume, now_ms, heads);
             let Some(entry) = self.entries.get_mut(&volume) else { continue };
@@ -275,6 +294,34 @@ impl Devices {
             |head: &ServedDevice| head.exported || !self.entries.contains_key(&head.volume_id);
         lines.extend(heads.into_iter().filter(has_own_line));
         lines
+    }
+
+    /// Builds the reply to `device.stuck`.
+    pub fn list_stuck(&self) -> Vec<StuckDevice> {
+        let attached = self.entries.values().filter(|entry| entry.is_stuck).filter_map(|entry| {
+            Some(StuckDevice { path: entry.path()?, volume: Some(entry.spec.name.clone()) })
+        });
+        let abandoned = self.abandoned.numbers().map(ublk_path);
+        attached.chain(abandoned.map(|path| StuckDevice { path, volume: None })).collect()
+    }
+
+    /// Handles `device.fail`: fences the device without ending its attachment. The next boot creates it again.
+    ///
+    /// # Errors
+    /// `not_found` if the volume has no device on this peer.
+    pub fn fail_io(&mut self, volume: VolumeId, heads: &mut Heads) -> Result<Empty, ControlError> {
+        let missing = || ControlError::not_found("the volume has no device on this peer");
+        let entry = self.entries.get_mut(&volume).ok_or_else(missing)?;
+        if entry.kernel.is_none() {
+            return Err(missing());
+        }
+        // A fenced device never writes, so its attachment need not be verified, which would take a quorum.
+        if matches!(entry.phase, Phase::Verifying | Phase::Unverified { .. }) {
+            entry.phase = Phase::Waiting;
+        }
+        self.fence_because(volume, "it is blocked, and the machine is shutting down");
+        self.advance(volume, heads);
+        Ok(Empty {})
     }
 
     fn volumes(&self) -> Vec<VolumeId> {
@@ -318,17 +365,21 @@ impl Devices {
             && self.context.meta.read(|state| state.service_of(volume).is_some()) == Some(true)
     }
 
-    /// Makes the device fail all I/O with EIO until it is detached, also under a later process.
     fn fence(&mut self, volume: VolumeId) {
+        self.fence_because(volume, "another attachment took over");
+    }
+
+    /// Makes the device fail all I/O with EIO until it is detached, also under a later process.
+    fn fence_because(&mut self, volume: VolumeId, cause: &str) {
         let Some(entry) = self.entries.get_mut(&volume) else { return };
         if entry.is_fenced {
             return;
         }
         entry.is_fenced = true;
         let name = entry.spec.name.clone();
-        warn!(volume = %name, "device fenced: another attachment took over");
+        warn!(volume = %name, "device fenced: {cause}");
         if entry.kernel.is_none() && !matches!(entry.phase, Phase::Starting) {
-            return self.remove(volume, "another attachment took over");
+            return self.remove(volume, cause);
         }
         if self.stalls_if_fenced(volume) {
             self.send_to_io_thread(volume, IoMessage::Front(fronts::ublk::stall(volume)));
@@ -347,6 +398,7 @@ impl Devices {
     fn remove(&mut self, volume: VolumeId, reason: &str) {
         let Some(mut entry) = self.entries.remove(&volume) else { return };
         entry.answer_waiters(&Err(ControlError::new(ErrorCode::Conflict, reason)));
+        entry.queued_detaches.into_iter().for_each(Detach::succeed);
         let event =
             ControlEvent::HeadChanged { volume: entry.spec.name.clone(), state: ServeState::Gone };
         self.context.broadcast(&event);
@@ -366,13 +418,31 @@ impl Devices {
     }
 
     /// Removes a kernel device by force in the background. `why` describes it for the log.
-    fn discard(&self, device: KernelDevice, why: &'static str) {
+    fn discard(&self, device: KernelDevice, server: Server, why: &'static str) {
         let dir = self.context.config.device_dir.clone();
         self.spawn_worker(move || {
-            if let Err(error) = device.take_down(&dir, true) {
+            let result = device.take_down(&dir, true, server);
+            if let Err(error) = &result {
                 warn!(path = %device.path().display(), why, ?error, "failed to remove a device");
             }
-            Followup::None
+            DeviceEvent::Discarded(result.ok())
+        });
+    }
+
+    fn track_removal(&mut self, removal: Option<Removal>) {
+        if let Some(Removal::Abandoned(number)) = removal {
+            warn!(device = number, "abandoned a ublk device that the kernel does not release");
+            self.abandoned.add(number);
+        }
+    }
+
+    /// Removes the abandoned devices that the kernel has released in the meantime.
+    fn remove_abandoned(&mut self, now_ms: u64) {
+        let Some(mut numbers) = self.abandoned.start_attempt(now_ms) else { return };
+        let dir = self.context.config.device_dir.clone();
+        self.spawn_worker(move || {
+            numbers.retain(|number| sweep::try_to_remove(&dir, *number));
+            DeviceEvent::AbandonedRemoved { numbers }
         });
     }
 

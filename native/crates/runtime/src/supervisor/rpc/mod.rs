@@ -97,6 +97,8 @@ impl Supervisor {
             Request::SealSecret(params, to) => to.answer(secrets::seal(&params)),
             Request::OpenSecrets(params, to) => to.answer(Ok(secrets::open(context, &params))),
             Request::ListDevices(of, to) => to.answer(Ok(list_devices(&of, devices, &reporter))),
+            Request::ListStuckDevices(_, to) => to.answer(Ok(devices.list_stuck())),
+            Request::FailDevice(of, to) => to.answer(devices.fail_io(of.volume_id, heads)),
             Request::ListClients(_, to) => to.answer(Ok(clients::list(context))),
             Request::GetStatus(params, to) => self.peer_queries.status(&params, to, &reporter),
             Request::CheckMtu(_, to) => path_mtu::check(context, to),
