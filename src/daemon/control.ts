@@ -24,10 +24,12 @@ import type { DataEvent } from '../data/protocol.ts'
 import { driveCheckMs } from '../disk/drives.ts'
 import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
 import { Grower } from '../drivers/mount/grower.ts'
+import { findSystemd } from '../filesystems/boot-units.ts'
 import { AlertDispatcher } from '../services/monitoring/alerts/dispatcher.ts'
 import type { RemoteApi } from '../services/remote-api/remote-api.ts'
 import type { Devices } from '../ublk/devices.ts'
-import { flushAll, unmountAll } from '../ublk/unmount.ts'
+import { guardIntervalMs, readCounters, ShutdownGuard } from '../ublk/shutdown-guard.ts'
+import { flushAll, isSystemStopping, unmountAll } from '../ublk/unmount.ts'
 import { admission } from './admission.ts'
 import { listen } from './api/listener.ts'
 import { buildServices } from './api/services.ts'
@@ -96,6 +98,7 @@ export class Control {
   #plugin: DockerPlugin | undefined
   #grower: Grower | undefined
   #machine: MachineWatch | undefined
+  #shutdownGuard: Loop | undefined
   #diskHealth: DiskHealthMonitor | undefined
   #driveLabels: Loop | undefined
   #devices: Devices | undefined
@@ -198,6 +201,18 @@ export class Control {
       peer: this.peer,
     })
     this.#machine = new MachineWatch({ ...local, services })
+    if (findSystemd()) this.#shutdownGuard = this.#guardShutdown(cluster)
+  }
+
+  #guardShutdown({ data }: ClusterPort): Loop {
+    const { clock, log, loops } = this.#init
+    const removeAllDevices = async () => {
+      await this.#link?.stop(dataStopMs)
+      await this.#removeDevices()
+    }
+    const host = { isSystemStopping, readCounters, removeAllDevices }
+    const guard = new ShutdownGuard({ data, clock, log, ...host })
+    return loops.repeat('watch for blocked devices', guardIntervalMs, () => guard.check())
   }
 
   /** The previous data process could write to its configuration, which determines its confinement. */
@@ -272,6 +287,7 @@ export class Control {
     this.#machine?.stop()
     await this.#stopFloatingServices?.()
     if (reason !== 'daemon') await this.#unmountDevices()
+    this.#shutdownGuard?.stop()
     this.#leaderLoops?.stop()
     this.#maintenance?.stop()
     this.#feed?.stop()
