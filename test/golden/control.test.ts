@@ -106,6 +106,8 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'cluster.announce_authority': { seed: '07'.repeat(32), ca: 'pem' },
   'client.list': {},
   'volume.usages': { volumes: [1, 2] },
+  'device.stuck': {},
+  'device.fail': { volume_id: 5 },
 }
 
 const headerBytes = 4
