@@ -61,11 +61,12 @@ export async function runWithCluster(
   script: string,
   shape: GuestShape,
   options: GuestOptions = {},
+  env: Record<string, string> = {},
 ): Promise<string> {
   const SHOAL_VM_PEER = peerClient()
   const cluster = await makeCluster(shape)
   try {
-    return runInGuest(script, { SHOAL_VM_PEER, SHOAL_VM_CLUSTER: cluster.dir }, options)
+    return runInGuest(script, { ...env, SHOAL_VM_PEER, SHOAL_VM_CLUSTER: cluster.dir }, options)
   } finally {
     cluster.remove()
   }
