@@ -75,7 +75,7 @@ const allowedImports: Record<string, readonly string[]> = {
     'services/volume',
     'ublk',
   ],
-  'services/doctor': [...clusterState, 'services/failover/requirements'],
+  'services/doctor': [...clusterState, 'filesystems/mount-table', 'services/failover/requirements'],
   'services/qualify': [...clusterState, 'disk', 'native', 'placement', 'services/doctor/machine'],
 
   api: [...clusterState, 'disk', 'placement', 'services', 'ublk'],

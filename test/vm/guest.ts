@@ -45,7 +45,7 @@ export function buildExample(name: string): string {
   return join(target, 'debug', 'examples', name)
 }
 
-/** Returns the client of the control socket that scripts/shoal-lib.sh uses, unless $SHOAL_VM_PEER names one. */
+/** Returns the path of the control client for scripts/shoal-lib.sh. $SHOAL_VM_PEER overrides it. */
 export function peerClient(): string {
   return process.env.SHOAL_VM_PEER ?? buildExample('data-peer')
 }

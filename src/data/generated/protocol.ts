@@ -1891,7 +1891,7 @@ export type StoreUsages = {
   disks: { [key in DiskId]: StoreUsage }
 }
 
-/** A ublk device that the kernel does not release from an earlier data process. Its I/O neither completes nor fails. */
+/** A ublk device that the kernel does not release from an earlier data process. Its I/O is blocked. */
 export type StuckDevice = {
   /** The path of the device, such as `/dev/ublkb0`. */
   path: string

@@ -97,7 +97,7 @@ pub struct ServedDevice {
     pub head: HeadStats,
 }
 
-/// A ublk device that the kernel does not release from an earlier data process. Its I/O neither completes nor fails.
+/// A ublk device that the kernel does not release from an earlier data process. Its I/O is blocked.
 #[derive(Clone, Debug, Serialize, TS)]
 pub struct StuckDevice {
     /// The path of the device, such as `/dev/ublkb0`.

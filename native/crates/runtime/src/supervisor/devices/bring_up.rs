@@ -199,6 +199,18 @@ impl Devices {
         });
     }
 
+    pub(super) fn on_nbd_connected(
+        &mut self,
+        volume: VolumeId,
+        device: nbd::NbdDevice,
+        connection: KernelConnection,
+    ) {
+        let connection = Some(connection);
+        self.set_kernel_device(volume, KernelDevice::Nbd { device, connection });
+        self.on_up(volume);
+        self.disconnect_fenced_nbd(volume);
+    }
+
     /// Schedules a reconnect if the kernel's connection is gone. The kernel queues I/O until then.
     fn detect_lost_nbd_connection(&mut self, volume: VolumeId, heads: &Heads) {
         let head = heads.get(volume).filter(|head| matches!(head.state, HeadState::Granted { .. }));

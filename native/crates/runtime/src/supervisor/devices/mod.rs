@@ -169,19 +169,14 @@ impl Devices {
                 self.set_kernel_device(volume, KernelDevice::Ublk(record));
                 self.serve_ublk_queues(volume, device, true);
             }
-            DeviceEvent::UblkReclaimed { volume, device } => {
-                self.on_reclaimed(volume, device);
-            }
+            DeviceEvent::UblkReclaimed { volume, device } => self.on_reclaimed(volume, device),
             DeviceEvent::UblkNotReleased { volume } => self.on_not_released(volume, heads),
             DeviceEvent::UblkQueuesReady { volume, number, is_new } => {
                 self.start_ublk(volume, number, is_new);
             }
             DeviceEvent::UblkStarted { volume, number } => self.on_ublk_started(volume, number),
             DeviceEvent::NbdConnected { volume, device, connection } => {
-                let connection = Some(connection);
-                self.set_kernel_device(volume, KernelDevice::Nbd { device, connection });
-                self.on_up(volume);
-                self.disconnect_fenced_nbd(volume);
+                self.on_nbd_connected(volume, device, connection);
             }
             DeviceEvent::BringUpFailed { volume, error } => {
                 self.on_bring_up_failed(volume, error.to_string(), heads);

@@ -42,7 +42,13 @@ impl Supervisor {
     /// Serves one request. Its handler owns the responder, and may reply later.
     pub(super) fn on_call(&mut self, call: Call) {
         self.context.meta.send(MetaMessage::ControlAlive);
-        let Some(request) = Request::parse(&call.method, call.params, call.sink) else { return };
+        // An invalid request has already been answered.
+        if let Some(request) = Request::parse(&call.method, call.params, call.sink) {
+            self.on_request(request);
+        }
+    }
+
+    fn on_request(&mut self, request: Request) {
         let Self { context, membership, disks, heads, devices, integrity, .. } = self;
         let reporter = Reporter::new(context, disks, heads, integrity);
         match request {
