@@ -1,6 +1,7 @@
 // Follows the advice with which this version refuses an old cluster: release 1.2 raises the frozen
 // clusters of releases 1.0 and 1.1 to level 3. Their consensus logs then still begin at the old
 // level (decision 0168).
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -43,8 +44,10 @@ for (const level of [1, 2]) {
   let cluster: ThawedCluster
   let newPeerDir = ''
   let members = 0
+  let oldCache: Buffer
   before(test, async () => {
     cluster = new ThawedCluster(`level-${level}`)
+    oldCache = readFileSync(cluster.pathOf('p3/meta/known'))
     const { client } = cluster.contents
     for (const peer of peers) await cluster.demo.act('start', peer, previous)
     // The level is raised only while every peer runs.
@@ -72,6 +75,8 @@ for (const level of [1, 2]) {
   test('a peer that was killed since is refused, until release 1.2 has stopped it cleanly', async () => {
     const { demo } = cluster
     await demo.act('kill', 'p3')
+    // A change of the voters may have refreshed the cached state, which would suffice for a start.
+    writeFileSync(cluster.pathOf('p3/meta/known'), oldCache)
     await cluster.expectRefusedStart('p3', level)
     await demo.act('start', 'p3', previous)
     await until('the level at p3', async () => (await levelAt(cluster, 'p3')) === 3)
