@@ -110,6 +110,22 @@ pub enum DeviceEvent {
     OfflineDetachReported { volume: VolumeId, generation: u64, result: ProposalResult },
 }
 
+/// Why a device is made to fail its I/O.
+#[derive(Clone, Copy)]
+enum FenceCause {
+    Takeover,
+    Shutdown,
+}
+
+impl FenceCause {
+    fn reason(self) -> &'static str {
+        match self {
+            Self::Takeover => "another attachment took over",
+            Self::Shutdown => "it is blocked, and the machine is shutting down",
+        }
+    }
+}
+
 /// The block devices of this peer.
 pub struct Devices {
     context: Rc<Context>,
@@ -314,7 +330,7 @@ impl Devices {
         if matches!(entry.phase, Phase::Verifying | Phase::Unverified { .. }) {
             entry.phase = Phase::Waiting;
         }
-        self.fence_because(volume, "it is blocked, and the machine is shutting down");
+        self.fence_because(volume, FenceCause::Shutdown);
         self.advance(volume, heads);
         Ok(Empty {})
     }
@@ -361,20 +377,20 @@ impl Devices {
     }
 
     fn fence(&mut self, volume: VolumeId) {
-        self.fence_because(volume, "another attachment took over");
+        self.fence_because(volume, FenceCause::Takeover);
     }
 
     /// Makes the device fail all I/O with EIO until it is detached, also under a later process.
-    fn fence_because(&mut self, volume: VolumeId, cause: &str) {
+    fn fence_because(&mut self, volume: VolumeId, cause: FenceCause) {
         let Some(entry) = self.entries.get_mut(&volume) else { return };
         if entry.is_fenced {
             return;
         }
         entry.is_fenced = true;
         let name = entry.spec.name.clone();
-        warn!(volume = %name, "device fenced: {cause}");
+        warn!(volume = %name, "device fenced: {}", cause.reason());
         if entry.kernel.is_none() && !matches!(entry.phase, Phase::Starting) {
-            return self.remove(volume, cause);
+            return self.remove(volume, cause.reason());
         }
         if self.stalls_if_fenced(volume) {
             self.send_to_io_thread(volume, IoMessage::Front(fronts::ublk::stall(volume)));
@@ -383,8 +399,11 @@ impl Devices {
         self.send_to_io_thread(volume, IoMessage::FenceDevice { volume, done: Box::new(|| {}) });
         self.rewrite_record(volume);
         self.disconnect_fenced_nbd(volume);
-        let message =
-            format!("the device of {name} fails I/O with EIO until you run: shoal detach {name}");
+        let end = match cause {
+            FenceCause::Takeover => format!("you run: shoal detach {name}"),
+            FenceCause::Shutdown => "the next boot, because it blocked the shutdown".to_owned(),
+        };
+        let message = format!("the device of {name} fails I/O with EIO until {end}");
         let subject = format!("volume {}", volume.0);
         self.context.record_event(Severity::Warn, "device_fenced", message, subject);
     }
