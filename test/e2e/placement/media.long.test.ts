@@ -1,6 +1,7 @@
 // Grows a cluster from one divided drive to three servers with flash and hard disks, and checks at each step
 // what happens to a volume that exists from the start. It needs root for loop devices.
-import { join } from 'node:path'
+import { readFileSync } from 'node:fs'
+import { basename, join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Reply } from '../../../src/api/contract.ts'
@@ -44,6 +45,15 @@ async function addServer(at: number, disk: string): Promise<void> {
 
 function file(at: number, name: string): string {
   return join(peers[at]!.dir, name)
+}
+
+/** Adds up the third field of each device's statistics, which counts sectors. */
+function bytesReadFrom(devices: readonly string[]): number {
+  const fieldsOf = (device: string) =>
+    readFileSync(`/sys/block/${basename(device)}/stat`, 'utf8')
+      .trim()
+      .split(/ +/)
+  return devices.reduce((sum, device) => sum + 512 * Number(fieldsOf(device)[2]), 0)
 }
 
 function policy() {
@@ -130,6 +140,22 @@ test('hard disks receive nothing, until the policy becomes hybrid', async () => 
   await shoal(0, 'policy set default --class flash:1,hdd:2')
   await settled(3)
   assert.is(await onHardDisks(), 2 * (await policy()).pg_count)
+})
+
+test('flash serves the reads of a peer that has only a hard disk', async () => {
+  await shoal(0, 'export delete db')
+  uri = (await exportAt(api(2), 'db', { limitMs: hangGuardMs })).uri
+  await until('the folds, which read the logs', async () => {
+    const own = await Promise.all(peers.map((_, at) => api(at).call('disk.list')))
+    return own.flat().every(disk => (disk.stats?.memory_dirty ?? 0) === 0)
+  })
+  const before = bytesReadFrom(hardDisks)
+  // One request at a time: a head avoids an SSD for a while once a read from it has timed out.
+  const reads = Array.from({ length: 768 }, (_, at) => ['-c', `read -q -P 0x5a ${64 * at}k 64k`])
+  await tool('qemu-io', '-f', 'raw', ...reads.flat(), uri)
+  const rotating = bytesReadFrom(hardDisks) - before
+  console.log(`hard disks served ${rotating} bytes of a read of 48 MiB`)
+  assert.ok(rotating <= 0.01 * 48 * 2 ** 20)
 })
 
 test('one command drains the divided drive, and one removes it', async () => {
