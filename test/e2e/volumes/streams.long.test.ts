@@ -89,7 +89,7 @@ test('digests follow their definition, and ignore whether zeros are allocated', 
   const expected = [sparse.digest('hex'), createHash('sha256').update(image).digest('hex')]
   for (const name of ['a@tue', 'a@wed'])
     assert.equal([await digestOf(name), await digestOf(name, true)], expected)
-  assert.is(await snapshot('digest a@wed --raw'), `${expected[1]}  a@wed\nexit 0\n`)
+  assert.is(await snapshot('diff a@wed --digest --raw'), `${expected[1]}  a@wed\nexit 0\n`)
 })
 
 test("Ceph's format is sent on request, and its progress in a pipe has no total", async () => {
