@@ -138,7 +138,7 @@ test('an image that ends just before one of its tables is refused', async () => 
   }
 })
 
-test('a VHD has the size in its footer, whoever created it, and no parent', async () => {
+test('a VHD has the size in its footer, from any creator, and no parent', async () => {
   const path = join(await create('footers', convert('vpc -o force_size', 'a.vhd')), 'a.vhd')
   const patch = (offset: number, bytes: number[]) => {
     const file = readFileSync(path)

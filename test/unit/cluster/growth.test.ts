@@ -123,7 +123,7 @@ test('two partitions of one drive are one disk, for the default policy and for t
   assert.match(mirrored.finding('copies_together')!.message, 'on one drive')
 })
 
-test('a cluster that has shrunk to two servers is told how to keep two replicas', () => {
+test('a cluster that has shrunk to two servers gets advice to keep two replicas', () => {
   const cluster = new GrowingCluster(ssds(1, 2, 3), small)
   cluster.change({ type: 'disk_state', disk: 3, state: 'out' })
   assert.match(cluster.finding('degraded')!.next, 'shoal policy set default --replicas 2')

@@ -17,7 +17,7 @@ use crate::devices::{DeviceError, DeviceRequest, TakeDownError, ublk, ublk_path}
 use crate::threads::io::volumes::HeadKey;
 
 /// How long the kernel may take to release a ublk device from a dead server before the device counts as stuck.
-/// It takes up to 32 seconds for a device that still has the default request timeout.
+/// The release takes up to 32 seconds for a device that still has the default request timeout.
 const STUCK_AFTER_MS: u64 = 60_000;
 
 pub struct DeviceEntry {

@@ -60,7 +60,7 @@ pub enum OpState {
     Submitted(PortKey),
     /// It is waiting for a port.
     Parked,
-    /// It is waiting in its lane for room in the memory budget.
+    /// The request is waiting in its lane for room in the memory budget.
     Waiting,
     /// It was failed with EIO while this port was still processing it.
     Abandoned(PortKey),
