@@ -35,7 +35,7 @@ const functionLinesUsual = 40
 const longFunctionShareMax = 0.05
 const methodsMax = 100
 const fieldsMax = 25
-/** Its fields are the tables of a stored format. */
+/** The type that may exceed the limit on fields, because they are the tables of a stored format. */
 const clusterState = 'native/crates/state/src/cluster.rs#ClusterState'
 const tidy = suite('tidy')
 

@@ -12,7 +12,7 @@ interface Component {
   name: string
   version: string
   license: string
-  /** Its authors or its home, for a component that has no licence file. */
+  /** The component's authors or home page, shown if it has no licence file. */
   origin: string
   dir: string
 }

@@ -14,7 +14,7 @@ export type Lane = 'rust' | 'host' | 'isolated' | 'soak' | 'alone'
 /** What the schedule needs to know about a test. */
 export interface Planned {
   lane: Lane
-  /** Its expected duration. */
+  /** The test's expected duration. */
   seconds: number
 }
 

@@ -15,7 +15,7 @@ import { sampled } from '../../helpers/size.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
 const stallMsMax = 5_000
-/** It exceeds the lease, and the time in which the leader decides. */
+/** The length of an outage. It exceeds the lease, and the time in which the leader decides. */
 const outageMs = 7_000
 
 const links = {

@@ -134,7 +134,7 @@ function statefulSet(name: string, storageClassName: string) {
   }
 }
 
-/** It polls rarely, because most conditions start kubectl. */
+/** Waits for a condition. It polls rarely, because most conditions start kubectl. */
 async function until(what: string, isTrue: () => boolean | Promise<boolean>): Promise<void> {
   const probe = async () => (await isTrue()) || undefined
   assert.ok(await poll(hangGuardMs, 2_000, probe), `timed out waiting for ${what}`)

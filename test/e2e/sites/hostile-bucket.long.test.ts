@@ -95,7 +95,7 @@ async function createFilled(volume: string, seed: number): Promise<Buffer> {
   return image
 }
 
-/** It stands for the public part of the key, which suffices to encrypt. */
+/** Starts an encrypted object, as an intruder could who has only the public part of the key. */
 const newObject = () => new (native().BackupObject)(parseAgeKey(goldenKey), null)
 
 async function bytesOf(object: BackupObject): Promise<Buffer> {

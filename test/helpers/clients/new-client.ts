@@ -4,7 +4,7 @@ import { spawn } from 'node:child_process'
 import { connect, type Socket } from 'node:net'
 import { dirname } from 'node:path'
 
-/** It reads nothing, so that the server's greeting stays in the socket. */
+/** A program that connects and reads nothing, so that the server's greeting stays in the socket. */
 const connector = `
   const socket = require('node:net').connect(process.argv[1]).pause()
   socket.on('error', () => process.exit(1))

@@ -20,7 +20,7 @@ export class CachedCluster extends DemoCluster {
     return apiOf(this.peer(peer).server)
   }
 
-  /** It is outside the peer directory, so the data process needs its broker to open it. */
+  /** Returns the cache file's path. It is outside the peer directory, so only the broker can open it. */
   cachePath(peer: string): string {
     return join(this.dir, `cache-of-${peer}`)
   }

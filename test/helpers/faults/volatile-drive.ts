@@ -14,7 +14,7 @@ export class VolatileDrive {
   readonly serial: string
   readonly image: string
   readonly #cacheSocket: string
-  /** It differs from that of the cache if a server between the two drops the flushes. */
+  /** The drive's NBD socket. It differs from the cache's if a server between the two drops the flushes. */
   readonly #socket: string
   readonly #servers: ChildProcess[] = []
   readonly #loops = new LoopDevices()

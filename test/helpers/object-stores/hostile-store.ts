@@ -12,7 +12,7 @@ export interface StoredVersion {
   body: Buffer | null
   timeMs: number
   lock?: { mode: string; endMs: number } | undefined
-  /** It is in an archive class, and cannot be read. */
+  /** Whether the object is in an archive class, and cannot be read. */
   isArchived?: boolean
 }
 

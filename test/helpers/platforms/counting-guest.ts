@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { tool } from '../cluster/demo-cluster.ts'
 import { until } from '../until.ts'
 
-/** It writes through the BIOS (INT 13h, function 43h), and halts permanently after an error. */
+/** The guest's boot sector. It writes through the BIOS (INT 13h, function 43h), and halts after an error. */
 const source = `
   .code16
   xor %ax, %ax

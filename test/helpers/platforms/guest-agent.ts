@@ -29,7 +29,7 @@ const confine = `set -eu
 export class ConfinedAgent {
   /** The mount point of the file system. */
   readonly dir: string
-  /** It exists once the agent is known to be confined. */
+  /** The guest agent's socket, which exists once the agent is known to be confined. */
   readonly socket: string
   readonly #root: string
   #process: ChildProcess | undefined

@@ -12,7 +12,7 @@ import { peerPaths } from '../../../src/common/paths.ts'
 import type { NetCluster } from '../cluster/net-cluster.ts'
 import { shoalPath } from '../run-shoal.ts'
 
-/** It suffices for a peer in an emulated guest. */
+/** The command's time limit, which suffices for a peer in an emulated guest. */
 const limitMs = 600_000
 
 /** Owns the process of the command. Its progress and its report are printed. */

@@ -7,7 +7,7 @@ import { blockBytes, volumeBlocks } from '../world/storage.ts'
 import type { Answer, BoundCall, Stage } from './stage.ts'
 
 type Request = () => Promise<Answer<unknown>>
-/** Its requests, and those that remove what they may have created. */
+/** A routine job of the operator: its requests, and those that remove what they may have created. */
 type Chore = { work: Request[]; cleanup: Request[] }
 
 const size = volumeBlocks * blockBytes

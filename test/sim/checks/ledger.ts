@@ -19,7 +19,7 @@ export interface Capture {
   readonly volume: number
   readonly content: string
   readonly takenMs: number
-  /** Its position among all captures. */
+  /** The position of this capture among all captures. */
   readonly order: number
 }
 

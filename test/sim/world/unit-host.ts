@@ -13,7 +13,7 @@ import type { Peer } from './peer.ts'
 interface Run {
   readyMs: number
   exitMs: number
-  /** It is paused from here until `killedMs`, unless the deadline is postponed in between. */
+  /** The service is paused from this time until `killedMs`, unless the deadline is postponed in between. */
   deadlineMs: number
   killedMs: number
   canPause: boolean
@@ -27,7 +27,7 @@ const holdMs = 10_000
 
 /** Owns the only unit of one machine. */
 export class UnitHost {
-  /** They are notified before each start, and before the end of each pause. */
+  /** Callbacks that run before each start, and before the end of each pause. */
   readonly observers: ((isStart: boolean) => void)[] = []
   /** Whether each start fails. */
   isBroken = false

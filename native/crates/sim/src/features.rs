@@ -23,7 +23,8 @@ pub(crate) enum Workload {
     Options,
 }
 
-/// Their number is prime, so each meets every scenario when they take turns.
+/// The workloads by name. Their number is prime, so that consecutive seeds combine each of them
+/// with every scenario.
 const WORKLOADS: [(&str, Workload); 11] = [
     ("plain", Workload::Plain),
     ("snapshots", Workload::Snapshots),

@@ -26,7 +26,7 @@ pub enum Channel {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
     Plain,
-    /// It has reservation commands, resets and frequent failures of the head.
+    /// The run has reservation commands, resets and frequent failures of the head.
     Eventful,
     /// The volume grows, and the initiators read its end.
     Growing,

@@ -36,7 +36,7 @@ struct Connection {
     boot_id: u64,
     /// Whether an [`Event::Connection`] is scheduled.
     check_scheduled: bool,
-    /// Its path, if the link has paths.
+    /// The connection's network path, if the link has paths.
     via: Option<Via>,
     /// Since when its path, or its dial, has delivered nothing.
     silent_since_us: Option<u64>,

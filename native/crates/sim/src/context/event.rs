@@ -352,7 +352,7 @@ pub enum ServiceEvent {
     Claim {
         generation: u64,
     },
-    /// Its answer reaches the voter.
+    /// The tie-breaker's answer reaches the voter.
     Claimed {
         generation: u64,
         winner: u64,

@@ -23,7 +23,7 @@ pub struct HeadProcess {
     /// The head only cuts snapshots and sweeps layers, and has no clients.
     pub is_job: bool,
     pub tick_due: bool,
-    /// Its peer has closed or revoked it, so that its requests may fail.
+    /// Whether the head's peer has closed or revoked it, so that its requests may fail.
     pub is_dismissed: bool,
 }
 

@@ -8,7 +8,7 @@ use crate::context::{Context, VolumeRecord};
 use crate::operator::{attach, observe_volume};
 use crate::plan::{Site, SitePlan};
 
-/// It can end a lease, and is longer than the timeouts of reports and probes.
+/// The length of a short stall. It can end a lease, and exceeds the timeouts of reports and probes.
 const PAUSE_US: u64 = 3_000_000;
 const PAUSES: u32 = 6;
 /// A stall can outlast the time for which the leader takes a peer for slow.

@@ -23,7 +23,8 @@ const SILENCE_US_MAX: u64 = 1_000_000;
 const REQUEST_US_MAX: u64 = 5_000_000;
 /// The time in which the leader must have chosen a side.
 const CHOICE_US: u64 = 7_000_000;
-/// It exceeds the time after which the leader readmits a peer whose links are good.
+/// How long a trial watches that an exclusion stays. This exceeds the time after which the leader
+/// readmits a peer whose links are good.
 const STABLE_US: u64 = 13_000_000;
 /// The outages of a bad port. The first ones may each cause an eviction and a resync.
 const OUTAGES: u64 = 7;

@@ -5,9 +5,9 @@
 pub enum Size {
     /// The variable is not set, as in `npm test`.
     Sample,
-    /// Its value is `short`, as in the gate.
+    /// The variable is `short`, as in the gate.
     Short,
-    /// It has any other value, as in the full run.
+    /// The variable has any other value, as in the full run.
     Full,
 }
 

@@ -210,7 +210,7 @@ fn lost_voters_that_return_as_a_majority_step_down() {
     }
 }
 
-/// Their membership belongs to the old incarnation, and must be ignored until the survivor's
+/// The lost voters' membership belongs to the old incarnation, and is ignored until the survivor's
 /// snapshot arrives.
 #[test]
 fn lost_voters_that_become_learners_do_not_elect_each_other() {

@@ -210,7 +210,7 @@ fn a_former_voter_that_lost_its_log_does_not_become_a_learner() {
     assert_eq!(voters(&cluster), [1, 3, 4], "no replacement is available");
 }
 
-/// It never receives its removal, and Raft does not make a learner notice that it has no leader.
+/// The learner never receives its removal, and Raft does not make it notice that it has no leader.
 #[test]
 fn a_learner_removed_while_cut_off_continues_as_a_follower() {
     let mut cluster = TestCluster::new(5, 2);

@@ -101,8 +101,8 @@ struct Write {
 /// A write that has completed but is not stable.
 struct Cached {
     write: Write,
-    /// Its position in completion order. A sync covers the writes that completed before it was
-    /// issued.
+    /// The write's position in completion order. A sync covers the writes that completed before it
+    /// was issued.
     at: u64,
 }
 

@@ -100,8 +100,8 @@ fn transient_read_error_changes_nothing() {
     assert!(waited > 100, "{waited} cells were retried");
 }
 
-/// It is damage in the middle of the log, and indistinguishable from a torn write in the last
-/// batch.
+/// An unreadable cell counts as damage in the middle of the log. In the last batch, it is
+/// indistinguishable from a torn write.
 #[test]
 fn unreadable_log_cell_is_treated_as_a_checksum_mismatch() {
     let mut rng = SeededRng::new(2);

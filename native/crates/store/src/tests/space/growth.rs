@@ -13,7 +13,7 @@ use crate::tests::harness::workload::data;
 const VOLUME: VolumeId = VolumeId(1);
 const LAYER: LayerId = LayerId(10);
 const PG: PgId = PgId::new(1, 0);
-/// It ends in the middle of a slot.
+/// The size of the grown disk, which ends in the middle of a slot.
 const GROWN_BYTES: u64 = DISK_BYTES * 3 / 2 + 5 * CELL_BYTES;
 
 fn open(image: Image, rng: &mut SeededRng) -> Rig {

@@ -25,9 +25,9 @@ pub fn address(network: usize, peer: PeerId) -> Path {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Host {
     Running,
-    /// It answers each probe after 1 to 3 s.
+    /// The remote peer answers each probe after 1 to 3 s.
     Overloaded,
-    /// Its kernel acknowledges packets, but the process does not run.
+    /// The remote peer's kernel acknowledges packets, but the process does not run.
     Paused,
     Refusing,
     Dead,

@@ -98,7 +98,7 @@ pub struct Rig {
     threads: Vec<IoThread>,
     /// What the threads have reported for the operator.
     pub warnings: std::sync::mpsc::Receiver<Warning>,
-    /// It guarantees one block to each client.
+    /// The memory budget for requests, which guarantees one block to each client.
     pub budget: RequestBudget,
     exports: Arc<ExportDirectory>,
     metrics: Arc<VolumeMetrics>,

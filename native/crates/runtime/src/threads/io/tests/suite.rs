@@ -30,7 +30,7 @@ pub enum Outcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Received,
-    /// It waits for its turn on the I/O thread.
+    /// The request is queued on the I/O thread.
     Postponed,
     Stored,
 }
