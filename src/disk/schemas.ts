@@ -58,7 +58,7 @@ export const DiskSchema = Type.Object({
 
 export const DiskClass = Type.Enum(['nvme', 'ssd', 'hdd'])
 
-/** The schema of `BlockDevice`. */
+/** The schema of a drive or partition that `lsblk` finds on this machine. */
 export const BlockDeviceSchema = Type.Object({
   path: Type.String(),
   size: Type.Integer({ description: 'bytes' }),

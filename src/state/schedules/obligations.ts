@@ -48,7 +48,8 @@ export interface Term extends Timing {
   /**
    * - `current`: a schedule provides it.
    * - `lost`: no schedule takes such copies that often. It stays until an admin releases it.
-   * - `shortened`: it applies to the copies until `until_ms`, although their schedule asks for less.
+   * - `shortened`: the schedule now keeps or locks copies for less time, or an admin has released
+   *   the term. The term's retention and lock stay in force until `until_ms`.
    * - `deleted`: its volume is gone, and its backups stay locked until `until_ms`.
    */
   state: 'current' | 'lost' | 'shortened' | 'deleted'

@@ -70,8 +70,9 @@ export class DamageLog {
   }
 
   /**
-   * Returns whether the predecessor of a backup is not among those `present`, and has been reported as damaged.
-   * Deleting that backup then accepts the loss. One that was never reported must still raise `backup_missing`.
+   * Returns whether the backup just before `at` in its chain is missing from `present` and is
+   * recorded as damaged. If so, the caller that deletes `at` marks the missing backup as deleted too.
+   * A missing backup without a damage record must still raise `backup_missing`.
    */
   async followsRecordedLoss(at: Position, present: readonly Position[]): Promise<boolean> {
     const sequence = at.sequence - 1

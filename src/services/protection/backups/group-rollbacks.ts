@@ -66,7 +66,7 @@ export class GroupRollbacks {
 }
 
 /**
- * A description of content that fits any volume. It skips a check that the dry run has already
- * made.
+ * Placeholder properties of a backup, which always pass the size, block size and encryption checks
+ * of `planInPlace`. The preceding dry run has already checked the real backup.
  */
 const fitting = { size: 0, block_size: undefined, needsKey: false }

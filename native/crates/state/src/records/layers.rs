@@ -209,7 +209,8 @@ impl LayerTree {
         self.epoch = self.epoch.next();
     }
 
-    /// Changes the disks that each dropped layer waits for, and forgets those that wait for none.
+    /// Calls `change` for each dropped layer, to edit the set of disks that must still purge it.
+    /// Removes the layers whose set is then empty.
     pub(crate) fn update_purges(&mut self, mut change: impl FnMut(LayerId, &mut Disks)) {
         self.dropped.retain_mut(|layer| {
             change(layer.id, &mut layer.purge);

@@ -249,7 +249,8 @@ pub struct Attachment {
     pub generation: u64,
     /// The front end that exposes the volume.
     pub via: Via,
-    /// Whether the device rejects writes. It is ignored if there is no device.
+    /// Whether the device, and the volume's NBD and vhost-user exports on this peer, reject writes.
+    /// The flag is ignored if the attachment has no device.
     pub read_only: bool,
     /// The number of device queues; 0 lets the peer choose.
     pub queues: u16,

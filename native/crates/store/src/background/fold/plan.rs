@@ -263,7 +263,8 @@ fn merge_settled_stamps(
     (base.join(newest.stamp), None)
 }
 
-/// Adds blocks to the group with their stamp, or creates it.
+/// Merges the blocks of `added` into the group with the same stamp (version and PG epoch).
+/// If there is no such group, appends `added`, unless it has no blocks.
 fn add_to_groups(groups: &mut Vec<Group>, added: Group) {
     match groups.iter_mut().find(|group| group.stamp == added.stamp) {
         Some(group) => group.mask |= added.mask,

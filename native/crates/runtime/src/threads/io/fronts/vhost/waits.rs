@@ -11,7 +11,7 @@ use slab::Slab;
 
 use crate::threads::io::fronts::FrontIo;
 
-/// What an operation waits for.
+/// The event that an io_uring operation of the vhost-user front end waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Awaited {
     /// A client of this volume's listener.
