@@ -213,6 +213,7 @@ export const shareRoutes = {
         remove_networks: Names('the networks that lose their access'),
         root_squash: OrNull(Type.Boolean()),
         ...changeFields,
+        reuse_name: ReuseName,
       }),
       reply: ShareSchema,
     },

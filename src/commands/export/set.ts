@@ -35,7 +35,7 @@ export default class ExportSet extends ShoalCommand {
     disable: Flags.boolean({ description: 'stop serving the export' }),
     'reuse-name': Flags.boolean({
       description:
-        'enable it although the volume has changed since its hosts were disconnected by force',
+        'enable it although its hosts were disconnected by force or by a cluster recovery, and the volume may have changed',
       dependsOn: ['enable'],
     }),
     force: Flags.boolean({

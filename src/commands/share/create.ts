@@ -47,7 +47,7 @@ export default class ShareCreate extends ShoalCommand {
       default: 'ext4',
     }),
     'reuse-name': Flags.boolean({
-      description: 'use the address although clients of another share may still reconnect to it',
+      description: 'use the address although clients of an earlier share may still reconnect to it',
     }),
     ...shareAccessFlags,
     peer: listFlag(

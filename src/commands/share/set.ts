@@ -25,6 +25,11 @@ export default class ShareSet extends ShoalCommand {
     'serve-on': Flags.string({ description: 'move the share to this standby', helpValue: 'PEER' }),
     enable: Flags.boolean({ description: 'serve the share again', exclusive: ['disable'] }),
     disable: Flags.boolean({ description: 'stop serving the share', exclusive: ['serve-on'] }),
+    'reuse-name': Flags.boolean({
+      description:
+        'enable the share although its volume has changed since it was disabled by force',
+      dependsOn: ['enable'],
+    }),
     force: Flags.boolean({
       description:
         'disable the share even if clients are connected, or remove its only working peer',
@@ -48,7 +53,7 @@ export default class ShareSet extends ShoalCommand {
     const values = Object.values(change).flat()
     if (values.every(value => value === null || value === undefined))
       throw new ShoalError('usage', 'nothing to change', { next: 'shoal share set --help' })
-    const body = { ...change, force: flags.force === true }
+    const body = { ...change, force: flags.force === true, reuse_name: flags['reuse-name'] }
     const share = await this.client(flags).call('share.set', { params: args, body })
     this.print(flags.json, share, () => formatShare(share))
   }

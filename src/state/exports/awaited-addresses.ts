@@ -1,6 +1,6 @@
 // Keeps the hosts that have lost an export away from the next export of the same volume
 // (docs/internals/clients.md, rule C6). A remote client cannot be told from its successor, so the next
-// export must not have its address. The services for NBD with TLS, iSCSI and NVMe call these functions.
+// export must not have its address. The services for NBD with TLS, iSCSI, NVMe and shares call these functions.
 import { ShoalError } from '../../common/errors.ts'
 import { shellQuote } from '../../common/text/shell-quote.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -16,12 +16,19 @@ import { tlsExports } from './tls-exports.ts'
 const awaited = new Collection<string[]>('awaited-addresses')
 
 /**
- * The generation that a volume had when its iSCSI or NVMe export was disabled by force. The key is
+ * The generation that a volume had when its export or share was disabled by force. The key is
  * the volume's ID. Every attachment and every rollback raises the generation. The value is
  * `unknownGeneration` until the volume has been detached.
  */
 const suspended = new Collection<number>('suspended-exports')
 const unknownGeneration = -1
+
+/**
+ * The incarnation of the cluster in which the operator last disabled a volume's iSCSI target. The key
+ * is the volume's ID. A missing value stands for `firstIncarnation`.
+ */
+const disabledIn = new Collection<number>('disabled-targets')
+const firstIncarnation = 1
 
 /** The flags of `shoal export create` that repeat a request. Those that are false, null or empty are omitted. */
 type Flags = Record<string, string | string[] | number | boolean | null>
@@ -74,7 +81,7 @@ export interface ExportSwitch {
 }
 
 /**
- * Runs `apply`, which changes an iSCSI or NVMe export, and returns once a disabled one is detached. The hosts
+ * Runs `apply`, which changes an export or a share, and returns once a disabled one is detached. The hosts
  * of an export that was disabled by force resume their writes when it is enabled (rule C7).
  * @throws ShoalError `conflict` if the volume may have changed meanwhile.
  */
@@ -101,6 +108,21 @@ export async function switchExport<T>(
   if (isSuspension) await note(volumeWithId(await cluster.state(), id)?.generation)
   else if (enabled && !is_enabled && noted !== undefined) await note()
   return result
+}
+
+/** Records that the operator, and not a cluster recovery, is about to disable an iSCSI target. */
+export async function noteDisabledTarget(cluster: ClusterPort, volume: number): Promise<void> {
+  const { incarnation } = await cluster.state()
+  if (incarnation !== firstIncarnation)
+    await disabledIn.update(cluster, `${volume}`, () => incarnation, volume)
+}
+
+/**
+ * Returns whether a disabled iSCSI target has been so since a cluster recovery. A recovery disables
+ * all targets while their hosts are connected, so those may still hold old writes (rule C7).
+ */
+export function isDisabledSinceRecovery(state: ClusterState, volume: number): boolean {
+  return (disabledIn.get(state, `${volume}`) ?? firstIncarnation) !== state.incarnation
 }
 
 /**

@@ -76,7 +76,8 @@ export class Shares implements Workload {
 
   remedies(): Remedy[] {
     return [
-      [/shoal share set docs --enable/, () => this.#set({ enabled: true })],
+      // The simulated share has no clients that could repeat old writes.
+      [/shoal share set docs --enable/, () => this.#set({ enabled: true, reuse_name: true })],
       [/shoal share set docs --serve-on (\w+)/, (_, serve_on) => this.#set({ serve_on })],
     ]
   }

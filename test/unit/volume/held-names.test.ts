@@ -161,6 +161,53 @@ test('an export that was disabled by force is enabled only while its volume is u
   }
 })
 
+test('the clients that have lost a share by force do not resume on a changed volume', async () => {
+  await share('old', 'nfs')
+  const set = (body: object) =>
+    serve(fixture.api.call('share.set', { params: { name: 'old' }, body } as never))
+  await set({ enabled: false, force: true })
+  await set({ enabled: true })
+  await set({ enabled: false, force: true })
+  await fixture.mutate(state => {
+    state.volumes[0]!.generation++
+  })
+  const { next } = await failure(set({ enabled: true }), 'conflict')
+  assert.match(next!, 'shoal share set old --enable --reuse-name')
+  await set({ enabled: true, reuse_name: true })
+})
+
+test('the clients that have lost a share do not find the next one of their volume', async () => {
+  await share('old', 'nfs')
+  await deleteShare('old', true)
+  const { message } = await failure(share('old', 'nfs'), 'conflict')
+  assert.match(message, 'may be waiting at 10.0.0.50')
+  await share('old', 'nfs', { reuse_name: true })
+})
+
+test('an iSCSI export that a cluster recovery has disabled is enabled only on request', async () => {
+  await cluster.propose({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
+  await fixture.mutate(state => {
+    state.peers[1]!.state = 'down'
+  })
+  const target = { hosts: [], read_only_hosts: [], peers: ['p2'], target: null }
+  const set = (name: string, body: object) =>
+    fixture.api.call('iscsi.set', { params: { name }, body } as never)
+  await fixture.api.call('iscsi.create', { body: { volume: 'old', ...target } })
+  await fixture.mutate(state => {
+    state.incarnation++
+    state.iscsi.targets[0]!.is_enabled = false
+  })
+  await set('old', { enabled: false, force: true })
+  const { next } = await failure(set('old', { enabled: true }), 'conflict')
+  assert.match(next!, 'shoal export set old --enable --reuse-name')
+  await set('old', { enabled: true, reuse_name: true })
+  // The recovery does not concern an export that is disabled or created later.
+  await set('old', { enabled: false, force: true })
+  await set('old', { enabled: true })
+  await fixture.api.call('iscsi.create', { body: { volume: 'new', ...target, enabled: false } })
+  await set('new', { enabled: true })
+})
+
 test('an address with TLS that moves to another peer is awaited there', async () => {
   const address = '10.0.0.50:10809'
   await fixture.mutate(state => {
@@ -186,7 +233,7 @@ test('the address of a share is held after a forced deletion, until it is reused
   await failure(share('old', 'nfs', { size: 2 ** 30, reuse_name: true }), 'exists')
   await failure(share('third', 'nfs', { size: 2 ** 30 }), 'conflict')
   assert.is((await cluster.state()).volumes.length, 2)
-  await share('new', 'nfs')
+  await share('new', 'nfs', { reuse_name: true })
   const disable = { params: { name: 'new' }, body: { enabled: false, force: true } as never }
   await fixture.api.call('share.set', disable)
   await deleteShare('new', false)

@@ -347,13 +347,14 @@ export class Lifecycle {
     const { volume, settings } = found.service
     const { protocol } = settings
     const mayBeAwaited = force || !isServed(found.state, found.service)
+    const address = protocol.type === 'nvme' ? protocol.nqn : shareHost(protocol)
     if (mayBeAwaited) {
-      if (protocol.type === 'nvme') await markAwaited(this.cluster, volume, protocol.nqn)
-      else await holdName(this.cluster, { kind: 'share', name: shareHost(protocol), owner: volume })
+      await markAwaited(this.cluster, volume, address)
+      if (protocol.type !== 'nvme')
+        await holdName(this.cluster, { kind: 'share', name: address, owner: volume })
     }
     await this.remove(volume)
-    if (!mayBeAwaited && protocol.type === 'nvme')
-      await clearAwaited(this.cluster, volume, protocol.nqn)
+    if (!mayBeAwaited) await clearAwaited(this.cluster, volume, address)
   }
 
   /** Stops a service regardless of its clients, and deletes it. @throws ShoalError `timeout`. */

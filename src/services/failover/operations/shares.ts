@@ -12,6 +12,7 @@ import { requireUpgrade } from '../../../data/level.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { volumeNamed } from '../../../data/state-delta.ts'
 import { type FileSystemType, sizeBytesMinOf } from '../../../filesystems/file-systems.ts'
+import { isAwaited, switchExport } from '../../../state/exports/awaited-addresses.ts'
 import { refuseIfHeld, reuseName } from '../../../state/exports/held-names.ts'
 import { isServed, serviceName, serviceOf, shareHost } from '../../../state/exports/services.ts'
 import { shareSpec } from '../../../state/exports/share-spec.ts'
@@ -74,6 +75,8 @@ export interface ShareChange extends CommonChange {
   remove_networks: string[]
   root_squash: boolean | null
   privileged_ports?: boolean | undefined
+  /** Enable the share although its old clients may be waiting, and its volume has changed. */
+  reuse_name?: boolean | undefined
 }
 
 /** The parameters of `shoal share check`. */
@@ -126,7 +129,10 @@ export class Shares {
     // No volume has the ID 0, which stands for the one that is about to be created.
     const owner = request.size === null ? findVolume(before, request.name).id : 0
     const claim = { kind: 'share', name: shareHost({ address }), owner } as const
-    if (!request.reuse_name) refuseIfHeld(before, claim)
+    if (!request.reuse_name) {
+      refuseIfHeld(before, claim)
+      if (isAwaited(before, owner, claim.name)) throw oldClientsError(request.name, claim.name)
+    }
     if (request.size !== null) await createVolume(request.size)
     const volume = findVolume(await cluster.state(), request.name).id
     // A clone has the inodes of its origin, and would otherwise accept the file handles of that.
@@ -156,7 +162,10 @@ export class Shares {
     }
   }
 
-  /** Changes a share, and returns once the change is in effect. @throws As `Lifecycle.change`. */
+  /**
+   * Changes a share, and returns once the change is in effect.
+   * @throws As `Lifecycle.change` and `switchExport`.
+   */
   async set(name: string, change: ShareChange, ask: AskSessions) {
     const found = await this.#find(name)
     const candidate = (peer: string) => ({
@@ -172,7 +181,11 @@ export class Shares {
       const { protocol } = service.settings
       return { ...protocol, share: changed(protocol, change) }
     }
-    const result = await this.#lifecycle.change(found, change, ask, { candidate, adjust })
+    const { volume, settings } = found.service
+    const subject = { volume, is_enabled: settings.is_enabled, command: `shoal share set ${name}` }
+    const result = await switchExport(this.#lifecycle.cluster, subject, change, () =>
+      this.#lifecycle.change(found, change, ask, { candidate, adjust }),
+    )
     if (change.enabled !== false || !result.service.maintenance?.task)
       return this.#view(result, ask)
     await updateMaintenance(this.#lifecycle.cluster, result.service, ({ task, ...rest }) => rest)
@@ -397,4 +410,12 @@ function changed(
     squashes_root: change.root_squash ?? share.squashes_root,
     privileged_ports: change.privileged_ports ?? share.privileged_ports,
   }
+}
+
+function oldClientsError(name: string, address: string): ShoalError {
+  const message = `the clients of an earlier share of ${name} may be waiting at ${address}`
+  return new ShoalError('conflict', message, {
+    why: 'they would repeat their last writes when they reconnect, and could overwrite newer data',
+    next: 'unmount those clients, and then run shoal share create with --reuse-name; or choose another address',
+  })
 }

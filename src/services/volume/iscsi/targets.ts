@@ -17,7 +17,9 @@ import {
 import {
   clearAwaited,
   type ExportSwitch,
+  isDisabledSinceRecovery,
   markAwaited,
+  noteDisabledTarget,
   refuseIfAwaited,
   switchExport,
 } from '../../../state/exports/awaited-addresses.ts'
@@ -106,6 +108,7 @@ export async function createTarget(cluster: ClusterPort, request: NewTarget): Pr
     }
     const commands: Command[] = [{ type: 'create_target', volume: volume.id, name, peers, access }]
     if (request.enabled === false) {
+      await noteDisabledTarget(cluster, volume.id)
       const unchanged = { add_peers: [], remove_peers: [], grant: [], revoke: [] }
       commands.push({ type: 'update_target', volume: volume.id, ...unchanged, is_enabled: false })
     }
@@ -235,8 +238,8 @@ export async function showTarget(cluster: ClusterPort, name: string): Promise<Ta
 /**
  * Changes the hosts or the gateways of a target, or enables or disables it. A host that has lost
  * access can no longer write when this returns. Idempotent.
- * @throws ShoalError `not_found`; `conflict` if no gateway would remain; `busy` if it is to be disabled
- *   while initiators are logged in.
+ * @throws ShoalError `not_found`; `conflict` if no gateway would remain, or if old hosts may be waiting;
+ *   `busy` if it is to be disabled while initiators are logged in.
  */
 export async function setTarget(cluster: ClusterPort, name: string, change: TargetChange) {
   const state = await cluster.state()
@@ -254,6 +257,8 @@ export async function setTarget(cluster: ClusterPort, name: string, change: Targ
   const revoke = change.remove_hosts.map(host => findHost(state, host).name)
   const { volume } = target
   const fields = { volume, add_peers, remove_peers, grant, revoke, is_enabled: change.enabled }
+  if (change.enabled && !change.reuse_name) refuseIfRecovered(state, target, name)
+  if (change.enabled === false && target.is_enabled) await noteDisabledTarget(cluster, volume)
   await switchExport(cluster, target, change, () =>
     cluster.propose({ type: 'update_target', ...fields }),
   )
@@ -261,6 +266,14 @@ export async function setTarget(cluster: ClusterPort, name: string, change: Targ
     revoke.includes(host) || (!read_only && change.read_only_hosts.includes(host))
   if (target.access.some(losesAccess)) await sleep(revocationMs)
   return untilServed(cluster, name)
+}
+
+function refuseIfRecovered(state: ClusterState, target: IscsiTarget, name: string): void {
+  if (target.is_enabled || !isDisabledSinceRecovery(state, target.volume)) return
+  throw new ShoalError('conflict', `the cluster was recovered since ${name} was last served`, {
+    why: 'hosts that were connected before would continue with their cached data and their waiting writes, although the volume may have changed',
+    next: `stop or disconnect those hosts, and then: shoal export set ${name} --enable --reuse-name`,
+  })
 }
 
 async function refuseIfInUse(cluster: ClusterPort, name: string): Promise<void> {
