@@ -569,6 +569,9 @@ pub enum Mutant {
     /// The leader evicts the excluded side of a partition although that side has more current data,
     /// before it has chosen the side again.
     BetterSideEvictedEarly,
+    /// The leader evicts the excluded side of a partition from some PGs while a stalled store of
+    /// the other side prevents that in the rest.
+    SideEvictedInPart,
     /// A leader that has lost contact with its quorum evicts the peers that fail its probes.
     IsolatedLeaderEvicts,
     /// An excluded peer takes the place of a joiner that is not excluded.
@@ -640,7 +643,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 243] = [
+    pub const ALL: [Self; 244] = [
         Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted,
         Self::SplitWithoutDrain, Self::RecoveryZeroesVolume, Self::SplitNotAdopted,
         Self::ClearOverBase, Self::ExtentsOfTopOnly, Self::CacheNotInvalidated,
@@ -721,6 +724,7 @@ impl Mutant {
         Self::RenamePanics, Self::ProxyNeverMoves, Self::WithdrawalWithoutFence,
         Self::ReadOnlyGrantWrites, Self::IsolatedVoterClaimsFirst, Self::WitnessLinkTakenForPort,
         Self::GonePeerProvedPerDisk, Self::SettleAwaitsView, Self::BetterSideEvictedEarly,
+        Self::SideEvictedInPart,
     ];
 }
 

@@ -178,6 +178,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
         "plain,liveness,paths,sites,batches,aimed-losses,cache,block-status,passing-faults,store-upgrade,restricted",
         9_300_082,
     ),
+    (Mutant::SideEvictedInPart, "plain,liveness,paths,sites,outages", 13_010_037),
     (Mutant::RevisionReadmitsSevered, "all", 9_340_601),
     (
         Mutant::BetterSideEvictedEarly,

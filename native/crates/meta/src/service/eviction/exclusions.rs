@@ -50,8 +50,8 @@ pub struct Exclusions {
     evicting_since_ms: Option<u64>,
     /// The time and the map of the last search for replicas to evict.
     searched: Option<(u64, MapEpoch)>,
-    /// When evictions began to wait because the excluded side has more current data.
-    outranked_since_ms: Option<u64>,
+    /// When evictions began to wait for a new choice of the side.
+    waiting_since_ms: Option<u64>,
 }
 
 impl Exclusions {
@@ -136,7 +136,7 @@ impl Exclusions {
                 None => return self.evict(leader, &present, checks),
             }
         }
-        self.outranked_since_ms = None;
+        self.waiting_since_ms = None;
         self.proposal = Some(leader.outbox.propose(Command::SetExclusions { exclusions }));
     }
 
@@ -320,44 +320,58 @@ impl Exclusions {
         let leaves = |disk| state.faults().exclusion_of(owner_of(disk)).is_some();
         let needed = needed_by_policy(state);
         let mut commands = Vec::new();
-        for &Exclusion { peer, .. } in &state.faults().exclusions {
+        let mut is_partial = false;
+        for &Exclusion { peer, cause, .. } in &state.faults().exclusions {
             let takes_part = |record: &&PgRecord| {
                 let joiner = record.joining.map(|joining| joining.disk);
                 record.in_sync.iter().copied().chain(joiner).any(|disk| owner_of(disk) == peer)
             };
             let records = state.tables().values().flat_map(|table| table.records());
             let loss = |record| Loss::of(state, record, leaves, needed(record.pg.policy));
-            let losses = records.filter(takes_part).map(loss).collect();
+            let losses: Vec<Loss> = records.filter(takes_part).map(loss).collect();
+            let expected = losses.iter().filter(|loss| loss.seems_safe()).count();
             // The search is repeated when the probes have finished.
             let Some(only) = checks.safe_pgs(leader, losses, since_ms) else { return };
+            let could_continue = cause == ExclusionCause::Partition && present.contains(&peer);
+            is_partial |= could_continue && only.len() < expected;
             if !only.is_empty() {
                 let target = Target::Peer(peer);
                 let reason = RemovalReason::Excluded;
                 commands.push(Command::PgRemove { target, reason, only: Some(only) });
             }
         }
-        if !commands.is_empty() && !self.awaits_revision(leader, present) {
+        if !commands.is_empty() && !self.awaits_revision(leader, present, is_partial) {
             commands.into_iter().for_each(|command| _ = leader.outbox.propose(command));
         }
         self.evicting_since_ms = None;
         self.searched = Some((now_ms, state.map_epoch()));
     }
 
-    /// Returns whether evictions must wait, because the excluded side of a partition now has more current
-    /// data than the side that was kept. The leader needs a few seconds of link reports to choose again,
-    /// and an eviction during that time could leave each side without some of the PGs.
-    fn awaits_revision(&mut self, leader: &Leader<'_>, present: &BTreeSet<PeerId>) -> bool {
+    /// Returns whether evictions must wait, because the leader may soon choose the other side of a
+    /// partition. An eviction before that could leave each side without some of the PGs.
+    ///
+    /// That is so if the excluded side now has more current data than the side that was kept. It is
+    /// also so if the eviction `is_partial`: a store of the kept side has failed its probe, and may be
+    /// about to be marked down.
+    fn awaits_revision(
+        &mut self,
+        leader: &Leader<'_>,
+        present: &BTreeSet<PeerId>,
+        is_partial: bool,
+    ) -> bool {
         mutant!(BetterSideEvictedEarly => return false);
+        mutant!(SideEvictedInPart => let is_partial = false);
         let data_of = |cause: Option<ExclusionCause>| {
             let cause_of = |peer| leader.state.faults().exclusion_of(peer).map(|one| one.cause);
             Merit::of(leader.state, |peer| present.contains(&peer) && cause_of(peer) == cause).data
         };
-        if data_of(Some(ExclusionCause::Partition)) <= data_of(None) {
-            self.outranked_since_ms = None;
+        let is_outranked = data_of(Some(ExclusionCause::Partition)) > data_of(None);
+        if !is_outranked && !is_partial {
+            self.waiting_since_ms = None;
             return false;
         }
         let now_ms = leader.now.boot_ms;
-        now_ms < *self.outranked_since_ms.get_or_insert(now_ms) + REVISION_WAIT_MS
+        now_ms < *self.waiting_since_ms.get_or_insert(now_ms) + REVISION_WAIT_MS
     }
 }
 

@@ -85,6 +85,11 @@ impl Loss {
         Self { pg: record.pg, epoch: record.epoch, others }
     }
 
+    /// Returns whether enough replicas remain according to the state, before any probe.
+    pub fn seems_safe(&self) -> bool {
+        self.others.suffice(|_| true)
+    }
+
     /// Describes the loss of a joiner or of an invalid replica, which is always safe.
     pub fn harmless(record: &PgRecord) -> Self {
         Self { pg: record.pg, epoch: record.epoch, others: Sources::default() }
@@ -101,7 +106,7 @@ impl StoreChecks {
         since_ms: u64,
     ) -> Option<Vec<(PgId, PgEpoch)>> {
         mutant!(EvictionWithoutProbe => {
-            let safe = losses.iter().filter(|loss| loss.others.suffice(|_| true));
+            let safe = losses.iter().filter(|loss| loss.seems_safe());
             return Some(safe.map(|loss| (loss.pg, loss.epoch)).collect());
         });
         losses.iter().for_each(|loss| self.probe_enough(leader, loss, since_ms));
