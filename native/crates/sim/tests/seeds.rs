@@ -63,6 +63,8 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("recovery", 10_200_093),
     // A peer missed the exclusion of its site, and the other site had no head that waited for it.
     ("sites,outages", 10_200_013),
+    // The site with the only head was down instead of excluded, so no head waited in the other.
+    ("plain,liveness,paths,sites,outages", 13_010_397),
     // The backoff of a store outlasted the time for the convergence.
     ("passing-faults", 10_200_093),
     // The only disk that the faults spared had been wiped by the operator.

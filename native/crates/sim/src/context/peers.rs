@@ -54,6 +54,10 @@ impl Peer {
     }
 }
 
+/// The rates of the clocks that stay within the lease's drift bound, in thousandths of real time.
+const BOUNDED_RATE_MIN: u64 = 955;
+const BOUNDED_RATE_MAX: u64 = 1045;
+
 /// A peer's monotonic clock.
 #[derive(Debug)]
 pub struct Clock {
@@ -66,7 +70,11 @@ pub struct Clock {
 
 impl Clock {
     fn new(rng: &mut SeededRng, confirmed_reads: bool) -> Self {
-        let rate = if confirmed_reads { rng.range(700, 1400) } else { rng.range(955, 1046) };
+        let rate = if confirmed_reads {
+            rng.range(700, 1400)
+        } else {
+            rng.range(BOUNDED_RATE_MIN, BOUNDED_RATE_MAX + 1)
+        };
         Self { rate, since_us: (0, 0), stopped_until_us: 0 }
     }
 
@@ -93,6 +101,15 @@ impl Clock {
 }
 
 impl Context {
+    /// Brings every clock within the lease's drift bound. A trial needs that if its expected outcome
+    /// depends on which of two timeouts ends first. Safety must hold at any rate.
+    pub fn bound_clock_drift(&mut self) {
+        for Peer { clock, .. } in &mut self.peers.0 {
+            clock.since_us = (self.now_us, clock.local_us(self.now_us));
+            clock.rate = clock.rate.clamp(BOUNDED_RATE_MIN, BOUNDED_RATE_MAX);
+        }
+    }
+
     /// Returns the remaining time of the peer's pause in microseconds, or `None` if it is not
     /// paused.
     pub fn remaining_pause_us(&self, peer: u64) -> Option<u64> {

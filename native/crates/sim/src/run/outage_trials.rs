@@ -4,7 +4,7 @@
 use super::Simulation;
 use super::pair_trials::cut_link;
 use super::path_trials::{Baseline, is_excluded};
-use crate::context::{Context, VolumeRecord};
+use crate::context::{Context, VolumeRecord, id_of};
 use crate::operator::{attach, observe_volume};
 use crate::plan::{Site, SitePlan};
 
@@ -63,6 +63,8 @@ impl Simulation {
     /// The site that was kept after a failure of the link loses no replica when some or all of it is slow.
     fn try_slow_site(&mut self, sites: SitePlan, cx: &mut Context) -> &'static str {
         let kept = &self.await_choice(cx);
+        // A stall lasts up to 4.7 s, and must be shorter than 5 s on the leader's clock.
+        cx.bound_clock_drift();
         let mut baseline = Baseline::new(cx);
         for pause in 0..PAUSES {
             if pause > 0 {
@@ -112,16 +114,18 @@ impl Simulation {
         "trial of a stalling winner"
     }
 
-    /// A peer that has missed the exclusion of its site stays in sync until a head waits for it. If only
-    /// excluded peers have heads, the operator therefore takes the volumes over in the other site.
+    /// A peer that has missed the exclusion of its site, or that is down because it cannot reach the
+    /// leader, stays in sync until a head waits for it. If only peers that are excluded or down have
+    /// heads, the operator therefore takes the volumes over in the other site.
     fn demand_service(&mut self, cx: &mut Context) {
         let mut owners = cx.committed.volumes.values().filter_map(|volume| volume.owner);
         let mut halves = cx.plan.halves();
-        let excluded = |half: &Vec<u64>| half.iter().filter(|peer| is_excluded(**peer, cx)).count();
-        halves.sort_by_key(excluded);
+        let is_out = |peer| is_excluded(peer, cx) || cx.committed.down.contains_key(&id_of(peer));
+        let out = |half: &Vec<u64>| half.iter().filter(|peer| is_out(**peer)).count();
+        halves.sort_by_key(out);
         let [kept, lost] = &halves;
-        let is_unfinished = excluded(kept) == 0 && excluded(lost) < lost.len();
-        if !is_unfinished || !owners.all(|(peer, _)| is_excluded(peer, cx)) {
+        let is_unfinished = out(kept) == 0 && !lost.iter().all(|peer| is_excluded(*peer, cx));
+        if !is_unfinished || !owners.all(|(peer, _)| is_out(peer)) {
             return;
         }
         for volume in cx.committed.volumes.keys().copied().collect::<Vec<_>>() {
