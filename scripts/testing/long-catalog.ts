@@ -37,6 +37,7 @@ export const notInGate = [
   /^e2e\/manual\//,
   // These check messages, displays and the form of interfaces.
   /^e2e\/console\//,
+  /^e2e\/network\/lost-address\./,
   /^e2e\/monitoring\/(alerts|mail-tls|support-bundle|true-answers)\./,
   /^e2e\/cluster\/(hints|openapi|remote-api|true-reports)\./,
   /^e2e\/volumes\/(projects|share-server|volume-usage)\./,

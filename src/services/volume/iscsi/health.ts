@@ -33,7 +33,7 @@ function portalFindings(state: ClusterState): Finding[] {
     if (!report?.error) return []
     const name = peerName(state, peer)
     const message = `${name} cannot listen for iSCSI on ${address}: ${report.error}`
-    const next = `free the address, or choose another: shoal peer set ${name} --iscsi-portal ADDRESS`
+    const next = `make the address available, or choose another: shoal peer set ${name} --iscsi-portal ADDRESS`
     return { health: 'warn', code: 'listen_failed', message, next }
   })
 }

@@ -3,6 +3,7 @@
 //! and unit records to the I/O threads, which serve the initiators. It also drives the NBD exports
 //! with TLS, which have the same hosts.
 
+mod address_watch;
 mod head_spread;
 mod portal;
 pub mod requests;
@@ -21,6 +22,7 @@ use shoal_scsi::{Unit, UnitRecord, UnitView};
 use shoal_types::{PeerId, VolumeId};
 use shoal_wire::identity::short_hash;
 
+use address_watch::AddressWatch;
 use head_spread::HeadSpread;
 use portal::PortalListener;
 use secrets::Secrets;
@@ -56,6 +58,7 @@ struct Inputs {
 
 pub struct Gateways {
     context: Rc<Context>,
+    addresses: AddressWatch,
     portal: PortalListener,
     secrets: Secrets,
     spread: HeadSpread,
@@ -75,6 +78,7 @@ pub struct Gateways {
 impl Gateways {
     pub fn new(context: Rc<Context>) -> Self {
         Self {
+            addresses: AddressWatch::default(),
             portal: PortalListener::default(),
             secrets: Secrets::new(&context.opening_key),
             spread: HeadSpread::default(),
@@ -92,10 +96,11 @@ impl Gateways {
     pub fn reconcile(&mut self, heads: &Heads) {
         let has_lease = self.context.meta.shared().is_reachable();
         self.follow_lease(has_lease);
+        self.check_addresses();
         let context = self.context.clone();
         let has_leader = context.meta.shared().leader().is_some();
         let mut follow = |state: &ClusterState, me| {
-            let reports = self.tls_exports.follow(&context, state, me, has_lease);
+            let reports = self.tls_exports.follow(&context, state, me, has_lease, &self.addresses);
             [reports, self.follow(state, me, has_leader, heads)].concat()
         };
         let passed = context.peer_id().and_then(|me| context.meta.read(|state| follow(state, me)));
@@ -110,6 +115,15 @@ impl Gateways {
                 context.propose_best_effort(command);
                 now_ms
             });
+        }
+    }
+
+    /// Makes the next pass report the listeners whose IP address has left the host, or has returned.
+    fn check_addresses(&mut self) {
+        let listening = self.tls_exports.addresses().chain(self.portal.bound_address());
+        if self.addresses.check(listening, clock::now_ms()) {
+            self.settled = None;
+            self.tls_exports.invalidate();
         }
     }
 
@@ -186,7 +200,7 @@ impl Gateways {
         proposals.extend(self.attachments_needed(state, me));
         // The portal opens last, so that no initiator is refused by an empty table.
         self.publish(table, views);
-        proposals.extend(self.portal.follow(&self.context, portal));
+        proposals.extend(self.portal.follow(&self.context, portal, &self.addresses));
         let is_idle = proposals.is_empty() && !self.spread.is_waiting();
         self.settled = (is_idle && self.portal.is_listening()).then_some(inputs);
         proposals

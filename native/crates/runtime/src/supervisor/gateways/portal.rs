@@ -1,9 +1,11 @@
 //! Opens and closes the socket of this peer's iSCSI portal, and reports the result to the cluster.
 
+use std::net::SocketAddr;
+
 use shoal_meta::hex::Hex;
 use shoal_meta::state::{Command, Portal, PortalReport};
 
-use super::Subject;
+use super::{AddressWatch, Subject};
 use crate::os::resolve;
 use crate::supervisor::Context;
 use crate::threads::io::IoMessage;
@@ -13,6 +15,8 @@ use crate::threads::io::fronts::iscsi;
 pub(super) struct PortalListener {
     /// The address on which the first I/O thread accepts initiators.
     address: Option<String>,
+    /// The same address, with its host name resolved.
+    bound: Option<SocketAddr>,
 }
 
 impl PortalListener {
@@ -20,7 +24,12 @@ impl PortalListener {
         self.address.is_some()
     }
 
+    pub(super) fn bound_address(&self) -> Option<SocketAddr> {
+        self.bound
+    }
+
     pub(super) fn close(&mut self, context: &Context) {
+        self.bound = None;
         if self.address.take().is_some() {
             context.io_threads[0].send(IoMessage::Front(iscsi::set_listener(None)));
         }
@@ -33,6 +42,7 @@ impl PortalListener {
         &mut self,
         context: &Context,
         portal: &Portal,
+        addresses: &AddressWatch,
     ) -> Option<(Subject, Command)> {
         let Portal { peer, address, report: known } = portal.clone();
         let mut error = None;
@@ -40,6 +50,7 @@ impl PortalListener {
             self.close(context);
             match resolve::bind(&address) {
                 Ok(listener) => {
+                    self.bound = listener.local_addr().ok();
                     context.io_threads[0]
                         .send(IoMessage::Front(iscsi::set_listener(Some(listener))));
                     self.address = Some(address.clone());
@@ -47,6 +58,7 @@ impl PortalListener {
                 Err(failure) => error = Some(failure.to_string()),
             }
         }
+        let error = error.or_else(|| addresses.error_of(self.bound?));
         let report = PortalReport { sealing_key: Hex(context.opening_key.sealing_key()), error };
         let subject = Subject::Portal(address.clone());
         (known.as_ref() != Some(&report))

@@ -11,7 +11,7 @@ use shoal_meta::state::{ClusterState, Command, Endpoint, HostAccess, Network, Po
 use shoal_types::{PeerId, VolumeId};
 use shoal_wire::trust::hosts::{self, Fingerprint};
 
-use super::Subject;
+use super::{AddressWatch, Subject};
 use crate::os::clock;
 use crate::supervisor::Context;
 use crate::threads::io::IoMessage;
@@ -39,6 +39,7 @@ impl TlsExports {
         state: &ClusterState,
         me: PeerId,
         has_lease: bool,
+        addresses: &AddressWatch,
     ) -> Vec<(Subject, Command)> {
         if self.settled == Some((state.index(), has_lease)) {
             return Vec::new();
@@ -55,6 +56,10 @@ impl TlsExports {
             _ => self.configure(context, &exports),
         };
         let mut errors = self.listen(&exports);
+        // A service adds and removes its floating address itself.
+        for export in exports.values().filter(|export| !export.is_floating) {
+            errors.extend(addresses.error_of(export.address).map(|error| (export.address, error)));
+        }
         if let Err(error) = &config {
             errors.extend(exports.values().map(|export| (export.address, error.clone())));
         }
@@ -64,6 +69,16 @@ impl TlsExports {
         self.settled =
             (errors.is_empty() && reports.is_empty()).then_some((state.index(), has_lease));
         reports
+    }
+
+    /// Iterates over the addresses of the listening sockets.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        self.listeners.keys().copied()
+    }
+
+    /// Makes the next [`Self::follow`] run even if the cluster state has not changed.
+    pub(super) fn invalidate(&mut self) {
+        self.settled = None;
     }
 
     /// Lets the sessions check their progress once per lease period, while this peer is cut off.
