@@ -65,8 +65,8 @@ interface Candidate {
 }
 
 /**
- * Returns one `pg_join` command with all joins that may start now, if any. It also cancels the joins of
- * excluded peers for which another member waits.
+ * Returns one `pg_join` command with all joins that may start now, if any. It also cancels the joins that
+ * must yield to another member (see `JoinOrder`).
  */
 export function planJoins(
   state: ClusterState,
@@ -76,6 +76,7 @@ export function planJoins(
 ): Command[] {
   const load = new JoinLoad(state, limits)
   const excluded = excludedDisks(state)
+  const order = new JoinOrder(state, excluded)
   const isKept = (disk: number) => !excluded.has(disk)
   const candidates = state.policies
     .flatMap(policy =>
@@ -93,11 +94,9 @@ export function planJoins(
           !(delayed.suspended.has(disk) && isNewMember(pg, disk)) &&
           !(excluded.has(disk) && inSync >= policy.min_in_sync) &&
           !(hasEnough && delayed.flapping.has(disk))
-        // An excluded peer may reach no source, and would keep the other members from joining.
-        const mayYield = pg.joining !== null && !isKept(pg.joining.disk)
-        const vacated = mayYield ? { ...pg, joining: null } : pg
+        const vacated = pg.joining ? { ...pg, joining: null } : pg
         const joiners = joinersOf(policy, vacated, presentDisks).filter(mayJoin)
-        const disk = joiners.find(isKept) ?? (mayYield ? undefined : joiners[0])
+        const disk = order.next(policy, pg, joiners)
         return disk === undefined ? [] : [{ policy: policy.id, pg, disk, spare }]
       }),
     )
@@ -155,6 +154,44 @@ function joinersOf(policy: PolicyRecord, pg: PgRecord, present: ReadonlySet<numb
   if (countUsable(pg, isPresent) < dataShards(policy)) return []
   // Restoring a missing shard is more urgent than moving one.
   return hasShards(pg) ? [...vacancyHolders(pg), ...others] : others
+}
+
+/** The ranks of the members that wait to join a PG. The lowest one joins first. */
+const joinRank = { nearSource: 0, normal: 1, excluded: 2 }
+
+/**
+ * Chooses among the members that could join a PG. Only one joins at a time, so a member that reaches no
+ * source would keep the others waiting. That is likely for an excluded peer. It is also possible for a
+ * peer in another zone, which is not excluded while no head waits for it (decision 0140).
+ */
+class JoinOrder {
+  readonly #excluded: ReadonlySet<number>
+  readonly #zoneOf: ReadonlyMap<number, string | undefined>
+
+  constructor(state: ClusterState, excludedDisks: ReadonlySet<number>) {
+    const zones = new Map(state.peers.map(peer => [peer.id, peer.domains.zone]))
+    this.#zoneOf = new Map(state.disks.map(disk => [disk.id, zones.get(disk.peer)]))
+    this.#excluded = excludedDisks
+  }
+
+  /** Returns the first of the best `joiners`, unless a member that ranks as well is already joining. */
+  next(policy: PolicyRecord, pg: PgRecord, joiners: readonly number[]): number | undefined {
+    const rank = (disk: number) => this.#rank(policy, pg, disk)
+    const [best] = joiners.toSorted((a, b) => rank(a) - rank(b))
+    if (best === undefined || pg.joining === null) return best
+    return rank(best) < rank(pg.joining.disk) ? best : undefined
+  }
+
+  #rank(policy: PolicyRecord, pg: PgRecord, disk: number): number {
+    if (this.#excluded.has(disk)) return joinRank.excluded
+    const zone = this.#zoneOf.get(disk)
+    const lacksReplicas = !hasShards(pg) && countInSync(pg) < policy.min_in_sync
+    if (!lacksReplicas || !zone) return joinRank.normal
+    const hasSource = pg.in_sync.some(source => this.#zoneOf.get(source) === zone)
+    // Writes are blocked, so a long rebuild must not displace a resync that may well succeed.
+    const isResync = costOf(pg, disk) < resyncsPerRebuild
+    return hasSource && isResync ? joinRank.nearSource : joinRank.normal
+  }
 }
 
 /** Counts running and admitted joins per disk and peer. */

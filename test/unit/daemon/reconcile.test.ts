@@ -498,6 +498,21 @@ reconcile('the join of an excluded peer is cancelled once another member can joi
   assert.equal([plan([1, 3]), plan([1, 2, 3])], [[], ['pg_cancel_join']])
 })
 
+reconcile('a PG that cannot be written resyncs a member beside its source first', () => {
+  const state = threePeers()
+  for (const peer of state.peers) peer.domains.zone = peer.id === 3 ? 'west' : 'east'
+  const pg = makePg(0, [1, 3, 2], [1])
+  state.policies[0]!.pgs = [pg]
+  const none = new Set<number>()
+  const delayed = { withoutRoom: none, flapping: none, suspended: none }
+  const plan = () => planJoins(state, new Set([1, 2, 3]), delayed, limits)
+  assert.equal(joinsOf(plan()), [[0, 2]])
+  pg.joining = { disk: 3, join_at: 2 }
+  assert.is(plan()[0]?.type, 'pg_cancel_join')
+  pg.out.find(one => one.disk === 2)!.full = true
+  assert.equal(plan(), [], 'a rebuild displaces no joiner')
+})
+
 reconcile('neither a backoff nor a pause delays the replacement of an excluded replica', () => {
   const state = threePeers()
   state.policies[0]!.pgs = [makePg(0, [1, 2, 3], [1, 3])]

@@ -167,6 +167,8 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::NeededReplicaEvictedEarly, "sites,outages", 3),
     (Mutant::ExcludedReplicasCount, "sites,outages", 3),
     (Mutant::ExcludedPeerJoinsFirst, "sites,outages", 1),
+    // Here, the joiner that reaches no source is in the other site, but is not excluded.
+    (Mutant::ExcludedPeerJoinsFirst, "plain,liveness,paths,sites,outages", 13_110_433),
     (Mutant::ChoiceNeverRevised, "sites,outages", 6),
     (Mutant::OldCredentialsProposed, "tie-breaker", 0),
     (Mutant::BetterSideExcluded, "sites,outages", 7),

@@ -195,10 +195,11 @@ fn evictions(state: &ClusterState, presence: &Presence) -> Vec<Command> {
 fn cancels(state: &ClusterState, present: &BTreeSet<DiskId>) -> Vec<Command> {
     let records = state.tables().values().flat_map(|table| table.records());
     let away = records.filter_map(|record| {
-        let is_waiting =
-            |disk| !record.is_in_sync(disk) && present.contains(&disk) && !joins_last(state, disk);
-        let must_yield =
-            |disk| joins_last(state, disk) && record.members.iter().any(|one| is_waiting(one.disk));
+        let is_waiting = |disk: &DiskId| !record.is_in_sync(*disk) && present.contains(disk);
+        let must_yield = |joiner| {
+            let mut waiting = record.members.iter().map(|one| one.disk).filter(is_waiting);
+            waiting.any(|disk| join_rank(state, record, disk) < join_rank(state, record, joiner))
+        };
         let joining =
             record.joining.filter(|j| !present.contains(&j.disk) || must_yield(j.disk))?;
         let pg = record.pg;
@@ -225,17 +226,37 @@ fn joins(state: &ClusterState, present: &BTreeSet<DiskId>) -> Option<Command> {
                 && !is_held_out(state, record, m.disk)
         };
         let disks = record.members.iter().filter(out).map(|member| member.disk);
-        let disk = disks.min_by_key(|disk| joins_last(state, *disk))?;
+        let disk = disks.min_by_key(|disk| join_rank(state, record, *disk))?;
         Some(JoinItem { pg: record.pg, disk, expected: record.epoch })
     });
     let items: Vec<JoinItem> = items.collect();
     (!items.is_empty()).then_some(Command::PgJoin { items })
 }
 
-/// An excluded peer may reach no source, and would keep the other members from joining.
-fn joins_last(state: &ClusterState, disk: DiskId) -> bool {
-    mutant!(ExcludedPeerJoinsFirst => return false);
-    state.faults().exclusion_of(state.disks()[&disk].peer).is_some()
+/// The order in which members join a PG, as in `JoinOrder` of the control process.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum JoinRank {
+    /// The PG has too few replicas for a write, and the member can resync within its zone.
+    NearSource,
+    Normal,
+    Excluded,
+}
+
+/// Ranks a member by how surely it reaches a source. One that reaches none would keep the other
+/// members from joining.
+fn join_rank(state: &ClusterState, record: &PgRecord, disk: DiskId) -> JoinRank {
+    mutant!(ExcludedPeerJoinsFirst => return JoinRank::Normal);
+    if state.faults().exclusion_of(state.disks()[&disk].peer).is_some() {
+        return JoinRank::Excluded;
+    }
+    let zone_of = |disk: &DiskId| &state.peers()[&state.disks()[disk].peer].domains.zone;
+    let min_in_sync = usize::from(state.policies()[&record.pg.policy].min_in_sync);
+    let lacks_replicas = record.layout.is_none() && record.in_sync.len() < min_in_sync;
+    let zone = zone_of(&disk);
+    let has_source = !zone.is_empty() && record.in_sync.iter().any(|one| zone_of(one) == zone);
+    let is_resync =
+        record.members.iter().any(|one| one.disk == disk && one.out_at.0 > 0 && !one.full);
+    if lacks_replicas && has_source && is_resync { JoinRank::NearSource } else { JoinRank::Normal }
 }
 
 /// Returns whether the disk's peer is excluded, and the PG can be written without it.
