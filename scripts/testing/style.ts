@@ -27,8 +27,11 @@ function checks(root: string): Check[] {
   const tool = (name: string) => join(root, 'node_modules/.bin', name)
   const man = join(root, 'man')
   const lint = ['-Tlint', '-W', 'warning', ...readdirSync(man)]
+  // The package is compiled without the types of the browser, which the console needs.
+  const packaged = ['-p', 'tsconfig.build.json', '--noEmit']
   return [
     { name: 'tsc', command: tool('tsc'), args: ['-p', root], cwd: root },
+    { name: 'tsc-package', command: tool('tsc'), args: packaged, cwd: root },
     { name: 'biome', command: tool('biome'), args: ['check', '--error-on-warnings'], cwd: root },
     { name: 'rustfmt', command: 'cargo', args: ['fmt', '--all', '--check'], cwd: native },
     { name: 'mandoc', command: 'mandoc', args: lint, cwd: man },

@@ -5,6 +5,9 @@ import { constants } from 'node:fs'
 import { type FileHandle, open } from 'node:fs/promises'
 import { sleep } from '../../common/clock.ts'
 
+/** Node.js has this global, but TypeScript declares it only for browsers. */
+declare const WebAssembly: { Memory: new (pages: { initial: number }) => { buffer: ArrayBuffer } }
+
 const sectorBytes = 512
 const chunkBytes = 4 * 2 ** 20
 const wasmPageBytes = 65_536
