@@ -14,7 +14,11 @@ export function coerce(schema: TSchema | undefined, values: unknown): void {
     const text = record[name]
     if (typeof text !== 'string') continue
     if (type === 'array') record[name] = [text]
-    if (type === 'integer' && /^-?\d{1,15}$/.test(text)) record[name] = Number(text)
+    if (type === 'integer' && isExactInteger(text)) record[name] = Number(text)
     if (type === 'boolean' && (text === 'true' || text === 'false')) record[name] = text === 'true'
   }
+}
+
+function isExactInteger(text: string): boolean {
+  return /^-?\d+$/.test(text) && Number.isSafeInteger(Number(text))
 }

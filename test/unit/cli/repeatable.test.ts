@@ -38,6 +38,13 @@ test('a creation, a change and a deletion each say whether they changed anything
   assert.equal(seen, [true, true, false, true, false])
 })
 
+test('the whole history can be listed', async () => {
+  for (const line of ['history --all', 'history --since 1d']) {
+    const { code, stderr } = await shoal(line)
+    assert.is(code, 0, stderr)
+  }
+})
+
 test('an unknown peer is not taken for an absent object', async () => {
   assert.is(await outcome('host delete esx --if-exists --peer p9'), 'not_found')
 })
