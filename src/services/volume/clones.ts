@@ -17,7 +17,13 @@ import { newKey } from '../../state/keys.ts'
 import { findSnapshot, findVolume, type OwnedSnapshot, parentOf } from '../../state/lookups.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import type { PresenceOf } from '../cluster/views.ts'
-import { acceptSettings, differentError, isTaken, refuseDifferent } from './if-absent.ts'
+import {
+  acceptSettings,
+  differentError,
+  expectedSharing,
+  isTaken,
+  refuseDifferent,
+} from './if-absent.ts'
 import { checkNewSettings, createVolumes } from './settings.ts'
 import { refuseRepeated } from './snapshots/guards.ts'
 import type { Snapshots } from './snapshots/snapshots.ts'
@@ -140,7 +146,7 @@ export class Clones {
   }
 
   async #findEqual(request: Omit<Request, 'policyId'>) {
-    const { names, size, policy, shared = false, labels } = request
+    const { names, size, policy, labels } = request
     const encrypted = request.encrypt || undefined
     const state = await this.#cluster.state()
     const records = names.flatMap(name => volumeNamed(state, name) ?? [])
@@ -150,6 +156,7 @@ export class Clones {
     for (const view of views) {
       if (view.labels[cloneSourceLabel] !== labels[cloneSourceLabel])
         throw differentError(view.name, 'source')
+      const shared = expectedSharing(state, view.name, request.shared ?? false)
       refuseDifferent(view, { size, policy: policy ?? undefined, shared, encrypted }, labels)
     }
     await acceptSettings(this.#cluster, names, request.settings)

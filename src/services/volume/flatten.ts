@@ -2,6 +2,7 @@
 // if that fits. The clone's head then does the work, and stops before it takes the last space.
 
 import { ShoalError } from '../../common/errors.ts'
+import { cloneSourceLabel } from '../../common/labels.ts'
 import { formatSize } from '../../common/units.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Observations } from '../../data/presence.ts'
@@ -37,9 +38,9 @@ export class Flattens {
   }
 
   /**
-   * Starts copying the parent's data into a clone. Idempotent while the copy runs. Returns the
-   * estimate, or null if some disks have not reported. A dry run only checks.
-   * @throws ShoalError `conflict` if the volume has no parent; `no_space` if the data may not fit,
+   * Starts copying the parent's data into a clone. Idempotent. Returns the estimate, or null if
+   * the clone is flat already or some disks have not reported. A dry run only checks.
+   * @throws ShoalError `conflict` if the volume is no clone; `no_space` if the data may not fit,
    *   unless `force` is set.
    */
   async start(
@@ -49,6 +50,8 @@ export class Flattens {
     const state = await this.#cluster.state()
     const volume = findVolume(state, name)
     if (!volume.parent) {
+      const wasClone = cloneSourceLabel in volume.labels
+      if (wasClone && !isDryRun) return null
       throw new ShoalError('conflict', `${name} is not a clone, or has been flattened already`, {
         next: 'list the clones of each snapshot: shoal snapshot list --all',
       })

@@ -6,6 +6,8 @@ import { includesLabels, type Labels } from '../../common/labels.ts'
 import { firstDifference } from '../../common/settings/table.ts'
 import { type VolumeSettings, volumeSettings } from '../../common/settings/volume.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { ClusterState } from '../../data/state.ts'
+import { targetOf } from '../../state/exports/iscsi.ts'
 import { findVolume } from '../../state/lookups.ts'
 import { isAwaitingSpace, makeThick, volumeStore } from './settings.ts'
 
@@ -28,6 +30,15 @@ export function refuseDifferent<T extends { name: string; labels: Labels }>(
       throw differentError(existing.name, field)
   }
   if (!includesLabels(existing.labels, labels)) throw differentError(existing.name, 'labels')
+}
+
+/**
+ * Returns the value that `shared` must have on the existing volume `name`. An iSCSI export shares its
+ * volume, which is no difference from the request that has created that volume.
+ */
+export function expectedSharing(state: ClusterState, name: string, isWanted: boolean): boolean {
+  const target = targetOf(state, findVolume(state, name).id)
+  return isWanted || target?.was_shared === false
 }
 
 /**

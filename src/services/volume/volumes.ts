@@ -45,7 +45,13 @@ import { findIntactVolume, findVolume } from '../../state/lookups.ts'
 import { refuseOvercommit } from '../cluster/capacity/space-limits.ts'
 import { feasibleCopies } from '../cluster/policies/default-policy.ts'
 import type { PresenceOf } from '../cluster/views.ts'
-import { acceptSettings, differentError, isTaken, refuseDifferent } from './if-absent.ts'
+import {
+  acceptSettings,
+  differentError,
+  expectedSharing,
+  isTaken,
+  refuseDifferent,
+} from './if-absent.ts'
 import { layoutOf, type VolumeLayout } from './layout.ts'
 import { type ListQuery, selectPage } from './listing.ts'
 import { type PolicyRecoveryView, recoverPolicy } from './policy-recovery.ts'
@@ -218,7 +224,8 @@ export class Volumes {
       const encrypted = encrypt || undefined
       // A volume may have grown since its creation.
       const size = Math.max(size_bytes, existing.size)
-      refuseDifferent(existing, { size, block_size, policy, shared, encrypted }, labels)
+      const isShared = expectedSharing(await this.#cluster.state(), name, shared)
+      refuseDifferent(existing, { size, block_size, policy, shared: isShared, encrypted }, labels)
       await acceptSettings(this.#cluster, [name], settings)
     }
     return this.#find(name)

@@ -6,6 +6,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { createOnce } from '../../../src/cli/repeatable.ts'
 import { ShoalError } from '../../../src/common/errors.ts'
+import { cloneSourceLabel } from '../../../src/common/labels.ts'
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -43,6 +44,28 @@ test('the whole history can be listed', async () => {
     const { code, stderr } = await shoal(line)
     assert.is(code, 0, stderr)
   }
+})
+
+test('a creation accepts a volume that only its iSCSI export has made shared', async () => {
+  const create = 'volume create lun --size 1GiB --if-absent'
+  await outcome(`${create} --shared`)
+  assert.is(await outcome(create), 'exists')
+  await fixture.mutate(({ volumes, iscsi }) => {
+    const volume = volumes.find(one => one.name === 'lun')!.id
+    const settings = { last_tag: 0, access: [], is_enabled: false, was_shared: false }
+    iscsi.targets.push({ id: 1, volume, name: 'iqn.lun', gateways: [], ...settings })
+  })
+  assert.is(await outcome(create), false)
+  await fixture.mutate(state => state.iscsi.targets.pop())
+})
+
+test('a flatten can be repeated after it has finished', async () => {
+  await outcome('volume create flat --size 1GiB')
+  assert.is(await outcome('volume flatten flat'), 'conflict')
+  await fixture.mutate(({ volumes }) => {
+    volumes.find(one => one.name === 'flat')!.labels[cloneSourceLabel] = 'image@gold'
+  })
+  assert.is((await shoal('volume flatten flat --wait')).stdout, 'flattened flat\n')
 })
 
 test('an unknown peer is not taken for an absent object', async () => {
