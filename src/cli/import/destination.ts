@@ -143,7 +143,15 @@ export class Destination {
       }
       await this.#api.call('snapshot.create', { body })
     }
-    await this.#api.call('volume.rename', { params: { name }, body: { name: volume }, ifId })
+    try {
+      await this.#api.call('volume.rename', { params: { name }, body: { name: volume }, ifId })
+    } catch (thrown) {
+      if (!hasCode(thrown, 'exists')) throw thrown
+      throw new ShoalError('exists', `another command has created ${volume} during this import`, {
+        why: `the imported data is in ${name}`,
+        next: `rename ${volume} and repeat the import; to give up instead: shoal volume delete ${name}`,
+      })
+    }
     await this.setMark(ifId, null)
     return earlier !== undefined
   }
