@@ -1,5 +1,5 @@
 // The API route that names the processes which use a volume. Only their own peer knows them, so the route
-// asks each peer that exports the volume.
+// asks each peer that exports the volume. The check before a restart asks its peer in the same way.
 import { json } from 'node:stream/consumers'
 import { type Static, Type } from 'typebox'
 import { peerName } from '../../data/state.ts'
@@ -76,6 +76,16 @@ export async function unverifiedClientsOf(calling: Calling, name: string): Promi
   return reply?.unverified ?? [`${peer.name} has not reported its clients`]
 }
 
+/** Returns the mistake in a peer's settings that would keep its daemon from starting, if one is known. */
+export async function settingsErrorOf(calling: Calling, name: string): Promise<string | null> {
+  const { cluster, localClients, settings } = calling.services
+  const peer = findPeer(await cluster.state(), name)
+  if (peer.state === 'down') return null
+  if (peer.id === (await localClients()).self) return settings.show().error
+  const reply = await ask<{ error: string | null }>(calling, peer.name, 'config.show', {})
+  return reply?.error ?? null
+}
+
 /**
  * Sends a request to another peer. Returns null if the peer does not reply, or replies with an
  * error.
@@ -83,7 +93,7 @@ export async function unverifiedClientsOf(calling: Calling, name: string): Promi
 async function ask<T>(
   { services, caller }: Calling,
   peer: string,
-  route: 'volume.clients' | 'peer.ok_to_stop',
+  route: 'volume.clients' | 'peer.ok_to_stop' | 'config.show',
   input: Parameters<typeof fillPath>[1],
 ): Promise<T | null> {
   const { method, path } = endpoint(route)

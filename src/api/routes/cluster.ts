@@ -19,7 +19,7 @@ import type { PeerView } from '../../services/cluster/views.ts'
 import { networksOf } from '../../state/documents/networks.ts'
 import { requireLocalCaller } from '../access/provisioning.ts'
 import { define } from '../route.ts'
-import { unverifiedClientsOf } from './clients.ts'
+import { settingsErrorOf, unverifiedClientsOf } from './clients.ts'
 import { KeyText } from './keys.ts'
 import { NetworksSchema, networkChangeFields } from './networks.ts'
 import {
@@ -479,10 +479,15 @@ export const clusterRoutes = {
         }),
       }),
     },
-    async ({ services, caller, params: { name }, query: { restart = false } }) => ({
-      ...(await services.peers.okToStop(name, restart)),
-      unverified: restart ? await unverifiedClientsOf({ services, caller }, name) : [],
-    }),
+    async ({ services, caller, params: { name }, query: { restart = false } }) => {
+      const check = await services.peers.okToStop(name, restart)
+      if (!restart) return { ...check, unverified: [] }
+      const unverified = await unverifiedClientsOf({ services, caller }, name)
+      // A failed check may mean that the system disk hangs, and then the settings cannot be read.
+      const error = check.ok ? await settingsErrorOf({ services, caller }, name) : null
+      if (error === null) return { ...check, unverified }
+      return { ok: false, reasons: [`its daemon would not start again: ${error}`], unverified }
+    },
   ),
   'peer.remove': define(
     {

@@ -25,6 +25,8 @@ export interface DoctorInit {
   /** The peer directory. */
   dir: string
   config: { 'data.confine': boolean }
+  /** `error` says why the daemon would not start with its settings as they are now. */
+  settings: { show: () => { error: string | null } }
   /** Returns this peer's ID, or null if it belongs to no cluster. */
   selfId: () => number | null
   /** `addressWarning` says why other hosts cannot use this peer's fallback addresses. */
@@ -43,6 +45,11 @@ export async function runDoctor(init: DoctorInit): Promise<Check[]> {
   const checks = machineChecks(machine, await tryMachine(init.dir), init.config['data.confine'])
   const warning = init.self.addressWarning
   if (warning) checks.push(finding('warn', 'network', warning, 'see net.listen in shoal.toml(5)'))
+  const { error } = init.settings.show()
+  if (error !== null) {
+    const message = `the daemon would not start again: ${error}`
+    checks.push(finding('error', 'settings', message, 'correct the file; see shoal.toml(5)'))
+  }
   const dataFailure = await tryDataProcess(init.cluster.data)
   if (dataFailure) return sortBySeverity([...checks, dataFailure])
   checks.push(checkVersions(init))

@@ -110,4 +110,20 @@ test('the settings in force are shown with the changes that await a restart', as
   assert.match((await shoal('config show log')).stderr, /would not start again.*log\.kep/)
 })
 
+test('a mistake in the settings is found before the restart', async () => {
+  const path = join(fixture.dir, 'shoal.toml')
+  // The doctor would try to connect to the addresses.
+  await fixture.mutate(({ peers }) => {
+    for (const peer of peers) Object.assign(peer, { state: 'up', addresses: [] })
+  })
+  writeFileSync(path, '')
+  assert.match((await shoal('peer ok-to-stop p1 --restart')).stdout, 'p1 is safe')
+  writeFileSync(path, '[log]\nkep = 9')
+  for (const line of ['peer ok-to-stop p1 --restart', 'doctor --exit-code']) {
+    const { code, stdout } = await shoal(line)
+    assert.is.not(code, 0)
+    assert.match(stdout, /would not start again.*log\.kep/)
+  }
+})
+
 test.run()
