@@ -432,6 +432,7 @@ api('a drain with no eligible target is a blocked task and a warning', async ({ 
   )
   assert.is(status.health, 'warn')
   assert.is(status.reasons[0]!.code, 'placement_blocked')
+  assert.match(status.reasons[0]!.message, 'under policy default')
   assert.match(status.reasons[0]!.next, 'add disks')
 })
 

@@ -9,6 +9,7 @@ import {
 } from '../../../state/documents/replacements.ts'
 import { countReplicas } from '../../../state/holdings.ts'
 import { progressOf } from '../replacement/plan.ts'
+import { volumesOf } from '../views.ts'
 import type { TaskView } from './task-view.ts'
 
 /** What the movement of the whole cluster means for a drain that has not finished. */
@@ -26,25 +27,36 @@ export interface DrainOutlook {
 /** Returns one task for each draining disk and peer. That of a replacement includes the drain of its peer. */
 export function drainTasks(state: ClusterState, outlook: DrainOutlook): TaskView[] {
   const held = countReplicas(state)
-  const task = (id: string, what: string, left: number) => drainTask({ id, what, left, ...outlook })
+  const task = (id: string, what: string, disks: number[]) => {
+    const left = disks.reduce((sum, disk) => sum + held(disk).pgs, 0)
+    const policies = outlook.isIdle ? describePolicies(state, disks) : ''
+    return drainTask({ id, what, left, policies, ...outlook })
+  }
   const disks = state.disks
     .filter(disk => disk.state === 'draining')
-    .map(disk => task(`drain-disk-${disk.id}`, `disk ${disk.id}`, held(disk.id).pgs))
+    .map(disk => task(`drain-disk-${disk.id}`, `disk ${disk.id}`, [disk.id]))
   // A removed peer keeps its last state, in which its own replacement never ends.
   const replacing = state.removed ? [] : [...replacements.all(state).values()]
   const copying = outlook.isPaused ? 'paused' : outlook.lacksSpace ? 'no_space' : 'running'
   const peers = state.peers
     .filter(peer => peer.state === 'draining' && replacing.every(one => one.old !== peer.id))
     .map(peer => {
-      const own = state.disks.filter(disk => disk.peer === peer.id)
-      const left = own.reduce((sum, disk) => sum + held(disk.id).pgs, 0)
-      return task(`drain-peer-${peer.name}`, `peer ${peer.name}`, left)
+      const own = state.disks.filter(disk => disk.peer === peer.id).map(disk => disk.id)
+      return task(`drain-peer-${peer.name}`, `peer ${peer.name}`, own)
     })
   return [
     ...disks,
     ...peers,
     ...replacing.flatMap(one => replacementTask(state, one, copying) ?? []),
   ]
+}
+
+/** Names the policies that have replicas on `disks`. Even a policy without volumes blocks a drain. */
+function describePolicies(state: ClusterState, disks: readonly number[]): string {
+  return state.policies
+    .filter(policy => policy.pgs.some(pg => pg.members.some(disk => disks.includes(disk))))
+    .map(({ id, name }) => `policy ${name}${volumesOf(state, id).length > 0 ? '' : ' (unused)'}`)
+    .join(', ')
 }
 
 /** Returns the task of a replacement. `copying` is the state of the movement of replicas. */
@@ -78,6 +90,8 @@ interface Drain extends DrainOutlook {
   id: string
   what: string
   left: number
+  /** Names the policies of the remaining replicas, if no move is running or queued. */
+  policies: string
 }
 
 function drainTask(drain: Drain): TaskView {
@@ -103,11 +117,11 @@ function stateOf({ left, isIdle, lacksSpace, isPaused }: Drain): string {
   return isIdle ? 'blocked' : 'running'
 }
 
-function messageOf({ what, left, isIdle, stranded, lacksSpace }: Drain): string {
+function messageOf({ what, left, policies, isIdle, stranded, lacksSpace }: Drain): string {
   if (left === 0) return `${what} is empty and can be removed`
   const remaining = `${left} placement groups remain on ${what}`
   if (lacksSpace) return `${remaining}, and they do not fit on the other disks: shoal df`
   if (isIdle && stranded > 0)
     return `${remaining}; ${stranded} placement groups are waiting for an in-sync replica to return: shoal status`
-  return isIdle ? `${remaining}, and no other disk can take them: add disks` : remaining
+  return isIdle ? `${remaining}, and no other disk can take them under ${policies}` : remaining
 }

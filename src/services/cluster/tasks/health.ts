@@ -79,7 +79,7 @@ function movementFindings(movement: readonly TaskView[]): Finding[] {
       message: task.message ?? task.id,
       next:
         task.kind === 'drain'
-          ? 'add disks that the policies can use, or cancel the drain; to continue with fewer peers: shoal policy set POLICY --replicas N; to exchange a peer: shoal peer replace OLD NEW'
+          ? 'add disks that the policies can use, or cancel the drain; to continue with fewer peers: shoal policy set POLICY --replicas N, or delete an unused policy; to exchange a peer: shoal peer replace OLD NEW'
           : 'correct the rack and zone of the peers named above: shoal peer set PEER --domain rack=RACK,zone=ZONE',
     }))
 }
