@@ -34,4 +34,12 @@ test('the start of the rebuild is given only if it can happen', () => {
   assert.match(planned.message, 'starts by itself, at 2030-01-02T00:00:00Z')
 })
 
+test('a policy without volumes promises no rebuild', () => {
+  const { message } = withDeadPeer(state => {
+    state.policies.unshift({ ...structuredClone(state.policies[0]!), id: 9, name: 'unused' })
+    useTwoReplicas(state)
+  })
+  assert.match(message, 'cannot be rebuilt')
+})
+
 test.run()

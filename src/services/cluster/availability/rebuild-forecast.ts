@@ -1,7 +1,7 @@
 // Predicts when the leader will rebuild the replicas of a peer or disk that is down. It follows the
 // rules of `planAbsences`, and the findings `peer_down` and `disk_down` quote it.
 import { formatAge } from '../../../common/duration.ts'
-import type { ClusterState, DiskRecord } from '../../../data/state.ts'
+import { type ClusterState, type DiskRecord, usesPolicy } from '../../../data/state.ts'
 import { worthGivingUp } from '../planning/worth-giving-up.ts'
 
 /**
@@ -53,7 +53,12 @@ export function rebuildStart(
     state.disks_down.find(one => one.disk === first.id)
   if (!absence) return null
   const ids = waiting.map(disk => disk.id)
-  if (worthGivingUp(state, ids).length === 0) return 'impossible'
+  // The leader also moves the PGs of unused policies, but that restores no redundancy.
+  const used = state.policies.filter(policy =>
+    state.volumes.some(one => usesPolicy(one, policy.id)),
+  )
+  const policies = used.length > 0 ? used : state.policies
+  if (worthGivingUp(state, ids, policies).length === 0) return 'impossible'
   const maintenanceMs = state.peers.find(peer => peer.id === first.peer)?.maintenance_until_ms ?? 0
   const start = new Date(
     Math.max(absence.since_ms + state.settings.rebuild_after_ms, maintenanceMs),

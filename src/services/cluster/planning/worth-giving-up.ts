@@ -8,9 +8,13 @@ import { maxReplicasWithout } from '../placement-input.ts'
 /**
  * Selects the disks that are worth giving up, which is pointless if no other disk could hold their
  * data. One free location suffices: if two replicas are gone, rebuilding one of them already lets
- * writes continue.
+ * writes continue. Only the replicas of `policies` count.
  */
-export function worthGivingUp(state: ClusterState, gone: number[]): number[] {
+export function worthGivingUp(
+  state: ClusterState,
+  gone: number[],
+  policies = state.policies,
+): number[] {
   if (gone.length === 0) return gone
   const all = new Set(gone)
   // A disk that went down only recently may return, but cannot receive a replica now.
@@ -21,7 +25,7 @@ export function worthGivingUp(state: ClusterState, gone: number[]): number[] {
   )
   const movable = new Set<number>()
   const stuck = new Set<number>()
-  for (const policy of state.policies) {
+  for (const policy of policies) {
     const touched = policy.pgs.filter(pg => pg.members.some(disk => all.has(disk)))
     if (touched.length === 0) continue
     const places = placesOf(policy)
