@@ -123,6 +123,7 @@ export const healthCodes: readonly string[] = [
   'tie_breaker_failed',
   'tie_breaker_pending',
   'token_expiring',
+  'upgrade_unfinished',
   'volume_key_lost',
   'voter_lost_log',
   'write_cache_unflushed',

@@ -12,6 +12,7 @@ import { capacityHealth } from '../services/cluster/capacity/health.ts'
 import { diskHealth } from '../services/cluster/disks/health.ts'
 import type { HealthSources } from '../services/cluster/health-source.ts'
 import { membershipHealth } from '../services/cluster/membership/health.ts'
+import { upgradeHealth } from '../services/cluster/membership/upgrade-health.ts'
 import { networkHealth } from '../services/cluster/network/health.ts'
 import { layoutHealth } from '../services/cluster/policies/health.ts'
 import { projectHealth } from '../services/cluster/projects/health.ts'
@@ -42,6 +43,7 @@ export function healthSources(facts: OwnFacts): HealthSources {
     peers: peerHealth,
     network: networkHealth,
     members: membershipHealth,
+    upgrade: upgradeHealth,
     disks: diskHealth,
     capacity: capacityHealth,
     tasks: taskHealth,

@@ -28,7 +28,11 @@ export default class ClusterUpgrade extends ShoalCommand {
     this.print(flags.json, raised, () =>
       level > was
         ? `raised the cluster level from ${was} to ${level}`
-        : `nothing to do: level ${level} is the highest that this peer supports`,
+        : `nothing to do: level ${level} is the highest that the running daemon supports`,
     )
+    if (level === was && !flags.json)
+      this.note(
+        'if you have installed a newer release, restart each daemon and repeat this command',
+      )
   }
 }

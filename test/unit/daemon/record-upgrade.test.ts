@@ -116,4 +116,13 @@ test('a new cluster has nothing to wait for', () => {
   assert.ok(isUpgraded(threePeers()))
 })
 
+test('the status reminds of the upgrade until it has finished, and stays healthy', async () => {
+  const before = await fixture.api.call('status.show')
+  assert.is(before.health, 'ok')
+  assert.match(JSON.stringify(before), /upgrade_unfinished.*shoal cluster upgrade/)
+  startLeader()
+  await fixture.api.call('cluster.upgrade')
+  assert.not.match(JSON.stringify(await fixture.api.call('status.show')), 'upgrade_unfinished')
+})
+
 test.run()
