@@ -1,5 +1,5 @@
 // Tests the report of a name whose newest backup a restore would refuse, with a target in a real directory.
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, renameSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -14,6 +14,8 @@ import { backupFindings } from '../../../src/services/protection/backups/health.
 import type { Manifest } from '../../../src/services/protection/backups/layout.ts'
 import { checkReuse } from '../../../src/services/protection/backups/reused-names.ts'
 import { displacedIn } from '../../../src/services/protection/backups/selection.ts'
+import { Targets } from '../../../src/services/protection/backups/targets.ts'
+import type { SiteContext } from '../../../src/services/protection/jobs/job.ts'
 import { applyCommand, overflowEventLog } from '../../helpers/fixtures/apply-command.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { unpackGoldenTarget } from '../../helpers/fixtures/golden-backups.ts'
@@ -29,7 +31,7 @@ async function upgraded() {
   const place = { type: 'directory', path } as const
   state.sites.targets.push({ name: 't', place, is_encrypted: false, sealed: '' })
   const cluster = {
-    state: async () => state,
+    state: async () => structuredClone(state),
     catchUp: async () => undefined,
     propose: async (command: Command) => assert.ok('applied' in applyCommand(state, command)),
   } as unknown as ClusterPort
@@ -48,7 +50,7 @@ async function upgraded() {
     [state.events, backupFindings(state, 0)].map(
       all => all.filter(one => one.code === 'backup_name_reused').length,
     )
-  return { state, cluster, backUp, reports }
+  return { state, cluster, path, backUp, reports }
 }
 
 test('a name is reported once, and stays in the status until a rollback', async () => {
@@ -68,6 +70,22 @@ test('the record ends with its target', async () => {
   await backUp()
   await new FindingLog(cluster, 't').forget()
   assert.equal(reports(), [1, 0])
+})
+
+test('the record follows a target that moves with its backups', async () => {
+  const { cluster, path, backUp, reports } = await upgraded()
+  const secrets = { store: (_: object, save: (sealed: string) => unknown) => save('') }
+  const targets = new Targets({ cluster, secrets } as unknown as SiteContext)
+  const access = { endpoint: null, region: null, ca: null, key: null }
+  const credentials = { access_key_id: null, secret_access_key: null }
+  const moveTo = (to: string) =>
+    targets.add({ name: 't', url: `file://${to}`, replace: true, ...access, ...credentials })
+  await backUp()
+  renameSync(path, `${path}-moved`)
+  await moveTo(`${path}-moved`)
+  assert.is(reports()[1], 1)
+  await moveTo(mkdtempSync(join(dir, 'empty-')))
+  assert.is(reports()[1], 0)
 })
 
 test('a backup that may be forged does not take a name over', () => {

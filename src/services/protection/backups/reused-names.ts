@@ -1,7 +1,7 @@
 // Records the names under which a restore would refuse the newest backup as that of a new volume (decision
 // 0119), so that the operator learns of it before a disaster. Each backup and each deletion checks its name.
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import type { VolumeRecord } from '../../../data/state.ts'
+import type { ClusterState, VolumeRecord } from '../../../data/state.ts'
 import { reusedNames } from '../../../state/documents/backup-records.ts'
 import type { Archive } from './archive.ts'
 import { displacedIn } from './selection.ts'
@@ -36,4 +36,16 @@ export async function recheckReuse(
   if (reusedNames.get(await cluster.state(), where) === undefined) return
   if (displacedIn(await archive.backups(name))) return
   await reusedNames.update(cluster, where, () => undefined)
+}
+
+/** Checks in a target's new place the names that were on record in the state `before` its move. */
+export async function checkReuseAfterMove(
+  cluster: ClusterPort,
+  archive: Archive,
+  before: ClusterState,
+): Promise<void> {
+  for (const [where, id] of reusedNames.all(before)) {
+    const [target, name] = where.split('/')
+    if (target === archive.name) await checkReuse(cluster, archive, { id, name: name! })
+  }
 }

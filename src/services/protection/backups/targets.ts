@@ -38,6 +38,7 @@ import { FindingLog } from './findings.ts'
 import { type BackupId, fullName } from './layout.ts'
 import { ManifestCache } from './manifest-cache.ts'
 import { MountedDirectory } from './mounted-directory.ts'
+import { checkReuseAfterMove } from './reused-names.ts'
 import type { S3Access, S3Bucket } from './s3.ts'
 import type { TargetSchema } from './schemas.ts'
 import { CurrentBucket, LockedBucket, PastBucket, pastError } from './versions.ts'
@@ -140,6 +141,7 @@ export class Targets {
     // The findings on record are about another place, or about an earlier target of this name.
     if (!isSame) await new FindingLog(cluster, name).forget()
     if (moved) await this.#replaceLeftBackups(name, moved)
+    if (moved) await checkReuseAfterMove(cluster, archive, state)
     return targetView(await cluster.state(), target)
   }
 
