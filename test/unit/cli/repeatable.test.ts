@@ -6,6 +6,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { createOnce } from '../../../src/cli/repeatable.ts'
 import { ShoalError } from '../../../src/common/errors.ts'
+import { cloneSourceLabel } from '../../../src/common/labels.ts'
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
@@ -36,6 +37,35 @@ test('a creation, a change and a deletion each say whether they changed anything
   for (const line of [create, 'volume resize db 2GiB', create, remove, remove])
     seen.push(await outcome(line))
   assert.equal(seen, [true, true, false, true, false])
+})
+
+test('the whole history can be listed', async () => {
+  for (const line of ['history --all', 'history --since 1d']) {
+    const { code, stderr } = await shoal(line)
+    assert.is(code, 0, stderr)
+  }
+})
+
+test('a creation accepts a volume that only its iSCSI export has made shared', async () => {
+  const create = 'volume create lun --size 1GiB --if-absent'
+  await outcome(`${create} --shared`)
+  assert.is(await outcome(create), 'exists')
+  await fixture.mutate(({ volumes, iscsi }) => {
+    const volume = volumes.find(one => one.name === 'lun')!.id
+    const settings = { last_tag: 0, access: [], is_enabled: false, was_shared: false }
+    iscsi.targets.push({ id: 1, volume, name: 'iqn.lun', gateways: [], ...settings })
+  })
+  assert.is(await outcome(create), false)
+  await fixture.mutate(state => state.iscsi.targets.pop())
+})
+
+test('a flatten can be repeated after it has finished', async () => {
+  await outcome('volume create flat --size 1GiB')
+  assert.is(await outcome('volume flatten flat'), 'conflict')
+  await fixture.mutate(({ volumes }) => {
+    volumes.find(one => one.name === 'flat')!.labels[cloneSourceLabel] = 'image@gold'
+  })
+  assert.is((await shoal('volume flatten flat --wait')).stdout, 'flattened flat\n')
 })
 
 test('an unknown peer is not taken for an absent object', async () => {
@@ -78,6 +108,22 @@ test('the settings in force are shown with the changes that await a restart', as
   )
   writeFileSync(path, '[log]\nkep = 9')
   assert.match((await shoal('config show log')).stderr, /would not start again.*log\.kep/)
+})
+
+test('a mistake in the settings is found before the restart', async () => {
+  const path = join(fixture.dir, 'shoal.toml')
+  // The doctor would try to connect to the addresses.
+  await fixture.mutate(({ peers }) => {
+    for (const peer of peers) Object.assign(peer, { state: 'up', addresses: [] })
+  })
+  writeFileSync(path, '')
+  assert.match((await shoal('peer ok-to-stop p1 --restart')).stdout, 'p1 is safe')
+  writeFileSync(path, '[log]\nkep = 9')
+  for (const line of ['peer ok-to-stop p1 --restart', 'doctor --exit-code']) {
+    const { code, stdout } = await shoal(line)
+    assert.is.not(code, 0)
+    assert.match(stdout, /would not start again.*log\.kep/)
+  }
 })
 
 test.run()
