@@ -47,6 +47,31 @@ for (const [what, start] of Object.entries(starts)) {
     }))
 }
 
+test('the limit of a verification applies to its test restores, and to no other restore', () =>
+  simulate(async site => {
+    const { stage, cluster, world, bucket } = site
+    await site.setUp(null)
+    await createLarge(site, 3)
+    await scheduleLarge(site, 100 * MiB, dayMs)
+    await world.settle()
+    const parts = [...bucket.objects.values()].flat().filter(one => one.key.startsWith('data/'))
+    const limit = 10_000
+    const readMs = (parts.reduce((sum, one) => sum + one.body!.length, 0) / limit) * 1_000
+    const body = { every_ms: dayMs, limit, restores: true }
+    await stage.require(cluster, 'backup_target.verify', { params: { name: 'vault' }, body })
+    await stage.require(cluster, 'backup.restore', {
+      body: { volume: 'large-0', target: 'vault', name: 'copy' },
+    })
+    await world.outside.sleep(readMs / 6)
+    assert.equal(cluster.state.sites.restores, [])
+
+    await world.outside.sleep(3 * readMs)
+    const { created_ms, finished_ms } = cluster.state.sites.verifications[0]!
+    // The pass downloads each part twice.
+    const share = (2 * readMs) / (finished_ms! - created_ms)
+    assert.ok(share > 0.8 && share < 1.02, `${share} times the limit`)
+  }))
+
 test('slow backups let a frequent one pass, and those that wait are shown', () =>
   simulate(async site => {
     const { stage, cluster, world } = site

@@ -63,6 +63,8 @@ export class Replay {
       done += step.part?.bytes ?? 0
       if (--left % Math.ceil(all.length / compressionRounds) === 0) await compress()
     })
+    // The next restore under the same limit may run on another peer, which does not know of the last part.
+    await attempt.pace(0)
   }
 
   /** Writes what the steps have within `wanted`, and calls `afterStep` once each is durable. */
@@ -72,8 +74,11 @@ export class Replay {
     afterStep: (step: PlannedStep) => Promise<void>,
   ): Promise<void> {
     const { archive, attempt } = this.#init
-    const fetch = async ({ link, part }: PlannedStep) =>
-      part && archive.parts.load(link.identity!, part, attempt.signal)
+    const fetch = async ({ link, part }: PlannedStep) => {
+      if (!part) return null
+      await attempt.pace(part.bytes)
+      return archive.parts.load(link.identity!, part, attempt.signal)
+    }
     const fetched = pipelined(steps, parallelParts, fetch, unused => unused?.part.close())
     for await (const [step, content] of fetched) {
       const within = clip(wanted, step.range)

@@ -10,9 +10,16 @@ import type { Command, RestoreStep } from '../../../data/command.ts'
 import type { ClusterState, PlannedSnapshot, RestoreJobRecord } from '../../../data/state.ts'
 import { unwrap } from '../../../native.ts'
 import { canonicalName } from '../../../state/exports/held-names.ts'
-import { restoreJobId, snapshotWith, volumeById } from '../../../state/sites.ts'
+import {
+  restoreJobId,
+  snapshotWith,
+  verifyDueMs,
+  verifyJobId,
+  volumeById,
+} from '../../../state/sites.ts'
 import { Compression } from '../../volume/compression.ts'
 import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts'
+import type { Limit } from '../jobs/bandwidth.ts'
 import {
   type Attempt,
   awaitSealed,
@@ -87,6 +94,14 @@ export function restorePlacement(job: RestoreJobRecord): Placement {
   return { id: restoreJobId(job), kind: 'restore', destination: job.source.target }
 }
 
+/** Returns the limits of a restore. Only a test restore during a periodic verification has one. */
+function limitsOf({ sites, time_ms }: ClusterState, { source }: RestoreJobRecord): Limit[] {
+  const verification = sites.verifications.find(one => one.target === source.target)
+  if (!source.digest || !verification?.schedule.restores) return []
+  const isRunning = verifyDueMs(verification) <= time_ms
+  return isRunning ? [{ key: verifyJobId(source.target), rate: verification.schedule.limit }] : []
+}
+
 /** Plans and runs the restores. */
 export class Restorer {
   readonly #context: SiteContext
@@ -110,7 +125,11 @@ export class Restorer {
         urgency: { bytes: volumeById(state, job.volume).size_bytes },
         volume: job.volume,
         dueMs: 0,
-        version: sites.targets.find(one => one.name === job.source.target)?.sealed ?? '',
+        limits: limitsOf(state, job),
+        version: JSON.stringify([
+          limitsOf(state, job),
+          sites.targets.find(one => one.name === job.source.target)?.sealed,
+        ]),
         status: job.status,
         report: status => restoreStep(job.volume, { step: 'report', status }),
         run: attempt =>

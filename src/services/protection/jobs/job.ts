@@ -44,7 +44,7 @@ export interface Job {
   runnerKey?: string | undefined
   /**
    * The bandwidth limits that `Attempt.pace` applies to this job. The other jobs that share one of
-   * them must have the same `runnerKey`.
+   * them at the same time must have the same `runnerKey`.
    */
   limits?: readonly Limit[]
   /** The facts that decide the job's place in its queue; see `deadlineOf`. */
@@ -75,7 +75,7 @@ export interface Attempt {
   signal: AbortSignal
   /** Returns the bytes done and the total. The job replaces it while it moves data. */
   progress: () => [done: number, total: number] | null
-  /** Waits until the job's limits permit to send `bytes`. It throws when `signal` aborts. */
+  /** Waits until the job's limits permit to transfer `bytes`. It throws when `signal` aborts. */
   pace: (bytes: number) => Promise<void>
   /** Set by the job if the previous attempt has made durable progress, which restarts the backoff. */
   hasAdvanced: boolean
