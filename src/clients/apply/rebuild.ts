@@ -3,7 +3,7 @@
 // without its secret.
 import type { ApiClient } from '../../api/client.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
-import type { Labels } from '../../common/labels.ts'
+import { type Labels, matchesLabels } from '../../common/labels.ts'
 import type { Table } from './fields.ts'
 import { type Inventory, nameOf, parseFile } from './file.ts'
 import { isSingle, type Kind } from './kind.ts'
@@ -27,6 +27,13 @@ export interface VolumeEntry {
   policy?: string
   encrypt?: boolean
   labels?: Labels
+}
+
+/** The keys of a saved schedule that select its volumes. */
+interface Selector {
+  volumes?: string[] | null
+  policy?: string | null
+  labels?: string[]
 }
 
 /**
@@ -113,15 +120,14 @@ export class Rebuild {
   /** Creates what the volumes need, such as their policies and projects. */
   async beforeVolumes(): Promise<Rebuilt[]> {
     this.#current = await readInventory(this.#api)
-    return [...this.#unreadable, ...(await this.#createAll(kinds.filter(precedesVolumes), true))]
+    return [...this.#unreadable, ...(await this.#createAll(kinds.filter(precedesVolumes), []))]
   }
 
   /**
    * Creates the schedules, exports and shares of the volumes that are `back`. Call it again when more
-   * are back. Some objects wait until the restore `isComplete`: a schedule of a group would capture
-   * only a part of its volumes, and a verification would compete with the restores.
+   * are back. `awaited` names the volumes that have a backup, and are not back yet.
    */
-  async afterVolumes(back: ReadonlySet<string>, isComplete: boolean): Promise<Rebuilt[]> {
+  async afterVolumes(back: ReadonlySet<string>, awaited: readonly string[]): Promise<Rebuilt[]> {
     if (!this.#isDryRun) this.#current = await readInventory(this.#api)
     const volumes = this.#saved.get(volumeKind)!.filter(one => back.has(one.name as string))
     this.#current.set(volumeKind, volumes)
@@ -129,10 +135,10 @@ export class Rebuild {
     const later = kinds.filter(
       kind => kind !== volumeKind && kind !== tieBreaker && !precedesVolumes(kind),
     )
-    return this.#createAll(later, isComplete)
+    return this.#createAll(later, awaited)
   }
 
-  async #createAll(selected: readonly Kind[], hasAllVolumes: boolean): Promise<Rebuilt[]> {
+  async #createAll(selected: readonly Kind[], awaited: readonly string[]): Promise<Rebuilt[]> {
     const rows: Rebuilt[] = []
     for (const kind of selected) {
       const existing = new Set(this.#current.get(kind)!.map(one => nameOf(kind, one)))
@@ -140,18 +146,29 @@ export class Rebuild {
       if (isSingle(kind) && this.#current.get(volumeKind)!.length === 0) existing.clear()
       for (const entry of this.#saved.get(kind)!) {
         const row = { kind: kind.section, name: nameOf(kind, entry), why: null }
-        const waitsForAll = entry.group === true || kind.section === 'backup_verification'
+        const needed = this.#neededVolume(kind, entry, awaited)
         if (this.#created.has(entry)) rows.push(this.#created.get(entry)!)
         else if (existing.has(row.name)) rows.push({ ...row, state: 'exists' })
         else if (kind.section === 'backup_target')
           rows.push({ ...row, state: 'skipped', why: 'it needs its credentials and its key' })
-        else if (waitsForAll && !hasAllVolumes)
-          rows.push({ ...row, state: 'skipped', why: 'not all volumes are back' })
+        else if (needed)
+          rows.push({ ...row, state: 'skipped', why: `volume ${needed} is not back` })
         else rows.push({ ...row, ...(await this.#create(kind, entry)) })
         if (rows.at(-1)!.state === 'created') this.#created.set(entry, rows.at(-1)!)
       }
     }
     return rows
+  }
+
+  /**
+   * Returns one of the `awaited` volumes for which an object has to wait. A verification would compete
+   * with any restore, and the schedule of a group would capture only some of its members.
+   */
+  #neededVolume(kind: Kind, entry: Table, awaited: readonly string[]): string | undefined {
+    if (kind.section === 'backup_verification') return awaited[0]
+    if (entry.group !== true) return undefined
+    const volumes = this.volumes()
+    return awaited.find(name => maySelect(entry, name, volumes.get(name)))
   }
 
   async #create(kind: Kind, saved: Table): Promise<Pick<Rebuilt, 'state' | 'why'>> {
@@ -176,6 +193,15 @@ export class Rebuild {
     if (!isSingle(kind)) this.#current.get(kind)!.push(entry)
     return { state: this.#isDryRun ? 'planned' : 'created', why: null }
   }
+}
+
+/** Returns whether the saved `volume` called `name` matches the list, policy and labels of a schedule. */
+function maySelect(schedule: Selector, name: string, volume: VolumeEntry | undefined): boolean {
+  if (schedule.volumes?.includes(name) === false) return false
+  // The volume is newer than the configuration, so its policy and labels are unknown.
+  if (!volume) return true
+  const hasPolicy = !schedule.policy || schedule.policy === volume.policy
+  return hasPolicy && matchesLabels(volume.labels ?? {}, schedule.labels ?? [])
 }
 
 /** Returns why an entry was not created. The operator has written no file, so no key is named. */

@@ -112,7 +112,7 @@ export class ClusterRestore {
       const error = `its policy ${policy} cannot be created; create it by hand, or add --policy`
       volumes.push(lacksPolicy ? { ...row, state: 'failed', error } : row)
     }
-    const later = await rebuild.afterVolumes(this.#backOf(volumes), volumes.every(isSettled))
+    const later = await rebuild.afterVolumes(this.#backOf(volumes), unsettledIn(volumes))
     return {
       cluster,
       saved_at,
@@ -152,8 +152,8 @@ export class ClusterRestore {
       const back = this.#backOf(rows)
       signal.throwIfAborted()
       if (isOver || back.size !== later.count) {
-        const isComplete = isOver && rows.every(isSettled)
-        later = { count: back.size, objects: await rebuild.afterVolumes(back, isComplete) }
+        const awaited = [...unsettledIn(rows), ...queue.filter(name => this.#chosen.has(name))]
+        later = { count: back.size, objects: await rebuild.afterVolumes(back, awaited) }
       }
       const advancing = pending.filter(one => one.state === 'running')
       const isStalled = queue.length + advancing.length === 0
@@ -352,6 +352,10 @@ function nextToStart(
  */
 function isSettled({ state }: RebuiltVolume): boolean {
   return state === 'restored' || state === 'planned' || state === 'no backup'
+}
+
+function unsettledIn(rows: readonly RebuiltVolume[]): string[] {
+  return rows.filter(one => !isSettled(one)).map(one => one.volume)
 }
 
 function writerIn(all: Backup[], target: string, cluster: string | null): string {

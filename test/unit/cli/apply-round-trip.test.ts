@@ -80,10 +80,7 @@ test('a dump matches its cluster with a rate that only the API accepts', async (
 test('a rebuild names the secret that an entry lacks, and no key of a file', async () => {
   const saved = { remote: [{ name: 'far', urls: ['https://far:8440'] }] }
   const rebuild = new Rebuild((await start()).api, JSON.stringify(saved), true)
-  const rows = [
-    ...(await rebuild.beforeVolumes()),
-    ...(await rebuild.afterVolumes(new Set(), true)),
-  ]
+  const rows = [...(await rebuild.beforeVolumes()), ...(await rebuild.afterVolumes(new Set(), []))]
   assert.equal(
     rows.map(one => one.why),
     ['its token is secret and was not saved, so add it again by hand'],
@@ -106,13 +103,39 @@ test('a rebuild skips the entries that it cannot read, and the tie-breaker', asy
   const rebuild = new Rebuild(fresh.api, JSON.stringify({ ...(await dump(old)), ...newer }), false)
   const rows = await rebuild.beforeVolumes()
   await createVolume(fresh.api, 'db', { policy: 'two' })
-  rows.push(...(await rebuild.afterVolumes(new Set(['db']), true)))
+  rows.push(...(await rebuild.afterVolumes(new Set(['db']), [])))
   const skipped = rows.filter(one => one.state === 'skipped').map(one => one.why)
   assert.equal(skipped, ['host esx: unknown key "colour"', 'unknown section "gadget"'])
   const [before, after] = [await dump(old), await dump(fresh)]
   for (const section of ['cluster', 'rebalance', 'policy', 'project', 'schedule'])
     assert.equal(after[section], before[section], section)
   assert.equal(after.tie_breaker, { url: 'none' })
+})
+
+test('in a rebuild, the schedule of a group waits only for its own members', async () => {
+  const [old, fresh] = [await start(), await start()]
+  await apply(old, basics)
+  await createVolume(old.api, 'other')
+  const selectors = {
+    all: 'labels = []',
+    label: 'labels = ["a=b"]',
+    list: 'volumes = ["db"]',
+    policy: 'policy = "two"',
+  }
+  const rest = 'group = true, every = "1d", keep = "7d"'
+  for (const [name, selector] of Object.entries(selectors))
+    await apply(old, `schedule = [{ name = "${name}", ${selector}, ${rest} }]`)
+  await apply(fresh, basics)
+  const rebuild = new Rebuild(fresh.api, JSON.stringify(await dump(old)), false)
+  const createdWithout = async (...awaited: string[]) => {
+    const back = ['db', 'other'].filter(name => !awaited.includes(name))
+    await rebuild.afterVolumes(new Set(back), awaited)
+    return (await fresh.api.call('named_schedule.list')).map(one => one.name)
+  }
+  assert.equal(await createdWithout('db', 'other'), [])
+  assert.equal(await createdWithout('other', 'unsaved'), ['list'])
+  assert.equal(await createdWithout('other'), ['label', 'list', 'policy'])
+  assert.equal(await createdWithout(), Object.keys(selectors))
 })
 
 test('a tie-breaker is not replaced because its address is spelled differently', async () => {
@@ -200,7 +223,7 @@ for (const [section, keys] of Object.entries(disabledEntries)) {
     await apply(old, `${section} = [{ volume = "db", peers = ["p2"], enabled = false, ${keys} }]`)
     assert.not(old.wasServed)
     const saved = await dump(old)
-    await new Rebuild(fresh.api, JSON.stringify(saved), false).afterVolumes(new Set(['db']), true)
+    await new Rebuild(fresh.api, JSON.stringify(saved), false).afterVolumes(new Set(['db']), [])
     assert.equal((await dump(fresh))[section], saved[section])
     assert.not(fresh.wasServed)
   })
