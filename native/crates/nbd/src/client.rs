@@ -61,7 +61,32 @@ pub struct Completion {
     pub offset: u64,
     /// The data of a read or the extents of a block status; otherwise empty.
     pub data: Vec<u8>,
+    /// The length of a read, and 0 for other requests. `data` grows to it as the reply arrives.
+    read_bytes: usize,
     is_done: bool,
+}
+
+impl Completion {
+    /// Receives `length` bytes of a read, which belong at the position `at` in its data.
+    fn receive_data(&mut self, socket: &mut impl Read, at: usize, length: usize) -> Result<()> {
+        let end = at.saturating_add(length);
+        require(end <= self.read_bytes)?;
+        self.data.reserve_exact(self.read_bytes.saturating_sub(self.data.len()));
+        if at != self.data.len() {
+            self.pad_to(end);
+            return Ok(socket.read_exact(&mut self.data[at..end])?);
+        }
+        // Data usually arrives in order, and appending it avoids zeroing the memory first.
+        if socket.take(length as u64).read_to_end(&mut self.data)? < length {
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+        }
+        Ok(())
+    }
+
+    /// Appends zeros until the data has at least `length` bytes.
+    fn pad_to(&mut self, length: usize) {
+        self.data.resize(length.max(self.data.len()), 0);
+    }
 }
 
 /// One connection in the transmission phase.
@@ -115,18 +140,18 @@ impl Client {
 
     /// Starts a read.
     pub fn start_read(&mut self, offset: u64, length: u32) -> Result<()> {
-        self.start(cmd::READ, offset, length, vec![0; length as usize])
+        self.start(cmd::READ, offset, length)
     }
 
     /// Starts a write. It is durable when it completes.
     pub fn start_write(&mut self, offset: u64, data: &[u8]) -> Result<()> {
-        self.start(cmd::WRITE, offset, data.len() as u32, Vec::new())?;
+        self.start(cmd::WRITE, offset, data.len() as u32)?;
         self.send(data)
     }
 
     /// Starts to zero a range, which frees its space.
     pub fn start_zero(&mut self, offset: u64, length: u32) -> Result<()> {
-        self.start(cmd::WRITE_ZEROES, offset, length, Vec::new())
+        self.start(cmd::WRITE_ZEROES, offset, length)
     }
 
     /// Waits for the oldest request in flight. Returns `None` if there is none.
@@ -137,8 +162,10 @@ impl Client {
         while self.pending.front().is_some_and(|oldest| !oldest.is_done) {
             self.receive_reply()?;
         }
-        self.first_cookie += u64::from(!self.pending.is_empty());
-        Ok(self.pending.pop_front())
+        let Some(mut oldest) = self.pending.pop_front() else { return Ok(None) };
+        self.first_cookie += 1;
+        oldest.pad_to(oldest.read_bytes);
+        Ok(Some(oldest))
     }
 
     /// Compares a range with the base, and returns consecutive `(length, difference)` pairs. They
@@ -148,7 +175,7 @@ impl Client {
     /// If a request is in flight.
     pub fn differences(&mut self, offset: u64, length: u32) -> Result<Vec<(u64, Difference)>> {
         assert!(self.pending.is_empty(), "a request is in flight");
-        self.start(cmd::BLOCK_STATUS, offset, length, Vec::new())?;
+        self.start(cmd::BLOCK_STATUS, offset, length)?;
         let reply = self.complete()?.expect("started above");
         let extent = |mut fields: &[u8]| {
             let length = u64::from(fields.get_u32());
@@ -194,7 +221,7 @@ impl Client {
         }
     }
 
-    fn start(&mut self, command: u16, offset: u64, length: u32, data: Vec<u8>) -> Result<()> {
+    fn start(&mut self, command: u16, offset: u64, length: u32) -> Result<()> {
         let mut header = Vec::with_capacity(28);
         header.put_u32(REQUEST_MAGIC);
         header.put_u16(0);
@@ -202,7 +229,8 @@ impl Client {
         header.put_u64(self.first_cookie + self.pending.len() as u64);
         header.put_u64(offset);
         header.put_u32(length);
-        self.pending.push_back(Completion { offset, data, is_done: false });
+        let read_bytes = if command == cmd::READ { length as usize } else { 0 };
+        self.pending.push_back(Completion { offset, data: Vec::new(), read_bytes, is_done: false });
         self.send(&header)
     }
 
@@ -227,13 +255,12 @@ impl Client {
         if kind == chunk::OFFSET_DATA {
             require(length > 8)?;
             let at = (&self.receive(8)?[..]).get_u64().wrapping_sub(offset) as usize;
-            let target = self.pending[index].data.get_mut(at..at.saturating_add(length - 8));
-            return Ok(self.socket.read_exact(target.ok_or(ClientError::Protocol)?)?);
+            return self.pending[index].receive_data(&mut self.socket, at, length - 8);
         }
         require(length <= 4 + 8 * EXTENTS_MAX)?;
         let payload = self.receive(length)?;
         match (kind, payload.split_first_chunk()) {
-            // The buffer of a read starts as zeros.
+            // The bytes of a read that receive no data become zeros.
             (chunk::NONE | chunk::OFFSET_HOLE, _) => {}
             (chunk::BLOCK_STATUS, Some((_, extents))) => self.pending[index].data = extents.into(),
             (chunk::ERROR | chunk::ERROR_OFFSET, Some((errno, _))) => {
@@ -270,4 +297,21 @@ fn require(is_valid: bool) -> Result<()> {
 /// Encodes a string with its length in front, as NBD options have it.
 fn sized(text: &str) -> Vec<u8> {
     [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_chunks_of_a_read_may_have_gaps_and_any_order() {
+        let mut read = Completion { offset: 0, data: Vec::new(), read_bytes: 9, is_done: false };
+        let mut socket = &b"abcdefg"[..];
+        for (at, length) in [(0, 2), (5, 1), (2, 2), (6, 1)] {
+            read.receive_data(&mut socket, at, length).unwrap();
+        }
+        assert_eq!(read.data, b"abde\0cf");
+        assert!(matches!(read.receive_data(&mut socket, 7, 3), Err(ClientError::Protocol)));
+        assert!(matches!(read.receive_data(&mut socket, 7, 2), Err(ClientError::Connection(_))));
+    }
 }
