@@ -120,10 +120,11 @@ export interface BackupObject {
   digest(): Promise<{ sha256: string } | Failure>
   /**
    * Verifies the part, and moves its content `into` an empty one. The result has the `ranges` that it writes,
-   * in ascending order, and the bytes of its `data`. Damage is a `bad_request`.
+   * in ascending order, and the bytes of its `data`. Damage is a `bad_request`. A part whose encryption
+   * proves its digest is hashed only with `alwaysHashes` (decision 0238).
    */
   unpack(
-    expected: ByteRange & { identity: string; digest?: string },
+    expected: ByteRange & { identity: string; digest?: string; alwaysHashes?: boolean },
     into: BackupPart,
   ): Promise<{ digest: string; data: number; ranges: ByteRange[] } | Failure>
   useConnections(pool: object): void

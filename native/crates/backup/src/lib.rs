@@ -21,7 +21,7 @@ mod receive;
 mod send;
 pub mod stream;
 
-pub use age::Identity;
+pub use age::{Decrypted, Identity};
 pub use buffer::Buffer;
 pub use changed_data::{Window, measure};
 pub use changes::{Change, Changes};
