@@ -212,7 +212,7 @@ export class BackupWriter {
     limit: number | null,
     attempt: Attempt,
   ): Promise<void> {
-    const { cluster } = this.#context
+    const { cluster, clock } = this.#context
     if (!(await this.#hasSnapshot(job, run))) return
     const archive = await this.#targets.open(job.target)
     let state = await cluster.state()
@@ -233,7 +233,7 @@ export class BackupWriter {
         return this.#startOver(job, run.request)
       const { volume, to } = planned.span
       const stored = await withSnapshot(this.#context, planned.span, attempt.signal, source =>
-        upload({ archive, source, limit, ...planned }, attempt),
+        upload({ archive, source, limit, clock, ...planned }, attempt),
       ).catch(async thrown => {
         const restart = `run "shoal backup cancel ${volume.name}", and back it up again`
         throw await explainLostData(cluster, volume, thrown, restart)

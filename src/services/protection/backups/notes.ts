@@ -1,11 +1,16 @@
 // Reads and writes the notes of a target, whose names state facts about its backups. They are not locked,
 // so an intruder can remove one. A second object with a code in its name shows that Shoal has written it.
+import { hash } from 'node:crypto'
 import { native } from '../../../native.ts'
 import type { ObjectEntry } from './bucket.ts'
 import { type Note, noteKey, notesIn, type PartDigests, type Position } from './layout.ts'
-import { inParallel, type Objects } from './objects.ts'
+import { inParallel, type Objects, refusalIn } from './objects.ts'
 
 const tagPattern = /\.[0-9a-f]{32}$/
+/** Takes the place of a part's name in a receipt for several parts. */
+const listName = 'list'
+/** No receipt is larger. An intruder's replacement could be too large to load. */
+const receiptBytesMax = 2 ** 20
 
 /** The notes of one target. */
 export class Notes {
@@ -62,9 +67,17 @@ export class Notes {
     }
   }
 
-  /** Records that the part `name` of the snapshot `identity` has been stored, for the next attempt. */
-  addReceipt(at: Position, identity: string, name: string, digest: string): Promise<void> {
-    return this.#put(this.#objects.signer.tagged(noteKey(at, `part.${identity}.${name}.${digest}`)))
+  /**
+   * Records that `parts` of the snapshot `identity` have been stored, for the next attempt. The name of the
+   * receipt has either the only part with its digest, or the digest of the list in its content.
+   */
+  addReceipt(at: Position, identity: string, parts: PartDigests): Promise<void> {
+    const keyOf = (name: string, digest: string) =>
+      this.#objects.signer.tagged(noteKey(at, `part.${identity}.${name}.${digest}`))
+    const entries = Object.entries(parts)
+    if (entries.length === 1) return this.#put(keyOf(...entries[0]!))
+    const list = JSON.stringify(parts)
+    return this.#put(keyOf(listName, hash('sha256', list)), list)
   }
 
   /** Returns the parts that earlier attempts have stored. An intruder's objects have no receipt. */
@@ -72,8 +85,21 @@ export class Notes {
     const start = noteKey(at, `part.${identity}.`)
     const isGenuine = (key: string) =>
       key.startsWith(start) && this.#objects.signer.tagged(key.replace(tagPattern, '')) === key
-    const keys = (await this.#ofChain(at)).map(one => one.key).filter(isGenuine)
-    return Object.fromEntries(keys.map(key => key.slice(start.length).split('.')))
+    const entries = (await this.#ofChain(at)).filter(one => one.bytes <= receiptBytesMax)
+    const keys = entries.map(one => one.key).filter(isGenuine)
+    const found = await inParallel(keys, async key => {
+      const [name, digest] = key.slice(start.length).split('.') as [string, string]
+      return name === listName ? this.#readList(key, digest) : { [name]: digest }
+    })
+    return Object.fromEntries(found.flatMap(Object.entries))
+  }
+
+  /** Returns the parts that a receipt lists, or none if it is withheld or has been changed. */
+  async #readList(key: string, digest: string): Promise<PartDigests> {
+    const object = new (native().BackupObject)(null, null)
+    await this.#objects.bucket.get(key, object).catch(refusalIn)
+    const list = object.text() ?? ''
+    return hash('sha256', list) === digest ? JSON.parse(list) : {}
   }
 
   removeReceipts(at: Position): Promise<void> {
@@ -84,8 +110,8 @@ export class Notes {
     return this.#objects.bucket.list(`notes/${volume}/${chain}/`)
   }
 
-  #put(key: string): Promise<void> {
+  #put(key: string, text = '\n'): Promise<void> {
     const object = new (native().BackupObject)(null, null)
-    return this.#objects.bucket.put(key, object, object.setText('\n'))
+    return this.#objects.bucket.put(key, object, object.setText(text))
   }
 }

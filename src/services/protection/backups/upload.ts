@@ -1,5 +1,6 @@
 // Uploads the data of one backup, for `BackupWriter`. It cuts the changes of a snapshot into parts, builds
 // several on threads of their own, and sends several at once. It resumes after those that have a receipt.
+import type { Clock } from '../../../common/clock.ts'
 import { invariant } from '../../../common/invariant.ts'
 import { type BackupObject, type PackedPart, type TransferExport, unwrap } from '../../../native.ts'
 import { type Attempt, inBackground, originOf, type Span, whileOpen } from '../jobs/job.ts'
@@ -14,6 +15,7 @@ import {
 } from './layout.ts'
 import { pipelined } from './pipeline.ts'
 import { mergeRanges, type Range } from './ranges.ts'
+import { Receipts } from './receipts.ts'
 
 const MiB = 2 ** 20
 /** The data of a part. A reader fetches whole parts, so they are small unless that makes too many. */
@@ -24,6 +26,8 @@ const partsUsualMax = 32_768
  * connection costs.
  */
 const partSeconds = 2
+/** For how long the parts of an upload without a limit are collected for one receipt. */
+const receiptDelayMs = 1_000
 /**
  * The number of parts that a backup builds at once, and also the number that it sends at once. Each
  * takes a thread.
@@ -44,6 +48,7 @@ export interface Upload {
   span: Span
   source: TransferExport
   limit: number | null
+  clock: Clock
 }
 
 /** The bytes of the volume that a part will cover, and the bytes of `data` in them. */
@@ -60,11 +65,11 @@ interface Built extends PackedPart {
 
 /** Stores the parts of a backup and the list of its changes. */
 export async function upload(plan: Upload, attempt: Attempt): Promise<Stored> {
-  const { archive, id, span, source, limit } = plan
+  const { archive, id, span, source, limit, clock } = plan
   const { signal } = attempt
   const { identity, size_bytes: size } = span.to
-  const receipts = await archive.notes.receipts(id, identity)
-  const earlier = await archive.stored(id, identity, receipts, size)
+  const recorded = await archive.notes.receipts(id, identity)
+  const earlier = await archive.stored(id, identity, recorded, size)
   const start = earlier.gaps[0]?.[0] ?? size
   const kept = earlier.parts.filter(part => part.start < start)
   const parts = Object.fromEntries(kept.map(part => [partName(part), part.digest!]))
@@ -85,9 +90,16 @@ export async function upload(plan: Upload, attempt: Attempt): Promise<Stored> {
     window => build(plan, window, signal),
     unsent => unsent.object.close(),
   )
-  const sent = pipelined(built, parallelParts, ([window, part]) =>
-    send(plan, window, part, attempt),
+  const delayMs = limit === null ? receiptDelayMs : 0
+  const receipts = new Receipts(clock, delayMs, some =>
+    archive.notes.addReceipt(id, identity, some),
   )
+  const sent = pipelined(built, parallelParts, ([window, part]) => {
+    const sendPart = () => send(plan, window, part, attempt)
+    // The manifest follows the last part at once.
+    if (window.end === size) return sendPart()
+    return receipts.record(partName({ ...window, bytes: part.bytes }), part.digest, sendPart)
+  })
   for await (const [[window, { bytes, digest }]] of sent) {
     parts[partName({ ...window, bytes })] = digest
     stored += bytes
@@ -146,7 +158,7 @@ async function send(
   attempt: Attempt,
 ): Promise<void> {
   const { object, bytes, crc32, digest } = built
-  const { identity, size_bytes: size } = span.to
+  const { identity } = span.to
   const part = { ...window, bytes }
   // Without a key, the object is the part itself, whose digest is known.
   const content = archive.objects.signer.hasKey ? { bytes, crc32 } : { bytes, sha256: digest }
@@ -156,8 +168,6 @@ async function send(
   } finally {
     object.close()
   }
-  // The manifest follows the last part at once.
-  if (window.end < size) await archive.notes.addReceipt(id, identity, partName(part), digest)
 }
 
 /** Lists the ranges of an export that have changed since the snapshot `base`, or else hold data. */
