@@ -91,8 +91,10 @@ async function printTimes(): Promise<void> {
   }
   for (const row of Object.keys(rounds[0]![0]!)) {
     const of = (figure: (sides: Times[]) => number) => median(rounds.map(figure)).toFixed(2)
+    const ratioOf = ([now, old]: Times[]) => now![row]! / old![row]!
+    const eachRatio = () => rounds.map(sides => ratioOf(sides).toFixed(2)).join(', ')
     const comparison = values.against
-      ? `, before ${of(([, old]) => old![row]!)}, ratio ${of(([now, old]) => now![row]! / old![row]!)}`
+      ? `, before ${of(([, old]) => old![row]!)}, ratio ${of(ratioOf)} (${eachRatio()})`
       : ''
     console.log(`${row}: ${of(([now]) => now![row]!)} processor seconds per GiB${comparison}`)
   }
