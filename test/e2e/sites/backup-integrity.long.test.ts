@@ -95,6 +95,7 @@ test('the first backup after a pause deletes nothing, and retention reports what
     (await site.api.call('event.list')).some(one => one.code === 'backups_expired'),
   )
   await site.api.call('backup.unschedule', { params: { volume: 'paused', target: 'nas' } })
+  await until('the last backup', async () => (await jobOf('paused')).state === 'idle')
   const left = await list('paused')
   assert.ok(left.length >= 3 && left[0]!.snapshot !== old[0])
 })
