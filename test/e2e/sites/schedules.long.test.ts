@@ -102,14 +102,23 @@ test('a failing target is reported, and its queue does not grow', async () => {
   await until('the failure', async () => (await stateOf('data')) === 'failing')
   assert.ok((await codes()).includes('backup_failed'))
   const own = async () => (await site.snapshotsOf('data')).filter(one => /^backup/.test(one))
-  await until('only the base and the running one', async () => (await own()).length === 2)
-  const held = await own()
+  const shortQueue = async () => {
+    let names: string[] = []
+    await until('only the base, the running snapshot and the newest', async () => {
+      names = await own()
+      return names.length === 3
+    })
+    return names
+  }
+  const held = await shortQueue()
   // Another schedule with the same interval shows that three more have passed.
   await site.run('schedule add --volume other --every 2s --keep 1m')
   const ticks = async () => (await site.snapshotsOf('other')).filter(one => /^auto/.test(one))
   await until('more intervals', async () => (await ticks()).length > 3)
   await site.run('schedule remove other@2s')
-  assert.equal(await own(), held, 'a group takes no snapshots before its backups are complete')
+  const later = await shortQueue()
+  assert.equal(later.slice(0, 2), held.slice(0, 2))
+  assert.is.not(later[2], held[2], 'a newer snapshot replaces the waiting one')
   renameSync(`${nas}.away`, nas)
   await until('the retention', () => hasEvent('backups_expired'))
 })
