@@ -1,6 +1,7 @@
 // Implements `shoal volume release`, with which a platform ends a host's use of a volume whatever has
 // become of that host. It also ends this peer's transient attachments after a boot. It belongs to the
 // API because it combines several services, and may pass a request on to another peer.
+
 import { json } from 'node:stream/consumers'
 import { fromProblem, type Problem, ShoalError } from '../common/errors.ts'
 import { isSnapshotName } from '../common/names.ts'
@@ -13,6 +14,7 @@ import type { Forwarder } from '../services/remote-api/forwarder.ts'
 import type { Exports } from '../services/volume/exports.ts'
 import { fence } from '../services/volume/sharing.ts'
 import { readersOf, releaseReader } from '../state/exports/readers.ts'
+import { refuseSecondUser } from '../state/exports/workloads.ts'
 import { findSnapshot, findVolume } from '../state/lookups.ts'
 import type { Devices } from '../ublk/devices.ts'
 import { endpoint, fillPath } from './endpoints.ts'
@@ -111,10 +113,15 @@ export class Releases {
     return this.#bootCleanup
   }
 
-  /** Waits until a new attachment of `name` cannot inherit a transient one that is about to end. */
-  async prepareAttach(name: string): Promise<void> {
+  /**
+   * Waits until a new attachment of `name` cannot inherit a transient one that is about to end.
+   * @throws ShoalError `busy` if it would join the attachment of a service or a share.
+   */
+  async prepareAttach(name: string, use: 'device' | 'export'): Promise<void> {
     const state = await this.#cluster.state()
-    const named = [volumeNamed(state, name), ...state.readers.filter(one => one.name === name)]
+    const volume = volumeNamed(state, name)
+    if (volume) refuseSecondUser(state, volume.id, use)
+    const named = [volume, ...state.readers.filter(one => one.name === name)]
     if (named.some(one => one && this.#isOutdated(one))) await this.endTransientAttachments()
   }
 

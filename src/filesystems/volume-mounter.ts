@@ -29,6 +29,8 @@ export interface MountRequest {
    * stays mounted.
    */
   ownsAttachment?: boolean
+  /** Whether the caller has attached the volume. A service does that, because the API would refuse it. */
+  isAttached?: boolean
 }
 
 /** A mounted volume. `formatted` is true if this call created the file system. */

@@ -49,7 +49,7 @@ export const deviceRoutes = {
       reply: DeviceSchema,
     },
     async ({ services, body }) => {
-      await services.releases.prepareAttach(body.volume)
+      await services.releases.prepareAttach(body.volume, 'device')
       return services.devices.attach({ ...body, takeover: body.takeover === true })
     },
   ),
@@ -97,7 +97,7 @@ export const deviceRoutes = {
       reply: ExportSchema,
     },
     async ({ services, body }) => {
-      await services.releases.prepareAttach(body.volume)
+      await services.releases.prepareAttach(body.volume, 'export')
       return services.exports.create(body.volume, body.takeover === true, body)
     },
   ),

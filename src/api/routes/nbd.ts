@@ -55,7 +55,7 @@ export const nbdRoutes = {
       }),
     },
     async ({ services, body }) => {
-      await services.releases.prepareAttach(body.volume)
+      await services.releases.prepareAttach(body.volume, 'export')
       return services.nbd.create(body)
     },
   ),

@@ -90,7 +90,7 @@ export class Mounter implements VolumeMounter {
     if (mounted && before) await unmountStopped(before, mounted)
     if (!before) await forgetUsers(volume.name)
     try {
-      const view = await this.#attachAndMount(request, volume)
+      const view = await this.#attachAndMount(request, volume, before)
       await clearPendingDetach(dir)
       return view
     } catch (thrown) {
@@ -186,14 +186,27 @@ export class Mounter implements VolumeMounter {
     return devices.sort((a, b) => Number(a.state === 'fenced') - Number(b.state === 'fenced'))
   }
 
-  async #attachAndMount(request: MountRequest, volume: Volume): Promise<MountView> {
+  async #attachAndMount(
+    request: MountRequest,
+    volume: Volume,
+    existing: Device | undefined,
+  ): Promise<MountView> {
     const { options, takeover } = request
     const read_only = options.includes('ro')
     const access = { read_only: read_only && !request.mayRecover }
-    const { device, path, generation } = await this.#api.call('device.attach', {
-      body: { volume: volume.name, via: 'auto', queues: 0, takeover, ...access, ...request.attach },
-      ifId: volume.id,
-    })
+    const attach = () =>
+      this.#api.call('device.attach', {
+        body: {
+          volume: volume.name,
+          via: 'auto',
+          queues: 0,
+          takeover,
+          ...access,
+          ...request.attach,
+        },
+        ifId: volume.id,
+      })
+    const { device, path, generation } = request.isAttached && existing ? existing : await attach()
     if (!access.read_only) await this.#refuseExported(volume.name)
     // Both the end of the previous attachment and the start of this one have raised the generation.
     const previous = generation - 2

@@ -41,7 +41,7 @@ import {
   refuseIfReceiving,
   transferAdvice,
 } from '../../state/exports/transfer-exports.ts'
-import { refuseIfShare, refuseUnlessOwner, workloadOf } from '../../state/exports/workloads.ts'
+import { refuseUnlessOwner, workloadOf } from '../../state/exports/workloads.ts'
 import { isClientView } from '../../state/grants.ts'
 import { findSnapshot, volumeWithId } from '../../state/lookups.ts'
 import { type MovePlan, type MoveRequest, planMove } from './export-moves.ts'
@@ -139,7 +139,6 @@ export class Exports {
     refuseIfReceiving(state, volume)
     if (!settings.transient) refuseUnfinishedMove(volume)
     refuseUnlessOwner(state, volume.id, self, settings)
-    refuseIfShare(state, volume.id)
     const isVhost = settings.kind === 'vhost-user'
     const socket = this.#socketFor(state, volume, settings)
     let created: CreatedExport

@@ -233,12 +233,19 @@ export function refuseUnlessOwner(
 }
 
 /**
- * Refuses to export the volume of a share.
- * @throws ShoalError `busy` if the volume belongs to a share, which needs none.
+ * Refuses a device or an export of a workload's volume to a client of the API. A workload attaches its
+ * volumes without the API. Only the libvirt hook uses that, to ask again for the devices of a domain.
+ * @throws ShoalError `busy` if the volume belongs to a workload, and the request cannot be the hook's.
  */
-export function refuseIfShare(state: ClusterState, volume: number): void {
+export function refuseSecondUser(
+  state: ClusterState,
+  volume: number,
+  use: 'device' | 'export',
+): void {
   const workload = workloadOf(state, volume)
-  if (workload && isShare(workload)) throw claimedError(state, volume, workload, 'deleted')
+  if (!workload) return
+  const mayBeHook = use === 'device' && workload.settings.protocol.kind === 'domain'
+  if (!mayBeHook) throw claimedError(state, volume, workload, 'deleted')
 }
 
 /**

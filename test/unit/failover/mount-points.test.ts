@@ -22,8 +22,7 @@ async function remount(formatted: boolean): Promise<void> {
     shell('mount -o loop disk data')
     return { formatted }
   }
-  const attach = { via: 'auto', transient: true, no_probe: true } as const
-  await mounts.mount({ mount } as unknown as VolumeMounter, attach)
+  await mounts.mount({ mount } as unknown as VolumeMounter)
 }
 
 test.before.each(() => {

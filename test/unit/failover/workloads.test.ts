@@ -28,12 +28,12 @@ async function write(record: Workload): Promise<void> {
 }
 
 /** Records a service that p1 runs. */
-async function serve(peers: number[]): Promise<void> {
+async function serve(peers: number[], kind: 'domain' | 'unit' = 'domain'): Promise<void> {
   const parts = { volumes: [{ id: 1, name: 'db', dir: null }], address: null, access: [] }
   const record = newWorkload('1'.repeat(32), {
     candidates: peers.map(peer => ({ peer, portal: null, slot: 0 })),
     is_enabled: true,
-    protocol: { type: 'workload', name: 'vm', kind: 'domain', target: 'vm', ...parts },
+    protocol: { type: 'workload', name: 'vm', kind, target: 'vm', ...parts },
   })
   record.reports.push({ ...reported, peer: 1, phase: 'serving' })
   await write({ ...record, owner: 1, holder: { peer: 1, hold_ms: 10_000 } })
@@ -57,6 +57,21 @@ test('its volume gets no second user on the peer that runs it', async () => {
     () => api.call('export.create', { body: { volume: 'db', kind: 'nbd' } }),
   ])
     assert.is((await failure(use(), 'busy')).message, 'db belongs to the service vm')
+})
+
+test('a transient request gets no access either, unless it can be that of the libvirt hook', async () => {
+  const { api } = fixture
+  const common = { volume: 'db', transient: true }
+  const device = { ...common, via: 'auto', read_only: false, queues: 0 } as const
+  const attach = () => api.call('device.attach', { body: device }).then(String, String)
+  const refusal = 'db belongs to the service vm'
+  for (const kind of ['nbd', 'vhost-user'] as const) {
+    const request = api.call('export.create', { body: { ...common, kind } })
+    assert.is((await failure(request, 'busy')).message, refusal)
+  }
+  assert.not.match(await attach(), refusal)
+  await serve([1, 2], 'unit')
+  assert.match(await attach(), refusal)
 })
 
 test('its mirror does not yield while it is enabled, even between two attachments', async () => {

@@ -8,7 +8,7 @@ import { retry } from '../../../common/retry.ts'
 import { run, unmount } from '../../../filesystems/file-systems.ts'
 import { unsealMountPoint } from '../../../filesystems/mount-point.ts'
 import { mountAt, ownMounts } from '../../../filesystems/mount-table.ts'
-import type { MountRequest, VolumeMounter } from '../../../filesystems/volume-mounter.ts'
+import type { VolumeMounter } from '../../../filesystems/volume-mounter.ts'
 import { whyStopped } from '../servers/share-volume.ts'
 import type { MountedVolume } from './fullness.ts'
 import type { WorkloadSpec } from './workload-server.ts'
@@ -76,16 +76,21 @@ export class MountPoints {
   }
 
   /**
-   * Mounts the volumes, and formats those that are blank. A new file system gets the owner and the mode of
+   * Mounts the attached volumes, and formats those that are blank. A new file system gets the owner and the mode of
    * its mount point, so that a unit which is not root can write there.
    * @throws As `VolumeMounter.mount`.
    */
-  async mount(mounter: VolumeMounter, attach: NonNullable<MountRequest['attach']>): Promise<void> {
+  async mount(mounter: VolumeMounter): Promise<void> {
     await this.uncover()
     for (const { id, name, dir, mounted } of this.#all) {
       const { uid, gid, mode } = await attributesOf(dir)
       writeFileSync(mounted, '')
-      const how = { attach, takeover: false, ownsAttachment: true, options: ['nosuid', 'nodev'] }
+      const how = {
+        isAttached: true,
+        takeover: false,
+        ownsAttachment: true,
+        options: ['nosuid', 'nodev'],
+      }
       const { formatted } = await mounter.mount({ volume: name, id, dir, mkfs: 'ext4', ...how })
       writeFileSync(mounted, (await mountAt(dir))?.device ?? '')
       if (!formatted) continue

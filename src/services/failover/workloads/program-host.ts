@@ -215,7 +215,7 @@ export class ProgramHost implements WorkloadHost {
       if (obstacle !== null) throw new ShoalError('refused', obstacle)
       this.#isSetUp = true
       for (const address of isFirst ? this.#addresses : []) await address.refuseIfInUse()
-      await this.#mounts.mount(mounter, attachment)
+      await this.#mounts.mount(mounter)
     })
   }
 

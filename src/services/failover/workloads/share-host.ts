@@ -169,7 +169,7 @@ export class ShareHost implements WorkloadHost {
       mkfs: protocol.share.file_system as FileSystemType,
       options: [...mountOptions, ...this.#program.mountOptions],
       takeover: false,
-      attach: attachment,
+      isAttached: true,
       ownsAttachment: true,
     })
   }
