@@ -35,6 +35,13 @@ const install = `systemctl stop postgresql; install -d -o www-data -m 750 /srv/a
   printf '%s\\n' [Service] 'ExecStart=indexer infinity' >indexer.service
   echo 'unit app.service /srv/app' >/etc/shoal/services.allow`
 
+/** Like that of a database, the script of this package initializes the data if it has found none. */
+const beginInstallation = `mkdir -p /root/app/DEBIAN; cd /root/app/DEBIAN
+  printf '%s\\n' 'Package: app' 'Version: 1' 'Architecture: all' 'Maintainer: test' 'Description: test' >control
+  printf '%s\\n' '#!/bin/sh' '[ ! -e /srv/app/page ] || exit 0' 'touch /run/found-empty' \\
+    'until [ -e /run/continue ]; do sleep 1; done' 'echo blank >/srv/app/page' >postinst
+  chmod +x postinst; dpkg-deb --build /root/app; systemd-run dpkg --install /root/app.deb`
+
 /** Returns a script that adds a line to the section [Unit] of the service's unit. */
 const amend = (line: string) =>
   `printf '%s\\n' [Unit] ${line} >>/etc/systemd/system/app.service; systemctl daemon-reload`
@@ -108,6 +115,23 @@ test('a helper that is added to a running service does not run twice after a par
   assert.not(owner.programs().includes('indexer'))
   await owner.run('umount --lazy /nas; ip link set eth0 up; ip link set eth1 up')
   assert.is((await pair.settle())[0], standby)
+  assert.is(await page(), 'text\n')
+})
+
+test('a takeover waits for the script of a package, which has found no data', async () => {
+  const [owner, standby] = await pair.settle()
+  await standby.run(beginInstallation)
+  await pair.until('the script', () => standby.run('test -e /run/found-empty'))
+  await owner.kill()
+  await pair.until('the takeover', async () => {
+    const { peers } = (await pair.services(standby))[0]!
+    const { state, error } = peers.find(one => one.name === standby.name)!
+    return state === 'serving' || /its package manager/.test(`${error}`)
+  })
+  await standby.run('touch /run/continue')
+  await pair.until('the package', () => standby.run('dpkg -s app | grep "ok installed"'))
+  await pair.servedBy(standby)
+  await owner.boot()
   assert.is(await page(), 'text\n')
 })
 

@@ -39,6 +39,11 @@ export class MountPoints {
     return this.#all
   }
 
+  /** Whether a scratch file system stands in for one of the volumes. */
+  get isCovered(): boolean {
+    return this.#all.some(one => existsSync(one.covered))
+  }
+
   /** Returns why a volume cannot be mounted, or null. A link may come from another volume. */
   async whyUnusable(): Promise<string | null> {
     for (const { dir } of this.#all.filter(one => !existsSync(one.mounted))) {

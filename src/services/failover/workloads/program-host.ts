@@ -24,6 +24,7 @@ import { probeCommand, whyForbidden, whyProbeForbidden } from './allow-list.ts'
 import { Fullness } from './fullness.ts'
 import { Guard } from './guard.ts'
 import { MountPoints } from './mount-points.ts'
+import { isChangingPackages } from './packages.ts'
 import { ownersIn, whyDifferent } from './profile.ts'
 import type { Definition, Program } from './program.ts'
 import type { RunState, WorkloadHost, WorkloadSpec } from './workload-server.ts'
@@ -59,6 +60,8 @@ interface Run {
 const attachment = { via: 'auto', transient: true, no_probe: true } as const
 const inspectionPollMs = 20
 const profileIntervalMs = 60_000
+/** A package manager that takes longer is probably waiting for an answer from the operator. */
+const packageWaitMs = 600_000
 
 /**
  * Runs the program of one workload on this peer, together with its mounts, its addresses and its
@@ -86,6 +89,8 @@ export class ProgramHost implements WorkloadHost {
    * so it is not inspected.
    */
   #isSetUp = false
+  /** The monotonic time at which the present start began to wait for the package manager, or null. */
+  #packageWaitBeganMs: number | null = null
   #run = newRun()
   /** The end of the work that changes this machine, of which only one piece runs at a time. */
   #queue: Promise<unknown> = Promise.resolve()
@@ -215,8 +220,21 @@ export class ProgramHost implements WorkloadHost {
       if (obstacle !== null) throw new ShoalError('refused', obstacle)
       this.#isSetUp = true
       for (const address of isFirst ? this.#addresses : []) await address.refuseIfInUse()
+      await this.#refuseDuringPackageChange()
       await this.#mounts.mount(mounter)
     })
+  }
+
+  /**
+   * A package's script that has found a mount point empty must not continue on the real data (rule W8).
+   * @throws ShoalError `busy`, after which the runner repeats the start.
+   */
+  async #refuseDuringPackageChange(): Promise<void> {
+    if (!this.#mounts.isCovered || !(await isChangingPackages())) return
+    const nowMs = this.#init.clock.monotonicMs()
+    this.#packageWaitBeganMs ??= nowMs
+    if (nowMs - this.#packageWaitBeganMs < packageWaitMs)
+      throw new ShoalError('busy', 'it waits up to ten minutes for its package manager to finish')
   }
 
   async start(untilMs: number): Promise<void> {
@@ -318,6 +336,7 @@ export class ProgramHost implements WorkloadHost {
   tearDown(isDeviceGone: boolean): Promise<void> {
     return this.#inTurn(async () => {
       this.#isSetUp = false
+      this.#packageWaitBeganMs = null
       const wasMounted = await this.#mounts.unmount(isDeviceGone)
       // The next inspection reports a failure, which must not delay the successor.
       if (wasMounted) await this.#mounts.cover().catch(() => undefined)

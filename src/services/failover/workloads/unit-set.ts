@@ -1,10 +1,10 @@
 // Controls the systemd units of a workload: those that the operator has listed, and their helpers
 // (docs/internals/failover.md, rules W7 and W8).
 import { existsSync, readFileSync } from 'node:fs'
-import { readFile, stat } from 'node:fs/promises'
 import type { Clock } from '../../../common/clock.ts'
 import { run } from '../../../filesystems/file-systems.ts'
 import { FailureCount, type Observation } from '../supervisor.ts'
+import { isChangingPackages } from './packages.ts'
 import type { Definition, Program } from './program.ts'
 import {
   findMembers,
@@ -60,8 +60,6 @@ terminate() {
 }
 `
 
-/** The files that dpkg and rpm lock while they change packages. */
-const packageLocks = ['/var/lib/dpkg/lock-frontend', '/var/lib/dpkg/lock', '/var/lib/rpm/.rpm.lock']
 const dockerSettings = '/etc/docker/daemon.json'
 
 /** Controls the systemd units of one workload, and counts their automatic restarts. */
@@ -237,11 +235,7 @@ async function explain(unit: Unit, outcome: string): Promise<string> {
 
 /** Returns the work of the host that stops units on purpose, or null. */
 async function hostMaintenance(): Promise<string | null> {
-  const locks = await readFile('/proc/locks', 'utf8')
-  for (const path of packageLocks) {
-    const file = await stat(path).catch(() => null)
-    if (file && locks.includes(`:${file.ino} `)) return 'a change of packages'
-  }
+  if (await isChangingPackages()) return 'a change of packages'
   const script = 'timeout 10 systemctl is-system-running || true'
   return (await run('sh', ['-c', script])).trim() === 'stopping' ? 'a shutdown' : null
 }
