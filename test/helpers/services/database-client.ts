@@ -7,13 +7,13 @@ import { tool } from '../cluster/demo-cluster.ts'
 import { sleep } from '../sleep.ts'
 import { programs } from './two-servers.ts'
 
-const database =
-  'host=10.0.0.50 user=postgres password=test sslmode=disable connect_timeout=2 tcp_user_timeout=15000 keepalives_idle=2 keepalives_interval=2'
-const psql = [`${programs}/psql`, '-XAtq', '-v', 'ON_ERROR_STOP=1', database] as const
+const settings =
+  'user=postgres password=test sslmode=disable tcp_user_timeout=15000 keepalives_idle=2 keepalives_interval=2'
 const intervalMs = 250
 
 /** Owns the connection, and the numbers of the acknowledged rows. */
 export class DatabaseClient {
+  readonly #psql: [string, ...string[]]
   readonly #acknowledged: number[] = []
   #next = 0
   #lastMs = performance.now()
@@ -21,13 +21,19 @@ export class DatabaseClient {
   #disconnect: (() => void) | undefined
   #isStopped = false
 
+  /** `timeoutSeconds` limits each attempt to connect. */
+  constructor({ host = '10.0.0.50', timeoutSeconds = 2 } = {}) {
+    const database = `host=${host} connect_timeout=${timeoutSeconds} ${settings}`
+    this.#psql = [`${programs}/psql`, '-XAtq', '-v', 'ON_ERROR_STOP=1', database]
+  }
+
   /** The number of acknowledged rows. */
   get writes(): number {
     return this.#acknowledged.length
   }
 
   async start(): Promise<void> {
-    await tool(...psql, '-c', 'create table rows (number int)')
+    await tool(...this.#psql, '-c', 'create table rows (number int)')
     this.#lastMs = performance.now()
     void this.#keepWriting()
   }
@@ -47,7 +53,7 @@ export class DatabaseClient {
   /** Fails unless the database has every acknowledged row. */
   async verify(): Promise<void> {
     const expected = [...this.#acknowledged]
-    const stored = new Set((await tool(...psql, '-c', 'table rows')).split('\n').map(Number))
+    const stored = new Set((await tool(...this.#psql, '-c', 'table rows')).split('\n').map(Number))
     assert.equal(
       expected.filter(number => !stored.has(number)),
       [],
@@ -57,7 +63,7 @@ export class DatabaseClient {
 
   async #keepWriting(): Promise<void> {
     for (; !this.#isStopped; await sleep(intervalMs)) {
-      const child = spawn(psql[0], psql.slice(1), { stdio: ['pipe', 'pipe', 'ignore'] })
+      const child = spawn(this.#psql[0], this.#psql.slice(1), { stdio: ['pipe', 'pipe', 'ignore'] })
       this.#disconnect = () => child.kill()
       child.stdin.on('error', () => undefined)
       // psql prints the number only after the commit has succeeded.

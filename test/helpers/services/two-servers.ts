@@ -8,7 +8,6 @@ import { text } from 'node:stream/consumers'
 import * as assert from 'uvu/assert'
 import type { Reply } from '../../../src/api/contract.ts'
 import { poll } from '../../../src/common/clock.ts'
-import { exitCode } from '../../../src/common/exit-code.ts'
 import { tool } from '../cluster/demo-cluster.ts'
 import { installedProgram } from '../debian.ts'
 import { codeBlocks } from '../guide.ts'
@@ -108,10 +107,8 @@ export class TwoServers<S extends TestServer> {
     )
     if (isEmulated) await first.run(fewGroups)
     if (tieBreaker !== '') return void (await first.run(`shoal cluster tie-breaker ${tieBreaker}`))
-    // An emulated peer can miss the time limit of its first check. `settle` waits for a later one.
-    const orLate = isEmulated ? `|| [ $? = ${exitCode.unreachable} ]` : ''
     await first.run(`umask 077; echo '${s3AccountFile}' >/run/account
-      ${useBucket!.trim()} ${this.#bucket.flags} --credentials-file /run/account ${orLate}`)
+      ${useBucket!.trim()} ${this.#bucket.flags} --credentials-file /run/account`)
   }
 
   async down(): Promise<void> {

@@ -1,47 +1,54 @@
-# One server of test/vm/services/database.long.test.ts. It boots systemd with Shoal's own units, and then runs
-# each line from the third serial port as a script. SHOAL_VM_NUMBER is the number of the server.
+# A server of test/vm/services that boots systemd with Shoal's own units, and then runs each line from the
+# third serial port as a script. It takes the variables of cluster-node.sh, and SHOAL_VM_NUMBER, its number.
 . "$SHOAL_ROOT/test/vm/scripts/systemd-lib.sh"
+. "$SHOAL_VM_FUNCTIONS"
+
+address=10.77.0.1$SHOAL_VM_NUMBER
 
 install_all() {
+  cp -an "$SHOAL_VM_PACKAGES/etc" "$SHOAL_VM_PACKAGES/var" /
   ln -sf "$SHOAL_VM_PROGRAM/bin/shoal" /usr/local/bin/shoal
   cp "$SHOAL_ROOT/systemd/"*.service $units
   cp "$SHOAL_ROOT/systemd/"*.rules /etc/udev/rules.d/
   echo "n$SHOAL_VM_NUMBER" >/etc/hostname
-  # An emulated peer would often miss the default lease. The other times of a fail-over scale with it.
-  rm /var/lib/shoal/shoal.toml
-  mkdir -p /etc/shoal
-  printf '[data]\nlease = "6s"\nio_threads = 1\npoll_us = 0\nmemory = "128MiB"\n' >/etc/shoal/shoal.toml
-  # The clocks of two guests cannot be paced, and under emulation the daemon can take minutes to start.
+  cat >/var/lib/shoal/shoal.toml <<END
+[net]
+listen = "$address:7440"
+[gossip]
+enabled = false
+[data]
+lease = "$SHOAL_DATA_LEASE"
+io_threads = 1
+poll_us = 0
+memory = "128MiB"
+END
+  # The clocks of two peers cannot be paced, and under emulation the daemon can take minutes to start.
   mkdir -p $units/service.d
   printf '[Service]\nTimeoutSec=600\nWatchdogSec=0\n' >$units/service.d/slow.conf
-  # The test parses what arrives on the serial port, so the journal has a console of its own.
-  sed -i 's/ttyS1/hvc0/' /etc/systemd/journald.conf
-  mv /var/lib/postgresql/15/main /var/lib/unused
-  mv "$SHOAL_VM_FILES/main" /var/lib/postgresql/15/
-  printf '%s\n' 'ssl = off' 'autovacuum = off' 'shared_buffers = 8MB' 'recovery_init_sync_method = syncfs' \
-    >/etc/postgresql/15/main/conf.d/emulation.conf
   systemctl --root=/ -q enable shoal
 }
 
 serve() {
   mkdir -p /run/lock
-  dmesg --follow-new --color=never >/dev/hvc0 &
-  tail -q -n 0 -s 10 -F /var/lib/shoal/log/data.log >/dev/hvc0 2>/dev/null &
+  dmesg --follow-new --color=never &
+  perl "$SHOAL_ROOT/test/vm/services/report-programs.pl" &
   stty -F /dev/ttyS2 raw -echo clocal
   exec 3</dev/ttyS2
   echo shoal-vm-done:0
   set +e
   while IFS= read -r line <&3; do
-    (set -e; eval "$(printf '%b' "$line")") </dev/null >/run/output 2>&1 3<&-
+    step "$(printf '%.100s' "${line%%\\n*}")"
+    (set -e; eval "$(printf '%b' "$line")") </dev/null 3<&-
     code=$?
-    cat /run/output
+    [ $code = 0 ] || show_daemon
     echo "shoal-vm-done:$code"
   done
 }
 
-if [ $# = 1 ]; then
-  modprobe -a virtio_net virtio_rng nvme
-  ip address add "10.0.0.$SHOAL_VM_NUMBER/24" dev eth0
-  ip link set eth0 up
-fi
 run_machine serve "${2:-}"
+# The rest runs only before systemd starts.
+[ $# = 1 ] || exit 0
+mount -t overlay -o "lowerdir=/usr:$SHOAL_VM_PACKAGES/usr" overlay /usr
+modprobe -a virtio_net virtio_rng
+ip address add "$address/24" dev eth0
+ip link set eth0 up

@@ -1,4 +1,4 @@
-# Further functions for the guests of test/vm/services (scripts/cluster-node.sh).
+# Further functions for the guests of test/vm/services (scripts/cluster-node.sh and service-node.sh).
 
 poll_seconds=2
 hang_guard=400
@@ -19,7 +19,7 @@ has_nfs_client() { ls /run/shoal/shares/*/volume/server-*/v4recov/node0 | grep -
 has_address() { ip -4 address | grep -q "inet $1/"; }
 lacks_address() { ! has_address "$1"; }
 has_no_nvme_port() { [ -z "$(find /sys/kernel/config/nvmet/ports -type l)" ]; }
-has_no_device() { [ "$(api devices)" = '[]' ] && ! grep -q /run/shoal/shares /proc/mounts; }
+has_no_device() { [ "$(api devices)" = '[]' ] && [ -z "$(volume_dirs)" ]; }
 
 # restart_with PROGRAM: does what `systemctl restart shoal` does after the installation of a package.
 restart_with() {
@@ -133,3 +133,16 @@ has_no_service() {
   [ -z "$(find /run/shoal/services /run/shoal/shares /sys/kernel/config/nvmet/subsystems \
     /sys/kernel/config/nvmet/ports -mindepth 1)" ] && ! pidof ganesha.nfsd && ! ip address | grep shoal-share
 }
+
+volume_dirs() { awk '/^\/dev\/(ublkb|nbd)/ { print $2 }' /proc/mounts; }
+
+# Begins a durable write to each mounted volume of a peer that is about to be fenced. The writers belong to no
+# service, so only the fence can stop them.
+write_stale_files() {
+  check test -n "$(volume_dirs)"
+  for dir in $(volume_dirs); do
+    (dd if=/etc/passwd of="$dir/stale" conv=fsync status=none && touch /run/stale-acknowledged) &
+  done
+}
+stale_writes_have_failed() { ! pidof dd && [ ! -e /run/stale-acknowledged ]; }
+has_no_stale_file() { for dir in $(volume_dirs); do refused test -e "$dir/stale"; done; }

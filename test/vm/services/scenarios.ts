@@ -218,7 +218,7 @@ async function rdma(rig: Rig): Promise<void> {
 
 async function remove(rig: Rig): Promise<void> {
   await rig.shoal('export set db0 --remove-host db1')
-  await rig.until(['db0'], one => one.sessions?.length === 0)
+  await rig.until(['db0'], one => 'sessions' in one && one.sessions?.length === 0)
   await rig.client.run('nvme disconnect-all; umount /mnt/docs')
   for (const command of ['export delete db0', 'export delete db1', 'share delete office'])
     await rig.shoal(`${command} --force`)

@@ -1,7 +1,7 @@
 // A guest on the network of a `NetCluster`, which runs a complete peer and takes shell commands from
 // the test over a serial port (scripts/cluster-node.sh). Its root disk survives a kill.
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
-import { once } from 'node:events'
+import { EventEmitter, once } from 'node:events'
 import { existsSync, readFileSync, rmSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
@@ -34,6 +34,8 @@ export class GuestNode {
   readonly name: string
   /** The lines that the machine has printed. */
   readonly lines: string[] = []
+  /** Reports each of those lines, and the end of each boot. */
+  readonly events = new EventEmitter<{ line: [string]; exit: [] }>()
   readonly #options: NodeOptions
   readonly #image: string
   readonly #pidFile: string
@@ -48,6 +50,10 @@ export class GuestNode {
     this.#image = join(options.dir, `${this.name}.img`)
     this.#pidFile = join(options.dir, `${this.name}.pid`)
     execFileSync('mkfs.ext4', ['-q', '-E', 'lazy_itable_init=0', this.#image, '512M'])
+  }
+
+  get tap(): string {
+    return this.#options.tap
   }
 
   get isRunning(): boolean {
@@ -76,6 +82,7 @@ export class GuestNode {
     createInterface(guest.stdout).on('line', line => this.#receive(line))
     guest.on('exit', () => {
       this.#guest = undefined
+      this.events.emit('exit')
       this.#onDone(null)
     })
     const first = this.lines.length
@@ -115,6 +122,7 @@ export class GuestNode {
   #receive(line: string): void {
     const [, text = line, code] = /^(.*)shoal-vm-done:(\d+)$/.exec(line) ?? []
     this.lines.push(text)
+    this.events.emit('line', text)
     if (text !== '') console.log(`${this.name}: ${text}`)
     if (code !== undefined) this.#onDone(Number(code))
   }
