@@ -160,7 +160,9 @@ export class WorkloadServer implements Server {
     // A successor waits only for the hold time in the record.
     let shorteningMs = Math.max(0, holdMs - (holder?.hold_ms ?? holdMs))
     if (mutant('OutlastsItsClaim')) shorteningMs = 0
+    const formerUntilMs = this.#permittedUntilMs
     this.#permittedUntilMs = isPermitted && untilMs !== null ? untilMs - shorteningMs : 0
+    if (this.#permittedUntilMs > formerUntilMs) this.#logIfLate(formerUntilMs)
     this.#fault = null
     if (!this.#isActive) return
     try {
@@ -169,6 +171,17 @@ export class WorkloadServer implements Server {
     } catch (thrown) {
       this.#fault = toShoalError(thrown)
     }
+  }
+
+  /** The guard acts without this process, so nothing else would explain the interruption. */
+  #logIfLate(deadlineMs: number): void {
+    const { host, spec, clock, log } = this.#init
+    const late_ms = Math.round(clock.monotonicMs() - deadlineMs)
+    if (deadlineMs === 0 || late_ms <= 0 || !['paused', 'ending'].includes(host.state)) return
+    log.warn(
+      { service: spec.name, late_ms },
+      'a service was interrupted, because this peer or the leader was too slow to renew its permission',
+    )
   }
 
   /** The fence protects the volumes, so they are mounted during the wait of rule W1. */
