@@ -5,6 +5,12 @@
 
 address=10.77.0.1$SHOAL_VM_NUMBER
 
+# Replaces paths by copies. If the guest changes one of the host's files in place, the overlay records a
+# handle of virtiofs, which can name another file in the next boot. Opening the file then fails with ESTALE.
+unlink_from_host() {
+  for path in "$@"; do cp -a "$path" "$path.new"; rm -r "$path"; mv "$path.new" "$path"; done
+}
+
 install_all() {
   cp -an "$SHOAL_VM_PACKAGES/etc" "$SHOAL_VM_PACKAGES/var" /
   ln -sf "$SHOAL_VM_PROGRAM/bin/shoal" /usr/local/bin/shoal
@@ -26,6 +32,7 @@ END
   mkdir -p $units/service.d
   printf '[Service]\nTimeoutSec=600\nWatchdogSec=0\n' >$units/service.d/slow.conf
   systemctl --root=/ -q enable shoal
+  unlink_from_host /etc/hostname /etc/fstab /etc/systemd/journald.conf /etc/postgresql /var/log/postgresql
 }
 
 serve() {
