@@ -1,5 +1,5 @@
-// The steps of the tests in which two guests with systemd fail in turn, while clients write to their services.
-// The steps continue from each other.
+// The steps of the tests in which two guests with systemd fail in turn, while clients write to
+// their services. The steps continue from each other.
 import { suite, type Test } from 'uvu'
 import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'

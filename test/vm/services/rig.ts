@@ -1,5 +1,6 @@
-// The machines for the tests of services, shares and NVMe exports: a storage peer on the host, two guests that
-// serve, and a guest that is their client. Each server needs a kernel of its own for the NVMe target.
+// The machines for the tests of services, shares and NVMe exports: a storage peer on the host, two
+// guests that serve, and a guest that is their client. Each server needs a kernel of its own for its
+// devices and the NVMe target.
 import { join } from 'node:path'
 import type { Reply } from '../../../src/api/contract.ts'
 import { poll } from '../../../src/common/clock.ts'

@@ -81,8 +81,8 @@ export class MountPoints {
   }
 
   /**
-   * Mounts the attached volumes, and formats those that are blank. A new file system gets the owner and the mode of
-   * its mount point, so that a unit which is not root can write there.
+   * Mounts the attached volumes, and formats those that are blank. A new file system gets the owner
+   * and the mode of its mount point, so that a unit which is not root can write there.
    * @throws As `VolumeMounter.mount`.
    */
   async mount(mounter: VolumeMounter): Promise<void> {
