@@ -141,7 +141,10 @@ export type AttachmentRecord = {
   generation: number
   /** The front end that exposes the volume. */
   via: Via
-  /** Whether the device rejects writes. It is ignored if there is no device. */
+  /**
+   * Whether the device, and the volume's NBD and vhost-user exports on this peer, reject writes.
+   * The flag is ignored if the attachment has no device.
+   */
   read_only: boolean
   /** The number of device queues; 0 lets the peer choose. */
   queues: number
