@@ -1,6 +1,7 @@
 // Keeps the hosts that have lost an export away from the next export of the same volume
 // (docs/internals/clients.md, rule C6). A remote client cannot be told from its successor, so the next
-// export must not have its address. The services for NBD with TLS, iSCSI, NVMe and shares call these functions.
+// export must not have its address. The services for NBD with TLS, iSCSI, NVMe and shares
+// call these functions.
 import { ShoalError } from '../../common/errors.ts'
 import { shellQuote } from '../../common/text/shell-quote.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'

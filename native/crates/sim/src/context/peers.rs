@@ -100,16 +100,18 @@ impl Clock {
     }
 }
 
-impl Context {
+impl PerPeer<Peer> {
     /// Brings every clock within the lease's drift bound. A trial needs that if its expected outcome
     /// depends on which of two timeouts ends first. Safety must hold at any rate.
-    pub fn bound_clock_drift(&mut self) {
-        for Peer { clock, .. } in &mut self.peers.0 {
-            clock.since_us = (self.now_us, clock.local_us(self.now_us));
+    pub fn bound_clock_drift(&mut self, now_us: u64) {
+        for Peer { clock, .. } in &mut self.0 {
+            clock.since_us = (now_us, clock.local_us(now_us));
             clock.rate = clock.rate.clamp(BOUNDED_RATE_MIN, BOUNDED_RATE_MAX);
         }
     }
+}
 
+impl Context {
     /// Returns the remaining time of the peer's pause in microseconds, or `None` if it is not
     /// paused.
     pub fn remaining_pause_us(&self, peer: u64) -> Option<u64> {

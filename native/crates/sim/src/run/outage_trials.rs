@@ -64,7 +64,7 @@ impl Simulation {
     fn try_slow_site(&mut self, sites: SitePlan, cx: &mut Context) -> &'static str {
         let kept = &self.await_choice(cx);
         // A stall lasts up to 4.7 s, and must be shorter than 5 s on the leader's clock.
-        cx.bound_clock_drift();
+        cx.peers.bound_clock_drift(cx.now_us);
         let mut baseline = Baseline::new(cx);
         for pause in 0..PAUSES {
             if pause > 0 {

@@ -95,7 +95,7 @@ impl Simulation {
     /// A voter that reaches only the storage loses, even if its site ranks higher.
     fn try_isolated_voter(&mut self, cx: &mut Context) -> &'static str {
         // The other voter's delay of 4 s must end before the isolated voter's delay of 7 s.
-        cx.bound_clock_drift();
+        cx.peers.bound_clock_drift(cx.now_us);
         let voters = cx.voters();
         let victim = *cx.rng.pick(&voters).expect("there are two");
         cut_link([vec![victim], (0..cx.plan.peers).filter(|peer| *peer != victim).collect()], cx);
