@@ -1,7 +1,7 @@
 // Proves a backup end to end. It restores the newest backup of a volume into a scratch volume, and
 // compares the digest of that with the digest of the backup's snapshot, which the cluster still has.
 // `Restorer` runs the restore and deletes the scratch volume, so a crash leaves none behind.
-import { sleep } from '../../../common/clock.ts'
+import { poll, sleep } from '../../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../../common/errors.ts'
 import { systemRandom } from '../../../common/random.ts'
 import { formatSize } from '../../../common/units.ts'
@@ -14,6 +14,8 @@ import { fullName, idOf } from './layout.ts'
 import type { Targets } from './targets.ts'
 
 const pollMs = 1_000
+/** How long to wait for the disks to report their space, which is unknown just after a restart. */
+const reportsTimeoutMs = 20_000
 /**
  * The largest share of its policy's available space that the scratch volume of a test restore may
  * take.
@@ -123,10 +125,13 @@ export class TestRestores {
   }
 
   async #refuseWithoutSpace({ name }: VolumeRecord, policy: string, bytes: number): Promise<void> {
-    const available = await this.#context.availableBytes(policy)
-    if (available !== null && bytes <= available * spaceShareMax) return
+    const reported = async () => (await this.#context.availableBytes(policy)) ?? undefined
+    const available = await poll(reportsTimeoutMs, pollMs, reported)
+    if (available !== undefined && bytes <= available * spaceShareMax) return
     const has =
-      available === null ? 'not all of its disks have reported' : `it has ${formatSize(available)}`
+      available === undefined
+        ? 'not all of its disks have reported'
+        : `it has ${formatSize(available)}`
     throw new ShoalError('no_space', `policy ${policy} has too little space to test ${name}`, {
       why: `a test restore of ${formatSize(bytes)} needs twice as much available, and ${has}`,
       next: 'free space or add disks, or verify the backup without --restore',
