@@ -349,6 +349,8 @@ interface Addon {
   trimHeap(): void
   /** Locks a file until `fd` is closed. Returns false if another process holds the lock. */
   lockFile(fd: number): boolean
+  /** Takes a shared lock of fcntl(2) until `fd` is closed. Returns false if another process has an exclusive one. */
+  lockFileShared(fd: number): boolean
   /** Sends a state such as `READY=1` to the service manager (sd_notify). */
   notify(socket: string, state: string): void
   /** Returns the credentials of the process at the other end of a unix socket. */

@@ -58,6 +58,16 @@ pub fn lock_file(fd: i32) -> Result<bool> {
     process::lock_file(fd).map_err(|error| failure(&error))
 }
 
+/// Takes a shared lock of fcntl(2) on an open file, until it is closed. Returns false if another process
+/// has an exclusive lock.
+///
+/// # Errors
+/// Any other error of fcntl(2).
+#[napi]
+pub fn lock_file_shared(fd: i32) -> Result<bool> {
+    process::lock_file_shared(fd).map_err(|error| failure(&error))
+}
+
 /// Sends `state` to the service manager, as in sd_notify(3). `socket` is `$NOTIFY_SOCKET`.
 ///
 /// # Errors

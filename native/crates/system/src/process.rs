@@ -219,6 +219,29 @@ pub fn lock_file(fd: RawFd) -> io::Result<bool> {
     if error.raw_os_error() == Some(libc::EWOULDBLOCK) { Ok(false) } else { Err(error) }
 }
 
+/// Takes a shared lock of fcntl(2) on an open file, until the file is closed. dpkg and rpm use that
+/// kind of lock, which is independent of flock(2). Returns `false` if another process has an
+/// exclusive lock.
+///
+/// # Errors
+/// If `fd` is not open for reading, or the call fails for another reason.
+pub fn lock_file_shared(fd: RawFd) -> io::Result<bool> {
+    let whole_file = libc::flock {
+        l_type: libc::F_RDLCK as libc::c_short,
+        l_whence: libc::SEEK_SET as libc::c_short,
+        l_start: 0,
+        l_len: 0,
+        l_pid: 0,
+    };
+    // A lock of F_SETLK would end as soon as this process closed any other descriptor of the file.
+    // SAFETY: the pointer refers to a `flock`, which the call only reads.
+    if unsafe { libc::fcntl(fd, libc::F_OFD_SETLK, &raw const whole_file) } == 0 {
+        return Ok(true);
+    }
+    let error = io::Error::last_os_error();
+    if error.raw_os_error() == Some(libc::EAGAIN) { Ok(false) } else { Err(error) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -39,9 +39,9 @@ export class MountPoints {
     return this.#all
   }
 
-  /** Whether a scratch file system stands in for one of the volumes. */
-  get isCovered(): boolean {
-    return this.#all.some(one => existsSync(one.covered))
+  /** Whether `mount` has succeeded for every volume. It is true for a workload without mount points. */
+  get areMounted(): boolean {
+    return this.#all.every(one => deviceIn(one.mounted) !== null)
   }
 
   /** Returns why a volume cannot be mounted, or null. A link may come from another volume. */

@@ -1,21 +1,113 @@
-// Detects that this machine's package manager is at work (docs/internals/failover.md, rule W8).
+// Observes this machine's package manager, and keeps the scripts of packages from running while the volumes of
+// a service are mounted (docs/internals/failover.md, rule W8; decision 0235).
+import { closeSync, constants, existsSync, openSync } from 'node:fs'
 import { readdir, readFile, readlink, realpath, stat } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import type { Clock } from '../../../common/clock.ts'
+import { ShoalError } from '../../../common/errors.ts'
+import { native } from '../../../native.ts'
 
-/** The files that dpkg and rpm lock while they change packages. */
-const lockFiles = ['/var/lib/dpkg/lock-frontend', '/var/lib/dpkg/lock', '/var/lib/rpm/.rpm.lock']
+const rpmLock = 'var/lib/rpm/.rpm.lock'
+/** The files that apt, dpkg and rpm lock while they change packages. */
+const activityLocks = ['var/lib/dpkg/lock-frontend', 'var/lib/dpkg/lock', rpmLock]
+/**
+ * The files that dpkg and rpm must lock before they run a script. dpkg waits for the lock of its
+ * triggers, whereas it would fail at once if one of its other locks were taken.
+ */
+const scriptLocks = ['var/lib/dpkg/triggers/Lock', rpmLock]
+/** A package manager that takes longer is probably waiting for an answer from the operator. */
+const overdueMs = 600_000
+
+/** A process that holds a lock of the package manager. */
+interface Holder {
+  pid: string
+  /** The name of its program, such as `apt-get`. */
+  name: string
+  /** False for a front end such as apt, which leaves the scripts to dpkg. */
+  runsScripts: boolean
+}
 
 /** Returns whether apt, dpkg or rpm holds its lock. */
 export async function isChangingPackages(): Promise<boolean> {
+  return (await findHolders('/')).length > 0
+}
+
+/** The package manager of one machine. It remembers since when each process has held its lock. */
+export class PackageManager {
+  readonly #clock: Clock
+  readonly #root: string
+  /** The monotonic time at which each holder was first seen, by its PID. */
+  #firstSeenMs = new Map<string, number>()
+
+  /** `root` is the directory that contains the package manager's `var/lib`. */
+  constructor(clock: Clock, root = '/') {
+    this.#clock = clock
+    this.#root = root
+  }
+
+  /** Returns a sentence about a dpkg or rpm that has been running for more than ten minutes, or null. */
+  async whyStuck(): Promise<string | null> {
+    const stuck = (await this.#observe()).find(one => one.runsScripts && one.isOverdue)
+    return stuck ? describeStuck(stuck) : null
+  }
+
+  /**
+   * Runs `work` while no script of a package is running, and delays those that would start meanwhile.
+   *
+   * @throws ShoalError `busy` while a package manager is at work, and `refused` once dpkg or rpm has taken
+   * more than ten minutes. A front end that has taken that long is ignored while it runs no dpkg.
+   */
+  async withoutScripts(work: () => Promise<void>): Promise<void> {
+    const files: number[] = []
+    try {
+      for (const path of scriptLocks.map(one => join(this.#root, one)))
+        if (existsSync(dirname(path)))
+          files.push(openSync(path, constants.O_RDONLY | constants.O_CREAT, 0o600))
+      // The locks come first, so that a dpkg which the observation misses cannot pass them.
+      const isLocked = files.every(file => native().lockFileShared(file))
+      const holders = await this.#observe()
+      const stuck = holders.find(one => one.runsScripts && one.isOverdue)
+      if (stuck) throw new ShoalError('refused', describeStuck(stuck))
+      if (!isLocked || holders.some(one => !one.isOverdue))
+        throw new ShoalError('busy', 'it waits for its package manager to finish')
+      await work()
+    } finally {
+      for (const file of files) closeSync(file)
+    }
+  }
+
+  async #observe(): Promise<(Holder & { isOverdue: boolean })[]> {
+    const holders = await findHolders(this.#root)
+    const nowMs = this.#clock.monotonicMs()
+    const firstSeenMs = (pid: string) => this.#firstSeenMs.get(pid) ?? nowMs
+    this.#firstSeenMs = new Map(holders.map(({ pid }) => [pid, firstSeenMs(pid)]))
+    return holders.map(one => ({ ...one, isOverdue: nowMs - firstSeenMs(one.pid) >= overdueMs }))
+  }
+}
+
+function describeStuck({ name, pid }: Holder): string {
+  return `no volume can be mounted until ${name} (process ${pid}) ends, which has run for over ten minutes; answer its question, or end it`
+}
+
+/** Lists the processes that hold a lock of the package manager below `root`, once for each lock. */
+async function findHolders(root: string): Promise<Holder[]> {
   const locks = await readFile('/proc/locks', 'utf8')
-  for (const path of lockFiles) {
+  const holders: Holder[] = []
+  for (const lock of activityLocks) {
+    const path = join(root, lock)
     const file = await stat(path).catch(() => null)
     if (!file) continue
     // A file elsewhere can have the same inode number. The device numbers cannot decide that, because
     // on Btrfs those of stat(2) and /proc/locks differ.
-    for (const [, pid] of locks.matchAll(new RegExp(` (\\d+) \\w+:\\w+:${file.ino} `, 'g')))
-      if ((await openFilesOf(pid!)).includes(await realpath(path))) return true
+    for (const match of locks.matchAll(new RegExp(` (\\d+) \\w+:\\w+:${file.ino} `, 'g'))) {
+      const pid = match[1]!
+      // The name is read first, so that a process which exits meanwhile is left out.
+      const name = (await readFile(`/proc/${pid}/comm`, 'utf8').catch(() => '')).trim()
+      if ((await openFilesOf(pid)).includes(await realpath(path)))
+        holders.push({ pid, name, runsScripts: lock === rpmLock || name === 'dpkg' })
+    }
   }
-  return false
+  return holders
 }
 
 /** Returns the paths that a process has open. It may close them or exit meanwhile. */

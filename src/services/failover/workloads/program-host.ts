@@ -24,7 +24,7 @@ import { probeCommand, whyForbidden, whyProbeForbidden } from './allow-list.ts'
 import { Fullness } from './fullness.ts'
 import { Guard } from './guard.ts'
 import { MountPoints } from './mount-points.ts'
-import { isChangingPackages } from './packages.ts'
+import { PackageManager } from './packages.ts'
 import { ownersIn, whyDifferent } from './profile.ts'
 import type { Definition, Program } from './program.ts'
 import type { RunState, WorkloadHost, WorkloadSpec } from './workload-server.ts'
@@ -60,8 +60,6 @@ interface Run {
 const attachment = { via: 'auto', transient: true, no_probe: true } as const
 const inspectionPollMs = 20
 const profileIntervalMs = 60_000
-/** A package manager that takes longer is probably waiting for an answer from the operator. */
-const packageWaitMs = 600_000
 
 /**
  * Runs the program of one workload on this peer, together with its mounts, its addresses and its
@@ -74,12 +72,15 @@ export class ProgramHost implements WorkloadHost {
   readonly #mounts: MountPoints
   readonly #probe: Probe
   readonly #fullness: Fullness
+  readonly #packages: PackageManager
   #definition: Definition | undefined
   /** The result of the last inspection; undefined before the first. */
   #obstacle: string | null | undefined
   /** When the next inspection is due, and the profile with which the last one has compared. */
   #inspection: { dueMs: number; profile: Profile | undefined } = { dueMs: 0, profile: undefined }
   #difference: string | null = null
+  /** Why the package manager would prevent a takeover. */
+  #packageFault: string | null = null
   #probeRefusal: string | null = null
   /** Why the files of the gate could not be updated while the workload runs. */
   #gateFault: string | null = null
@@ -89,8 +90,6 @@ export class ProgramHost implements WorkloadHost {
    * so it is not inspected.
    */
   #isSetUp = false
-  /** The monotonic time at which the present start began to wait for the package manager, or null. */
-  #packageWaitBeganMs: number | null = null
   #run = newRun()
   /** The end of the work that changes this machine, of which only one piece runs at a time. */
   #queue: Promise<unknown> = Promise.resolve()
@@ -103,6 +102,7 @@ export class ProgramHost implements WorkloadHost {
     this.#mounts = new MountPoints(spec, runDir)
     this.#probe = new Probe(this.#mounts.dirs, holdMs, clock)
     this.#fullness = new Fullness(this.#mounts.volumes, holdMs / 2, clock)
+    this.#packages = new PackageManager(clock)
   }
 
   get state(): RunState {
@@ -142,8 +142,9 @@ export class ProgramHost implements WorkloadHost {
   }
 
   whyLimited(): string | null {
-    const difference = this.state === 'stopped' ? this.#difference : this.#gateFault
-    return difference ?? this.#definition?.doubt ?? this.#probeRefusal
+    const standbyFault = this.#packageFault ?? this.#difference
+    const fault = this.state === 'stopped' ? standbyFault : this.#gateFault
+    return fault ?? this.#definition?.doubt ?? this.#probeRefusal
   }
 
   #inspectIfDue(profile: Profile | undefined): void {
@@ -158,6 +159,8 @@ export class ProgramHost implements WorkloadHost {
       const commands = this.#obstacle === null && this.#definition?.commands
       this.#difference =
         profile && commands ? await whyDifferent(profile, commands).catch(describe) : null
+      if (this.#mounts.areMounted) this.#packageFault = null
+      else this.#packageFault = await this.#packages.whyStuck().catch(describe)
       this.#inspection.dueMs = clock.monotonicMs() + (this.#obstacle === null ? 1.5 * holdMs : 0)
     })
   }
@@ -220,21 +223,10 @@ export class ProgramHost implements WorkloadHost {
       if (obstacle !== null) throw new ShoalError('refused', obstacle)
       this.#isSetUp = true
       for (const address of isFirst ? this.#addresses : []) await address.refuseIfInUse()
-      await this.#refuseDuringPackageChange()
-      await this.#mounts.mount(mounter)
+      const mount = () => this.#mounts.mount(mounter)
+      // A package's script that has found a mount point empty must not continue on the real data (rule W8).
+      await (this.#mounts.areMounted ? mount() : this.#packages.withoutScripts(mount))
     })
-  }
-
-  /**
-   * A package's script that has found a mount point empty must not continue on the real data (rule W8).
-   * @throws ShoalError `busy`, after which the runner repeats the start.
-   */
-  async #refuseDuringPackageChange(): Promise<void> {
-    if (!this.#mounts.isCovered || !(await isChangingPackages())) return
-    const nowMs = this.#init.clock.monotonicMs()
-    this.#packageWaitBeganMs ??= nowMs
-    if (nowMs - this.#packageWaitBeganMs < packageWaitMs)
-      throw new ShoalError('busy', 'it waits up to ten minutes for its package manager to finish')
   }
 
   async start(untilMs: number): Promise<void> {
@@ -336,7 +328,6 @@ export class ProgramHost implements WorkloadHost {
   tearDown(isDeviceGone: boolean): Promise<void> {
     return this.#inTurn(async () => {
       this.#isSetUp = false
-      this.#packageWaitBeganMs = null
       const wasMounted = await this.#mounts.unmount(isDeviceGone)
       // The next inspection reports a failure, which must not delay the successor.
       if (wasMounted) await this.#mounts.cover().catch(() => undefined)
