@@ -111,10 +111,10 @@ export interface BackupObject {
    * decrypted.
    */
   text(): string | null
-  /** Builds the part for a range of the volume, whose changes have `data` bytes. */
+  /** Builds the part for a range of the volume, from the ascending `changes` within it. */
   pack(
     source: TransferExport,
-    part: ByteRange & { from?: string; origin: StreamOrigin; data: number },
+    part: ByteRange & { from?: string; origin: StreamOrigin; changes: ChangedRange[] },
   ): Promise<PackedPart | Failure>
   /** Returns the SHA-256 of the object as it is stored, without consuming it. */
   digest(): Promise<{ sha256: string } | Failure>
@@ -216,17 +216,6 @@ export interface Transfer {
     base: string | null,
     start: number,
   ): Promise<StreamTotals | Failure>
-  /**
-   * Measures the changes from `start` on, until it has found `dataBytesMax` of them. The result has
-   * their bytes, and the offset at which it stopped. That `end` is absent if it has reached the end
-   * of the export.
-   */
-  measureWindow(
-    source: TransferExport,
-    base: string | null,
-    start: number,
-    dataBytesMax: number,
-  ): Promise<{ data: number; end?: number } | Failure>
   /** Opens the channel that the methods below use if their `fd` is null. */
   connect(address: string, offer: ChannelOffer): Promise<{ ticket: string } | Failure>
   /** Duplicates the socket of a channel's client, for `accept`. */

@@ -124,7 +124,8 @@ function forgePart(volume: string, identity: string): Promise<Buffer> {
     const object = newObject()
     const origin = { to: identity, blockSize: 512 }
     const { size } = await site.api.call('volume.show', { params: { name: volume } })
-    unwrap(await object.pack(source, { origin, start: 0, end: size, data: size }))
+    const changes = [{ offset: 0, length: size, zero: false }]
+    unwrap(await object.pack(source, { origin, start: 0, end: size, changes }))
     return bytesOf(object)
   })
 }

@@ -61,11 +61,12 @@ export class SimObject implements BucketObject {
     return prefix === this.#prefix ? this.#body.slice(prefix.length) : null
   }
 
-  pack(...[source, { from, origin, start, end }]: Parameters<BackupObject['pack']>) {
+  pack(...[source, { from, origin, start, end, changes }]: Parameters<BackupObject['pack']>) {
     return orFailure(async () => {
       await ioStep(this.#process, this)
-      const changes = new Connection(this.#process, source).changes(from)
-      const blocks = [...changes].filter(([index]) => isWithin(index, [{ start, end }]))
+      const all = new Connection(this.#process, source).changes(from)
+      const ranges = changes.map(one => ({ start: one.offset, end: one.offset + one.length }))
+      const blocks = [...all].filter(([index]) => isWithin(index, ranges))
       const part: PartContent = { identity: origin.to, start, end, blocks }
       const { storedBlockBytes } = this.#process.peer.cluster.world
       const { bytes } = this.setText(

@@ -70,13 +70,6 @@ export class SimTransfer implements JobTransfer {
     return { data: ranges.length * blockBytes - zeros, zeros }
   }
 
-  async measureWindow(source: TransferExport, base: string | null, start: number, bytes: number) {
-    const blocks = await this.changes(source, base, start, Infinity)
-    if ('code' in blocks) return blocks
-    const next = blocks[bytes / blockBytes]
-    return next ? { data: bytes, end: next.offset } : { data: blocks.length * blockBytes }
-  }
-
   digest(source: TransferExport) {
     return orFailure(async () => {
       return { sha256: hash('sha256', contentOf((await this.#open(source)).changes(null))) }

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use shoal_nbd::client::Client;
+use shoal_nbd::client::{Client, ClientError};
 
 use crate::{Change, Changes, Error, Export, Job, REQUEST_BYTES_MAX, Totals};
 
@@ -12,30 +12,15 @@ use crate::{Change, Changes, Error, Export, Job, REQUEST_BYTES_MAX, Totals};
 pub(crate) struct ChangedData<'a> {
     job: &'a Job,
     client: Client,
-    changes: Changes,
+    changes: Box<dyn Iterator<Item = Result<Change, ClientError>>>,
     range: Range<u64>,
     totals: Totals,
     /// The ranges to deliver, in order. Each one with data has its reads in flight.
     queue: VecDeque<Change>,
 }
 
-/// The part of an export that is read.
-#[derive(Clone, Copy, Debug)]
-pub struct Window {
-    /// The offset of the window's first byte, at a block boundary.
-    pub start: u64,
-    /// The amount of changed data after which the window ends, a multiple of 4 KiB. A zeroed range
-    /// counts as one block.
-    pub data_bytes_max: u64,
-}
-
-impl Window {
-    /// The whole export.
-    pub const ALL: Self = Self { start: 0, data_bytes_max: u64::MAX };
-}
-
-/// Adds up the changes since the snapshot `base` within `window`, without reading them. Also returns
-/// the byte at which the window ends, unless that is the end of the export.
+/// Adds up the changes since the snapshot `base`, from the block-aligned byte `start` on, without
+/// reading them.
 ///
 /// # Errors
 /// [`Error::Export`] if the export cannot be queried.
@@ -43,54 +28,67 @@ pub fn measure(
     job: &Job,
     export: &Export,
     base: Option<&str>,
-    window: Window,
-) -> Result<(Totals, Option<u64>), Error> {
-    let (mut totals, mut room) = (Totals::default(), window.data_bytes_max);
-    for change in Changes::open(job, export, base, window.start)?.in_pieces() {
-        let Change { offset, length, is_zero } = change?;
-        if is_zero && room > 0 {
-            totals.zero_bytes += length;
-            room = room.saturating_sub(4096);
-        } else if length > room {
-            totals.data_bytes += room;
-            return Ok((totals, Some(offset + room)));
+    start: u64,
+) -> Result<Totals, Error> {
+    let mut totals = Totals::default();
+    for change in Changes::open(job, export, base, start)? {
+        totals.add(change?);
+    }
+    Ok(totals)
+}
+
+impl Totals {
+    fn add(&mut self, change: Change) {
+        if change.is_zero {
+            self.zero_bytes += change.length;
         } else {
-            totals.data_bytes += length;
-            room -= length;
+            self.data_bytes += change.length;
         }
     }
-    Ok((totals, None))
 }
 
 impl<'a> ChangedData<'a> {
-    /// Compares `export` with the snapshot `base`. Without one, all data counts as changed.
+    /// Compares `export` with the snapshot `base`, from the block-aligned byte `start` on. Without a
+    /// base, all data counts as changed.
     pub(crate) fn open(
         job: &'a Job,
         export: &Export,
         base: Option<&str>,
-        window: Window,
+        start: u64,
     ) -> Result<Self, Error> {
         // The ranges are listed twice, because a large volume may have too many to keep in memory.
-        let (totals, end) = measure(job, export, base, window)?;
-        Self::measured(job, export, base, (window.start, end), totals)
-    }
-
-    /// Opens the changes of a window whose `end` and `totals` [`measure`] has already returned.
-    pub(crate) fn measured(
-        job: &'a Job,
-        export: &Export,
-        base: Option<&str>,
-        (start, end): (u64, Option<u64>),
-        totals: Totals,
-    ) -> Result<Self, Error> {
+        let totals = measure(job, export, base, start)?;
         job.set_progress(0, totals.data_bytes);
         let client = job.open(export, None)?;
-        let changes = Changes::open(job, export, base, start)?.in_pieces();
-        let range = start..end.unwrap_or(client.size());
+        let changes = Box::new(Changes::open(job, export, base, start)?.in_pieces());
+        let range = start..client.size();
         Ok(Self { job, client, changes, range, totals, queue: VecDeque::new() })
     }
 
-    /// Returns the bytes of the export that the window covers.
+    /// Opens `changes` that the caller has already listed.
+    ///
+    /// # Panics
+    /// Unless they ascend within the bytes `range`.
+    pub(crate) fn listed(
+        job: &'a Job,
+        export: &Export,
+        range: Range<u64>,
+        changes: Vec<Change>,
+    ) -> Result<Self, Error> {
+        let (mut totals, mut end) = (Totals::default(), range.start);
+        for change in &changes {
+            assert!(end <= change.offset, "the changes ascend");
+            end = change.offset + change.length;
+            totals.add(*change);
+        }
+        assert!(end <= range.end, "the changes lie within the range");
+        job.set_progress(0, totals.data_bytes);
+        let client = job.open(export, None)?;
+        let changes = Box::new(changes.into_iter().map(Ok));
+        Ok(Self { job, client, changes, range, totals, queue: VecDeque::new() })
+    }
+
+    /// Returns the bytes of the export within which the changes lie.
     pub(crate) fn range(&self) -> Range<u64> {
         self.range.clone()
     }
@@ -109,11 +107,8 @@ impl<'a> ChangedData<'a> {
         mut self,
         mut consume: impl FnMut(Change, &[u8]) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        while let Some(change) =
-            self.changes.next().transpose()?.filter(|one| one.offset < self.range.end)
-        {
-            let (mut offset, end) =
-                (change.offset, self.range.end.min(change.offset + change.length));
+        while let Some(change) = self.changes.next().transpose()? {
+            let (mut offset, end) = (change.offset, change.offset + change.length);
             while offset < end {
                 self.deliver_until(self.job.depth() - 1, &mut consume)?;
                 let mut length = end - offset;

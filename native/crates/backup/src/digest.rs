@@ -3,7 +3,7 @@
 
 use aws_lc_rs::digest::{Context, SHA256};
 
-use crate::changed_data::{ChangedData, Window};
+use crate::changed_data::ChangedData;
 use crate::{Error, Export, Job, Totals};
 
 const BLOCK_BYTES: usize = 4096;
@@ -23,7 +23,7 @@ pub enum Coverage {
 /// # Errors
 /// [`Error::Export`] if the export cannot be read, or the job was cancelled.
 pub fn digest(job: &Job, export: &Export, coverage: Coverage) -> Result<[u8; 32], Error> {
-    let changed = ChangedData::open(job, export, None, Window::ALL)?;
+    let changed = ChangedData::open(job, export, None, 0)?;
     let size = changed.size();
     let mut hasher = Hasher { job, coverage, sha256: Context::new(&SHA256), end: 0 };
     changed.for_each(|change, data| hasher.add(change.offset, data))?;
@@ -36,7 +36,7 @@ pub fn digest(job: &Job, export: &Export, coverage: Coverage) -> Result<[u8; 32]
 /// # Errors
 /// [`Error::Export`] if it cannot, or the job was cancelled.
 pub fn read_through(job: &Job, export: &Export) -> Result<Totals, Error> {
-    let changed = ChangedData::open(job, export, None, Window::ALL)?;
+    let changed = ChangedData::open(job, export, None, 0)?;
     let totals = changed.totals();
     changed.for_each(|_, _| Ok(()))?;
     Ok(totals)

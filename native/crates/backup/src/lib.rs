@@ -23,7 +23,7 @@ pub mod stream;
 
 pub use age::{Decrypted, Identity};
 pub use buffer::Buffer;
-pub use changed_data::{Window, measure};
+pub use changed_data::measure;
 pub use changes::{Change, Changes};
 pub use channel::Channel;
 pub use compression::{compressed, decompressed};

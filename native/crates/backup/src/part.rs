@@ -9,7 +9,7 @@ use crate::changed_data::ChangedData;
 use crate::compression::{PartCompressor, decompressed_slice};
 use crate::receive::Target;
 use crate::stream::{Header, Origin, Reader, Record, StreamError};
-use crate::{Buffer, Error, Export, Job, REQUEST_BYTES_MAX, Totals, send};
+use crate::{Buffer, Change, Error, Export, Job, REQUEST_BYTES_MAX, Totals, send};
 
 /// The largest size of a part of a backup, whether compressed or not.
 pub const PART_BYTES_MAX: u64 = 256 << 20;
@@ -22,25 +22,25 @@ fn label(range: &Range<u64>) -> String {
     format!("{:x}-{:x}", range.start, range.end)
 }
 
-/// Builds the part with the changes in the bytes `range` since the snapshot `from`. `data_bytes` is
-/// their size; [`measure`](crate::measure) returns it together with the end of the range.
+/// Builds the part for the bytes `range`. `changes` must be all changes within it since the snapshot
+/// `from`, as [`Changes`](crate::Changes) lists them.
 ///
 /// # Errors
 /// [`Error::Export`] if the export cannot be read, or the job was cancelled.
 ///
 /// # Panics
-/// If `data_bytes` is more than half of [`PART_BYTES_MAX`].
+/// If the changes do not ascend within `range`, or their data is more than half of [`PART_BYTES_MAX`].
 pub fn pack(
     job: &Job,
     export: &Export,
     from: Option<&str>,
     origin: Origin,
-    (range, data_bytes): (Range<u64>, u64),
+    (range, changes): (Range<u64>, Vec<Change>),
 ) -> Result<Buffer, Error> {
-    assert!(data_bytes <= PART_BYTES_MAX / 2);
     let to = Some(label(&range));
-    let totals = Totals { data_bytes, ..Totals::default() };
-    let changed = ChangedData::measured(job, export, from, (range.start, Some(range.end)), totals)?;
+    let changed = ChangedData::listed(job, export, range, changes)?;
+    let data_bytes = changed.totals().data_bytes;
+    assert!(data_bytes <= PART_BYTES_MAX / 2);
     let header = Header { from: from.map(Into::into), to, size: changed.size() };
     let mut compressor = PartCompressor::new(job, data_bytes).map_err(StreamError::Io)?;
     send::write(changed, &header, Some(origin), false, &mut compressor)?;

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use aws_lc_rs::digest::{Context, SHA256};
 
-use crate::changed_data::{ChangedData, Window};
+use crate::changed_data::ChangedData;
 use crate::stream::{Header, Reader, Record, StreamError, Writer, read_fully};
 use crate::{Descriptor, Error, Export, Job, REQUEST_BYTES_MAX, Totals, digest};
 
@@ -143,7 +143,7 @@ impl<R: Read> Read for Encoder<R> {
 /// # Errors
 /// Any [`Error`]. The image is then too short.
 pub fn send_image(job: &Job, export: &Export, output: Descriptor) -> Result<Totals, Error> {
-    let changed = ChangedData::open(job, export, None, Window::ALL)?;
+    let changed = ChangedData::open(job, export, None, 0)?;
     let (size, mut image) = (changed.size(), ImageWriter::new(output));
     changed.for_each(|change, data| Ok(image.write(change.offset, data)?))?;
     Ok(image.finish(size)?)

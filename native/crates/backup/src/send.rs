@@ -2,7 +2,7 @@
 
 use std::io::{BufWriter, Read, Write};
 
-use crate::changed_data::{ChangedData, Window};
+use crate::changed_data::ChangedData;
 use crate::stream::{Header, Manifest, Origin, Reader, Record, Writer};
 use crate::{Error, Export, Job, REQUEST_BYTES_MAX, Totals};
 
@@ -36,7 +36,7 @@ pub fn send(
 ) -> Result<Totals, Error> {
     let Selection { from, to, origin, start, zeroes_gaps } = selection;
     let zeroes_gaps = zeroes_gaps && from.is_none();
-    let changed = ChangedData::open(job, export, from.as_deref(), Window { start, ..Window::ALL })?;
+    let changed = ChangedData::open(job, export, from.as_deref(), start)?;
     let header = Header { from, to: Some(to), size: changed.size() };
     write(changed, &header, origin, zeroes_gaps, BufWriter::with_capacity(BUFFER_BYTES, output))
 }

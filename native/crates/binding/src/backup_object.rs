@@ -19,7 +19,8 @@ use shoal_backup::{
 use crate::backup_part::BackupPart;
 use crate::failure;
 use crate::transfer::{
-    ByteRange, ContentDigest, StreamOrigin, TransferExport, TransferFailure, lock, run,
+    ByteRange, ChangedRange, ContentDigest, StreamOrigin, TransferExport, TransferFailure, lock,
+    run,
 };
 
 /// The memory of an object. Unlike a `Buffer` of Node.js, JavaScript never sees it.
@@ -40,7 +41,7 @@ pub struct PartSelection {
     pub origin: StreamOrigin,
     pub start: f64,
     pub end: f64,
-    pub data: f64,
+    pub changes: Vec<ChangedRange>,
 }
 
 /// A part that has been built.
@@ -174,12 +175,12 @@ impl BackupObject {
         export: TransferExport,
         selection: PartSelection,
     ) -> Result<Either<PackedPart, TransferFailure>> {
-        let PartSelection { from, origin, start, end, data } = selection;
+        let PartSelection { from, origin, start, end, changes } = selection;
         let origin = Origin::try_from(origin).map_err(|error| failure(&error))?;
-        let extent = (start as u64..end as u64, data as u64);
+        let window = (start as u64..end as u64, changes.into_iter().map(Into::into).collect());
         let (slot, key) = (self.bytes.clone(), self.key.clone());
         run(&self.job, move |job| {
-            let part = shoal_backup::pack(job, &export.into(), from.as_deref(), origin, extent)?;
+            let part = shoal_backup::pack(job, &export.into(), from.as_deref(), origin, window)?;
             let (bytes, digest) = seal(part, key.as_deref());
             let crc32 = shoal_backup::crc32(&bytes);
             let packed = PackedPart { bytes: bytes.len() as f64, crc32, digest };

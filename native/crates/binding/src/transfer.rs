@@ -16,7 +16,7 @@ use napi_derive::napi;
 use shoal_backup::stream::{Origin, Reader, StreamError};
 use shoal_backup::{
     Change, Changes, Channel, ClientError, Coverage, Descriptor, Error, Export, Job, RawImage,
-    Selection, Totals, Window, compressed, decompressed,
+    Selection, Totals, compressed, decompressed,
 };
 
 use crate::failure;
@@ -134,15 +134,6 @@ pub struct StreamTotals {
     pub zeros: f64,
 }
 
-/// The changes in a window of an export; see [`shoal_backup::measure`].
-#[napi(object)]
-pub struct MeasuredWindow {
-    /// The bytes of changed data.
-    pub data: f64,
-    /// The byte at which the window ends, unless that is the end of the export.
-    pub end: Option<f64>,
-}
-
 /// A stream whose header has been read, and its length if it is a file.
 type Input = (Reader<BufReader<Box<dyn Read + Send>>>, Option<u64>);
 
@@ -251,27 +242,8 @@ impl Transfer {
         base: Option<String>,
         start: f64,
     ) -> Result<Either<StreamTotals, TransferFailure>> {
-        let window = Window { start: start as u64, ..Window::ALL };
         run(&self.job, move |job| {
-            Ok(shoal_backup::measure(job, &export.into(), base.as_deref(), window)?.0.into())
-        })
-        .await
-    }
-
-    /// Measures the changes from `start` on, until it has found `data_bytes_max` of changed data.
-    #[napi]
-    pub async fn measure_window(
-        &self,
-        export: TransferExport,
-        base: Option<String>,
-        start: f64,
-        data_bytes_max: f64,
-    ) -> Result<Either<MeasuredWindow, TransferFailure>> {
-        let window = Window { start: start as u64, data_bytes_max: data_bytes_max as u64 };
-        run(&self.job, move |job| {
-            let (totals, end) =
-                shoal_backup::measure(job, &export.into(), base.as_deref(), window)?;
-            Ok(MeasuredWindow { data: totals.data_bytes as f64, end: end.map(|end| end as f64) })
+            Ok(shoal_backup::measure(job, &export.into(), base.as_deref(), start as u64)?.into())
         })
         .await
     }
@@ -528,6 +500,12 @@ pub(crate) async fn run<T: Send + 'static>(
     });
     let result = result.await.map_err(|panic| failure(&panic))?;
     Ok(result.map_or_else(|error| Either::B(error.into()), Either::A))
+}
+
+impl From<ChangedRange> for Change {
+    fn from(ChangedRange { offset, length, zero }: ChangedRange) -> Self {
+        Self { offset: offset as u64, length: length as u64, is_zero: zero }
+    }
 }
 
 impl From<Error> for TransferFailure {

@@ -1,8 +1,13 @@
 // Uploads the data of one backup, for `BackupWriter`. It cuts the changes of a snapshot into parts, builds
 // several on threads of their own, and sends several at once. It resumes after those that have a receipt.
 import type { Clock } from '../../../common/clock.ts'
-import { invariant } from '../../../common/invariant.ts'
-import { type BackupObject, type PackedPart, type TransferExport, unwrap } from '../../../native.ts'
+import {
+  type BackupObject,
+  type ChangedRange,
+  type PackedPart,
+  type TransferExport,
+  unwrap,
+} from '../../../native.ts'
 import { type Attempt, inBackground, originOf, type Span, whileOpen } from '../jobs/job.ts'
 import type { Archive } from './archive.ts'
 import {
@@ -16,16 +21,8 @@ import {
 import { pipelined } from './pipeline.ts'
 import { mergeRanges, type Range } from './ranges.ts'
 import { Receipts } from './receipts.ts'
+import { cutIntoWindows, dataBytesOfPart, type Window } from './windows.ts'
 
-const MiB = 2 ** 20
-/** The data of a part. A reader fetches whole parts, so they are small unless that makes too many. */
-const partBytes = { usual: 8 * MiB, max: 32 * MiB }
-const partsUsualMax = 32_768
-/**
- * About how long the upload of one part takes under a bandwidth limit. That bounds what a cut
- * connection costs.
- */
-const partSeconds = 2
 /** For how long the parts of an upload without a limit are collected for one receipt. */
 const receiptDelayMs = 1_000
 /**
@@ -51,13 +48,6 @@ export interface Upload {
   clock: Clock
 }
 
-/** The bytes of the volume that a part will cover, and the bytes of `data` in them. */
-interface Window {
-  start: number
-  end: number
-  data: number
-}
-
 /** A part in memory. */
 interface Built extends PackedPart {
   object: BackupObject
@@ -81,7 +71,8 @@ export async function upload(plan: Upload, attempt: Attempt): Promise<Stored> {
   let done = start === 0 ? 0 : total - (await measure(start))
   attempt.progress = () => [done, total]
 
-  const windows = windowsOf(plan, start, dataBytesOfPart(total, limit), signal)
+  const pages = pagesOfChanges(source, base, start, signal)
+  const windows = cutIntoWindows(pages, { start, end: size }, dataBytesOfPart(total, limit))
   // Each thread would use up the whole limit.
   const builders = limit === null ? parallelParts : 1
   const built = pipelined(
@@ -110,28 +101,20 @@ export async function upload(plan: Upload, attempt: Attempt): Promise<Stored> {
   return { stored_bytes: stored, data_bytes: total, parts, changes_sha256 }
 }
 
-/** Returns the bytes of data in each part of a backup that has `total` bytes. */
-function dataBytesOfPart(total: number, limit: number | null): number {
-  const bySize = Math.max(partBytes.usual, total / partsUsualMax)
-  const byLimit = (limit ?? Infinity) * partSeconds
-  return Math.ceil(Math.min(bySize, byLimit, partBytes.max) / MiB) * MiB
-}
-
-/** Cuts the volume from the byte `first` on into windows with `dataBytes` of changes each. */
-async function* windowsOf(
-  { source, span }: Upload,
+/** Yields the changes of an export since the snapshot `base`, from the byte `first` on, in pages. */
+async function* pagesOfChanges(
+  source: TransferExport,
+  base: string | null,
   first: number,
-  dataBytes: number,
   signal: AbortSignal,
-): AsyncGenerator<Window> {
-  const size = span.to.size_bytes
-  for (let start = first; start < size; ) {
-    const { data, end = size } = await inBackground(signal, null, async transfer =>
-      unwrap(await transfer.measureWindow(source, span.from?.name ?? null, start, dataBytes)),
+): AsyncGenerator<ChangedRange[]> {
+  for (let offset = first; ; ) {
+    const page = await inBackground(signal, null, async transfer =>
+      unwrap(await transfer.changes(source, base, offset, changedRangesMax)),
     )
-    invariant(start < end && end <= size, 'each part covers a further range of the volume')
-    yield { start, end, data }
-    start = end
+    yield page
+    if (page.length < changedRangesMax) return
+    offset = page.at(-1)!.offset + page.at(-1)!.length
   }
 }
 
@@ -144,7 +127,9 @@ async function build(
   const selection = {
     ...(span.from && { from: span.from.name }),
     origin: originOf(span),
-    ...window,
+    start: window.start,
+    end: window.end,
+    changes: window.changes,
   }
   const closeIfAborted = { close: () => signal.aborted && object.close() }
   const packed = await whileOpen(closeIfAborted, signal, () => object.pack(source, selection))
@@ -171,20 +156,16 @@ async function send(
 }
 
 /** Lists the ranges of an export that have changed since the snapshot `base`, or else hold data. */
-export function listChanges(
+export async function listChanges(
   source: TransferExport,
   base: string | null,
   signal: AbortSignal,
 ): Promise<Changes> {
-  return inBackground(signal, null, async transfer => {
-    const changes: Changes = { exact: true, ranges: [] }
-    for (let offset = 0; ; ) {
-      const page = unwrap(await transfer.changes(source, base, offset, changedRangesMax))
-      const all = [...changes.ranges, ...page.map((one): Range => [one.offset, one.length])]
-      changes.exact &&= all.length <= changedRangesMax
-      changes.ranges = mergeRanges(all, changedRangesMax)
-      if (page.length < changedRangesMax) return changes
-      offset = page.at(-1)!.offset + page.at(-1)!.length
-    }
-  })
+  const changes: Changes = { exact: true, ranges: [] }
+  for await (const page of pagesOfChanges(source, base, 0, signal)) {
+    const all = [...changes.ranges, ...page.map((one): Range => [one.offset, one.length])]
+    changes.exact &&= all.length <= changedRangesMax
+    changes.ranges = mergeRanges(all, changedRangesMax)
+  }
+  return changes
 }
