@@ -107,11 +107,22 @@ function builtProgram(revision: string): string {
   return join(dir, 'bin/shoal')
 }
 
+/**
+ * Creates an ext4 image of 2 GiB, into which the kernel copies the files. `mkfs.ext4 -d` would give no
+ * directory an index, so a lookup would read all blocks of a large one (findings/mke2fs-unindexed-directories.sh).
+ */
+async function createFileSystem(image: string, mountPoint: string): Promise<void> {
+  await tool('mkfs.ext4', '-q', image, '2G')
+  await tool('mount', '--mkdir', '-o', 'loop', image, mountPoint)
+  const copy = tool('cp', '--archive', `${values.files}/.`, mountPoint)
+  await copy.finally(() => tool('umount', mountPoint))
+}
+
 /** Mounts an ext4 backup of 2 GiB, and reads one small file in the middle of its tree. Needs root. */
 async function printDownloads(site: BucketSite): Promise<void> {
   await site.addTarget('bench')
   const [image, mountPoint] = [join(site.dir, 'ext4'), join(site.dir, 'mnt')]
-  await tool('mkfs.ext4', '-q', '-d', values.files, image, '2G')
+  await createFileSystem(image, mountPoint)
   await createFrom(site, 'ext4', image)
   const snapshot = await site.backUp('ext4', 'bench')
   const small = await tool('find', values.files, '-type', 'f', '-size', '8', '-printf', '%P\n')
