@@ -19,6 +19,7 @@ import { waitForStateBackups } from '../helpers/cluster/state-backups.ts'
 import { until } from '../helpers/until.ts'
 import { recordClient, useLevel2 } from './record-level-2.ts'
 import { useLevel3 } from './record-level-3.ts'
+import { oddVolumeBytes, useLevel4 } from './record-level-4.ts'
 import { createMirrors, createSchedules, createServices } from './record-services.ts'
 
 const MiB = 2 ** 20
@@ -35,6 +36,8 @@ const shown = {
   secret: { encrypted: true, policy: 'coded' },
   shared: { shared: true },
   shrunk: { size: 8 * MiB },
+  hybrid: { policy: 'hybrid' },
+  odd: { size: oddVolumeBytes },
 }
 
 let patterns = 0
@@ -71,6 +74,7 @@ export async function recordCluster(name: string): Promise<void> {
     await createServices(demo)
     await demo.run('share set nfs --privileged-ports')
     await useLevel3(demo)
+    await useLevel4(demo)
     const client = await recordClient(demo)
     await waitForStateBackups(demo)
     for (const volume of ['plain', 'coded', 'secret', 'packed', 'copy']) {

@@ -3,8 +3,13 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import * as assert from 'uvu/assert'
+import type { Command } from '../../src/data/command.ts'
+import { writeCommands } from '../../src/data/documents.ts'
 import type { ServiceProtocol } from '../../src/data/generated/state.ts'
 import type { ClusterState } from '../../src/data/state.ts'
+import { allServices } from '../../src/state/exports/services.ts'
+import { shareSpec } from '../../src/state/exports/share-spec.ts'
+import { newWorkload, workloadWrite } from '../../src/state/exports/workloads.ts'
 import { askData, propose } from '../helpers/cluster/data-socket.ts'
 import type { ModelledCluster } from '../helpers/cluster/rescue.ts'
 import { noise } from '../helpers/cluster/site.ts'
@@ -73,15 +78,25 @@ export async function createServices(demo: ModelledCluster): Promise<void> {
 async function createService(demo: ModelledCluster, name: string, protocol: ServiceProtocol) {
   await demo.run(`volume create ${name} --size 64MiB --policy three`)
   const { dir } = demo.peer('p1')
+  const { level } = await demo.api.call('cluster.show')
   const state = () => askData<ClusterState>(dir, 'state.get')
-  const { peers, volumes } = await state()
-  const volume = volumes.find(one => one.name === name)!.id
+  const before = await state()
+  const volume = before.volumes.find(one => one.name === name)!.id
   const portal = protocol.type === 'nvme' ? '198.51.100.7:4420' : null
-  const candidates = [{ peer: peers.find(one => one.name === 'p1')!.id, portal, slot: 0 }]
+  const candidates = [{ peer: before.peers.find(one => one.name === 'p1')!.id, portal, slot: 0 }]
   const settings = { candidates, is_enabled: false, protocol }
   const identity = noise(volume, 16).toString('hex')
-  assert.is(await propose(dir, { type: 'create_service', volume, identity, settings }), 'applied')
+  let command: Command = { type: 'create_service', volume, identity, settings }
+  // Up to level 3, a share is a row of the state machine, like an NVMe export.
+  if (protocol.type !== 'nvme' && level >= 4) {
+    const { type, address, ...options } = protocol
+    const spec = shareSpec(type, { id: volume, name }, address)
+    const share = { ...options, privileged_ports: false }
+    const record = newWorkload(identity, { ...settings, protocol: { ...spec, access: [], share } })
+    command = writeCommands([workloadWrite(before, record, record)])[0]!
+  }
+  assert.is(await propose(dir, command), 'applied')
   await until('the report of the candidate', async () =>
-    (await state()).services.some(one => one.volume === volume && one.reports.length > 0),
+    allServices(await state()).some(one => one.volume === volume && one.reports.length > 0),
   )
 }

@@ -4,6 +4,7 @@ import type { ApiClient } from '../../../src/api/client.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { formerNames } from '../../../src/state/documents/former-names.ts'
+import { sharesOf } from '../../../src/state/exports/shares.ts'
 import { obligationsAt } from '../../../src/state/schedules/obligations.ts'
 import { apiOf } from './api.ts'
 import { askData } from './data-socket.ts'
@@ -31,6 +32,7 @@ export async function readRecords(api: ApiClient, dir: string): Promise<Record<s
     password_hashes: await openPasswordHashes(dir),
     ...(await readLevel2(api)),
     ...(await readLevel3(dir)),
+    ...(await readLevel4(api)),
   }
 }
 
@@ -75,6 +77,15 @@ async function readLevel3(dir: string): Promise<Record<string, unknown>> {
   }
 }
 
+/** Returns what test/golden/record-level-4.ts has added. */
+async function readLevel4(api: ApiClient): Promise<Record<string, unknown>> {
+  return {
+    disk_classes: pick(await api.call('disk.list'), 'id class'),
+    policy_classes: pick(await api.call('policy.list'), 'name class'),
+    service_extras: pick(await api.call('service.list'), 'name extra_units extra_addresses probe'),
+  }
+}
+
 /** Returns `found` without the fields, at any depth, that a later version has added to `recorded`. */
 export function withoutNewFields(found: unknown, recorded: unknown): unknown {
   const isObject = (value: unknown) => typeof value === 'object' && value !== null
@@ -95,10 +106,8 @@ function pick(rows: object[], fields: string): object[] {
 
 /** Returns the NT hashes of the SMB users, which only the key of their peer opens. */
 async function openPasswordHashes(dir: string): Promise<(string | null)[]> {
-  const { services } = await askData<ClusterState>(dir, 'state.get')
-  const users = services.flatMap(({ settings: { protocol } }) =>
-    protocol.type === 'smb' ? protocol.users : [],
-  )
+  const shares = sharesOf(await askData<ClusterState>(dir, 'state.get'))
+  const users = shares.flatMap(one => one.settings.protocol.share.users)
   const sealed = users.flatMap(user => user.copies.map(copy => copy.sealed))
   return (await askData<{ secrets: (string | null)[] }>(dir, 'secret.open', { sealed })).secrets
 }
