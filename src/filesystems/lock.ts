@@ -30,3 +30,11 @@ export async function withLock<T>(name: string, work: () => Promise<T>): Promise
     closeSync(file)
   }
 }
+
+/**
+ * Takes a shared lock of fcntl(2) on an open file, until that is closed. Returns false if another process
+ * has an exclusive lock.
+ */
+export function tryLockShared(file: number): boolean {
+  return native().lockFileShared(file)
+}

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { PackageManager } from '../../../src/services/failover/workloads/packages.ts'
+import { PackageLocks } from '../../../src/services/failover/workloads/packages.ts'
 import { installedProgram } from '../../helpers/debian.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
@@ -20,7 +20,7 @@ const test = suite('the locks of package managers')
 const tenMinutesMs = 600_000
 let root = ''
 let clock: SteppedClock
-let packages: PackageManager
+let packages: PackageLocks
 
 /** The script of both packages creates the file `running`, and then waits for the file `continue`. */
 const build = `mkdir -p var/lib/dpkg/updates var/lib/dpkg/info var/lib/dpkg/triggers var/lib/rpm app/DEBIAN
@@ -78,7 +78,7 @@ test.before.each(() => {
   root = mkdtempSync(join(tmpdir(), 'shoal-packages-'))
   execFileSync('sh', ['-ec', build], { cwd: root, stdio: 'pipe' })
   clock = new SteppedClock(tenMinutesMs)
-  packages = new PackageManager(clock, root)
+  packages = new PackageLocks(clock, root)
 })
 
 test.after.each(() => rmSync(root, { recursive: true }))

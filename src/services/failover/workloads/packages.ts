@@ -5,7 +5,7 @@ import { readdir, readFile, readlink, realpath, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
-import { native } from '../../../native.ts'
+import { tryLockShared } from '../../../filesystems/lock.ts'
 
 const rpmLock = 'var/lib/rpm/.rpm.lock'
 /** The files that apt, dpkg and rpm lock while they change packages. */
@@ -32,8 +32,8 @@ export async function isChangingPackages(): Promise<boolean> {
   return (await findHolders('/')).length > 0
 }
 
-/** The package manager of one machine. It remembers since when each process has held its lock. */
-export class PackageManager {
+/** Observes and takes the locks of one machine's package manager, and remembers the age of their holders. */
+export class PackageLocks {
   readonly #clock: Clock
   readonly #root: string
   /** The monotonic time at which each holder was first seen, by its PID. */
@@ -64,7 +64,7 @@ export class PackageManager {
         if (existsSync(dirname(path)))
           files.push(openSync(path, constants.O_RDONLY | constants.O_CREAT, 0o600))
       // The locks come first, so that a dpkg which the observation misses cannot pass them.
-      const isLocked = files.every(file => native().lockFileShared(file))
+      const isLocked = files.every(tryLockShared)
       const holders = await this.#observe()
       const stuck = holders.find(one => one.runsScripts && one.isOverdue)
       if (stuck) throw new ShoalError('refused', describeStuck(stuck))

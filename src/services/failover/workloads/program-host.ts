@@ -24,7 +24,7 @@ import { probeCommand, whyForbidden, whyProbeForbidden } from './allow-list.ts'
 import { Fullness } from './fullness.ts'
 import { Guard } from './guard.ts'
 import { MountPoints } from './mount-points.ts'
-import { PackageManager } from './packages.ts'
+import { PackageLocks } from './packages.ts'
 import { ownersIn, whyDifferent } from './profile.ts'
 import type { Definition, Program } from './program.ts'
 import type { RunState, WorkloadHost, WorkloadSpec } from './workload-server.ts'
@@ -72,7 +72,7 @@ export class ProgramHost implements WorkloadHost {
   readonly #mounts: MountPoints
   readonly #probe: Probe
   readonly #fullness: Fullness
-  readonly #packages: PackageManager
+  readonly #packages: PackageLocks
   #definition: Definition | undefined
   /** The result of the last inspection; undefined before the first. */
   #obstacle: string | null | undefined
@@ -102,7 +102,7 @@ export class ProgramHost implements WorkloadHost {
     this.#mounts = new MountPoints(spec, runDir)
     this.#probe = new Probe(this.#mounts.dirs, holdMs, clock)
     this.#fullness = new Fullness(this.#mounts.volumes, holdMs / 2, clock)
-    this.#packages = new PackageManager(clock)
+    this.#packages = new PackageLocks(clock)
   }
 
   get state(): RunState {
