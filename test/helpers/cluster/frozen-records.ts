@@ -32,7 +32,7 @@ export async function readRecords(api: ApiClient, dir: string): Promise<Record<s
     password_hashes: await openPasswordHashes(dir),
     ...(await readLevel2(api)),
     ...(await readLevel3(dir)),
-    ...(await readLevel4(api)),
+    ...(await readLevel4(dir)),
   }
 }
 
@@ -78,7 +78,8 @@ async function readLevel3(dir: string): Promise<Record<string, unknown>> {
 }
 
 /** Returns what test/golden/record-level-4.ts has added. */
-async function readLevel4(api: ApiClient): Promise<Record<string, unknown>> {
+async function readLevel4(dir: string): Promise<Record<string, unknown>> {
+  const api = apiOf(peerPaths(dir).apiSocket)
   return {
     disk_classes: pick(await api.call('disk.list'), 'id class'),
     policy_classes: pick(await api.call('policy.list'), 'name class'),
