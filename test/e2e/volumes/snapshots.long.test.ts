@@ -119,7 +119,7 @@ test('a clone outlives its volume, and frees it by flattening', async () => {
   await demo.json('p2', 'policy', 'create', 'two', '--copies', '2')
   await demo.json('p2', 'volume', 'clone', 'db@4', 'copy', '--policy', 'two')
   assert.match((await demo.shoal('p2', 'snapshot', 'list')).stdout, /db@4 .*iB .*iB .* copy/)
-  assert.match((await demo.shoal('p2', 'volume', 'delete', 'db')).stderr, 'snapshots 3, 4')
+  assert.match((await demo.shoal('p2', 'volume', 'delete', 'db')).stderr, 'snapshots (3, 4)')
   await demo.json('p2', 'volume', 'delete', 'db', '--purge', '--confirm', 'db')
   await compare('p3', 'copy', images.get('db@4')!)
   await demo.json('p2', 'volume', 'flatten', 'copy', '--wait')
