@@ -124,7 +124,9 @@ function forgePart(volume: string, identity: string): Promise<Buffer> {
     const object = newObject()
     const origin = { to: identity, blockSize: 512 }
     const { size } = await site.api.call('volume.show', { params: { name: volume } })
-    const changes = [{ offset: 0, length: size, zero: false }]
+    const transfer = new (native().Transfer)(0)
+    const changes = unwrap(await transfer.changes(source, null, 0, 100))
+    transfer.close()
     unwrap(await object.pack(source, { origin, start: 0, end: size, changes }))
     return bytesOf(object)
   })
