@@ -139,4 +139,13 @@ test('a forgotten question of apt delays a mount for ten minutes, and its answer
   assert.ok(hasScriptBegun())
 })
 
+test('a missing or read-only database of packages does not prevent a mount', async () => {
+  const rpmDir = join(root, 'var/lib/rpm')
+  rmSync(join(root, 'var/lib/dpkg'), { recursive: true })
+  execFileSync('mount', ['-t', 'tmpfs', '-o', 'ro', 'none', rpmDir])
+  const outcome = await tryMount()
+  execFileSync('umount', [rpmDir])
+  assert.is(outcome, 'mounted')
+})
+
 test.run()

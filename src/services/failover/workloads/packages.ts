@@ -1,8 +1,8 @@
 // Observes this machine's package manager, and keeps the scripts of packages from running while the volumes of
 // a service are mounted (docs/internals/failover.md, rule W8; decision 0235).
-import { closeSync, constants, existsSync, openSync } from 'node:fs'
+import { closeSync, constants, openSync } from 'node:fs'
 import { readdir, readFile, readlink, realpath, stat } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { tryLockShared } from '../../../filesystems/lock.ts'
@@ -60,9 +60,10 @@ export class PackageLocks {
   async withoutScripts(work: () => Promise<void>): Promise<void> {
     const files: number[] = []
     try {
-      for (const path of scriptLocks.map(one => join(this.#root, one)))
-        if (existsSync(dirname(path)))
-          files.push(openSync(path, constants.O_RDONLY | constants.O_CREAT, 0o600))
+      for (const lock of scriptLocks) {
+        const file = openLock(join(this.#root, lock))
+        if (file !== null) files.push(file)
+      }
       // The locks come first, so that a dpkg which the observation misses cannot pass them.
       const isLocked = files.every(tryLockShared)
       const holders = await this.#observe()
@@ -82,6 +83,17 @@ export class PackageLocks {
     const firstSeenMs = (pid: string) => this.#firstSeenMs.get(pid) ?? nowMs
     this.#firstSeenMs = new Map(holders.map(({ pid }) => [pid, firstSeenMs(pid)]))
     return holders.map(one => ({ ...one, isOverdue: nowMs - firstSeenMs(one.pid) >= overdueMs }))
+  }
+}
+
+/** Opens or creates a lock file. Returns null if the package manager could not create it either. */
+function openLock(path: string): number | null {
+  try {
+    return openSync(path, constants.O_RDONLY | constants.O_CREAT, 0o600)
+  } catch (thrown) {
+    const { code = '' } = thrown as NodeJS.ErrnoException
+    if (['ENOENT', 'EROFS', 'ENOSPC'].includes(code)) return null
+    throw thrown
   }
 }
 
