@@ -47,8 +47,12 @@ test('a peer keeps serving when its state directory is full', async () => {
   await fio({ uri: demo.uri, rw: 'randwrite', more: ['--size=16M', '--runtime=6', '--time_based'] })
   await demo.act('start', 'p1')
   assert.is(demo.peer('p3').data_pid, before)
-  await demo.waitHealthy()
+  await demo.waitFor('the full system disk as the only warning', ({ reasons }) => {
+    const warnings = reasons.filter(one => one.severity !== 'ok')
+    return warnings.length === 1 && warnings[0]!.code === 'system_disk_low'
+  })
   rmSync(filler)
+  await demo.waitHealthy()
 })
 
 function fill(): void {
