@@ -60,8 +60,10 @@ export class GuestNode {
     return this.#guest !== undefined
   }
 
-  /** Boots the machine, and waits until its daemon answers, if it has one. */
+  /** Boots the machine, and waits until its daemon answers, if it has one. Throws if it is running. */
   async boot(): Promise<void> {
+    // A second guest would take the first one's place here, and nothing would ever end that one.
+    if (this.isRunning) throw new Error(`${this.name} is already running`)
     const { number, tap, dir, env, script, isPaced = false } = this.#options
     const socket = join(dir, `${this.name}.sock`)
     const devices = [
