@@ -49,9 +49,8 @@ pub struct Integrity {
     corrupt: CorruptBlocks,
     /// The failing disks whose drain has to be proposed again.
     undrained: BTreeSet<DiskId>,
-    /// The disks that had unrepaired blocks, and on which a repair may have succeeded since. They
-    /// get another check, because only a check of the whole disk can show that no corrupt block is
-    /// left.
+    /// The disks on which a repair may have succeeded. Those with a finding get another check,
+    /// because only a check of the whole disk can show that no corrupt block is left.
     to_recheck: BTreeSet<DiskId>,
 }
 
@@ -115,8 +114,9 @@ impl Integrity {
             self.drain(disk);
         }
         for disk in std::mem::take(&mut self.to_recheck) {
-            if !self.pending_checks(disk).is_empty() {
-                // That check may have passed the blocks before their repair.
+            let is_checking = self.scrubs.running_checks(disk).next().is_some();
+            if is_checking || self.reports.pending_results(disk).next().is_some() {
+                // That result may describe the blocks as they were before their repair.
                 self.to_recheck.insert(disk);
             } else if self.has_finding(disk) {
                 // It fails if the store has closed meanwhile, which leaves the finding in place.
@@ -238,7 +238,7 @@ impl Integrity {
         self.reports.flush();
     }
 
-    /// Handles a store's report on the corrupt blocks that client reads have hit.
+    /// Handles a store's report on the repairs that client reads or its own retries have started.
     pub fn on_repairs(&mut self, disk: DiskId, repaired: u64, postponed: u64, lost: &[BadBlock]) {
         self.lost.report_lost(disk, lost, &mut self.reports);
         let is_queued = self.reports.pending_results(disk).any(|id| id == BACKGROUND_SCRUB);
@@ -247,7 +247,8 @@ impl Integrity {
             let found = state::ScrubResult { bad: postponed, postponed, ..Default::default() };
             self.reports.add_result(BACKGROUND_SCRUB, disk, found);
             self.scrubs.schedule_repeat(disk);
-        } else if repaired > 0 && self.has_finding(disk) {
+        }
+        if repaired > 0 {
             self.to_recheck.insert(disk);
         }
         self.reports.flush();

@@ -19,6 +19,7 @@ mod medium_check;
 mod message;
 mod network;
 mod open;
+mod repair_retries;
 mod resync_source_throttle;
 mod resync_throttle;
 mod resync_window;
@@ -521,6 +522,7 @@ impl StoreThread {
     }
 
     fn deliver(&mut self, event: MemberEvent, outputs: &mut Vec<MemberOutput>) {
+        self.scrubs.retries.note(&event);
         self.member.handle(event, outputs);
         for output in outputs.drain(..) {
             if let Some(output) = self.write_ahead.admit_output(output) {

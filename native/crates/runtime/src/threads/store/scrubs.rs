@@ -10,6 +10,7 @@ use shoal_store::{BadBlock, Scrub, ScrubStats, ScrubStep};
 use shoal_types::{BLOCK_BYTES, DiskId, LayerId, StoreError, StoreOp, StoreReply};
 
 use super::duty_cycle::UNUSED_AFTER_US;
+use super::repair_retries::RepairRetries;
 use super::{StoreNotice, StoreThread};
 
 /// The first store token for scrubs. The member's tokens never reach it.
@@ -123,6 +124,7 @@ pub(super) struct Scrubs {
     suspended: Findings,
     /// Corrupt blocks that have not been passed to the member yet.
     found: VecDeque<BadBlock>,
+    pub retries: RepairRetries,
     /// The chunks that the scrub has read and that still have to be compared with another replica,
     /// each given by its first block.
     unaudited: VecDeque<BadBlock>,
@@ -242,6 +244,7 @@ impl Scrubs {
 
     /// Attributes a repair's outcome to the scrubs that found the block, or else to client reads.
     pub fn repair_ended(&mut self, block: BadBlock, outcome: RepairOutcome) {
+        let is_failed_retry = self.retries.on_repair_ended(block, outcome);
         if self.suspended.open.remove(&block) {
             self.suspended.tally.add(block, outcome);
         }
@@ -250,7 +253,7 @@ impl Scrubs {
         {
             return findings.tally.add(block, outcome);
         }
-        if self.should_report(block, outcome) {
+        if !is_failed_retry && self.should_report(block, outcome) {
             self.tally.add(block, outcome);
         }
     }
@@ -369,6 +372,7 @@ impl StoreThread {
             return false;
         }
         self.submit_repair();
+        self.submit_retry();
         self.report_repairs();
         let has_read_lost = self.read_next_lost_block();
         if self.scrubs.running.is_none() {
@@ -446,6 +450,16 @@ impl StoreThread {
         while self.member.can_repair()
             && self.member_events.is_empty()
             && let Some(BadBlock { pg, layer, block }) = self.scrubs.found.pop_front()
+        {
+            self.member_events.push(MemberEvent::Repair { pg, layer, block });
+        }
+    }
+
+    /// Passes an unrepaired block to the member again. It waits for all other repairs, because the
+    /// member would merge the retry with an older repair of the same block.
+    fn submit_retry(&mut self) {
+        if !self.is_repairing()
+            && let Some(BadBlock { pg, layer, block }) = self.scrubs.retries.start_next()
         {
             self.member_events.push(MemberEvent::Repair { pg, layer, block });
         }
@@ -637,6 +651,21 @@ mod tests {
         let days_s = 8 * 24 * 3600;
         assert_eq!(eta_s(half, half, days_s * 1_000_000), Some(days_s));
         assert_eq!(eta_s(half, 0, 1), None);
+    }
+
+    #[test]
+    fn only_the_success_of_a_retry_is_reported() {
+        let mut scrubs = Scrubs::default();
+        scrubs.repair_ended(block(5), RepairOutcome::Postponed);
+        scrubs.tally = Tally::default();
+        for (outcome, is_reported) in
+            [(RepairOutcome::Lost, false), (RepairOutcome::Repaired, true)]
+        {
+            scrubs.retries.note(&MemberEvent::Connected { disk: DiskId(2) });
+            assert_eq!(scrubs.retries.start_next(), Some(block(5)));
+            scrubs.repair_ended(block(5), outcome);
+            assert_eq!(!scrubs.tally.is_empty(), is_reported);
+        }
     }
 
     #[test]
