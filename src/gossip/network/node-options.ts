@@ -57,12 +57,21 @@ export interface NodeSetup {
   onNonMember: (peerId: string) => void
 }
 
+/**
+ * Returns the multiaddrs to bind for `listen`. The data process accepts IPv4 connections on `[::]` too,
+ * but libp2p's socket there is IPv6-only (findings/libp2p-ipv6-only.sh).
+ */
+function withBothFamilies(listen: string): string[] {
+  const anyIpv6 = '/ip6/::/'
+  return listen.startsWith(anyIpv6) ? [listen, listen.replace(anyIpv6, '/ip4/0.0.0.0/')] : [listen]
+}
+
 /** Returns the options for a node that connects only to members of the cluster. */
 export function nodeOptions(setup: NodeSetup): Libp2pOptions<NodeServices> {
   return {
     privateKey: setup.privateKey,
     nodeInfo: { name: 'shoal', version: setup.version, userAgent: `shoal/${setup.version}` },
-    addresses: { listen: [setup.listen] },
+    addresses: { listen: withBothFamilies(setup.listen) },
     transports: [tcp()],
     connectionEncrypters: [noise()],
     streamMuxers: [withLargeWindowUpdates(yamux({ enableKeepAlive: false }))],
