@@ -113,9 +113,19 @@ export async function checkFirstDisks(
   return wanted
 }
 
+const storeAdvice = [
+  'nothing was changed',
+  'to keep the data of the disk, join without --disk, and then run: shoal disk add PATH --existing',
+  'if its cluster has no server left: shoal cluster recover --help',
+  "to destroy the disk's contents, add --wipe",
+].join('; ')
+
 /** Returns the advice for a disk that was named with `--disk` instead of `shoal disk add`. */
 function firstDiskAdvice({ next, data }: ShoalError): string | null {
-  if (data?.found) return "nothing was changed; to destroy the disk's contents, add --wipe"
+  const found = data?.found as { store_uuid?: string; is_cache?: boolean } | null | undefined
+  // After a reinstall, the disk may hold the last replicas, and this peer cannot tell before it joins.
+  if (found?.store_uuid && !found.is_cache) return storeAdvice
+  if (found) return "nothing was changed; to destroy the disk's contents, add --wipe"
   if (data?.no_such_disk)
     return 'list the available devices: shoal disk scan; to create a file, give its size: --disk-size 10GiB'
   return next

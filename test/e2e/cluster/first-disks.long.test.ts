@@ -70,4 +70,17 @@ test('a single server gets two replicas with its second disk', async () => {
   assert.not.match(await shoal(solo, 'status --details'), 'single_replica')
 })
 
+test('a reinstalled server is told how to keep the data of its disk', async () => {
+  const old = await peers.startNonMember('old')
+  const disk = join(old.dir, 'disk')
+  await shoal(old, `cluster init --disk ${disk} --disk-size 96MiB`)
+  const token = await shoal(old, 'cluster token')
+  await killPeer(old)
+  const reinstalled = await peers.startNonMember('old', 'reinstalled')
+  const onJoin = await shoal(reinstalled, `cluster join --disk ${disk}`, 5, token)
+  const onInit = await shoal(reinstalled, `cluster init --disk ${disk}`, 5)
+  for (const refusal of [onJoin, onInit])
+    assert.match(refusal, /next: .*join without --disk.*--existing.*cluster recover.*--wipe/)
+})
+
 test.run()
