@@ -10,11 +10,13 @@ export default class Version extends ShoalCommand {
 
   async run(): Promise<void> {
     const { flags } = await this.parse(Version)
+    let absence = 'not running'
     const running = await this.client(flags)
       .call('version.show')
       .catch((error: ShoalError) => {
-        if (error.exit === exitCode.unreachable || error.exit === exitCode.denied) return null
-        throw error
+        if (error.exit === exitCode.denied) absence = `unknown (${error.message})`
+        else if (error.exit !== exitCode.unreachable) throw error
+        return null
       })
     const result = {
       program: programVersion(),
@@ -26,8 +28,8 @@ export default class Version extends ShoalCommand {
       renderFields([
         ['program', result.program],
         ['node', result.node],
-        ['control', result.control ?? 'not running'],
-        ['data', result.data ?? 'not running'],
+        ['control', result.control ?? absence],
+        ['data', result.data ?? absence],
       ]),
     )
   }

@@ -1,21 +1,21 @@
 // Peers and clients that are not members try to connect to a cluster. They must be rejected unless
 // they present a valid, unused join token.
 import { createHash } from 'node:crypto'
-import { readFileSync } from 'node:fs'
+import { chmodSync, copyFileSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { connect } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { readDemo } from '../../../src/clients/demo/demo-file.ts'
-import { apiOf } from '../../../src/clients/demo/peer-process.ts'
+import { apiOf, startPeer, stopPeer } from '../../../src/clients/demo/peer-process.ts'
 import type { DemoPeer } from '../../../src/clients/demo/plan.ts'
 import { poll } from '../../../src/common/clock.ts'
 import type { ShoalError } from '../../../src/common/errors.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { before } from '../../helpers/before.ts'
-import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
+import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
-import { runShoal } from '../../helpers/run-shoal.ts'
+import { runShoal, shoalPath } from '../../helpers/run-shoal.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
 const test = suite('non-members')
@@ -106,9 +106,35 @@ test('a reinstalled machine cannot join under the name of an existing peer', asy
   const { token } = await demo.json<{ token: string }>('p1', 'cluster', 'token')
   for (let tries = 0; tries < 2; tries++) {
     const message = await refusal(again, token)
-    assert.match(message, /has a peer named p2 already; .*token --replace p2.* peer\.name/)
+    assert.match(message, /already has a peer named p2.*token --replace p2.* peer\.name/)
     assert.not.match(message, /--wipe|peer remove/)
   }
+})
+
+test('a clone of a template is told how to get a key of its own', async () => {
+  const clone = await demo.startNonMember('clone')
+  await stopPeer(clone)
+  const member = readDemo(other.dir)!.peers[0]!
+  copyFileSync(peerPaths(member.dir).identity, peerPaths(clone.dir).identity)
+  await startPeer(clone, hangGuardMs)
+  const { token } = await other.json<{ token: string }>('p1', 'cluster', 'token')
+  assert.match(await refusal(clone, token), /with this peer's key.*clone.*empty its peer directory/)
+  await stopPeer(clone)
+  rmSync(clone.dir, { recursive: true })
+  const renewed = await demo.startNonMember('clone')
+  assert.is((await apiOf(renewed).call('cluster.join', { body: { token } })).peer, 'clone')
+})
+
+test('a user who may not open the socket is not told that the daemon has stopped', async () => {
+  const { dir, server } = other.peer('p1')
+  const socket = peerPaths(dir).apiSocket
+  const { mode } = statSync(socket)
+  const isRoot = process.getuid!() === 0
+  const launcher = isRoot ? ['setpriv', '--bounding-set=-dac_override'] : []
+  chmodSync(socket, 0)
+  const printed = await tool('env', ...launcher, shoalPath, 'version', '--server', server)
+  chmodSync(socket, mode)
+  assert.match(printed, /control +unknown \(permission denied/)
 })
 
 /** Returns a well-formed token that differs from `token` only in its secret. */

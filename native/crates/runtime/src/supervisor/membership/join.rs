@@ -234,17 +234,21 @@ fn token_refused(reason: &str) -> ControlError {
     ControlError::new(ErrorCode::Refused, reason).with_next(NEW_TOKEN)
 }
 
-/// Returns the error for a joining peer whose name is taken. The usual cause is that the same
-/// machine was reinstalled. Its disks may hold the last replicas, so the advice must not be to wipe
-/// them.
+/// Returns the error for a joining peer whose name or key is taken; the refusal does not say which.
+///
+/// A name is usually taken because the same machine was reinstalled. Its disks may hold the last
+/// replicas, so the advice must not be to wipe them. A key is taken if both machines were cloned
+/// from a template on which the daemon had started.
 fn name_taken(name: &str) -> ControlError {
     let next = format!(
         "if that is this machine before a reinstall: on a member, shoal cluster token --replace \
          {name}, then join with that token and add the old disks with --existing, which keeps their \
-         data; otherwise give this peer another name: peer.name in shoal.toml"
+         data; if this machine is a clone of another one or of a template: stop its daemon, empty its \
+         peer directory, and start it again; otherwise give this peer another name: peer.name in \
+         shoal.toml"
     );
-    ControlError::new(ErrorCode::Exists, format!("the cluster has a peer named {name} already"))
-        .with_next(next)
+    let message = format!("the cluster already has a peer named {name}, or with this peer's key");
+    ControlError::new(ErrorCode::Exists, message).with_next(next)
 }
 
 #[cfg(test)]
