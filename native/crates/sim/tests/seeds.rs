@@ -71,6 +71,8 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("snapshots,batches", 10_200_092),
     // Both in-sync replicas were blank, and the model reported neither disk as down.
     ("reversals,cache", 102),
+    // A recovery missed a rollback, and kept an unanswered write of the head that it had detached.
+    ("recovery", 20_000_060),
 ];
 
 /// Returns the `fixed` seeds. The full run adds `count` seeds that no other version has tested, and

@@ -198,19 +198,20 @@ impl Histories {
     fn held_earlier(&self, timeline: Timeline, sector: u64, loss: &Loss) -> BTreeSet<u64> {
         let mut values = BTreeSet::new();
         let Some(origin) = self.origins.get(&timeline) else { return values };
-        let mut add = |earlier: Timeline, until: u64| {
-            if loss.since <= until {
+        let mut add = |earlier: Timeline, left_at: u64, until: u64| {
+            if loss.since <= left_at {
                 let register = self.registers.get(&(earlier, sector));
                 values
                     .extend(register.map_or([0].into(), |one| one.held_between(loss.since, until)));
                 values.extend(self.held_earlier(earlier, sector, loss));
             }
         };
-        add(origin.timeline, origin.sealed_at);
+        add(origin.timeline, origin.sealed_at, origin.sealed_at);
         if let (volume, rollbacks @ 1..) = timeline
             && loss.cause == Exemption::MissedChange
         {
-            add((volume, rollbacks - 1), origin.began_at);
+            // A head that the rollback detached by force can still write to the old timeline.
+            add((volume, rollbacks - 1), origin.began_at, origin.began_at.max(loss.start));
         }
         values
     }
