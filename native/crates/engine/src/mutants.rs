@@ -516,6 +516,8 @@ pub enum Mutant {
     /// A member that has deleted a layer reports its shards as absent instead of refusing the read,
     /// so a parity check compares them with the shards that other members still hold.
     DeletedShardsReturned,
+    /// A repair keeps waiting for the joiner of a join that has ended.
+    RepairWaitsForFormerJoiner,
     /// A non-voting peer that has no reachable leader does not switch to the new leader that
     /// requests its link report.
     AskingLeaderIgnored,
@@ -643,7 +645,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 244] = [
+    pub const ALL: [Self; 245] = [
         Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted,
         Self::SplitWithoutDrain, Self::RecoveryZeroesVolume, Self::SplitNotAdopted,
         Self::ClearOverBase, Self::ExtentsOfTopOnly, Self::CacheNotInvalidated,
@@ -724,7 +726,7 @@ impl Mutant {
         Self::RenamePanics, Self::ProxyNeverMoves, Self::WithdrawalWithoutFence,
         Self::ReadOnlyGrantWrites, Self::IsolatedVoterClaimsFirst, Self::WitnessLinkTakenForPort,
         Self::GonePeerProvedPerDisk, Self::SettleAwaitsView, Self::BetterSideEvictedEarly,
-        Self::SideEvictedInPart,
+        Self::SideEvictedInPart, Self::RepairWaitsForFormerJoiner,
     ];
 }
 

@@ -231,6 +231,12 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
         "compression,paths,audits,aimed-losses,passing-faults,partial-passes,read-leases,store-upgrade,restricted",
         9_320_295,
     ),
+    // This needs a block that is corrupt on both the source and the joiner while they swap roles.
+    (
+        Mutant::RepairWaitsForFormerJoiner,
+        "plain,calm,lifecycle,batches,cache,partial-passes,restricted",
+        270_104_472,
+    ),
 ];
 
 /// Simulates one seed with this mutant, or with none.

@@ -615,6 +615,7 @@ impl Member {
         let targets: Vec<DiskId> = replica.current_view().targets().collect();
         let is_evicted = |of: PgId, disk: DiskId| of == pg && !targets.contains(&disk);
         self.repairs.redirect(is_evicted, replicas, outbox);
+        self.repairs.withdraw_from_former_joiner(pg, replicas.get(pg), outbox);
         self.abandon_gathers(is_evicted);
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use shoal_types::erasure::{AREA_BLOCKS, row_at};
 use shoal_types::{
     BLOCK_BYTES, BlockState, DiskId, PgEpoch, PgId, PolicyId, Refusal, RepairSource, Reply,
-    Request, StoreError, StoreOp, checksum,
+    Request, StoreError, StoreOp, checksum, mutant,
 };
 
 use crate::common::{FastMap, Key};
@@ -38,6 +38,8 @@ pub struct Repairs {
 struct Repair {
     /// The outstanding request to another replica.
     call: Option<(Key, DiskId)>,
+    /// The join whose joiner that request was sent to, or `None` for an in-sync member.
+    join_at: Option<PgEpoch>,
     tried: Vec<DiskId>,
     /// The members that reported their replica as corrupt too.
     corrupt: Vec<DiskId>,
@@ -160,7 +162,9 @@ impl Repairs {
         if let Some((disk, join_at)) = next {
             let BlockAt { pg, layer, block } = at;
             let request = Request::CopyRead { pg, join_at, layer, block, blocks: 1 };
-            let purpose = CallPurpose::Repair { at, in_sync: join_at == PgEpoch::ZERO };
+            let in_sync = join_at == PgEpoch::ZERO;
+            let purpose = CallPurpose::Repair { at, in_sync };
+            repair.join_at = (!in_sync).then_some(join_at);
             repair.tried.push(disk);
             repair.call = Some((outbox.call(disk, request, purpose), disk));
         } else if !replica.others_in_sync().all(|disk| repair.corrupt.contains(&disk)) {
@@ -206,6 +210,32 @@ impl Repairs {
             _ => {}
         }
         self.request_data(at, replica, outbox);
+    }
+
+    /// Withdraws the repair reads in a PG that were sent to the joiner of a join that has ended, and
+    /// selects their source again under the current view.
+    ///
+    /// The former joiner takes such a read for that of a resync, and lets it wait for its own repair of
+    /// the block. If the two members have swapped roles, that repair waits for this one in turn.
+    pub fn withdraw_from_former_joiner(
+        &mut self,
+        pg: PgId,
+        replica: &Replica,
+        outbox: &mut Outbox,
+    ) {
+        mutant!(RepairWaitsForFormerJoiner => return);
+        let current = replica.current_view().joining.map(|joining| joining.join_at);
+        let is_outdated = |repair: &Repair| repair.join_at.is_some() && repair.join_at != current;
+        let outdated = self.running.iter().filter(|(at, one)| at.pg == pg && is_outdated(one));
+        let mut calls: Vec<_> = outdated.filter_map(|(at, one)| Some((*at, one.call?))).collect();
+        calls.sort_unstable();
+        for (at, (call, disk)) in calls {
+            outbox.cancel_call(call);
+            let repair = self.get_mut(at);
+            repair.call = None;
+            repair.tried.retain(|tried| *tried != disk);
+            self.request_data(at, replica, outbox);
+        }
     }
 
     /// Redirects the outstanding repair reads that match `is_lost` to the next member.
