@@ -70,7 +70,7 @@ test('a single server gets two replicas with its second disk', async () => {
   assert.not.match(await shoal(solo, 'status --details'), 'single_replica')
 })
 
-test('a reinstalled server is told how to keep the data of its disk', async () => {
+test('the error for a disk with a store explains how to keep its data', async () => {
   const old = await peers.startNonMember('old')
   const disk = join(old.dir, 'disk')
   await shoal(old, `cluster init --disk ${disk} --disk-size 96MiB`)

@@ -111,7 +111,7 @@ test('a reinstalled machine cannot join under the name of an existing peer', asy
   }
 })
 
-test('a clone of a template is told how to get a key of its own', async () => {
+test('the error for a cloned key explains how to create a new one', async () => {
   const clone = await demo.startNonMember('clone')
   await stopPeer(clone)
   const member = readDemo(other.dir)!.peers[0]!
@@ -125,7 +125,7 @@ test('a clone of a template is told how to get a key of its own', async () => {
   assert.is((await apiOf(renewed).call('cluster.join', { body: { token } })).peer, 'clone')
 })
 
-test('a user who may not open the socket is not told that the daemon has stopped', async () => {
+test('version reports a denied socket, and not a stopped daemon', async () => {
   const { dir, server } = other.peer('p1')
   const socket = peerPaths(dir).apiSocket
   const { mode } = statSync(socket)
