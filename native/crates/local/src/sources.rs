@@ -72,6 +72,16 @@ pub fn alternative_sources(state: &ClusterState, disk: DiskId) -> BTreeSet<Sourc
     records.filter(loses_copy).map(|record| Sources::of(record, |other| other != disk, 1)).collect()
 }
 
+/// Returns whether available disks other than `disk` serve every PG.
+///
+/// All PGs count, not only those that list `disk`: after a cluster recovery, a disk with a newer
+/// state can hold replicas that the records do not show. Until the inventory closes, no PG is served.
+pub(crate) fn is_served_without(state: &ClusterState, disk: DiskId) -> bool {
+    let serves = |other| other != disk && state.is_disk_available(other);
+    let mut records = state.tables().values().flat_map(|table| table.records());
+    !state.inventory().is_open && records.all(|record| record.is_served_by(serves))
+}
+
 /// Returns the other disks from which `disk` could be resynced (see [`alternative_sources`]), so
 /// that they can be probed.
 pub(crate) fn sources_to_probe(state: &ClusterState, disk: DiskId) -> BTreeSet<DiskId> {

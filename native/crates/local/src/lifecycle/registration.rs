@@ -29,7 +29,7 @@ use RegistrationInput as Input;
 use RegistrationStep as Step;
 
 use super::unsaved_layers::UnsavedLayers;
-use crate::sources::{check_sources, sources_to_probe};
+use crate::sources::{check_sources, is_served_without, sources_to_probe};
 use crate::stores::{has_invalid_last_replica, is_announced};
 use crate::{invalid_replicas, is_fully_evicted, is_rebuilt, last_in_sync};
 
@@ -297,7 +297,7 @@ impl Registration {
                 state.check_unreadable_disk(self.disk, *index).err()?
             }
         };
-        let advice = describe_newer(&reason);
+        let advice = describe_newer(&reason, is_served_without(state, self.disk));
         Some(Step::Refuse(Refusal::Newer(reason), advice))
     }
 
@@ -459,14 +459,22 @@ fn undecided(reason: impl Into<String>) -> Step {
     Step::Refuse(Refusal::Undecided, reason.into())
 }
 
-fn describe_newer(reason: &NewerDisk) -> String {
+/// Describes the operator's choices for a disk with a newer state. Wiping is among them only if
+/// `is_spare`, because a PG that is offline may have its last replica on this disk.
+fn describe_newer(reason: &NewerDisk, is_spare: bool) -> String {
     let extra = match reason {
         NewerDisk::Changed(_) => "delete and purge those volumes, ",
         _ => "",
     };
+    let last_choice = if is_spare {
+        "wipe it ('shoal rescue' can copy its data first)"
+    } else {
+        "copy its data with 'shoal rescue'; do not wipe it while data is unavailable, because it may \
+         hold the last replica"
+    };
     format!(
         "{reason}; it is left unchanged: {extra}continue from its state with 'shoal cluster recover \
-         --from-disks', or wipe it ('shoal rescue' can copy its data first)"
+         --from-disks', or {last_choice}"
     )
 }
 

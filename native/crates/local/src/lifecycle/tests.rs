@@ -7,8 +7,8 @@ use shoal_engine::mutants::{Mutant, enable};
 use shoal_state::fixture::{Cluster, key};
 use shoal_state::hex::{Hex, ProcessNonce, StoreUuid};
 use shoal_state::{
-    ClusterState, Command, ConfChange, InSyncItem, JoinItem, RemovalReason, TakeBasis, Target,
-    TieBreaker,
+    ClusterState, Command, ConfChange, HeldLayers, InSyncItem, JoinItem, RemovalReason, TakeBasis,
+    Target, TieBreaker,
 };
 use shoal_types::{DiskId, LayerId, PeerId, PgId, VolumeId};
 
@@ -183,6 +183,40 @@ fn a_store_with_a_newer_state_than_the_recovered_one_is_never_given_up() {
         assert!(matches!(last, RegistrationStep::Refuse(Refusal::Newer(_), _)), "{steps}");
         assert_eq!(steps, "Refuse");
     }
+}
+
+/// The other replicas may fail after they have reported, when the closed disk is already evicted.
+#[test]
+fn wiping_a_store_with_a_newer_state_is_advised_only_while_every_pg_is_served() {
+    let mut cluster = cluster();
+    let attempt = Attempt { saved_index: Some(cluster.state.index() + 1), ..INTACT };
+    let advises_wiping = |cluster: &mut Cluster| {
+        let (steps, last) = attempt.run(cluster);
+        let RegistrationStep::Refuse(Refusal::Newer(_), advice) = last else { panic!("{steps}") };
+        advice.contains("or wipe it")
+    };
+    cluster.state = cluster.state.clone().recover_from(ME, key(99), 10_000);
+    assert!(!advises_wiping(&mut cluster), "the cluster has not selected its replicas");
+
+    let others = [DiskId(2), DiskId(3)];
+    for disk in others {
+        let record = &cluster.state.disks()[&disk];
+        cluster.ok(Command::ReportReplicas {
+            disk,
+            store: record.store,
+            log_position: record.log_position,
+            lost_writes: false,
+            replicas: Vec::new(),
+            layers: HeldLayers::default(),
+        });
+    }
+    cluster.ok(Command::CloseInventory {});
+    assert!(advises_wiping(&mut cluster));
+
+    for disk in others {
+        cluster.ok(set_down(&cluster.state, disk, true).unwrap());
+    }
+    assert!(!advises_wiping(&mut cluster), "the selected replicas have failed");
 }
 
 #[test]
