@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use shoal_engine::insync::PgRecord;
+use shoal_engine::insync::{MemberRecord, PgRecord};
 use shoal_engine::member::MemberEvent;
 use shoal_meta::state::{ClusterState, Command, JoinItem, SweepStall, Volume};
 use shoal_types::{DiskId, PgId, VolumeId};
@@ -231,14 +231,17 @@ fn thick_volumes(state: &ClusterState) -> Vec<VolumeId> {
 /// `src/services/volume/recovery.ts` chooses it.
 fn choose_member(record: &PgRecord, cx: &Context) -> Option<DiskId> {
     let serving = || record.members.iter().filter(|member| cx.is_serving(member.disk));
-    let stale = serving().filter(|member| !member.full && !record.is_in_sync(member.disk));
-    let stale = stale.max_by_key(|member| member.out_at);
+    let is_stale = |member: &&MemberRecord| !member.full && !record.is_in_sync(member.disk);
+    let stale = serving().filter(is_stale).max_by_key(|member| member.out_at);
+    // A disk that a recovery has kept closed is the last choice (rule 39).
+    let closed = record.members.iter().filter(|member| cx.disks[&member.disk].closed_as.is_some());
+    let closed_stale = closed.filter(is_stale).max_by_key(|member| member.out_at);
     let in_sync =
         |is_invalid| serving().find(|one| record.is_in_sync(one.disk) && one.full == is_invalid);
     let member = match record.layout {
         // The stale member joins the current shards. Without any of those, rows could be of any age.
         Some(_) => in_sync(false).map(|current| stale.unwrap_or(current)),
-        None => stale.or(in_sync(true)),
+        None => stale.or(in_sync(true)).or(closed_stale),
     };
     member.map(|member| member.disk)
 }

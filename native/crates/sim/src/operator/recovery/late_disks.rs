@@ -24,7 +24,7 @@ pub fn treat_closed_disks(
         if !cx.rng.percent(if cx.healing { 20 } else { 2 }) || cx.disks[&disk].swapped {
             continue;
         }
-        let may_wipe = cx.newest(|state| is_unneeded(state, disk)) == Some(true);
+        let may_wipe = cx.newest(|state| is_unneeded(state, disk, cx)) == Some(true);
         let is_forced = cx.newest(|state| is_needed(state, disk)) == Some(true);
         match reason {
             NewerDisk::Changed(volumes) if is_forced || (may_wipe && cx.rng.percent(30)) => {
@@ -48,10 +48,18 @@ pub fn treat_closed_disks(
 }
 
 /// Returns whether the cluster has selected its replicas, and every PG does without the disk.
-fn is_unneeded(state: &ClusterState, disk: DiskId) -> bool {
+/// As the guide demands, the operator wipes nothing while the selected replicas of a PG are down.
+fn is_unneeded(state: &ClusterState, disk: DiskId, cx: &Context) -> bool {
+    let works_without_disk = |record: &PgRecord| {
+        if state.inventory().waiting.contains(&record.pg) {
+            !waits_for_member(state, record)
+        } else {
+            record.is_served_by(|other| cx.is_serving(other))
+        }
+    };
     let mut records = state.tables().values().flat_map(|table| table.records());
     !state.inventory().is_open
-        && records.all(|one| !one.is_in_sync(disk) && !waits_for_member(state, one))
+        && records.all(|one| !one.is_in_sync(disk) && works_without_disk(one))
 }
 
 /// Returns whether the cluster has selected its replicas, and some PG cannot serve without the disk.
