@@ -73,6 +73,10 @@ const REGRESSION_SEEDS: &[(&str, u64)] = &[
     ("reversals,cache", 102),
     // A recovery missed a rollback, and kept an unanswered write of the head that it had detached.
     ("recovery", 20_000_060),
+    // The operator wiped a late disk, although the only selected replica had failed.
+    ("snapshots,partial-passes,read-leases", 20_000_074),
+    // A leader with a slow clock waited for the late disks beyond the time for the convergence.
+    ("all", 270_120_515),
 ];
 
 /// Returns the `fixed` seeds. The full run adds `count` seeds that no other version has tested, and

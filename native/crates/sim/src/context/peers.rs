@@ -101,6 +101,11 @@ impl Clock {
 }
 
 impl PerPeer<Peer> {
+    /// Returns the real time in which the slowest clock advances by `local_us`.
+    pub fn longest_wait_us(&self, local_us: u64) -> u64 {
+        self.0.iter().map(|peer| local_us * 1000 / peer.clock.rate).max().unwrap_or(local_us)
+    }
+
     /// Brings every clock within the lease's drift bound. A trial needs that if its expected outcome
     /// depends on which of two timeouts ends first. Safety must hold at any rate.
     pub fn bound_clock_drift(&mut self, now_us: u64) {

@@ -176,9 +176,11 @@ impl Simulation {
             if self.way_out.advance(&mut self.operator, &mut self.cluster, cx) {
                 deadline_us = cx.now_us + HEAL_US;
             }
-            // A recovered cluster first waits for the disks that stay closed (rule 32).
+            // A recovered cluster first waits for the disks that stay closed (rule 32). The leader
+            // measures that wait on its own clock, which may be slow.
             if !self.cluster.checks.guarantees.is_inventory_closed() {
-                inventory_us = STORES_OPEN_LEASES * cx.plan.lease_ms * 1_000;
+                let wait_us = STORES_OPEN_LEASES * cx.plan.lease_ms * 1_000;
+                inventory_us = cx.peers.longest_wait_us(wait_us);
             }
             if cx.now_us > deadline_us + inventory_us + backoff_us {
                 let reason = self.describe_divergence(cx);
