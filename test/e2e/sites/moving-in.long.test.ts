@@ -401,13 +401,13 @@ test('an import from a pipe is compared, and deleted if it differs', async () =>
     sh(`(head -c 2M disk; ${between}; tail -c +2097153 disk) |
       shoal volume import ${name} - --size 4MiB 2>&1 || true`)
   assert.match(await load('piped', 'true'), 'equal to the source')
-  const damaged = load('damaged', 'until [ -e written ]; do sleep 0.1; done')
+  const damaged = load('damaged', 'until [ -e stray-write ]; do sleep 0.1; done')
   // The disk has zeros here, which the import does not write.
   await until('a stray write', async () => {
     const { exports } = await site.api.call('volume.show', { params: { name: 'damaged' } })
     await qemuIo(exports[0]!.uri, 'write -P 1 3M 4k')
     return true
-  }).finally(() => writeFileSync(inDir('written'), ''))
+  }).finally(() => writeFileSync(inDir('stray-write'), ''))
   assert.match(await damaged, 'differed from the input')
   assert.equal(await namesLike('damaged'), [])
 })
