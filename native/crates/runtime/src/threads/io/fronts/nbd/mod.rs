@@ -30,6 +30,7 @@ use super::stream::{
 };
 use super::{FrontEnd, FrontMessage, FrontParts, VolumeChange};
 use crate::clients::LocalClients;
+use crate::net::enlarge_local_send_buffer;
 use crate::threads::io::volumes::{Completed, PortKey};
 
 type NbdFront = StreamFront<Nbd>;
@@ -124,6 +125,10 @@ impl Protocol for Nbd {
                 clients: self.clients.clone(),
             })
         });
+        // The control process, which reads snapshots for backups and mirrors, is no visitor.
+        if visitor.is_none() {
+            enlarge_local_send_buffer(socket);
+        }
         let exports: Arc<dyn Exports + Send + Sync> = match &visitor {
             Some(visitor) => visitor.clone(),
             None => offered,
