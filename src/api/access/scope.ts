@@ -153,8 +153,9 @@ export function subjectsOf(operation: string, request: NamingRequest): string[] 
 
 /** Whether the operation, if it is a change, applies to an existing volume or snapshot. */
 export function acceptsIfId(operation: string): boolean {
-  const others = ['volume.create', 'volume.restore', 'sign_in.end']
-  return Object.hasOwn(subjects, operation) && !others.includes(operation)
+  if (!Object.hasOwn(subjects, operation)) return false
+  const namesVolume = subjects[operation as EndpointName] !== none
+  return namesVolume && !['volume.create', 'volume.restore'].includes(operation)
 }
 
 /**
