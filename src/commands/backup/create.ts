@@ -49,6 +49,7 @@ export default class BackupCreate extends ShoalCommand {
     const { volume } = args
     const { to: target, full, decrypt, freeze } = flags
     const options = { target, full, decrypt, limit: parseLimit(flags.limit) }
+    if (!flags.json) await this.#noteEarlier(api, argv as string[], target)
     if (argv.length > 1 || freeze)
       return this.#createGroup(api, { volumes: argv as string[], freeze, ...options }, flags)
     const asked = await api.call('backup.create', { body: { volume, ...options } })
@@ -57,6 +58,16 @@ export default class BackupCreate extends ShoalCommand {
     const job = await followBackup(api, volume, target, flags.json)
     if (!job?.last || job.last.snapshot === asked.last?.snapshot) throw cancelledError(volume)
     this.print(flags.json, job, () => `created backup ${flags.to}/${volume}@${job.last!.snapshot}`)
+  }
+
+  /** Names the volumes whose new backup has to wait for an unfinished one. */
+  async #noteEarlier(api: ApiClient, volumes: string[], target: string): Promise<void> {
+    const { backups } = await api.call('backup.status')
+    for (const job of backups) {
+      if (job.target !== target || !volumes.includes(job.volume)) continue
+      if (job.state === 'idle' || job.state === 'suspended') continue
+      this.note(`an earlier backup of ${job.volume} is unfinished, and is uploaded first`)
+    }
   }
 
   async #createGroup(

@@ -97,6 +97,23 @@ test('slow backups let a frequent one pass, and those that wait are shown', () =
     )
   }))
 
+test('a backup by hand gives its turn to the scheduled backup of its volume that goes before it', () =>
+  simulate(async site => {
+    const { stage, cluster, world } = site
+    await site.setUp(null)
+    const names = await createLarge(site, 12)
+    await scheduleLarge(site, 65_536, dayMs)
+    await world.outside.sleep(5_000)
+    const { backups } = await stage.require(cluster, 'backup.status', {})
+    const { volume } = backups.findLast(one => one.state === 'waiting')!
+    await stage.require(cluster, 'backup.create', { body: { volume, target: 'vault' } })
+    const finished = async () => (await site.list()).map(one => one.volume)
+    while ((await finished()).filter(name => name === volume).length < 2)
+      await world.outside.sleep(1_000)
+    const others = (await finished()).filter(name => name !== volume)
+    assert.ok(others.length < names.length / 3, `${others.length} others have finished first`)
+  }))
+
 test('backups, restores and verifications are tasks, and a backup is cancelled as one', () =>
   simulate(async site => {
     const { stage, cluster, world, bucket } = site

@@ -23,6 +23,7 @@ import {
   hasWork,
   queuedBackupOf,
   queuedSnapshots,
+  unfinishedSnapshots,
 } from '../../../state/backup-queue.ts'
 import { Consistency } from '../../../state/consistency.ts'
 import {
@@ -143,9 +144,12 @@ export class BackupWriter {
   #jobOf(state: ClusterState, job: BackupJobRecord, schedules: NamedSchedule[]): Job {
     const { current, target } = job
     const volume = volumeById(state, job.volume)
-    const snapshot = snapshotWith(volume, current?.identity) ?? queuedSnapshots(state, job)[0]
-    // The operator waits for a manual backup, whatever the schedules of its volume are.
-    const timings = snapshot?.labels[scheduleLabel] === undefined ? [] : schedules
+    const unfinished = unfinishedSnapshots(state, job)
+    // The operator waits for a manual backup, whatever the schedules of its volume are. The backups
+    // of a volume are uploaded in order, so those before it are just as urgent.
+    const manual = unfinished.findLast(one => one.labels[scheduleLabel] === undefined)
+    const snapshot = manual ?? unfinished[0]
+    const timings = manual || !snapshot ? [] : schedules
     const limits = limitsOf(job, schedules)
     if (mutant('LimitPerVolume')) for (const limit of limits) limit.key += `/${volume.id}`
     const rate = limits.length > 0 ? Math.min(...limits.map(one => one.rate)) : null

@@ -116,9 +116,11 @@ export class JobRunner {
     const all = isVoter ? this.#plan(state) : []
     const jobs = new Map(all.map(job => [job.id, job]))
     const isOwn = (job: Job) => peerOf(state!, job) === self
-    for (const { job, stop } of this.#running.values()) {
-      const planned = jobs.get(job.id)
-      if (planned?.version !== job.version || !isOwn(planned)) stop.abort()
+    for (const running of this.#running.values()) {
+      const planned = jobs.get(running.job.id)
+      if (planned?.version !== running.job.version || !isOwn(planned)) running.stop.abort()
+      // A job can become more urgent while it runs.
+      else running.job = planned
     }
     for (const id of this.#failures.keys()) if (!jobs.has(id)) this.#failures.delete(id)
     if (!isVoter) return Infinity
