@@ -133,6 +133,18 @@ test('reads fail while the target refuses them, the status says why, and they re
   await site.run('export delete offsite/db')
 })
 
+test('a read fails after one timeout while the target hangs, and the status has the reason', async () => {
+  const uri = await exportOf('offsite/db')
+  const hang = Promise.withResolvers<boolean>()
+  proxy.admits = request => !request.includes('.zst') || hang.promise
+  const { requests } = await proxy.count(async () => assert.ok(await readFails(uri, '17M 4k')))
+  assert.is(requests.filter(one => one.includes('.zst')).length, 1)
+  await until('the error', async () => /cannot reach/.test(`${(await exportsNow())[0]!.error}`))
+  hang.resolve(true)
+  await readAt(uri, '17M 4k')
+  await site.run('export delete offsite/db')
+})
+
 test('retention skips an exported backup, and deletes it afterwards', async () => {
   await createVolume(site.api, 'brief', MiB)
   const first = await site.backUp('brief', 'offsite')

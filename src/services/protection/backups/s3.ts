@@ -2,7 +2,7 @@
 // and retries; the addon sends them, so the objects stay out of JavaScript.
 import { getCACertificates } from 'node:tls'
 import { Backoff } from '../../../common/backoff.ts'
-import { sleep } from '../../../common/clock.ts'
+import { sleep, systemClock } from '../../../common/clock.ts'
 import type { BackupPlace } from '../../../data/state.ts'
 import {
   type BackupObject,
@@ -71,6 +71,11 @@ const listings = {
 }
 
 const attemptsMax = 4
+/**
+ * For how long a failed request is repeated. It equals the addon's timeout for a silent server, so the
+ * caller can report a server that hangs after the first timeout.
+ */
+const retryWindowMs = 60_000
 const backoff = new Backoff(200, 5_000)
 const emptySha256 = 'e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855'
 
@@ -218,7 +223,7 @@ export class S3Bucket implements Bucket, ExclusiveBucket {
 
   /**
    * Sends a request to the server. Every request is idempotent, so one whose outcome is unknown is
-   * repeated.
+   * repeated, within `retryWindowMs`.
    */
   async #send(
     { method, key, query, headers }: Request,
@@ -233,10 +238,11 @@ export class S3Bucket implements Bucket, ExclusiveBucket {
       headers: { 'x-amz-content-sha256': emptySha256, ...headers },
     }
     object.useConnections(this.#connections)
+    const retryUntilMs = systemClock.monotonicMs() + retryWindowMs
     for (let attempt = 1; ; attempt++) {
       const signed = await this.sign(request, await this.#credentials())
       const reply = await object.request(method, signed.url, signed.headers)
-      const isLast = attempt === attemptsMax
+      const isLast = attempt === attemptsMax || systemClock.monotonicMs() >= retryUntilMs
       if ('status' in reply && (isLast || (reply.status < 500 && reply.status !== 429)))
         return reply
       if ('code' in reply && isLast) throw transportError(this.#url, reply.message)
