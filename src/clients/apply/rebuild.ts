@@ -1,6 +1,6 @@
 // Creates the objects of a saved configuration in a new cluster (decision 0135). Unlike `shoal apply`, it
-// changes no existing object, creates no volume, and continues after an entry that fails, such as one
-// without its secret.
+// creates no volume, and continues after an entry that fails, such as one without its secret. It changes no
+// existing object, except that it adds the volumes that have come back to the list of their schedule.
 import type { ApiClient } from '../../api/client.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { type Labels, matchesLabels } from '../../common/labels.ts'
@@ -147,7 +147,9 @@ export class Rebuild {
       for (const entry of this.#saved.get(kind)!) {
         const row = { kind: kind.section, name: nameOf(kind, entry), why: null }
         const needed = this.#neededVolume(kind, entry, awaited)
-        if (this.#created.has(entry)) rows.push(this.#created.get(entry)!)
+        if (kind.section === 'schedule' && entry.volumes && entry.group !== true)
+          rows.push({ ...row, ...(await this.#scheduleListed(kind, entry)) })
+        else if (this.#created.has(entry)) rows.push(this.#created.get(entry)!)
         else if (existing.has(row.name)) rows.push({ ...row, state: 'exists' })
         else if (kind.section === 'backup_target')
           rows.push({ ...row, state: 'skipped', why: 'it needs its credentials and its key' })
@@ -158,6 +160,35 @@ export class Rebuild {
       }
     }
     return rows
+  }
+
+  /**
+   * Creates or extends a schedule that lists its volumes and captures each alone, so that it has those that
+   * are back. One volume that is missing must not leave the others unprotected.
+   */
+  async #scheduleListed(kind: Kind, saved: Table): Promise<Pick<Rebuilt, 'state' | 'why'>> {
+    const listed = saved.volumes as string[]
+    const back = new Set(this.#current.get(volumeKind)!.map(one => one.name))
+    const missing = listed.find(name => !back.has(name))
+    const why = missing === undefined ? null : `volume ${missing} is not back`
+    const existing = this.#current.get(kind)!.find(one => one.name === saved.name)
+    const state = this.#created.has(saved) ? 'created' : 'exists'
+    if (!existing) {
+      // The operator has deleted it meanwhile.
+      if (this.#created.has(saved)) return { state, why: null }
+      const volumes = listed.filter(name => back.has(name))
+      if (volumes.length === 0 && why) return { state: 'skipped', why }
+      const outcome = await this.#create(kind, { ...saved, volumes })
+      return { state: outcome.state, why: outcome.why ?? why }
+    }
+    const included = existing.volumes as string[] | undefined
+    // The operator has created another schedule of this name.
+    if (!included || existing.target !== (saved.target ?? null)) return { state, why: null }
+    const added = listed.filter(name => back.has(name) && !included.includes(name))
+    if (added.length === 0) return { state, why }
+    const volumes = [...included, ...added].sort()
+    const outcome = await this.#create(kind, { name: saved.name, volumes })
+    return { state: outcome.state === 'created' ? state : outcome.state, why: outcome.why ?? why }
   }
 
   /**

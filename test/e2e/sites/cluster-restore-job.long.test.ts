@@ -20,6 +20,7 @@ let cluster = ''
 
 const codes = async () => (await fresh.api.call('status.show')).reasons.map(one => one.code)
 const rebuild = () => fresh.api.call('cluster_restore.show')
+const scheduled = async () => (await fresh.api.call('named_schedule.list'))[0]?.only?.toSorted()
 
 before(test, async () => {
   for (const site of [old, fresh, far])
@@ -60,6 +61,7 @@ test('a cluster saves a mirror and a verification that were set up after its las
   await old.addRemote(far)
   await far.run('policy create copies --replicas 1')
   await old.run('mirror create shop db --to far --every 1d --remote-policy copies --wait')
+  await old.run('schedule add listed --volume db --volume archive --every 1d --keep 7d')
   await old.run('backup verify nas --every 7d')
   await until('the next configuration', async () => (await saved()).backup_verification?.length)
   await old.down()
@@ -87,12 +89,25 @@ test('a volume that comes first is exported while another is not back', async ()
   assert.match(await fresh.run('task list'), /cluster-restore +restore +retrying/)
 })
 
+test('a schedule protects the volumes of its list that are back', async () => {
+  assert.equal(await scheduled(), ['db'])
+  const plan = await fresh.run('backup restore nas --cluster --dry-run')
+  assert.match(plan, /listed +exists: volume archive is not back/)
+})
+
+test('the advice of the status names the lost cluster', async () => {
+  const { reasons } = await fresh.api.call('status.show')
+  const { next } = reasons.find(one => one.code === 'cluster_restore_incomplete')!
+  assert.match(`${next}`, `restore nas --cluster --from-cluster ${cluster} --first db;`)
+})
+
 test('the rebuild continues after a restart, without a client', async () => {
   await fresh.act('kill', 'p1')
   flipBit()
   await fresh.act('start', 'p1')
   await until('the end', async () => (await rebuild()).state === 'incomplete')
   await fresh.assertContent('archive', images.archive)
+  assert.equal(await scheduled(), ['archive', 'db'])
   assert.is((await fresh.api.call('backup.status')).verifications.length, 1)
 })
 

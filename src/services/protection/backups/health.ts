@@ -19,6 +19,7 @@ import {
   upkeeps,
 } from '../../../state/documents/backup-records.ts'
 import {
+  type ClusterRestoreRequest,
   clusterRestoreId,
   clusterRestores,
   latestRestore,
@@ -105,9 +106,20 @@ function clusterRestoreFindings(state: ClusterState): Finding[] {
   const message = `the rebuild from ${request.target} is not complete: ${detail}`
   const next =
     error || problem
-      ? `correct that, and repeat: shoal backup restore ${request.target} --cluster; or, to accept it: shoal task cancel ${clusterRestoreId}`
+      ? `correct that, and repeat: ${rebuildCommand(request)}; or, to accept it: shoal task cancel ${clusterRestoreId}`
       : `wait for it: shoal task show ${clusterRestoreId}`
   return [{ health: 'warn', code: 'cluster_restore_incomplete', message, next }]
+}
+
+/** Returns the command that repeats a rebuild with the options that the operator has chosen. */
+function rebuildCommand(request: ClusterRestoreRequest): string {
+  const { target, cluster, first, policy, encrypt, skip_damaged } = request
+  const words = [`shoal backup restore ${target} --cluster --from-cluster ${cluster}`]
+  if (first.length > 0) words.push(`--first ${first.join(',')}`)
+  if (policy !== null) words.push(`--policy ${policy}`)
+  if (encrypt !== undefined) words.push(encrypt ? '--encrypt' : '--decrypt')
+  if (skip_damaged) words.push('--skip-damaged')
+  return words.join(' ')
 }
 
 function damageFindings({ sites }: ClusterState): Finding[] {
