@@ -20,6 +20,27 @@ export const targetFlag = Flags.string({
   helpValue: 'TARGET',
 })
 
+/** A character that no argument of a program can contain. */
+const valueMark = '\0'
+
+/** The flag `--suffix`. Pass the arguments of its command through `markSuffix`. */
+export const suffixFlag = Flags.string({
+  description: 'with --all or --group, append this to the name of each volume',
+  helpValue: 'TEXT',
+  parse: async text => text.replace(valueMark, ''),
+})
+
+/**
+ * Returns `argv` with a mark before the value of `--suffix`, if that begins with a single hyphen. oclif
+ * would take a value such as `-new` for the flag `-n`, even after an equals sign.
+ */
+export function markSuffix(argv: readonly string[]): string[] {
+  return argv.map((word, at) => {
+    if (argv[at - 1] === '--suffix' && /^-[^-]/.test(word)) return valueMark + word
+    return word.replace(/^--suffix=/, `--suffix=${valueMark}`)
+  })
+}
+
 /** Returns a rate in bytes per second, or null if there is no limit. */
 export function parseLimit(text: string | undefined): number | null {
   return text === undefined || text === 'none' ? null : parseSize(text.replace(/\/s$/, ''))

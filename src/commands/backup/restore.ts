@@ -7,7 +7,7 @@ import { followJob } from '../../cli/follow-job.ts'
 import { formatRebuild } from '../../cli/format/cluster-restore.ts'
 import { formatRanges } from '../../cli/format/sites.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
-import { parseBackupName } from '../../cli/parse/site-flags.ts'
+import { markSuffix, parseBackupName, suffixFlag } from '../../cli/parse/site-flags.ts'
 import {
   catchUp,
   followRestores,
@@ -84,10 +84,7 @@ export default class BackupRestore extends ShoalCommand {
       description: 'replace the content of an existing volume, and keep that as a snapshot',
       exclusive: ['all'],
     }),
-    suffix: Flags.string({
-      description: 'with --all or --group, append this to the name of each volume',
-      helpValue: 'TEXT',
-    }),
+    suffix: suffixFlag,
     'from-cluster': Flags.string({
       description: 'with --all, --group or --cluster, use only the backups of this cluster',
       helpValue: 'NAME|ID',
@@ -117,6 +114,7 @@ export default class BackupRestore extends ShoalCommand {
   }
 
   async run(): Promise<void> {
+    this.argv = markSuffix(this.argv)
     const { args, flags } = await this.parse(BackupRestore)
     const api = this.client(flags)
     const { name } = args
@@ -189,15 +187,12 @@ export default class BackupRestore extends ShoalCommand {
     if (isDryRun) return this.note('dry run: nothing was changed')
     if (report.objects.some(one => one.state === 'skipped'))
       this.note('warning: add the skipped objects that you need, and then repeat this command')
-    const failed = report.volumes.filter(one => one.backup && one.state !== 'restored')
+    const backedUp = report.volumes.filter(one => one.backup)
+    const failed = backedUp.filter(one => one.state !== 'restored')
     if (failed.length === 0) return
-    throw new ShoalError(
-      'io',
-      `${failed.length} of ${report.volumes.length} volumes are not back`,
-      {
-        next: 'correct the causes, and repeat this command',
-      },
-    )
+    throw new ShoalError('io', `${failed.length} of ${backedUp.length} volumes are not back`, {
+      next: 'correct the causes, and repeat this command',
+    })
   }
 
   async #restoreOne(

@@ -88,8 +88,8 @@ test('a manual group backup is restored together, or not at all', async () => {
     'exists',
   )
   assert.not((await site.api.call('volume.list')).some(one => one.name === 'data-x'))
-  await site.run('backup restore nas/wal --group --suffix -z --wait')
-  await site.assertContent('wal-z', image)
+  await site.run('backup restore nas/wal --group --suffix -new --wait')
+  await site.assertContent('wal-new', image)
   await site.run('backup restore nas/wal --group --rollback --wait')
   await site.assertContent('wal', image)
 })
