@@ -16,7 +16,7 @@ export default class BackupCancel extends ShoalCommand {
     const texts = {
       backup: `cancelled the backup of ${args.volume}`,
       restore: `cancelled the restore, and deleted ${args.volume}`,
-      restore_in_place: `cancelled the restore; ${args.volume} has its earlier content`,
+      restore_in_place: `cancelled the restore; ${args.volume} has its earlier content, as has any volume that was being rolled back with it`,
       notice: `dismissed the warning about ${args.volume}`,
     }
     this.print(flags.json, result, () => texts[result.cancelled])

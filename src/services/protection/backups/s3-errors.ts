@@ -56,7 +56,8 @@ export function replyError(
 ): ShoalError {
   const code = textOf(text, 'Code')
   const region = textOf(text, 'Region')
-  const reason = [code, textOf(text, 'Message')].filter(Boolean).join(': ')
+  // The reason becomes part of a longer sentence, so it loses its final full stop.
+  const reason = [code, textOf(text, 'Message').replace(/\.$/, '')].filter(Boolean).join(': ')
   const why = [`HTTP ${status} for ${action}`, reason, region && `its region is ${region}`]
     .filter(Boolean)
     .join(': ')
