@@ -18,6 +18,8 @@ const forbidden: ErrorCode[] = ['busy', 'conflict', 'refused', 'exists', 'bad_re
 const volatileFields = new Set([
   ...['head', 'job', 'sweeps', 'generation', 'attachments', 'forwarders', 'fencing', 'parent'],
   ...['status', 'incoming', 'position', 'report', 'reports', 'holders', 'previous', 'retired'],
+  // A merge moves a snapshot down to the layer of a deleted one (docs/internals/snapshots.md, S10).
+  'layer',
 ])
 
 /** Sends a command that must fail with one of `codes`, and must change nothing. */
