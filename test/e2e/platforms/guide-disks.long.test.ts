@@ -33,7 +33,7 @@ const pages = readdirSync(guide, { recursive: true, encoding: 'utf8' })
   .map(name => readFileSync(join(guide, name), 'utf8'))
 const matches = (pattern: RegExp) => pages.flatMap(page => page.match(pattern) ?? [])
 const blocks = matches(/(?<=^```xml\n)[^`]*<disk [^`]*/gm)
-const commands = matches(/qemu-system-x86_64 \.\.\.(?:.*\\\n)*.*/g)
+const commands = matches(/qemu-system-x86_64 (?:\.\.\.|-accel)(?:.*\\\n)*.*/g)
 
 /** A host that has the peer's directory and the certificates where the guide expects them. */
 async function startHost(): Promise<void> {
@@ -119,7 +119,7 @@ test('a guest boots from every definition', async () => {
   assert.is(blocks.length, matches(/<disk /g).length)
   assert.is(commands.length, matches(/ -(drive|blockdev|chardev) /g).length)
   const exports = blocks.filter(block => !block.includes("<disk type='block'"))
-  assert.equal([exports.length >= 3, commands.length], [true, 1])
+  assert.equal([exports.length >= 3, commands.length], [true, 2])
   const lines: string[] = []
   for (const [at, block] of exports.entries()) lines.push(await define(`vm${at}`, block))
   // This one shows that the test can tell the difference.
@@ -128,10 +128,15 @@ test('a guest boots from every definition', async () => {
   const output = await onHost(`virsh -c 'qemu:///embed?root=/embed' '${lines.join('; ')}' 2>&1`)
   assert.is(output.match(/ created from /g)?.length, lines.length, output)
   const [host, port] = cluster.address.split(':')
-  const command = commands[0]!
-    .replace('...', '-nodefaults -display none -m 16 -daemonize')
-    .replace('host=10.0.0.1,port=10809', `host=${host},port=${port}`)
-  await onHost(command.replace('img~17', await install('img')))
+  const headless = 'qemu-system-x86_64 -nodefaults -display none -m 16 -daemonize'
+  await createVolume(cluster.api(), 'tutorial', 8 << 20)
+  for (const command of commands) {
+    const volume = await install(command.includes('img~17') ? 'img' : 'tutorial')
+    const line = command
+      .replace(/qemu-system-x86_64 (\.\.\.|.* -nographic)/, headless)
+      .replace('host=10.0.0.1,port=10809', `host=${host},port=${port}`)
+    await onHost(line.replace(/img~17|vm0~1/, volume))
+  }
   await allKeepWriting([...guests.keys()])
 })
 
