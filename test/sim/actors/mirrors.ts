@@ -108,7 +108,10 @@ export class Mirrors implements Workload {
   async #addRemote(side: Cluster): Promise<void> {
     const stage = this.#stage
     const other = this.#otherThan(side)
-    const name = `mirror-${other.state.api_tokens.length}`
+    const taken = other.state.api_tokens.map(one => one.name)
+    let number = taken.length
+    while (taken.includes(`mirror-${number}`)) number++
+    const name = `mirror-${number}`
     const body = { name, role: 'mirror', ttl_ms: tokenLifeMs } as const
     const token = (await stage.call(other, 'token.create', { body })).reply?.token
     const urls = other.peers.map(peer => `https://${peer.name}:8440`)

@@ -24,7 +24,8 @@ export interface Damage {
 
 /** A backup whose manifest a cluster has written at some time. */
 export interface StoredBackup {
-  readonly manifest: Manifest
+  /** The latest manifest. A job that is repeated may cut the same snapshot into other parts. */
+  manifest: Manifest
   readonly capture: Capture
   readonly base: StoredBackup | undefined
   /** Whether the bucket has every object that its restore needs. */
@@ -92,7 +93,8 @@ export class StoredBackups {
     const [base, capture] = [find(manifest.from), this.#ledger.captures.get(manifest.identity)!]
     const known = find(manifest.identity)
     const backup = known ?? { manifest, capture, base, isIntact: false, damage: base?.damage }
-    if (!known) this.all.push(backup)
+    if (known) known.manifest = manifest
+    else this.all.push(backup)
     for (const part of partsOf(manifest)) backup.damage ??= this.#losses.get(part)
     backup.isIntact = this.#namesOf(backup).every(name => this.#versions.get(name)?.size)
     // A job that is repeated after the loss of its objects stores them again.
