@@ -7,9 +7,10 @@ sub content { open(my $file, '<', shift) or return ''; local $/; return <$file> 
 sub can_run {
   my ($process) = @_;
   my $status = content("$process/status");
-  my ($pending) = $status =~ /^ShdPnd:\t\w+(\w{4})$/m or return 0;
+  # kill(2) leaves its signal in ShdPnd, and cgroup.kill in SigPnd.
+  my @pending = $status =~ /^(?:ShdPnd|SigPnd):\t\w+(\w{4})$/mg or return 0;
   my ($group) = content("$process/cgroup") =~ /^0::(.*)/m or return 0;
-  my $is_killed = hex($pending) & 0x100;
+  my $is_killed = grep { hex($_) & 0x100 } @pending;
   my $is_frozen = content("/sys/fs/cgroup$group/cgroup.freeze") == 1;
   return !$is_killed && !$is_frozen && $status !~ /^State:\tZ/m;
 }
