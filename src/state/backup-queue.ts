@@ -3,6 +3,7 @@
 
 import { backupLabels, type Labels } from '../common/labels.ts'
 import type { BackupJobRecord, ClusterState, SnapshotRecord } from '../data/state.ts'
+import { volumeWithId } from './lookups.ts'
 import { snapshotWith, volumeById } from './sites.ts'
 import { snapshottedVolumes } from './volume-subsets.ts'
 
@@ -44,7 +45,10 @@ export function queuedBackupOf({ labels }: SnapshotRecord): QueuedBackup | null 
  */
 export function queuedSnapshots(state: ClusterState, job: BackupJobRecord): SnapshotRecord[] {
   const started = [job.base?.identity, job.current?.identity]
-  return volumeById(state, job.volume).tree.snapshots.filter(
+  const volume = volumeWithId(state, job.volume)
+  // The volume may have been purged since the caller has read the job.
+  if (!volume) return []
+  return volume.tree.snapshots.filter(
     one =>
       one.labels[backupLabels.target] === job.target &&
       one.state !== 'deleted' &&

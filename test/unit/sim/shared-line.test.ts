@@ -2,6 +2,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Reply } from '../../../src/api/contract.ts'
+import { idleJob, queuedSnapshots } from '../../../src/state/backup-queue.ts'
 import { type Site, simulate } from '../../sim/site.ts'
 
 const test = suite('backups that share a line')
@@ -165,6 +166,12 @@ test('a volume whose backup is running is not deleted, and the error says how to
     await world.outside.sleep(10_000)
     const answer = await stage.call(cluster, 'volume.delete', { params: { name: 'large-0' } })
     assert.match(`${answer.outcome !== 'done' && answer.error.next}`, 'shoal backup cancel large-0')
+  }))
+
+test('a job whose volume has been purged has no queue', () =>
+  simulate(async site => {
+    await site.setUp(null)
+    assert.equal(queuedSnapshots(site.cluster.state, idleJob(999, 'vault')), [])
   }))
 
 test.run()
