@@ -6,6 +6,7 @@ import { phasesOf } from '../../helpers/faults/partition-phases.ts'
 import { fromVoters } from '../../helpers/faults/partitions.ts'
 import { PartitionHarness } from '../../helpers/scenarios/partition-harness.ts'
 import { sampled } from '../../helpers/size.ts'
+import { until } from '../../helpers/until.ts'
 
 const partitionMs = 8_000
 
@@ -18,9 +19,19 @@ before(test, async () => {
   // A spare disk receives the replicas when the first disk of p5 is drained.
   await net.addDisk(net.peer('p5'), 'disk2')
   await harness.addClient('v0')
+  await until('the move to the spare disk', hasMovedToSpare)
   await net.waitHealthy(180_000)
 })
 test.after(() => net.down())
+
+/** A replica that is still moving there would count as one that has gone out of sync. */
+async function hasMovedToSpare(): Promise<boolean> {
+  const { api } = net.peer('p1')
+  const spare = (await api.call('disk.list')).find(disk => disk.path.endsWith('disk2'))!
+  const { groups } = await api.call('volume.layout', { params: { name: 'v0' } })
+  const { tasks } = await api.call('status.show')
+  return tasks.length === 0 && groups.some(group => group.in_sync.includes(spare.id))
+}
 
 for (const [row, phase] of Object.values(phasesOf(harness)).entries())
   for (const partition of sampled(fromVoters, 2, row))

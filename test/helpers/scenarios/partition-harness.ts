@@ -64,9 +64,13 @@ export class PartitionHarness {
     partition.cut(net, head, others)
     afterCut?.()
     const out = phase === steady ? partition.out?.(head, others) : undefined
-    if (out) await this.#expectOut(out, partitionMs)
-    else await sleep(partitionMs)
-    net.heal()
+    try {
+      if (out) await this.#expectOut(out, partitionMs)
+      else await sleep(partitionMs)
+    } finally {
+      // Otherwise the next cases would begin within this partition, and hide which one has failed.
+      net.heal()
+    }
     await this.waitForReplies(100)
     await phase.end?.(others)
     await net.waitHealthy(limitMs)
