@@ -21,7 +21,13 @@ import {
 import { classRuleOf } from '../../../state/documents/policy-classes.ts'
 import { type DiskSpaces, movementFullRatio } from '../capacity/disk-space.ts'
 import { noSpaceWarnings } from '../capacity/plan-fit.ts'
-import { distributionOf, Projection, withGrownDisks, withNewDisks } from '../capacity/projection.ts'
+import {
+  distributionOf,
+  estimatedSpace,
+  Projection,
+  withGrownDisks,
+  withNewDisks,
+} from '../capacity/projection.ts'
 import { ReplicaSizes } from '../capacity/replica-sizes.ts'
 import { rethrowPlacementError } from '../placement-errors.ts'
 import { placementPolicy, planInput, topologyOf } from '../placement-input.ts'
@@ -146,7 +152,10 @@ function oversizeWarnings(
   { added, copied }: DataChange,
 ): PlanWarning[] {
   if (added.size === 0) return []
-  const projection = new Projection(state, spaces, distributionsOf(tables), added)
+  // A disk that has not reported yet counts as empty, so that it cannot hide a volume that is far too large.
+  const empty = state.disks.map(disk => [disk.id, estimatedSpace(disk.size_bytes)] as const)
+  const bestCase = new Map([...empty, ...spaces])
+  const projection = new Projection(state, bestCase, distributionsOf(tables), added)
   return state.policies.flatMap(policy => {
     const bytes = Math.round(added.get(policy.id) ?? 0)
     const fillMax = copied.get(policy.id) ? movementFullRatio : 1
