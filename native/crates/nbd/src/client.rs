@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, BufReader, Read, Write};
+use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 
 use bytes::{Buf, BufMut};
@@ -15,6 +16,7 @@ use crate::constants::{
 };
 use crate::error::Errno;
 use crate::limits::{EXTENTS_MAX, OPTION_BYTES_MAX};
+use crate::send_buffer::enlarge_send_buffer;
 
 /// The reason why the client cannot continue. The connection is unusable afterwards.
 #[derive(Debug, thiserror::Error)]
@@ -106,6 +108,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::NotOffered`] if the server lacks the export or that snapshot.
     pub fn open(socket: UnixStream, export: &str, base: Option<&str>) -> Result<Self> {
+        enlarge_send_buffer(socket.as_fd());
         let socket = BufReader::new(socket);
         let pending = VecDeque::new();
         let mut client =

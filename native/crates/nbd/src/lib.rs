@@ -20,6 +20,7 @@ mod option;
 mod outbox;
 mod reply;
 mod request;
+mod send_buffer;
 
 pub use connection::Connection;
 pub use context::{Bitmap, MetaContext};
@@ -28,3 +29,4 @@ pub use export::{BlockSizes, Export, ExportEntry, Exports, LookupError};
 pub use limits::Limits;
 pub use reply::{Extent, ReadPart};
 pub use request::{Command, Event, Request, Tag};
+pub use send_buffer::enlarge_send_buffer;

@@ -1,4 +1,4 @@
-//! The options of sockets: those that both ends set on a peer connection, and those for clients.
+//! The TCP options that both ends set on a peer connection.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -22,8 +22,6 @@ const TCP_DELACK_MAX_US: libc::c_int = 46;
 const DELAYED_ACK_US_MAX: libc::c_int = 20_000;
 /// The shortest retransmission timeout, instead of 200 ms. It must exceed the other side's delay.
 const RETRANSMIT_US_MIN: libc::c_int = 30_000;
-/// The send buffer for a transfer. The kernel limits it to `net.core.wmem_max`, and then doubles it.
-const TRANSFER_BUFFER_BYTES: libc::c_int = 2 << 20;
 
 /// Disables Nagle's algorithm, and enables the detection of a dead host.
 ///
@@ -89,15 +87,6 @@ pub fn set_client_options(socket: &TcpStream) -> io::Result<()> {
     set(socket, libc::IPPROTO_TCP, libc::TCP_KEEPCNT, 60 / KEEPALIVE_INTERVAL_S)
 }
 
-/// Lets a Unix socket hold the replies to several large reads. With the default of 208 KiB, the sender and
-/// the receiver wake each other several times for each MiB. A TCP socket is left alone, because the kernel
-/// would stop adjusting its buffer.
-pub fn enlarge_local_send_buffer(socket: BorrowedFd<'_>) {
-    if get(socket, libc::SO_DOMAIN) == Some(libc::AF_UNIX) {
-        let _only_slower = set(&socket, libc::SOL_SOCKET, libc::SO_SNDBUF, TRANSFER_BUFFER_BYTES);
-    }
-}
-
 /// Opens a connection on which neither side sends packets of more than `mtu` bytes. The segment size
 /// must be set before connecting, which the standard library does not allow. Blocks.
 ///
@@ -128,20 +117,8 @@ pub fn connect_with_mtu(to: SocketAddr, mtu: u16, timeout: Duration) -> io::Resu
     if status == 0 { Ok(socket) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Returns an option of the level `SOL_SOCKET`, or `None` if the kernel does not provide it.
-fn get(socket: BorrowedFd<'_>, option: libc::c_int) -> Option<libc::c_int> {
-    let mut value: libc::c_int = 0;
-    let mut length = size_of_val(&value) as libc::socklen_t;
-    let address = (&raw mut value).cast();
-    // SAFETY: the kernel writes at most `length` bytes to `value`.
-    let status = unsafe {
-        libc::getsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, option, address, &mut length)
-    };
-    (status == 0).then_some(value)
-}
-
 fn set(
-    socket: &impl AsRawFd,
+    socket: &TcpStream,
     level: libc::c_int,
     option: libc::c_int,
     value: libc::c_int,
@@ -157,22 +134,8 @@ fn set(
 #[cfg(test)]
 mod tests {
     use std::net::TcpListener;
-    use std::os::fd::AsFd;
-    use std::os::unix::net::UnixStream;
 
     use super::*;
-
-    #[test]
-    fn only_a_unix_socket_gets_the_larger_send_buffer() {
-        let changes = |socket: BorrowedFd<'_>| {
-            set(&socket, libc::SOL_SOCKET, libc::SO_SNDBUF, 4096).unwrap();
-            let before = get(socket, libc::SO_SNDBUF).unwrap();
-            enlarge_local_send_buffer(socket);
-            get(socket, libc::SO_SNDBUF).unwrap() > before
-        };
-        assert!(changes(UnixStream::pair().unwrap().0.as_fd()));
-        assert!(!changes(TcpListener::bind("127.0.0.1:0").unwrap().as_fd()));
-    }
 
     #[test]
     fn a_connection_with_a_limited_mtu_reaches_its_address() {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use shoal_budget::RequestBudget;
 use shoal_engine::client::{ClientError, ClientOp, ClientReply, OpKind, OpResult, Segment};
-use shoal_nbd::{Connection, Exports, Limits};
+use shoal_nbd::{Connection, Exports, Limits, enlarge_send_buffer};
 use shoal_types::VolumeId;
 use shoal_types::buffer::BufferPool;
 
@@ -30,7 +30,6 @@ use super::stream::{
 };
 use super::{FrontEnd, FrontMessage, FrontParts, VolumeChange};
 use crate::clients::LocalClients;
-use crate::net::enlarge_local_send_buffer;
 use crate::threads::io::volumes::{Completed, PortKey};
 
 type NbdFront = StreamFront<Nbd>;
@@ -127,7 +126,7 @@ impl Protocol for Nbd {
         });
         // The control process, which reads snapshots for backups and mirrors, is no visitor.
         if visitor.is_none() {
-            enlarge_local_send_buffer(socket);
+            enlarge_send_buffer(socket);
         }
         let exports: Arc<dyn Exports + Send + Sync> = match &visitor {
             Some(visitor) => visitor.clone(),
