@@ -60,6 +60,8 @@ export class CountingProxy {
     }
     const { host, port } = this.#store
     const outgoing = request({ host, port, method, path, headers, agent: this.#agent }, reply => {
+      // The client has given up on a request that was delayed.
+      if (response.destroyed) return void reply.destroy()
       response.writeHead(reply.statusCode!, reply.headers)
       reply.on('data', (chunk: Buffer) => {
         this.#traffic.downloadedBytes += chunk.length
