@@ -15,6 +15,7 @@ export interface NamingRequest {
     volume: string
     snapshots: string[]
     volumes: string[]
+    members: { volume: string; name: string }[]
     target: string
     hosts: string[]
     read_only_hosts: string[]
@@ -133,6 +134,7 @@ const projectSubjects: Partial<Record<EndpointName | typeof eventStreamOperation
   'backup.create_group': ({ body }) => body.volumes,
   'backup.cancel': inBody,
   'backup.restore': ({ body }) => [body.volume, body.name],
+  'backup.roll_back_group': ({ body }) => body.members.flatMap(one => [one.volume, one.name]),
 }
 
 /** Whether a token with a prefix may use the operation only if it belongs to a project. */

@@ -483,14 +483,21 @@ export const backupRoutes = {
         members: Type.Array(Strict({ volume: Name, name: Name }), {
           minItems: 1,
           maxItems: groupVolumesMax,
-          description: 'for each, the volume of the backup, and the name of the one that gets it',
+          description:
+            'for each, the volume of the backup, and the name of the one that gets it; if those are equal for all, the rollback follows renamed volumes',
         }),
         encrypt: Type.Optional(Type.Boolean({ description: 'false accepts unencrypted volumes' })),
         skip_damaged: Flag('restore what is left of damaged backups'),
       }),
       reply: Type.Array(RestoreSchema),
     },
-    ({ services, body }) => services.sites.groupRollbacks.start(body),
+    async ({ services, caller, body }) => {
+      const { groupRollbacks } = services.sites
+      // A member may have been renamed, and so have left the caller's project.
+      const wanted = await groupRollbacks.resolve(body, name => requireInScope(caller, [name]))
+      const names = wanted.members.map(one => one.name)
+      return withTenantRoom({ services, caller }, names, () => groupRollbacks.start(wanted))
+    },
   ),
   'backup.restore': define(
     {

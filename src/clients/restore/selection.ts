@@ -99,6 +99,16 @@ export function laterThanGroup(
   return members.map(newestOf).find(one => !members.includes(one))
 }
 
+/** Returns the newest backup of one of the `members` of a group, if that was taken later and alone. */
+export function takenAloneSince(
+  backups: readonly Backup[],
+  members: readonly Backup[],
+): Backup | undefined {
+  const intact = backups.filter(one => one.state === 'ok' || members.includes(one))
+  const newest = members.map(member => intact.findLast(one => one.volume === member.volume)!)
+  return newest.find(one => !members.includes(one) && one.group_size === null)
+}
+
 /**
  * Returns the members of the named group backup of a volume, or else of its newest that is complete and,
  * unless `acceptsDamage`, intact.

@@ -1,14 +1,13 @@
-// Implements `shoal backup restore --all` and `--group`. Each volume has a job of its own in the cluster,
-// so the command keeps no state, and one job that fails stops no other.
+// Implements `shoal backup restore --all`, and the steps that it shares with `--group`. Each volume has a
+// job of its own in the cluster, so the command keeps no state, and one job that fails stops no other.
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { sleep } from '../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import { Progress } from '../../common/text/progress.ts'
-import { type Backup, chooseAll, chooseGroup, formerMembers, laterThanGroup } from './selection.ts'
+import { type Backup, chooseAll } from './selection.ts'
 
 const pollMs = 500
-const mixedGroupText = 'only a part of the group has been rolled back'
 
 /** The options that apply to every volume. */
 export interface RestoreOptions {
@@ -56,7 +55,8 @@ export async function startRestores(
     try {
       const running = restores.find(one => one.volume === volume)
       if (running) all.push(rowOf(running))
-      else if (!skip) all.push(warned(await start(api, backup, cluster !== null, options), warning))
+      else if (!skip)
+        all.push(warned(await startRestore(api, backup, cluster !== null, options), warning))
       else if (skip.state === 'failed' && !isSuspect && (await exists(api, volume)))
         all.push({ volume, backup: null, state: 'exists', error: null })
       else all.push({ volume, backup: null, state: skip.state, error: skip.why })
@@ -72,121 +72,10 @@ export async function startRestores(
 }
 
 /**
- * Starts to restore all volumes of a group backup; see `chooseGroup`. If one cannot be started, the others
- * are cancelled, because volumes of different instants do not belong together.
- * @throws ShoalError `conflict` if several clusters have backed the volume up and none is named; the
- *   errors of `chooseGroup` and of a restore.
+ * Lists the backups in a target, or only those of `cluster`; see `writtenBy`.
+ * @throws ShoalError `not_found` if it has none.
  */
-export async function startGroupRestore(
-  api: ApiClient,
-  selector: Parameters<typeof chooseGroup>[1],
-  cluster: string | null,
-  options: RestoreOptions,
-): Promise<VolumeRestore[]> {
-  const backups = await listBackups(api, selector.target, cluster)
-  const writers = writersOf(backups.filter(one => one.volume === selector.volume))
-  if (selector.snapshot === null && writers.size > 1) {
-    const message = `several clusters have backed up a volume named ${selector.volume}`
-    throw new ShoalError('conflict', message, { next: chooseOne(writers) })
-  }
-  const members = chooseGroup(backups, selector, options.skip_damaged)
-  const former = formerMembers(backups, members)
-  const isChosenHere = options.rollback && selector.snapshot === null
-  for (const one of isChosenHere ? former : [])
-    if (await exists(api, one.volume + options.suffix)) throw omissionError(one, members[0]!)
-  const all =
-    (await rollBackTogether(api, members, options)) ?? (await startEach(api, members, options))
-  const later = selector.snapshot === null ? laterThanGroup(backups, members) : undefined
-  const warning = later && `${later.name} is newer, but belongs to no complete and intact group`
-  const names = former.map(one => one.volume).join(', ')
-  const omission = names && `earlier backups of the group also had ${names}, which this one lacks`
-  all[0] = warned(warned(all[0]!, warning), omission)
-  return all
-}
-
-/**
- * Returns the error for a rollback to the group backup `chosen`, which lacks a volume that used to
- * be in the group. `former` is that volume's last backup.
- */
-function omissionError(former: Backup, chosen: Backup): ShoalError {
-  const { volume, name } = former
-  return new ShoalError('conflict', `the newest backup of the group lacks ${volume}`, {
-    why: `${volume} was a member until ${name}, and would not be rolled back`,
-    next: `to include it: shoal backup restore ${name} --group --rollback; to leave it out: shoal backup restore ${chosen.name} --group --rollback`,
-  })
-}
-
-/**
- * Starts a rollback that the cluster completes for all members or for none. Returns null if the options
- * ask for another kind of restore.
- */
-async function rollBackTogether(
-  api: ApiClient,
-  backups: readonly Backup[],
-  { rollback, suffix, encrypt, skip_damaged, policy, with_settings }: RestoreOptions,
-): Promise<VolumeRestore[] | null> {
-  // The route for one volume explains why a rollback takes no settings.
-  if (!rollback || policy !== null || with_settings) return null
-  const members = backups.map(({ volume }) => ({ volume, name: volume + suffix }))
-  const { target, snapshot } = backups[0]!
-  const body = { target, snapshot, members, encrypt, skip_damaged }
-  const started = await api.call('backup.roll_back_group', { body })
-  return started.map(one => ({ ...rowOf(one), is_joint: true }))
-}
-
-async function startEach(
-  api: ApiClient,
-  members: readonly Backup[],
-  options: RestoreOptions,
-): Promise<VolumeRestore[]> {
-  for (const member of members) await start(api, member, true, { ...options, dry_run: true })
-  const all: VolumeRestore[] = []
-  try {
-    for (const member of members) all.push(await start(api, member, true, options))
-  } catch (thrown) {
-    await Promise.allSettled(
-      all.map(({ volume }) => api.call('backup.cancel', { body: { volume } })),
-    )
-    // The rollback of a small volume may have ended before its cancellation.
-    const done: VolumeRestore[] = []
-    for (const one of options.rollback ? all : []) if (await hasSucceeded(api, one)) done.push(one)
-    if (done.length === 0) throw thrown
-    const { code, message } = toShoalError(thrown)
-    throw new ShoalError(code, mixedGroupText, {
-      why: message,
-      next: `correct that and repeat the command; or undo it: ${undoCommands(done)}`,
-    })
-  }
-  return all
-}
-
-/** Returns the error for a group rollback that has failed for some volumes, or null if none has failed. */
-export function groupRollbackError(all: readonly VolumeRestore[]): ShoalError | null {
-  const failed = all.filter(one => one.state === 'failed').map(one => one.volume)
-  const done = all.filter(one => one.state === 'restored' || one.state === 'incomplete')
-  if (all.some(one => one.is_joint && one.state === 'running')) {
-    return new ShoalError(
-      'io',
-      'the rollback of the group waits, and none of its volumes can be used',
-      {
-        why: `the restore of ${failed.join(', ')} has failed`,
-        next: `correct the cause, and it continues; or undo it for all: shoal backup cancel ${failed[0]}`,
-      },
-    )
-  }
-  if (failed.length === 0 || done.length === 0) return null
-  const cancels = failed.map(volume => `shoal backup cancel ${volume}`).join('; ')
-  return new ShoalError('io', mixedGroupText, {
-    why: `the restore of ${failed.join(', ')} has failed, so the volumes must not be used together`,
-    next: `correct the cause, and it continues; or undo the rollback: ${cancels}; ${undoCommands(done)}`,
-  })
-}
-
-function undoCommands(done: readonly VolumeRestore[]): string {
-  return done.map(one => `shoal snapshot rollback ${one.snapshot}`).join('; ')
-}
-
-async function listBackups(
+export async function listBackups(
   api: ApiClient,
   target: string,
   cluster: string | null,
@@ -202,7 +91,7 @@ async function listBackups(
  * Starts to restore one backup. Unless the operator has named the backup (`isNamed`), the cluster
  * checks that it is certainly the newest of its volume.
  */
-async function start(
+export async function startRestore(
   api: ApiClient,
   { target, volume, snapshot }: Backup,
   isNamed: boolean,
@@ -231,7 +120,8 @@ function stateOf({ state }: Reply<'backup.restore'>): VolumeRestore['state'] {
   return state === 'waiting' ? 'running' : state
 }
 
-function warned(row: VolumeRestore, warning: string | undefined): VolumeRestore {
+/** Returns the row with a further warning, if there is one. */
+export function warned(row: VolumeRestore, warning: string | undefined): VolumeRestore {
   return warning ? { ...row, warning: [row.warning, warning].filter(Boolean).join('; ') } : row
 }
 
@@ -254,7 +144,8 @@ export async function catchUp(api: ApiClient): Promise<void> {
   await api.call('volume.list', { query: { current: true, usage: false, limit: 1 } })
 }
 
-function exists(api: ApiClient, name: string): Promise<boolean> {
+/** Returns whether a volume has this name. */
+export function exists(api: ApiClient, name: string): Promise<boolean> {
   return api
     .call('volume.show', { params: { name }, query: { usage: false } })
     .then(Boolean, thrown => {

@@ -8,13 +8,12 @@ import { formatRebuild } from '../../cli/format/cluster-restore.ts'
 import { formatRanges } from '../../cli/format/sites.ts'
 import { decryptFlag } from '../../cli/parse/encryption-flags.ts'
 import { markSuffix, parseBackupName, suffixFlag } from '../../cli/parse/site-flags.ts'
+import { GroupRestore, groupRollbackError } from '../../clients/restore/group.ts'
 import {
   catchUp,
   followRestores,
-  groupRollbackError,
   hasSucceeded,
   type RestoreOptions,
-  startGroupRestore,
   startRestores,
   type VolumeRestore,
 } from '../../clients/restore/volumes.ts'
@@ -134,7 +133,10 @@ export default class BackupRestore extends ShoalCommand {
       return this.#report(api, args.backup, started, flags)
     }
     if (flags.group && name === undefined) {
-      const started = await startGroupRestore(api, parseBackupName(args.backup), cluster, forEach)
+      const started = await new GroupRestore(api, forEach).start(
+        parseBackupName(args.backup),
+        cluster,
+      )
       return this.#report(api, args.backup, started, flags)
     }
     if (

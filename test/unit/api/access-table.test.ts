@@ -97,6 +97,10 @@ const named: Record<string, (v: string) => { query?: string; body?: object; path
   'backup.create': volume => [{ body: { volume, target } }],
   'backup.create_group': v => [{ body: { volumes: ['lab-x', v], target } }],
   'backup.cancel': volume => [{ body: { volume } }],
+  'backup.roll_back_group': v => [
+    { body: { target, snapshot: 's', members: [{ volume: v, name: 'lab-x' }] } },
+    { body: { target, snapshot: 's', members: [{ volume: 'lab-x', name: v }] } },
+  ],
   'backup.restore': v => [
     { body: { target, volume: v, name: 'lab-x' } },
     { body: { target, volume: 'lab-x', name: v } },

@@ -5,6 +5,8 @@ import { proposeAll } from '../../../data/batches.ts'
 import type { Command } from '../../../data/command.ts'
 import type { SiteContext } from '../jobs/job.ts'
 import type { Backups } from './backups.ts'
+import type { Entry } from './catalog.ts'
+import { presentNames } from './group-members.ts'
 import { planInPlace } from './in-place.ts'
 import type { RestoreView } from './job-views.ts'
 import { idOf } from './layout.ts'
@@ -33,9 +35,27 @@ export class GroupRollbacks {
   }
 
   /**
+   * Returns the request with the present names of its members; see `presentNames`. A request that names
+   * other volumes than those of the backups is returned unchanged.
+   * @throws ShoalError `not_found`; the errors of `presentNames`.
+   */
+  async resolve(
+    wanted: NewGroupRollback,
+    checkName: (name: string) => void,
+  ): Promise<NewGroupRollback> {
+    const { target, snapshot, members } = wanted
+    if (members.some(one => one.name !== one.volume)) return wanted
+    const archive = await this.#targets.open(target)
+    const backups: Entry[] = []
+    for (const { volume } of members)
+      backups.push(select({ target, volume, snapshot }, await archive.catalog(volume)))
+    const names = presentNames(await this.#context.cluster.state(), target, backups, checkName)
+    return { ...wanted, members: members.map(({ volume }, at) => ({ volume, name: names[at]! })) }
+  }
+
+  /**
    * Starts to roll all volumes of a group back to one backup.
    * @throws ShoalError as `Backups.restore` does.
-   * @throws As `Backups.restore`.
    */
   async start({ members, ...common }: NewGroupRollback): Promise<RestoreView[]> {
     const { cluster } = this.#context
