@@ -16,6 +16,7 @@ import { reservedVolumes, volumeById } from '../../../state/sites.ts'
 import { refuseRepeated } from '../../volume/snapshots/guards.ts'
 import type { SiteContext } from '../jobs/job.ts'
 import { defaultRetention, type MirrorView, mirrorView } from './mirror-view.ts'
+import { forgetSuccessor } from './partner-ids.ts'
 import { findRemote, type Remotes } from './remotes.ts'
 import { stepOf } from './sender.ts'
 
@@ -86,6 +87,7 @@ export class Mirrors {
           next: next && `there: ${next}`,
         })
       })
+    await forgetSuccessor(cluster, ids[0]!)
     await cluster.propose({
       type: 'create_mirror',
       name,

@@ -115,7 +115,8 @@ export class Receiver {
 
   /**
    * Prepares the secondary for the transfer of a recovery point.
-   * @throws ShoalError `busy` while this side is paused; `conflict` if it has changed; `no_space`.
+   * @throws ShoalError `busy` while this side is paused; `conflict` if it has changed, or if another cluster
+   *   has replaced the sender; `no_space`.
    */
   async begin({ key, successor, ...request }: BeginRequest): Promise<BeginReply> {
     const { cluster } = this.#context
@@ -125,8 +126,9 @@ export class Receiver {
       refuseFullIndex(state, policy, usages)
     // A point that has begun may finish. Its own data could otherwise block it permanently.
     if (mirror.state.incoming?.point.id !== request.point.id) await this.#quota.check(state, mirror)
-    await cluster.propose(stepOf(mirror, { step: 'begin', ...request }))
+    // This comes first, so that every report with the new revision names the successor.
     if (successor) await recordPartner(cluster, mirror, successor)
+    await cluster.propose(stepOf(mirror, { step: 'begin', ...request }))
     const revision = request.revision + 1
     const { overwrites, offsets } = incomingOf(findByKey(await cluster.state(), key), revision)
     return { revision, overwrites, offsets }
