@@ -34,6 +34,7 @@ interface Selector {
   volumes?: string[] | null
   policy?: string | null
   labels?: string[]
+  project?: string | null
 }
 
 /**
@@ -55,6 +56,7 @@ const secretOfKey: Record<string, string> = {
   url: 'URL',
 }
 const volumeKind = kinds.find(kind => kind.section === 'volume')!
+const projectKind = kinds.find(kind => kind.section === 'project')!
 
 /**
  * Recreates the objects of a lost cluster, such as policies and exports, from its saved
@@ -152,7 +154,11 @@ export class Rebuild {
         else if (this.#created.has(entry)) rows.push(this.#created.get(entry)!)
         else if (existing.has(row.name)) rows.push({ ...row, state: 'exists' })
         else if (kind.section === 'backup_target')
-          rows.push({ ...row, state: 'skipped', why: 'it needs its credentials and its key' })
+          rows.push({
+            ...row,
+            state: 'skipped',
+            why: 'add it by hand, with any credentials and key',
+          })
         else if (needed)
           rows.push({ ...row, state: 'skipped', why: `volume ${needed} is not back` })
         else rows.push({ ...row, ...(await this.#create(kind, entry)) })
@@ -199,7 +205,10 @@ export class Rebuild {
     if (kind.section === 'backup_verification') return awaited[0]
     if (entry.group !== true) return undefined
     const volumes = this.volumes()
-    return awaited.find(name => maySelect(entry, name, volumes.get(name)))
+    const projects = this.#saved.get(projectKind)! as { name: string; prefix: string }[]
+    const projectOf = (name: string) =>
+      projects.find(one => name.startsWith(one.prefix))?.name ?? null
+    return awaited.find(name => maySelect(entry, name, volumes.get(name), projectOf(name)))
   }
 
   async #create(kind: Kind, saved: Table): Promise<Pick<Rebuilt, 'state' | 'why'>> {
@@ -226,9 +235,19 @@ export class Rebuild {
   }
 }
 
-/** Returns whether the saved `volume` called `name` matches the list, policy and labels of a schedule. */
-function maySelect(schedule: Selector, name: string, volume: VolumeEntry | undefined): boolean {
+/**
+ * Returns whether the saved `volume` called `name`, which belongs to `project`, matches the list, project,
+ * policy and labels of a group's schedule.
+ */
+function maySelect(
+  schedule: Selector,
+  name: string,
+  volume: VolumeEntry | undefined,
+  project: string | null,
+): boolean {
   if (schedule.volumes?.includes(name) === false) return false
+  // Only by a list does a group reach into a project that it does not name (decision 0136).
+  if (!schedule.volumes && (schedule.project ?? null) !== project) return false
   // The volume is newer than the configuration, so its policy and labels are unknown.
   if (!volume) return true
   const hasPolicy = !schedule.policy || schedule.policy === volume.policy

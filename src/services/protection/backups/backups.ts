@@ -540,6 +540,8 @@ export class Backups {
         },
       )
     }
+    // The dry run of a rebuild has not created the policy, and must still report a missing cluster key.
+    const key = await newKey(cluster, encrypt ?? wasEncrypted(chain))
     const saved = savedSettings(chain, with_settings === true)
     // Without compression, the volume may not fit where the original did.
     const essential: SavedSettings = saved.compressed ? { compressed: true } : {}
@@ -553,7 +555,7 @@ export class Backups {
       size_bytes: checkSize(state, chain.size, block_size),
       block_size,
       policy: chosen.id,
-      ...(await newKey(cluster, encrypt ?? wasEncrypted(chain))),
+      ...key,
     }
     if (!dry_run)
       await this.#startRestore(volume, source, settings).catch(thrown => {
