@@ -30,7 +30,7 @@ export async function refuseKept(archive: Archive, start: Position, all: Entry[]
 }
 
 /** Returns a backup from `start` on that is exported or mounted, if there is one. */
-export function exportedFrom(state: ClusterState, target: string, start: Position) {
+function exportedFrom(state: ClusterState, target: string, start: Position) {
   return exportsFrom(state, target)
     .map(one => one.source)
     .find(source => source.volume === start.volume && isFrom(source, start))

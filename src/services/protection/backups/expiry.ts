@@ -12,6 +12,7 @@ import {
   isActive,
   type VolumeRecord,
 } from '../../../data/state.ts'
+import { exportsFrom } from '../../../state/documents/backup-exports.ts'
 import { lineageOf } from '../../../state/documents/backup-records.ts'
 import { backupTerms } from '../../../state/schedules/obligations.ts'
 import { backupSchedulesIn, type NamedSchedule } from '../../../state/schedules/records.ts'
@@ -19,9 +20,9 @@ import { volumeById } from '../../../state/sites.ts'
 import type { Archive } from './archive.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
 import { DamageLog, damagedIn } from './damage.ts'
-import { exportedFrom } from './deletion-guards.ts'
+import { instantOf } from './groups.ts'
 import { FormerChains, inheritedBackups, writtenBackups } from './history.ts'
-import { type BackupId, clusterTag, isFrom, manifestPrefix } from './layout.ts'
+import { type BackupId, clusterTag, isFrom, manifestPrefix, type Position } from './layout.ts'
 import { refusalIn } from './objects.ts'
 import { Pins } from './pins.ts'
 import {
@@ -84,7 +85,7 @@ export async function refuseUnrecordedEnd(
 
 /**
  * Applies the retention to the chains before that of `newest`, a backup that has just been completed.
- * Nothing is deleted while expiry is suspended, while it is locked, or while a restore or an export reads it.
+ * Nothing is deleted while expiry is suspended, while it is locked, or while it or its group is being read.
  */
 export async function expireBackups(
   cluster: ClusterPort,
@@ -107,10 +108,7 @@ export async function expireBackups(
   let count = 0
   const refusals: unknown[] = []
   for (const start of expiredPositions(volume, chains, own, schedules)) {
-    const now = await cluster.state()
-    if (exportedFrom(now, archive.name, start)) continue
-    const { restores } = now.sites
-    if (restores.some(one => !one.is_done && isFrom(one.source, start))) continue
+    if (isBeingRead(await cluster.state(), archive.name, start, own)) continue
     invariant(!isFrom(newest, start), 'retention keeps the backup that has just been completed')
     if ((await archive.lockedUntil(start)) !== null) continue
     try {
@@ -125,6 +123,25 @@ export async function expireBackups(
   // An earlier deletion may have been interrupted before this step.
   await new DamageLog(cluster, archive).forgetDeleted()
   if (refusals.length > 0) throw refusals[0]
+}
+
+/**
+ * Returns whether an export or a restore reads a backup from `start` on, or another member of the group of
+ * such a backup. `own` are the backups of the volume.
+ */
+function isBeingRead(
+  state: ClusterState,
+  target: string,
+  start: Position,
+  own: readonly Entry[],
+): boolean {
+  const restores = state.sites.restores.filter(one => !one.is_done)
+  const sources = [...exportsFrom(state, target), ...restores].map(one => one.source)
+  if (sources.some(source => isFrom(source, start))) return true
+  const instants = new Set(sources.filter(source => source.target === target).map(instantOf))
+  return own.some(
+    one => isFrom(one, start) && one.manifest?.group_size && instants.has(instantOf(one)),
+  )
 }
 
 async function reportExpiry(cluster: ClusterPort, archive: Archive, volume: string, share: string) {

@@ -6,6 +6,11 @@ import type { Archive } from './archive.ts'
 import type { Entry } from './catalog.ts'
 import { type BackupId, writerOf } from './layout.ts'
 
+/** Returns a key that the backups of one group share: their cluster and the name of their snapshots. */
+export function instantOf({ chain, snapshot }: BackupId): string {
+  return `${writerOf(chain)}/${snapshot}`
+}
+
 /**
  * Returns `entries` with `groupState` set. It lists the target only if one of them is in a group. That
  * listing is later than `state`, so a member that finishes meanwhile is in one of the two.
@@ -20,7 +25,6 @@ export async function withGroupStates(
   const unfinished = new Set(
     jobs.flatMap(job => unfinishedSnapshots(state, job)).map(one => one.name),
   )
-  const instantOf = ({ chain, snapshot }: BackupId) => `${writerOf(chain)}/${snapshot}`
   const members = Map.groupBy(await archive.manifests.names('manifests/'), instantOf)
   return entries.map((entry): Entry => {
     const size = entry.manifest?.group_size
