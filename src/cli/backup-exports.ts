@@ -41,7 +41,8 @@ export class ExportedBackups {
    */
   async delete(name: string, force: boolean): Promise<BackupExport[]> {
     const all = await this.#api.call('backup_export.list')
-    const selected = all.filter(({ backup }) => backup === name || backup.startsWith(`${name}@`))
+    const named = all.filter(({ backup }) => backup === name || backup.startsWith(`${name}@`))
+    const selected = named.length > 0 ? named : await this.#underFormerNames(name, all)
     if (selected.length === 0)
       throw new ShoalError('not_found', `${name} is not exported`, { next: 'shoal export list' })
     for (const { id, peer, socket } of selected) {
@@ -50,5 +51,14 @@ export class ExportedBackups {
       await client.call('backup_export.delete', { params: { id }, query: { force } })
     }
     return selected
+  }
+
+  /** Returns those of `exports` that are of the backup `name`, if its volume has been renamed since. */
+  async #underFormerNames(name: string, exports: BackupExport[]): Promise<BackupExport[]> {
+    const { target, volume, snapshot } = parseBackupName(name)
+    if (!exports.some(one => one.backup.startsWith(`${target}/`))) return []
+    const own = await this.#api.call('backup.list', { params: { name: target }, query: { volume } })
+    const meant = own.filter(one => snapshot === null || one.snapshot === snapshot)
+    return exports.filter(({ backup }) => meant.some(one => one.name === backup))
   }
 }

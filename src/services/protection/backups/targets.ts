@@ -134,6 +134,7 @@ export class Targets {
     const isSame = replaced && urlOf(replaced.place) === urlOf(place)
     const hasMoved = replaced && !(isSame && endpointOf(replaced.place) === endpointOf(place))
     const moved = hasMoved ? await archive.manifests.names('manifests/') : null
+    if (moved) refuseLeavingExports(state, name, moved)
     await secrets.store(own, sealed =>
       cluster.propose({ type: 'set_backup_target', target: { ...target, sealed } }),
     )
@@ -272,6 +273,18 @@ function refuseIfNeeded(state: ClusterState, { name }: BackupTargetRecord): void
   throw new ShoalError('busy', `a backup of ${volume} to ${name} is waiting`, {
     next: `wait for it, or abandon it: shoal backup cancel ${volume}`,
   })
+}
+
+/** @throws ShoalError `busy` unless the new place of a target has every backup that is exported from it. */
+function refuseLeavingExports(
+  state: ClusterState,
+  target: string,
+  found: readonly BackupId[],
+): void {
+  const names = new Set(found.map(one => fullName(target, one)))
+  const exported = exportsFrom(state, target).map(one => fullName(target, one.source))
+  const left = exported.find(one => !names.has(one))
+  if (left) throw exportedError(left)
 }
 
 /**
