@@ -3,18 +3,18 @@
 
 import { ShoalError } from '../../common/errors.ts'
 import { ProgressMeter } from '../../common/progress-meter.ts'
-import type { ClusterState } from '../../data/state.ts'
+import { type ClusterState, peerName } from '../../data/state.ts'
 import { backupJobs, hasWork } from '../../state/backup-queue.ts'
 import {
   type ClusterRestoreRecord,
   clusterRestoreId,
-  clusterRestores,
-  latestRestore,
+  unfinishedRestore,
 } from '../../state/documents/cluster-restore.ts'
 import type { TaskView } from '../cluster/tasks/task-view.ts'
 import type { Backups } from './backups/backups.ts'
 import type { ClusterRestores } from './backups/cluster-restores.ts'
 import { backupJobViews, restoreView, verifyJobView } from './backups/job-views.ts'
+import { manualVerifications } from './backups/manual-verifications.ts'
 import type { SiteContext } from './jobs/job.ts'
 import { type JobView, mirrorView } from './mirrors/mirror-view.ts'
 
@@ -23,9 +23,11 @@ interface JobTask {
   view: TaskView
   /** How to cancel the task, if that is possible. `effect` describes what remains afterwards. */
   cancellation?: { effect: string; run: () => Promise<unknown> }
-  /** The command that stops a task without a `cancellation`. */
-  instead?: string
+  /** Why a task has no `cancellation`, and what stops it instead. */
+  refusal?: { why: string; next: string }
 }
+
+const restartReason = 'it would start again by itself'
 
 /** Maps the state of a job that has work to the state that its task shows. */
 const taskStates: Record<string, string> = {
@@ -73,22 +75,19 @@ export class ProtectionTasks {
 
   /**
    * Returns how the task `id` is cancelled, or undefined if it is none of these.
-   * @throws ShoalError `refused` for one that would start again by itself.
+   * @throws ShoalError `refused` for one that is stopped in another way.
    */
   async planCancellation(id: string): Promise<JobTask['cancellation']> {
     const { cluster } = this.#context
     const all = this.#all(await cluster.state(), await cluster.nowMs())
     const task = all.find(one => one.view.id === id)
-    if (!task?.instead) return task?.cancellation
-    throw new ShoalError('refused', `${id} cannot be cancelled`, {
-      why: 'it would start again by itself',
-      next: task.instead,
-    })
+    if (!task?.refusal) return task?.cancellation
+    throw new ShoalError('refused', `${id} cannot be cancelled`, task.refusal)
   }
 
   #clusterRestore(state: ClusterState): JobTask[] {
-    const record = clusterRestores.get(state, latestRestore)
-    if (!record || record.state === 'done') return []
+    const record = unfinishedRestore(state)
+    if (!record) return []
     const effect = 'what is back stays, and the restores that have begun continue'
     const cancellation = { effect, run: () => this.#clusterRestores.cancel() }
     return [{ view: clusterRestoreView(record), cancellation }]
@@ -131,11 +130,29 @@ export class ProtectionTasks {
       })),
       ...verifications.filter(isTask).map(job => ({
         view: viewOf('verify', job.target, `the backups in ${job.target}`, job),
-        instead: `end the periodic verification: shoal backup verify ${job.target} --every never`,
+        refusal: {
+          why: restartReason,
+          next: `end the periodic verification: shoal backup verify ${job.target} --every never`,
+        },
+      })),
+      ...manualVerifications(state, nowMs).map(({ target, volume, peer, progress }) => ({
+        view: viewOf('verify', `${volume}@${target}`, `the backups of ${volume} in ${target}`, {
+          state: 'running',
+          progress,
+          error: null,
+          peer: peerName(state, peer),
+        }),
+        refusal: {
+          why: 'it belongs to a command that is waiting for it',
+          next: 'interrupt that "shoal backup verify" with Ctrl-C',
+        },
       })),
       ...senders.filter(isTask).map(mirror => ({
         view: viewOf('mirror', mirror.name, `to cluster ${mirror.partner}`, mirror),
-        instead: `pause the mirror: shoal mirror set ${mirror.name} --pause`,
+        refusal: {
+          why: restartReason,
+          next: `pause the mirror: shoal mirror set ${mirror.name} --pause`,
+        },
       })),
     ]
   }

@@ -2,7 +2,7 @@
 // request, so that any voter can continue it. What is done already follows from the volumes and objects
 // that exist.
 import { Collection } from '../../data/documents.ts'
-import type { JobError } from '../../data/state.ts'
+import type { ClusterState, JobError } from '../../data/state.ts'
 
 /** The operator's request to rebuild a lost cluster from a backup target. */
 export interface ClusterRestoreRequest {
@@ -49,3 +49,18 @@ export const clusterRestores = new Collection<ClusterRestoreRecord>('cluster-res
 export const latestRestore = 'latest'
 /** The ID of the job that rebuilds a lost cluster, which is also that of its task. */
 export const clusterRestoreId = 'cluster-restore'
+
+/**
+ * Returns the latest rebuild, unless it is complete. A problem of a mirror is omitted once that mirror
+ * exists and is not paused, because the operator can solve it without repeating the rebuild.
+ */
+export function unfinishedRestore(state: ClusterState): ClusterRestoreRecord | undefined {
+  const record = clusterRestores.get(state, latestRestore)
+  if (!record || record.state === 'done') return undefined
+  const active = state.sites.mirrors.filter(one => !one.settings.is_paused).map(one => one.name)
+  const problems = record.problems.filter(
+    one => one.kind !== 'mirror' || !active.includes(one.name),
+  )
+  if (record.state === 'incomplete' && problems.length === 0) return undefined
+  return { ...record, problems }
+}

@@ -145,6 +145,26 @@ test('a read fails after one timeout while the target hangs, and the status has 
   await site.run('export delete offsite/db')
 })
 
+test('a target does not move away from an exported backup', async () => {
+  await exportOf('offsite/db')
+  await site.store.createBucket('empty')
+  const flags = `--endpoint ${proxy.endpoint} --replace`
+  const refusal = await site.addTarget('offsite', 'empty', flags).then(String, String)
+  assert.match(refusal, 'is exported or mounted')
+  await site.run('export delete offsite/db')
+})
+
+test('a verification by hand is a task while it runs', async () => {
+  const release = Promise.withResolvers<boolean>()
+  proxy.admits = request => !request.includes('.zst') || release.promise
+  const verification = site.run('backup verify offsite/db')
+  const isListed = async () => (await site.run('task list')).includes('verify-db@offsite')
+  await until('the task', isListed).finally(() => release.resolve(true))
+  await verification
+  proxy.admits = () => true
+  assert.not(await isListed())
+})
+
 test('retention skips an exported backup, and deletes it afterwards', async () => {
   await createVolume(site.api, 'brief', MiB)
   const first = await site.backUp('brief', 'offsite')
@@ -163,6 +183,35 @@ test('retention skips an exported backup, and deletes it afterwards', async () =
   await site.run('export delete offsite/brief')
   await until('the expiry', async () => !(await snapshots()).includes(first))
   await site.run('schedule remove offsite/brief')
+})
+
+test('retention keeps the whole group of an exported backup', async () => {
+  for (const name of ['table', 'index']) {
+    await createVolume(site.api, name, MiB)
+    await site.run(`volume label ${name} app=shop`)
+  }
+  await site.run('backup create table index --to offsite --wait')
+  await exportOf('offsite/table')
+  const first = (await exportsNow())[0]!.backup.split('@')[1]!
+  const list = () => site.api.call('backup.list', { params: { name: 'offsite' } })
+  const members = async () => (await list()).filter(one => one.snapshot === first).length
+  const rules = '--every 1s --keep 1s --keep-min 1 --full-every 1s --confirm shop'
+  await site.run(`schedule add shop --label app=shop --group --to offsite ${rules}`)
+  await until('the retention of the other member', async () => {
+    const events = await site.api.call('event.list')
+    return events.some(one => one.code === 'backups_expired' && one.message.includes('of index'))
+  })
+  assert.is(await members(), 2)
+  await site.run('export delete offsite/table')
+  await until('the expiry', async () => (await members()) === 0)
+  await site.run('schedule remove shop')
+})
+
+test('the export of a renamed volume is deleted by the name that has created it', async () => {
+  await site.run('volume rename brief lasting')
+  await exportOf('offsite/lasting')
+  await site.run('export delete offsite/lasting')
+  await site.run('export delete offsite/lasting', exitCode.notFound)
 })
 
 test('the backups of release 1.0 can be read, with and without a key', async () => {

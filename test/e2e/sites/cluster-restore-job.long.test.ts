@@ -64,14 +64,13 @@ test('a cluster saves a mirror and a verification that were set up after its las
   await old.run('schedule add listed --volume db --volume archive --every 1d --keep 7d')
   await old.run('backup verify nas --every 7d')
   await until('the next configuration', async () => (await saved()).backup_verification?.length)
-  await old.down()
+  await old.act('kill', 'p1')
 })
 
 test('a dry run says where a mirror is newer than the backup, or may be', async () => {
   const plan = () => fresh.run('backup restore nas --cluster --dry-run')
   assert.match(await plan(), 'mirror shop at far may be newer than the backups of db')
-  await far.api.call('token.revoke', { params: { name: 'far' } })
-  await fresh.addRemote(far)
+  await fresh.addRemote(far, 'rebuilt')
   assert.match(await plan(), /mirror shop at far has data of .* newer than the backups of db/)
 })
 
@@ -118,8 +117,24 @@ test('the mirror is adopted, and keeps its newer data until the operator continu
   await fresh.run('mirror set shop --no-pause')
   await far.assertContent(`db@${await fresh.sync('shop')}`, images.db)
   assert.not((await far.read(`db@${newer}`)).equals(images.db))
+  assert.not((await codes()).includes('cluster_restore_incomplete'))
+  assert.not.match(await fresh.run('task list'), 'cluster-restore')
   await fresh.run('backup restore nas --cluster')
   assert.not((await codes()).includes('cluster_restore_incomplete'))
+})
+
+test('the lost cluster cannot take the mirror back when it returns', async () => {
+  const points = await far.snapshotsOf('db')
+  await old.act('start', 'p1')
+  await old.run('mirror sync shop')
+  await until('the refusal', async () => {
+    const { reasons } = await old.api.call('status.show')
+    return reasons.some(one => one.code === 'mirror_failed' && one.message.includes('adopted'))
+  })
+  assert.equal(await far.snapshotsOf('db'), points)
+  await far.assertContent(`db@${await fresh.sync('shop')}`, images.db)
+  await old.run('mirror delete shop --confirm shop')
+  assert.is((await far.api.call('mirror.list')).length, 1)
 })
 
 test('the adopted mirror switches over, and sends back to the new cluster', async () => {
@@ -129,6 +144,16 @@ test('the adopted mirror switches over, and sends back to the new cluster', asyn
   await far.run('mirror promote shop')
   await far.write('db', images.db, 4096, noise(5, 4096))
   await fresh.assertContent(`db@${await far.sync('shop')}`, images.db)
+})
+
+test('a new mirror of the same volume leads to the cluster that has returned', async () => {
+  await far.run('mirror delete shop --confirm shop')
+  await far.run('remote remove far')
+  await old.run('volume rename db stale --force')
+  await far.addRemote(old)
+  await far.run('mirror create back db --to far --every 1d')
+  assert.is((await far.api.call('mirror.show', { params: { name: 'back' } })).remote, 'far')
+  await old.assertContent(`db@${await far.sync('back')}`, images.db)
 })
 
 test.run()

@@ -42,15 +42,15 @@ export class Site extends DemoCluster {
     return result.stdout + result.stderr
   }
 
-  /** Adds `other` as the remote `far`, through one proxy for each of its peers. */
-  async addRemote(other: Site): Promise<string> {
+  /** Adds `other` as the remote `far`, through one proxy for each of its peers. Returns its new token. */
+  async addRemote(other: Site, tokenName = 'far'): Promise<string> {
     for (const { server } of other.peers)
       await until(
         'the remote API',
         async () => (await apiOf(server).call('remote.show')).urls.length > 0,
       )
     const { token } = await other.api.call('token.create', {
-      body: { name: 'far', role: 'mirror', ttl_ms: 365 * 86_400_000 },
+      body: { name: tokenName, role: 'mirror', ttl_ms: 365 * 86_400_000 },
     })
     this.links = await Promise.all(
       other.peers.map(peer => CuttingProxy.start(Number(new URL(peer.url).port))),

@@ -229,6 +229,6 @@ export function requireRebalanceTask(id: string): void {
   if (id === rebalanceId) return
   throw new ShoalError('unsupported', `${id} cannot be throttled`, {
     why: `only the task ${rebalanceId} has limits, which cover all movement of healthy data`,
-    next: `pause it instead: shoal task pause ${id}`,
+    next: 'a backup, a verification or a mirror takes a --limit in its own command; most other tasks can be paused: shoal task pause --help',
   })
 }

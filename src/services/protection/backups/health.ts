@@ -21,8 +21,7 @@ import {
 import {
   type ClusterRestoreRequest,
   clusterRestoreId,
-  clusterRestores,
-  latestRestore,
+  unfinishedRestore,
 } from '../../../state/documents/cluster-restore.ts'
 import { lockInForceMs } from '../../../state/schedules/obligations.ts'
 import { backupSchedulesIn, type NamedSchedule } from '../../../state/schedules/records.ts'
@@ -95,9 +94,9 @@ function backupFinding(
  * schedules and exports, which nothing else would report.
  */
 function clusterRestoreFindings(state: ClusterState): Finding[] {
-  const record = clusterRestores.get(state, latestRestore)
+  const record = unfinishedRestore(state)
   if (mutant('RebuildUnreported')) return []
-  if (!record || record.state === 'done') return []
+  if (!record) return []
   const { request, done, total, problems, error } = record
   const [problem] = problems.map(({ kind, name, why }) => `${kind} ${name}: ${why}`)
   const more = problems.length > 1 ? '; and more' : ''
@@ -172,7 +171,7 @@ function keptVersionsNotice([target, reason]: [string, string]): Finding {
     health: 'ok',
     code: 'backup_versions_kept',
     message: `deleting backups frees no space in ${target}, because its bucket keeps their versions: ${reason}`,
-    next: 'grant s3:ListBucketVersions and s3:DeleteObjectVersion to its credentials, or give the bucket a lifecycle rule that expires noncurrent versions',
+    next: 'give the bucket a lifecycle rule that expires noncurrent versions; or grant s3:ListBucketVersions and s3:DeleteObjectVersion to its credentials, which frees only what is deleted from then on',
   }
 }
 

@@ -14,6 +14,7 @@ import { schedulesIn } from './expiry.ts'
 import { FindingLog } from './findings.ts'
 import { FormerChains } from './history.ts'
 import { type BackupId, fullName, type Part, type Position, partPrefix } from './layout.ts'
+import { whileRecorded } from './manual-verifications.ts'
 import { refuseMissing } from './missing.ts'
 import { pipelined } from './pipeline.ts'
 import { clip, mergeRanges, type Range } from './ranges.ts'
@@ -71,18 +72,27 @@ export class Verifier {
    * Reads and checks every object of some backups of one volume, and drops the findings that no longer hold.
    * Those that the last one builds on share its listings.
    */
-  async verify(archive: Archive, ids: BackupId[], signal: AbortSignal): Promise<VerifyView[]> {
+  verify(archive: Archive, ids: BackupId[], signal: AbortSignal): Promise<VerifyView[]> {
     const last = ids.at(-1)!
-    await new FindingLog(this.#context.cluster, archive.name).recheck(archive, last.volume)
-    const shared = await this.#list(archive, last, Math.min(...ids.map(id => id.sequence)))
-    const views: VerifyView[] = []
-    for (const id of ids) {
-      const link = id.chain === last.chain ? shared.links[id.sequence] : undefined
-      const isShared = id === last || link?.manifest?.snapshot === id.snapshot
-      const listing = isShared ? shared : await this.#list(archive, id, id.sequence)
-      views.push(await this.#verifyListed(archive, id, listing, signal))
+    const progress = { done: 0, total: 0 }
+    const afterPart = async ({ bytes }: Part) => {
+      progress.done = Math.min(progress.done + bytes, progress.total)
     }
-    return views
+    const subject = { target: archive.name, volume: last.volume, progress }
+    return whileRecorded(this.#context, subject, async () => {
+      await new FindingLog(this.#context.cluster, archive.name).recheck(archive, last.volume)
+      const shared = await this.#list(archive, last, Math.min(...ids.map(id => id.sequence)))
+      for (const id of ids) progress.total += shared.links[id.sequence]?.manifest?.stored_bytes ?? 0
+      const views: VerifyView[] = []
+      for (const id of ids) {
+        const link = id.chain === last.chain ? shared.links[id.sequence] : undefined
+        const isShared = id === last || link?.manifest?.snapshot === id.snapshot
+        const listing = isShared ? shared : await this.#list(archive, id, id.sequence)
+        const reading = { signal, position: '', afterPart }
+        views.push(await this.#verifyListed(archive, id, listing, reading))
+      }
+      return views
+    })
   }
 
   /** Lists a chain up to `end` with its notes, and records its gaps. `rereadFrom` is as for `Archive.chain`. */
@@ -96,10 +106,10 @@ export class Verifier {
     archive: Archive,
     id: BackupId,
     listing: Listing,
-    signal: AbortSignal,
+    reading: Reading,
   ): Promise<VerifyView> {
     const link = listing.links[id.sequence]!
-    const { isIntact, damaged } = await this.#read(archive, id, listing, { signal, position: '' })
+    const { isIntact, damaged } = await this.#read(archive, id, listing, reading)
     const changed = damaged.length > 0 ? (await archive.changes(id, link)).ranges : []
     const lost = mergeRanges(damaged.flatMap(range => clip(changed, range)))
     const bases = listing.links.slice(0, id.sequence)
