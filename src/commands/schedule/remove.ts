@@ -27,10 +27,16 @@ export default class ScheduleRemove extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ScheduleRemove)
     const [api, { name }] = [this.client(flags), args]
+    const unfinished = await this.#unfinishedBackups(api, name)
     const result = await this.#remove(api, name)
     this.print(flags.json, result, () =>
       result.changed ? `removed schedule ${name}` : `there is no schedule ${name}`,
     )
+    if (unfinished.length > 0) {
+      this.note(
+        `warning: the unfinished backups of ${abbreviate(unfinished)} continue, without any limit of this schedule; to end one: shoal backup cancel VOLUME`,
+      )
+    }
     if (/[@/]/.test(name) || !result.changed) return
     const lost = (await api.call('named_schedule.coverage')).filter(one => one.state === 'lost')
     if (lost.length === 0) return
@@ -38,6 +44,16 @@ export default class ScheduleRemove extends ShoalCommand {
     this.note(
       `warning: no schedule takes what is owed to ${volumes}; to accept that: shoal schedule release --all`,
     )
+  }
+
+  /** Returns the volumes of the schedule `name` whose backups are running or waiting. */
+  async #unfinishedBackups(api: ApiClient, name: string): Promise<string[]> {
+    if (name.includes('@')) return []
+    const { backups } = await api.call('backup.status')
+    return backups
+      .filter(job => job.named_schedules.includes(name) || `${job.target}/${job.volume}` === name)
+      .filter(job => job.state === 'running' || job.state === 'waiting')
+      .map(job => job.volume)
   }
 
   async #remove(api: ApiClient, name: string): Promise<{ changed: boolean }> {

@@ -144,4 +144,12 @@ test('a renamed volume is restored only under its new name', async () => {
   assert.match(await site.run('backup restore nas --all'), /\nother +- +renamed: it became another/)
 })
 
+test('the removal of a schedule names the backups that lose its limit', async () => {
+  await createVolume(site.api, 'large', 16 * MiB)
+  await site.write('large', Buffer.alloc(16 * MiB), 0, noise(1, 16 * MiB))
+  await site.run('schedule add slow --volume large --to nas --every 1d --keep 7d --limit 64KiB')
+  await until('the upload', async () => (await site.run('task list')).includes('backup-large@nas'))
+  assert.match(await site.run('schedule remove slow'), 'unfinished backups of large continue')
+})
+
 test.run()
