@@ -58,4 +58,18 @@ for (const ending of ['a week', 'a release', 'a longer retention'] as const) {
     }))
 }
 
+test('the status promises no lock once an immutable target has been removed', () =>
+  simulate(async site => {
+    const { stage, cluster, world } = site
+    await site.setUp(2 * 86_400_000)
+    await site.schedule(7)
+    await stage.require(cluster, 'backup.unschedule', { params: job })
+    await stage.require(cluster, 'backup_target.remove', { params: { name: job.target } })
+    await world.settle()
+    const [finding] = (await stage.status(cluster))!.reasons
+    assert.match(finding!.message, 'vault was removed, so nothing extends the locks')
+    await site.pass(8)
+    assert.equal(await site.codes(), [])
+  }))
+
 test.run()

@@ -79,6 +79,15 @@ function shorteningFindings(state: ClusterState, owed: Map<number, Obligation>):
   if (!first) return []
   const { name, term } = first
   const time = new Date(term.until_ms!).toISOString().replace(/\.\d+Z$/, 'Z')
+  const isRemoved =
+    term.target !== null && state.sites.targets.every(one => one.name !== term.target)
+  if (isRemoved && term.lock_ms !== null) {
+    const message = `backup target ${term.target} was removed, so nothing extends the locks of the backups of ${name}`
+    const next = `if that is not intended, check "shoal history" and add the target again; otherwise this warning ends at ${time}`
+    return [
+      { health: 'warn', code: 'protection_shortened', message: message + andMore(others), next },
+    ]
+  }
   const message = `from ${time} on, the ${copiesOf(term)} of ${name} are kept or locked for a shorter time`
   const accept =
     term.lock_ms === null
