@@ -39,7 +39,8 @@ export class MirrorChecker {
     const other = this.#sides.find(one => one !== side)!
     const [was, now, theirs] = [before, after, other.state].map(one => one.sites.mirrors[0]?.state)
     if (!was || !now || !theirs) return
-    const step = command.type === 'change_mirror' ? command.change : undefined
+    const commands = command.type === 'batch' ? command.commands : [command]
+    const step = commands.find(one => one.type === 'change_mirror')?.change
     if (was.role === 'primary' && now.role !== 'primary')
       this.#lastWritten.set(side, contentsOf(side))
     if (was.role === 'primary' && now.role === 'demoting') this.#handedOver = contentsOf(side)

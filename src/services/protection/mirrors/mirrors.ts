@@ -18,7 +18,7 @@ import type { SiteContext } from '../jobs/job.ts'
 import { defaultRetention, type MirrorView, mirrorView } from './mirror-view.ts'
 import { forgetSuccessor } from './partner-ids.ts'
 import { findRemote, type Remotes } from './remotes.ts'
-import { stepOf } from './sender.ts'
+import { revisionOf, stepOf } from './sender.ts'
 
 /** A mirror to create. `limit` is in bytes per second, and `policy` names one of the remote. */
 export interface NewMirror {
@@ -113,7 +113,7 @@ export class Mirrors {
 
   async set(name: string, changes: MirrorChanges): Promise<MirrorView> {
     const keep = changes.keep?.map((tier): [number, number] => [tier.period_ms, tier.count])
-    await revise(this.#context.cluster, `mirror ${name}`, async () => {
+    await revise(this.#context.cluster, revisionOf({ name }), async () => {
       const { mirror } = await this.#find(name)
       const old = mirror.settings
       const settings = {
@@ -203,7 +203,11 @@ export class Mirrors {
         },
       )
     }
-    await this.#apply(mirror, { step: 'promote', force })
+    const promotion = stepOf(mirror, { step: 'promote', force })
+    // The job of a side that yields may be about to take its snapshots.
+    if (role === 'yielding')
+      await revise(this.#context.cluster, revisionOf(mirror), () => [promotion])
+    else await this.#context.cluster.propose(promotion)
     return this.#apply(mirror, { step: 'request' })
   }
 

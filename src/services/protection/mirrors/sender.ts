@@ -8,12 +8,13 @@ import { channelAddress, withServerResult } from '../../../common/channel-client
 import { ShoalError } from '../../../common/errors.ts'
 import { mutant } from '../../../common/mutants.ts'
 import { systemRandom } from '../../../common/random.ts'
+import { revise } from '../../../data/batches.ts'
 import type { Command, MirrorStep } from '../../../data/command.ts'
 import { type ClusterState, isAttached, type MirrorRecord } from '../../../data/state.ts'
 import { type TransferExport, unwrap } from '../../../native.ts'
 import { canonicalName } from '../../../state/exports/held-names.ts'
 import { refuseIfReceiving } from '../../../state/exports/transfer-exports.ts'
-import { memberIdentity, volumeById } from '../../../state/sites.ts'
+import { memberIdentity, snapshotWith, volumeById } from '../../../state/sites.ts'
 import { newIdentity } from '../../volume/snapshots/cut.ts'
 import { refuseIfConverting } from '../../volume/snapshots/guards.ts'
 import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts'
@@ -44,6 +45,14 @@ import { type Remotes, remoteOf } from './remotes.ts'
 export function stepOf({ key }: Pick<MirrorRecord, 'key'>, change: MirrorStep): Command {
   return { type: 'change_mirror', key, change }
 }
+
+/** Returns the subject of `revise` for the changes of a mirror that must not overtake each other. */
+export function revisionOf({ name }: Pick<MirrorRecord, 'name'>): string {
+  return `mirror ${name}`
+}
+
+const divergedName: typeof pointName = ({ id, taken_ms }) =>
+  `diverged-${timeStamp(taken_ms)}-${id.slice(0, 4)}`
 
 /** Plans and runs the jobs of mirrors. */
 export class Sender {
@@ -109,7 +118,7 @@ export class Sender {
         next: `if this lasts, look there: shoal mirror list ${mirror.name}`,
       })
     }
-    if (!mirror.state.current) await this.#cut(mirror, pointName, attempt.signal)
+    if (!mirror.state.current) await this.#cutPoint(mirror, attempt.signal)
     await this.#learn(key, await this.#send(key, partner, report, attempt))
   }
 
@@ -119,7 +128,31 @@ export class Sender {
     return (await this.#read(key)).mirror
   }
 
-  async #cut(mirror: MirrorRecord, nameOf: typeof pointName, signal: AbortSignal): Promise<string> {
+  async #cutPoint(mirror: MirrorRecord, signal: AbortSignal): Promise<void> {
+    const { cluster } = this.#context
+    const { command } = await this.#planCut(mirror, pointName)
+    await awaitSealed(cluster, await cluster.propose(command), signal)
+  }
+
+  /**
+   * Takes the snapshots of a side that yields, and returns their identity. Returns null if that side has been
+   * promoted meanwhile, because it would then send these snapshots as a recovery point.
+   */
+  async #cutDiverged(mirror: MirrorRecord, signal: AbortSignal): Promise<string | null> {
+    const { cluster } = this.#context
+    const { id, command } = await this.#planCut(mirror, divergedName)
+    await revise(cluster, revisionOf(mirror), state =>
+      findByKey(state, mirror.key).state.role === 'yielding' ? [command] : [],
+    )
+    const snapshot = snapshotWith(volumeById(await cluster.state(), mirror.volumes[0]!), id)
+    if (!snapshot) return null
+    if (snapshot.state === 'pending')
+      await awaitSealed(cluster, { type: 'snapshots', group: snapshot.group }, signal)
+    return id
+  }
+
+  /** Checks that the volumes can get a snapshot now, and returns the command that begins it. */
+  async #planCut(mirror: MirrorRecord, nameOf: typeof pointName) {
     const { cluster } = this.#context
     const [state, usages] = await Promise.all([cluster.state(), readIndexUsage(cluster)])
     for (const policy of new Set(mirror.volumes.map(id => volumeById(state, id).policy)))
@@ -130,12 +163,7 @@ export class Sender {
       for (const id of mirror.volumes) refuseIfConverting(state, volumeById(state, id))
     const id = newIdentity(systemRandom)
     const name = nameOf({ id, taken_ms: await cluster.nowMs() })
-    await awaitSealed(
-      cluster,
-      await cluster.propose(stepOf(mirror, { step: 'cut', id, name })),
-      signal,
-    )
-    return id
+    return { id, command: stepOf(mirror, { step: 'cut', id, name }) }
   }
 
   /** Sends the current point, and returns the receiver's report after its commit. */
@@ -272,9 +300,8 @@ export class Sender {
    */
   async #saveDiverged(mirror: MirrorRecord): Promise<void> {
     const { signal } = new AbortController()
-    const nameOf: typeof pointName = ({ id, taken_ms }) =>
-      `diverged-${timeStamp(taken_ms)}-${id.slice(0, 4)}`
-    const id = await this.#cut(mirror, nameOf, signal)
+    const id = await this.#cutDiverged(mirror, signal)
+    if (id === null) return
     const { state } = await this.#read(mirror.key)
     const { spans } = planSpans(state, mirror, id, [mirror.state.base!.id])
     for (const span of spans) {
