@@ -30,6 +30,20 @@ export class Site {
     await this.stage.createVolume(this.cluster, 'db', {})
   }
 
+  /** Attaches `db` once, because a volume that has never had a head needs no cut. */
+  useVolume(): void {
+    const { cluster } = this
+    const record = () => cluster.state.volumes[0]!
+    const place = { volume: record().id, peer: cluster.state.voters[0]! }
+    const options = { via: 'ublk', read_only: false, queues: 1, takeover: null } as const
+    cluster.commit({ type: 'attach', ...place, ...options }, 'client')
+    const { generation } = record().attachments[0]!
+    const owner = { ...place, process: '0'.repeat(32) }
+    cluster.commit({ type: 'take_head', ...owner, generation, expected: 0, basis: 'free' }, 'data')
+    cluster.commit({ type: 'release_head', ...owner, head_epoch: 1 }, 'data')
+    cluster.commit({ type: 'detach', ...place, generation }, 'client')
+  }
+
   async schedule(keepDays: number): Promise<void> {
     const body = { ...job, every_ms: dayMs, keep_ms: keepDays * dayMs, keep_min: 1 }
     await this.stage.require(this.cluster, 'backup.schedule', { body })

@@ -9,23 +9,10 @@ import { job, type Site, simulate } from '../../sim/site.ts'
 const test = suite('jobs and pending snapshots')
 const dayMs = 86_400_000
 
-/** Attaches `db` once, because a volume that has never had a head needs no cut. */
-function useVolume({ cluster }: Site): void {
-  const record = () => cluster.state.volumes[0]!
-  const place = { volume: record().id, peer: cluster.state.voters[0]! }
-  const options = { via: 'ublk', read_only: false, queues: 1, takeover: null } as const
-  cluster.commit({ type: 'attach', ...place, ...options }, 'client')
-  const { generation } = record().attachments[0]!
-  const owner = { ...place, process: '0'.repeat(32) }
-  cluster.commit({ type: 'take_head', ...owner, generation, expected: 0, basis: 'free' }, 'data')
-  cluster.commit({ type: 'release_head', ...owner, head_epoch: 1 }, 'data')
-  cluster.commit({ type: 'detach', ...place, generation }, 'client')
-}
-
 /** Begins a snapshot of `db` as a schedule does, and keeps its head from cutting it. */
 function beginStalledSnapshot(site: Site): void {
   const { cluster } = site
-  useVolume(site)
+  site.useVolume()
   const volume = cluster.state.volumes[0]!.id
   cluster.heads.stallCuts(true)
   const snapshots = [{ volume, name: 'other', identity: 'a'.repeat(32) }]

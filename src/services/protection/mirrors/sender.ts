@@ -14,7 +14,7 @@ import { type ClusterState, isAttached, type MirrorRecord } from '../../../data/
 import { type TransferExport, unwrap } from '../../../native.ts'
 import { canonicalName } from '../../../state/exports/held-names.ts'
 import { refuseIfReceiving } from '../../../state/exports/transfer-exports.ts'
-import { memberIdentity, snapshotWith, volumeById } from '../../../state/sites.ts'
+import { memberIdentity, volumeById } from '../../../state/sites.ts'
 import { newIdentity } from '../../volume/snapshots/cut.ts'
 import { refuseIfConverting } from '../../volume/snapshots/guards.ts'
 import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts'
@@ -144,7 +144,8 @@ export class Sender {
     await revise(cluster, revisionOf(mirror), state =>
       findByKey(state, mirror.key).state.role === 'yielding' ? [command] : [],
     )
-    const snapshot = snapshotWith(volumeById(await cluster.state(), mirror.volumes[0]!), id)
+    const { snapshots } = volumeById(await cluster.state(), mirror.volumes[0]!).tree
+    const snapshot = snapshots.find(one => one.identity === id)
     if (!snapshot) return null
     if (snapshot.state === 'pending')
       await awaitSealed(cluster, { type: 'snapshots', group: snapshot.group }, signal)
