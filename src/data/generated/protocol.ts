@@ -562,6 +562,11 @@ export type DiskCompression = {
    * finished them all, or else 0.
    */
   finished_requests: number
+  /**
+   * Whether a request would skip the latest writes, because their watermark has not arrived
+   * yet. Release 2.0.0 omits it.
+   */
+  has_unsettled_writes?: boolean
 }
 
 /** The content that a probe recognized. The IDs are present only for a Shoal store or its log. */

@@ -1,5 +1,6 @@
 // Has the stores compress a volume at once, and shows their progress. The API routes call this service.
 import type { Static } from 'typebox'
+import { sleep } from '../../common/clock.ts'
 import { checkCompressible } from '../../common/compressible.ts'
 import { untilCompressed } from '../../common/compression-wait.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -9,6 +10,10 @@ import { findVolume } from '../../state/lookups.ts'
 import { volumeById } from '../../state/sites.ts'
 import type { CompressionSchema } from './schemas.ts'
 import { measuredUsage } from './volume-view.ts'
+
+const settlePollMs = 100
+/** Limits the wait for the watermarks of a job's last writes. A store that misses them compresses later. */
+const settlePollsMax = 50
 
 /** The output of `shoal volume compress`. Sizes are bytes, and null if no disk has replied. */
 export type CompressionView = Static<typeof CompressionSchema>
@@ -34,8 +39,9 @@ export class Compression {
   }
 
   /**
-   * Returns once the stores have compressed what the volume holds now, or at once if it is not
-   * compressed. A job that fills a volume calls this, so that it needs little more than the final space.
+   * Returns once the stores have compressed the volume, except for the writes of about the last second, or at
+   * once if it is not compressed. A job that fills a volume calls this, so that it needs little more than
+   * the final space.
    */
   async catchUp(id: number, signal: AbortSignal): Promise<void> {
     const volume = volumeById(await this.#cluster.state(), id)
@@ -45,6 +51,18 @@ export class Compression {
       signal.throwIfAborted()
       return this.show(name)
     })
+  }
+
+  /** Like `catchUp`, but includes the latest writes. A job calls this after its last write. */
+  async finish(id: number, signal: AbortSignal): Promise<void> {
+    if (!isCompressed(volumeById(await this.#cluster.state(), id))) return
+    for (let poll = 0; poll < settlePollsMax; poll++) {
+      const { compression = {} } = await this.#cluster.data.request('volume.usage', { volume: id })
+      if (!Object.values(compression).some(disk => disk.has_unsettled_writes)) break
+      await sleep(settlePollMs)
+      signal.throwIfAborted()
+    }
+    await this.catchUp(id, signal)
   }
 
   async show(name: string): Promise<CompressionView> {

@@ -52,6 +52,20 @@ test('a job waits for a busy disk that misses a query', async ({
   assert.equal(replies, [])
 })
 
+test("a job's last request waits until its writes are settled", async ({ fixture }) => {
+  const { api, data, cluster } = fixture
+  const { id } = await api.call('volume.set_compression', { params, body: { compressed: true } })
+  const requestsSeen: number[] = []
+  data.overrides.set('volume.usage', () => {
+    const finished_requests = data.state!.volumes[0]!.pack_requests
+    const has_unsettled_writes = requestsSeen.push(finished_requests) < 3
+    const compression = onAllDisks({ saved_bytes: 0, finished_requests, has_unsettled_writes })
+    return { written_bytes: onAllDisks(0), compression }
+  })
+  await new Compression(cluster).finish(id, new AbortController().signal)
+  assert.equal(requestsSeen, [0, 0, 0, 1])
+})
+
 test('volume show and df give both sizes', async ({ fixture: { api, data } }) => {
   assert.not.match(formatCapacity(await api.call('capacity.show'), false), 'LOGICAL')
   data.overrides.set('volume.usage', () => ({

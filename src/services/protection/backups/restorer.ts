@@ -276,7 +276,9 @@ export class Restorer {
         unwrap(await one.clear(target, wanted.map(boundsOf))),
       )
     const damage = new DamageLog(cluster, archive)
-    const compress = () => new Compression(cluster).catchUp(volume.id, attempt.signal)
+    const compression = new Compression(cluster)
+    const compress = () => compression.catchUp(volume.id, attempt.signal)
     await new Replay({ ...restore, damage, attempt, compress, refuseUnlessSkipping }).run(wanted)
+    await compression.finish(volume.id, attempt.signal)
   }
 }

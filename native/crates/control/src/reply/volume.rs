@@ -235,4 +235,9 @@ pub struct DiskCompression {
     /// The number of requests to compress the volume at once (`pack_requests`) if the disk has
     /// finished them all, or else 0.
     pub finished_requests: u64,
+    /// Whether a request would skip the latest writes, because their watermark has not arrived
+    /// yet. Release 2.0.0 omits it.
+    #[serde(default)]
+    #[ts(as = "Option<_>", optional)]
+    pub has_unsettled_writes: bool,
 }

@@ -236,6 +236,12 @@ impl Tables {
         self.watermarks.iter().map(|((volume, pg), row)| (*volume, *pg, *row))
     }
 
+    /// Returns whether a volume has a version above its watermark in any live PG.
+    pub fn has_unsettled_versions(&self, volume: VolumeId) -> bool {
+        let mut rows = self.watermarks.range((volume, 0)..=(volume, u32::MAX));
+        rows.any(|((_, pg), row)| row.newest > row.watermark && self.live_pg(*pg).is_some())
+    }
+
     /// Returns whether the number belongs to a live PG, or to a dropped one that is not purged yet.
     pub fn has_pg(&self, local: u32) -> bool {
         self.pgs.contains_key(&local)

@@ -176,6 +176,16 @@ impl Store {
         self.background.is_packing(volume) || self.cx.state.backlog.is_due(volume)
     }
 
+    /// Returns whether a compressed volume that owns one of the layers has writes that
+    /// [`Self::pack_now`] would skip, because their watermark has not arrived yet.
+    pub fn has_unsettled_writes(&self, layers: &[LayerId]) -> bool {
+        let state = &self.cx.state;
+        let rows = layers.iter().filter_map(|layer| state.tables.remembered_layer(*layer));
+        let mut volumes: BTreeSet<VolumeId> = rows.map(|row| row.volume).collect();
+        volumes.retain(|volume| state.backlog.includes(*volume));
+        volumes.into_iter().any(|volume| state.tables.has_unsettled_versions(volume))
+    }
+
     /// Returns the age of the newest cluster state that is durable on this disk.
     pub fn saved_map(&self) -> Option<MapOrder> {
         self.backup.newest().map(|(_, order)| order)

@@ -151,10 +151,12 @@ fn copies_of_a_resync_are_packed_as_soon_as_they_are_settled() {
     t.settle();
     t.pack();
     assert_eq!(t.usage(), (16, 16), "a head may still resend them");
+    assert!(t.rig.store.has_unsettled_writes(&[LAYER]));
     let watermarks = vec![(VOLUME, PG, version)];
     t.rig.submit(StoreOp::Raise(Raise { watermarks, ..Raise::default() }));
     t.wait(AGE_MS / 60);
     assert_eq!(t.usage(), (16, PIECE_CELLS));
+    assert!(!t.rig.store.has_unsettled_writes(&[LAYER]));
 }
 
 #[test]

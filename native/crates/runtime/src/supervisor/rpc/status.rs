@@ -81,10 +81,11 @@ impl<'a> Reporter<'a> {
     pub fn volume_usage(&self, volume: VolumeId) -> VolumeOnDisks {
         let Some(layers) = self.layers_of(volume) else { return BTreeMap::new() };
         let usage = |(disk, report)| {
-            let StoreReport { usage, savings, packed, .. } = report;
+            let StoreReport { usage, savings, packed, has_unsettled_writes, .. } = report;
             let compression = reply::DiskCompression {
                 saved_bytes: savings.iter().sum::<i64>() * 4096,
                 finished_requests: packed.get(&volume).copied().unwrap_or(0),
+                has_unsettled_writes,
             };
             (disk, (usage.iter().map(|(_, blocks)| blocks * 4096).sum(), compression))
         };

@@ -144,6 +144,8 @@ pub struct StoreReport {
     pub savings: Vec<i64>,
     /// The volumes for which the store has finished all requests to compress them at once.
     pub packed: CompressedVolumes,
+    /// Whether a compressed volume of those layers has writes that cannot be compressed yet.
+    pub has_unsettled_writes: bool,
     pub joins: Vec<RunningJoin>,
     pub scrub: Option<ScrubProgress>,
     pub connections: usize,

@@ -644,6 +644,7 @@ impl StoreThread {
             usage: self.store.layer_usages(layers),
             savings: layers.iter().map(|layer| self.store.layer_savings(*layer)).collect(),
             packed: self.compression.finished(&self.store),
+            has_unsettled_writes: self.store.has_unsettled_writes(layers),
             joins: self.resyncs.running(&self.member),
             scrub: self.scrubs.progress(clock::now_us()),
             connections: self.network.conns.own.len(),
