@@ -90,11 +90,12 @@ test('the page raised no exception, kept to its policy and contacted no other ho
 })
 
 test('a page that cannot show the reply of an older daemon asks for the restart', async () => {
+  // The page is opened first, because its heading is gone as soon as an older reply has arrived.
+  await tab.go('Overview')
   await tab.page.route('**/status', async route => {
     const { summary: _, ...olderStatus } = await (await route.fetch()).json()
     await route.fulfill({ json: olderStatus })
   })
-  await tab.go('Overview')
   await tab.see('restart Shoal there and reload the page')
   await tab.go('Volumes')
   await tab.link('db0').waitFor()
