@@ -60,7 +60,12 @@ function contents(): string {
     '# Operating',
     ...entries(0, operating),
     '# Reference',
-    ...entries(0, ['docs/GLOSSARY.md', 'SECURITY.md', 'CHANGELOG.md']),
+    ...entries(0, [
+      ...pagesIn('docs/reference'),
+      'docs/GLOSSARY.md',
+      'SECURITY.md',
+      'CHANGELOG.md',
+    ]),
     '# Developing',
     ...entries(0, ['CONTRIBUTING.md', ...pagesIn('docs'), 'docs/internals/README.md']),
     ...pagesIn('docs/internals').flatMap(internals),

@@ -1,7 +1,7 @@
 // Checks the conventions of the repository that no compiler or linter checks.
 
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
-import { dirname, join, normalize } from 'node:path'
+import { readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import {
@@ -11,6 +11,7 @@ import {
   renderOpenApi,
 } from '../scripts/endpoint-table.ts'
 import { manPages } from '../scripts/man-pages/pages.ts'
+import { referencePages } from '../scripts/reference/pages.ts'
 import { staticFault } from '../scripts/testing/uvu-file.ts'
 import { routes } from '../src/api/contract.ts'
 import { loadCommands } from '../src/cli/main.ts'
@@ -19,6 +20,7 @@ import { mutants } from '../src/common/mutants.ts'
 import { allCommands, ofDataSimulator, rare, unsimulated } from './sim/commands.ts'
 import { circles } from './tidy/circles.ts'
 import { forbidden, importsOf } from './tidy/imports.ts'
+import { brokenLinks } from './tidy/links.ts'
 import { countRustFields, countRustMethods, countTypescriptMethods } from './tidy/methods.ts'
 import { productModules, RustNames } from './tidy/rust-modules.ts'
 import { measureFunctions, root, sourceFiles } from './tidy/sources.ts'
@@ -364,13 +366,7 @@ tidy('every document has one title and no broken link', () => {
       return titles.length === 1 ? [] : [`${file.path} has ${titles.length} titles`]
     }),
   )
-  none(
-    documents.flatMap(file =>
-      [...file.text.matchAll(/\]\((?!https?:|#|mailto:)([^)#\s]+)[^)]*\)/g)]
-        .filter(match => !existsSync(join(root, normalize(join(dirname(file.path), match[1]!)))))
-        .map(match => `${file.path} links to ${match[1]}`),
-    ),
-  )
+  none(brokenLinks(documents))
 })
 
 tidy('every metric is documented, and the alerts and the dashboard use no others', () => {
@@ -379,7 +375,7 @@ tidy('every metric is documented, and the alerts and the dashboard use no others
   const runtime = rust.filter(file => file.path.startsWith('native/crates/runtime/src/'))
   const control = product.filter(file => /^src\/(daemon|drivers\/csi)\//.test(file.path))
   const served = [...names(control, /\bshoal_\w+/g), ...names(runtime, /(?<=")shoal_\w+(?=")/g)]
-  const guide = documents.filter(file => /operating\/(monitoring|kubernetes)\.md/.test(file.path))
+  const guide = documents.filter(file => /\/(metrics|monitoring|kubernetes)\.md/.test(file.path))
   const documented = names(guide, /(?<=^\|.*`)shoal_\w+/gm)
   none(served.filter(name => !documented.has(name)).map(name => `${name} is not documented`))
   const used = names([...guide, ...product, ...sourceFiles(/^monitoring\//)], /\bshoal_[a-z]\w*/g)
@@ -387,7 +383,7 @@ tidy('every metric is documented, and the alerts and the dashboard use no others
   none([...used].filter(name => !exists(name)).map(name => `there is no metric ${name}`))
 })
 
-tidy("the operator's guide has one entry for each health code, and no others", () => {
+tidy('the catalog has one entry for each health code, and no others', () => {
   // Outside the files that create findings, only a code that follows `health` is a health code.
   // One with a subject is that of an event.
   const patternFor = (text: string) =>
@@ -395,11 +391,12 @@ tidy("the operator's guide has one entry for each health code, and no others", (
       ? /(?<=(?:code: |\bwarn\(\s*)')\w+(?='(?!, subject))/g
       : /(?<=health: '\w+'(?: as const)?,\s+code: ')\w+/g
   const raised = product.flatMap(file => file.text.match(patternFor(file.text)) ?? [])
-  const guide = documents.find(file => file.path === 'docs/operating/monitoring.md')!.text
-  const table = guide.slice(guide.indexOf('## Health codes')).split(/^## /m)[1]!
-  const listed = table.match(/(?<=^\| \[?`)\w+/gm)!
-  assert.equal(listed.toSorted(), [...new Set(raised)].sort())
-  assert.equal(healthCodes, listed.toSorted(), 'update src/common/health-codes.ts')
+  assert.equal(healthCodes, [...new Set(raised)].sort(), 'update src/common/health-catalog.ts')
+})
+
+tidy('the committed reference pages match the code', () => {
+  for (const [path, text] of referencePages())
+    assert.is(readFileSync(join(root, path), 'utf8'), text, `${path}: run npm run man`)
 })
 
 tidy('no source file contains a marker of unfinished work', () => {

@@ -117,7 +117,8 @@ function settings(version: string): string {
   })
 }
 
-function describeValues(key: ConfigKey): string {
+/** Returns the sentences that give the allowed values of a key, and its default. */
+export function describeValues(key: ConfigKey): string {
   const shown = key.default === null || key.default === '' ? undefined : String(key.default)
   const isRange = key.kind === 'size' || key.kind === 'duration' || key.kind === 'count'
   const range = isRange ? `Range: ${key.min} to ${key.max}.` : ''

@@ -1,10 +1,12 @@
 // Gives a bound to each string, list and map in the schema of a request that has none of its own.
 // `register` applies it to every route, so that oversized input is refused before a service reads it.
 
-/** The default bounds. docs/operating/limits.md lists them. A string may be a path of `PATH_MAX`. */
-const stringBounds = { maxLength: 4_096 }
-const arrayBounds = { maxItems: 10_000 }
-const mapBounds = { maxProperties: 256, propertyNames: { type: 'string', ...stringBounds } }
+/** The default bound of a string, which may be a path of `PATH_MAX`. */
+export const stringBounds = { maxLength: 4_096 }
+/** The default bound of a list. */
+export const arrayBounds = { maxItems: 10_000 }
+/** The default bounds of a map and of its keys. */
+export const mapBounds = { maxProperties: 256, propertyNames: { type: 'string', ...stringBounds } }
 
 /** The keywords of JSON Schema that this module reads. */
 interface Schema {

@@ -1,4 +1,4 @@
-// Keeps a disk out of a stretch cluster until its peer has a zone (docs/operating/stretch.md). Placement
+// Keeps a disk out of a stretch cluster until its peer has a zone (docs/operating/two-servers.md). Placement
 // counts a peer without one as a third zone, and would put more than half of the replicas into its site.
 import { ShoalError } from '../common/errors.ts'
 import { type ClusterState, type PolicyRecord, width } from '../data/state.ts'

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import * as assert from 'uvu/assert'
 import { poll } from '../../src/common/clock.ts'
 import { packageRoot } from '../../src/common/version.ts'
+import { headingsOf } from './guide.ts'
 import { hangGuardMs } from './hang-guard.ts'
 
 /** Runs a command on the server of its prompt, which may be empty, and returns all that it has printed. */
@@ -86,6 +87,19 @@ export class Transcript {
     const last = this.#steps.findIndex((step, at) => at >= next && step.command.includes(text))
     assert.ok(last >= 0, `${this.#page} has no further command with: ${text}`)
     for (const step of this.#steps.slice(next, last + 1)) await this.#run(step)
+  }
+
+  /** Runs the commands that stand before `heading`. */
+  async runUntil(heading: string): Promise<void> {
+    const line = headingsOf(this.#lines).find(one => one.title === heading)?.line
+    assert.ok(line, `${this.#page} has no section ${heading}`)
+    for (const step of this.#steps.slice(this.#outputs.length))
+      if (step.start <= line) await this.#run(step)
+  }
+
+  /** Whether all commands of the page have run. */
+  get isFinished(): boolean {
+    return this.#outputs.length === this.#steps.length
   }
 
   /** Runs the remaining commands, and rewrites the page if that was requested. */

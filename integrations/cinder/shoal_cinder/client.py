@@ -1,4 +1,4 @@
-"""The client of Shoal's REST API (docs/operating/drivers.md).
+"""The client of Shoal's REST API (docs/operating/automation.md#the-api-for-drivers).
 
 Every request that the driver sends can be repeated, so the client passes one to the next
 peer whenever the outcome is unknown.

@@ -1,5 +1,5 @@
 // Records each request for a change, and each refusal, in the daemon's log and in the cluster's
-// history (docs/operating/remote-access.md#history). `register` runs changes through `audited`, and the server's
+// history (docs/operating/access.md#history). `register` runs changes through `audited`, and the server's
 // error handler passes every error to `auditRefusal`.
 import type { FastifyRequest } from 'fastify'
 import type { ShoalError } from '../../common/errors.ts'

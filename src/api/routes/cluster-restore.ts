@@ -1,4 +1,4 @@
-// The API routes for the rebuild of a lost cluster from a backup target (docs/operating/cluster-restore.md).
+// The API routes for the rebuild of a lost cluster from a backup target (docs/operating/restoring.md).
 import { Type } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import {

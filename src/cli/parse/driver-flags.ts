@@ -1,4 +1,4 @@
-// The flags that several commands offer for scripts and volume drivers (docs/operating/drivers.md).
+// The flags that several commands offer for scripts and volume drivers (docs/operating/automation.md).
 import { Flags } from '@oclif/core'
 import { ShoalError } from '../../common/errors.ts'
 import { type LabelChanges, parseLabels } from '../../common/labels.ts'

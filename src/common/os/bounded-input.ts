@@ -5,7 +5,7 @@ import { closeSync, createReadStream, openSync, readSync } from 'node:fs'
 import { ShoalError } from '../errors.ts'
 import { formatSize } from '../units.ts'
 
-/** The bounds of each kind of input, in bytes. docs/operating/limits.md lists them. */
+/** The bounds of each kind of input, in bytes. docs/reference/bounds.md lists them. */
 export const inputBytesMax = {
   /** A key, a token, a password, a file of certificates or of settings. */
   small: 2 ** 20,

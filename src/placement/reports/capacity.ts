@@ -1,5 +1,5 @@
 // Capacity planning: reports how a topology would be laid out, and how much data must move to get
-// there (docs/operating/capacity-planning.md). It serves `shoal placement plan` and the `--dry-run`
+// there (docs/operating/policies.md). It serves `shoal placement plan` and the `--dry-run`
 // option of cluster commands.
 import { PlacementError } from '../errors.ts'
 import {

@@ -1,5 +1,5 @@
 // The checks of `shoal doctor --iscsi-host`, for a Linux machine that uses iSCSI exports
-// (docs/operating/iscsi.md). They need no daemon. A gateway itself needs no program and no module.
+// (docs/operating/iscsi-nvme.md#iscsi). They need no daemon. A gateway itself needs no program and no module.
 import { existsSync, readdirSync, readFileSync, realpathSync } from 'node:fs'
 import { release } from 'node:os'
 import { join } from 'node:path'

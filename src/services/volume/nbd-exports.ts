@@ -1,4 +1,4 @@
-// Implements `shoal export` for NBD over TCP (docs/operating/nbd.md). Such an export belongs to one
+// Implements `shoal export` for NBD over TCP (docs/operating/nbd-vhost-user.md). Such an export belongs to one
 // peer like any NBD export, and has hosts like an iSCSI target. The data process serves it.
 
 import { poll } from '../../common/clock.ts'

@@ -1,5 +1,5 @@
 // Lookups of the NBD exports that are served with TLS, and of their hosts' certificates
-// (docs/operating/nbd.md).
+// (docs/operating/nbd-vhost-user.md#nbd-over-the-network).
 
 import { parseHostPort } from '../../common/host-port.ts'
 import type { ClusterState, ExportEndpoint, ExportRecord, VolumeRecord } from '../../data/state.ts'

@@ -14,28 +14,31 @@ import { codeBlocks } from '../../helpers/guide.ts'
 import { installMinio } from '../../helpers/object-stores/minio.ts'
 import { buildCountingGuest, countedSectors } from '../../helpers/platforms/counting-guest.ts'
 import { requireRoot } from '../../helpers/require-root.ts'
-import { Transcript } from '../../helpers/transcripts.ts'
+import { type Shell, Transcript } from '../../helpers/transcripts.ts'
 import { until } from '../../helpers/until.ts'
 
 requireRoot('starting servers in namespaces')
 const test = suite('the output in the guide')
 const s3Endpoint = 'http://10.0.0.4:9000'
 let servers = new GuideServers()
-/** The pages whose blocks a test runs. These are in first-steps, services-year and shares/failover. */
-const covered = new Set([
+/** The tests first-steps, services-year, shares/failover and vm/platforms/shared-lvm run these pages. */
+const runElsewhere = [
   'docs/operating/tutorial.md',
   'docs/operating/services.md',
   'docs/operating/shares.md',
-])
-// The test vm/platforms/shared-lvm runs these.
-covered.add('docs/operating/shared-lvm.md').add('docs/operating/incus.md')
+  'docs/operating/shared-lvm.md',
+]
+const opened = new Map<string, Transcript>()
 
-/** Opens a page. Its commands run on `home` unless their prompt names a server, and must succeed. */
+/**
+ * Opens a page, or continues one that is open. Its commands run on `home` unless their prompt names a
+ * server, and must succeed.
+ */
 function open(page: string, mayFail?: RegExp, home = 'p1'): Transcript {
-  covered.add(page)
-  return new Transcript(page, (server, command) =>
-    servers.run(server || home, mayFail?.test(command) ? `${command} || true` : command),
-  )
+  const shell: Shell = (server, command) =>
+    servers.run(server || home, mayFail?.test(command) ? `${command} || true` : command)
+  if (!opened.has(page)) opened.set(page, new Transcript(page, shell))
+  return opened.get(page)!
 }
 
 const onP1 = (script: string) => servers.run('p1', script)
@@ -149,11 +152,11 @@ test('the cluster and its volumes', async () => {
   const volumes = open('docs/operating/volumes.md')
   await volumes.runThrough('export list')
   await fill('db0', '0', '96M')
-  await volumes.finish()
+  await volumes.runUntil('The recycle bin')
   await onP1('shoal export delete db0 --peer p2; shoal export create db0')
-  await open('docs/operating/snapshots.md').finish()
-  await open('docs/operating/recycle-bin.md').finish()
-  const streams = open('docs/operating/backup.md')
+  await open('docs/operating/snapshots.md').runUntil('Schedules')
+  await volumes.finish()
+  const streams = open('docs/operating/streams.md')
   await streams.runThrough('db0-mon.diff')
   await fill('db0', '90M', '12M')
   await streams.finish()
@@ -164,9 +167,7 @@ test('the settings of volumes', async () => {
   await onP1('shoal volume create logs --size 50GiB --compress; shoal export create logs')
   await onP1(`seq -f 'request %.0f was served' 1000000 >logs; truncate -s 16M logs
     nbdcopy logs '${servers.nbdUri('p1', 'logs')}'`)
-  await open('docs/operating/compression.md').finish()
-  await open('docs/operating/io-limits.md').finish()
-  await open('docs/operating/read-cache.md').finish()
+  await open('docs/operating/volume-options.md').finish()
   await onP1('shoal cache remove; shoal volume set db0 --no-cache')
 })
 
@@ -175,11 +176,12 @@ test('the symptoms of a working cluster, and of one that has lost its peers', as
   await servers.powerOff('p3')
   await untilReported('p1', 'peer_down', 'degraded')
   await open('docs/operating/failures.md').finish()
-  await open('docs/operating/monitoring.md').finish()
+  await open('docs/operating/monitoring.md').runUntil('Alerts')
   await servers.powerOff('p2')
   await untilReported('p1', 'no_leader', 'io_waits')
   await symptoms.runThrough('status')
-  await open('docs/operating/disaster-recovery.md').finish()
+  const disasters = open('docs/operating/disaster-recovery.md', /rescue extract/)
+  await disasters.runUntil('Rescue volumes from the disks')
   await servers.powerOn('p2', 'p3')
   await onP1('shoal status --wait; shoal volume set db0 --iops-max 200')
   const load = `qemu-img bench -f raw -w -c 100000 -d 16 '${servers.nbdUri('p1', 'db0')}'`
@@ -198,25 +200,23 @@ test('imports, space and maintenance', async () => {
   await open('docs/operating/moving-in.md').finish()
   await onP1('shoal volume delete template --purge --confirm template')
   await open('docs/operating/capacity.md').finish()
-  await open('docs/operating/replacing.md').finish()
-  await open('docs/operating/erasure-coding.md').finish()
+  await open('docs/operating/maintenance.md').finish()
+  await open('docs/operating/policies.md').finish()
   await onP1('shoal volume delete archive --purge --confirm archive')
 })
 
 test('exports', async () => {
   await onP1('for v in lun0 img vm1; do shoal volume create $v --size 20GiB; done')
-  await open('docs/operating/iscsi.md').finish()
-  await open('docs/operating/nbd.md').finish()
-  await open('docs/operating/vhost-user.md').finish()
+  await open('docs/operating/iscsi-nvme.md').runUntil('NVMe over TCP and RDMA')
+  await open('docs/operating/nbd-vhost-user.md').finish()
   await open('docs/operating/shared-volumes.md').finish()
 })
 
 test('access', async () => {
   await servers.powerOn('c1')
-  await open('docs/operating/remote-access.md').finish()
+  await open('docs/operating/access.md').finish()
   await open('docs/operating/encryption.md').finish()
   await open('docs/operating/projects.md').finish()
-  await open('docs/operating/restricted-clients.md').finish()
 })
 
 test('a new cluster of two servers', async () => {
@@ -226,7 +226,7 @@ test('a new cluster of two servers', async () => {
     const { copies, state } = JSON.parse(await onP1('sleep 2; shoal policy show default --json'))
     return copies === 2 && state === 'ok'
   })
-  await open('docs/operating/two-servers.md').finish()
+  await open('docs/operating/two-servers.md').runUntil('Two sites')
 
   const [file] = codeBlocks('docs/operating/automation.md', 'Describe the cluster in a file')
   writeFileSync(join(servers.dir, 'cluster.toml'), file!)
@@ -237,7 +237,7 @@ test('a new cluster of two servers', async () => {
   await servers.powerOff('p2')
   await servers.powerOff('p1')
   await servers.powerOnWithoutDaemon('p1')
-  await open('docs/operating/rescue.md', /rescue extract/).finish()
+  await open('docs/operating/disaster-recovery.md').finish()
 })
 
 test('backups, and the rebuild of a cluster from them', async () => {
@@ -249,8 +249,8 @@ test('backups, and the rebuild of a cluster from them', async () => {
   await onP1(`shoal volume create db0 --size 100GiB --label tier=gold; shoal export create db0
     shoal volume create db0-log --size 10GiB --label tier=gold`)
   await fill('db0', '0', '96M')
-  await open('docs/operating/backup-targets.md').finish()
-  await open('docs/operating/schedules.md').finish()
+  await open('docs/operating/backups.md').runUntil('Immutable backups')
+  await open('docs/operating/snapshots.md').finish()
   await onP1('shoal backup create db0-log --to offsite --wait')
 
   await servers.powerOn('b1')
@@ -259,10 +259,10 @@ test('backups, and the rebuild of a cluster from them', async () => {
   await untilSucceeds(
     'ssh b1 shoal backup restore offsite --cluster --take-over --dry-run | grep nightly',
   )
-  await open('docs/operating/cluster-restore.md', undefined, 'b1').finish()
+  await open('docs/operating/restoring.md', undefined, 'b1').finish()
 
   await addTarget('p1', 'vault', '--immutable-for 14d')
-  const immutable = open('docs/operating/immutable-backups.md')
+  const immutable = open('docs/operating/backups.md')
   await immutable.runThrough('schedule add')
   await untilSucceeds('shoal backup list vault | grep full')
   await immutable.finish()
@@ -284,8 +284,8 @@ test('alerts, NVMe hosts and containers', async () => {
   await startOn('p3', `${process.execPath} -e "${webhook}"`)
   await untilSucceeds("curl -fsS --noproxy '*' http://10.0.0.3:8065")
   await onP1('echo http://10.0.0.3:8065/hooks/SECRET >webhook.txt')
-  await open('docs/operating/alerts.md').finish()
-  await open('docs/operating/nvme.md').finish()
+  await open('docs/operating/monitoring.md').finish()
+  await open('docs/operating/iscsi-nvme.md').finish()
 
   // The overlay also keeps Docker's own files out of this machine's /etc.
   const tree = unpackedTree('docker.io')
@@ -302,7 +302,7 @@ test('a new cluster in two sites', async () => {
   await newCluster('p1', 'p2', 'p3', 'p4')
   await servers.powerOn('p5')
   await joinCluster('p5', '--witness')
-  const page = 'docs/operating/stretch.md'
+  const page = 'docs/operating/two-servers.md'
   const zones = readFileSync(join(packageRoot, page), 'utf8').match(/shoal peer set p\d.*/g)!
   await onP1(zones.join('\n'))
   await open(page).finish()
@@ -313,7 +313,9 @@ test('no page shows output that no test has produced', () => {
   const hasOutput = (page: string) =>
     readFileSync(join(packageRoot, page), 'utf8').includes('```console')
   assert.equal(
-    pages.filter(page => hasOutput(page) && !covered.has(page)),
+    pages.filter(
+      page => hasOutput(page) && !runElsewhere.includes(page) && !opened.get(page)?.isFinished,
+    ),
     [],
   )
 })

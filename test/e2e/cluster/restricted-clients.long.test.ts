@@ -1,4 +1,4 @@
-// A restricted client in a real cluster (docs/operating/restricted-clients.md). It first works as intended.
+// A restricted client in a real cluster (docs/operating/projects.md). It first works as intended.
 // The test then takes its key, and tries every kind of connection and command as a hostile client would.
 import { readdirSync, readFileSync } from 'node:fs'
 import { join, relative } from 'node:path'

@@ -23,7 +23,7 @@ import { until } from '../../helpers/until.ts'
 const test = suite('Keycloak')
 const keycloak = new Keycloak()
 const dir = mkdtempSync(join(tmpdir(), 'shoal-keycloak-'))
-const guide = readFileSync(join(packageRoot, 'docs/operating/sign-in.md'), 'utf8')
+const guide = readFileSync(join(packageRoot, 'docs/operating/access.md'), 'utf8')
 const block = (language: string) =>
   guide.split('### Keycloak')[1]!.split(`\`\`\`${language}`)[1]!.split('```')[0]!
 const client = JSON.parse(block('json'))

@@ -1,7 +1,7 @@
 // Runs Shoal's scripts under OpenNebula's own datastore and transfer drivers, with its downloader and its
 // stock system datastores. The test takes the place of the daemon oned. No package registry has OpenNebula,
 // so SHOAL_OPENNEBULA must name a self-contained installation (its ONE_LOCATION) with the gems for the `ruby`
-// of this machine. docs/operating/opennebula.md names the version that has passed.
+// of this machine. docs/operating/hypervisors.md#opennebula names the version that has passed.
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'

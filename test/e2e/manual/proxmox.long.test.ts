@@ -1,6 +1,6 @@
 // Runs Proxmox VE's own `qm` and `pvesm` on two nodes, against the packaged plugin, a real cluster and QEMU.
 // No package registry has them, so SHOAL_PROXMOX must name a directory with copies of a node's
-// usr/share/perl5/PVE and usr/share/qemu-server. docs/operating/platforms.md names the tested versions.
+// usr/share/perl5/PVE and usr/share/qemu-server. docs/operating/limits.md names the tested versions.
 import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -75,7 +75,9 @@ test.after(async () => {
 })
 
 test("the guide's command adds the storage, and a machine is created on it", async () => {
-  const add = /^pvesm add .*/m.exec(codeBlocks('docs/operating/proxmox.md', 'Install')[0]!)![0]
+  const add = /^pvesm add .*/m.exec(
+    codeBlocks('docs/operating/hypervisors.md', 'Install the plugin')[0]!,
+  )![0]
   const paths = '--shoal-socket /run/shoal/api/shoal.sock --shoal-link-dir /run/shoal/dev'
   await nodes.run('p1', `${add} ${paths}`)
   await nodes.run('p1', 'pvesm add dir files --path /srv/files --content images --shared 1')

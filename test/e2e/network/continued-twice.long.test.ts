@@ -1,5 +1,5 @@
 // The operator lets both of two voters continue alone, and then follows the status back to one cluster
-// (docs/operating/two-servers.md).
+// (docs/operating/two-servers.md#two-servers).
 import { copyFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'

@@ -1,4 +1,4 @@
-// A stretch cluster (docs/operating/stretch.md) loses every subset of the links between its two sites
+// A stretch cluster (docs/operating/two-servers.md) loses every subset of the links between its two sites
 // and the witness, for every location of the leader. Each site has a client, whose history is checked.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'

@@ -1,5 +1,5 @@
 // Two sites continue with a tie-breaker in place of a witness. With a witness, the site that was kept stays
-// so while it is slow, and the voters shrink to the survivors of a site (docs/operating/stretch.md).
+// so while it is slow, and the voters shrink to the survivors of a site (docs/operating/two-servers.md).
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'

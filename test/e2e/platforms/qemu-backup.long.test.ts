@@ -1,4 +1,4 @@
-// Runs the recipe for incremental backups with QEMU exactly as docs/operating/backup.md prints it.
+// Runs the recipe for incremental backups with QEMU exactly as docs/operating/streams.md prints it.
 import { readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { suite } from 'uvu'
@@ -14,7 +14,7 @@ import { shoalPath } from '../../helpers/run-shoal.ts'
 installedProgram('jq', '/usr/bin/jq')
 const test = suite('incremental backups with QEMU')
 const demo = new DemoCluster()
-const page = readFileSync(join(packageRoot, 'docs/operating/backup.md'), 'utf8')
+const page = readFileSync(join(packageRoot, 'docs/operating/streams.md'), 'utf8')
 const section = page.split('### Incremental backups with QEMU')[1]!
 const [full, incremental] = [...section.matchAll(/```sh\n(.*?)```/gs)].map(match => match[1]!)
 

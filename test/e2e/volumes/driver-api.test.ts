@@ -1,4 +1,4 @@
-// Tests the API for volume drivers (docs/operating/drivers.md) on real peers, with data in the volumes.
+// Tests the API for volume drivers (docs/operating/automation.md) on real peers, with data in the volumes.
 import { existsSync, readFileSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'

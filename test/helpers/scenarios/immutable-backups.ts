@@ -9,11 +9,11 @@ import * as assert from 'uvu/assert'
 import { ApiClient } from '../../../src/api/client.ts'
 import { sleep } from '../../../src/common/clock.ts'
 import { exitCode } from '../../../src/common/exit-code.ts'
-import { packageRoot } from '../../../src/common/version.ts'
 import { createVolume } from '../cluster/api.ts'
 import { noise, Site } from '../cluster/site.ts'
 import { failure } from '../fixtures/api-fixture.ts'
 import { goldenKey } from '../fixtures/golden-backups.ts'
+import { section } from '../guide.ts'
 import { type ObjectStore, s3Account, s3AccountFile } from '../object-stores/object-store.ts'
 import { until } from '../until.ts'
 
@@ -53,11 +53,9 @@ export class ImmutableRig {
     return `backup target add ${name} s3://${place} ${this.#access} ${flags}`
   }
 
-  /** Runs the commands of Shoal in a section of the guide, with `time` in place of its example. */
-  async followGuide(site: Site, heading: string, time = ''): Promise<void> {
-    const page = readFileSync(join(packageRoot, 'docs/operating/immutable-backups.md'), 'utf8')
-    const section = page.split(/^## /m).find(one => one.startsWith(`${heading}\n`))!
-    for (const line of section.match(/(?<=^(?: {4,}| +\$ )shoal ).+/gm)!) {
+  /** Runs the commands of Shoal in the `text` of a section of the guide, with `time` in place of its example. */
+  async followGuide(site: Site, text: string, time = ''): Promise<void> {
+    for (const line of text.match(/(?<=^(?: {4,}| +\$ )shoal ).+/gm)!) {
       const placed = line.replace(
         'BUCKET/PREFIX --key-file backup.key',
         `locked/site ${this.#access}`,
@@ -131,7 +129,7 @@ async function checkSetup(rig: ImmutableRig): Promise<void> {
   const image = Buffer.alloc(8 * MiB)
   await createVolume(old.api, 'db0', image.length)
   await old.write('db0', image, 0, noise(0, 4 * MiB))
-  await rig.followGuide(old, 'Set it up')
+  await rig.followGuide(old, section('docs/operating/backups.md', 'Set up an immutable target'))
   await until('the pass', async () => {
     const { verifications } = await old.api.call('backup.status')
     return verifications.find(one => one.target === 'vault')!.finished_at !== null
@@ -203,7 +201,11 @@ async function abuseCredentials(store: ObjectStore): Promise<void> {
 
 async function checkRestores(rig: ImmutableRig, before: string): Promise<void> {
   const { fresh, contents } = rig
-  await rig.followGuide(fresh, 'Restore after an intrusion', before)
+  await rig.followGuide(
+    fresh,
+    section('docs/operating/restoring.md', 'Restore after an intrusion'),
+    before,
+  )
   await fresh.assertContent('db0', [...contents.values()].at(-1)!)
   await fresh.run(rig.addTarget('vault', 'locked/site', '--immutable-for 1h'))
   for (const target of ['past', 'vault']) {

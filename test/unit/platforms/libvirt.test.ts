@@ -81,7 +81,7 @@ test('a note that libvirt has saved does not count, but the next one does', () =
 test('the disks of the guide may start, but not without their reconnection', () => {
   const check = (disks: string) =>
     requireReconnection(`<domain><devices>${disks}</devices></domain>`, '/dev/shoal')
-  for (const page of ['docs/operating/libvirt.md', 'docs/operating/vhost-user.md']) {
+  for (const page of ['docs/operating/hypervisors.md', 'docs/operating/nbd-vhost-user.md']) {
     const disks = readFileSync(join(packageRoot, page), 'utf8')
       .match(/<disk .*?<\/disk>/gs)!
       .join('')

@@ -1,4 +1,4 @@
-// Runs docs/operating/shared-lvm.md and incus.md in two guests with sanlock, while peers are paused and
+// Runs docs/operating/shared-lvm.md in two guests with sanlock, while peers are paused and
 // killed. The tests build on one another.
 //
 // The guests run no peer. Where the guide has a device of Shoal, a guest gets a virtio disk, which QEMU
@@ -86,7 +86,7 @@ test.after(() => hosts.remove())
 test('two hosts share a volume group, and only one can activate a logical volume', async () => {
   await hosts.onBoth(`${codeBlocks(page, 'Connect each host')[0]}eventually has_paths 6`)
   await hosts.onBoth(codeBlocks(page, 'Start the lock manager')[0]!)
-  await lvmGuide.finish()
+  await lvmGuide.runUntil('Incus')
   for (const number of [1, 2])
     await hosts.run(`n${number}`, `lvcreate --name load${number} --size 8M --stripes 2 vms`)
 })
@@ -148,18 +148,17 @@ test('the group grows with one of its volumes', async () => {
 })
 
 test('Incus runs a container on one host, and moves another between two', async () => {
-  const guide = new Transcript('docs/operating/incus.md', hosts.output.bind(hosts))
   hosts.values.IMAGE = 'busybox'
   await hosts.run('n2', 'lvremove --yes vms/load2')
   await hosts.run('n1', 'lvremove --yes vms; mkdir /dev/shoal; ln -s /dev/vdc /dev/shoal/incus')
   await hosts.onBoth('start_incus')
   await hosts.run('n1', 'prepare_incus')
-  await guide.runThrough('incus list first')
+  await lvmGuide.runThrough('incus list first')
   await hosts.run('n1', 'incus delete --force first; incus storage delete local')
   await hosts.run('n1', 'found_incus_cluster')
   await hosts.run('n2', `join_incus ${await hosts.output('n1', 'incus cluster add --quiet n2')}`)
   await hosts.run('n1', 'reduce_incus_load')
-  await guide.finish()
+  await lvmGuide.finish()
   await hosts.run(
     'n2',
     `incus exec web -- sh -c 'echo changed >/root/greeting'

@@ -102,7 +102,7 @@ has_records() { seq -f %0999.0f "$(rounds "$2")" | cmp - "$1"; }
 
 # block_writer DEVICE STOP: repeats random writes with verification, in a new order in each round.
 # fio detects a lost write by the sequence number in the block. It does not use io_uring, for which the
-# host's kernel can fail a request with EAGAIN while it adds a path (docs/operating/nvme.md).
+# host's kernel can fail a request with EAGAIN while it adds a path (docs/operating/iscsi-nvme.md).
 block_writer() {
   seed=0 longest=0
   until [ -e "$2" ]; do

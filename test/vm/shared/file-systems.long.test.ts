@@ -1,4 +1,4 @@
-// Runs docs/operating/cluster-file-systems.md in two guests, each with its own ublk device. The guests
+// Runs docs/operating/shared-volumes.md in two guests, each with its own ublk device. The guests
 // are clients of three storage peers, which run on the host because emulation is slow.
 import { execFileSync } from 'node:child_process'
 import { basename, dirname, join } from 'node:path'
@@ -14,7 +14,7 @@ import { type GuestProgram, makeProgram } from '../program.ts'
 import { GuestNode } from './node.ts'
 
 requireGuest()
-const page = 'docs/operating/cluster-file-systems.md'
+const page = 'docs/operating/shared-volumes.md'
 const limitMs = 900_000
 // The leader's lease applies to all peers. An emulated one would often miss the default.
 process.env.SHOAL_DATA_LEASE = '30s'

@@ -1,4 +1,4 @@
-// Runs the Linux set-up of docs/operating/iscsi.md in a guest. Its multipath device has a path to each
+// Runs the Linux set-up of docs/operating/iscsi-nvme.md in a guest. Its multipath device has a path to each
 // of three gateways, which run on the host and are killed and paused in turn.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -43,7 +43,7 @@ async function exportVolume(): Promise<void> {
 
 /** Returns a code block of the guide, with the values of this export. */
 function fromGuide(index: number): string {
-  const block = codeBlocks('docs/operating/iscsi.md', 'Connect a host')[index]!
+  const block = codeBlocks('docs/operating/iscsi-nvme.md', 'Connect a host')[index]!
   const values = { TARGET: target.target, WWID: target.wwid, SECRET: secret }
   const filled = block.replace(/TARGET|WWID|SECRET/g, key => values[key as keyof typeof values])
   return filled.replace('10.0.0.1', cluster.peer('p1').address)

@@ -1,5 +1,5 @@
 // The policy of a stretch cluster, which keeps half of its replicas in each of two zones
-// (docs/operating/stretch.md). It is an ordinary policy with a limit per zone.
+// (docs/operating/two-servers.md#two-sites). It is an ordinary policy with a limit per zone.
 import { defaults } from '../../../common/defaults.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { type ClusterState, peerName } from '../../../data/state.ts'

@@ -1,5 +1,5 @@
 // Words a notification for a person, and as the JSON document that a webhook receives
-// (docs/operating/alerts.md). The channels send the result.
+// (docs/operating/monitoring.md#alerts). The channels send the result.
 import type { AlertChange, AlertNotification } from '../../../data/state.ts'
 
 /** A notification as it is sent. It is also the body of a webhook request in the format `json`. */

@@ -1,4 +1,4 @@
-// The operator's commands for backups (docs/operating/backup-targets.md). Those that move volume data
+// The operator's commands for backups (docs/operating/backups.md). Those that move volume data
 // only change the cluster state; `BackupWriter` and `Restorer` do the work that follows.
 
 import { ShoalError, toShoalError } from '../../../common/errors.ts'

@@ -1,4 +1,4 @@
-// Implements the `shoal schedule` operations (docs/operating/schedules.md). They only change the records;
+// Implements the `shoal schedule` operations (docs/operating/snapshots.md). They only change the records;
 // `ScheduleRunner` takes the snapshots.
 
 import type { Static } from 'typebox'

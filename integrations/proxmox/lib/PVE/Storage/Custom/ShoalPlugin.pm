@@ -1,6 +1,6 @@
 package PVE::Storage::Custom::ShoalPlugin;
 
-# The Proxmox VE storage plugin for Shoal (docs/operating/proxmox.md). It stores nothing, and calls the
+# The Proxmox VE storage plugin for Shoal (docs/operating/hypervisors.md). It stores nothing, and calls the
 # daemon of its own node. A disk is a volume; a template is a volume with the snapshot `base`, through
 # which it is read and cloned.
 

@@ -1,6 +1,6 @@
 package PVE::Storage::Custom::Shoal::Client;
 
-# The client of Shoal's REST API on the local unix socket (docs/operating/drivers.md). It uses
+# The client of Shoal's REST API on the local unix socket (docs/operating/automation.md). It uses
 # only modules that come with Perl. Every call has a time limit, because Proxmox polls each storage.
 
 use strict;

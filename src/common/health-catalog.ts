@@ -1,0 +1,626 @@
+// The meaning of each code under which `shoal status` reports a problem. docs/reference/health-codes.md is
+// generated from this table, and a test checks that the findings raise exactly these codes.
+
+/** The usual severity of a code, its section in docs/operating, and its meaning in Markdown. */
+export type HealthEntry = [
+  severity: 'error' | 'warning' | 'notice',
+  section: string,
+  meaning: string,
+]
+
+/** The entry of each health code, in alphabetical order. */
+export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
+  addresses_changed: [
+    'error',
+    'failures.md#network',
+    "This peer's address changed, and it reaches no voter.",
+  ],
+  alert_target_failed: [
+    'warning',
+    'monitoring.md#failed-deliveries',
+    'The leader cannot deliver to an alert target, and keeps retrying.',
+  ],
+  authority_exposed: [
+    'notice',
+    'access.md#rotate-the-authority',
+    "A removed peer may know the key of the cluster's authority. Rotate the authority, unless that peer's system disk was erased.",
+  ],
+  authority_rotating: [
+    'notice',
+    'access.md#rotate-the-authority',
+    'A rotation of the authority is not finished.',
+  ],
+  backup_damaged: [
+    'warning',
+    'restoring.md#damaged-backups',
+    'Objects of a backup are missing or corrupt.',
+  ],
+  backup_exported: [
+    'notice',
+    'restoring.md#get-one-file-back',
+    'A backup is mounted or exported, so retention does not delete it.',
+  ],
+  backup_failed: [
+    'warning',
+    'backups.md#back-up',
+    "Shoal has failed to take a backup, to extend the locks in a target, or to save the cluster's configuration there. It tries again.",
+  ],
+  backup_late: [
+    'warning',
+    'backups.md#back-up',
+    'A backup schedule has missed two intervals, or the locks of a target were not extended in time.',
+  ],
+  backup_missing: [
+    'warning',
+    'backups.md#verify',
+    'Backups have disappeared from a target, although Shoal has not deleted them.',
+  ],
+  backup_name_reused: [
+    'notice',
+    'restoring.md#a-name-that-is-used-again',
+    'A target has backups of an earlier volume of the same name, so a restore needs `@SNAPSHOT`, and `--all` skips the volume.',
+  ],
+  backup_tampered: [
+    'warning',
+    'backups.md#what-an-intruder-can-write',
+    'A target has objects, versions or delete markers that Shoal has not written.',
+  ],
+  backup_unverified: [
+    'warning',
+    'backups.md#verify',
+    'The periodic verification of a backup target is failing or overdue, or its server has refused to deliver an object.',
+  ],
+  backup_versions_kept: [
+    'notice',
+    'backups.md#buckets-with-versions',
+    'A bucket keeps the versions of deleted backups, and Shoal may not remove them, so retention frees no space.',
+  ],
+  blocks_lost: [
+    'warning',
+    'failures.md#lost-blocks',
+    'Some blocks of a volume have no good replica.',
+  ],
+  blocks_unrepaired: [
+    'warning',
+    'failures.md#disks',
+    'A scrub or a read found corrupt blocks that could not be repaired yet.',
+  ],
+  cache_failed: [
+    'warning',
+    'volume-options.md#when-the-cache-fails',
+    'An error has disabled the read cache of a peer.',
+  ],
+  certificate_expiring: [
+    'warning',
+    'access.md#certificates',
+    'A certificate expires within days, or has expired. It belongs to a peer, to a host, or to a CA that backups or mirrors rely on.',
+  ],
+  class_borrowed: [
+    'warning',
+    'policies.md#flash-and-hard-disks',
+    'Some replicas are not on the class that their policy names.',
+  ],
+  client_fenced: [
+    'warning',
+    'volumes.md#old-clients',
+    'A process keeps trying to use a volume although it has lost its export. It is refused.',
+  ],
+  clock_skew: [
+    'warning',
+    'failures.md#clocks',
+    "A peer's clock differs from the others by more than 30 s.",
+  ],
+  cluster_restore_incomplete: [
+    'warning',
+    'restoring.md#if-something-is-missing',
+    'The rebuild of a lost cluster is running, or has left volumes or objects out.',
+  ],
+  command_failed: [
+    'warning',
+    'failures.md#a-command-meets-an-internal-error',
+    'A change of the cluster state met an internal error in the last 24 hours. Every peer has undone and rejected it. Report the bug with `shoal support-bundle`. Pause the job that repeats the change, if there is one.',
+  ],
+  continued_twice: [
+    'error',
+    'two-servers.md#choose-the-survivor-yourself',
+    'Both of two voters have continued alone.',
+  ],
+  copies_together: [
+    'warning',
+    'maintenance.md#add-capacity',
+    'Replicas share a failure domain that their policy separates, or a log device. Add disks in other failure domains. The replicas then move by themselves.',
+  ],
+  degraded: [
+    'warning',
+    'failures.md#peers',
+    'Some placement groups have fewer in-sync replicas or shards than their policy requires.',
+  ],
+  device_stuck: [
+    'error',
+    'volumes.md#when-a-device-is-stuck',
+    'The kernel does not release a ublk device from an earlier data process, so its I/O is blocked. After a forced detach, this is only a warning.',
+  ],
+  disk_backing_full: [
+    'error',
+    'capacity.md#thin-storage-beneath-a-disk',
+    'The file system or thin pool beneath a disk is full. Free space there, or enlarge it. Writes resume by themselves.',
+  ],
+  disk_down: ['warning', 'failures.md#disks', 'A disk is down.'],
+  disk_enlarged: [
+    'notice',
+    'maintenance.md#enlarge-a-disk',
+    'A disk has space that it does not use yet.',
+  ],
+  disk_failing: ['warning', 'hardware.md#disk-health', 'A drive predicts its own failure.'],
+  disk_full: [
+    'error',
+    'failures.md#space',
+    'A disk or its metadata tables are full, so writes of new blocks to it fail. Add disks, delete snapshots, purge volumes, or run `fstrim`.',
+  ],
+  disk_list_unread: [
+    'error',
+    'failures.md#disks',
+    'A peer cannot read its list of disks. Make sure that a leader is reachable, so that a corrupt list is rebuilt. If the error persists, follow `shoal status`.',
+  ],
+  disk_media_errors: [
+    'warning',
+    'hardware.md#disk-health',
+    'A drive has new media errors, or very many.',
+  ],
+  disk_missing: [
+    'error',
+    'disaster-recovery.md#all-peer-directories-are-lost',
+    'After a recovery, a disk has not been added back, or has not yet reported its replicas.',
+  ],
+  disk_nearly_full: ['warning', 'capacity.md#thresholds', 'A disk is 80 % full.'],
+  disk_not_open: [
+    'warning',
+    'failures.md#disks',
+    'The peer could not open one of its disks, or is still opening it.',
+  ],
+  disk_overloaded: [
+    'warning',
+    'volume-options.md#overloaded-disks',
+    'A disk stays much busier than the others of its class.',
+  ],
+  disk_slower_than_class: [
+    'warning',
+    'failures.md#disks',
+    'A disk is much slower than the others of its class. Lower its weight with `shoal disk set ID --weight N`, or drain it. Do not drain it while its policies are degraded, or if no other disk can take its replicas.',
+  ],
+  disk_too_hot: [
+    'warning',
+    'hardware.md#disk-health',
+    'A drive is outside its temperature limits.',
+  ],
+  disk_worn: [
+    'warning',
+    'hardware.md#disk-health',
+    'A drive has used 80 % of its rated endurance.',
+  ],
+  disks_unused: [
+    'notice',
+    'policies.md#flash-and-hard-disks',
+    "No policy uses the cluster's hard disks, or none uses its flash disks.",
+  ],
+  docker_name_ambiguous: [
+    'warning',
+    'containers.md#names-and-files',
+    'Several volumes have the same label `docker.name`, so no container can start with that name. Remove the label from all but one.',
+  ],
+  drive_hung: [
+    'warning',
+    'failures.md#disks',
+    'The drive or the log device of a disk does not respond, or has only just resumed.',
+  ],
+  drive_removed: [
+    'warning',
+    'failures.md#disks',
+    'The drive or the log device of a disk has disappeared.',
+  ],
+  expiry_suspended: [
+    'warning',
+    'failures.md#when-expiry-is-suspended',
+    'No majority of the clocks agrees with the cluster time, so no lock or retention time ends.',
+  ],
+  file_system_stopped: [
+    'error',
+    'volumes.md#when-a-file-system-stops',
+    'A file system on a peer has stopped writing after an error.',
+  ],
+  flapping: [
+    'warning',
+    'failures.md#peers',
+    'A peer or disk fails repeatedly, so its resync is delayed.',
+  ],
+  growth_postponed: [
+    'notice',
+    'policies.md#the-default-policy',
+    'Shoal has not added a replica to the default policy, because the volumes would then have too little space, or be slower.',
+  ],
+  handover_stale: [
+    'warning',
+    'automation.md#attach-migrate-and-release',
+    'Two peers have had a volume for more than an hour, for a live migration. Unless the migration is still running, stop the machine on the wrong host, and run `shoal volume release`.',
+  ],
+  index_page_lost: [
+    'warning',
+    'failures.md#disks',
+    'A replica has an unreadable index page, and no other replica has replaced it yet.',
+  ],
+  io_waits: [
+    'error',
+    'failures.md#voters',
+    'Reads and writes are blocked, because replicas are unreachable and too few voters remain to evict them.',
+  ],
+  iscsi_secret_missing: [
+    'warning',
+    'iscsi-nvme.md#iscsi-access',
+    'No running gateway has the CHAP secret of a host. Run `shoal host set NAME --chap --secret-stdin`.',
+  ],
+  key_missing: [
+    'error',
+    'encryption.md#when-a-key-is-missing',
+    'A running peer lacks the cluster key.',
+  ],
+  last_copy_lost_writes: [
+    'error',
+    'disaster-recovery.md#the-last-in-sync-replica-is-lost',
+    'A disk was rolled back or has lost writes, and it held the last in-sync replica of some data, or a shard without which the data cannot be decoded.',
+  ],
+  leader_unreachable: [
+    'error',
+    'failures.md#network',
+    'This peer cannot reach the leader, but another voter can. Repair the link. Do not recover the cluster.',
+  ],
+  link_lossy: ['warning', 'networks.md#inspect-the-links', 'A network path loses packets.'],
+  link_relayed: [
+    'warning',
+    'networks.md#inspect-the-links',
+    'Two peers reach each other only through a third one.',
+  ],
+  link_slow: [
+    'warning',
+    'networks.md#inspect-the-links',
+    'A network path is much slower than the others.',
+  ],
+  listen_failed: [
+    'warning',
+    'install.md#ports',
+    'A peer cannot listen at its iSCSI portal or at the address of an NBD export, or has no certificate for that. It retries. Free the address, or choose another.',
+  ],
+  log_device_advised: [
+    'notice',
+    'policies.md#flash-and-hard-disks',
+    'In a policy that combines flash and hard disks, writes wait for hard disks that have no log device.',
+  ],
+  loop_failed: [
+    'warning',
+    'monitoring.md#logs',
+    "A background task of a peer, such as the reconciler or the snapshot schedules, fails unexpectedly, or has hung for five minutes. It is started again. Read the error in that peer's daemon log. Unless its machine is the cause, report the bug.",
+  ],
+  mapping_stale: [
+    'warning',
+    'volumes.md#attach-it-as-a-block-device',
+    'A forced detach has left a logical volume, a LUKS device or an array on the dead device.',
+  ],
+  margin_lost: [
+    'warning',
+    'monitoring.md#what-the-cluster-would-survive',
+    'One more failure would block writes or lose data, although the cluster is designed to survive it. If the status lists this under another problem, solve that problem; otherwise follow the step that it prints. Do not stop any peer meanwhile.',
+  ],
+  mirror_diverged: ['error', 'mirrors.md#fail-back', 'Both sides of a mirror are primaries.'],
+  mirror_failed: [
+    'warning',
+    'mirrors.md#errors',
+    'The latest attempt of a mirror has failed. It is retried.',
+  ],
+  mirror_late: ['warning', 'mirrors.md#watch-a-mirror', 'A mirror has missed two intervals.'],
+  mount_missing: [
+    'error',
+    'volumes.md#after-a-reboot',
+    'A volume that was mounted with `--persist` is not available at its directory.',
+  ],
+  movement_no_space: [
+    'warning',
+    'capacity.md#data-movement-that-does-not-fit',
+    'A rebuild, drain or rebalance has stopped, because it would fill a disk beyond 90 %.',
+  ],
+  nbd_export_down: [
+    'warning',
+    'nbd-vhost-user.md#when-the-peer-fails',
+    'The peer of an NBD export with TLS is down.',
+  ],
+  network_missing: [
+    'warning',
+    'networks.md#choose-the-networks',
+    'A peer with disks has no address in a replication network. Check its ports and addresses, or add its subnet to `--networks`.',
+  ],
+  no_leader: [
+    'error',
+    'failures.md#voters',
+    'This peer cannot reach a majority of voters. Start the voters or repair the network. Recover the cluster only if they are permanently lost.',
+  ],
+  no_margin: [
+    'notice',
+    'monitoring.md#what-the-cluster-would-survive',
+    'By its own settings, a policy would not survive the loss of a disk, a peer or a zone, or it keeps accepting writes when failures have left it no redundancy. Change the policy, unless that is intended.',
+  ],
+  no_placement: [
+    'warning',
+    'maintenance.md#add-capacity',
+    "A policy has no eligible disks. Add disks that match the policy's class and labels.",
+  ],
+  no_rebuild_headroom: [
+    'warning',
+    'capacity.md#room-for-the-loss-of-a-peer',
+    'If one peer were lost, its replicas would not fit on the others.',
+  ],
+  not_a_member: [
+    'error',
+    'maintenance.md#reuse-a-removed-peer',
+    'This peer was removed from the cluster. Stop it, or let it leave and join again. Do not recover the cluster.',
+  ],
+  only_log_lost: [
+    'error',
+    'disaster-recovery.md#a-majority-of-voters-is-lost',
+    "The only voter's consensus log is missing or outdated.",
+  ],
+  path_down: [
+    'warning',
+    'networks.md#inspect-the-links',
+    'A network path is down, and another one carries its traffic.',
+  ],
+  peer_cloned: [
+    'error',
+    'failures.md#voters',
+    'This peer is a clone of a running peer, and was refused. Stop it, delete its peer directory, and join it as a new peer. Do not remove the original.',
+  ],
+  peer_cut_off: [
+    'error',
+    'failures.md#network',
+    'One peer cannot reach a disk that the others can reach.',
+  ],
+  peer_down: ['warning', 'failures.md#peers', 'A peer is down.'],
+  peer_excluded: [
+    'error',
+    'failures.md#network',
+    'A running peer is kept out of replication, because its links have failed or are unreliable.',
+  ],
+  peer_maintenance: ['notice', 'maintenance.md#reboot-a-peer', 'A peer is in maintenance.'],
+  peer_silent: [
+    'warning',
+    'install.md#ports',
+    'No gossip arrives from a peer that the leader considers up. Check its daemon, and that its gossip port is reachable.',
+  ],
+  placement_blocked: [
+    'warning',
+    'maintenance.md#replace-a-working-disk',
+    'A drain has no eligible destination, or racks and zones are inconsistent.',
+  ],
+  project_full: [
+    'warning',
+    'projects.md#limits',
+    'A project uses more space than its limit, and gets no new volumes or snapshots.',
+  ],
+  protection_lost: [
+    'warning',
+    'snapshots.md#what-a-volume-is-owed',
+    'A volume used to get snapshots or backups, and no schedule takes them as often any more.',
+  ],
+  protection_shortened: [
+    'warning',
+    'snapshots.md#what-a-volume-is-owed',
+    'A shorter retention or lock will take effect within 7 days.',
+  ],
+  ranges_lost: [
+    'notice',
+    'disaster-recovery.md#all-replicas-are-lost',
+    'Parts of volumes were given up, and fail to read.',
+  ],
+  recovered_twice: [
+    'error',
+    'disaster-recovery.md#the-cluster-has-split',
+    'The cluster was recovered on two peers independently.',
+  ],
+  remote_api_failed: [
+    'warning',
+    'access.md#errors',
+    'A peer cannot open its API port or load its certificate, or the certificate is not being renewed.',
+  ],
+  replacement_waiting: [
+    'warning',
+    'maintenance.md#replace-a-peer',
+    '`shoal peer replace` is waiting for you to start the new peer, to add its disks, or to move clients off the old peer.',
+  ],
+  replica_unverified: [
+    'error',
+    'failures.md#only-one-replica-returns',
+    'The only available replica of some data has restarted, and no other replica has confirmed that it is current.',
+  ],
+  reservation_unmet: [
+    'warning',
+    'capacity.md#when-the-promise-is-at-risk',
+    'Thick volumes have reserved more than a disk has free.',
+  ],
+  restore_failed: [
+    'warning',
+    'restoring.md#damaged-backups',
+    'The latest attempt of a restore has failed. It is retried.',
+  ],
+  restore_incomplete: [
+    'warning',
+    'restoring.md#damaged-backups',
+    'A restore has skipped damaged ranges.',
+  ],
+  restricted_client: [
+    'notice',
+    'projects.md#restricted-clients',
+    'This peer is a restricted client, and reports only on itself.',
+  ],
+  schedule_failed: [
+    'warning',
+    'snapshots.md#schedules',
+    'A schedule selects no volume, or cannot take the snapshot of a volume or a group.',
+  ],
+  schedule_open: [
+    'notice',
+    'projects.md#what-labels-and-names-select',
+    'A schedule of a group or of backups dates from release 1.1, so the users of any project can add their volumes to it by setting a label. Remove the schedule, and add it again.',
+  ],
+  scrub_overdue: [
+    'warning',
+    'volumes.md#verify-the-data',
+    'A disk has had no complete scrub for two intervals and a day. Run `shoal disk scrub ID` on its peer. Widen the window, or lengthen the interval.',
+  ],
+  service_degraded: [
+    'warning',
+    'shares.md#inspect-a-share',
+    'A peer of a service, a share, or an NVMe or iSCSI export is down, cannot serve it, cannot reach its clients or differs from the serving peer; or its file system is full or has stopped.',
+  ],
+  service_disabled: [
+    'warning',
+    'shares.md#change-or-end-a-share',
+    'The operator or a cluster recovery has disabled a service, a share, or an NVMe or iSCSI export.',
+  ],
+  service_down: [
+    'error',
+    'shares.md#inspect-a-share',
+    'No peer serves a service, a share, or an NVMe or iSCSI export. This is brief during a fail-over.',
+  ],
+  service_unsupervised: [
+    'warning',
+    'services.md#upgrade-its-packages',
+    'The operator has suspended the supervision of a service, which is therefore not restarted.',
+  ],
+  shards_recovering: [
+    'error',
+    'disaster-recovery.md#too-few-shards-are-left',
+    'After `shoal volume recover`, erasure-coded placement groups are offline until they have enough shards again.',
+  ],
+  share_damaged: [
+    'warning',
+    'shares.md#repair-a-share',
+    '`shoal share check` has found errors in the file system of a share.',
+  ],
+  share_unencrypted: [
+    'notice',
+    'shares.md#limits',
+    'An SMB share dates from release 2.0 or earlier, and accepts clients that do not encrypt. Run `shoal share set` with `--require-encryption`, or with `--no-require-encryption` to keep such clients.',
+  ],
+  single_replica: [
+    'notice',
+    'policies.md#the-default-policy',
+    'Volumes have one replica, so the loss of a disk loses data.',
+  ],
+  single_voter: [
+    'warning',
+    'two-servers.md#two-servers',
+    'The cluster has one voter. With two peers and no tie-breaker, this is only a notice.',
+  ],
+  snapshot_late: [
+    'warning',
+    'snapshots.md#schedules',
+    'A snapshot schedule has missed two intervals.',
+  ],
+  snapshot_space_exceeded: [
+    'warning',
+    'snapshots.md#limit-their-space',
+    'The snapshots of a volume hold more than their limit, or than a nearly full pool has left.',
+  ],
+  state_backup_stale: [
+    'warning',
+    'disaster-recovery.md#the-disks-are-newer-than-their-state',
+    'The cluster state no longer fits into its backup on some disks. A recovery that depends on those disks may return to an older state, which does not match their data. Delete snapshots, purge volumes, or replace those disks with larger ones.',
+  ],
+  state_diverged: [
+    'warning',
+    'failures.md#a-command-meets-an-internal-error',
+    'A change of the cluster state failed on some peers and succeeded on others, because they run different versions.',
+  ],
+  system_disk_failed: [
+    'error',
+    'monitoring.md#the-system-disk',
+    'A peer cannot write to the disk that holds its directory, because that is full, read-only, failing or hung. The peer serves I/O, but cannot vote or take over a service.',
+  ],
+  system_disk_low: [
+    'warning',
+    'monitoring.md#the-system-disk',
+    "The file system of a peer's directory is nearly full, or Shoal is already using its reserve there.",
+  ],
+  system_disk_slow: [
+    'warning',
+    'monitoring.md#the-system-disk',
+    "Durable writes to a peer's directory take more than 2 s.",
+  ],
+  task_paused: [
+    'warning',
+    'maintenance.md#background-tasks',
+    'The operator has paused the rebuild, or the scrubs of a disk.',
+  ],
+  tie_break_lost: [
+    'error',
+    'two-servers.md#what-happens-in-a-failure',
+    'The other of two voters has won the tie-break.',
+  ],
+  tie_break_unconfirmed: [
+    'error',
+    'two-servers.md#start-only-one-peer',
+    'This peer has won the tie-break, but has not reached the other voter since its start.',
+  ],
+  tie_breaker_failed: [
+    'warning',
+    'two-servers.md#set-a-tie-breaker',
+    'A voter cannot use the tie-breaker. Without a leader, this is an error.',
+  ],
+  tie_breaker_pending: [
+    'warning',
+    'two-servers.md#set-a-tie-breaker',
+    'The tie-breaker is not ready yet. Wait a few seconds before stopping a peer.',
+  ],
+  token_expiring: [
+    'warning',
+    'access.md#tokens-and-the-audit-trail',
+    'A token that is in use expires within two weeks, or has expired.',
+  ],
+  upgrade_unfinished: [
+    'notice',
+    'upgrading.md#the-cluster-level',
+    'This peer runs a new release, and `shoal cluster upgrade` has yet to finish. At level 3 it is a warning.',
+  ],
+  volume_key_lost: [
+    'error',
+    'encryption.md#when-a-key-is-missing',
+    'The key of an encrypted volume was lost in a cluster recovery under release 1.0.',
+  ],
+  volumes_stranded: [
+    'error',
+    'volumes.md#move-it-to-another-peer',
+    'Volumes are attached or exported only on a peer that is down, and is not in maintenance. Start it, or attach them elsewhere.',
+  ],
+  voter_lost_log: [
+    'warning',
+    'failures.md#voters',
+    'A peer lost its consensus log and can no longer vote.',
+  ],
+  write_cache_unflushed: [
+    'error',
+    'hardware.md#write-caches',
+    'A drive has a write cache that Linux does not flush, so a power failure can lose acknowledged writes. Run the commands in the message, and remove what has changed the setting.',
+  ],
+  writes_blocked: [
+    'error',
+    'failures.md#peers',
+    'Fewer than `min_in_sync` replicas or shards are available. Start the peers or check the disks that `shoal status` names. Writes resume by themselves.',
+  ],
+  writes_waiting: [
+    'error',
+    'nbd-vhost-user.md#vhost-user-blk',
+    'Virtual machines on vhost-user are stalled, because their writes need space.',
+  ],
+  zone_down: [
+    'warning',
+    'two-servers.md#failures-of-sites-and-links',
+    'All peers of a zone are down, or cut off from the other zones.',
+  ],
+}
