@@ -9,7 +9,7 @@ export interface PolicySpace {
   available: number | null
 }
 
-/** Returns a phrase that says so if a volume of `size` bytes could never be filled, or else null. */
+/** Returns a phrase for a warning if a volume of `size` bytes could never be filled, or else null. */
 export function describeOversize(
   size: number,
   { name, used, available }: PolicySpace,

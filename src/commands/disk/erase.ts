@@ -9,7 +9,8 @@ export default class DiskErase extends ShoalCommand {
     'The data of volumes remains on a disk after its removal. This command overwrites every ' +
     'block of a disk or a log device on this machine, and needs no daemon. It refuses a disk that ' +
     'is in use, that the cluster of a running daemon still has, or that other software has ' +
-    'written. An interrupted erasure leaves a label that says so, and can be repeated.\n\n' +
+    'written. If the command is interrupted, Shoal reports the disk as partly erased until you ' +
+    'repeat it.\n\n' +
     'A drive may keep old data in its spare blocks. Only its own secure erase reaches those.'
   static override examples = ['<%= config.bin %> disk erase /dev/sdb --confirm /dev/sdb']
   static override args = {

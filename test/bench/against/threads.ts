@@ -23,7 +23,7 @@ export function watchThreads(peers: readonly PeerInfo[]) {
     const io_us = busiest(0, 'io-')
     return {
       io_us,
-      // Without link threads, as in release 1.0, the I/O thread does their work.
+      // Without link threads, the I/O thread does their work.
       link_us: busiest(0, 'link-') || io_us,
       local_store_us: busiest(0, 'store-'),
       store_us: stores.reduce((sum, us) => sum + us) / stores.length,

@@ -70,7 +70,7 @@ export const namedSchedules = defineKind({
     ['backup_target', target ?? undefined],
   ],
   create: (wanted, context) => {
-    // A schedule that selects every volume must say so, with an empty list.
+    // A schedule that selects every volume must state that with an empty list.
     if (!wanted.policy && !wanted.project && !wanted.volumes) required(wanted.labels, 'labels')
     return setSchedule(wanted, context)
   },
