@@ -43,22 +43,21 @@ function contents(): string {
       .filter(path => !listed.has(path) && listed.add(path))
       .map(path => `${'  '.repeat(depth)}- [${titleOf(path)}](${siteName(path)})`)
   const guide = 'docs/operating/README.md'
-  const byTask = pages
-    .get(guide)!
-    .match(linkTarget)!
-    .map(target => join(dirname(guide), target))
-  const operating = [guide, ...byTask, ...documents].filter(
-    path => dirname(path) === dirname(guide),
-  )
+  // In the guide's table, a row names one page, and begins a part of the site if it names a task.
+  const rows = [...pages.get(guide)!.matchAll(/^\|([^|]*)\| \[.*?\]\((.*?)\)/gm)]
+  const byTask = () =>
+    rows.flatMap(([, task, page]) => [
+      ...(task!.trim() ? [`# ${task!.trim()}`] : []),
+      ...entries(0, [join(dirname(guide), page!)]),
+    ])
   const internals = (path: string) => [
     ...entries(1, [path]),
     ...entries(2, pagesIn(path.replace(/\.md$/, ''))),
   ]
   const lines = [
     '# Summary',
-    ...entries(0, ['README.md']),
-    '# Operating',
-    ...entries(0, operating),
+    ...entries(0, ['README.md', guide]),
+    ...byTask(),
     '# Reference',
     ...entries(0, [
       ...pagesIn('docs/reference'),
