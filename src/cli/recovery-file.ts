@@ -33,7 +33,7 @@ export async function setClusterKey(api: ApiClient, path: string, replaces: stri
   const key =
     `# The key ${id.toString('hex')} of the Shoal cluster ${name}. Keep it secret, and keep it safe.\n` +
     `shoal-cluster-key-1 ${Buffer.concat([secret, id]).toString('base64url')}\n`
-  await createFile(path, key).catch(thrown => {
+  await createPrivateFile(path, key).catch(thrown => {
     throw fileError('create', path, thrown)
   })
   return api.call('key.set', { body: { key, replaces } }).catch(async thrown => {
@@ -45,7 +45,8 @@ export async function setClusterKey(api: ApiClient, path: string, replaces: stri
   })
 }
 
-async function createFile(path: string, text: string): Promise<void> {
+/** Durably creates a file that only its owner can read. It fails with `EEXIST` rather than overwrite one. */
+export async function createPrivateFile(path: string, text: string): Promise<void> {
   const file = await open(path, 'wx', 0o600)
   await file
     .writeFile(text)

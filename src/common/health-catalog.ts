@@ -65,6 +65,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'backups.md#what-an-intruder-can-write',
     'A target has objects, versions or delete markers that Shoal has not written.',
   ],
+  backup_unencrypted: [
+    'notice',
+    'backups.md#add-a-key-later',
+    'A backup target from an earlier release has no key, so its backups can be read and forged.',
+  ],
   backup_unverified: [
     'warning',
     'backups.md#verify',

@@ -11,6 +11,7 @@ import { allServices } from '../../src/state/exports/services.ts'
 import { shareSpec } from '../../src/state/exports/share-spec.ts'
 import { newWorkload, workloadWrite } from '../../src/state/exports/workloads.ts'
 import { askData, propose } from '../helpers/cluster/data-socket.ts'
+import { addPlainTarget } from '../helpers/cluster/plain-target.ts'
 import type { ModelledCluster } from '../helpers/cluster/rescue.ts'
 import { noise } from '../helpers/cluster/site.ts'
 import { until } from '../helpers/until.ts'
@@ -25,7 +26,7 @@ export async function createSchedules(demo: ModelledCluster) {
     demo.images.set(`${volume}@group`, Buffer.from(demo.images.get(volume)!))
   await demo.run(`schedule add --volume shared --every ${century} --keep ${century}`)
   mkdirSync(join(demo.dir, 'backups'))
-  await demo.run(`backup target add nas file://${join(demo.dir, 'backups')}`)
+  await demo.run(await addPlainTarget(line => demo.run(line), 'nas', join(demo.dir, 'backups')))
   const snapshot = await demo.backUp('lun', 'nas')
   await demo.run(`schedule add --volume lun --to nas --every ${century} --keep ${century}`)
   return { target: 'nas', directory: 'backups', volume: 'lun', snapshot }

@@ -25,7 +25,7 @@ export class Site {
 
   async setUp(lock_ms: number | null): Promise<void> {
     const access = { endpoint: 'http://s3', access_key_id: 'id', secret_access_key: 'secret' }
-    const body = { name: 'vault', url: 's3://vault', key: null, lock_ms, ...access }
+    const body = { name: 'vault', url: 's3://vault', key: null, encrypt: false, lock_ms, ...access }
     await this.stage.require(this.cluster, 'backup_target.add', { body })
     await this.stage.createVolume(this.cluster, 'db', {})
   }

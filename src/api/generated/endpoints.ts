@@ -137,6 +137,7 @@ export const endpoints = {
   'replica.commit': 'POST /v1/replicas/commit',
   'channel.wait': 'POST /v1/channels/wait',
   'backup_target.add': 'POST /v1/backup-targets',
+  'backup_target.set': 'POST /v1/backup-targets/:name/key',
   'backup_target.list': 'GET /v1/backup-targets',
   'backup_target.remove': 'DELETE /v1/backup-targets/:name',
   'backup_target.verify': 'POST /v1/backup-targets/:name/verification',

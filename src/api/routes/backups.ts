@@ -40,6 +40,15 @@ export const bucketFields = {
   ),
 }
 
+const keyFields = {
+  key: OrNull(
+    Secret(Type.String({ maxLength: 4096, description: 'an age identity, which encrypts' })),
+  ),
+  encrypt: Type.Optional(
+    Type.Boolean({ description: 'false declines a key, which a new target otherwise needs' }),
+  ),
+}
+
 const Tier = Strict({
   period_ms: Interval('the first backup of each such period is kept'),
   count: Type.Integer({ minimum: 1, maximum: 100_000, description: 'the number of periods' }),
@@ -177,9 +186,7 @@ export const backupRoutes = {
           description: 's3://BUCKET/PREFIX or file:///DIRECTORY',
         }),
         ...bucketFields,
-        key: OrNull(
-          Secret(Type.String({ maxLength: 4096, description: 'an age identity, which encrypts' })),
-        ),
+        ...keyFields,
         lock_ms: Type.Optional(
           Nullable(
             Interval(
@@ -203,6 +210,29 @@ export const backupRoutes = {
       if (input.body.peer_credentials)
         requireLocalCaller(input, 'using the credentials of the peers')
       return input.services.sites.targets.add(input.body)
+    },
+  ),
+  'backup_target.set': define(
+    {
+      endpoint: 'POST /v1/backup-targets/:name/key',
+      needsVoter: true,
+      summary: 'Give a backup target without a key one, or decline that',
+      params: Type.Object({ name: Name }),
+      body: Type.Object(keyFields),
+      reply: Type.Object({
+        ...TargetSchema.properties,
+        earlier: Nullable(
+          Type.String({ description: 'the target that has the backups from before the key' }),
+        ),
+      }),
+    },
+    async input => {
+      const { targets } = input.services.sites
+      const { name } = input.params
+      const { url = '' } = (await targets.list()).find(one => one.name === name) ?? {}
+      if (input.body.key !== null && url.startsWith('file:'))
+        requireLocalCaller(input, 'adding a directory')
+      return targets.setKey(name, input.body)
     },
   ),
   'backup_target.list': define(

@@ -1,5 +1,6 @@
 // Runs the workloads of the comparison on a new cluster of each build. It uses only the commands and
 // API routes that every revision since 7fc13e11 has.
+
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, readFileSync, rmSync, statSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
@@ -8,6 +9,7 @@ import { poll } from '../../../src/common/clock.ts'
 import { apiOf, createVolume, exportAt } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { isHealthy } from '../../helpers/cluster/health.ts'
+import { addPlainTarget } from '../../helpers/cluster/plain-target.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { clusterCpuSeconds } from '../io/costs.ts'
 import { measure, type Shape } from '../io/fio-result.ts'
@@ -199,7 +201,8 @@ async function measureRestore({ demo, sizes }: Setup) {
   const shoal = (line: string) => demo.json('p1', ...line.split(' '))
   const directory = join(demo.dir, 'backups')
   mkdirSync(directory)
-  await shoal(`backup target add bench file://${directory}`)
+  const help = async (line: string) => (await demo.shoal('p1', ...line.split(' '))).stdout
+  await shoal(await addPlainTarget(help, 'bench', directory))
   await createVolume(api, 'saved', volumeBytes)
   const { id, uri } = await exportAt(api, 'saved', { limitMs: hangGuardMs })
   const job = ['--name=fill', '--rw=write', '--bs=1M', '--iodepth=4', `--size=${volumeBytes}`]

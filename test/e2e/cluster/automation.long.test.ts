@@ -119,7 +119,7 @@ test('each command changes something once', async () => {
     'alert target remove a --if-exists',
     'token create t --role viewer --if-absent',
     'token revoke t --if-exists',
-    `backup target add nas file://${inDir('nas')}/ --if-absent`,
+    `backup target add nas file://${inDir('nas')}/ --if-absent --no-encrypt`,
     'backup target remove nas --if-exists',
     `key create --recovery-file ${inDir('key')} --if-absent`,
     'cluster set --rebuild-after 1h',
@@ -147,7 +147,7 @@ test('a file with exports and backups is applied, dumped, changed and pruned', a
     [[volume]]\nname = "tls"\nsize = "8MiB"\nencrypt = true
     [[iscsi_export]]\nvolume = "v"\npeers = ["p1"]\n${access}
     [[nbd_export]]\nvolume = "tls"\npeer = "p3"\nlisten = "127.0.0.1:13809"\nhosts = ["kvm"]
-    [[backup_target]]\nname = "nas"\nurl = "file://${inDir('nas')}"
+    [[backup_target]]\nname = "nas"\nurl = "file://${inDir('nas')}"\nencrypt = false
     [[schedule]]\nname = "nightly"\nlabels = ["team"]\ntarget = "nas"\nevery = "1w"\nat = "Sun 02:30"\nkeep = "4w"
     [[backup_schedule]]\nvolume = "build"\ntarget = "nas"\nevery = "1d"\nkeep = "7d,4w"`
   const apply = (flags = '') => outcome(`apply ${inDir('more.toml')}${flags}`)

@@ -46,7 +46,7 @@ test('mirrors, portals and verifications are created, dumped, changed and pruned
     [[remote]]\nname = "far"\nurls = ${JSON.stringify(urls)}\ntoken_file = "token"\nca_file = "far.pem"
     [[portal]]\npeer = "p1"\naddress = "127.0.0.1:${port}"
     [[backup_verification]]\ntarget = "nas"\nevery = "1w"
-    [[backup_target]]\nname = "nas"\nurl = "file://${inDir('nas')}"`)
+    [[backup_target]]\nname = "nas"\nurl = "file://${inDir('nas')}"\nencrypt = false`)
   assert.is(created.length, 6)
   assert.equal(
     (await far.api.call('mirror.list')).map(one => one.role),

@@ -54,7 +54,9 @@ async function expectRestore(
   const { backup, images, level } = source.contents
   const { directory, volume, snapshot } = backup
   const restored = `restored-${level}`
-  await cluster.run(`backup target add ${target} file://${source.pathOf(directory)} --replace`)
+  await cluster.run(
+    `backup target add ${target} file://${source.pathOf(directory)} --replace --no-encrypt`,
+  )
   await cluster.run(
     `backup restore ${target}/${volume}@${snapshot} ${restored} --policy three --wait`,
   )

@@ -286,13 +286,19 @@ test('a volume is backed up to a bucket, and restored from it', async () => {
   await s3.start(join(near.dir, 's3'))
   await s3.createBucket('backups')
   await tab.go('Backups')
-  await act('Add target', {
+  await tab.button('Add target').click()
+  await tab.fill({
     Name: 'offsite',
     Bucket: 's3://backups/near',
     Endpoint: `http://127.0.0.1:${s3.port}`,
     'Access key': s3Account.access_key_id,
     Secret: s3Account.secret_access_key,
   })
+  commands.push(await textOf(tab.dialog.locator('.command code')))
+  await tab.dialog.locator('button[type=submit]').click()
+  assert.match(await textOf(tab.dialog.locator('.secret')), /^AGE-SECRET-KEY-1/)
+  await tab.button('Done').click()
+  assert.ok((await near.api.call('backup_target.list'))[0]!.encrypted)
   await act('Add schedule', { Volume: 'staging' })
   await until(
     'the backup',

@@ -81,7 +81,7 @@ test.after(async () => {
 
 test('schedules freeze the guest in turn, and take its disks at one instant', async () => {
   mkdirSync(join(site.dir, 'nas'))
-  await site.run(`backup target add nas file://${site.dir}/nas`)
+  await site.run(`backup target add nas file://${site.dir}/nas --no-encrypt`)
   await writeFile(join(agent.dir, 'note'), 'never synced')
   const add = (line: string) => site.run(`schedule add ${line} --all --freeze --every 1d --keep 2d`)
   await Promise.all([add('near'), add('far --to nas')])

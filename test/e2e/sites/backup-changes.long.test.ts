@@ -14,7 +14,7 @@ const list = () => site.api.call('backup.list', { params: { name: 'nas' } })
 const rename = (name: string, to: string) =>
   site.api.call('volume.rename', { params: { name }, body: { name: to } })
 const moveTo = (folder: string) =>
-  site.run(`backup target add nas file://${join(site.dir, folder)} --replace`)
+  site.run(`backup target add nas file://${join(site.dir, folder)} --replace --no-encrypt`)
 
 before(test, async () => {
   await site.up('--peers', '1', '--disk-size', '256MiB', '--no-volume')

@@ -218,7 +218,7 @@ test('the export of a renamed volume is deleted by the name that has created it'
 test('the backups of release 1.0 can be read, with and without a key', async () => {
   for (const kind of ['plain', 'encrypted'] as const) {
     unpackGoldenTarget(kind, file(kind))
-    const key = kind === 'plain' ? '' : ` --key-file ${file('key')}`
+    const key = kind === 'plain' ? ' --no-encrypt' : ` --key-file ${file('key')}`
     await site.run(`backup target add ${kind} file://${file(kind)}${key}`)
     await assertImage(await exportOf(`${kind}/gold`), goldenImage())
     await site.run(`export delete ${kind}/gold`)
@@ -227,7 +227,7 @@ test('the backups of release 1.0 can be read, with and without a key', async () 
 
 test('a damaged or missing part fails its own reads, and never shows older data', async () => {
   mkdirSync(file('nas'))
-  await site.run(`backup target add nas file://${file('nas')}`)
+  await site.run(`backup target add nas file://${file('nas')} --no-encrypt`)
   await createVolume(site.api, 'torn', MiB)
   await site.write('torn', Buffer.alloc(MiB), 0, Buffer.alloc(MiB, 1))
   await site.backUp('torn', 'nas')

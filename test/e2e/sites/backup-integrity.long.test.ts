@@ -31,7 +31,7 @@ const directory = join(site.dir, 'nas')
 
 async function addTarget(name: string): Promise<void> {
   mkdirSync(join(site.dir, name))
-  await site.run(`backup target add ${name} file://${join(site.dir, name)}`)
+  await site.run(`backup target add ${name} file://${join(site.dir, name)} --no-encrypt`)
 }
 
 const list = (volume: string) =>

@@ -146,7 +146,7 @@ test('a rollback trusts no snapshot that precedes an accepted loss of data', asy
 test('a range that a backup lists, but does not have, is restored from the backup before', async () => {
   const directory = join(site.dir, 'nas')
   mkdirSync(directory)
-  await site.run(`backup target add nas file://${directory}`)
+  await site.run(`backup target add nas file://${directory} --no-encrypt`)
   const image = Buffer.alloc(MiB)
   await createVolume(site.api, 'listed', image.length)
   await site.write('listed', image, 0, noise(1, MiB))

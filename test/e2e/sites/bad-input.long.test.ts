@@ -167,10 +167,10 @@ test('a paused destination refuses points, and its own retention deletes them', 
 
 test('a backup refuses a directory that is not mounted, and continues when it is', async () => {
   assert.match(
-    await a.run(`backup target add nas file://${directory}/none`, exitCode.failed),
+    await a.run(`backup target add nas file://${directory}/none --no-encrypt`, exitCode.failed),
     'check that the directory exists',
   )
-  await a.run(`backup target add nas file://${directory}`)
+  await a.run(`backup target add nas file://${directory} --no-encrypt`)
   renameSync(directory, `${directory}.away`)
   assert.match(
     await a.run('backup create db --to nas --wait', exitCode.unreachable),

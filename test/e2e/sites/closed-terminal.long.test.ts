@@ -35,7 +35,8 @@ test('the status is not OK until the schedule and the export are back', async ()
     await site.up('--peers', '1', '--disk-size', '256MiB', '--no-volume')
   const nas = join(fresh.dir, 'nas')
   mkdirSync(nas)
-  for (const site of [old, fresh]) await site.run(`backup target add nas file://${nas}`)
+  for (const site of [old, fresh])
+    await site.run(`backup target add nas file://${nas} --no-encrypt`)
   await backUpAndLose()
 
   const { api } = fresh

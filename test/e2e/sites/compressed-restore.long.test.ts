@@ -22,7 +22,7 @@ test('the restored volume fits beside the original', async () => {
   }
   const directory = join(site.dir, 'backups')
   mkdirSync(directory)
-  await site.run(`backup target add nas file://${directory}`)
+  await site.run(`backup target add nas file://${directory} --no-encrypt`)
   await site.restore('nas', 'db', await site.backUp('db', 'nas'), 'copy')
   await site.withExport('copy', uri => qemuIo(uri, ...pieces.map(piece => `read ${piece}`)))
   const { compressed, used } = await site.api.call('volume.show', { params: { name: 'copy' } })

@@ -119,7 +119,8 @@ test('streams, backups and mirrors carry it, in full and as changes', async () =
   await a.assertContent('copy', image)
 
   mkdirSync(inDir('backups'))
-  for (const site of [a, b]) await site.run(`backup target add nas file://${inDir('backups')}`)
+  for (const site of [a, b])
+    await site.run(`backup target add nas file://${inDir('backups')} --no-encrypt`)
   await a.backUp('odd', 'nas')
   await a.run('mirror create m odd --to far --every 1d --wait')
   await changeLastSector(5)

@@ -49,7 +49,15 @@ before(test, async () => {
   await garage(`key import --yes -n k ${account.access_key_id} ${account.secret_access_key}`)
   await garage('bucket allow --read --write backups --key k')
   const place = { url: 's3://backups/a', endpoint: `http://127.0.0.1:${port}`, region: 'garage' }
-  const body = { name: 'far', ...place, ...account, ca: null, key: null, replace: false }
+  const body = {
+    name: 'far',
+    ...place,
+    ...account,
+    ca: null,
+    key: null,
+    encrypt: false,
+    replace: false,
+  }
   await site.api.call('backup_target.add', { body })
 })
 test.after(async () => {

@@ -181,7 +181,7 @@ test('without a key, valid versions that differ are refused, and none is guessed
     one => one.key.includes('manifests/') && one.key.includes('/000001.'),
   )!
   s3.add(key, JSON.stringify({ ...JSON.parse(`${body}`), block_size: 512 }), backdated())
-  await addTarget('plain', 'plain', { lock_ms: dayMs, key: null })
+  await addTarget('plain', 'plain', { lock_ms: dayMs, key: null, encrypt: false })
   assert.match((await failure(startRestore('plain', 'gold'), 'would_lose_data')).why!, 'disputed')
   assert.ok((await findingsOf('plain')).includes('backup_tampered'))
   await removeTarget('plain')

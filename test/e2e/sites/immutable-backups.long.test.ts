@@ -25,7 +25,7 @@ const [MiB, hourMs] = [2 ** 20, 3_600_000]
 /** Adds a target for the bucket `plain` through the API, with some of its fields changed. */
 function addPlain(changes: object) {
   const place = { name: 'plain', url: 's3://plain/a', endpoint: minio.endpoint, region: null }
-  const rest = { ca: readFileSync(minio.caFile!, 'utf8'), key: null, replace: true }
+  const rest = { ca: readFileSync(minio.caFile!, 'utf8'), key: null, encrypt: false, replace: true }
   return old.api.call('backup_target.add', {
     body: { ...place, ...s3Account, ...rest, ...changes },
   })
@@ -97,7 +97,7 @@ test('a virtual-hosted bucket is reached through a proxy, whose password is neve
 })
 
 test('a voter gets its credentials with a web identity, once it has a valid token', async () => {
-  const add = `backup target add role s3://plain/role --endpoint ${minio.endpoint} --peer-credentials`
+  const add = `backup target add role s3://plain/role --endpoint ${minio.endpoint} --peer-credentials --no-encrypt`
   writeFileSync(file('token'), 'an invalid token')
   const { code, stderr } = await old.shoal('p1', ...add.split(' '))
   assert.ok(code !== 0 && stderr.includes('cannot get credentials'), stderr)

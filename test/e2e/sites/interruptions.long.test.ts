@@ -49,7 +49,7 @@ test('the next steps lead a mirror and a backup past a lost block', async () => 
   await createVolume(a.api, 'v', image.length)
   await a.write('v', image, 0, noise(2, MiB))
   mkdirSync(join(a.dir, 'nas'))
-  await a.run(`backup target add nas file://${a.dir}/nas`)
+  await a.run(`backup target add nas file://${a.dir}/nas --no-encrypt`)
   await a.run('mirror create m v --to far --every 1d --wait')
   const [good] = await b.snapshotsOf('v')
   await a.write('v', image, 2 * MiB, Buffer.alloc(4096, 0x5e))

@@ -87,7 +87,7 @@ test('a server that only pretends to lock is not accepted as immutable', async (
   try {
     await rclone.start(file('rclone'))
     await rclone.createBucket('pretended', { hasLock: true })
-    const add = `backup target add weak s3://pretended/a ${rclone.flags} --credentials-file ${file('account')}`
+    const add = `backup target add weak s3://pretended/a ${rclone.flags} --credentials-file ${file('account')} --no-encrypt`
     assert.match(
       await fresh.run(`${add} --immutable-for 1h`, exitCode.conflict),
       'does not lock objects',

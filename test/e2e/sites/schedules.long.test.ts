@@ -32,7 +32,7 @@ const untilIdle = () =>
 before(test, async () => {
   await site.up('--disk-size', '256MiB', '--no-volume')
   mkdirSync(nas)
-  await site.run(`backup target add nas file://${nas}`)
+  await site.run(`backup target add nas file://${nas} --no-encrypt`)
   for (const name of ['data', 'wal', 'other']) await createVolume(site.api, name, MiB)
   for (const name of ['data', 'wal']) await site.run(`volume label ${name} app=shop`)
 })

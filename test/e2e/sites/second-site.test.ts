@@ -90,7 +90,14 @@ test('a planned switch-over loses nothing, and reverses the direction', async ()
 test('another cluster restores an incremental backup from the directory alone', async () => {
   const directory = join(b.dir, 'backups')
   mkdirSync(directory)
-  const body = { name: 'nas', url: `file://${directory}`, key: null, replace: false, ...unset }
+  const body = {
+    name: 'nas',
+    url: `file://${directory}`,
+    key: null,
+    encrypt: false,
+    replace: false,
+    ...unset,
+  }
   for (const site of [a, b]) await site.api.call('backup_target.add', { body })
   await b.backUp('db', 'nas')
   await b.write('db', image, MiB, Buffer.concat([noise(5, 4096), Buffer.alloc(8192)]))

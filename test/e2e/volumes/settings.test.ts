@@ -221,7 +221,7 @@ test('every client gives a policy every setting, or none', async () => {
 
 test('a restore brings every setting back, also one that overrides the policy', async () => {
   mkdirSync(join(site.dir, 'nas'))
-  await site.run(`backup target add nas file://${join(site.dir, 'nas')}`)
+  await site.run(`backup target add nas file://${join(site.dir, 'nas')} --no-encrypt`)
   const overriding = { policy: 'api', compress: false, cache: false }
   for (const values of [...volumeSamples(volumeSettings), overriding]) {
     const { name: volume, settings } = await create(`saved${++serial}`, small, values)

@@ -38,7 +38,7 @@ before(test, async () => {
   await demo.up('--disk-size', '256MiB')
   for (const name of ['common', 'shop']) {
     mkdirSync(join(demo.dir, name))
-    await run(`backup target add ${name} file://${join(demo.dir, name)}`)
+    await run(`backup target add ${name} file://${join(demo.dir, name)} --no-encrypt`)
   }
   await createVolume(admin(), 'debian')
   await io('debian', 'write -P 9 0 1M')

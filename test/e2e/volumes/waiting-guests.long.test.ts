@@ -40,7 +40,7 @@ test('a restored volume has the serial number of the original', async () => {
   const serial = await (await startOn('original')).serial()
   assert.match(serial, /^shoal-\d+$/)
   mkdirSync(join(pool.demo.dir, 'nas'))
-  await shoal(`backup target add nas file://${pool.demo.dir}/nas`)
+  await shoal(`backup target add nas file://${pool.demo.dir}/nas --no-encrypt`)
   await shoal('backup create original --to nas --wait')
   await shoal('backup restore nas/original restored --with-settings --wait')
   assert.is(await (await startOn('restored')).serial(), serial)

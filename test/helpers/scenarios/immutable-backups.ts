@@ -57,7 +57,7 @@ export class ImmutableRig {
   async followGuide(site: Site, text: string, time = ''): Promise<void> {
     for (const line of text.match(/(?<=^(?: {4,}| +\$ )shoal ).+/gm)!) {
       const placed = line.replace(
-        'BUCKET/PREFIX --key-file backup.key',
+        /BUCKET\/PREFIX --(new-)?key-file backup.key/,
         `locked/site ${this.#access}`,
       )
       await site.run(placed.replace('2030-01-31T14:00:00Z', time))

@@ -244,6 +244,7 @@ export class Backups implements Workload, BackupPromises {
       name: target,
       url: `s3://${name}`,
       key: this.#hasKey ? ageKey : null,
+      encrypt: this.#hasKey,
       lock_ms,
       ...access,
     }

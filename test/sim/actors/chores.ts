@@ -96,7 +96,9 @@ export class Chores {
     const account = { endpoint: 'http://s3', access_key_id: 'id', secret_access_key: 'secret' }
     const addTarget = () => {
       const bucket = new SimBucket(this.#stage.world, name, false)
-      return call('backup_target.add', { body: { name, url: `s3://${bucket.name}`, ...account } })
+      return call('backup_target.add', {
+        body: { name, url: `s3://${bucket.name}`, encrypt: false, ...account },
+      })
     }
     return [
       {

@@ -63,6 +63,8 @@ test('the commands here have every flag for a file', async () => {
   const { commands } = await loadCommands(packageRoot, 'source')
   const flags = new Set(commands.flatMap(one => Object.keys(one.flags)))
   const isTried = (flag: string) => lines.some(line => line.includes(`--${flag} /dev/zero`))
+  // It names a file to create.
+  flags.delete('new-key-file')
   assert.equal(
     [...flags].filter(flag => flag.endsWith('-file') && !isTried(flag)),
     [],

@@ -29,7 +29,7 @@ async function backUpDaily(stage: Stage): Promise<string[]> {
   const cluster = stage.addCluster('a')
   const account = { endpoint: 'http://s3', access_key_id: 'id', secret_access_key: 'secret' }
   await stage.require(cluster, 'backup_target.add', {
-    body: { name: 'vault', url: 's3://vault', ...account },
+    body: { name: 'vault', url: 's3://vault', encrypt: false, ...account },
   })
   await stage.require(cluster, 'volume.create', { body: { name: 'db', size: blocks * blockBytes } })
   for (let at = 0; at < blocks; at++) cluster.storage.write(cluster.state.volumes[0]!, at, 1)

@@ -71,7 +71,7 @@ done
 
 step "a mounted backup takes no links"
 mkdir /var/lib/shoal/backups
-check shoal backup target add local file:///var/lib/shoal/backups
+check shoal backup target add local file:///var/lib/shoal/backups --no-encrypt
 check shoal backup create ext4 --to local --wait
 check shoal mount local/ext4 /mnt/copy
 seq 10000 | check cmp - /mnt/copy/numbers

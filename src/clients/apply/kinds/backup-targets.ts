@@ -1,4 +1,5 @@
 // The sections `[[backup_target]]` and `[[backup_verification]]` of a cluster file.
+import { ShoalError } from '../../../common/errors.ts'
 import { bucketKeys, bucketRequest } from '../bucket-keys.ts'
 import * as is from '../fields.ts'
 import { type Context, defineKind, type Entry, required } from '../kind.ts'
@@ -32,11 +33,18 @@ export const backupTargets = defineKind({
       })),
   adjust: ({ encrypt, key_file }) => ({ encrypt: key_file === undefined ? encrypt : true }),
   create: (wanted, context) => {
-    const body = { ...requestOf(wanted, context), replace: false }
+    if (wanted.encrypt === undefined && wanted.key_file === undefined) {
+      throw new ShoalError('usage', 'the backup target needs a key', {
+        next: 'create one with "age-keygen -o FILE" and name it in key_file, or decline with encrypt = false',
+      })
+    }
+    const encrypt = wanted.key_file !== undefined
+    const body = { ...requestOf(wanted, context), encrypt, replace: false }
     return { run: () => context.api.call('backup_target.add', { body }) }
   },
   change: (current, changes, context) => {
-    const body = { ...requestOf({ ...current, ...changes }, context), replace: true }
+    const request = requestOf({ ...current, ...changes }, context)
+    const body = { ...request, ...(changes.encrypt === false && { encrypt: false }), replace: true }
     return {
       risk: `replace backup target ${current.name}, with its credentials and its key`,
       run: () => context.api.call('backup_target.add', { body }),

@@ -1,12 +1,13 @@
 // The actions on backup targets, backup jobs and the backups in a target.
 import type { Reply } from '../../../api/contract.ts'
+import { newAgeIdentity } from '../../../common/age-identity.ts'
 import { formatInterval, parsePositiveDuration } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName, checkNewVolumeName } from '../../../common/names.ts'
 import { formatTier, parseBackupRetention } from '../../../common/retention.ts'
 import { formatExactSize } from '../../../common/units.ts'
 import { Callout } from '../components/ui.tsx'
-import type { Action, Field } from '../data/action.ts'
+import type { Action, Field, Form } from '../data/action.ts'
 import type { ConsoleClient } from '../data/client.ts'
 import { counted, someOf } from '../data/text.ts'
 import { limitField, parseRate, policyNames } from './volumes.tsx'
@@ -14,7 +15,8 @@ import { limitField, parseRate, policyNames } from './volumes.tsx'
 type Target = Reply<'backup_target.add'>
 type Backup = Reply<'backup.list'>[number]
 
-const keyHint = 'An identity from age-keygen. Keep a copy: nothing can be restored without it.'
+const keyHint =
+  'A new key. Copy it to a safe place outside the cluster, because nothing can be restored without it. If the bucket has backups, enter their key instead.'
 const bucketFields: Field[] = [
   { name: 'name', label: 'Name', placeholder: 'offsite' },
   { name: 'url', label: 'Bucket', placeholder: 's3://BUCKET/PREFIX' },
@@ -23,8 +25,6 @@ const bucketFields: Field[] = [
   { name: 'ca', label: 'CA certificate of the endpoint', type: 'lines', isOptional: true },
   { name: 'access_key_id', label: 'Access key ID' },
   { name: 'secret_access_key', label: 'Secret access key', type: 'password' },
-  { name: 'key', label: 'Encryption key', type: 'password', isOptional: true, hint: keyHint },
-  { name: 'replace', label: 'Replace the target of this name', type: 'checkbox' },
 ]
 
 /**
@@ -32,19 +32,26 @@ const bucketFields: Field[] = [
  * peer itself.
  */
 export function addBucket(): Action {
+  // The form shows the key before it is in use, so a lost reply cannot lose it.
+  const newKey = newAgeIdentity()
   return {
     label: 'Add target',
     title: 'Add an S3 bucket for backups',
     submitLabel: 'Add',
     role: 'admin',
-    fields: bucketFields,
+    fields: [
+      ...bucketFields,
+      { name: 'key', label: 'Encryption key', initial: newKey, isOptional: true, hint: keyHint },
+      { name: 'no_encrypt', label: 'Do not encrypt the backups', type: 'checkbox' },
+      { name: 'replace', label: 'Replace the target of this name', type: 'checkbox' },
+    ],
     command: form =>
       [
         `shoal backup target add ${form.word('name')} ${form.word('url')}`,
         form.flags({ endpoint: 'endpoint', region: 'region', replace: 'replace' }),
         ' --credentials-file PATH',
         form.isSet('ca') ? ' --endpoint-ca-file PATH' : '',
-        form.isSet('key') ? ' --key-file PATH' : '',
+        keyFlag(form),
       ].join(''),
     run: async (client, form) => {
       const body = {
@@ -55,12 +62,19 @@ export function addBucket(): Action {
         ca: form.optional('ca', String),
         access_key_id: form.text('access_key_id'),
         secret_access_key: form.text('secret_access_key'),
-        key: form.optional('key', String),
+        key: form.isSet('no_encrypt') ? null : form.optional('key', String),
+        encrypt: !form.isSet('no_encrypt'),
         replace: form.isSet('replace'),
       }
-      return `Added backup target ${(await client.call('backup_target.add', { body })).name}`
+      const notice = `Added backup target ${(await client.call('backup_target.add', { body })).name}`
+      return body.key === newKey ? { notice, secret: newKey } : notice
     },
   }
+}
+
+function keyFlag(form: Form): string {
+  if (form.isSet('no_encrypt')) return ' --no-encrypt'
+  return form.isChanged('key') ? ' --key-file PATH' : ' --new-key-file PATH'
 }
 
 /** Returns the console's action for `shoal backup target remove`. */

@@ -1,10 +1,17 @@
 import { Args, Flags } from '@oclif/core'
+import type { ApiClient } from '../../../api/client.ts'
+import {
+  backupKeyAdvice,
+  backupKeyFlags,
+  type KeyFlags,
+  withBackupKey,
+} from '../../../cli/backup-key.ts'
 import { ShoalCommand } from '../../../cli/base-command.ts'
 import { bucketBody, bucketFlags } from '../../../cli/bucket-flags.ts'
 import { formatTargetMode } from '../../../cli/format/sites.ts'
 import { createOnce, ifAbsentFlag, named } from '../../../cli/repeatable.ts'
-import { readFlagFile } from '../../../cli/server-address.ts'
 import { parsePositiveDuration } from '../../../common/duration.ts'
+import { ShoalError } from '../../../common/errors.ts'
 
 export default class BackupTargetAdd extends ShoalCommand {
   static override summary = 'Add a bucket or a directory that stores backups'
@@ -13,29 +20,32 @@ export default class BackupTargetAdd extends ShoalCommand {
     'this is also the first step of a restore in a new cluster. A directory must be mounted at ' +
     'the same path on every voter. The backups in a new target are downloaded and verified every ' +
     '30 days, which "shoal backup verify --every" changes.\n\n' +
+    'A target needs a key: --new-key-file creates one, and --key-file names that of existing ' +
+    'backups. Only --no-encrypt does without.\n\n' +
     'The credentials for S3 come from --credentials-file, or else from AWS_ACCESS_KEY_ID and ' +
     'AWS_SECRET_ACCESS_KEY. They and the key are stored in encrypted form, and are never shown. ' +
     'Keep copies outside the cluster: nothing can be restored without the key.\n\n' +
+    'With --replace and no URL, the command only gives a key to a target that has none, or ' +
+    'declines that. With a key, the target continues in the folder "encrypted" of its place. The ' +
+    'earlier backups stay unencrypted, and remain available as the target NAME-unencrypted.\n\n' +
     'With --immutable-for, nothing can delete or change a backup for that time after each backup ' +
     'that still keeps it, not even the owner of the bucket. The bucket needs object lock, which ' +
     'this command tests. With --replace, the time stays unless you name another.'
   static override examples = [
-    '<%= config.bin %> backup target add offsite s3://backups/site-a --region eu-central-1 --key-file backup.key',
+    '<%= config.bin %> backup target add offsite s3://backups/site-a --region eu-central-1 --new-key-file backup.key',
     '<%= config.bin %> backup target add vault s3://locked/site-a --key-file backup.key --immutable-for 14d',
     '<%= config.bin %> backup target add past s3://locked/site-a --key-file backup.key --as-of 2030-01-31T14:00:00Z',
-    '<%= config.bin %> backup target add nas file:///mnt/nas/shoal',
+    '<%= config.bin %> backup target add nas file:///mnt/nas/shoal --no-encrypt',
+    '<%= config.bin %> backup target add nas --replace --new-key-file nas.key',
   ]
   static override args = {
     name: Args.string({ required: true, description: 'name of the target' }),
-    url: Args.string({ required: true, description: 's3://BUCKET/PREFIX or file:///DIRECTORY' }),
+    url: Args.string({ description: 's3://BUCKET/PREFIX or file:///DIRECTORY' }),
   }
   static override flags = {
     ...ifAbsentFlag,
     ...bucketFlags,
-    'key-file': Flags.string({
-      description: 'encrypt and sign with the identity in this file, which "age-keygen" creates',
-      helpValue: 'PATH',
-    }),
+    ...backupKeyFlags,
     'immutable-for': Flags.string({
       description: 'protect the backups with object lock for this time, or "none"',
       helpValue: 'DURATION',
@@ -54,37 +64,68 @@ export default class BackupTargetAdd extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(BackupTargetAdd)
-    const keyFile = flags['key-file']
+    const { name, url } = args
+    if (url === undefined) {
+      checkOnlyKey(flags)
+      return this.#setKey(this.client(flags), name, flags)
+    }
+    const newKeyFile = flags['new-key-file']
     const lock = flags['immutable-for']
     const body = {
-      ...args,
-      ...bucketBody(args.url, flags),
-      key: keyFile === undefined ? null : readFlagFile('--key-file', keyFile),
+      name,
+      url,
+      ...bucketBody(url, flags),
       replace: flags.replace,
       ...(lock !== undefined && { lock_ms: lock === 'none' ? null : parsePositiveDuration(lock) }),
       ...(flags['as-of'] !== undefined && { as_of: flags['as-of'] }),
     }
     const api = this.client(flags)
     const added = await createOnce(flags, {
-      what: `backup target ${args.name}`,
-      find: () => named(api.call('backup_target.list'), args.name),
+      what: `backup target ${name}`,
+      find: () => named(api.call('backup_target.list'), name),
       wanted: {
-        url: args.url.replace(/\/+$/, ''),
+        url: url.replace(/\/+$/, ''),
         endpoint: flags.endpoint?.replace(/\/+$/, ''),
         region: flags.region,
-        encrypted: body.key !== null,
+        encrypted: (newKeyFile ?? flags['key-file']) !== undefined,
         lock_ms: body.lock_ms ?? null,
       },
-      create: () => api.call('backup_target.add', { body }),
+      create: () =>
+        withBackupKey(flags, name, key =>
+          api.call('backup_target.add', { body: { ...body, ...key } }),
+        ),
     })
     if (added.lock_ms && !added.encrypted)
-      this.note(
-        'warning: without --key-file, an intruder who can write to the bucket can forge backups',
-      )
+      this.note('warning: without a key, an intruder who can write to the bucket can forge backups')
     const kind = [added.encrypted ? 'encrypted' : 'not encrypted', formatTargetMode(added)]
       .filter(Boolean)
       .join(', ')
     const verb = added.changed ? 'added' : 'found'
     this.print(flags.json, added, () => `${verb} backup target ${added.name} (${kind})`)
+    if (newKeyFile && added.changed) this.note(backupKeyAdvice(newKeyFile))
   }
+
+  async #setKey(api: ApiClient, name: string, flags: KeyFlags & { json: boolean }): Promise<void> {
+    const target = await withBackupKey(flags, name, body =>
+      api.call('backup_target.set', { params: { name }, body }),
+    )
+    const { url, earlier } = target
+    this.print(flags.json, { ...target, changed: true }, () =>
+      earlier === null
+        ? `backup target ${name} stays unencrypted`
+        : `backup target ${name} is encrypted, and continues in ${url}`,
+    )
+    if (earlier !== null)
+      this.note(`its earlier backups are not encrypted: shoal backup list ${earlier}`)
+    if (flags['new-key-file']) this.note(backupKeyAdvice(flags['new-key-file']))
+  }
+}
+
+/** @throws ShoalError `usage` unless the flags ask for nothing but the key of an existing target. */
+function checkOnlyKey(flags: Record<string, unknown>): void {
+  const others = [...Object.keys(bucketFlags), 'immutable-for', 'as-of']
+  if (flags.replace && others.every(flag => !flags[flag])) return
+  throw new ShoalError('usage', 'the URL of the target is missing', {
+    next: 'name s3://BUCKET/PREFIX or file:///DIRECTORY after the name',
+  })
 }

@@ -28,10 +28,13 @@ import { backupSchedulesIn, type NamedSchedule } from '../../../state/schedules/
 import { isBackupLate, isVerifyLate, volumeById } from '../../../state/sites.ts'
 import type { HealthSource } from '../../cluster/health-source.ts'
 import { fullName } from './layout.ts'
+import { unencryptedNotices } from './unencrypted-targets.ts'
 
 /** The findings about backups. */
-export const backupHealth: HealthSource = ({ state, nowMs, time }) =>
-  backupFindings(state, nowMs, time?.offset_ms ?? 0)
+export const backupHealth: HealthSource = ({ state, nowMs, time }) => [
+  ...backupFindings(state, nowMs, time?.offset_ms ?? 0),
+  ...unencryptedNotices(state),
+]
 
 /** One outage of a target affects all of its jobs, which must not crowd out the other findings. */
 const findingsPerCodeMax = 3

@@ -119,7 +119,7 @@ export class Marker {
     return new ShoalError('refused', message, {
       why: `its backups are ${isPlain ? 'not encrypted' : encrypted}`,
       next: isPlain
-        ? 'omit --key-file, or choose another prefix'
+        ? 'pass --no-encrypt instead of a key, or choose another prefix'
         : 'pass the key of these backups with --key-file, or choose another prefix',
     })
   }

@@ -1,13 +1,15 @@
 // Manages the buckets and directories that store backups, and opens them.
 
+import { mkdir } from 'node:fs/promises'
 import { isIP } from 'node:net'
-import { normalize } from 'node:path'
+import { join, normalize } from 'node:path'
 import type { Static } from 'typebox'
 import { type Clock, systemClock } from '../../../common/clock.ts'
 import { formatInterval } from '../../../common/duration.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { checkName } from '../../../common/names.ts'
 import { revise } from '../../../data/batches.ts'
+import type { Command } from '../../../data/command.ts'
 import {
   type BackupPlace,
   type BackupTargetRecord,
@@ -42,6 +44,12 @@ import { MountedDirectory } from './mounted-directory.ts'
 import { checkReuseAfterMove } from './reused-names.ts'
 import type { S3Access, S3Bucket } from './s3.ts'
 import type { TargetSchema } from './schemas.ts'
+import {
+  checkKeyChoice,
+  encryptedFolder,
+  type KeyChoice,
+  markDeclined,
+} from './unencrypted-targets.ts'
 import { CurrentBucket, LockedBucket, PastBucket, pastError } from './versions.ts'
 
 /** A client that names the present time may have a clock that is this far ahead. */
@@ -50,8 +58,8 @@ const clockSkewMs = 60_000
 /** A target without its secrets. */
 export type TargetView = Static<typeof TargetSchema>
 
-/** A target to add. `key` is the content of an age identity file. */
-export interface NewTarget {
+/** A target to add. */
+export interface NewTarget extends KeyChoice {
   name: string
   url: string
   endpoint: string | null
@@ -59,7 +67,6 @@ export interface NewTarget {
   ca: string | null
   access_key_id: string | null
   secret_access_key: string | null
-  key: string | null
   replace: boolean
   /** Whether each voter uses the credentials that its daemon finds, instead of stored ones. */
   peer_credentials?: boolean
@@ -75,7 +82,7 @@ export interface NewTarget {
 }
 
 /** The address of a bucket or a directory, and the means to reach it. */
-export type NewPlace = Omit<NewTarget, 'name' | 'key' | 'replace' | 'lock_ms' | 'as_of'>
+export type NewPlace = Omit<NewTarget, 'name' | keyof KeyChoice | 'replace' | 'lock_ms' | 'as_of'>
 
 /** The content of a record's `sealed`. The key is in hex. */
 interface TargetSecrets {
@@ -94,10 +101,11 @@ export class Targets {
   }
 
   /**
-   * Checks the access and the key, marks an unused place as a target, and stores the record.
+   * Checks the access and the key, marks an unused place as a target, and stores the record. The
+   * replaced target, if any, stays under the name `keptAs`.
    * @throws ShoalError `exists`; `usage`; `refused` for wrong credentials or a wrong key; `not_found`.
    */
-  async add(wanted: NewTarget): Promise<TargetView> {
+  async add(wanted: NewTarget, keptAs?: string): Promise<TargetView> {
     const { cluster, secrets } = this.#context
     const name = checkName('target', wanted.name)
     const place = parsePlace(wanted)
@@ -126,6 +134,7 @@ export class Targets {
       s3: credentialsOf(place, wanted),
       key: wanted.key === null ? null : parseAgeKey(wanted.key).toString('hex'),
     }
+    checkKeyChoice(wanted, replaced)
     const target = { name, place, is_encrypted: own.key !== null, sealed: '', ...versioning }
     if (replaced) refuseUnfitReplacement(state, replaced, target)
     const bucket = viewOf(await connect(place, own), target, this.#context.clock)
@@ -136,7 +145,7 @@ export class Targets {
     const hasMoved = replaced && !(isSame && endpointOf(replaced.place) === endpointOf(place))
     const moved = hasMoved ? await archive.manifests.names('manifests/') : null
     if (moved) refuseLeavingExports(state, name, moved)
-    await secrets.store(own, sealed => this.#save({ ...target, sealed }))
+    await secrets.store(own, sealed => this.#save({ ...target, sealed }, wanted, keptAs))
     if (replaced) await this.#reportShorterLock(replaced, target)
     // The findings on record are about another place, or about an earlier target of this name.
     if (!isSame) await new FindingLog(cluster, name).forget()
@@ -145,13 +154,46 @@ export class Targets {
     return targetView(await cluster.state(), target)
   }
 
+  /**
+   * Gives a key to a target that has none, or records that the operator declines one. `earlier` names the
+   * target that has the backups from before the key.
+   * @throws ShoalError `refused` if it has a key; the errors of `add`.
+   */
+  async setKey(name: string, choice: KeyChoice): Promise<TargetView & { earlier: string | null }> {
+    const { cluster } = this.#context
+    checkKeyChoice(choice)
+    const state = await cluster.state()
+    const target = findUnencrypted(state, name)
+    if (choice.key === null) {
+      await revise(cluster, `backup target ${name}`, now => [
+        markDeclined(now, findUnencrypted(now, name).name, true),
+      ])
+      return { ...targetView(state, target), earlier: null }
+    }
+    parseAgeKey(choice.key)
+    refuseUnfit(target, null)
+    const earlier = checkName('target', `${name.slice(0, 48)}-unencrypted`)
+    // Opening it proves that a directory is mounted.
+    await this.open(name)
+    const { place } = target
+    if (place.type === 'directory')
+      await mkdir(join(place.path, encryptedFolder), { recursive: true, mode: 0o700 })
+    const { s3 } = await this.#secretsOf(target)
+    const url = `${urlOf(place)}/${encryptedFolder}`
+    const wanted = { ...accessOf(place, s3), name, url, key: choice.key, replace: true }
+    return { ...(await this.add(wanted, earlier)), earlier }
+  }
+
   /** Stores the record of a target. A new one gets the default verification, unless it shows a past time. */
-  #save(target: BackupTargetRecord): Promise<void> {
+  #save(target: BackupTargetRecord, { encrypt }: KeyChoice, keptAs?: string): Promise<void> {
     const { name, as_of_ms } = target
     return revise(this.#context.cluster, `backup target ${name}`, state => {
       const isNew = state.sites.targets.every(one => one.name !== name)
       const verification = isNew && as_of_ms === null ? startDefaultVerification(state, name) : []
-      return [{ type: 'set_backup_target', target }, ...verification]
+      const isChosen = isNew || target.is_encrypted || encrypt === false
+      const choice = isChosen ? [markDeclined(state, name, encrypt === false)] : []
+      const kept = keptAs === undefined ? [] : keepAs(state, name, keptAs)
+      return [{ type: 'set_backup_target', target }, ...verification, ...choice, ...kept]
     })
   }
 
@@ -208,7 +250,11 @@ export class Targets {
   async remove(name: string): Promise<void> {
     await revise(this.#context.cluster, `backup target ${name}`, state => {
       refuseIfNeeded(state, findTarget(state, name))
-      return [{ type: 'remove_backup_target', name }, markDefault(state, name, false)]
+      return [
+        { type: 'remove_backup_target', name },
+        markDefault(state, name, false),
+        markDeclined(state, name, false),
+      ]
     })
     this.#buckets.delete(name)
     await new FindingLog(this.#context.cluster, name).forget()
@@ -224,8 +270,7 @@ export class Targets {
     const target = { ...record, lock_ms: lockInForceMs(state, record) }
     const { place, sealed } = target
     const version = `${target.lock_ms} ${sealed}`
-    const renewal = `shoal backup target add ${name} ${urlOf(place)} --replace`
-    const own = await this.#context.secrets.open<TargetSecrets>(sealed, renewal)
+    const own = await this.#secretsOf(record)
     if (this.#buckets.get(name)?.version !== version) {
       const view = viewOf(await connect(place, own), target, this.#context.clock)
       const bucket = view instanceof DirectoryBucket ? new MountedDirectory(name, view) : view
@@ -237,6 +282,48 @@ export class Targets {
     // An empty directory is probably not mounted, whereas an empty bucket has only lost its objects.
     await archive.marker.check(place.type === 's3')
     return archive
+  }
+
+  #secretsOf({ name, place, sealed }: BackupTargetRecord): Promise<TargetSecrets> {
+    const renewal = `shoal backup target add ${name} ${urlOf(place)} --replace`
+    return this.#context.secrets.open<TargetSecrets>(sealed, renewal)
+  }
+}
+
+/** @throws ShoalError `not_found`; `refused` if the target has a key. */
+function findUnencrypted(state: ClusterState, name: string): BackupTargetRecord {
+  const target = findTarget(state, name)
+  if (!target.is_encrypted) return target
+  throw new ShoalError('refused', `backup target ${name} already has a key`, {
+    next: 'to change that, add it again with --replace and another prefix',
+  })
+}
+
+/** Returns the commands that keep the unencrypted target `name` as `keptAs`, while it is replaced. */
+function keepAs(state: ClusterState, name: string, keptAs: string): Command[] {
+  // `Secrets.store` saves again after a rotation of the authority.
+  if (findTarget(state, name).is_encrypted) return []
+  if (state.sites.targets.some(one => one.name === keptAs)) {
+    throw new ShoalError('exists', `backup target ${keptAs} already exists`, {
+      next: `its name is needed for the earlier backups: shoal backup target remove ${keptAs}`,
+    })
+  }
+  const target = { ...findTarget(state, name), name: keptAs }
+  return [{ type: 'set_backup_target', target }, markDeclined(state, keptAs, true)]
+}
+
+/** Returns the fields of a request that reach the server of `place` as its stored target does. */
+function accessOf(place: BackupPlace, s3: S3Access | null): Omit<NewPlace, 'url'> {
+  const server = place.type === 's3' ? place : { endpoint: null, region: null, ca: null }
+  return {
+    endpoint: server.endpoint,
+    region: server.region,
+    ca: server.ca,
+    access_key_id: s3?.access_key_id ?? null,
+    secret_access_key: s3?.secret_access_key ?? null,
+    peer_credentials: !s3?.access_key_id,
+    ...(s3?.proxy !== undefined && { proxy: s3.proxy }),
+    virtual_hosted: s3?.is_virtual_hosted === true,
   }
 }
 

@@ -28,7 +28,14 @@ export async function addTargets({ dir, sites }: World): Promise<void> {
   }
   for (const [name, key] of Object.entries(targets)) {
     mkdirSync(join(dir, name))
-    const body = { name, url: `file://${join(dir, name)}`, key, replace: false, ...unset }
+    const body = {
+      name,
+      url: `file://${join(dir, name)}`,
+      key,
+      encrypt: key !== null,
+      replace: false,
+      ...unset,
+    }
     for (const site of sites) await site.api.call('backup_target.add', { body })
   }
 }
