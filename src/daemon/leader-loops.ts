@@ -13,6 +13,7 @@ import { ConversionStarter } from './reconcile/conversion-starter.ts'
 import { ReconcileLoop } from './reconcile/loop.ts'
 import { SnapshotExpiry } from './reconcile/snapshot-expiry.ts'
 import { tableLimits } from './reconcile/tables.ts'
+import { TimeCorrection } from './reconcile/time-correction.ts'
 import { createRecordUpgrade } from './record-upgrade.ts'
 import { createRecoveryRecord } from './recovery-record.ts'
 
@@ -50,6 +51,7 @@ export class LeaderLoops {
       reconciler,
       new SnapshotExpiry(cluster, { clock, log, loops }),
       new BinExpiry(cluster, { loops, log, history: services.history }),
+      new TimeCorrection(cluster, { clock, loops }),
       createRecoveryRecord(cluster, loops),
       new ConversionStarter(cluster, loops),
       createRecordUpgrade(cluster, loops),

@@ -13,6 +13,7 @@ export class ClusterTime {
   isMisset = false
   readonly #cluster: Cluster
   #offsetMs = 0
+  #isAfterOutage = false
   /** The true time since which there is no leader. */
   #pausedMs: number | null = null
 
@@ -31,6 +32,7 @@ export class ClusterTime {
 
   step(kind: StepKind, byMs: number): void {
     this.#offsetMs += byMs
+    this.#isAfterOutage = false
     this.isMisset = kind === 'correct' && Math.abs(this.#offsetMs) > toleranceMs
     this.#cluster.world.outside.after(0, () => this.review())
   }
@@ -45,6 +47,7 @@ export class ClusterTime {
     this.#pausedMs = null
     if (lostMs <= toleranceMs) return
     this.#offsetMs -= lostMs
+    this.#isAfterOutage = true
     const by_ms = this.report().offset_ms ?? 0
     if (by_ms <= 0 || by_ms > outageMsMax) return
     const expected = this.#cluster.state.clock.steps
@@ -54,6 +57,7 @@ export class ClusterTime {
   /** Suspends or resumes expiry, as the clocks say (rule T3). */
   review(): void {
     const cluster = this.#cluster
+    if (cluster.leader && this.report().is_confirmed) this.#isAfterOutage = false
     const isSuspended = cluster.state.clock.suspended_ms !== null
     if (!cluster.leader || this.report().is_confirmed !== isSuspended) return
     if (isSuspended) cluster.commit({ type: 'confirm_time' }, 'leader')
@@ -71,7 +75,7 @@ export class ClusterTime {
     return {
       time_ms: this.nowMs,
       steps: state.clock.steps,
-      is_after_outage: false,
+      is_after_outage: this.#isAfterOutage,
       is_confirmed: near(0).length >= 2,
       offset_ms: agreedMs,
       skewed: outliers.map(one => ({ ...one, offset_ms: one.offset_ms - agreedMs! })),

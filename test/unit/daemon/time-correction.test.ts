@@ -1,0 +1,51 @@
+// Tests when the leader corrects the cluster time by itself.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { createLog } from '../../../src/common/log.ts'
+import { Loops } from '../../../src/common/loop.ts'
+import { agreementMs, TimeCorrection } from '../../../src/daemon/reconcile/time-correction.ts'
+import type { TimeReport } from '../../../src/data/protocol.ts'
+import { startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
+
+const test = suite('time correction')
+const weekMs = 7 * 86_400_000
+
+/** Returns the steps of the cluster time after half of the waiting time, and after all of it. */
+async function stepsWith(changes: Partial<TimeReport>): Promise<number[]> {
+  const { cluster, data, mutate, close } = await startApi(one =>
+    Object.assign(one, { selfId: 1, state: threePeers() }),
+  )
+  try {
+    await mutate(state => Object.assign(state.clock, { suspended_ms: state.time_ms }))
+    const { time_ms } = await cluster.state()
+    const report = { time_ms, steps: 0, is_confirmed: false, offset_ms: weekMs, skewed: [] }
+    data.overrides.set('time.get', () => ({ ...report, is_after_outage: true, ...changes }))
+    const clock = new SteppedClock(agreementMs / 2)
+    const loops = new Loops(clock, createLog('error'))
+    const correction = new TimeCorrection(cluster, { clock, loops })
+    await correction.pass()
+    const steps: number[] = []
+    while (steps.length < 2) {
+      await clock.pass(agreementMs / 2)
+      await correction.pass()
+      steps.push((await cluster.state(0)).clock.steps)
+    }
+    return steps
+  } finally {
+    await close()
+  }
+}
+
+test('after a week without power, the time is corrected once all clocks have agreed for an hour', async () => {
+  assert.equal(await stepsWith({}), [0, 1])
+})
+
+test('clocks that have jumped, that are behind or that disagree are not followed', async () => {
+  const skewed = [{ peer: 2, offset_ms: weekMs }]
+  for (const changes of [{ is_after_outage: false }, { offset_ms: -weekMs }, { skewed }])
+    assert.equal(await stepsWith(changes), [0, 0])
+})
+
+test.run()
