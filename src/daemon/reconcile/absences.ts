@@ -79,57 +79,51 @@ function isIn(state: ClusterState, peerId: number): boolean {
 interface ObservedAbsence {
   /** The start time in the cluster state. It only identifies the absence. */
   sinceMs: number
-  /** When this process first observed the absence, on the monotonic clock. */
-  firstMs: number
+  /** For how long this process has observed the absence. */
+  lastedMs: number
 }
 
 /**
  * Measures how long peers and disks have been down, on the local monotonic clock.
  *
  * Timestamps in the cluster state are unsuitable: the cluster time may be stepped, and it includes
- * outages of the whole cluster. A new leader or a restarted control process starts counting
- * from zero, so it may give up a disk late, but never early.
+ * outages of the whole cluster. Every peer counts, so that a new leader continues the wait. Only a
+ * restarted control process counts from zero, so it may give up a disk late, but never early.
  */
 export class AbsenceTracker {
   #peers: ReadonlyMap<number, ObservedAbsence> = new Map()
   #disks: ReadonlyMap<number, ObservedAbsence> = new Map()
+  /** The time of the last update, unless it found no leader. */
+  #updatedMs: number | undefined
 
   /**
-   * Returns since when each peer and disk that is down has been absent. Call this with every state
-   * while this peer is the leader. `nowMs` is cluster time.
+   * Returns since when each peer and disk that is down has been absent. Call this with every state.
+   * Time without a leader does not count, because no return could be recorded. `nowMs` is cluster time.
    */
   update(state: ClusterState, monotonicMs: number, nowMs: number): AbsenceTimes {
+    const passedMs = state.reachable ? monotonicMs - (this.#updatedMs ?? monotonicMs) : 0
+    this.#updatedMs = state.reachable ? monotonicMs : undefined
     const peers = state.peers_down.map(({ peer, since_ms }): [number, number] => [peer, since_ms])
     const disks = state.disks_down.map(({ disk, since_ms }): [number, number] => [disk, since_ms])
-    this.#peers = carryOver(this.#peers, peers, monotonicMs)
-    this.#disks = carryOver(this.#disks, disks, monotonicMs)
+    this.#peers = carryOver(this.#peers, peers, passedMs)
+    this.#disks = carryOver(this.#disks, disks, passedMs)
     return {
-      ofPeer: peer => awayMs(this.#peers.get(peer), monotonicMs),
-      ofDisk: disk => awayMs(this.#disks.get(disk), monotonicMs),
+      ofPeer: peer => this.#peers.get(peer)?.lastedMs ?? 0,
+      ofDisk: disk => this.#disks.get(disk)?.lastedMs ?? 0,
       nowMs,
     }
-  }
-
-  /** Resets all durations. Call this while not the leader, when absences are not observed. */
-  forget(): void {
-    this.#peers = new Map()
-    this.#disks = new Map()
   }
 }
 
 function carryOver(
   before: ReadonlyMap<number, ObservedAbsence>,
   away: readonly [number, number][],
-  monotonicMs: number,
+  passedMs: number,
 ): ReadonlyMap<number, ObservedAbsence> {
   return new Map(
     away.map(([id, sinceMs]) => {
       const known = before.get(id)
-      return [id, known?.sinceMs === sinceMs ? known : { sinceMs, firstMs: monotonicMs }]
+      return [id, { sinceMs, lastedMs: known?.sinceMs === sinceMs ? known.lastedMs + passedMs : 0 }]
     }),
   )
-}
-
-function awayMs(seen: ObservedAbsence | undefined, monotonicMs: number): number {
-  return seen === undefined ? 0 : monotonicMs - seen.firstMs
 }

@@ -123,7 +123,7 @@ export class ReconcileLoop {
     const state = await this.#cluster.state(stateAgeMsMax)
     if (!state.is_leader) {
       this.#planner.forget()
-      this.#absences.forget()
+      this.#absences.update(state, this.#lastMs, state.time_ms)
       this.#copies.forget()
       this.#fillCheckMs = undefined
       return true

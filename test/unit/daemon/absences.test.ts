@@ -230,8 +230,11 @@ absences('the duration restarts with each absence and each leadership', () => {
   assert.equal([away(11), away(12)], [0, 1])
   state.peers_down = [{ peer: 3, since_ms: 3 }]
   assert.is(away(13), 0, 'the peer returned between two passes')
-  tracker.forget()
-  assert.equal([away(20), away(24)], [0, 4])
+  assert.is(away(15), 2)
+  state.reachable = false
+  assert.is(away(16), 2)
+  state.reachable = true
+  assert.equal([away(20), away(24)], [2, 6], 'only the time without a leader does not count')
 })
 
 absences.run()

@@ -37,7 +37,7 @@ export function describeDowntime(sinceMs: number | undefined, nowMs: number): st
 
 /**
  * Returns when the replicas of `disks`, which belong to one peer, are rebuilt, or null if no rebuild is
- * pending. The time is the earliest one, because a new leader starts its wait again.
+ * pending. The time is the earliest one, because a restarted daemon starts its wait again.
  */
 export function rebuildStart(
   state: ClusterState,
