@@ -90,7 +90,9 @@ export function decide(input: ReconcileInput, limits: Limits): Command[] {
   ]
   if (commands.length > 0) return commands
   // Smaller PGs may even out the disks, so fill factors are corrected only afterwards.
-  const splits = planGrowth(state, input.unsplittable)
+  // A store whose backing storage is full cannot record a split, and would then serve no reads either.
+  const isBackingFull = [...input.storeStates.values()].includes('no_space')
+  const splits = isBackingFull ? [] : planGrowth(state, input.unsplittable)
   if (splits.length > 0 || usedBytes === null) return splits
   return planFillFactors(state, usedBytes, input.queues)
 }

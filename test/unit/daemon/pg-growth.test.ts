@@ -193,7 +193,7 @@ growth('growth is proposed only when nothing else is pending', () => {
   const { state } = cluster(4)
   const sessions = state.peers.map(({ id }) => ({ peer: id, isLive: true }))
   const limits = { joinsMax: 8, rowsMax: 100, backoffMsMax: 0 }
-  const types = () => {
+  const types = (storeStates = new Map<number, string>()) => {
     const now = tablesWithTargets(state, plan(planInput(state)))
     const batch = nextBatch(now, topologyOf(state), stepsOf(state))
     const nowMs = state.time_ms
@@ -205,12 +205,13 @@ growth('growth is proposed only when nothing else is pending', () => {
       usedBytes: null,
       nowMs,
       absences,
-      storeStates: new Map<number, string>(),
+      storeStates,
       suspended: new Set<number>(),
     }
     return decide(input, limits).map(one => one.type)
   }
   assert.equal(types(), ['grow_policy', 'record_event'])
+  assert.not(types(new Map([[1, 'no_space']])).includes('grow_policy'), 'its storage is full')
   addDisk(state, 4)
   assert.not(types().includes('grow_policy'), 'members move to the new disk first')
 })
