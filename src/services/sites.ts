@@ -67,7 +67,7 @@ export class SiteServices {
   readonly #scheduleRunner: ScheduleRunner
 
   constructor(
-    context: SiteContext & BackupSockets & { tieBreakFile: string },
+    context: SiteContext & BackupSockets & { tieBreakFile: string; reserve: string },
     dial: (address: PartnerAddress) => Partner,
   ) {
     this.#context = context
@@ -87,7 +87,7 @@ export class SiteServices {
     this.schedules = new NamedSchedules(context.cluster)
     this.obligations = new Obligations(context)
     this.tasks = new ProtectionTasks(context, this.backups, this.clusterRestores)
-    this.tieBreaker = new TieBreaker(context, context.tieBreakFile)
+    this.tieBreaker = new TieBreaker(context, context)
     this.#scheduleRunner = new ScheduleRunner(context)
     const planners = [
       new Sender(context, this.remotes),

@@ -275,6 +275,7 @@ function transferServices(
     dumpCluster: init.dumpCluster,
     restoreCluster: init.restoreCluster,
     tieBreakFile: paths.tieBreakFile,
+    reserve: paths.reserve,
     backupSocketDir: paths.backupSocketDir,
     shareSocket: socketSharer(init.config),
   }

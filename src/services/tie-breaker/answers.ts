@@ -3,6 +3,7 @@
 import { readFileSync } from 'node:fs'
 import { ShoalError } from '../../common/errors.ts'
 import { replaceFile } from '../../common/os/replace-file.ts'
+import { withReserve } from '../../common/os/reserve.ts'
 
 /**
  * An answer of the tie-breaker with the ID `id`: the peer that has won the tie-break of one
@@ -23,14 +24,17 @@ const answersMax = 8
  */
 export class Answers {
   readonly #path: string
+  readonly #reserve: string
   /**
    * The last write of the file, which the next one awaits. Claims can overlap, but writes of the
    * file must not.
    */
   #written = Promise.resolve()
 
-  constructor(path: string) {
+  /** `reserve` is the file whose space is used if the system disk is full. */
+  constructor(path: string, reserve: string) {
     this.#path = path
+    this.#reserve = reserve
   }
 
   /** Returns the answers of one storage, oldest first. */
@@ -43,7 +47,8 @@ export class Answers {
     const write = () => {
       const others = this.of(answer.id).filter(one => one.generation !== answer.generation)
       const answers = [...others, answer].slice(-answersMax)
-      return replaceFile(this.#path, `${JSON.stringify({ version: 1, answers })}\n`)
+      const text = `${JSON.stringify({ version: 1, answers })}\n`
+      return withReserve(this.#reserve, () => replaceFile(this.#path, text))
     }
     this.#written = this.#written.then(write, write)
     return this.#written

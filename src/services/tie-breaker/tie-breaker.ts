@@ -2,6 +2,7 @@
 // (docs/internals/tie-breaker.md). Only the data process decides whether this peer continues alone.
 import { ShoalError, toShoalError } from '../../common/errors.ts'
 import type { Loop, Loops } from '../../common/loop.ts'
+import type { PeerPaths } from '../../common/paths.ts'
 import { systemRandom } from '../../common/random.ts'
 import { transact } from '../../data/documents.ts'
 import type { ClusterState, TieBreakerRecord } from '../../data/state.ts'
@@ -57,10 +58,10 @@ export class TieBreaker {
    */
   constructor(
     context: Pick<SiteContext, 'cluster' | 'secrets' | 'clock' | 'selfId'>,
-    answersFile: string,
+    { tieBreakFile, reserve }: Pick<PeerPaths, 'tieBreakFile' | 'reserve'>,
   ) {
     this.#context = context
-    this.#answers = new Answers(answersFile)
+    this.#answers = new Answers(tieBreakFile, reserve)
   }
 
   get lastClaim(): ClaimOutcome | undefined {

@@ -134,7 +134,7 @@ async function withStorage() {
   const started: TieBreaker[] = []
   const start = () => {
     const context = { cluster, secrets, clock: systemClock, selfId: () => 1 }
-    const service = new TieBreaker(context, paths.tieBreakFile)
+    const service = new TieBreaker(context, paths)
     service.start(new Loops(systemClock, createLog('error')))
     started.push(service)
     return service
