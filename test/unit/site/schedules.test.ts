@@ -9,10 +9,14 @@ import type { BackupJobRecord, ScheduleRecord, VolumeRecord } from '../../../src
 import { scheduleFindings } from '../../../src/services/protection/schedules/health.ts'
 import { shortenedVolumes } from '../../../src/services/protection/schedules/losses.ts'
 import { planSchedules } from '../../../src/services/protection/schedules/plan.ts'
+import {
+  refuseTooManySnapshots,
+  snapshotBudgetFindings,
+} from '../../../src/services/protection/schedules/snapshot-budget.ts'
 import { queueLabels } from '../../../src/state/backup-queue.ts'
 import { snapshotObstacle } from '../../../src/state/documents/pending-conversions.ts'
 import { coverageOf } from '../../../src/state/schedules/coverage.ts'
-import type { NamedSchedule } from '../../../src/state/schedules/records.ts'
+import { type NamedSchedule, namedSchedules } from '../../../src/state/schedules/records.ts'
 import { ownSnapshotSchedule } from '../../../src/state/schedules/short-forms.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { storeSchedule } from '../../helpers/fixtures/schedules.ts'
@@ -304,6 +308,25 @@ test('no schedule selects a scratch volume, but the label alone ends no protecti
   for (const one of [b, c]) one.labels = { [scratchLabel]: 'drill' }
   c.name = 'shoal-qualify-drill-1'
   assert.equal(settle(0), ['a+b'])
+})
+
+test('the snapshots of all schedules must fit into the cluster', () => {
+  const { state } = world()
+  const keep = parseRetention('3900h', hourMs)
+  const many = { ...namedSchedules(state)[0]!, keep }
+  const grow = (count: number) => {
+    const ids = Array.from({ length: count }, (_, at) => state.volumes.length + at + 1)
+    const added = ids.map(id => ({ ...makeVolume(id, `v${id}`), labels: { tier: 'gold' } }))
+    return { ...state, volumes: [...state.volumes, ...added] }
+  }
+  refuseTooManySnapshots(grow(23), many)
+  assert.throws(() => refuseTooManySnapshots(grow(24), many), /would keep 101400 snapshots/)
+  storeSchedule(state, many)
+  assert.equal(
+    [23, 24].map(count => snapshotBudgetFindings(grow(count)).length),
+    [0, 1],
+  )
+  refuseTooManySnapshots(grow(24), { ...many, keep: parseRetention('3899h', hourMs) })
 })
 
 test.run()

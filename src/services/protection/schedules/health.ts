@@ -19,10 +19,12 @@ import {
   selects,
 } from '../../../state/schedules/records.ts'
 import type { HealthSource } from '../../cluster/health-source.ts'
+import { snapshotBudgetFindings } from './snapshot-budget.ts'
 
 /** The health check that reports problems of schedules. */
 export const scheduleHealth: HealthSource = ({ state, nowMs }) => [
   ...scheduleFindings(state, nowMs),
+  ...snapshotBudgetFindings(state),
   ...openSchedules(state),
 ]
 

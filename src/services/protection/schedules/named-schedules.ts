@@ -28,6 +28,7 @@ import { choosePolicy } from '../../volume/volumes.ts'
 import { findTarget, refuseUnfit } from '../backups/targets.ts'
 import { shortenedVolumes } from './losses.ts'
 import type { CoverageSchema } from './schemas.ts'
+import { refuseTooManySnapshots } from './snapshot-budget.ts'
 import { checkSchedules } from './volume-schedules.ts'
 
 /**
@@ -204,6 +205,7 @@ function checkSchedule(state: ClusterState, schedule: NamedSchedule): void {
   if (target === null) {
     refuseLongLock(state, lock_ms)
     checkSchedules([{ every_ms, keep: keep.map(one => [one.period_ms, one.count]), lock_ms }])
+    refuseTooManySnapshots(state, schedule)
   } else {
     refuseUnfit(findTarget(state, target), every_ms)
   }

@@ -136,7 +136,7 @@ export function checkSchedules(all: ScheduleRecord[]): void {
  * Returns the most snapshots that a schedule can retain. Every locked snapshot is retained,
  * whatever the tiers say.
  */
-function countRetained({ every_ms, keep, lock_ms }: ScheduleRecord): number {
+export function countRetained({ every_ms, keep, lock_ms }: ScheduleRecord): number {
   const locked = Math.ceil((lock_ms ?? 0) / every_ms)
   const counts = keep.map(([periodMs, count]) =>
     periodMs === every_ms ? Math.max(count, locked) : count,
