@@ -145,8 +145,8 @@ function reuseNotice(name: string): Finding {
     code: 'backup_name_reused',
     message: `${name} has backups of an earlier volume, so a restore needs @SNAPSHOT and --all skips it`,
     next:
-      `compare the lineages in "shoal backup list ${name} -o wide"; if the new volume is a mistake, roll it back; ` +
-      `otherwise delete the earlier backups when they are no longer needed: shoal backup delete ${name}@SNAPSHOT`,
+      `compare the lineages in "shoal backup list ${name} -o wide"; ` +
+      `delete the earlier backups when they are no longer needed: shoal backup delete ${name}@SNAPSHOT`,
   }
 }
 

@@ -15,7 +15,7 @@ export async function checkReuse(
 ): Promise<void> {
   if (!displacedIn(await archive.backups(name))) return recheckReuse(cluster, archive, name)
   const where = `${archive.name}/${name}`
-  const message = `${where} has backups of an earlier volume, so a restore needs @SNAPSHOT and --all skips it; compare them with "shoal backup list -o wide", then roll back to one, or delete them when they are no longer needed`
+  const message = `${where} has backups of an earlier volume, so a restore needs @SNAPSHOT and --all skips it; compare them with "shoal backup list -o wide", and delete them when they are no longer needed`
   if (reusedNames.get(await cluster.state(), where) === id) return
   await reusedNames.update(cluster, where, () => id, id)
   await cluster.propose({
