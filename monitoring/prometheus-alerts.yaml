@@ -24,15 +24,6 @@ groups:
           summary: Shoal reports the warning {{ $labels.code }}.
           description: Run "shoal status", which names the cause and the next step.
 
-      - alert: ShoalClientsAffected
-        # This is a warning for the cluster, but clients already receive errors.
-        expr: max without (instance) (shoal_health_detail{code="blocks_lost"})
-        labels:
-          severity: critical
-        annotations:
-          summary: Reads can fail because of {{ $labels.code }}.
-          description: Run "shoal status", which names the volume.
-
       - alert: ShoalPeerUnreachable
         # The target's last report names its peer, and the leader says whether that is in maintenance.
         expr: >-
@@ -61,8 +52,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The data process on {{ $labels.instance }} is not running.
-          description: The peer serves no I/O. Check log/data.log in its peer directory.
+          summary: The data process on {{ $labels.instance }} is not running, or hangs.
+          description: The peer probably serves no I/O. Check log/data.log in its peer directory.
 
       - alert: ShoalVolumeBlocked
         expr: shoal_volume_health == 2

@@ -34,10 +34,14 @@ export interface Finding {
   cause?: number
 }
 
-/** Keeps the first `count` findings of each code. The last one that is kept counts the others. */
+/**
+ * Keeps the first `count` findings of each code, and prefers errors. The last one that is kept counts
+ * the others.
+ */
 export function firstOfEachCode(findings: readonly Finding[], count = 1): Finding[] {
-  return [...Map.groupBy(findings, one => one.code).values()].flatMap(same => {
-    if (same.length <= count) return same
+  return [...Map.groupBy(findings, one => one.code).values()].flatMap(all => {
+    if (all.length <= count) return all
+    const same = all.toSorted((a, b) => Number(b.health === 'error') - Number(a.health === 'error'))
     const last = same[count - 1]!
     const message = `${last.message}; and ${same.length - count} more`
     return [...same.slice(0, count - 1), { ...last, message }]

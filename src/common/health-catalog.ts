@@ -13,7 +13,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   addresses_changed: [
     'error',
     'failures.md#network',
-    "This peer's address changed, and it reaches no voter.",
+    "This peer's address has changed or is missing, and it reaches no voter.",
   ],
   alert_target_failed: [
     'warning',
@@ -81,7 +81,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'A bucket keeps the versions of deleted backups, and Shoal may not remove them, so retention frees no space.',
   ],
   blocks_lost: [
-    'warning',
+    'error',
     'failures.md#lost-blocks',
     'Some blocks of a volume have no good replica.',
   ],
@@ -124,6 +124,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'warning',
     'failures.md#a-command-meets-an-internal-error',
     'A change of the cluster state met an internal error in the last 24 hours. Every peer has undone and rejected it. Report the bug with `shoal support-bundle`. Pause the job that repeats the change, if there is one.',
+  ],
+  connections_refused: [
+    'error',
+    'nbd-vhost-user.md#access',
+    'An export has 256 connections, so its peer refuses further clients of it. Stop the program that leaks them.',
   ],
   continued_twice: [
     'error',
@@ -259,7 +264,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'Reads and writes are blocked, because replicas are unreachable and too few voters remain to evict them.',
   ],
   iscsi_secret_missing: [
-    'warning',
+    'error',
     'iscsi-nvme.md#iscsi-access',
     'No running gateway has the CHAP secret of a host. Run `shoal host set NAME --chap --secret-stdin`.',
   ],
@@ -292,7 +297,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   listen_failed: [
     'warning',
     'install.md#ports',
-    'A peer cannot listen at its iSCSI portal or at the address of an NBD export, or has no certificate for that. It retries. Free the address, or choose another.',
+    'A peer cannot listen at its iSCSI portal or at the address or socket of an export, or has no certificate for that. It retries. Free the address, or choose another. Except for a portal, this is an error.',
   ],
   log_device_advised: [
     'notice',
@@ -329,12 +334,12 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   movement_no_space: [
     'warning',
     'capacity.md#data-movement-that-does-not-fit',
-    'A rebuild, drain or rebalance has stopped, because it would fill a disk beyond 90 %.',
+    'A rebuild, a drain, a rebalance or the conversion of a volume has stopped, because it would fill a disk beyond 90 %.',
   ],
   nbd_export_down: [
-    'warning',
+    'error',
     'nbd-vhost-user.md#when-the-peer-fails',
-    'The peer of an NBD export with TLS is down.',
+    'The peer of an NBD export with TLS is down. During its maintenance, this is only a warning.',
   ],
   network_missing: [
     'warning',
@@ -349,12 +354,12 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   no_margin: [
     'notice',
     'monitoring.md#what-the-cluster-would-survive',
-    'By its own settings, a policy would not survive the loss of a disk, a peer or a zone, or it keeps accepting writes when failures have left it no redundancy. Change the policy, unless that is intended.',
+    'By its own settings, a policy would not survive the loss of a disk, a peer or a zone, or it keeps accepting writes when failures have left it no redundancy. Or a service has only one peer. Change that, unless that is intended.',
   ],
   no_placement: [
     'warning',
     'maintenance.md#add-capacity',
-    "A policy has no eligible disks. Add disks that match the policy's class and labels.",
+    "A policy has no eligible disks. Add disks that match the policy's class and labels. If it has volumes, this is an error.",
   ],
   no_rebuild_headroom: [
     'warning',
@@ -388,7 +393,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   ],
   peer_down: ['warning', 'failures.md#peers', 'A peer is down.'],
   peer_excluded: [
-    'error',
+    'warning',
     'failures.md#network',
     'A running peer is kept out of replication, because its links have failed or are unreliable.',
   ],
@@ -539,7 +544,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'The cluster state no longer fits into its backup on some disks. A recovery that depends on those disks may return to an older state, which does not match their data. Delete snapshots, purge volumes, or replace those disks with larger ones.',
   ],
   state_diverged: [
-    'warning',
+    'error',
     'failures.md#a-command-meets-an-internal-error',
     'A change of the cluster state failed on some peers and succeeded on others, because they run different versions.',
   ],
@@ -601,7 +606,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   volumes_stranded: [
     'error',
     'volumes.md#move-it-to-another-peer',
-    'Volumes are attached or exported only on a peer that is down, and is not in maintenance. Start it, or attach them elsewhere.',
+    'Volumes are attached or exported only on a peer that is down or cut off, and is not in maintenance. Bring it back, or attach them elsewhere.',
   ],
   voter_lost_log: [
     'warning',

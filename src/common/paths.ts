@@ -54,6 +54,8 @@ export interface PeerPaths {
   trendsFile: string
   /** The path of the file that holds the answers that the tie-breaker has given this peer. */
   tieBreakFile: string
+  /** The network interface of each of this host's addresses. */
+  portsFile: string
   /** The path of the file that records a running drill of `shoal qualify`. */
   drillFile: string
   /** The path of the file that the daemon overwrites to prove that its system disk works. */
@@ -92,6 +94,7 @@ export function peerPaths(dir: string): PeerPaths {
     dockerFile: join(dir, 'docker.json'),
     trendsFile: join(dir, 'trends.json'),
     tieBreakFile: join(dir, 'tie-break.json'),
+    portsFile: join(dir, 'ports.json'),
     drillFile: join(dir, 'drill.json'),
     writeProbe: join(dir, 'write-probe'),
     reserve: join(dir, 'meta', 'reserve'),

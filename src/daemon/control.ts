@@ -39,6 +39,7 @@ import { ChangeNotices } from './change-notices.ts'
 import { watchClients } from './client-watch.ts'
 import { dumpCluster } from './cluster-dump.ts'
 import { restoreCluster } from './cluster-restore.ts'
+import { ConnectionWatch } from './connection-watch.ts'
 import { dataConfig, writeDataConfig } from './data-process/config.ts'
 import { DataLink, type DataRunner } from './data-process/link.ts'
 import { DiskListRepair } from './directory/disk-list-repair.ts'
@@ -157,14 +158,15 @@ export class Control {
         this.peer.connected(hello)
       },
       onDisconnect: () => this.peer.disconnected(),
+      onHeartbeat: isHung => this.peer.recordHeartbeat(isHung),
       onEvent: event => this.#onEvent(notices, event),
       onStart: () => this.#prepareDataStart().then(() => services.drill.takeCensus(log)),
       onOutdated: this.#init.onOutdated,
     })
     const cluster = new ClusterPort(link, { clock, random, admission })
     const notices: ChangeNotices = new ChangeNotices(loops, cluster, this.peer)
-    const mounts = new StoppedMounts(cluster)
-    const machineFindings = () => [...(this.#machine?.findings() ?? []), ...mounts.findings()]
+    const watches = [new StoppedMounts(cluster), new ConnectionWatch(cluster, this.peer)]
+    const machineFindings = () => [this.#machine, ...watches].flatMap(one => one?.findings() ?? [])
     const services: Services = buildServices({
       dumpCluster: () => dumpCluster(this.#apiSocket),
       restoreCluster: (...args) => restoreCluster(this.#apiSocket, ...args),
@@ -178,8 +180,6 @@ export class Control {
     gossip.onMeasureIo(windowMs => services.stats.measureLocal(windowMs))
     this.#link = link
     this.#devices = services.devices
-    const listDevices = () => services.devices.list({ only_devices: true })
-    this.#grower = new Grower({ listDevices, loops, log })
     this.#leaderLoops = new LeaderLoops({ ...this.#init, cluster, services, peer: this.peer })
     this.#maintenance = this.#makeMaintenance(cluster, services)
     this.#history = services.history
@@ -201,8 +201,8 @@ export class Control {
     this.#watchDrives(loops, services.disks.drives)
     this.#stopMonitoring = this.#startMonitoring(cluster, services)
     const onChange = () => this.#maintenance?.wake()
-    const addresses = () => addressesOf(config)
-    this.#watches = [watchAddresses({ loops, addresses, onChange }), mounts.start(loops)]
+    this.#watches = watches.map(one => one.start(loops))
+    this.#watches.push(watchAddresses({ loops, addresses: () => addressesOf(config), onChange }))
     this.#watches.push(watchLowSpace(loops, cluster, this.peer), this.#followChanges())
     this.#watches.push(watchClients(loops, cluster, this.peer, services.handovers), notices)
   }
@@ -216,7 +216,9 @@ export class Control {
       cluster,
       peer: this.peer,
     })
-    const { paths, clock } = this.#init
+    const { paths, clock, loops, log } = this.#init
+    const listDevices = () => services.devices.list({ only_devices: true })
+    this.#grower = new Grower({ listDevices, loops, log })
     const isMember = () => this.peer.isConnected && this.peer.peerId !== null
     const systemDisk = new SystemDisk({
       dir: paths.dir,
@@ -391,7 +393,7 @@ export class Control {
     const { config, paths, clock, log, loops } = this.#init
     const { devices } = services
     const diskList = new DiskListRepair({ dir: paths.dir, cluster, clock, log })
-    const ports = new PortAddresses()
+    const ports = new PortAddresses(paths.portsFile)
     const maintenance = new LocalMaintenance({
       cluster,
       devices,

@@ -19,6 +19,7 @@ export class PeerState {
   #hello: Hello | undefined
   #peerId: number | null = null
   #isConnected = false
+  #isHung = false
 
   constructor(clock: Clock) {
     this.tasks = new TaskRegistry(clock)
@@ -42,7 +43,17 @@ export class PeerState {
     return this.#isConnected
   }
 
+  /** Whether the data process is connected, but does not answer its heartbeats. */
+  get isHung(): boolean {
+    return this.#isConnected && this.#isHung
+  }
+
+  recordHeartbeat(isHung: boolean): void {
+    this.#isHung = isHung
+  }
+
   connected(hello: Hello): void {
+    this.#isHung = false
     this.#hello = hello
     this.#peerId = hello.peer_id
     this.#isConnected = true

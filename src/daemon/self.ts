@@ -10,6 +10,7 @@ import { isLoopback, isWildcard, parseHostPort } from '../common/host-port.ts'
 import type { Loop, Loops } from '../common/loop.ts'
 import { isName } from '../common/names.ts'
 import { fixedInterfaces } from '../common/os/floating-hosts.ts'
+import { replaceFile } from '../common/os/replace-file.ts'
 import type { Address } from '../data/state.ts'
 import type { Self } from '../services/cluster/membership/membership.ts'
 
@@ -179,7 +180,17 @@ export function withUnpluggedHosts(
  * interface that loses its carrier, after which nothing else shows that they belong to it.
  */
 export class PortAddresses {
-  readonly #interfaceOf = new Map<string, string>()
+  readonly #path: string
+  readonly #interfaceOf: Map<string, string>
+  #saved: string
+  #written = Promise.resolve()
+
+  /** `path` is the file through which the interfaces outlast a restart. */
+  constructor(path: string) {
+    this.#path = path
+    this.#interfaceOf = readPorts(path)
+    this.#saved = JSON.stringify([...this.#interfaceOf])
+  }
 
   /**
    * Returns the IP addresses of this host, including those that the system has removed from a port
@@ -194,11 +205,29 @@ export class PortAddresses {
     for (const [label, list] of Object.entries(interfaces))
       for (const host of ownHosts({ [label]: list }))
         this.#interfaceOf.set(host, label.split(':')[0]!)
+    this.#save()
     return withUnpluggedHosts(
       registered,
       hosts,
       () => new Set([...configuredHosts(), ...unplugged]),
     )
+  }
+
+  /** Writes the file in the background. A failure costs only a warning after the next restart. */
+  #save(): void {
+    const text = JSON.stringify([...this.#interfaceOf].sort())
+    if (text === this.#saved) return
+    this.#saved = text
+    this.#written = this.#written.then(() => replaceFile(this.#path, `${text}\n`)).catch(() => {})
+  }
+}
+
+function readPorts(path: string): Map<string, string> {
+  try {
+    return new Map(JSON.parse(readFileSync(path, 'utf8')))
+  } catch {
+    // The file is missing before the first start, and is written anew if it is damaged.
+    return new Map()
   }
 }
 

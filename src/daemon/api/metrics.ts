@@ -42,14 +42,16 @@ export async function controlMetrics(
     '# HELP shoal_build_info Version of the control process.',
     '# TYPE shoal_build_info gauge',
     `shoal_build_info{version="${version}"} 1`,
-    '# HELP shoal_control_connected Whether the control process is connected to its data process.',
+    '# HELP shoal_control_connected Whether the data process runs and answers the control process.',
     '# TYPE shoal_control_connected gauge',
-    `shoal_control_connected ${peer.isConnected ? 1 : 0}`,
+    `shoal_control_connected ${peer.isConnected && !peer.isHung ? 1 : 0}`,
     '# HELP shoal_control_resident_bytes Resident memory of the control process.',
     '# TYPE shoal_control_resident_bytes gauge',
     `shoal_control_resident_bytes ${process.memoryUsage.rss()}`,
     ...smartLines([...diskHealth.readings()]),
   ]
+  // Each request would outlast the scrape.
+  if (peer.isHung) return `${lines.join('\n')}\n`
   // Metrics matter most during a failure, so an unreadable source must not fail the request.
   if (peer.isConnected && peer.peerId !== null) {
     const found = await status().catch(() => undefined)
@@ -162,7 +164,8 @@ function capacityLines({ capacity }: StatusView): string[] {
   ]
 }
 
-function healthLines(status: StatusView): string[] {
+/** Returns the Prometheus metrics with the findings of the status. */
+export function healthLines(status: StatusView): string[] {
   return [
     '# HELP shoal_health_status Health of the cluster: 0 ok, 1 warn, 2 error.',
     '# TYPE shoal_health_status gauge',

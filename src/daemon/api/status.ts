@@ -36,6 +36,7 @@ type StatusServices = Pick<
 export async function readStatus(init: StatusInit, services: StatusServices): Promise<StatusView> {
   const { cluster, config, peer } = init
   const self = peer.peerId
+  if (peer.isHung) explainTimeout(new ShoalError('timeout', 'it does not answer its heartbeats'))
   const state = await cluster.state().catch(explainTimeout)
   const [time, data, movement, network, local] = await Promise.all([
     cluster.time(),
@@ -111,13 +112,13 @@ async function readNetwork(cluster: ClusterPort, state: ClusterState) {
 }
 
 /**
- * Returns the current network addresses of this peer, or none if they cannot be read, for example
+ * Returns the current network addresses of this peer, or undefined if they cannot be read, for example
  * without a free file descriptor.
  */
-function addressesNow(config: Config): Address[] {
+function addressesNow(config: Config): Address[] | undefined {
   try {
     return addressesOf(config)
   } catch {
-    return []
+    return undefined
   }
 }

@@ -49,6 +49,8 @@ export interface DataLinkInit {
   onEvent: (event: DataEvent) => void
   onConnect: (hello: Hello) => void
   onDisconnect: () => void
+  /** Called at each heartbeat, with whether the data process has left the last two unanswered. */
+  onHeartbeat?: (isHung: boolean) => void
   /** Called before each start of a data process. */
   onStart: () => Promise<void> | void
   /** Called if another version has been installed, so that the control process must be restarted. */
@@ -197,11 +199,17 @@ export class DataLink implements DataPort {
    * Sends heartbeats to the data process for as long as `client` is its connection. A leader
    * without heartbeats from its control process steps down, as it could not reconcile.
    */
-  #scheduleHeartbeat(client: DataClient): void {
-    this.#init.clock.after(heartbeatMs, () => {
+  #scheduleHeartbeat(client: DataClient, unanswered = { count: 0 }): void {
+    const { clock, onHeartbeat } = this.#init
+    clock.after(heartbeatMs, () => {
       if (this.#client !== client) return
-      client.hello().catch(() => undefined)
-      this.#scheduleHeartbeat(client)
+      onHeartbeat?.(unanswered.count++ >= 2)
+      const onAnswer = () => {
+        unanswered.count = 0
+        onHeartbeat?.(false)
+      }
+      client.hello().then(onAnswer, () => undefined)
+      this.#scheduleHeartbeat(client, unanswered)
     })
   }
 

@@ -47,13 +47,18 @@ export function livenessOf(state: ClusterState, sightings: Sightings): Liveness 
   const [elsewhere] = voterAnswers.flatMap(({ voter, leader }) =>
     leader === null || state.reachable ? [] : [{ voter, leader }],
   )
+  const isIn = new Set(state.peers.filter(peer => peer.state === 'in').map(peer => peer.id))
   const presenceOf: PresenceOf = peer => {
     const gossip = sightings.presenceOf(peer)
     const own = pathsTo.get(peer)?.filter(path => path.from === self) ?? []
     const answering = own.filter(path => path.answered_ago_ms !== null)
     // Gossip is not relayed.
     if (answering.length > 0 && answering.every(path => path.relay !== null)) return 'up'
-    if (state.reachable || own.length === 0) return gossip
+    if (own.length === 0) return gossip
+    // Gossip needs a minute to be sure. The state records no failure of a draining peer, and the last
+    // report of one that is down must not outlive it by that long.
+    if (gossip === 'suspect' && answering.length === 0 && !isIn.has(peer)) return 'down'
+    if (state.reachable) return gossip
     // Without a leader the probes decide, because I/O takes the same paths.
     return answering.length > 0 ? 'up' : 'down'
   }
@@ -75,6 +80,15 @@ export function withReturnedPeers(state: ClusterState, { isRunning }: Liveness):
   const peers = state.peers.map(peer =>
     peer.state === 'down' && isRunning(peer.id) ? { ...peer, state: 'in' as const } : peer,
   )
+  return { ...state, peers }
+}
+
+/** Returns the state with the draining peers that have failed as down, which the cluster never records. */
+export function withDeadDrainers(state: ClusterState, view: Liveness): ClusterState {
+  const isDead = ({ id, state }: PeerRecord) =>
+    state === 'draining' && view.presenceOf(id) === 'down' && !view.isRunning(id)
+  if (!state.peers.some(isDead)) return state
+  const peers = state.peers.map(peer => (isDead(peer) ? { ...peer, state: 'down' as const } : peer))
   return { ...state, peers }
 }
 

@@ -26,6 +26,11 @@ export const PeerSchema = Type.Object({
   groups: Type.Integer(),
   only_copies: Type.Integer({ description: 'PGs whose only in-sync replica is here' }),
   out_of_sync: Type.Integer({ description: 'PGs whose replica here is not in sync' }),
+  is_unreachable: Type.Optional(
+    Type.Boolean({
+      description: 'set for a draining peer that has failed, which stays `draining`',
+    }),
+  ),
   is_client: Type.Boolean(),
   grants: Type.Optional(
     Type.Array(GrantSchema, { description: 'present if the peer is a restricted client' }),

@@ -78,6 +78,7 @@ export function peerView(
     name: peer.name,
     id: peer.id,
     state: displayState(state, peer, presence),
+    ...(peer.state === 'draining' && presence === 'down' && { is_unreachable: true }),
     addresses: peer.addresses.map(one => one.address),
     rack: peer.domains.rack,
     zone: peer.domains.zone,

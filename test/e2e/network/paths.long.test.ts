@@ -106,7 +106,7 @@ for (const [index, fault] of switchFaults.entries()) {
     }))
 }
 
-test('a dead switch is named although its addresses are removed with the carrier', async () => {
+test('a dead switch is named although its addresses are removed with the carrier, also after a restart', async () => {
   const change = (verb: string) => {
     for (const { name, namespace } of net.peers)
       ip('-n', namespace, 'address', verb, `10.78.0.${name.slice(1)}/24`, 'dev', 'eth1')
@@ -114,6 +114,8 @@ test('a dead switch is named although its addresses are removed with the carrier
   faults.failSwitch(1, 'carrier')
   change('del')
   try {
+    await net.stop('p2')
+    await net.start('p2')
     await sleep(1.5 * addressPollMs)
     const { addresses } = await api().call('peer.show', { params: { name: 'p2' } })
     assert.ok(addresses.includes('10.78.0.2:7440'), String(addresses))

@@ -198,4 +198,57 @@ test('no step of a rising min_in_sync makes a loss block that was survived befor
   assert.is(policy.min_in_sync, 2)
 })
 
+const dbOnP3: Change = state => {
+  state.volumes[0]!.attachments = [{ peer: 3, generation: 1 } as never]
+}
+const pathToP3 = (answered_ago_ms: number | null): StatusFacts => ({
+  self: 1,
+  paths: [{ from: 1, to: 3, relay: null, answered_ago_ms } as never],
+})
+const errorsOf = (change: Change, facts: StatusFacts) =>
+  statusOf(change, facts)
+    .reasons.filter(one => one.severity === 'error')
+    .map(one => `${one.code}: ${one.message}`)
+
+test('the volumes of a peer that runs but is cut off are an error', () => {
+  const [error] = errorsOf(state => [p3Dead(state), dbOnP3(state)], pathToP3(10))
+  assert.match(error!, /^volumes_stranded: .* db, which p3 had attached when it was cut off/)
+})
+
+test('a draining peer counts as dead as soon as gossip and the probes have lost it', () => {
+  const draining: Change = state => [
+    dbOnP3(state),
+    Object.assign(state.peers[2]!, { state: 'draining' }),
+  ]
+  const presenceOf = (id: number) => (id === 3 ? 'suspect' : 'up')
+  assert.equal(errorsOf(draining, { presenceOf, ...pathToP3(10) }), [])
+  const { health, summary, reasons } = statusOf(draining, { presenceOf, ...pathToP3(null) })
+  assert.equal(
+    [health, summary.volumes],
+    ['error', 'The only volume is attached on a peer that is down.'],
+  )
+  assert.ok(reasons.some(one => one.code === 'margin_lost'))
+})
+
+test('the failed system disk of a peer is not reported once that peer has died', () => {
+  const facts = { presenceOf: () => 'suspect' as const, peers: { 3: { findings: [failedDisk] } } }
+  assert.is(errorsOf(p3Dead, { ...facts, ...pathToP3(10) }).length, 1)
+  assert.equal(errorsOf(p3Dead, { ...facts, ...pathToP3(null) }), [])
+})
+
+test('a service with one peer is noted', () => {
+  const notesWith = (peers: number[]) =>
+    lines(state => addShare(state, peers)).filter(line => line.startsWith('Note'))
+  assert.equal(notesWith([2]), ['Note: share db has only the peer p2, and stops with it'])
+  assert.equal(notesWith([2, 3]), [])
+})
+
+test('a conversion that has stopped for lack of space is a warning', () => {
+  const { reasons } = statusOf(({ volumes: [volume] }) => {
+    volume!.conversion = { phase: 'copying' } as never
+    volume!.sweeps.copy.progress.stall = 'no_space'
+  })
+  assert.match(reasons.find(one => one.code === 'movement_no_space')!.message, 'convert-db')
+})
+
 test.run()

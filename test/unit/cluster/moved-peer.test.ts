@@ -10,7 +10,7 @@ const moved = suite('a peer whose address changed')
 
 const at = (address: string): Address[] => [{ role: 'data', address }]
 
-function findings(addresses: Address[], reachable = false) {
+function findings(addresses: Address[] | undefined, reachable = false) {
   const state = threePeers()
   state.reachable = reachable
   state.peers[0]!.addresses = [...at('10.0.0.1:7440'), ...at('172.17.0.1:7440')]
@@ -25,8 +25,14 @@ moved('reports the change when no leader is reachable, and does not suggest a re
   assert.not.match(JSON.stringify([first, ...others]), 'cluster recover')
 })
 
-moved('reports no change if one address is still valid or the network is down', () => {
-  for (const addresses of [at('10.0.0.1:7440'), []])
+moved('blames no other peer if this server has no address', () => {
+  const [first, ...others] = findings([])
+  assert.match(first?.message ?? '', 'this server has no network address')
+  assert.equal(others, [])
+})
+
+moved('reports no change if one address is still valid, or if they are unknown', () => {
+  for (const addresses of [at('10.0.0.1:7440'), undefined])
     assert.ok(findings(addresses).some(one => one.code === 'no_leader'))
   assert.equal(
     findings(at('10.1.0.1:7440'), true),

@@ -66,6 +66,7 @@ function make(clock = systemClock) {
   const socketPath = join(dir, `${sockets++}.sock`)
   const runner = new FakeRunner(socketPath)
   const seen: string[] = []
+  const hangs: boolean[] = []
   const warnings: unknown[] = []
   const warn = (...args: unknown[]) => warnings.push(args.at(-1))
   const dataLink = new DataLink({
@@ -77,10 +78,11 @@ function make(clock = systemClock) {
     onEvent: event => seen.push(event.event),
     onConnect: () => seen.push('connect'),
     onDisconnect: () => seen.push('disconnect'),
+    onHeartbeat: isHung => hangs.push(isHung),
     onStart: () => undefined,
     onOutdated: () => seen.push('outdated'),
   })
-  return { link: dataLink, runner, seen, warnings, socketPath }
+  return { link: dataLink, runner, seen, hangs, warnings, socketPath }
 }
 
 const connected = (dataLink: DataLink) =>
@@ -158,6 +160,21 @@ link('sends heartbeats while it is idle', async () => {
   const { data } = runner
   const heartbeats = () => data!.calls.filter(call => call.method === 'hello').length
   assert.ok(await poll(hangGuardMs, 5, () => heartbeats() > 4 || undefined))
+  await dataLink.stop(hangGuardMs)
+})
+
+link('reports a data process that answers no heartbeat, until it does', async () => {
+  const { link: dataLink, runner, hangs } = make(fastHeartbeatClock)
+  dataLink.start()
+  await connected(dataLink)
+  const { overrides } = runner.data!
+  overrides.set('hello', () => {
+    throw new ShoalError('timeout', 'no answer')
+  })
+  assert.ok(await poll(hangGuardMs, 5, () => hangs.at(-1) || undefined))
+  hangs.length = 0
+  overrides.delete('hello')
+  assert.ok(await poll(hangGuardMs, 5, () => hangs.includes(false) || undefined))
   await dataLink.stop(hangGuardMs)
 })
 

@@ -20,4 +20,20 @@ test('the status names it, and does not advise to run the status there', async (
   }
 })
 
+test('once it has missed its heartbeats, the status and the metrics do not wait for it', async () => {
+  const { api, data, peer, close } = await startApi(one => Object.assign(one, { selfId: 1 }))
+  try {
+    peer.recordHeartbeat(true)
+    data.calls.length = 0
+    assert.match((await failure(api.call('status.show'), 'timeout')).message, 'does not respond')
+    assert.match(await api.text('/metrics'), 'shoal_control_connected 0')
+    assert.equal(
+      data.calls.map(call => call.method),
+      [],
+    )
+  } finally {
+    await close()
+  }
+})
+
 test.run()

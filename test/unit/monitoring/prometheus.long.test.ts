@@ -6,7 +6,10 @@ import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { packageRoot } from '../../../src/common/version.ts'
+import { healthLines } from '../../../src/daemon/api/metrics.ts'
 import { unpackedProgram } from '../../helpers/debian.ts'
+import { everyCase } from '../../helpers/fixtures/every-finding.ts'
+import { readExposition } from '../../helpers/prometheus.ts'
 
 const test = suite('prometheus')
 const dir = mkdtempSync(join(tmpdir(), 'shoal-promtool-'))
@@ -93,10 +96,10 @@ const scenarios: Record<string, Scenario> = {
   },
   'lost blocks': {
     series: {
-      ...problem('blocks_lost', 'warn'),
+      ...problem('blocks_lost', 'error'),
       'shoal_volume_errors_total{volume="db",op="write"}': '0+5x60',
     },
-    firing: { '2m': ['ShoalClientsAffected', 'ShoalVolumeErrors'] },
+    firing: { '2m': ['ShoalHealthError', 'ShoalVolumeErrors'] },
   },
   'one peer is unreachable, and the data process of another is down': {
     series: {
@@ -184,6 +187,26 @@ for (const [name, { series, firing }] of Object.entries(scenarios)) {
     promtool('test', 'rules', writeYaml('test.yaml', { rule_files: [rulesPath], tests }))
   })
 }
+
+test('every error of the status is a critical alert, every warning a warning, and no notice any', () => {
+  const tests = everyCase().map(({ title, finding: { code, health }, status }) => {
+    const series = [...readExposition(healthLines(status).join('\n'))]
+    const severities = { ok: [], warn: ['warning'], error: ['critical'] }[health]
+    return {
+      name: title,
+      interval: '1m',
+      input_series: series.map(([series, value]) => ({ series, values: `${value}x11` })),
+      promql_expr_test: [
+        {
+          expr: `count by (severity) (ALERTS{alertstate="firing",code="${code}"})`,
+          eval_time: health === 'error' ? '2m' : '11m',
+          exp_samples: severities.map(one => ({ labels: `{severity="${one}"}`, value: 1 })),
+        },
+      ],
+    }
+  })
+  promtool('test', 'rules', writeYaml('codes.yaml', { rule_files: [rulesPath], tests }))
+})
 
 test('every query of the dashboard is valid PromQL', () => {
   const text = readFileSync(join(packageRoot, 'monitoring/grafana-dashboard.json'), 'utf8')

@@ -62,7 +62,8 @@ export class PodFailover {
     const { api, kubernetes } = this.#context
     // This fails on a peer that is cut off, and whose list of peers may therefore be outdated.
     await api.call('volume.list', { query: { current: true, usage: false, limit: 1 } })
-    const down = (await api.call('peer.list')).filter(one => one.state === 'down')
+    const peers = await api.call('peer.list')
+    const down = peers.filter(one => one.state === 'down' || one.is_unreachable)
     if (down.length === 0) return { lost: [], hold: null }
     return findLostNodes(this.#rules, {
       downPeers: new Set(down.map(one => one.name)),

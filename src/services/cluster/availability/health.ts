@@ -18,8 +18,8 @@ import { voterFindings } from './voter-findings.ts'
 
 /** The facts about the local peer that the health findings about consensus need. */
 export interface VoterFacts {
-  /** The current addresses of this peer, or none if they cannot be determined. */
-  addresses: readonly Address[]
+  /** The current addresses of this peer, unless they cannot be determined. */
+  addresses: readonly Address[] | undefined
   /** The outcome of its latest claim at the tie-breaker. */
   claim: ClaimOutcome | undefined
   /** What this peer's side of a split cluster has written since the split. */

@@ -15,7 +15,7 @@ import { workloadOf } from '../../../state/exports/workloads.ts'
 import { countReplicas } from '../../../state/holdings.ts'
 import { attachedVolumes } from '../../../state/volume-subsets.ts'
 import type { HealthContext } from '../health-source.ts'
-import { isAbsent, reachAdvice } from '../liveness.ts'
+import { isAbsent, reachAdvice, withDeadDrainers } from '../liveness.ts'
 import { replacementAdvice } from '../replacement/health.ts'
 import { briefPeerAdvice, checkOwnNetwork, downPeerAdvice } from './offline-advice.ts'
 import { briefForecast, describeDowntime, rebuildForecast } from './rebuild-forecast.ts'
@@ -103,26 +103,29 @@ function namesOf(volumes: readonly VolumeRecord[]): string {
 }
 
 /**
- * Reports the volumes whose clients have stopped with their peer. The operator has chosen that for a peer
- * in maintenance. A service moves by itself, and has its own finding if it cannot.
+ * Reports the volumes whose clients have stopped with their peer, or wait because it is cut off. The
+ * operator has chosen that for a peer in maintenance. A service moves by itself, and has its own finding if
+ * it cannot.
  */
-export function strandedFindings(
-  state: ClusterState,
-  { nowMs, isRunning }: HealthContext,
-): Finding[] {
-  const unserved = volumesOnDownPeers(state).filter(
+export function strandedFindings(state: ClusterState, view: HealthContext): Finding[] {
+  const { nowMs, isRunning } = view
+  const unserved = volumesOnDownPeers(withDeadDrainers(state, view)).filter(
     ({ id }) => !serviceOf(state, id) && !workloadOf(state, id),
   )
   return state.peers.flatMap((peer): Finding[] => {
-    const held = unserved.filter(volume => attachmentOn(volume, peer.id))
-    if (held.length === 0 || isRunning(peer.id) || isInMaintenance(peer, nowMs)) return []
+    const { id, name } = peer
+    const held = unserved.filter(volume => attachmentOn(volume, id))
+    if (held.length === 0 || isInMaintenance(peer, nowMs)) return []
+    const [event, step] = isRunning(id)
+      ? ['was cut off', `repair the network to ${name}`]
+      : ['went down', `start ${name}`]
     return [
       {
         health: 'error',
         code: 'volumes_stranded',
-        message: `no client can use ${namesOf(held)}, which ${peer.name} had attached when it went down`,
-        next: `start ${peer.name}, or attach the volumes on another peer; for one that is not needed now: shoal volume release VOLUME --peer ${peer.name}`,
-        about: [`peer ${peer.id}`],
+        message: `no client can use ${namesOf(held)}, which ${name} had attached when it ${event}`,
+        next: `${step}, or attach the volumes on another peer; for one that is not needed now: shoal volume release VOLUME --peer ${name}`,
+        about: [`peer ${id}`],
       },
     ]
   })

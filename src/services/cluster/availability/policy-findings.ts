@@ -11,6 +11,7 @@ import {
   type PolicyRecord,
   width,
 } from '../../../data/state.ts'
+import { activeCounts } from '../../../state/volume-subsets.ts'
 import { blockingPeers } from '../blocked-io.ts'
 import { makeRoomAdvice } from '../capacity/health.ts'
 import type { HealthContext } from '../health-source.ts'
@@ -53,7 +54,7 @@ export function policyFindings(view: HealthContext): Finding[] {
     if (availability.state === 'degraded' || isBeingBuilt) {
       return [{ ...degradedFinding(state, policy, availability, advice()), about: about() }]
     }
-    if (availability.state === 'empty') return [emptyFinding(policy)]
+    if (availability.state === 'empty') return [emptyFinding(state, policy)]
     return []
   })
 }
@@ -120,9 +121,9 @@ function degradedFinding(
   }
 }
 
-function emptyFinding(policy: PolicyRecord): Finding {
+function emptyFinding(state: ClusterState, policy: PolicyRecord): Finding {
   return {
-    health: 'warn',
+    health: activeCounts(state).has(policy.id) ? 'error' : 'warn',
     code: 'no_placement',
     message: `policy ${policy.name} has no disks to place data on`,
     next: `add disks on at least ${width(policy)} peers: shoal disk add DEV`,

@@ -11,19 +11,19 @@ import { pairAdvice, tieBreakFindings } from './tie-break-findings.ts'
 
 /**
  * Returns the consensus findings as seen from the local peer `self`. `addresses` are its current
- * addresses, or empty if they are unknown.
+ * addresses, if they are known.
  */
 export function voterFindings(
   state: ClusterState,
   self: number | null,
   liveness: Liveness,
-  addresses: readonly Address[] = [],
+  addresses?: readonly Address[],
 ): Finding[] {
-  const membership = membershipFinding(state, self, addresses)
+  const membership = membershipFinding(state, self, addresses ?? [])
   if (membership) return [membership]
   // This side stopped deliberately. The only open question is which side to recover.
   if (state.rival?.gives_way) return splitFindings(state)
-  const moved = movedFindings(state, self, addresses)
+  const moved = addresses ? movedFindings(state, self, addresses) : []
   return [
     ...splitFindings(state),
     // After an address change the other peers are still running. Suggesting a recovery would create
@@ -100,10 +100,15 @@ function movedFindings(
 ): Finding[] {
   const registered = dataAddresses(state.peers.find(peer => peer.id === self)?.addresses ?? [])
   const now = dataAddresses(addresses)
-  // One valid address is enough. A host that has no network at all has not moved.
-  const isDialable =
-    registered.length === 0 || now.length === 0 || registered.some(one => now.includes(one))
-  if (state.reachable || isDialable) return []
+  // One valid address is enough. An only voter needs none to lead.
+  const isDialable = registered.length === 0 || registered.some(one => now.includes(one))
+  const needsNone = now.length === 0 && state.voters.every(id => id === self)
+  if (state.reachable || isDialable || needsNone) return []
+  if (now.length === 0) {
+    const message = `no voter is reachable, because this server has no network address; other peers expect it at ${registered.join(', ')}`
+    const next = 'check its cables, and bring its network up: ip address'
+    return [{ health: 'error', code: 'addresses_changed', message, next }]
+  }
   return [
     {
       health: 'error',

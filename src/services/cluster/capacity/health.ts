@@ -1,12 +1,13 @@
 // Health findings about data that does not fit: movement that has stopped at its threshold, and a
 // rebuild that would stop there if a peer were lost.
 
-import type { Finding } from '../../../common/finding.ts'
+import { type Finding, firstOfEachCode } from '../../../common/finding.ts'
 import { formatSize } from '../../../common/units.ts'
 import { type ClusterState, isActive } from '../../../data/state.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
 import { recycledVolumes } from '../../../state/volume-subsets.ts'
 import type { HealthContext, HealthSource } from '../health-source.ts'
+import { allSweeps } from '../sweeps.ts'
 import type { PolicyCapacity } from './capacity-view.ts'
 import { movementFullRatio } from './disk-space.ts'
 import { describeExcess, spaceReportOf } from './space-limits.ts'
@@ -14,6 +15,7 @@ import { describeExcess, spaceReportOf } from './space-limits.ts'
 /** The health check that reports a lack of space in the cluster. */
 export const capacityHealth: HealthSource = ({ state, movement, capacity }) => [
   ...noSpaceFindings(movement),
+  ...stalledSweepFindings(state),
   ...snapshotSpaceFindings(state),
   ...peerLossFindings(capacity.policies),
 ]
@@ -32,6 +34,21 @@ export function noSpaceFindings(movement: HealthContext['movement']): Finding[] 
       message: `the ${task.kind} cannot finish: ${task.message}`,
       next: makeRoomAdvice,
     }))
+}
+
+/** Reports a conversion, its reversal, a flatten or a merge that has stopped for lack of space. */
+function stalledSweepFindings(state: ClusterState): Finding[] {
+  const stalled = allSweeps(state).filter(
+    ({ status }) => !status.is_paused && status.progress.stall === 'no_space',
+  )
+  return firstOfEachCode(
+    stalled.map(({ id }) => ({
+      health: 'warn',
+      code: 'movement_no_space',
+      message: `the task ${id} cannot finish, because its disks are too full`,
+      next: makeRoomAdvice,
+    })),
+  )
 }
 
 /**

@@ -3,7 +3,7 @@
 // have chosen that.
 
 import { defaultMinInSync } from '../../../common/defaults.ts'
-import type { Finding, Subject } from '../../../common/finding.ts'
+import { type Finding, firstOfEachCode, type Subject } from '../../../common/finding.ts'
 import { describeRisks, type FaultKind, faultKinds } from '../../../common/survival.ts'
 import {
   type ClusterState,
@@ -38,6 +38,7 @@ export function marginFindings(
   return [
     ...lostMarginFindings(state, losses, abilities),
     ...zonelessFindings(state),
+    ...singlePeerFindings(state, abilities),
     ...complete.flatMap(policy => unpromisedFindings(state, policy, losses)),
     ...complete.flatMap(policy => lowMinimumFindings(state, policy)),
   ]
@@ -134,6 +135,20 @@ function zonelessFindings(state: ClusterState): Finding[] {
       message: `${name} has no zone, so it counts as one of its own, although it may fail with another`,
       next: `shoal peer set ${name} --domain zone=ZONE`,
     }))
+}
+
+/** Points out the services and exports that have one peer, although the cluster has others. */
+function singlePeerFindings(state: ClusterState, abilities: Abilities): Finding[] {
+  const hasOthers = state.peers.filter(peer => peer.state !== 'out' && !peer.witness).length > 1
+  const single = hasOthers ? abilities.served().filter(one => !one.isRedundant) : []
+  return firstOfEachCode(
+    single.map(({ title, peers }) => ({
+      health: 'ok',
+      code: 'no_margin',
+      message: `${title} has only the peer ${peers[0]!.name}, and stops with it`,
+      next: 'unless that is intended, give it another with --add-peer',
+    })),
+  )
 }
 
 /** Points out the smallest loss that a policy does not survive, although the hardware would allow it. */

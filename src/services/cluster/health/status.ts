@@ -17,7 +17,7 @@ import { capacityView } from '../capacity/capacity-view.ts'
 import { usedBytesOf } from '../capacity/disk-space.ts'
 import { withRecycleBinAdvice } from '../capacity/health.ts'
 import type { HealthContext, HealthSources, LocalContext } from '../health-source.ts'
-import { livenessOf, type Sightings, withReturnedPeers } from '../liveness.ts'
+import { livenessOf, type Sightings, withDeadDrainers, withReturnedPeers } from '../liveness.ts'
 import type { PeerReports } from '../peer-reports.ts'
 import { joinTasks } from '../tasks/join-tasks.ts'
 import { layerTasks } from '../tasks/layer-tasks.ts'
@@ -91,7 +91,7 @@ export function clusterStatus(input: StatusInput, sources: HealthSources): Statu
   }
   return {
     health: worst(findings.map(finding => finding.health)),
-    summary: summaryOf(state, answers),
+    summary: summaryOf(withDeadDrainers(state, liveness), answers),
     ...answers,
     cluster: {
       name: state.name,

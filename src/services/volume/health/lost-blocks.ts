@@ -48,7 +48,7 @@ export function ancestorsOf(state: ClusterState, { parent }: VolumeRecord): Volu
   return found ? [found, ...ancestorsOf(state, found)] : []
 }
 
-/** Returns one `blocks_lost` warning for each volume that has lost blocks. */
+/** Returns one `blocks_lost` error for each volume that has lost blocks. */
 export function lostBlockFindings(state: ClusterState): Finding[] {
   const damaged = new Set(state.damage.map(damage => damage.volume))
   if (damaged.size === 0) return []
@@ -66,30 +66,30 @@ function inheritedLoss(state: ClusterState, { id, name }: VolumeRecord): Finding
   const clones = state.volumes.filter(one => one.parent?.volume === id).map(one => one.name)
   const message = `the deleted volume ${name} has blocks without a good replica, which its clones may fail to read`
   const next = `flatten and then scrub each clone, or delete it: shoal volume flatten ${clones[0]} --wait`
-  return [{ health: 'warn', code: 'blocks_lost', message, next }]
+  return [{ health: 'error', code: 'blocks_lost', message, next }]
 }
 
 function findingsOf({ name, tree }: VolumeRecord, { ranges, unnamed_bytes }: Damage): Finding[] {
   const bytes = ranges.reduce((sum, range) => sum + range.length, 0)
-  const warning = (message: string, next: string): Finding[] => [
-    { health: 'warn', code: 'blocks_lost', message: `volume ${name}: ${message}`, next },
+  const lost = (message: string, next: string): Finding[] => [
+    { health: 'error', code: 'blocks_lost', message: `volume ${name}: ${message}`, next },
   ]
   if (bytes > 0) {
     const size = (unnamed_bytes > 0 ? 'more than ' : '') + formatSize(bytes)
     if (tree.layers.length > 1) {
       // The record does not name the layer, so an overwrite does not clear it.
-      return warning(
+      return lost(
         `no good replica is left of ${size} of the volume or its snapshots; reads fail wherever they still contain these blocks`,
         `list the ranges: shoal volume show ${name} --damage; overwrite them and delete the snapshots that contain them, then: shoal volume scrub ${name} --wait`,
       )
     }
-    return warning(
+    return lost(
       `no good replica is left of ${size}; reads of these blocks fail`,
       `list the ranges: shoal volume show ${name} --damage; then restore them from a backup, or discard them`,
     )
   }
   if (unnamed_bytes === 0) return []
-  return warning(
+  return lost(
     'more blocks were lost than one scrub can list; reads of them may still fail',
     `find the remaining ones: shoal volume scrub ${name} --wait`,
   )

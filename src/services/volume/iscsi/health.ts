@@ -1,7 +1,12 @@
 // Health findings about iSCSI portals, targets and hosts, and about NBD exports with TLS.
 
 import { type Finding, firstOfEachCode } from '../../../common/finding.ts'
-import { type ClusterState, type IscsiTarget, peerName } from '../../../data/state.ts'
+import {
+  type ClusterState,
+  type IscsiTarget,
+  isInMaintenance,
+  peerName,
+} from '../../../data/state.ts'
 import { isPortalUp } from '../../../state/exports/iscsi.ts'
 import { exportedName, type TlsExport, tlsExports } from '../../../state/exports/tls-exports.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
@@ -9,13 +14,13 @@ import { reservedVolumes } from '../../../state/sites.ts'
 import type { HealthSource } from '../../cluster/health-source.ts'
 
 /** The health check that reports problems of exports over the network. */
-export const iscsiHealth: HealthSource = ({ state }) => iscsiFindings(state)
+export const iscsiHealth: HealthSource = ({ state, nowMs }) => iscsiFindings(state, nowMs)
 
 /**
  * Returns the health findings about iSCSI exports. There is at most one per code, because one
  * failed gateway affects all of its targets.
  */
-export function iscsiFindings(state: ClusterState): Finding[] {
+export function iscsiFindings(state: ClusterState, nowMs = state.time_ms): Finding[] {
   // The export of a mirror's secondary must stay disabled.
   const reserved = reservedVolumes(state)
   const targets = state.iscsi.targets.filter(one => one.is_enabled || !reserved.has(one.volume))
@@ -23,7 +28,7 @@ export function iscsiFindings(state: ClusterState): Finding[] {
     ...portalFindings(state),
     ...targets.flatMap(target => targetFinding(state, target) ?? []),
     ...secretFindings(state),
-    ...tlsExports(state).flatMap(record => tlsFinding(state, record) ?? []),
+    ...tlsExports(state).flatMap(record => tlsFinding(state, record, nowMs) ?? []),
   ]
   return firstOfEachCode(all)
 }
@@ -60,15 +65,16 @@ function targetFinding(state: ClusterState, target: IscsiTarget): Finding | unde
   return { health: 'warn', code: 'service_degraded', message, next, about }
 }
 
-function tlsFinding(state: ClusterState, record: TlsExport): Finding | undefined {
+function tlsFinding(state: ClusterState, record: TlsExport, nowMs: number): Finding | undefined {
   const name = exportedName(state, record)
   const peer = peerName(state, record.peer)
   const { address, error } = record.endpoint
-  if (state.peers.some(one => one.id === record.peer && one.state === 'down')) {
+  const down = state.peers.find(one => one.id === record.peer && one.state === 'down')
+  if (down) {
     const message = `the hosts of ${name} cannot reach it at ${address}, because ${peer} is down`
     const next = `restore ${peer}, or on another peer: shoal export create ${name} --listen ADDRESS --host NAME`
     return {
-      health: 'warn',
+      health: isInMaintenance(down, nowMs) ? 'warn' : 'error',
       code: 'nbd_export_down',
       message,
       next,
@@ -78,7 +84,7 @@ function tlsFinding(state: ClusterState, record: TlsExport): Finding | undefined
   if (error === null) return undefined
   const message = `${peer} cannot serve ${name} over NBD on ${address}: ${error}`
   const next = `remove the cause, or choose another address after: shoal export delete ${record.id}`
-  return { health: 'warn', code: 'listen_failed', message, next }
+  return { health: 'error', code: 'listen_failed', message, next }
 }
 
 /**
@@ -91,6 +97,6 @@ function secretFindings(state: ClusterState): Finding[] {
     if (!chap || up.length === 0 || chap.copies.some(one => up.includes(one.peer))) return []
     const message = `no running gateway has the CHAP secret of host ${name}`
     const next = `enter it again: shoal host set ${name} --chap --secret-stdin`
-    return { health: 'warn', code: 'iscsi_secret_missing', message, next }
+    return { health: 'error', code: 'iscsi_secret_missing', message, next }
   })
 }
