@@ -28,6 +28,8 @@ OPTIONS = [
                help='The start of the names of the volumes. Never change it afterwards.'),
     cfg.StrOpt('shoal_policy', default='default',
                help='The policy of volumes whose type has no extra spec shoal:policy.'),
+    cfg.StrOpt('shoal_chap_dir', default='/etc/cinder/shoal-chap',
+               help='A directory with the CHAP secret of each iSCSI host, in a file of its name.'),
     cfg.DictOpt('shoal_peer_map', default={},
                 help='HOST:PEER pairs, for the hosts whose peer has another name.'),
 ]

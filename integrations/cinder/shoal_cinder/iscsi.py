@@ -4,7 +4,9 @@ A volume has an export only while it is attached, and that export admits only th
 attachments. An administrator registers the hosts (docs/internals/drivers.md).
 """
 
-from cinder import coordination, exception, interface
+import os
+
+from cinder import context, coordination, exception, interface, objects
 from cinder.common import constants
 from oslo_log import log
 from oslo_utils import excutils
@@ -58,6 +60,11 @@ class ShoalISCSIDriver(BaseDriver):
         'shared_targets': False,
     }
 
+    def __init__(self, *args, **kwargs):
+        super().__init__(*args, **kwargs)
+        # The hosts that the previous sweep has found without a use for a volume, by its ID.
+        self._unused = {}
+
     def check_for_setup_error(self):
         super().check_for_setup_error()
         # This fails if the peers are too old to let a limited token use iSCSI.
@@ -80,17 +87,30 @@ class ShoalISCSIDriver(BaseDriver):
         return self._api.call('POST', path, change, same_as(found))
 
     def _registered_host(self, connector, hosts):
-        """Returns the name of the connector's host, after checking that it can log in."""
+        """Returns the name of the connector's host."""
         name = host_of(connector, hosts)
         if name is None:
             prefix, initiator = self.configuration.shoal_prefix, connector['initiator']
             raise ShoalError('not_found', f'no host has the initiator {initiator}; register it: '
-                             f'shoal host create {prefix}NAME --initiator {initiator} '
-                             '--network ADDRESS')
-        if hosts[name]['chap'] != 'none':
-            raise ShoalError('conflict', f'host {name} requires CHAP, which the driver does not '
-                             f'support; use: shoal host set {name} --no-chap --network ADDRESS')
+                             f'shoal host create {prefix}NAME --initiator {initiator}')
         return name
+
+    def _credentials(self, host):
+        """Returns the properties with which os-brick authenticates a host.
+
+        Shoal never reveals a secret again, so the administrator keeps a copy for the driver.
+        """
+        if host['chap'] == 'none':
+            return {}
+        path = os.path.join(self.configuration.shoal_chap_dir, host['name'])
+        try:
+            with open(path, encoding='ascii') as file:
+                secret, = file.read().split()
+        except (OSError, ValueError) as error:
+            why = getattr(error, 'strerror', None) or 'it must hold only the secret'
+            raise ShoalError('conflict', f'host {host["name"]} requires CHAP, but its secret '
+                             f'cannot be read from {path}: {why}') from None
+        return {'auth_method': 'CHAP', 'auth_username': host['name'], 'auth_password': secret}
 
     def _host_finder(self, volume, connector, target, hosts):
         """Returns a function like `host_of`, for `connector` and those of a volume's attachments.
@@ -138,6 +158,7 @@ class ShoalISCSIDriver(BaseDriver):
     def initialize_connection(self, volume, connector):
         hosts = self._hosts()
         host = self._registered_host(connector, hosts)
+        credentials = self._credentials(hosts[host])
         found = self._show(volume)
         before = self._target(found)
         leftovers = self._leftovers(volume, before, connector, hosts) if before else []
@@ -148,16 +169,17 @@ class ShoalISCSIDriver(BaseDriver):
             with excutils.save_and_reraise_exception():
                 if host not in admitted_by(before):
                     self._revoke(found, host)
-        return {'driver_volume_type': 'iscsi', 'data': connection_to(target, volume)}
+        data = {**connection_to(target, volume), **credentials}
+        return {'driver_volume_type': 'iscsi', 'data': data}
 
     def _admit(self, found, target, host, leftovers):
         """Gives a host access, and returns the export. `target` is the present one, or None."""
-        if target:
-            target = self._set_target(found, hosts=[host], remove_hosts=leftovers)
-        else:
-            # The hosts of an earlier export have lost their access, so they cannot reach this one.
-            body = {'volume': found['name'], 'hosts': [host], 'reuse_name': True}
-            target = self._api.call('POST', f'/v1/{TARGETS}', body, same_as(found))
+        if target is None:
+            # The hosts of an earlier export cannot reach one that does not list them. The second
+            # request is refused for a host that may still hold writes from an earlier attachment.
+            body = {'volume': found['name'], 'hosts': [], 'reuse_name': True}
+            self._api.call('POST', f'/v1/{TARGETS}', body, same_as(found))
+        target = self._set_target(found, hosts=[host], remove_hosts=leftovers)
         if not any(path['state'] in PATH_RANKS for path in target['paths']):
             raise ShoalError('unavailable', f'no gateway serves {found["name"]}; see shoal status')
         return target
@@ -182,6 +204,52 @@ class ShoalISCSIDriver(BaseDriver):
             return True
         self._revoke(found, host)
         return False
+
+    def _update_volume_stats(self):
+        """Cinder calls this periodically, and offers a driver no other timer."""
+        super()._update_volume_stats()
+        try:
+            self._sweep()
+        except ShoalError as error:
+            LOG.warning('Failed to remove the hosts that no longer use their volumes: %s', error)
+
+    def _sweep(self):
+        """Ends the access that a detach has left behind, such as one of two simultaneous ones."""
+        hosts, admitted = self._hosts(), {}
+        for name, host in hosts.items():
+            for volume_name in host['volumes']:
+                admitted.setdefault(volume_name, set()).add(name)
+        owner = {'cluster_name': self.cluster_name} if self.cluster_name else {'host': self.host}
+        earlier, self._unused = self._unused, {}
+        for volume in objects.VolumeList.get_all(context.get_admin_context(), filters=owner):
+            names = admitted.get(self._name(volume))
+            if names and names - {host_of(one.connector, hosts) for one in volume.volume_attachment}:
+                self._remove_unused(volume, hosts, earlier.get(volume.id, set()))
+
+    @coordination.synchronized('shoal-{volume.id}')
+    def _remove_unused(self, volume, hosts, earlier):
+        """Removes the hosts without an attachment or a session, if the `earlier` sweep found them too.
+
+        Cinder's own connections have no attachment, and get a session only after a moment.
+        """
+        connectors = [one.connector for one in self._attachments(volume)]
+        if volume.status not in ('available', 'in-use') or not all(connectors):
+            return
+        found = self._show(volume)
+        target = self._target(found)
+        if target is None:
+            return
+        attached = [host_of(one, hosts) for one in connectors]
+        unclaimed = (admitted_by(target) & hosts.keys()) - set(attached)
+        logged_in = unclaimed & {one['host'] for path in target['paths'] for one in path['sessions']}
+        # An attachment with a former initiator name belongs to one of the unclaimed hosts.
+        machines = {one.get('host') for one in connectors if host_of(one, hosts) is None}
+        if len(logged_in) < len(machines):
+            return
+        self._unused[volume.id] = unclaimed - logged_in
+        for host in sorted(self._unused[volume.id] & earlier):
+            LOG.info('Removing host %s from %s, which it no longer uses', host, found['name'])
+            self._revoke(found, host)
 
     def _revoke(self, found, host):
         """Ends the access of a host, and deletes the export if it admits no other."""

@@ -34,6 +34,7 @@ volume_driver = shoal_cinder.iscsi.ShoalISCSIDriver
 shoal_token = ${token}
 shoal_servers = ${url}
 shoal_ca_file = ${ca_file}
+shoal_chap_dir = ${demo.dir}
 `
   const env = { SHOAL_SERVER: server, DEMO_DIR: demo.dir }
   await runCinderScenario('iscsi_scenario.py', { dir: demo.dir, backEnds, env })

@@ -41,7 +41,11 @@ class Disk:
         options = {'driver': 'iscsi', 'transport': 'tcp', 'lun': self.info['target_lun'],
                    'portal': portal or self.info['target_portal'], 'target': self.info['target_iqn'],
                    'initiator-name': connector_of(host or self.host)['initiator']}
-        return ['qemu-io', '--image-opts', ','.join(f'{key}={value}' for key, value in options.items())]
+        if self.info.get('auth_method') == 'CHAP':
+            options |= {'user': self.info['auth_username'], 'password-secret': 'chap'}
+        secret = f'secret,id=chap,data={self.info.get("auth_password", "none")}'
+        return ['qemu-io', '--object', secret, '--image-opts',
+                ','.join(f'{key}={value}' for key, value in options.items())]
 
     def can(self, request, **path):
         ran = subprocess.run([*self.command(**path), '-c', request], capture_output=True, check=False)
@@ -124,6 +128,14 @@ class Scenario(unittest.TestCase):
             disk = Disk(volume, 'c2')
             self.assertEqual(admitted(volume), ['c2'])
             disk.close()
+        with self.subTest('the periodic sweep does so too, and spares an attached host'):
+            volume = create(multiattach=True)
+            disk = Disk(volume, 'c2')
+            detach_two_at_once(volume)
+            for expected in (['c1', 'c2'], ['c2']):
+                MANAGER.driver.get_volume_stats(refresh=True)
+                self.assertEqual(admitted(volume), expected)
+            disk.close()
         with self.subTest('a revert does so too'):
             volume = create(multiattach=True)
             snapshot = take_snapshot(volume)
@@ -153,6 +165,21 @@ class Scenario(unittest.TestCase):
             finally:
                 process.kill()
         new.close()
+        self.assertRaisesRegex(Refusal, 'has not logged out', Disk, volume, 'c1')
+        shoal('host', 'set', 'volume-c1', '--restarted')
+        self.assertTrue(Disk(volume, 'c1').can('write 0 4k'))
+
+    def test_a_host_needs_its_secret(self):
+        volume = create()
+        created = shoal('host', 'create', 'volume-c6', '--initiator', 'iqn.2026-01.test:c6')
+        path = os.path.join(MANAGER.driver.configuration.shoal_chap_dir, 'volume-c6')
+        with open(path, 'w', encoding='ascii') as file:
+            print(created['credentials']['secret'], file=file)
+        disk = Disk(volume, 'c6')
+        self.assertTrue(disk.can('write 0 4k'))
+        del disk.info['auth_method']
+        self.assertFalse(disk.can('read 0 4k'))
+        disk.close()
 
     def test_a_failed_connection_leaves_no_access(self):
         volume, client = create(), MANAGER.driver._api
@@ -180,7 +207,8 @@ class Scenario(unittest.TestCase):
 
     def test_a_host_gets_a_new_initiator_name_while_it_has_volumes(self):
         def register(verb, initiator):
-            shoal('host', verb, 'volume-c3', '--initiator', connector_of(initiator)['initiator'])
+            shoal('host', verb, 'volume-c3', '--initiator', connector_of(initiator)['initiator'],
+                  '--no-chap')
 
         register('create', 'c3')
         instance = str(uuid.uuid4())
@@ -207,7 +235,8 @@ class Scenario(unittest.TestCase):
     def test_two_hosts_with_new_initiator_names_keep_a_multiattach_volume(self):
         volume = create(multiattach=True)
         for host in ('c4', 'c5'):
-            shoal('host', 'create', f'volume-{host}', '--initiator', f'iqn.2026-01.test:{host}')
+            shoal('host', 'create', f'volume-{host}', '--initiator', f'iqn.2026-01.test:{host}',
+                  '--no-chap')
             Disk(volume, host)
         for host in ('c4', 'c5'):
             shoal('host', 'set', f'volume-{host}', '--initiator', f'iqn.2026-01.test:new-{host}')
