@@ -2,6 +2,7 @@ import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
 import { Destination } from '../cli/import/destination.ts'
 import { inspectImage } from '../cli/import/image.ts'
+import { importOverApi } from '../cli/import/over-api.ts'
 import { ShoalError } from '../common/errors.ts'
 import { readStandardInput } from '../common/os/bounded-input.ts'
 import type { Importer } from '../drivers/hypervisors/opennebula/datastore.ts'
@@ -45,7 +46,7 @@ export default class OpennebulaDriver extends ShoalCommand {
 
   async run(): Promise<void> {
     const { args, argv, flags } = await this.parse(OpennebulaDriver)
-    const api = this.localClient(flags)
+    const api = this.client(flags)
     // Imported lazily, so that other commands do not load the XML parser.
     if (args.kind === 'tm') {
       const { TransferScripts } = await import('../drivers/hypervisors/opennebula/transfer.ts')
@@ -59,6 +60,7 @@ export default class OpennebulaDriver extends ShoalCommand {
     const importer: Importer = async (file, format, volume, policy) => {
       // The file is a private copy, and OpenNebula's users have no way to pass --force or --format.
       const image = await inspectImage(file, { format, isForced: true, acceptsUnknown: true })
+      if (!api.isLocal) return importOverApi(image, `${file}.raw`, volume, policy)
       const options = { verifies: true, showsProgress: false }
       const destination = new Destination(api, { volume, policy, block_size: 512 })
       await destination.importAtomically(image, null, options)

@@ -35,7 +35,7 @@ export interface Program {
 }
 
 /** Starts a command. @throws ShoalError `unsupported` if its program is not installed. */
-export function start(command: string[], input: IOType | Readable = 'ignore'): Program {
+export function start(command: string[], input: IOType | Readable | number = 'ignore'): Program {
   // Debian installs blkid in a directory that is not in the PATH of all users.
   const PATH = `${process.env.PATH}:/usr/sbin:/sbin`
   const missing = ['setpriv', command[0]!].find(program => !isInPath(program, PATH))

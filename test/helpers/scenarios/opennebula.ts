@@ -1,6 +1,6 @@
 // The operations of OpenNebula 7 on Shoal's installed scripts, with a real cluster and QEMU. A `FrontEnd`
 // calls the scripts, either directly or through OpenNebula's own drivers. A process runs the scenario once.
-import { readdirSync, readlinkSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import type { Test } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -130,6 +130,7 @@ export function addScenario(test: Test, caller: FrontEnd): void {
     await demo.down()
   })
   test('images are imported and formatted, but not from restricted directories', importsImages)
+  test("the guide's token suffices for images and disks, without a socket", worksWithToken)
   for (const system of frontEnd.systems)
     test(`a machine migrates while it writes, also after failed attempts (${system})`, () =>
       migrates(system))
@@ -161,6 +162,35 @@ async function importsImages(): Promise<void> {
   assert.is(await datastore('mkfs', { ID: 2, SIZE: 16 }), 'one-2')
   assert.is(await datastore('mkfs', { ID: 3, SIZE: 16, FS: 'ext4' }), 'one-3')
   assert.equal(readdirSync(join(demo.dir, 'staging')), [])
+}
+
+async function worksWithToken(): Promise<void> {
+  const path = join(remotes, 'etc/shoal.conf')
+  const usual = readFileSync(path)
+  const { url, ca_file } = demo.peer('p1')
+  await demo.json('p1', 'project', 'create', 'one', '--prefix', 'one-')
+  const limits = ['--role', 'operator', '--project', 'one']
+  const { token } = await demo.json<{ token: string }>('p1', 'token', 'create', 'one', ...limits)
+  writeFileSync(path, `SHOAL_SERVER=${url}\nSHOAL_TOKEN=${token}\nSHOAL_CA_FILE=${ca_file}\n`)
+  try {
+    assert.match(await datastore('monitor', {}), 'FREE_MB=')
+    const PATH = join(demo.dir, 'guest.qcow2')
+    assert.is(await datastore('cp', { ID: 90, PATH }), 'one-90 raw')
+    assert.is(await datastore('mkfs', { ID: 91, SIZE: 16, FS: 'ext4' }), 'one-91')
+    const { uri, id } = await api().call('export.create', {
+      body: { volume: 'one-90', kind: 'nbd' },
+    })
+    await tool('qemu-img', 'compare', PATH, uri)
+    await api().call('export.delete', { params: { id }, query: { force: true } })
+    // This kernel has no driver for devices, so the request ends there, after the check of its token.
+    const vm = new Machine(92, { SOURCE: 'one-90' }, 'p2')
+    assert.not.match(await failure(vm.tm('clone', 'front:one-90', vm.on('p2'))), /token|denied/)
+    await vm.tm('delete', vm.on('p2'))
+    for (const ID of [90, 91]) await datastore('rm', { ID, SOURCE: `one-${ID}` })
+    assert.equal(readdirSync(join(demo.dir, 'staging')), [])
+  } finally {
+    writeFileSync(path, usual)
+  }
 }
 
 async function migrates(system: string): Promise<void> {
