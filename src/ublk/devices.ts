@@ -12,6 +12,7 @@ import { volumeNamed } from '../data/state-delta.ts'
 import type { Fstab } from '../filesystems/fstab.ts'
 import { findHolders } from '../filesystems/holders.ts'
 import { mappingsOn, StaleMappings } from '../filesystems/mappings.ts'
+import { mayActivate } from '../state/documents/activations.ts'
 import { type AttachSettings, attachOptions } from '../state/exports/attach-options.ts'
 import {
   attachedElsewhereError,
@@ -23,6 +24,7 @@ import { servedBy } from '../state/exports/held-names.ts'
 import { findAttachable, withAttachable } from '../state/exports/readers.ts'
 import { refuseIfReceiving } from '../state/exports/transfer-exports.ts'
 import { refuseUnlessOwner } from '../state/exports/workloads.ts'
+import { deviceNumber, removeContainerNodes } from './container-nodes.ts'
 import type { DeviceLinks } from './links.ts'
 import type { DeviceSchema } from './schemas.ts'
 import { StuckDevices } from './stuck-devices.ts'
@@ -176,10 +178,12 @@ export class Devices {
     if (!served) await this.#refuseUnattached(name).catch(markAbsent)
     const path = served && !hasLostPath(served) ? served.path : null
     const mappings = force && served?.path ? await mappingsOn(served.path) : []
+    const number = path === null ? null : await deviceNumber(path)
     await this.#cluster.data
       .request('volume.detach', { volume: name, force })
       .catch(thrown => rethrowWithHolders(thrown, served?.path))
     this.#cluster.invalidate()
+    await removeContainerNodes(number)
     if (path) await this.#changeLinks(() => this.#links.removeAll(path))
     if (served?.path) await this.staleMappings.remove(served.volume, served.path, mappings)
   }
@@ -229,7 +233,9 @@ export class Devices {
     for (const link of await this.#links.list()) {
       const owners = served.filter(one => one.path === link.device)
       const isRight = linked.some(one => owners.includes(one) && one.volume === link.volume)
-      if (owners.length > 0 && !isRight) await this.#links.remove(link.volume, link.device)
+      if (owners.length === 0 || isRight) continue
+      await this.#links.remove(link.volume, link.device)
+      if (owners.every(hasLostPath)) await removeContainerNodes(await deviceNumber(link.device))
     }
     for (const one of linked) {
       if (one.path && !(await this.#foreignLink(one.volume, served))) {
@@ -271,8 +277,12 @@ export class Devices {
       (volumeNamed(state, volume) ??
         state.readers.find(one => one.name === volume && one.reader === this.#selfId()))
     const attachment = record && attachmentOn(record, this.#selfId())
-    const noProbe = attachment ? attachment.no_probe === true : null
-    await this.#links.set(volume, device, noProbe).catch(() => undefined)
+    const marks = attachment && {
+      noProbe: attachment.no_probe === true,
+      noActivation: !mayActivate(state, record.id),
+      isCopy: isCopy(state, record),
+    }
+    await this.#links.set(volume, device, marks ?? null).catch(() => undefined)
   }
 
   async #view(served: ServedDevice): Promise<DeviceView> {
@@ -316,6 +326,11 @@ async function rethrowWithHolders(thrown: unknown, device?: string | null): Prom
  */
 function isForDriver({ boot, no_probe }: { boot?: unknown; no_probe?: unknown }): boolean {
   return Boolean(boot || no_probe)
+}
+
+/** Returns whether a volume is a clone. One that has been flattened still has the lineage of its origin. */
+function isCopy(state: ClusterState, { id, parent, lineage }: VolumeRecord): boolean {
+  return parent !== null || state.volumes.some(one => one.lineage === lineage && one.id < id)
 }
 
 function isDevice(served: ServedDevice): boolean {

@@ -5,11 +5,19 @@ import { existsSync } from 'node:fs'
 import { mkdir, readdir, readlink, rename, rm, symlink, unlink, writeFile } from 'node:fs/promises'
 import { basename, join, matchesGlob } from 'node:path'
 
-/**
- * The name of the directory that holds an empty file for each volume that udev must not probe
- * (systemd/59-shoal.rules).
- */
-const noProbeDir = '.no-probe'
+/** What udev must know of a volume (systemd/59-shoal.rules). */
+export interface DeviceMarks {
+  /** udev must not look at its content. */
+  noProbe: boolean
+  /** udev must not activate its LVM volume groups and RAID arrays. */
+  noActivation: boolean
+  /** It is a clone, and has the UUIDs and labels of its origin. */
+  isCopy: boolean
+}
+
+/** For each mark, the directory that holds an empty file for each volume that has it. */
+const markDirs = { noProbe: '.no-probe', noActivation: '.no-activate', isCopy: '.copy' } as const
+const noMarks: DeviceMarks = { noProbe: false, noActivation: false, isCopy: false }
 
 /** A directory of links, each named after a volume. */
 export class DeviceLinks {
@@ -40,17 +48,17 @@ export class DeviceLinks {
 
   /**
    * Creates or replaces the volume's link atomically, and returns its path.
-   * @param noProbe The option of the attachment, or null if that is unknown. An existing link then
-   *   keeps its marker, and a new one gets one, because the volume may belong to a guest.
+   * @param marks Those of the volume, or null if they are unknown. An existing link then keeps its
+   *   marks, and a new one is not probed, because the volume may belong to a guest.
    */
-  async set(volume: string, device: string, noProbe: boolean | null = false): Promise<string> {
+  async set(volume: string, device: string, marks: DeviceMarks | null = noMarks): Promise<string> {
     await mkdir(this.#dir, { recursive: true })
     const path = this.path(volume)
     const isLinked = (await this.read(volume)) === device
-    if (isLinked && noProbe === null) return path
-    const isExcluded =
-      noProbe !== false || this.#noProbe.some(pattern => matchesGlob(volume, pattern))
-    const isMarkChanged = await this.#markNoProbe(volume, isExcluded)
+    if (isLinked && marks === null) return path
+    const noProbe =
+      (marks?.noProbe ?? true) || this.#noProbe.some(pattern => matchesGlob(volume, pattern))
+    const isMarkChanged = await this.#mark(volume, { ...noMarks, ...marks, noProbe })
     if (isLinked && !isMarkChanged) return path
     const temporary = join(this.#dir, `.${volume}.new`)
     await unlink(temporary).catch(() => undefined)
@@ -60,20 +68,25 @@ export class DeviceLinks {
     return path
   }
 
-  /** Creates or deletes the volume's marker, and returns whether that changed anything. */
-  async #markNoProbe(volume: string, isExcluded: boolean): Promise<boolean> {
-    const marker = join(this.#dir, noProbeDir, volume)
-    if (existsSync(marker) === isExcluded) return false
-    if (isExcluded) await mkdir(join(this.#dir, noProbeDir), { recursive: true })
-    await (isExcluded ? writeFile(marker, '') : rm(marker, { force: true }))
-    return true
+  /** Creates or deletes the volume's marker files, and returns whether that changed anything. */
+  async #mark(volume: string, marks: DeviceMarks): Promise<boolean> {
+    let isChanged = false
+    for (const [mark, dir] of Object.entries(markDirs)) {
+      const isSet = marks[mark as keyof DeviceMarks]
+      const marker = join(this.#dir, dir, volume)
+      if (existsSync(marker) === isSet) continue
+      if (isSet) await mkdir(join(this.#dir, dir), { recursive: true })
+      await (isSet ? writeFile(marker, '') : rm(marker, { force: true }))
+      isChanged = true
+    }
+    return isChanged
   }
 
   /** Removes the link only if it still points to `device`; another daemon may have replaced it. */
   async remove(volume: string, device: string): Promise<void> {
     if ((await this.read(volume)) !== device) return
     await unlink(this.path(volume)).catch(() => undefined)
-    await this.#markNoProbe(volume, false).catch(() => undefined)
+    await this.#mark(volume, noMarks).catch(() => undefined)
   }
 
   /** Removes all links to a deleted device, so that none points to the next user of its number. */

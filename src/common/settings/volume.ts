@@ -38,6 +38,11 @@ export const volumeSettings = {
     help: 'use the read cache of its peer; a new volume follows its policy',
     isCopied: true,
   }),
+  activate: setting(onOrOff, {
+    default: false,
+    label: 'Activate LVM and RAID',
+    help: 'let a peer that attaches it activate its LVM volume groups and RAID arrays',
+  }),
   iops_max: setting(countLimit, {
     default: null,
     label: 'Requests per second',

@@ -17,6 +17,7 @@ import {
   policyById,
   type VolumeRecord,
 } from '../../data/state.ts'
+import { activations } from '../../state/documents/activations.ts'
 import { volumeWithId } from '../../state/lookups.ts'
 import { SettingStore } from '../../state/setting-store.ts'
 import { volumeSpaceLimits } from '../cluster/capacity/space-limits.ts'
@@ -51,6 +52,11 @@ export const volumeStore = new SettingStore<VolumeRecord, typeof volumeSettings>
   cache: {
     read: volume => volume.is_cached,
     write: (volume, all) => ({ type: 'set_volume_cache', volume, is_cached: all.cache }),
+  },
+  activate: {
+    read: ({ id }, state) => activations.get(state, `${id}`)?.activate ?? false,
+    write: (id, all, state) =>
+      activations.patch(state, `${id}`, { activate: all.activate || null }, id),
   },
   iops_max: { read: volume => volume.limits.iops_max, write: writeIoLimits },
   bandwidth_max: { read: volume => volume.limits.bandwidth_max, write: writeIoLimits },

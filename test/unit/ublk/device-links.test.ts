@@ -116,7 +116,11 @@ links('a fenced device yields its link to a new volume of the same name', async 
 
 links('a device whose attachment is unknown or fenced is never released to udev', async () => {
   const [fenced, unknown] = [device('ublkb0'), device('ublkb1')]
-  await new DeviceLinks(dir).set('guest', fenced, true)
+  await new DeviceLinks(dir).set('guest', fenced, {
+    noProbe: true,
+    noActivation: true,
+    isCopy: false,
+  })
   await sync([
     { volume: 'guest', path: fenced, state: 'fenced' },
     { volume: 'other', path: unknown, state: 'active' },

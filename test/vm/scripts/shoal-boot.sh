@@ -43,6 +43,7 @@ force_detach() { check curl -sSf -X DELETE --unix-socket $socket "http://shoal/v
 forced_detaches() {
   step "a forced detach removes LVM and LUKS, and names what is in use"
   new_volume dead 64 ublk
+  post volumes/dead/settings '{"activate":true}'
   udevadm settle
   vgcreate -q dead /dev/shoal/dead
   for name in idle busy; do lvcreate -q -n $name -L 24M dead; done
@@ -103,6 +104,8 @@ first_boot() {
   check grep -F '[none]' "/sys/block/$(basename "$(realpath /dev/shoal/db)")/queue/scheduler"
 
   step "LVM and file systems"
+  post volumes/lvm/settings '{"activate":true}'
+  eventually test ! -e /dev/shoal/.no-activate/lvm
   vgcreate -q data /dev/shoal/lvm-part1
   lvcreate -q -n lv -L 16M data
   refused_as_disk /dev/data/lv
