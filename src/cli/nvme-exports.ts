@@ -14,7 +14,6 @@ export const nvmeFlags = {
       'vhost-user',
       'listen',
       'takeover',
-      'own-socket',
       'handover-from',
       'transient',
       'read-only-host',

@@ -46,7 +46,7 @@ export const configKeys = {
     kind: 'text',
     default: 'shoal-export',
     doc:
-      'Group that may access the sockets of the exports with --own-socket, but neither the API nor ' +
+      'Group that may access the sockets of NBD and vhost-user exports, but neither the API nor ' +
       'the common NBD socket. If the group does not exist, api.group is used.',
   },
   'api.remote': {

@@ -108,7 +108,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   client_fenced: [
     'warning',
     'volumes.md#old-clients',
-    'A process keeps trying to use a volume although it has lost its export. It is refused.',
+    'A process keeps trying to use a volume although it has lost its export, or has tried to write beside another process. It is refused.',
   ],
   clock_skew: [
     'warning',
@@ -233,6 +233,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'failures.md#when-expiry-is-suspended',
     'No majority of the clocks agrees with the cluster time, so no lock or retention time ends.',
   ],
+  export_common_socket: [
+    'notice',
+    'volumes.md#export-it-over-nbd',
+    'An NBD export dates from release 2.0 or earlier, and is on the socket that it shares with the others of that age. Stop its client, and delete and create the export.',
+  ],
   file_system_stopped: [
     'error',
     'volumes.md#when-a-file-system-stops',
@@ -253,6 +258,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'automation.md#attach-migrate-and-release',
     'Two peers have had a volume for more than an hour, for a live migration. Unless the migration is still running, stop the machine on the wrong host, and run `shoal volume release`.',
   ],
+  host_unauthenticated: [
+    'notice',
+    'iscsi-nvme.md#iscsi-access',
+    'A host dates from release 2.0 or earlier, and has neither a secret nor a network. Run `shoal host set` with `--chap`, or with `--no-chap` to keep it so.',
+  ],
   index_page_lost: [
     'warning',
     'failures.md#disks',
@@ -266,7 +276,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   iscsi_secret_missing: [
     'error',
     'iscsi-nvme.md#iscsi-access',
-    'No running gateway has the CHAP secret of a host. Run `shoal host set NAME --chap --secret-stdin`.',
+    'No running peer has the CHAP secret of a host. Run `shoal host set NAME --chap --secret-stdin`.',
   ],
   key_missing: [
     'error',
@@ -340,6 +350,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'error',
     'nbd-vhost-user.md#when-the-peer-fails',
     'The peer of an NBD export with TLS is down. During its maintenance, this is only a warning.',
+  ],
+  nbd_multipath: [
+    'warning',
+    'nbd-vhost-user.md#nbd-over-the-network',
+    'A host can write to a shared volume through the NBD exports of several peers, which date from release 2.0 or earlier. Delete all but one.',
   ],
   network_missing: [
     'warning',
@@ -452,6 +467,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'warning',
     'capacity.md#when-the-promise-is-at-risk',
     'Thick volumes have reserved more than a disk has free.',
+  ],
+  reserved_names_full: [
+    'warning',
+    'volumes.md#reused-names',
+    'The table of reserved names is nearly full. Release names with `shoal export reserved release`.',
   ],
   restore_failed: [
     'warning',

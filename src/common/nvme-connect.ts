@@ -7,6 +7,10 @@ export interface NvmePaths {
   peers: readonly { portal: string | null }[]
 }
 
+/** What a host with a secret must add to those commands. */
+export const nvmeSecretAdvice =
+  'add --dhchap-secret KEY to each command, with the nvme key that shoal host create has printed'
+
 /** Returns the `nvme connect` commands for an export, one line for each path and transport. */
 export function formatNvmeConnect({ peers, transports, nqn }: NvmePaths): string {
   const connect = (transport: string, portal: string | null) => {

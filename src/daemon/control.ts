@@ -52,6 +52,7 @@ import { startFloatingServices } from './floating-services.ts'
 import { GossipFeed } from './gossip/feed.ts'
 import { LogRelay } from './gossip/log-relay.ts'
 import type { Gossip } from './gossip/port.ts'
+import { watchHosts } from './host-watch.ts'
 import { LeaderLoops } from './leader-loops.ts'
 import { watchLowSpace } from './low-space.ts'
 import { MachineWatch } from './machine-watch.ts'
@@ -203,6 +204,7 @@ export class Control {
     const onChange = () => this.#maintenance?.wake()
     this.#watches = watches.map(one => one.start(loops))
     this.#watches.push(watchAddresses({ loops, addresses: () => addressesOf(config), onChange }))
+    this.#watches.push(watchHosts(loops, cluster, this.peer))
     this.#watches.push(watchLowSpace(loops, cluster, this.peer), this.#followChanges())
     this.#watches.push(watchClients(loops, cluster, this.peer, services.handovers), notices)
   }

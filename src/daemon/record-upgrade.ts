@@ -9,7 +9,9 @@ import type { Command } from '../data/command.ts'
 import { writeCommands, writesPerCommandMax } from '../data/documents.ts'
 import { hasOldRecords, unfinishedUpgrade, upgrades } from '../data/level.ts'
 import type { ClusterState } from '../data/state.ts'
+import { keepActivations } from '../state/documents/activations.ts'
 import { keepsDeleted, projects } from '../state/documents/projects.ts'
+import { renewHolds } from '../state/exports/held-names.ts'
 import { convertShares } from '../state/exports/old-shares.ts'
 import { convertSchedules } from '../state/schedules/upgrade.ts'
 
@@ -23,7 +25,13 @@ type UpgradeStep = (state: ClusterState) => Command[]
  * The steps that convert old records after the cluster level has been raised to the newest one.
  * Each starts when those before it have nothing left to do.
  */
-const upgradeSteps: readonly UpgradeStep[] = [completeProjects, convertSchedules, convertShares]
+const upgradeSteps: readonly UpgradeStep[] = [
+  completeProjects,
+  convertSchedules,
+  convertShares,
+  renewHolds,
+  keepActivations,
+]
 
 /** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
 const stateAgeMsMax = 10_000

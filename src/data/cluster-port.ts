@@ -313,6 +313,7 @@ const limitHints: Partial<Record<RejectionSubject, string>> = {
     'delete snapshots that are no longer needed: shoal snapshot list; those of volumes in the recycle bin count too: shoal volume list --deleted',
   layer:
     'the layers of deleted snapshots must be merged first; see whether that is running: shoal task list',
+  name: 'release the names whose old clients have been stopped: shoal export reserved list',
   ancestor: 'make the source volume independent first: shoal volume flatten VOLUME',
 }
 
@@ -325,7 +326,8 @@ const faultHints: Partial<Record<Fault, string>> = {
     'find it with shoal share list or shoal export list, and delete it there first; for a rollback or a mirror, set --disable is enough',
   iscsi_target:
     'for a rollback or a mirror, it is enough to disable it: shoal export set VOLUME --disable',
-  nqn_restricted: 'create one host for its iSCSI names, and another one for its NQN',
+  nqn_restricted:
+    'use --chap instead of --network; or create one host for its iSCSI names, and another one for its NQN',
   recycled: 'it has just been deleted: shoal volume list --deleted',
   not_recycled: 'it has just been restored: shoal volume list',
   restricted: 'use a member or a trusted client for this: shoal peer list',

@@ -7,7 +7,7 @@ export type * from './generated/protocol.ts'
 /** The lowest protocol version that the control process speaks. */
 export const protocolMin = 4
 /** The highest protocol version that the control process speaks. */
-export const protocolMax = 4
+export const protocolMax = 5
 
 /** The name of a control method, such as `disk.add`. */
 export type MethodName = keyof DataMethods

@@ -108,6 +108,7 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'volume.usages': { volumes: [1, 2] },
   'device.stuck': {},
   'device.fail': { volume_id: 5 },
+  'iscsi.take_logins': {},
 }
 
 const headerBytes = 4

@@ -1,8 +1,9 @@
 // A test double of the data process. It speaks the control protocol over a real unix socket and keeps
 // the cluster state as a plain object that tests may edit. Commands run through the real state machine
 // in the addon. It stores no data and has no consensus; test/e2e covers the real process.
-import { rmSync } from 'node:fs'
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, type Server, type Socket } from 'node:net'
+import { dirname } from 'node:path'
 import type { Applied, Command, Outcome, RequestReport } from '../../src/data/command.ts'
 import { encodeFrame, FrameDecoder } from '../../src/data/frame.ts'
 import type {
@@ -273,6 +274,7 @@ export class PretendData {
       reserved_by: null,
     }),
     'iscsi.clear': () => ({}),
+    'iscsi.take_logins': () => [],
     'iscsi.low_space': () => ({}),
     'disk.remove': () => ({}),
     'volume.attach': params => this.#attachDevice(params),
@@ -393,6 +395,11 @@ export class PretendData {
       owner: { type: 'operator' },
     })
     if (applied.type !== 'export') throw new Error(`unexpected outcome ${applied.type}`)
+    // The control process sets the permissions of an export's own socket.
+    if (!path.endsWith('/nbd.sock')) {
+      mkdirSync(dirname(path), { recursive: true })
+      writeFileSync(path, '')
+    }
     return { export_id: applied.export, socket: path }
   }
 }

@@ -184,6 +184,8 @@ export const endpoints = {
   'device.detach': 'DELETE /v1/devices/:volume',
   'export.list': 'GET /v1/exports',
   'export.create': 'POST /v1/exports',
+  'reserved_name.list': 'GET /v1/reserved-names',
+  'reserved_name.release': 'POST /v1/reserved-names/release',
   'export.move': 'POST /v1/export-moves',
   'export.delete': 'DELETE /v1/exports/:id',
   'export.delete_of_volume': 'DELETE /v1/volumes/:name/export',

@@ -2,7 +2,8 @@
 
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
-import { ExportSchema } from '../../services/volume/schemas.ts'
+import { reservedNames } from '../../services/volume/reserved-names.ts'
+import { ExportSchema, ReservedNameSchema } from '../../services/volume/schemas.ts'
 import { DeviceSchema } from '../../ublk/schemas.ts'
 import { isInScope } from '../access/scope.ts'
 import { define } from '../route.ts'
@@ -89,9 +90,6 @@ export const deviceRoutes = {
         volume: Name,
         kind: Default(Type.Enum(['nbd', 'vhost-user']), 'nbd'),
         ...attachFields,
-        own_socket: Type.Optional(
-          Type.Boolean({ description: 'use a socket that serves only this export' }),
-        ),
         reuse_name: ReuseName,
       }),
       reply: ExportSchema,
@@ -100,6 +98,22 @@ export const deviceRoutes = {
       await services.releases.prepareAttach(body.volume)
       return services.exports.create(body.volume, body.takeover === true, body)
     },
+  ),
+  'reserved_name.list': define(
+    {
+      endpoint: 'GET /v1/reserved-names',
+      summary: 'List the names that are reserved for the old clients of a volume, oldest first',
+      reply: Type.Array(ReservedNameSchema),
+    },
+    async ({ services }) => reservedNames(await services.cluster.state()),
+  ),
+  'reserved_name.release': define(
+    {
+      endpoint: 'POST /v1/reserved-names/release',
+      summary: 'Let other volumes use a reserved name',
+      body: Type.Object({ name: Type.String({ minLength: 1, maxLength: 1024 }) }),
+    },
+    ({ services, body }) => services.exports.releaseName(body.name).then(() => null),
   ),
   'export.move': define(
     {

@@ -171,7 +171,7 @@ export const iscsiRoutes = {
   'host.create': define(
     {
       endpoint: 'POST /v1/hosts',
-      summary: 'Add an iSCSI host',
+      summary: 'Add a host; unless `networks` or `chap` is given, an initiator gets a new secret',
       body: Type.Object({ name: Name, initiators: OrNull(Initiators), ...hostSettings }),
       reply: ChangedHostSchema,
     },
@@ -182,7 +182,13 @@ export const iscsiRoutes = {
       endpoint: 'POST /v1/hosts/:name/settings',
       summary: 'Change an iSCSI host; null leaves a field unchanged',
       params: ByName,
-      body: Type.Object({ initiators: OrNull(Initiators), ...hostSettings }),
+      body: Type.Object({
+        initiators: OrNull(Initiators),
+        ...hostSettings,
+        restarted: Type.Optional(
+          Type.Boolean({ description: 'it has no sessions left for the exports that it has lost' }),
+        ),
+      }),
       reply: ChangedHostSchema,
     },
     ({ services, params, body }) => services.iscsi.setHost(params.name, body),

@@ -24,6 +24,7 @@ const PathsSchema = Type.Object({
         id: Type.Integer(),
         peer: Type.String(),
         uri: Type.String(),
+        transient: Type.Boolean({ description: 'whether it ends with a reboot of its peer' }),
         state: Type.Enum([...nbdPathStates]),
         hosts: Nullable(
           Type.Array(Type.Object({ name: Type.String(), read_only: Type.Boolean() })),
@@ -51,7 +52,6 @@ export const nbdRoutes = {
       }),
       reply: Type.Object({
         ...ExportSchema.properties,
-        peer_count: Type.Integer({ description: 'how many peers export the volume with TLS' }),
       }),
     },
     async ({ services, body }) => {

@@ -49,7 +49,7 @@ export const keepOwedFields = {
 /** The field of a new export or share that ends the hold on its name. */
 export const ReuseName = Type.Optional(
   Type.Boolean({
-    description: 'use the name although clients that were disconnected by force may return to it',
+    description: 'use the name although the clients of an earlier export may return to it',
   }),
 )
 

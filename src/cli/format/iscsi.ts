@@ -19,13 +19,46 @@ export const hostColumns: Column<Host>[] = [
   { header: 'networks', value: row => row.networks.join(',') || 'any', isWide: true },
 ]
 
+type Credentials = NonNullable<Reply<'host.create'>['credentials']>
+
+function hasIscsiName({ initiators }: Host): boolean {
+  return initiators.some(one => !one.startsWith('nqn.'))
+}
+
+/** Returns where a Linux host needs its new credentials. */
+export function secretAdvice(host: Host, credentials: Credentials): string {
+  const { user, secret, mutual_user, mutual_secret, nvme_key, nvme_controller_key } = credentials
+  const settings = Object.entries({
+    authmethod: 'CHAP',
+    username: user,
+    password: secret,
+    ...(mutual_secret !== null && { username_in: mutual_user, password_in: mutual_secret }),
+  })
+  const iscsi = ['discovery.sendtargets', 'node.session'].flatMap(scope =>
+    settings.map(([key, value]) => `  ${scope}.auth.${key} = ${value}`),
+  )
+  const controller = nvme_controller_key ? ` --dhchap-ctrl-secret ${nvme_controller_key}` : ''
+  return [
+    'the secrets are not shown again',
+    ...(hasIscsiName(host)
+      ? ['on Linux, put these lines into /etc/iscsi/iscsid.conf:', ...iscsi]
+      : []),
+    ...(nvme_key
+      ? ['add this to each nvme connect:', `  --dhchap-secret ${nvme_key}${controller}`]
+      : []),
+  ].join('\n')
+}
+
 /** Formats a host, followed by its new credentials if there are any. */
-export function formatHost(host: Host, credentials?: Reply<'host.create'>['credentials']): string {
+export function formatHost(host: Host, credentials?: Credentials | null): string {
+  const chap = hasIscsiName(host) || !credentials?.nvme_key ? credentials : null
   const secrets = [
-    ['chap user', credentials?.user ?? null],
-    ['chap secret', credentials?.secret ?? null],
-    ['target user', credentials?.mutual_user ?? null],
-    ['target secret', credentials?.mutual_secret ?? null],
+    ['chap user', chap?.user ?? null],
+    ['chap secret', chap?.secret ?? null],
+    ['target user', chap?.mutual_user ?? null],
+    ['target secret', chap?.mutual_secret ?? null],
+    ['nvme key', credentials?.nvme_key ?? null],
+    ['controller key', credentials?.nvme_controller_key ?? null],
   ] as const
   return renderFields([
     ['name', host.name],

@@ -30,3 +30,11 @@ export function formatNbdPaths({ paths }: Reply<'nbd.show'>): string {
   const table = renderTable(paths, pathColumns)
   return all.length > 0 ? `${table}\n\n${renderTable(all, sessionColumns)}` : table
 }
+
+/** The columns of `shoal export reserved list`. */
+export const reservedNameColumns: Column<Reply<'reserved_name.list'>[number]>[] = [
+  { header: 'name', value: row => row.name },
+  { header: 'kind', value: row => row.kind },
+  { header: 'owner', value: row => String(row.owner_id), align: 'right' },
+  { header: 'since', value: row => row.since },
+]

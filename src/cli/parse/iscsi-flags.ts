@@ -28,7 +28,10 @@ export async function hasNbdExport(api: ApiClient, name: string): Promise<boolea
 export const hostFlags = {
   initiator: listFlag('iSCSI name or NVMe qualified name of the host', 'IQN'),
   network: listFlag('network from which the host may connect, or "any"', 'ADDRESS/BITS'),
-  chap: Flags.boolean({ description: 'require CHAP, and print a new secret', allowNo: true }),
+  chap: Flags.boolean({
+    description: 'require a secret for iSCSI and NVMe, and print a new one',
+    allowNo: true,
+  }),
   'mutual-chap': Flags.boolean({
     description: 'like --chap, with a second secret by which the host verifies the target',
   }),

@@ -10,18 +10,19 @@ import { exportSettings } from '../../cli/observed.ts'
 import { attachmentFlags } from '../../cli/parse/driver-flags.ts'
 import { accessFlags, listFlag } from '../../cli/parse/iscsi-flags.ts'
 import { ShoalError } from '../../common/errors.ts'
-import { formatNvmeConnect } from '../../common/nvme-connect.ts'
+import { formatNvmeConnect, nvmeSecretAdvice } from '../../common/nvme-connect.ts'
 
 export default class ExportCreate extends ShoalCommand {
   static override summary =
     'Export a volume over NBD or vhost-user on this peer, or over iSCSI or NVMe'
   static override description =
-    'NBD is served on a unix socket of this peer. ' +
+    'NBD is served on a unix socket of this peer, which leads to no other volume. Only one process ' +
+    'can write, unless the volume is shared. ' +
     'The command prints the URI for clients such as nbdinfo, nbdcopy and QEMU. If this peer already ' +
     'exports the volume, it prints the existing URI. If another peer holds the volume, the ' +
     "command is refused until that peer's lease expires, after which this peer takes the " +
     'volume over. A snapshot is exported read-only, on any number of peers at once.\n\n' +
-    "The URI contains the volume's ID. The plain name works too, except for a day after another " +
+    "The URI contains the volume's ID. The plain name works too, unless another " +
     'volume of that name was taken from its clients by force.\n\n' +
     'A virtual machine survives a restart of the peer if QEMU reconnects. To enable that, ' +
     'set reconnect-delay on the drive, for example to 600 seconds. A process that has lost ' +
@@ -34,7 +35,7 @@ export default class ExportCreate extends ShoalCommand {
     'With --from, this peer takes over all exports that another peer has on unix sockets, in one ' +
     'step. The command prints their new addresses, and names the volumes that stay.\n\n' +
     'With --listen, NBD is served over TCP with TLS, to the named hosts only; see shoal host ' +
-    'create --tls-dir. Never combine the NBD exports of a shared volume with multipath.\n\n' +
+    'create --tls-dir. A host can write to a shared volume through only one peer, because multipath is unsafe with NBD.\n\n' +
     'With --iscsi, several peers serve the volume at once as its gateways, and the command prints ' +
     'the URI of each path. Only the named hosts may log in; see shoal host create. The gateways ' +
     'need portals; see shoal peer set. The volume cannot be attached while it has this export.\n\n' +
@@ -70,7 +71,6 @@ export default class ExportCreate extends ShoalCommand {
         'iscsi',
         'nvme',
         'listen',
-        'own-socket',
         'reuse-name',
         'handover-from',
         'transient',
@@ -85,11 +85,10 @@ export default class ExportCreate extends ShoalCommand {
     }),
     ...confirmFlags,
     ...attachmentFlags,
-    'own-socket': Flags.boolean({ description: 'use a socket that serves only this export' }),
     listen: Flags.string({
       description: 'serve NBD with TLS at this IP address of the peer (default port: 10809)',
       helpValue: 'ADDRESS',
-      exclusive: ['iscsi', 'own-socket', 'handover-from', 'transient'],
+      exclusive: ['iscsi', 'handover-from', 'transient'],
     }),
     'reuse-name': Flags.boolean({
       description:
@@ -98,11 +97,11 @@ export default class ExportCreate extends ShoalCommand {
     nbd: Flags.boolean({ description: 'export over NBD (the default)' }),
     'vhost-user': Flags.boolean({
       description: 'export as a vhost-user-blk device, for one virtual machine on this peer',
-      exclusive: ['nbd', 'iscsi', 'listen', 'own-socket', 'reuse-name'],
+      exclusive: ['nbd', 'iscsi', 'listen', 'reuse-name'],
     }),
     iscsi: Flags.boolean({
       description: 'export over iSCSI',
-      exclusive: ['nbd', 'takeover', 'own-socket', 'handover-from', 'transient'],
+      exclusive: ['nbd', 'takeover', 'handover-from', 'transient'],
     }),
     ...nvmeFlags,
     ...accessFlags,
@@ -133,6 +132,7 @@ export default class ExportCreate extends ShoalCommand {
       const body = { volume, hosts, peers, reuse_name }
       const created = await createNvmeExport(this.client(server), body, flags)
       this.print(flags.json, created, () => formatNvmeConnect(created))
+      this.note(nvmeSecretAdvice)
       if (hosts.length === 0)
         this.note(`no host has access yet; next: shoal export set ${volume} --host NAME`)
       if (created.peers.length === 1) this.note('the export has one peer, and fails with it')
@@ -171,7 +171,6 @@ export default class ExportCreate extends ShoalCommand {
         takeover: flags.takeover === true,
         handover_from: flags['handover-from'],
         transient: flags.transient,
-        own_socket: flags['own-socket'],
         reuse_name,
       },
     })
@@ -204,9 +203,9 @@ export default class ExportCreate extends ShoalCommand {
 
   #printNbd(json: boolean, created: Reply<'export.create'>): void {
     this.print(json, created, () => created.uri)
-    if (!created.name_held_until) return
+    if (!created.name_reserved) return
     this.note(
-      `the plain name ${created.volume} is refused until ${created.name_held_until}, because clients ` +
+      `the plain name ${created.volume} is refused, because clients ` +
         'of another volume may still use it; once they are stopped, repeat this with --reuse-name',
     )
   }
@@ -219,8 +218,6 @@ export default class ExportCreate extends ShoalCommand {
     this.#printNbd(json, created)
     if (access.hosts.length + access.read_only_hosts.length === 0)
       this.note(`no host was named; next: shoal export set ${created.volume} --host NAME`)
-    if (created.peer_count > 1)
-      this.note('never combine the exports of several peers with multipath, which corrupts data')
   }
 }
 

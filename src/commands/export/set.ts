@@ -35,8 +35,7 @@ export default class ExportSet extends ShoalCommand {
     disable: Flags.boolean({ description: 'stop serving the export' }),
     'reuse-name': Flags.boolean({
       description:
-        'enable it although its hosts were disconnected by force or by a cluster recovery, and the volume may have changed',
-      dependsOn: ['enable'],
+        'enable it or admit a host, although the hosts may not have logged out and the volume may have changed',
     }),
     force: Flags.boolean({
       description:

@@ -1,6 +1,6 @@
 import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { formatHost } from '../../cli/format/iscsi.ts'
+import { formatHost, secretAdvice } from '../../cli/format/iscsi.ts'
 import { certificateFlags, withCertificates } from '../../cli/host-certificates.ts'
 import { hostFlags, hostSettings } from '../../cli/parse/iscsi-flags.ts'
 import { createOnce, ifAbsentFlag, named } from '../../cli/repeatable.ts'
@@ -10,12 +10,12 @@ export default class HostCreate extends ShoalCommand {
   static override summary = 'Add a host that may use exports over the network'
   static override description =
     'A host is a machine with one or more initiator names. It can use only the exports that list ' +
-    'it. Any machine can claim any initiator name, so use --chap or --network unless the storage ' +
-    "network is trusted. The CHAP user is the host's name, and the secrets are printed only once.\n\n" +
+    'it. Any machine can claim any initiator name, so the host gets a secret, unless you give ' +
+    "--network or --no-chap. The CHAP user is the host's name, and the secrets are printed only once.\n\n" +
     'For NBD with TLS, a host needs a certificate instead. --tls-dir writes the files that QEMU ' +
     'and libnbd read; copy that directory to the host.'
   static override examples = [
-    '<%= config.bin %> host create esx1 --initiator iqn.1998-01.com.vmware:esx1 --chap',
+    '<%= config.bin %> host create esx1 --initiator iqn.1998-01.com.vmware:esx1',
     '<%= config.bin %> host create db1 --initiator iqn.2004-10.com.example:db1 --network 10.0.0.0/24',
     '<%= config.bin %> host create kvm1 --tls-dir kvm1-tls',
   ]
@@ -42,7 +42,7 @@ export default class HostCreate extends ShoalCommand {
     })
     this.print(flags.json, host, () => formatHost(host, host.changed ? host.credentials : null))
     if (flags.json || !host.changed) return
-    if (host.credentials) this.note('the secrets are not shown again')
+    if (host.credentials) this.note(secretAdvice(host, host.credentials))
     this.note(`next: shoal export create VOLUME ${exportFlags(initiators)} --host ${host.name}`)
   }
 }

@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util'
-import { Args } from '@oclif/core'
+import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { formatHost } from '../../cli/format/iscsi.ts'
+import { formatHost, secretAdvice } from '../../cli/format/iscsi.ts'
 import { certificateFlags, withCertificates } from '../../cli/host-certificates.ts'
 import { hostFlags, hostSettings } from '../../cli/parse/iscsi-flags.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -18,22 +18,32 @@ export default class HostSet extends ShoalCommand {
     '<%= config.bin %> host set db1 --network any --no-chap',
   ]
   static override args = { name: Args.string({ required: true, description: 'host name' }) }
-  static override flags = { ...hostFlags, ...certificateFlags }
+  static override flags = {
+    ...hostFlags,
+    ...certificateFlags,
+    restarted: Flags.boolean({
+      description:
+        'confirm that the host has no sessions left for the iSCSI exports that it has lost',
+    }),
+  }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(HostSet)
     const body = { initiators: flags.initiator ?? null, ...(await hostSettings(flags)) }
     const hasCertificates = flags['tls-dir'] !== undefined || flags.certificate !== undefined
-    if (Object.values(body).every(value => value === null) && !hasCertificates)
+    if (Object.values(body).every(value => value === null) && !hasCertificates && !flags.restarted)
       throw new ShoalError('usage', 'nothing to change', { next: 'shoal host set --help' })
     const api = this.client(flags)
     const before = await api.call('host.show', { params: args })
     const host = await withCertificates(api, args.name, flags, fields =>
-      api.call('host.set', { params: args, body: { ...body, ...fields } }),
+      api.call('host.set', {
+        params: args,
+        body: { ...body, ...fields, restarted: flags.restarted },
+      }),
     )
     const { credentials, ...after } = host
     const changed = credentials !== null || !isDeepStrictEqual(before, after)
     this.print(flags.json, { ...host, changed }, () => formatHost(host, host.credentials))
-    if (host.credentials && !flags.json) this.note('the secrets are not shown again')
+    if (host.credentials && !flags.json) this.note(secretAdvice(host, host.credentials))
   }
 }

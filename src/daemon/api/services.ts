@@ -322,7 +322,7 @@ function attachmentServices(init: ServicesInit, forwarder: Forwarder) {
     nbd,
     releases,
     handovers,
-    iscsi: iscsiService(cluster),
+    iscsi: iscsiService(cluster, selfId),
     ...floating,
   }
 }

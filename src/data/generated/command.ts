@@ -1608,7 +1608,7 @@ export type Command =
       failure: CommandFailure
     }
   | {
-      /** Reserves a name for its owner for a day, because clients are about to lose it by force. */
+      /** Reserves a name for its owner, because clients are about to lose it by force. */
       type: 'hold_name'
       /** The name and its owner. */
       claim: NameClaim
@@ -2448,6 +2448,7 @@ export type RejectionSubject =
   | 'service'
   | 'document'
   | 'grant'
+  | 'name'
 
 /** The reason for an eviction. */
 export type RemovalReason =

@@ -892,7 +892,10 @@ export type HeldName = {
   claim: NameClaim
   /** When the hold began, in ms of cluster time. */
   since_ms: number
-  /** When the hold ends, in ms of expiry time. */
+  /**
+   * When the hold ends, in ms of expiry time. A hold of level 5 never does, and has the highest
+   * integer that JavaScript can represent.
+   */
   until_ms: number
 }
 
@@ -910,8 +913,13 @@ export type HostChap = {
   id: string
   /** Whether there is a second secret, with which targets authenticate themselves. */
   is_mutual: boolean
-  /** The secrets, once for each peer that has had a portal. */
+  /** The secrets, once for each peer that has had a portal or has served the host over NVMe. */
   copies: Array<SealedSecrets>
+  /**
+   * Whether the discovery of targets needs the secret too. It does not for a secret from before
+   * level 5, whose host may be configured without it.
+   */
+  guards_discovery?: boolean
 }
 
 /** A machine that may be given access to targets (rule G15). */

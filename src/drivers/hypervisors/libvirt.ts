@@ -259,7 +259,7 @@ export class DomainVolumes {
       return
     }
     const { uri } = await this.#api.call('export.create', {
-      body: { ...common, kind: kind ?? 'nbd', own_socket: true },
+      body: { ...common, kind: kind ?? 'nbd' },
       ifId,
     })
     const served = kind ? uri : new URL(uri).searchParams.get('socket')!
@@ -268,7 +268,7 @@ export class DomainVolumes {
     )
     if (actual && actual.ino === wanted?.ino) return
     throw new ShoalError('conflict', `${volume} is served on ${served}, not on ${socket}`, {
-      next: "correct the socket in the domain's XML",
+      next: `correct the socket in the domain's XML, or end that export: shoal export delete ${volume}`,
     })
   }
 

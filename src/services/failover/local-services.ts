@@ -1,6 +1,7 @@
 // The records by which a control process finds the services that its predecessor ran, even if they have
 // been deleted since, and the construction of their servers. The records are in memory-backed /run,
 // because nothing that they describe survives a boot. The exception is a unit's gate, which has a copy.
+
 import { createHash } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
@@ -10,7 +11,7 @@ import type { Log } from '../../common/log.ts'
 import { makeDir } from '../../common/os/make-dir.ts'
 import type { PeerPaths } from '../../common/paths.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import type { ClusterState, NvmeTransport } from '../../data/state.ts'
+import type { ClusterState, HostRecord, NvmeTransport } from '../../data/state.ts'
 import type { VolumeMounter } from '../../filesystems/volume-mounter.ts'
 import { type Service, serviceName } from '../../state/exports/services.ts'
 import { shareSpec } from '../../state/exports/share-spec.ts'
@@ -19,6 +20,7 @@ import { isTransferExport } from '../../state/exports/transfer-exports.ts'
 import { targetsOf } from '../../state/exports/workloads.ts'
 import type { Devices } from '../../ublk/devices.ts'
 import type { Exports } from '../volume/exports.ts'
+import { SecretCopies } from '../volume/iscsi/host-secrets.ts'
 import { NvmeServer } from './servers/nvme-server.ts'
 import type { Server } from './servers/server.ts'
 import { Domain } from './workloads/domain.ts'
@@ -151,7 +153,9 @@ export class LocalServices {
     const request = { volume: service.name, ...options, no_probe: true }
     const attach = async () => (await devices.attach(request)).path
     const logPath = join(paths.logDir, `export-${service.name}.log`)
-    return new NvmeServer({ ...service, attach, runDir: dir, logPath, holdMs, clock })
+    const secretsOf = (host: HostRecord) =>
+      new SecretCopies(this.#init.cluster, this.#init.selfId()!).open(host)
+    return new NvmeServer({ ...service, attach, secretsOf, runDir: dir, logPath, holdMs, clock })
   }
 
   #host(service: LocalService & { kind: 'workload' }, runDir: string): WorkloadHost {

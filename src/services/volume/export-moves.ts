@@ -1,6 +1,5 @@
 // Plans the move of another peer's exports to this one, as pure functions. `Exports.move` proposes the
 // plan as one batch, so that a failover of a thousand volumes is one request and either happens or not.
-import { basename, dirname } from 'node:path'
 import { ShoalError } from '../../common/errors.ts'
 import type { Command } from '../../data/command.ts'
 import {
@@ -15,7 +14,7 @@ import {
 import { attachOptions } from '../../state/exports/attach-options.ts'
 import { targetOf } from '../../state/exports/iscsi.ts'
 import { serviceOf } from '../../state/exports/services.ts'
-import { socketOf } from '../../state/exports/tls-exports.ts'
+import { isOnCommonSocket, socketOf } from '../../state/exports/tls-exports.ts'
 import { isTransferExport } from '../../state/exports/transfer-exports.ts'
 import { workloadOf } from '../../state/exports/workloads.ts'
 import { findVolume } from '../../state/lookups.ts'
@@ -37,12 +36,9 @@ export interface MoveRequest {
 export interface Destination {
   id: number
   /** Returns the path that an export of this kind has there. */
-  socketFor: (
-    volume: VolumeRecord,
-    how: { kind: 'nbd' | 'vhost-user'; own_socket: boolean },
-  ) => string
-  /** The directory of the sockets that serve one export each. Its last part is the same on every peer. */
-  socketDir: string
+  socketFor: (volume: VolumeRecord, kind: 'nbd' | 'vhost-user') => string
+  /** The path of its common socket. An export that was on one stays so, because its client's user has access. */
+  commonSocket: string
 }
 
 /** What a move would do. */
@@ -178,8 +174,8 @@ function attachCommand(
 
 function exportCommand(volume: VolumeRecord, record: ExportRecord, to: Destination): Command {
   const isVhost = record.endpoint.type === 'vhost_user'
-  const own_socket = basename(dirname(socketOf(record)!)) === basename(to.socketDir)
-  const path = to.socketFor(volume, { kind: isVhost ? 'vhost-user' : 'nbd', own_socket })
+  const kind = isVhost ? 'vhost-user' : 'nbd'
+  const path = isOnCommonSocket(record) ? to.commonSocket : to.socketFor(volume, kind)
   const endpoint = { type: isVhost ? 'vhost_user' : 'nbd_unix', path } as const
   return { type: 'create_export', volume: volume.id, peer: to.id, endpoint, owner: record.owner }
 }

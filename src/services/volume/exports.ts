@@ -19,7 +19,7 @@ import {
   type VolumeRecord,
 } from '../../data/state.ts'
 import { type AttachSettings, attachOptions } from '../../state/exports/attach-options.ts'
-import { clearAwaited } from '../../state/exports/awaited-addresses.ts'
+import { retireAddress } from '../../state/exports/awaited-addresses.ts'
 import {
   attachedElsewhereError,
   isAttachedElsewhere,
@@ -27,8 +27,8 @@ import {
 } from '../../state/exports/held-elsewhere.ts'
 import {
   canonicalName,
-  heldUntil,
   holdName,
+  isReserved,
   nbdClaim,
   reuseName,
   servedBy,
@@ -41,12 +41,13 @@ import {
   refuseIfReceiving,
   transferAdvice,
 } from '../../state/exports/transfer-exports.ts'
-import { refuseUnlessOwner, workloadOf } from '../../state/exports/workloads.ts'
+import { refuseUnlessOwner, workloadOf, workloadsOf } from '../../state/exports/workloads.ts'
 import { isClientView } from '../../state/grants.ts'
 import { findSnapshot, volumeWithId } from '../../state/lookups.ts'
 import { type MovePlan, type MoveRequest, planMove } from './export-moves.ts'
 import { deleteTarget } from './iscsi/targets.ts'
 import { nbdUri } from './nbd-uri.ts'
+import { releaseName } from './reserved-names.ts'
 import { type ExportView, exportView, nvmeExportViews, targetAsExport } from './volume-view.ts'
 
 const serveTimeoutMs = 30_000
@@ -57,20 +58,18 @@ const socketPathBytesMax = 107
 export interface ExportSettings extends AttachSettings {
   /** The protocol; the default is NBD. */
   kind?: 'nbd' | 'vhost-user' | undefined
-  /** Serve the export on a socket of its own, which offers no other. */
-  own_socket?: boolean | undefined
   /** Serve the export over TCP with TLS (`nbd-exports.ts`). */
   tls?: TlsExportParams | undefined
   /** Accept the plain name although it is held for another volume. */
   reuse_name?: boolean | undefined
 }
 
-/** An export. Until `name_held_until`, its clients must use the name with the ID. */
-export type HeldExport = ExportView & { name_held_until?: string }
+/** An export. With `name_reserved`, its clients must use the name with the ID. */
+export type HeldExport = ExportView & { name_reserved?: boolean }
 
 /** Dependencies of `Exports`. */
 export interface ExportsInit {
-  /** Path of the socket that NBD clients connect to. */
+  /** Path of the common socket, which serves transfers and the exports of earlier releases. */
   socketPath: string
   /** The directory of the sockets that serve one export each. */
   socketDir: string
@@ -140,7 +139,7 @@ export class Exports {
     if (!settings.transient) refuseUnfinishedMove(volume)
     refuseUnlessOwner(state, volume.id, self, settings)
     const isVhost = settings.kind === 'vhost-user'
-    const socket = this.#socketFor(state, volume, settings)
+    const socket = settings.tls ? this.#init.socketPath : this.#socketFor(state, volume, settings)
     let created: CreatedExport
     try {
       created = await this.#request({
@@ -162,7 +161,7 @@ export class Exports {
     this.#cluster.invalidate()
     if (settings.reuse_name) await reuseName(this.#cluster, nbdClaim(volume))
     if (!created.is_served) await this.#untilServed([volume])
-    if (socket !== this.#init.socketPath) await this.#share(socket)
+    if (socket !== this.#init.socketPath && !workloadOf(state, volume.id)) await this.#share(socket)
 
     const identity = { id: created.export_id, volume: volumeName, peer: peerName(state, self) }
     if (isVhost) await this.#keepSerial(state, volume)
@@ -188,11 +187,10 @@ export class Exports {
     const id = this.#init.selfId()!
     refuseIfPeerRemoved(before, id)
     const own = { ...before, exports: before.exports.filter(one => one.peer === id) }
-    const socketFor = this.#socketFor.bind(this, own)
     const { volumes, skipped, commands } = planMove(before, request, {
       id,
-      socketFor,
-      socketDir: this.#init.socketDir,
+      socketFor: (volume, kind) => this.#socketFor(own, volume, { kind }),
+      commonSocket: this.#init.socketPath,
     })
     const ids = new Set(volumes.map(one => one.id))
     if (!request.dry_run) {
@@ -262,7 +260,7 @@ export class Exports {
 
   #socketFor(state: ClusterState, volume: VolumeRecord, settings: ExportSettings): string {
     if (settings.kind === 'vhost-user') return this.#vhostSocket(state, volume)
-    return settings.own_socket ? this.#ownSocket(state, volume) : this.#init.socketPath
+    return this.#nbdSocket(state, volume)
   }
 
   /**
@@ -278,24 +276,20 @@ export class Exports {
   }
 
   /**
-   * Returns the path of an NBD socket that serves only this volume. It depends only on the name, so
-   * that a migrating machine finds it on every host.
+   * Returns the path of a volume's NBD socket. An existing export keeps its path. That of a new one depends
+   * only on the name, so that a migrating machine finds it on every host. It has the ID instead if the name
+   * is too long, or if a renamed volume still has that socket.
    */
-  #ownSocket(state: ClusterState, { id, name }: VolumeRecord): string {
-    const path = socketIn(this.#init.socketDir, name)
-    const own = state.exports.filter(
-      one => this.#hasOwnSocket(one) && one.endpoint.type === 'nbd_unix',
+  #nbdSocket(state: ClusterState, { id, name }: VolumeRecord): string {
+    const { selfId, socketDir } = this.#init
+    const existing = lastingExports(state, id).findLast(
+      one => one.peer === selfId() && one.endpoint.type === 'nbd_unix',
     )
-    const renamed = own.find(one => (socketOf(one) === path) !== (one.volume === id))
-    if (!renamed) return path
-    const { volume } = exportView(state, renamed)
-    throw new ShoalError(
-      'conflict',
-      `${volume} was renamed, and still has the socket ${socketOf(renamed)}`,
-      {
-        next: `stop its clients, then: shoal export delete ${volume}`,
-      },
-    )
+    if (existing) return socketOf(existing)!
+    const path = join(socketDir, `${name}.sock`)
+    const isTaken = state.exports.some(one => one.peer === selfId() && socketOf(one) === path)
+    const fits = Buffer.byteLength(path) <= socketPathBytesMax
+    return fits && !isTaken ? path : socketIn(socketDir, `~${id}`)
   }
 
   #hasOwnSocket(record: ExportRecord): boolean {
@@ -310,9 +304,14 @@ export class Exports {
     })
   }
 
-  /** Restores the permissions of the exports' own sockets, which a new data process has opened again. */
+  /**
+   * Restores the permissions of the exports' own sockets, which a new data process has opened again. That
+   * of a service only holds its volume, and stays private.
+   */
   async shareSockets(): Promise<void> {
-    const own = (await this.#cluster.state()).exports.filter(one => this.#hasOwnSocket(one))
+    const state = await this.#cluster.state()
+    const services = new Set(workloadsOf(state).map(one => one.volume))
+    const own = state.exports.filter(one => this.#hasOwnSocket(one) && !services.has(one.volume))
     for (const path of own.map(one => socketOf(one)!).filter(existsSync))
       await this.#init.shareSocket(path)
   }
@@ -365,7 +364,12 @@ export class Exports {
     await this.#cluster.data.request('export.delete', { export_id: id, force })
     this.#cluster.invalidate()
     if (!force && found.endpoint.type === 'nbd_tls')
-      await clearAwaited(this.#cluster, found.volume, found.endpoint.address)
+      await retireAddress(found.volume, found.endpoint.address, this.#cluster)
+  }
+
+  /** Lets other volumes use a reserved name. @throws ShoalError `not_found`. */
+  releaseName(name: string): Promise<void> {
+    return releaseName(name, this.#cluster)
   }
 
   /** Ends an export of this peer for its workload, whose clients are expected to return. */
@@ -414,7 +418,7 @@ function socketIn(dir: string, name: string): string {
   const path = join(dir, `${name}.sock`)
   if (Buffer.byteLength(path) <= socketPathBytesMax) return path
   throw new ShoalError('usage', `${path} is too long for a unix socket`, {
-    next: 'give the volume a shorter name, or use the common socket',
+    next: 'give the volume a shorter name, or the daemon a shorter directory',
   })
 }
 
@@ -427,8 +431,7 @@ function isUnavailable(thrown: unknown): boolean {
   return thrown instanceof ShoalError && ['unavailable', 'timeout'].includes(thrown.code)
 }
 
-function holdOf(state: ClusterState, id: number): { name_held_until?: string } {
+function holdOf(state: ClusterState, id: number): { name_reserved?: boolean } {
   const volume = state.held_names.length > 0 && volumeWithId(state, id)
-  const name_held_until = volume && heldUntil(state, nbdClaim(volume))
-  return name_held_until ? { name_held_until } : {}
+  return volume && isReserved(state, nbdClaim(volume)) ? { name_reserved: true } : {}
 }

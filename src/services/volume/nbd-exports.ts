@@ -9,15 +9,24 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import { writeCommands } from '../../data/documents.ts'
 import type { GatewayStatus } from '../../data/protocol.ts'
 import {
+  attachmentOn,
   type ClusterState,
   type ExportRecord,
   type HostAccess,
   peerName,
 } from '../../data/state.ts'
 import { markTlsExports, refuseIfAwaited } from '../../state/exports/awaited-addresses.ts'
-import { exportedName, isFingerprint, tlsExports } from '../../state/exports/tls-exports.ts'
+import {
+  exportedName,
+  exportedRecord,
+  isFingerprint,
+  type TlsExport,
+  tlsExports,
+  writersOnSeveralPaths,
+} from '../../state/exports/tls-exports.ts'
 import { isTransferExport } from '../../state/exports/transfer-exports.ts'
 import { workloadsOf, workloadWrite } from '../../state/exports/workloads.ts'
+import { volumeWithId } from '../../state/lookups.ts'
 import type { Exports } from './exports.ts'
 import { findHost } from './iscsi/hosts.ts'
 import { parseListenAddress } from './iscsi/portals.ts'
@@ -78,6 +87,11 @@ export class NbdExports {
       })
     }
     const volume = state.volumes.find(one => one.name === request.volume)
+    const elsewhere = tlsExports(state).filter(
+      one => one.volume === volume?.id && one.peer !== self,
+    )
+    if (volume?.shared)
+      refuseMultipath(volume.name, [access, ...elsewhere.map(accessOfExport)], access)
     if (volume && !request.reuse_name) {
       const flags = {
         listen: address,
@@ -89,14 +103,14 @@ export class NbdExports {
       await refuseIfAwaited(this.#cluster, volume, { address, peer: self!, flags })
     }
     const settings = { tls: { address, access }, reuse_name: request.reuse_name }
-    const { id, name_held_until } = await this.#exports.create(
+    const { id, name_reserved } = await this.#exports.create(
       request.volume,
       request.takeover,
       settings,
     )
     await markTlsExports(this.#cluster, self!)
     const served = await poll(timeoutMs, pollMs, () => this.#whenServed(request.volume, id))
-    if (served) return { ...served, ...(name_held_until && { name_held_until }) }
+    if (served) return { ...served, ...(name_reserved && { name_reserved }) }
     throw new ShoalError(
       'timeout',
       `the export of ${request.volume} exists, but is not served yet`,
@@ -118,8 +132,7 @@ export class NbdExports {
     if (!api?.certificate || !api.request.hosts.includes(host!)) return undefined
     const { paths } = await this.show(name)
     const path = paths.find(one => one.id === id && one.state === 'active')
-    const peer_count = paths.filter(one => one.sessions !== null).length
-    return path && { id, volume: name, peer: path.peer, kind: 'nbd', uri: path.uri, peer_count }
+    return path && { id, volume: name, peer: path.peer, kind: 'nbd', uri: path.uri }
   }
 
   /**
@@ -180,6 +193,11 @@ export class NbdExports {
       )
       if (records.length + floating.length === 0) throw notExported(name, 'NBD with TLS')
       const grant = certifiedAccess(state, change)
+      refuseMultipath(
+        name,
+        records.filter(one => isWritable(state, one)).map(() => grant),
+        grant,
+      )
       const revoke = change.remove_hosts.map(host => findHost(state, host).name)
       const named = [...revoke, ...grant.map(one => one.host)]
       const writes = floating.map(old => {
@@ -195,6 +213,27 @@ export class NbdExports {
     })
     return volumes.length > 0
   }
+}
+
+function accessOfExport({ endpoint }: TlsExport): HostAccess[] {
+  return endpoint.access
+}
+
+function isWritable(state: ClusterState, record: TlsExport): boolean {
+  return volumeWithId(state, record.volume) !== undefined
+}
+
+/**
+ * Refuses to let one of the `added` hosts write through several peers. `paths` has the hosts of each
+ * export of the volume, as they would be.
+ */
+function refuseMultipath(volume: string, paths: HostAccess[][], added: HostAccess[]): void {
+  const host = writersOnSeveralPaths(paths).find(name => added.some(one => one.host === name))
+  if (host === undefined) return
+  throw new ShoalError('conflict', `host ${host} could write to ${volume} through several peers`, {
+    why: 'a write that it has repeated on another path could later overwrite newer data',
+    next: 'export the volume with --iscsi for multipath; or name the host only when you create one of the exports',
+  })
 }
 
 function notExported(name: string, protocol: string): ShoalError {
@@ -232,6 +271,7 @@ function requireSame(
 
 function pathView(state: ClusterState, record: ExportRecord, status: GatewayStatus | undefined) {
   const tls = record.endpoint.type === 'nbd_tls' ? record.endpoint : null
+  const exported = exportedRecord(state, record)
   const sessions = (status?.sessions ?? []).map(({ initiator, source, since_ms }) => ({
     host: state.iscsi.hosts.find(one => one.initiators.includes(initiator))?.name ?? null,
     source,
@@ -241,6 +281,7 @@ function pathView(state: ClusterState, record: ExportRecord, status: GatewayStat
     id: record.id,
     peer: peerName(state, record.peer),
     uri: exportUri(state, record),
+    transient: Boolean(exported && attachmentOn(exported, record.peer)?.boot),
     state: pathState(state, record, status),
     hosts: tls?.access.map(({ host, read_only }) => ({ name: host, read_only })) ?? null,
     sessions: tls && sessions,

@@ -221,9 +221,15 @@ export const ExportSchema = Type.Object({
   kind: Type.String(),
   uri: Type.String(),
 
-  name_held_until: Type.Optional(
-    Type.String({ description: 'until then, the name without the ID is refused' }),
-  ),
+  name_reserved: Type.Optional(Type.Boolean({ description: 'the name without the ID is refused' })),
+})
+
+/** A name that is reserved for the old clients of a volume or a snapshot. */
+export const ReservedNameSchema = Type.Object({
+  name: Type.String(),
+  kind: Type.Enum(['nbd', 'iscsi', 'share']),
+  owner_id: Type.Integer({ description: 'the ID of the volume or the snapshot that may use it' }),
+  since: Type.String(),
 })
 
 /** A volume. */

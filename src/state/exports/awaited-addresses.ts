@@ -17,7 +17,13 @@ import { tlsExports } from './tls-exports.ts'
 const awaited = new Collection<string[]>('awaited-addresses')
 
 /**
- * The generation that a volume had when its export or share was disabled by force. The key is
+ * The generation that a volume had when its export at each address was deleted in an orderly way. A host
+ * that was unreachable then may still return. The key is the volume's ID.
+ */
+const retired = new Collection<Record<string, number>>('retired-addresses')
+
+/**
+ * The generation that a volume had when its export or share was disabled. The key is
  * the volume's ID. Every attachment and every rollback raises the generation. The value is
  * `unknownGeneration` until the volume has been detached.
  */
@@ -41,7 +47,26 @@ export function markAwaited(cluster: ClusterPort, volume: number, address: strin
 
 /** Returns whether hosts may wait for a volume at `address`. */
 export function isAwaited(state: ClusterState, volume: number, address: string): boolean {
-  return awaited.get(state, `${volume}`)?.includes(address) ?? false
+  if (awaited.get(state, `${volume}`)?.includes(address)) return true
+  const generation = retired.get(state, `${volume}`)?.[address]
+  return generation !== undefined && generation !== volumeWithId(state, volume)?.generation
+}
+
+/**
+ * Records the orderly deletion of an export whose protocol does not show whether its hosts have logged out.
+ * Their old writes are harmless until the volume changes, so its awaited `address` is free until then.
+ */
+export async function retireAddress(
+  volume: number,
+  address: string,
+  cluster: ClusterPort,
+): Promise<void> {
+  await cluster.catchUp()
+  const record = volumeWithId(await cluster.state(), volume)
+  if (!record || record.attachments.length > 0) return
+  const { generation } = record
+  await retired.update(cluster, `${volume}`, old => ({ ...old, [address]: generation }), volume)
+  await clearAwaited(cluster, volume, address)
 }
 
 /** Records that no host waits at `address` any more. Idempotent. */
@@ -68,7 +93,7 @@ export async function refuseIfAwaited(
   if (isServed || !isAwaited(state, volume.id, address)) return
   const message = `the hosts of an earlier export of ${volume.name} may be waiting at ${address}`
   throw new ShoalError('conflict', message, {
-    why: 'they were disconnected by force, and would overwrite newer data when they reconnect',
+    why: 'they may not have disconnected, and would overwrite newer data when they reconnect',
     next: `stop or disconnect those clients, and then: ${reuseCommand(volume.name, flags)}`,
   })
 }
@@ -83,14 +108,15 @@ export interface ExportSwitch {
 
 /**
  * Runs `apply`, which changes an export or a share, and returns once a disabled one is detached. The hosts
- * of an export that was disabled by force resume their writes when it is enabled (rule C7).
+ * of a disabled export resume their writes when it is enabled, unless they have logged out (rule C7).
  * @throws ShoalError `conflict` if the volume may have changed meanwhile.
  */
 export async function switchExport<T>(
   cluster: ClusterPort,
   { volume: id, is_enabled, command }: { volume: number; is_enabled: boolean; command?: string },
-  { enabled, force, reuse_name }: ExportSwitch,
+  { enabled, reuse_name }: Omit<ExportSwitch, 'force'>,
   apply: () => Promise<T>,
+  haveLoggedOut = false,
 ): Promise<T> {
   const state = await cluster.state()
   const { name, generation } = volumeWithId(state, id)!
@@ -98,11 +124,11 @@ export async function switchExport<T>(
   const note = (value?: number) => suspended.update(cluster, `${id}`, () => value, id)
   if (enabled && !is_enabled && !reuse_name && (noted ?? generation) !== generation) {
     throw new ShoalError('conflict', `${name} may have changed since its export was disabled`, {
-      why: 'its hosts were disconnected by force, and would overwrite newer data when they reconnect',
+      why: 'its hosts may not have disconnected, and would overwrite newer data when they reconnect',
       next: `stop or disconnect those hosts, and then: ${command ?? `shoal export set ${name}`} --enable --reuse-name`,
     })
   }
-  const isSuspension = enabled === false && is_enabled && force
+  const isSuspension = enabled === false && is_enabled && !haveLoggedOut
   if (isSuspension) await note(unknownGeneration)
   else if (is_enabled && noted !== undefined) await note()
   const result = await apply()

@@ -3,9 +3,11 @@
 // after a forced release. The export, target and share services call these functions.
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { Command } from '../../data/command.ts'
 import {
   type ClusterState,
   expiryTimeMs,
+  type HeldName,
   type NameClaim,
   type VolumeRecord,
 } from '../../data/state.ts'
@@ -30,7 +32,7 @@ export function nbdClaim(record: VolumeRecord): NameClaim {
 }
 
 /**
- * Reserves an export's name for its present volume for a day, so that clients which keep
+ * Reserves an export's name for its present volume, so that clients which keep
  * reconnecting cannot reach another volume. Call it before the clients lose their export, so that
  * no gap remains.
  */
@@ -40,17 +42,28 @@ export async function holdName(cluster: ClusterPort, claim: NameClaim): Promise<
 
 /** Ends the holds of other owners on a name. Call it only once the new export exists. Idempotent. */
 export async function reuseName(cluster: ClusterPort, claim: NameClaim): Promise<void> {
-  if (heldUntil(await cluster.state(), claim)) await cluster.propose({ type: 'reuse_name', claim })
+  if (isReserved(await cluster.state(), claim)) await cluster.propose({ type: 'reuse_name', claim })
 }
 
-/** Returns the end of the last hold of another owner on a name, in ISO 8601, or undefined. */
-export function heldUntil(state: ClusterState, wanted: NameClaim): string | undefined {
-  const rivals = state.held_names.filter(
-    ({ claim }) =>
-      claim.kind === wanted.kind && claim.name === wanted.name && claim.owner !== wanted.owner,
-  )
-  const untilMs = Math.max(...rivals.map(one => one.until_ms))
-  return untilMs > expiryTimeMs(state, state.time_ms) ? new Date(untilMs).toISOString() : undefined
+const indexes = new WeakMap<HeldName[], Map<string, HeldName[]>>()
+
+/** Returns whether a hold is in force. Only one that has begun below level 5 ends by itself. */
+export function isInForce(state: ClusterState, held: HeldName): boolean {
+  return held.until_ms > expiryTimeMs(state, state.time_ms)
+}
+
+/** Returns whether a name is held for another owner. */
+export function isReserved(state: ClusterState, wanted: NameClaim): boolean {
+  const all = state.held_names
+  if (!indexes.has(all))
+    indexes.set(
+      all,
+      Map.groupBy(all, one => one.claim.name),
+    )
+  const isRival = ({ claim }: HeldName) =>
+    claim.kind === wanted.kind && claim.owner !== wanted.owner
+  const holds = indexes.get(all)!.get(wanted.name) ?? []
+  return holds.some(one => isRival(one) && isInForce(state, one))
 }
 
 /**
@@ -58,11 +71,17 @@ export function heldUntil(state: ClusterState, wanted: NameClaim): string | unde
  * @throws ShoalError `conflict` if the name is held for another owner.
  */
 export function refuseIfHeld(state: ClusterState, claim: NameClaim): void {
-  const until = heldUntil(state, claim)
-  if (!until) return
-  throw new ShoalError('conflict', `${claim.name} is reserved for another volume until ${until}`, {
-    why: 'its clients were disconnected by force, and would write to this volume when they reconnect',
+  if (!isReserved(state, claim)) return
+  throw new ShoalError('conflict', `${claim.name} is reserved for another volume`, {
+    why: 'its clients may not have disconnected, and would write to this volume when they reconnect',
     next: 'choose another one; or stop those clients, and add --reuse-name',
-    data: { held_until: until },
   })
+}
+
+/** Returns the commands that turn the holds of level 4, which end after a day, into lasting ones. */
+export function renewHolds(state: ClusterState): Command[] {
+  const ending = state.held_names.find(
+    one => one.until_ms < Number.MAX_SAFE_INTEGER && isInForce(state, one),
+  )
+  return ending ? [{ type: 'hold_name', claim: ending.claim }] : []
 }

@@ -2,7 +2,13 @@
 // (docs/operating/nbd-vhost-user.md#nbd-over-the-network).
 
 import { parseHostPort } from '../../common/host-port.ts'
-import type { ClusterState, ExportEndpoint, ExportRecord, VolumeRecord } from '../../data/state.ts'
+import type {
+  ClusterState,
+  ExportEndpoint,
+  ExportRecord,
+  HostAccess,
+  VolumeRecord,
+} from '../../data/state.ts'
 import { volumeWithId } from '../lookups.ts'
 import { workloadsOf } from './workloads.ts'
 
@@ -45,4 +51,18 @@ export function exportHosts(state: ClusterState, peer: number): string[] {
 /** Returns whether an entry of a host's `initiators` is the fingerprint of a certificate. */
 export function isFingerprint(entry: string): boolean {
   return /^sha256:[0-9a-f]{64}$/.test(entry)
+}
+
+/** Returns whether an export is on its peer's common NBD socket, instead of one of its own in `nbd.d`. */
+export function isOnCommonSocket({ endpoint }: ExportRecord): boolean {
+  return endpoint.type === 'nbd_unix' && !/\/nbd\.d\/[^/]+$/.test(endpoint.path)
+}
+
+/**
+ * Returns the hosts that may write through more than one of a volume's exports with TLS. NBD has no deadline
+ * for a request, so a peer that was paused would apply such a host's old writes when it returns.
+ */
+export function writersOnSeveralPaths(paths: readonly (readonly HostAccess[])[]): string[] {
+  const writers = paths.flatMap(access => access.filter(one => !one.read_only).map(one => one.host))
+  return [...new Set(writers.filter((host, at) => writers.indexOf(host) !== at))]
 }

@@ -38,7 +38,7 @@ async function run(image: string, shape: Shape, count: number, step = stepBytes)
 /** Exports two volumes, with their heads on the same peer. */
 async function exportVolumes(demo: DemoCluster): Promise<Images> {
   const api = apiOf(demo.peer('p1').server)
-  await demo.json('p1', 'host', 'create', 'h', '--initiator', initiators.unnamed)
+  await demo.json('p1', 'host', 'create', 'h', '--initiator', initiators.unnamed, '--no-chap')
   for (const name of ['iscsi', 'nbd']) await createVolume(api, name, volumeBytes)
   await demo.json('p1', 'export', 'create', 'iscsi', '--iscsi', '--host', 'h')
   let head: Reply<'iscsi.show'>['paths'][number] | undefined

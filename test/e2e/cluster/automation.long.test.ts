@@ -143,7 +143,7 @@ test('a file with exports and backups is applied, dumped, changed and pruned', a
   const certified = await outcome(`host create kvm --tls-dir ${inDir('tls')}`)
   const file = (access: string) => `
     [[host]]\nname = "a"\ninitiators = ["iqn.2004-10.com.example:a"]\nchap = "one_way"\nsecret_file = "secret"
-    [[host]]\nname = "b"\ninitiators = ["iqn.2004-10.com.example:b"]
+    [[host]]\nname = "b"\ninitiators = ["iqn.2004-10.com.example:b"]\nchap = "none"
     [[volume]]\nname = "tls"\nsize = "8MiB"\nencrypt = true
     [[iscsi_export]]\nvolume = "v"\npeers = ["p1"]\n${access}
     [[nbd_export]]\nvolume = "tls"\npeer = "p3"\nlisten = "127.0.0.1:13809"\nhosts = ["kvm"]

@@ -105,7 +105,7 @@ test('ok-to-stop and safe-to-remove predict the outcome correctly', async () => 
   await demo.act('start', 'p3')
   await demo.waitHealthy(limitMs)
   const reads = sampleBlocks.flatMap(block => ['-c', `read -P 9 ${block * 4096} 4k`])
-  await tool('qemu-io', '-f', 'raw', ...reads, demo.uri)
+  await tool('qemu-io', '-r', '-f', 'raw', ...reads, demo.uri)
 })
 
 test('a disk with the last replicas is never reported as safe to remove', async () => {

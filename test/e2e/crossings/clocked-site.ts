@@ -75,7 +75,7 @@ export class ClockedSite extends Site {
     const dir = join(this.dir, 'client')
     await withCertificates(this.api, 'client', { 'tls-dir': dir }, fields =>
       this.api.call('host.create', {
-        body: { name: 'client', initiators: [initiator], ...unset, ...fields },
+        body: { name: 'client', initiators: [initiator], ...unset, chap: 'none', ...fields },
       }),
     )
     const [ca, cert, key] = ['ca-cert', 'client-cert', 'client-key'].map(name =>

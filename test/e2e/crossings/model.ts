@@ -9,7 +9,7 @@ const names = ['v1', 'v2', 'v3', 'v4', 'v5', 't-1', 't-2', 't-3']
 const volumesPerSiteMax = 5
 
 /** `socket` is the common NBD socket of a peer. */
-export type ExportKind = 'socket' | 'own-socket' | 'tls' | 'iscsi' | 'nvme' | 'nfs' | 'smb'
+export type ExportKind = 'socket' | 'tls' | 'iscsi' | 'nvme' | 'nfs' | 'smb'
 
 /** The export of a volume. NVMe exports and shares need ublk, and so are never enabled. */
 export interface Export {

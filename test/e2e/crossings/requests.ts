@@ -112,8 +112,8 @@ export class Requests {
     return { reuse_name: this.#volume.hasOldClients }
   }
 
-  exportOnSocket(own_socket = false) {
-    return request('export.create', { body: { volume: this.#name, kind: 'nbd', own_socket } })
+  exportOnSocket() {
+    return request('export.create', { body: { volume: this.#name, kind: 'nbd' } })
   }
 
   /** The request must be sent to `peer`. */

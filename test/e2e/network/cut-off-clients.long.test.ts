@@ -30,7 +30,7 @@ before(test, async () => {
     await net.waitHealthy(hangGuardMs)
   }
   for (const name of ['a', 'b', 'img', 'lun']) await createVolume(net.peer('p1').api, name, 2 ** 22)
-  await shoal.succeed('p1', `host create h --initiator ${initiator} --tls-dir ${keys}`)
+  await shoal.succeed('p1', `host create h --initiator ${initiator} --no-chap --tls-dir ${keys}`)
   await shoal.succeed('p3', 'export create img --listen 10.77.0.3 --host h')
   await shoal.succeed('p3', 'peer set p3 --iscsi-portal 10.77.0.3')
   await shoal.succeed('p3', 'export create lun --iscsi --host h --peer p3')

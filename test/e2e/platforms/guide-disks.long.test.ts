@@ -79,7 +79,7 @@ async function define(name: string, block: string): Promise<string> {
   await createVolume(cluster.api(), name, 8 << 20)
   const xml = block.replaceAll('vm0~17', await install(name)).replaceAll('vm0.sock', `${name}.sock`)
   const kind = xml.includes('vhostuser') ? 'vhost-user' : 'nbd'
-  const body = { volume: name, kind, own_socket: xml.includes('nbd.d') } as const
+  const body = { volume: name, kind } as const
   await cluster.api().call('export.create', { body })
   const parts = xml.includes('<devices>') ? xml : `<devices>${xml}</devices>`
   const none = `<devices><controller type='usb' model='none'/><memballoon model='none'/>`

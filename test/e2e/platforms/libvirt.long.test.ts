@@ -54,7 +54,7 @@ async function users(): Promise<string> {
 }
 
 async function keepsWriting(peer: string): Promise<void> {
-  const uri = `nbd+unix:///boot?socket=${peerPaths(demo.peer(peer).dir).nbdSocket}`
+  const uri = `nbd+unix:///boot?socket=${peerPaths(demo.peer(peer).dir).nbdSocketDir}/boot.sock`
   const first = await countedSectors(uri, demo.dir)
   await until('further writes', async () => (await countedSectors(uri, demo.dir)) > first + 5)
 }

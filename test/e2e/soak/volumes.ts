@@ -106,8 +106,8 @@ async function exportLun({ net }: Run): Promise<void> {
     const body = { address: `${net.peer(name).address}:3260` }
     await api.call('portal.set', { params: { name }, body })
   }
-  const host = { name: 'soak', initiators: [initiator], networks: null, chap: null, secret: null }
-  await api.call('host.create', { body: host })
+  const host = { name: 'soak', initiators: [initiator], networks: null, secret: null }
+  await api.call('host.create', { body: { ...host, chap: 'none' } })
   const body = { volume: 'lun', hosts: ['soak'], read_only_hosts: [], peers, target: null }
   await api.call('iscsi.create', { body })
 }

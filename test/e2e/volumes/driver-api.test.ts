@@ -33,7 +33,7 @@ test.after(() => demo.down())
 
 test('a handover admits one more peer, and ends with either attachment', async () => {
   await createVolume(api(), 'vm', 8 * mib)
-  const source = await exportOn('p1', 'vm', { own_socket: true })
+  const source = await exportOn('p1', 'vm')
   await qemuIo(source, 'write -P 1 0 1M')
   await failure(exportOn('p2', 'vm'), 'busy')
   const target = await exportOn('p2', 'vm', { handover_from: 'p1' })

@@ -32,9 +32,9 @@ test('a renamed volume is exported only under its new name, and its old name is 
   await demo.json('p1', 'volume', 'rename', 'a', 'b', '--force')
   await expectNames(old.uri, ['b'])
   const next = await exportNew('a')
-  await expectNames(old.uri, ['a', 'b'])
+  await expectNames(old.uri, ['b'])
   await demo.json('p1', 'export', 'delete', String(old.id))
-  await expectNames(old.uri, ['a'])
+  await expectNames(next.uri, ['a'])
   await expectByte(next.uri, 0)
 })
 

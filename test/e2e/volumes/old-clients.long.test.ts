@@ -21,7 +21,7 @@ const api = (peer: string) => apiOf(demo.peer(peer).server)
 function exportOn(peer: string, settings: object = {}): Promise<string[]> {
   return Promise.all(
     kinds.map(async kind => {
-      const body = { volume: kind, kind, own_socket: true, transient: true, ...settings }
+      const body = { volume: kind, kind, transient: true, ...settings }
       let uri = ''
       // A peer that has just started may know no leader yet.
       await until(`the export on ${peer}`, async () => {
@@ -39,12 +39,14 @@ async function startMachines(name: string, uris: string[]): Promise<QtestMachine
   return started
 }
 
-function commonUri(peer: string, volume: string): string {
-  return `nbd+unix:///${volume}?socket=${demo.peer(peer).dir}/run/nbd.sock`
+/** Returns an NBD address of a volume without its ID. The one for vhost-user first gets an NBD export. */
+async function plainUri(peer: string, volume: string): Promise<string> {
+  await api(peer).call('export.create', { body: { volume, kind: 'nbd' } })
+  return `nbd+unix:///${volume}?socket=${demo.peer(peer).dir}/run/nbd.d/${volume}.sock`
 }
 
 async function expectContent(peer: string, byte: number): Promise<void> {
-  for (const volume of kinds) await qemuIo(commonUri(peer, volume), `read -P ${byte} 0 4k`)
+  for (const volume of kinds) await qemuIo(await plainUri(peer, volume), `read -P ${byte} 0 4k`)
 }
 
 /** An NBD client waits when it is refused, whereas a guest on vhost-user gets an error. */
@@ -77,7 +79,7 @@ test('a machine that was taken over does not write when its volume returns, even
   await old[1]!.reset()
   for (const machine of old) await machine.submit(0x66)
   await exportOn('p3', { takeover: true })
-  for (const volume of kinds) await qemuIo(commonUri('p3', volume), 'write -P 0x22 0 4k')
+  for (const volume of kinds) await qemuIo(await plainUri('p3', volume), 'write -P 0x22 0 4k')
   await demo.act('start', 'p2')
   const uris = await exportOn('p2', { handover_from: 'p3' })
   await expectOldWritesRefused()
@@ -120,7 +122,7 @@ test('another peer names the clients, and warns of the old ones until they are s
 })
 
 test('the check before a restart names only the machine that would not reconnect', async () => {
-  const fragile = await QtestMachine.start(demo.dir, 'fragile', commonUri('p2', 'nbd'), false)
+  const fragile = await QtestMachine.start(demo.dir, 'fragile', await plainUri('p2', 'nbd'), false)
   machines.push(fragile)
   const input = { params: { name: 'p2' }, query: { restart: true } }
   const named = async () => {
@@ -130,9 +132,8 @@ test('the check before a restart names only the machine that would not reconnect
   await until('the objection', async () => (await named()).length > 0)
   assert.equal(await named(), [`process ${fragile.pid} (qemu-system-x86_64 for fragile) uses nbd`])
   await fragile.kill()
-  const [plain, patient] = await Promise.all(
-    [0, 600].map(s => openClient(commonUri('p2', 'nbd'), s)),
-  )
+  const uri = await plainUri('p2', 'nbd')
+  const [plain, patient] = await Promise.all([0, 600].map(s => openClient(uri, s)))
   let unverified: string[] = []
   await until('the reply of p2', async () => {
     unverified = (await api('p1').call('peer.ok_to_stop', input)).unverified

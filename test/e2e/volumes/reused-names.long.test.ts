@@ -80,17 +80,16 @@ test('no client follows a name to the next volume over TLS', async () => {
 
 test('nor on a unix socket, whether it uses the address, the plain name or none', async () => {
   await createVolume(cluster.api(), 'db', size)
-  const own = (await serve('db', { own_socket: true })).uri
-  const common = own.replace('nbd.d/db.sock', 'nbd.sock')
-  await connect([own, common, withName(own, 'db'), withName(common, 'db'), withName(own, '')])
+  const own = (await serve('db')).uri
+  await connect([own, withName(own, 'db'), withName(own, '')])
   await deleteByForce('db')
   await replaceVolume('db')
-  const next = await serve('db', { own_socket: true })
+  const next = await serve('db')
   await expectUntouched(next.uri)
-  assert.ok(next.name_held_until)
-  assert.match(await refusal(withName(common, '')), /policy/)
+  assert.ok(next.name_reserved)
+  assert.match(await refusal(withName(own, '')), /policy/)
 
-  const reused = await demo.shoal('p1', 'export', 'create', 'db', '--own-socket', '--reuse-name')
+  const reused = await demo.shoal('p1', 'export', 'create', 'db', '--reuse-name')
   assert.equal([reused.stdout.trim(), reused.stderr], [next.uri, ''])
   await until('the plain name', async () => (await refusal(withName(own, 'db'))) === 'opened')
   assert.match(await refusal(own), /no export named/)
@@ -105,8 +104,10 @@ test('nor after a rename, and the transfers of the next volume still work', asyn
   await tool('truncate', '--size', `${size}`, image)
   await qemuIo(image, 'write -P 7 4k 4k')
   await demo.json('p1', 'volume', 'import', 'web', image, '--format', 'raw')
-  await qemuIo((await serve('web')).uri, 'read -P 7 4k 4k')
-  assert.match(await refusal(withName(uri, 'web')), /policy/)
+  const next = await serve('web')
+  await qemuIo(next.uri, 'read -P 7 4k 4k')
+  assert.match(await refusal(withName(next.uri, 'web')), /policy/)
+  assert.match(await refusal(withName(uri, 'web')), /no export named/)
   assert.match(await refusal(uri), /no export named/)
 })
 
@@ -132,7 +133,7 @@ test('a volume keeps both of its names, but only for new clients', async () => {
   const { uri } = await serve('same')
   await connect([uri, withName(uri, 'same')])
   await deleteByForce('same')
-  assert.not((await serve('same')).name_held_until)
+  assert.not((await serve('same')).name_reserved)
   assert.equal(await writeAll(), [false, false])
   for (const address of [uri, withName(uri, 'same')]) await qemuIo(address, 'write 0 4k')
 })
@@ -173,7 +174,7 @@ test('an address with TLS is used again only if its hosts have left', async () =
 
 test('a member of export.group can open the socket of a single export, and no other', async () => {
   await createVolume(cluster.api(), 'guest', size)
-  const { uri } = await serve('guest', { own_socket: true })
+  const { uri } = await serve('guest')
   chmodSync(demo.dir, 0o711)
   const asGuest = (...command: string[]) =>
     tool('setpriv', '--reuid=nobody', '--regid=nogroup', '--clear-groups', ...command).catch(String)

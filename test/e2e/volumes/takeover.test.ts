@@ -72,7 +72,7 @@ test('the volume of a killed peer can be exported without --takeover once its le
 
 test('one request moves all exports of a peer, and a running peer loses them only on request', async () => {
   for (const [volume, flag] of [
-    ['own', '--own-socket'],
+    ['own', '--nbd'],
     ['vm', '--vhost-user'],
   ] as const) {
     await demo.json('p3', 'volume', 'create', volume, '--size', '4MiB')

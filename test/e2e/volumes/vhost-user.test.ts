@@ -51,10 +51,11 @@ test('a guest uses the export, which alone cannot be deleted meanwhile', async (
     { stdio: ['ignore', 'inherit', 'inherit'] },
   )
   await until('the writes of the guest', async () => (await countedSectors(demo.uri, demo.dir)) > 5)
-  const lookedAt = await demo.json<{ id: number }>('p1', 'export', 'create', 'demo', '--own-socket')
   const deleteByName = () => demo.json<{ deleted: number }>('p1', 'export', 'delete', 'demo')
   // The guest is no client of the NBD exports, of which one is older than its own and one newer.
   assert.ok((await deleteByName()).deleted < created.id)
+  const lookedAt = await demo.json<{ id: number }>('p1', 'export', 'create', 'demo')
+  assert.match(await qemuIo(demo.uri, 'write 0 4k').then(String, String), 'Permission denied')
   assert.is((await deleteByName()).deleted, lookedAt.id)
   await demo.json('p1', 'export', 'create', 'demo')
   const remove = (...flags: string[]) =>

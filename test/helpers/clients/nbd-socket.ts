@@ -18,6 +18,7 @@ const optionReplyBytes = 20
 const replyBytes = 16
 const commandRead = 0
 const commandWrite = 1
+const commandDisconnect = 2
 const commandFlush = 3
 const commandTrim = 4
 
@@ -107,6 +108,11 @@ export class NbdSocket {
 
   flush(): Promise<Outcome> {
     return this.#send(commandFlush, 0, null, 0)
+  }
+
+  /** Closes the export in an orderly way, so that another process may write to it. */
+  async disconnect(): Promise<void> {
+    await this.#send(commandDisconnect, 0, null, 0)
   }
 
   close(): void {

@@ -47,6 +47,7 @@ export class ReconnectingLoad {
     try {
       if (this.#failure) throw this.#failure
       await this.#verify(0, this.#model.length)
+      await this.#socket?.disconnect()
     } finally {
       this.#socket?.close()
     }

@@ -80,7 +80,7 @@ export class GuideServers {
 
   /** Returns the URI at which the test itself reaches the NBD export `volume` of a server. */
   nbdUri(name: string, volume: string): string {
-    return `nbd+unix:///${volume}?socket=${this.dir}/${name}/peer/run/nbd.sock`
+    return `nbd+unix:///${volume}?socket=${this.dir}/${name}/peer/run/nbd.d/${volume}.sock`
   }
 
   /** Kills all servers, and deletes their data. */

@@ -111,7 +111,7 @@ api('creating an export is idempotent', async ({ fixture }) => {
   await fixture.api.call('volume.create', { body: newVolume })
   const body = { volume: 'db', kind: 'nbd' as const }
   const first = await fixture.api.call('export.create', { body })
-  assert.match(first.uri, /^nbd\+unix:\/\/\/db~\d+\?socket=\/.*\/run\/nbd\.sock$/)
+  assert.match(first.uri, /^nbd\+unix:\/\/\/db~\d+\?socket=\/.*\/run\/nbd\.d\/db\.sock$/)
   assert.equal(await fixture.api.call('export.create', { body }), first)
   const error = await failure(fixture.api.call('volume.delete', { params: { name: 'db' } }), 'busy')
   assert.is(error.next, 'on p1: shoal export delete db')

@@ -213,7 +213,10 @@ async function startWatched() {
   const fixture = await start()
   const { cluster } = fixture
   const initiators = '["iqn.2020-01.test:esx", "nqn.2020-01.test:esx"]'
-  await apply(fixture, `${basics}host = [{ name = "esx", initiators = ${initiators} }]`)
+  await apply(
+    fixture,
+    `${basics}host = [{ name = "esx", initiators = ${initiators}, chap = "none" }]`,
+  )
   await cluster.propose({ type: 'set_portal', peer: 2, address: '10.0.0.2:3260' })
   // No peer serves here, and a request does not wait for one that is down.
   await fixture.mutate(state => Object.assign(state.peers[1]!, { state: 'down' }))

@@ -27,7 +27,7 @@ function exporting(fields: Partial<VolumeRecord>): ClusterState {
 }
 
 function outcome(state: ClusterState, volumes?: string[]): string {
-  const to = { id: 2, socketFor: () => '/run/nbd.sock', socketDir: '/run/nbd.d' }
+  const to = { id: 2, socketFor: () => '/run/nbd.sock', commonSocket: '/run/nbd.sock' }
   const { commands, skipped } = planMove(state, { from: 'p1', volumes }, to)
   return commands.length > 0 ? 'moves' : skipped[0]!.reason
 }

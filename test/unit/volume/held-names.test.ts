@@ -7,7 +7,7 @@ import type { ClusterState } from '../../../src/data/state.ts'
 import { assignCommand, isApplied, reportCommand } from '../../../src/services/failover/changes.ts'
 import { fileServers } from '../../../src/services/failover/workloads/share-host.ts'
 import { markTlsExports } from '../../../src/state/exports/awaited-addresses.ts'
-import { heldUntil } from '../../../src/state/exports/held-names.ts'
+import { isReserved } from '../../../src/state/exports/held-names.ts'
 import { allServices } from '../../../src/state/exports/services.ts'
 import { sharesOf } from '../../../src/state/exports/shares.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
@@ -74,7 +74,7 @@ test('the name of a target is held after a forced deletion, and after that of a 
   const create = (volume: number) =>
     cluster.propose({ type: 'create_target', volume, name, peers: [1], access: [] })
   const isHeldFrom = async (owner: number) =>
-    heldUntil(await cluster.state(), { kind: 'iscsi', name, owner }) !== undefined
+    isReserved(await cluster.state(), { kind: 'iscsi', name, owner })
   const remove = (volume: string, force: boolean) =>
     fixture.api.call('export.delete_of_volume', { params: { name: volume }, query: { force } })
   await create(1)
@@ -182,6 +182,43 @@ test('the clients that have lost a share do not find the next one of their volum
   const { message } = await failure(share('old', 'nfs'), 'conflict')
   assert.match(message, 'may be waiting at 10.0.0.50')
   await share('old', 'nfs', { reuse_name: true })
+})
+
+test('a client that was unreachable at an orderly end does not resume on a changed volume', async () => {
+  const change = () =>
+    fixture.mutate(state => {
+      state.volumes[0]!.generation++
+    })
+  const set = (body: object) =>
+    serve(fixture.api.call('share.set', { params: { name: 'old' }, body } as never))
+  await share('old', 'nfs')
+  await set({ enabled: false })
+  await change()
+  await failure(set({ enabled: true }), 'conflict')
+  await set({ enabled: true, reuse_name: true })
+  await deleteShare('old', false)
+  await share('old', 'nfs')
+  await deleteShare('old', false)
+  await change()
+  assert.match((await failure(share('old', 'nfs'), 'conflict')).message, 'may be waiting')
+})
+
+test('a name stays reserved for years, until the operator releases it', async () => {
+  await fixture.mutate(state => {
+    Object.assign(state, { level: 5, level_newest: 5 })
+  })
+  await share('old', 'nfs')
+  await deleteShare('old', true)
+  await fixture.mutate(state => {
+    state.time_ms += 1_000 * 86_400_000
+  })
+  await failure(share('new', 'nfs'), 'conflict')
+  const [reserved, ...others] = await fixture.api.call('reserved_name.list')
+  assert.equal([reserved!.name, reserved!.kind, others], ['10.0.0.50', 'share', []])
+  const release = () => fixture.api.call('reserved_name.release', { body: { name: '10.0.0.50' } })
+  await release()
+  await failure(release(), 'not_found')
+  await share('new', 'nfs')
 })
 
 test('an iSCSI export that a cluster recovery has disabled is enabled only on request', async () => {

@@ -9,6 +9,8 @@ const smbAddress = '10.77.0.51'
 const mib = 2 ** 20
 const hostNqn = 'nqn.2014-08.org.nvmexpress:uuid:0a1b2c3d-0000-4000-8000-000000000001'
 const hostId = `--hostnqn ${hostNqn} --hostid ${hostNqn.slice(-36)}`
+/** The option with the host's key. Release 2.0 generates none. */
+let hostSecret = ''
 /** The volumes that are served, and the names of the client's loads on them. */
 export const all = ['docs', 'office', 'db0']
 const loads = all.join(' ')
@@ -30,7 +32,7 @@ function smbclient(user: string, password: string, commands: string): string {
 
 /** Returns the commands that `export create` has printed, for the client's own NQN. */
 function asHost(commands: string): string {
-  return commands.replace(/^nvme connect .*$/gm, `$& ${hostId}`)
+  return commands.replace(/^nvme connect .*$/gm, `$& ${hostId} ${hostSecret}`)
 }
 
 async function diskOf(rig: Rig, name: string): Promise<string> {
@@ -92,7 +94,8 @@ export async function smb(rig: Rig): Promise<void> {
 /** Exports `db0` on n1, and starts its load. */
 export async function nvme(rig: Rig): Promise<void> {
   await rig.shoal('volume create db0 --size 32MiB')
-  await rig.shoal(`host create db1 --initiator ${hostNqn}`)
+  const key = /nvme key +(\S+)/.exec(await rig.shoal(`host create db1 --initiator ${hostNqn}`))
+  hostSecret = key ? `--dhchap-secret ${key[1]}` : ''
   const connect = asHost(await rig.shoal('export create db0 --nvme --peer n1'))
   await rig.client.run(`modprobe nvme-tcp; refused ${connect}`)
   await rig.shoal('export set db0 --host db1 --add-peer n2')

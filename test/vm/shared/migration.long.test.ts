@@ -47,7 +47,7 @@ test('libvirt moves a machine that is writing to another peer', async () => {
   const api = apiOf(demo.peer('p1').server)
   const { uri } = await exportAt(api, 'vm0', { limitMs })
   const [disk, migrate] = codeBlocks('docs/operating/shared-volumes.md', 'Live migration')
-  assert.match(uri, `${demo.peer('p1').dir}/run/nbd.sock`)
+  assert.match(uri, `${demo.peer('p1').dir}/run/nbd.d/vm0.sock`)
   // The name of an export contains the volume's ID, and the one in the guide is an example.
   const name = new URL(uri).pathname.slice(1)
   assert.match(name, /^vm0~\d+$/)

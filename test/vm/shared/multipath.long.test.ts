@@ -30,7 +30,7 @@ async function exportVolume(): Promise<void> {
   for (const { name, address } of cluster.peers)
     await api().call('portal.set', { params: { name }, body: { address } })
   for (const [name, initiator] of Object.entries(initiators)) {
-    const chap = name === 'db1' ? ('one_way' as const) : null
+    const chap = name === 'db1' ? ('one_way' as const) : ('none' as const)
     const body = { name, initiators: [initiator], networks: null, chap, secret: null }
     secret += (await api().call('host.create', { body })).credentials?.secret ?? ''
   }

@@ -32,7 +32,12 @@ impl Exports for OneVolume {
 
 impl Directory for OneVolume {
     fn look_up(&self, initiator: &str, _: IpAddr, _: Option<&str>) -> Lookup {
-        let chap = || Credentials { user: "u".into(), secret: "s".into(), mutual_secret: None };
+        let chap = || Credentials {
+            user: "u".into(),
+            secret: "s".into(),
+            mutual_secret: None,
+            guards_discovery: true,
+        };
         Lookup::Granted { credentials: (initiator == "chap").then(chap), tag: 1 }
     }
 

@@ -13,6 +13,8 @@ pub struct Credentials {
     /// The CHAP secret with which the target authenticates itself, if the initiator asks for mutual
     /// authentication.
     pub mutual_secret: Option<String>,
+    /// Whether a discovery session needs the secret too.
+    pub guards_discovery: bool,
 }
 
 impl fmt::Debug for Credentials {

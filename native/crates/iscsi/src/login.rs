@@ -208,10 +208,11 @@ impl Negotiation {
     }
 
     /// Returns whether the login may leave the security stage, or `None` if authentication has failed.
-    /// Discovery needs no credentials, but they are checked if the initiator offers them.
+    /// Where discovery needs no credentials, they are still checked if the initiator offers them.
     fn authenticate(&mut self, pairs: &[(&str, &str)], reply: &mut Vec<u8>) -> Option<bool> {
         let Login { credentials, target, .. } = self.login.as_ref().expect("identified first");
-        let is_required = credentials.is_some() && target.is_some();
+        let is_required =
+            credentials.as_ref().is_some_and(|one| one.guards_discovery || target.is_some());
         match (&self.authentication, find(pairs, "AuthMethod")) {
             (Authentication::Done, _) => {}
             (Authentication::Open, None) if !is_required => return Some(true),

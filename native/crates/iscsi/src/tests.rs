@@ -22,7 +22,12 @@ impl Directory for Hosts {
     fn look_up(&self, initiator: &str, _: IpAddr, target: Option<&str>) -> Lookup {
         let user = "user".to_owned();
         let secret = "secret".to_owned();
-        let chap = Credentials { user, secret, mutual_secret: Some("mutual".to_owned()) };
+        let chap = Credentials {
+            user,
+            secret,
+            mutual_secret: Some("mutual".to_owned()),
+            guards_discovery: false,
+        };
         match (initiator, target) {
             (_, Some("gone")) => Lookup::NotFound,
             (_, Some("starting")) => Lookup::NotReady,

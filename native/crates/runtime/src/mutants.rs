@@ -12,6 +12,8 @@ pub enum Mutant {
     BreakReturnsTicket,
     /// A client that is ahead of this peer's cluster state is fenced (rule C4).
     NewerTicketFenced,
+    /// A second process may write while the first has lost its connection (rule C9).
+    DisconnectedWriterIgnored,
 }
 
 #[cfg(test)]

@@ -1130,7 +1130,7 @@ commands! {
     212 => CreateHost {
         /// The host.
         host: super::Host,
-    } => cluster.iscsi.create_host(host);
+    } => cluster.iscsi.create_host(host, cluster.journal.level());
 
     /// Changes an iSCSI host. An absent field is left unchanged.
     213 => UpdateHost {
@@ -1355,11 +1355,11 @@ commands! {
         failure: super::CommandFailure,
     } => cluster.faults.record_failed_command(&mut cluster.journal, &cluster.outcomes, failure);
 
-    /// Reserves a name for its owner for a day, because clients are about to lose it by force.
+    /// Reserves a name for its owner, because clients are about to lose it by force.
     300 since 2 => HoldName {
         /// The name and its owner.
         claim: super::NameClaim,
-    } => cluster.exports.hold_name(&cluster.journal, claim);
+    } => cluster.exports.hold_name(&cluster.journal, &cluster.volumes, claim);
 
     /// Ends the holds that keep a name from a new owner. Idempotent.
     301 since 2 => ReuseName {

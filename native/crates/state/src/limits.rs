@@ -58,9 +58,12 @@ pub const SHARE_DOCUMENT_BYTES_MAX: usize = 512 << 10;
 pub const DOCUMENTS_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of exports.
 pub const EXPORTS_MAX: usize = 100_000;
-/// The maximum number of held names. A further one replaces the oldest.
+/// The maximum number of held names below level 5. A further one replaces the oldest.
 pub const HELD_NAMES_MAX: usize = 1_000;
-/// How long a name is held after a forced release, in ms.
+/// From level 5, an operator's command can hold no further name once this many are held that their
+/// owners no longer have.
+pub const FORMER_NAMES_MAX: usize = 10_000;
+/// How long a name is held after a forced release below level 5, in ms.
 pub const NAME_HOLD_MS: u64 = 86_400_000;
 /// The maximum number of iSCSI targets.
 pub const ISCSI_TARGETS_MAX: usize = 10_000;

@@ -416,6 +416,8 @@ pub enum Kind {
     Document,
     /// A grant of a restricted client.
     Grant,
+    /// A name that is reserved for its former owner.
+    Name,
 }
 
 /// The validation rule that a command violates.
@@ -598,7 +600,7 @@ impl Fault {
             Self::Wrapper => "the cluster key has changed meanwhile; repeat the command",
             Self::Service => "it belongs to a share or an NVMe export",
             Self::Nqn => "an NQN begins with nqn., and has at most 223 of a-z, A-Z, 0-9 and -.:_",
-            Self::NqnRestricted => "NVMe cannot enforce CHAP or networks for its NQN",
+            Self::NqnRestricted => "NVMe cannot enforce this restriction for its NQN",
             Self::Internal => "the command met an internal error, and has changed nothing",
             Self::Restricted => "a restricted client cannot do this",
             Self::Trusted => "only a restricted client has grants",
@@ -641,6 +643,7 @@ impl fmt::Display for Kind {
             Self::Service => "service",
             Self::Document => "document",
             Self::Grant => "grant",
+            Self::Name => "reserved name",
         })
     }
 }
@@ -722,18 +725,15 @@ codec_enum!(Rejection: u8 {
 codec_enum!(Kind: u8 {
     1 => Cluster, 2 => Peer, 3 => Disk, 4 => Policy, 5 => Pg, 6 => Volume, 7 => Head,
     8 => Attachment, 9 => Export, 10 => Token, 11 => Voter, 12 => Map, 13 => Event, 14 => Scrub,
-    15 => Snapshot,
-    16 => Layer,
-    17 => Ancestor,
+    15 => Snapshot, 16 => Layer, 17 => Ancestor,
     27 => Remote, 28 => Mirror, 29 => Target, 30 => Backup, 31 => Restore,
-    67 => Alert,
-    68 => AlertTarget,
-    90 => Portal,
-    91 => Host,
+    67 => Alert, 68 => AlertTarget,
+    90 => Portal, 91 => Host,
     110 => Key,
     230 => Service,
     231 since 2 => Document,
     240 since 2 => Grant,
+    241 since 5 => Name,
 });
 codec_enum!(Fault: u8 {
     1 => Name, 2 => Text, 3 => Address, 4 => Size, 5 => BlockSize, 6 => Shrink, 7 => Weight,

@@ -99,7 +99,7 @@ function setPortal(name: string, address: string, { api }: Context) {
 
 /**
  * How `shoal apply` reads, creates, changes and removes the section `[[nbd_export]]` of a cluster
- * file. It omits the exports with a socket of their own, which drivers create.
+ * file. It omits the transient exports, which drivers create.
  */
 export const nbdExports = defineKind({
   section: 'nbd_export',
@@ -113,7 +113,7 @@ export const nbdExports = defineKind({
     const fixed = all.filter(one => !floating.includes(one.volume))
     return fixed.flatMap(({ volume, paths }) =>
       paths
-        .filter(one => one.uri.startsWith('nbd') && !one.uri.includes('/nbd.d/'))
+        .filter(one => one.uri.startsWith('nbd') && (one.hosts || !one.transient))
         // A file has one entry for each peer, so an export with TLS hides one on the unix socket.
         .filter(one => one.hosts || !paths.some(other => other.peer === one.peer && other.hosts))
 

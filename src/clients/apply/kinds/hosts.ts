@@ -29,16 +29,22 @@ export const hosts = defineKind({
       chap,
     })),
   create: (wanted, context) => {
+    if (wanted.chap === undefined && wanted.initiators?.length && !wanted.networks?.length) {
+      throw new ShoalError('refused', 'any machine could log in as this host', {
+        next: 'add chap = "one_way" with a secret_file, or networks, or chap = "none"',
+      })
+    }
     const body = { name: wanted.name, ...settingsOf(wanted, context) }
     return { run: () => context.api.call('host.create', { body }) }
   },
-  change: ({ name }, changes, context) => {
+  change: ({ name }, changes, context, wanted) => {
     if (changes.initiators?.length === 0) {
       throw new ShoalError('refused', 'the last initiator of a host cannot be removed', {
         next: 'delete the host, and create it again',
       })
     }
-    const body = settingsOf(changes, context)
+    const declined = wanted.chap === 'none' && { chap: wanted.chap }
+    const body = settingsOf({ ...changes, ...declined }, context)
     return { run: () => context.api.call('host.set', { params: { name }, body }) }
   },
   remove: ({ name }, { api }) => ({ run: () => api.call('host.delete', { params: { name } }) }),

@@ -34,7 +34,7 @@ const noChange = {
 
 /** Returns the console's action for `shoal host create`. */
 export function createHost(): Action {
-  const hint = 'Any machine can claim any initiator name, so limit the networks or require CHAP.'
+  const hint = 'Any machine can claim any initiator name, so a host without networks gets a secret.'
   return {
     label: 'Add host',
     title: 'Add an iSCSI or NVMe host',
@@ -46,20 +46,25 @@ export function createHost(): Action {
       { name: 'initiators', label: 'Initiators', placeholder: 'iqn.1998-01.com.vmware:esx1' },
       { name: 'networks', label: 'Networks', placeholder: '10.0.0.0/24', hint, isOptional: true },
       { name: 'chap', label: "Require CHAP, with the host's name as the user", type: 'checkbox' },
+      { name: 'no_chap', label: 'Admit any machine that states the name', type: 'checkbox' },
     ],
     command: form =>
-      `shoal host create ${form.word('name')}${form.flags({ initiator: 'initiators', network: 'networks', chap: 'chap' })}`,
+      `shoal host create ${form.word('name')}${form.flags({ initiator: 'initiators', network: 'networks', chap: 'chap', 'no-chap': 'no_chap' })}`,
     run: async (client, form) => {
+      const otherwise = form.isSet('no_chap') ? ('none' as const) : null
       const body = {
         name: form.parse('name', text => checkName('host', text)),
         initiators: form.list('initiators'),
         networks: form.list('networks'),
-        chap: form.isSet('chap') ? ('one_way' as const) : null,
+        chap: form.isSet('chap') ? ('one_way' as const) : otherwise,
         secret: null,
       }
       const { name, credentials } = await client.call('host.create', { body })
       const notice = `Added host ${name}`
-      return credentials ? { notice, secret: credentials.secret } : notice
+      if (!credentials) return notice
+      const hasIscsiName = body.initiators.some(one => !one.startsWith('nqn.'))
+      const secrets = [hasIscsiName && credentials.secret, credentials.nvme_key]
+      return { notice, secret: secrets.filter(Boolean).join('\n') }
     },
   }
 }

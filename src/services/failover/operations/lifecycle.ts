@@ -13,7 +13,7 @@ import {
   type PeerRecord,
   peerName,
 } from '../../../data/state.ts'
-import { clearAwaited, markAwaited } from '../../../state/exports/awaited-addresses.ts'
+import { markAwaited, retireAddress } from '../../../state/exports/awaited-addresses.ts'
 import { networkViews } from '../../../state/exports/client-networks.ts'
 import { holdName } from '../../../state/exports/held-names.ts'
 import {
@@ -348,13 +348,11 @@ export class Lifecycle {
     const { protocol } = settings
     const mayBeAwaited = force || !isServed(found.state, found.service)
     const address = protocol.type === 'nvme' ? protocol.nqn : shareHost(protocol)
-    if (mayBeAwaited) {
-      await markAwaited(this.cluster, volume, address)
-      if (protocol.type !== 'nvme')
-        await holdName(this.cluster, { kind: 'share', name: address, owner: volume })
-    }
+    await markAwaited(this.cluster, volume, address)
+    if (mayBeAwaited && protocol.type !== 'nvme')
+      await holdName(this.cluster, { kind: 'share', name: address, owner: volume })
     await this.remove(volume)
-    if (!mayBeAwaited) await clearAwaited(this.cluster, volume, address)
+    if (!mayBeAwaited) await retireAddress(volume, address, this.cluster)
   }
 
   /** Stops a service regardless of its clients, and deletes it. @throws ShoalError `timeout`. */

@@ -153,7 +153,7 @@ export class Workloads {
       command: `shoal service set ${name}`,
     }
     if (settings.protocol.kind !== 'nbd') await apply()
-    else await switchExport(this.#lifecycle.cluster, subject, { ...change, force: true }, apply)
+    else await switchExport(this.#lifecycle.cluster, subject, change, apply)
     return this.show(name)
   }
 

@@ -4,11 +4,13 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Clock } from '../../../common/clock.ts'
 import { ShoalError, toShoalError } from '../../../common/errors.ts'
-import type { NvmeSettings } from '../../../data/state.ts'
+import { nvmeKeyOf } from '../../../common/nvme-secret.ts'
+import type { HostRecord, NvmeSettings } from '../../../data/state.ts'
 import { run } from '../../../filesystems/file-systems.ts'
 import { isServed } from '../../../state/exports/services.ts'
+import type { HostSecrets } from '../../volume/iscsi/host-secrets.ts'
 import { whyUnsupported } from '../requirements.ts'
-import { nvmetDir, Subsystem, type SubsystemInit } from './nvmet.ts'
+import { type HostKeys, nvmetDir, Subsystem, type SubsystemInit } from './nvmet.ts'
 import { PortWatchdog } from './port-watchdog.ts'
 import type { Server, ServiceContext } from './server.ts'
 
@@ -16,6 +18,8 @@ import type { Server, ServiceContext } from './server.ts'
 export interface NvmeServerInit extends SubsystemInit {
   /** Attaches the volume, and returns the path of its device. */
   attach: () => Promise<string>
+  /** Returns the secrets of a host, or null until this peer has received them. */
+  secretsOf: (host: HostRecord) => Promise<HostSecrets | null>
   /** An existing directory for the watchdog's files. */
   runDir: string
   logPath: string
@@ -34,6 +38,8 @@ export class NvmeServer implements Server {
   #isEngaged: boolean | undefined
   /** The hosts with which the ports were last linked; null while that is unknown or they are not. */
   #linkedFor: string | null = null
+  /** The ID of the secrets with which each NQN was admitted, or null for one that has none. */
+  readonly #admittedWith = new Map<string, string | null>()
   #sizeBytes = 0
   /** Since when another peer has been seen to serve, and under which assignment. */
   #successor: { epoch: number; sinceMs: number } | null = null
@@ -110,21 +116,54 @@ export class NvmeServer implements Server {
   async #listen({ state, service }: ServiceContext): Promise<void> {
     const names = (service.settings.protocol as NvmeSettings).hosts
     const hosts = state.iscsi.hosts.filter(one => names.includes(one.name))
-    const wanted = hosts.flatMap(one => one.initiators).filter(one => one.startsWith('nqn.'))
-    if (this.#linkedFor === wanted.join(' ')) return
+    const summary = hosts.map(one => `${one.initiators} ${one.chap?.id} ${one.chap?.copies.length}`)
+    if (this.#linkedFor === summary.join(' ')) return
     this.#linkedFor = null
     await this.#subsystem.create()
-    const allowed = await this.#subsystem.hosts()
-    const revoked = allowed.filter(one => !wanted.includes(one))
-    // The kernel checks a host only when it connects. The other hosts reconnect.
-    if (revoked.length > 0) await this.#subsystem.unlink()
-    for (const host of revoked) await this.#subsystem.disallow(host)
-    for (const host of wanted) if (!allowed.includes(host)) await this.#subsystem.allow(host)
+    const isComplete = await this.#admit(hosts)
     await this.#subsystem.link().catch(thrown => {
       const why = toShoalError(thrown).message.replace(/^.*failed: /, '')
       throw new ShoalError('io', `it cannot listen on ${this.#init.portal}`, { why })
     })
-    this.#linkedFor = wanted.join(' ')
+    this.#linkedFor = isComplete ? summary.join(' ') : 'incomplete'
+  }
+
+  /** Makes the subsystem admit exactly `hosts`. Returns false if one of them has to be tried again. */
+  async #admit(hosts: HostRecord[]): Promise<boolean> {
+    const wanted = new Map<string, { keys: HostKeys; id: string | null }>()
+    for (const host of hosts) {
+      const keys = await this.#keysOf(host)
+      for (const nqn of host.initiators.filter(one => one.startsWith('nqn.')))
+        if (keys) wanted.set(nqn, { keys, id: host.chap?.id ?? null })
+    }
+    const allowed = await this.#subsystem.hosts()
+    const revoked: string[] = []
+    for (const nqn of allowed) {
+      const { keys, id } = wanted.get(nqn) ?? {}
+      // Another export of the host may already have stored its new keys.
+      const isSame = !this.#admittedWith.has(nqn) || this.#admittedWith.get(nqn) === id
+      if (!keys || !isSame || !(await this.#subsystem.hasKeys(nqn, keys))) revoked.push(nqn)
+    }
+    // The kernel checks a host only when it connects. The other hosts reconnect.
+    if (revoked.length > 0) await this.#subsystem.unlink()
+    for (const nqn of revoked) await this.#subsystem.disallow(nqn)
+    let isComplete = true
+    for (const [nqn, { keys, id }] of wanted) {
+      const isAllowed = allowed.includes(nqn) && !revoked.includes(nqn)
+      if (isAllowed || (await this.#subsystem.allow(nqn, keys))) this.#admittedWith.set(nqn, id)
+      else isComplete = false
+    }
+    return isComplete
+  }
+
+  /** Returns null for a host whose secrets this peer lacks, and which it therefore cannot admit. */
+  async #keysOf(host: HostRecord): Promise<HostKeys | null> {
+    if (!host.chap) return {}
+    const secrets = await this.#init.secretsOf(host)
+    if (!secrets) return null
+    const { secret, mutual_secret } = secrets
+    const controller = mutual_secret !== null && { dhchap_ctrl_key: nvmeKeyOf(mutual_secret) }
+    return { dhchap_key: nvmeKeyOf(secret), ...controller }
   }
 
   remove(): Promise<void> {

@@ -2,8 +2,19 @@
 // nothing; `NvmeServer` does. Its methods are idempotent, and throw the errors of the file system.
 // They read each attribute back, and throw ShoalError `io` if the kernel has stored another value.
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, readFile, rmdir, symlink, unlink, writeFile } from 'node:fs/promises'
+import {
+  chmod,
+  mkdir,
+  readdir,
+  readFile,
+  rmdir,
+  stat,
+  symlink,
+  unlink,
+  writeFile,
+} from 'node:fs/promises'
 import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import { ShoalError } from '../../../common/errors.ts'
 import { parseHostPort } from '../../../common/host-port.ts'
 import type { NvmeTransport } from '../../../data/state.ts'
@@ -15,6 +26,12 @@ export const nvmetDir = '/sys/kernel/config/nvmet'
 const controllersPerSlot = 4096
 /** Lower IDs are left to the operator's own ports. */
 const firstPortId = 1_000
+
+/** The mode of a host's directory that holds Shoal's keys. The kernel lets everyone read its files. */
+const privateMode = 0o700
+
+/** The keys of a host for DH-HMAC-CHAP, by the names of their attributes. */
+export type HostKeys = { dhchap_key?: string; dhchap_ctrl_key?: string }
 
 /** The unchanging properties of a subsystem on this peer. */
 export interface SubsystemInit {
@@ -89,15 +106,31 @@ export class Subsystem {
     return readdir(join(this.#dir, 'allowed_hosts'))
   }
 
-  async allow(host: string): Promise<void> {
+  /**
+   * Admits a host that proves `keys`. All subsystems share the host's entry, and a key can be removed only
+   * together with that entry. Returns false while another subsystem still uses an entry with such a key.
+   * @throws ShoalError `unsupported` if the kernel cannot check keys.
+   */
+  async allow(host: string, keys: HostKeys): Promise<boolean> {
     const entry = join(nvmetDir, 'hosts', host)
+    const surplus = Object.keys(await storedKeys(entry)).some(name => !(name in keys))
+    if (surplus && !(await removeHost(entry))) return false
     await mkdir(entry, { recursive: true })
+    if (keys.dhchap_key !== undefined) await storeKeys(entry, keys)
     await symlink(entry, join(this.#dir, 'allowed_hosts', host))
+    return true
   }
 
   /** A host that is connected stays so until `unlink`. */
-  disallow(host: string): Promise<void> {
-    return unlink(join(this.#dir, 'allowed_hosts', host))
+  async disallow(host: string): Promise<void> {
+    const entry = join(nvmetDir, 'hosts', host)
+    await unlink(join(this.#dir, 'allowed_hosts', host))
+    if (Object.keys(await storedKeys(entry)).length > 0) await removeHost(entry)
+  }
+
+  /** Returns whether the kernel has exactly these keys of a host. */
+  async hasKeys(host: string, keys: HostKeys): Promise<boolean> {
+    return isDeepStrictEqual(await storedKeys(join(nvmetDir, 'hosts', host)), keys)
   }
 
   async isLinked(): Promise<boolean> {
@@ -159,6 +192,43 @@ export class Subsystem {
       return port
     }
   }
+}
+
+/** Returns the keys that Shoal has stored for a host. Those of an operator's own entry do not count. */
+async function storedKeys(entry: string): Promise<HostKeys> {
+  const found = await stat(entry).catch(() => null)
+  const keys: HostKeys = {}
+  if (found === null || (found.mode & 0o777) !== privateMode) return keys
+  for (const name of ['dhchap_key', 'dhchap_ctrl_key'] as const) {
+    const key = await attribute(entry, name).catch(() => '')
+    if (key !== '') keys[name] = key
+  }
+  return keys
+}
+
+/** Unlike `setAttributes`, this keeps the values out of its errors. */
+async function storeKeys(entry: string, keys: HostKeys): Promise<void> {
+  if (!existsSync(join(entry, 'dhchap_key'))) {
+    throw new ShoalError('unsupported', 'its kernel cannot check the secret of an NVMe host', {
+      next: 'use a kernel with CONFIG_NVME_TARGET_AUTH, or: shoal host set HOST --no-chap',
+    })
+  }
+  await chmod(entry, privateMode)
+  for (const [name, key] of Object.entries(keys)) await writeFile(join(entry, name), key)
+  if (!isDeepStrictEqual(await storedKeys(entry), keys))
+    throw new ShoalError('io', `the kernel has not stored the keys in ${entry}`)
+}
+
+/** Deletes the entry of a host, and returns false if a subsystem still uses it. */
+async function removeHost(entry: string): Promise<boolean> {
+  try {
+    await rmdir(entry)
+  } catch (thrown) {
+    const { code } = thrown as NodeJS.ErrnoException
+    if (code === 'EBUSY') return false
+    if (code !== 'ENOENT') throw thrown
+  }
+  return true
 }
 
 async function attribute(dir: string, name: string): Promise<string> {

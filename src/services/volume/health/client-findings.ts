@@ -47,7 +47,7 @@ function fencedClientFindings(
         code: 'client_fenced',
         message:
           `process ${pid} (${uses[0]!.name}) on ${peer.name} still tries to use ${names.join(', ')}; ` +
-          'it is refused, because its export has ended and its data is outdated',
+          'it is refused, because its export has ended or another process was writing, and its data is outdated',
         next: `on ${peer.name}, stop it with virsh destroy or: kill ${pid}; a new process can use the volume`,
       }
     })

@@ -1,5 +1,7 @@
-// The health of volumes: their labels, their keys and their lost data.
+// The health of volumes: their labels, their keys, their lost data and the access to them.
 import type { HealthSource } from '../../cluster/health-source.ts'
+import { reservedNameFindings } from '../reserved-names.ts'
+import { accessFindings } from './access-findings.ts'
 import { keyFindings } from './key-findings.ts'
 import { labelFindings } from './label-findings.ts'
 import { lostBlockFindings } from './lost-blocks.ts'
@@ -11,4 +13,6 @@ export const volumeHealth: HealthSource = ({ state, nowMs }) => [
   ...keyFindings(state, nowMs),
   ...lostBlockFindings(state),
   ...lostRangeFindings(state),
+  ...accessFindings(state),
+  ...reservedNameFindings(state),
 ]

@@ -12,6 +12,7 @@ import { exportedName, type TlsExport, tlsExports } from '../../../state/exports
 import { volumeWithId } from '../../../state/lookups.ts'
 import { reservedVolumes } from '../../../state/sites.ts'
 import type { HealthSource } from '../../cluster/health-source.ts'
+import { verifiersOf } from './host-secrets.ts'
 
 /** The health check that reports problems of exports over the network. */
 export const iscsiHealth: HealthSource = ({ state, nowMs }) => iscsiFindings(state, nowMs)
@@ -88,14 +89,16 @@ function tlsFinding(state: ClusterState, record: TlsExport, nowMs: number): Find
 }
 
 /**
- * Reports the hosts whose CHAP secret no running gateway has. A gateway gets its copy of the
+ * Reports the hosts whose secret is needed, but no running peer has. A peer gets its copy of the
  * secrets from any running peer that has one.
  */
 function secretFindings(state: ClusterState): Finding[] {
-  const up = state.iscsi.portals.map(one => one.peer).filter(peer => isPortalUp(state, peer))
-  return state.iscsi.hosts.flatMap(({ name, chap }) => {
-    if (!chap || up.length === 0 || chap.copies.some(one => up.includes(one.peer))) return []
-    const message = `no running gateway has the CHAP secret of host ${name}`
+  const running = new Set(state.peers.filter(one => one.state !== 'down').map(one => one.id))
+  return state.iscsi.hosts.flatMap(host => {
+    const { name, chap } = host
+    if (!chap || chap.copies.some(one => running.has(one.peer))) return []
+    if (!verifiersOf(state, host).some(one => running.has(one.peer))) return []
+    const message = `no running peer has the CHAP secret of host ${name}`
     const next = `enter it again: shoal host set ${name} --chap --secret-stdin`
     return { health: 'error', code: 'iscsi_secret_missing', message, next }
   })

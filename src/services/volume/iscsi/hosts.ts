@@ -7,11 +7,16 @@ import { sleep } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
 import { canonicalInitiator, withPrefixLength } from '../../../common/initiators.ts'
 import { checkName } from '../../../common/names.ts'
+import { nvmeKeyOf } from '../../../common/nvme-secret.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
+import { requireUpgrade } from '../../../data/level.ts'
 import type { ClusterState, HostChap, HostRecord } from '../../../data/state.ts'
 import { hostCertificateEnds } from '../../../state/documents/certificate-ends.ts'
+import { declinedSecrets, isOpenHost } from '../../../state/exports/open-hosts.ts'
 import { exportedName, isFingerprint, tlsExports } from '../../../state/exports/tls-exports.ts'
 import { volumeWithId } from '../../../state/lookups.ts'
+import { SecretCopies } from './host-secrets.ts'
+import { OpenLogins } from './logins.ts'
 import type { CredentialsSchema, hostFields } from './schemas.ts'
 
 /**
@@ -33,10 +38,15 @@ export interface HostSettings {
   /** When those certificates end, in ms since the Unix epoch, by fingerprint. */
   certificate_ends_ms?: Record<string, number> | undefined
   networks: string[] | null
-  /** A mode other than `none` replaces the secrets. */
+  /**
+   * A mode other than `none` replaces the secrets. A new host that would otherwise admit any machine gets
+   * `one_way` by default.
+   */
   chap: ChapMode | null
   /** The host's secret; by default it is generated. */
   secret: string | null
+  /** Whether the host has ended all sessions of the exports that it has lost. */
+  restarted?: boolean | undefined
 }
 
 /** A host as the API shows it. `volumes` are those that it may use. */
@@ -77,7 +87,12 @@ export function findHost(state: ClusterState, name: string): HostRecord {
  * Adds a host, and returns it with its credentials if it has any.
  * @throws ShoalError `exists` if its name or one of its initiators is taken.
  */
-export async function createHost(cluster: ClusterPort, name: string, settings: HostSettings) {
+export async function createHost(
+  cluster: ClusterPort,
+  selfId: () => number | null,
+  name: string,
+  settings: HostSettings,
+) {
   const state = await cluster.state()
   if (state.iscsi.hosts.some(one => one.name === checkName('host', name))) {
     throw new ShoalError('exists', `host ${name} already exists`, {
@@ -86,10 +101,13 @@ export async function createHost(cluster: ClusterPort, name: string, settings: H
   }
   const initiators = checkInitiators(state, name, identitiesOf(settings, []))
   const networks = (settings.networks ?? []).map(withPrefixLength)
-  const { chap, credentials } = await newSecrets(cluster, name, settings)
+  const needsSecret = settings.secret !== null || isOpenHost({ initiators, networks, chap: null })
+  const wanted = { ...settings, chap: settings.chap ?? (needsSecret ? 'one_way' : null) }
+  const { chap, credentials } = await newSecrets(cluster, selfId()!, { name, initiators }, wanted)
   const host = { name, initiators, networks, chap }
   await recordEnds(name, settings, cluster)
   await cluster.propose({ type: 'create_host', host })
+  await recordChoice(name, wanted.chap, cluster)
   return { ...hostView(state, host), credentials }
 }
 
@@ -97,18 +115,36 @@ export async function createHost(cluster: ClusterPort, name: string, settings: H
  * Changes a host. Gateways close the sessions that the new settings do not admit.
  * @throws ShoalError `not_found`; `exists` if another host has one of the initiators.
  */
-export async function setHost(cluster: ClusterPort, name: string, settings: HostSettings) {
+export async function setHost(
+  cluster: ClusterPort,
+  selfId: () => number | null,
+  name: string,
+  settings: HostSettings,
+) {
   const before = await cluster.state()
   const isInUse = hostView(before, findHost(before, name)).volumes.length > 0
   const identities = identitiesOf(settings, findHost(before, name).initiators)
   const isChanged = settings.initiators !== null || settings.certificates !== undefined
   const initiators = isChanged ? checkInitiators(before, name, identities) : null
   const networks = settings.networks?.map(withPrefixLength) ?? null
-  const { chap, credentials } = await newSecrets(cluster, name, settings)
+  const old = findHost(before, name)
+  const next = {
+    ...old,
+    initiators: initiators ?? old.initiators,
+    networks: networks ?? old.networks,
+  }
+  if (settings.chap === null && isOpenHost(next) && !isOpenHost(old)) {
+    throw new ShoalError('usage', `any machine could then log in as host ${name}`, {
+      next: 'add --chap; or --no-chap if every machine on the storage network is trusted',
+    })
+  }
+  const { chap, credentials } = await newSecrets(cluster, selfId()!, next, settings)
   const remove_chap = settings.chap === 'none'
   await recordEnds(name, settings, cluster)
   await cluster.propose({ type: 'update_host', name, initiators, networks, chap, remove_chap })
-  if (isInUse) await sleep(revocationMs)
+  await recordChoice(name, settings.chap, cluster)
+  if (settings.restarted) await new OpenLogins(cluster).forget(name)
+  if (isInUse && (isChanged || networks || settings.chap)) await sleep(revocationMs)
   const state = await cluster.state()
   return { ...hostView(state, findHost(state, name)), credentials }
 }
@@ -126,8 +162,14 @@ export async function deleteHost(cluster: ClusterPort, name: string): Promise<vo
     })
   }
   await cluster.propose({ type: 'delete_host', name })
+  if (declinedSecrets.get(state, name)) await declinedSecrets.update(cluster, name, () => undefined)
   if (hostCertificateEnds.get(state, name))
     await hostCertificateEnds.update(cluster, name, () => undefined)
+}
+
+/** Records whether the operator has declined a secret, so that the status does not ask for one. */
+async function recordChoice(name: string, mode: ChapMode | null, cluster: ClusterPort) {
+  if (mode !== null) await declinedSecrets.update(cluster, name, () => mode === 'none' || undefined)
 }
 
 /**
@@ -182,22 +224,30 @@ function generateSecret(): string {
 
 async function newSecrets(
   cluster: ClusterPort,
-  user: string,
+  self: number,
+  { name: user, initiators }: Pick<HostRecord, 'name' | 'initiators'>,
   settings: HostSettings,
 ): Promise<{ chap: HostChap | null; credentials: Credentials | null }> {
   if (settings.chap === null || settings.chap === 'none') {
     if (settings.secret === null) return { chap: null, credentials: null }
     throw new ShoalError('usage', 'a secret needs CHAP', { next: 'add --chap' })
   }
+  const hasNqn = initiators.some(one => one.startsWith('nqn.'))
+  if (hasNqn) requireUpgrade(await cluster.state(), 'a secret for an NVMe host')
   const secret = settings.secret ?? generateSecret()
   const mutual_secret = settings.chap === 'mutual' ? generateSecret() : null
   const chap = await cluster.data.request('iscsi.seal', { secret, mutual_secret })
   if (chap.copies.length === 0) {
-    throw new ShoalError('conflict', 'no peer has an iSCSI portal yet', {
-      why: 'CHAP secrets are stored encrypted for the peers that have one',
-      next: 'shoal peer set PEER --iscsi-portal ADDRESS',
+    // This peer passes the secrets on once a peer has a portal, or serves the host over NVMe.
+    const { sealing_key } = await cluster.data.request('secret.open', { sealed: [] })
+    const sealed = await new SecretCopies(cluster, self).seal(sealing_key, {
+      secret,
+      mutual_secret,
     })
+    chap.copies.push({ peer: self, sealed })
   }
   const mutual_user = mutual_secret === null ? null : targetUser
-  return { chap, credentials: { user, secret, mutual_user, mutual_secret } }
+  const nvmeKey = (of: string | null) => (hasNqn && of !== null ? nvmeKeyOf(of) : null)
+  const keys = { nvme_key: nvmeKey(secret), nvme_controller_key: nvmeKey(mutual_secret) }
+  return { chap, credentials: { user, secret, mutual_user, mutual_secret, ...keys } }
 }

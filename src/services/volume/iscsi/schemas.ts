@@ -25,6 +25,10 @@ export const CredentialsSchema = Type.Object(
     secret: Secret(Type.String()),
     mutual_user: Nullable(Type.String()),
     mutual_secret: Nullable(Secret(Type.String())),
+    nvme_key: Nullable(Secret(Type.String({ description: 'for nvme connect --dhchap-secret' }))),
+    nvme_controller_key: Nullable(
+      Secret(Type.String({ description: 'for nvme connect --dhchap-ctrl-secret' })),
+    ),
   },
   { description: 'the new CHAP credentials, which are not shown again' },
 )

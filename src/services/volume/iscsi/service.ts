@@ -14,12 +14,12 @@ import {
 export type IscsiService = ReturnType<typeof iscsiService>
 
 /** Creates the iSCSI service, which has no state of its own. */
-export function iscsiService(cluster: ClusterPort) {
+export function iscsiService(cluster: ClusterPort, selfId: () => number | null) {
   return {
     setPortal: setPortal.bind(null, cluster),
     removePortal: removePortal.bind(null, cluster),
-    createHost: createHost.bind(null, cluster),
-    setHost: setHost.bind(null, cluster),
+    createHost: createHost.bind(null, cluster, selfId),
+    setHost: setHost.bind(null, cluster, selfId),
     deleteHost: deleteHost.bind(null, cluster),
     createTarget: createTarget.bind(null, cluster),
     showTarget: showTarget.bind(null, cluster),

@@ -29,6 +29,7 @@ import { isPortalUp, portalOf, targetOf } from '../../../state/exports/iscsi.ts'
 import { findVolume, volumeWithId } from '../../../state/lookups.ts'
 import { findPeer } from '../../cluster/membership/peers.ts'
 import { findHost, revocationMs } from './hosts.ts'
+import { OpenLogins, writersOf } from './logins.ts'
 import { type TargetView, targetView } from './target-view.ts'
 
 const defaultGatewayCount = 3
@@ -105,6 +106,7 @@ export async function createTarget(cluster: ClusterPort, request: NewTarget): Pr
         target: request.target,
       }
       await refuseIfAwaited(cluster, volume, { address: name, flags })
+      await new OpenLogins(cluster).refuse(volume, writersOf(access))
     }
     const commands: Command[] = [{ type: 'create_target', volume: volume.id, name, peers, access }]
     if (request.enabled === false) {
@@ -259,9 +261,12 @@ export async function setTarget(cluster: ClusterPort, name: string, change: Targ
   const fields = { volume, add_peers, remove_peers, grant, revoke, is_enabled: change.enabled }
   if (change.enabled && !change.reuse_name) refuseIfRecovered(state, target, name)
   if (change.enabled === false && target.is_enabled) await noteDisabledTarget(cluster, volume)
-  await switchExport(cluster, target, change, () =>
-    cluster.propose({ type: 'update_target', ...fields }),
-  )
+  const admitted = writersOf(grant).filter(host => !target.access.some(one => one.host === host))
+  if (!change.reuse_name) await new OpenLogins(cluster).refuse({ id: volume, name }, admitted)
+  const isOrderly =
+    change.enabled === false && !change.force && (await new OpenLogins(cluster).areClosed(target))
+  const apply = () => cluster.propose({ type: 'update_target', ...fields })
+  await switchExport(cluster, target, change, apply, isOrderly)
   const losesAccess = ({ host, read_only }: HostAccess) =>
     revoke.includes(host) || (!read_only && change.read_only_hosts.includes(host))
   if (target.access.some(losesAccess)) await sleep(revocationMs)
@@ -296,7 +301,7 @@ async function refuseIfInUse(cluster: ClusterPort, name: string): Promise<void> 
 export async function deleteTarget(cluster: ClusterPort, target: IscsiTarget, force: boolean) {
   const { volume, name, is_enabled } = target
   if (!force) await refuseIfInUse(cluster, volumeWithId(await cluster.state(), volume)!.name)
-  const mayBeAwaited = force || !is_enabled
+  const mayBeAwaited = force || !is_enabled || !(await new OpenLogins(cluster).areClosed(target))
   if (mayBeAwaited) {
     await holdName(cluster, { kind: 'iscsi', name, owner: volume })
     await markAwaited(cluster, volume, name)

@@ -30,21 +30,12 @@ export async function createExport(
     volume.export = served(paths.find(one => one.peer === peer)!.uri)
   } else if (kind === 'tls') {
     volume.export = served((await send(api, make.exportWithTls(peer))).uri)
-  } else if (kind === 'own-socket' && isSocketTaken(world, volume, peer)) {
-    await expectRefusal(world, api, make.exportOnSocket(true), ['conflict'])
-    await createExport(world, volume, 'socket', peer)
-  } else if (kind === 'socket' || kind === 'own-socket') {
-    volume.export = served((await send(api, make.exportOnSocket(kind === 'own-socket'))).uri)
+  } else if (kind === 'socket') {
+    volume.export = served((await send(api, make.exportOnSocket())).uri)
   } else {
     await createService(world, volume, kind)
     volume.export = { kind, peer, uri: '', isEnabled: false }
   }
-}
-
-/** A volume that was renamed by force keeps the socket that has its former name. */
-function isSocketTaken({ model }: World, { site, name }: Volume, peer: string): boolean {
-  const exports = model.volumesOf(site).flatMap(one => one.export ?? [])
-  return exports.some(one => one.peer === peer && one.uri.endsWith(`/${name}.sock`))
 }
 
 /** The API refuses a service that no peer can serve, so this proposes the record that it starts with. */
@@ -77,7 +68,7 @@ export function rememberAddress({ model }: World, volume: Volume): void {
 export async function deleteExport(world: World, volume: Volume, force = false): Promise<void> {
   world.note('delete the export of', volume, force ? 'by force' : '')
   const { site } = volume
-  const { peer, uri } = volume.export!
+  const { peer, uri, kind } = volume.export!
   const [api, make] = [site.at(peer), new Requests(volume)]
   if (force) {
     await withConnection(site, uri, async connection => {
@@ -86,7 +77,8 @@ export async function deleteExport(world: World, volume: Volume, force = false):
       await send(api, make.unexport(true))
     })
   } else await whenIdle(() => send(api, make.unexport(false)))
-  if (force || !isServed(volume)) volume.hasOldClients = true
+  // Nothing shows whether the clients with TLS have left, or are only unreachable.
+  if (force || !isServed(volume) || kind === 'tls') volume.hasOldClients = true
   rememberAddress(world, volume)
   volume.export = null
 }
@@ -116,7 +108,7 @@ function exportAs(...kinds: ExportKind[]) {
 
 /** The steps of this feature. */
 export const exportSteps: Steps = {
-  exportOnSocket: [2, exportAs('socket', 'own-socket')],
+  exportOnSocket: [2, exportAs('socket')],
   exportWithTls: [1, exportAs('tls')],
   exportOverIscsi: [2, exportAs('iscsi')],
   exportOverNvme: [1, exportAs('nvme')],

@@ -70,8 +70,7 @@ async function purgeFromBin(world: World) {
 /** Cuts a client off, and exports a new volume under the same name in the same way. */
 async function reuseName(world: World, volume: Volume) {
   if (volume.export && !isServed(volume)) await deleteExport(world, volume)
-  if (!volume.export)
-    await createExport(world, volume, world.dice.pick(['socket', 'own-socket', 'tls', 'iscsi']))
+  if (!volume.export) await createExport(world, volume, world.dice.pick(['socket', 'tls', 'iscsi']))
   const { site, name } = volume
   const { kind, peer } = volume.export!
   await deleteExport(world, volume, true)

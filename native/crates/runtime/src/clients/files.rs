@@ -15,7 +15,8 @@ use crate::bounded_worker::BoundedWorker;
 /// How long a caller waits for a file. After one timeout, callers fail at once until the disk responds.
 const CHANGE_LIMIT: Duration = Duration::from_secs(2);
 
-const PROTOCOLS: [(Protocol, &str); 2] = [(Protocol::Nbd, "nbd"), (Protocol::VhostUser, "vhost")];
+const PROTOCOLS: [(Protocol, &str); 3] =
+    [(Protocol::Nbd, "nbd"), (Protocol::VhostUser, "vhost"), (Protocol::NbdWriter, "writer")];
 
 /// The directory in which the records (tickets) of the exports' client processes are saved.
 #[derive(Debug)]

@@ -17,6 +17,8 @@ pub struct Process {
 pub enum Protocol {
     Nbd,
     VhostUser,
+    /// A second ticket of an NBD connection, from its first write on (rule C9).
+    NbdWriter,
 }
 
 /// A process as the user of one volume.
@@ -108,6 +110,33 @@ impl Ledger {
     pub fn holders(&self, export: u64, protocol: Protocol) -> Vec<Process> {
         let is_wanted = |one: &&Ticket| one.export == export && one.client.protocol == protocol;
         self.tickets.keys().filter(is_wanted).map(|ticket| ticket.client.process).collect()
+    }
+
+    /// Returns another process that keeps `client` from writing (rule C9). `exports` are the IDs of the
+    /// volume's present exports. A process that has written already has no rival.
+    pub fn rival_writer(
+        &self,
+        client: Client,
+        exports: &[u64],
+        is_running: impl Fn(Process) -> bool,
+    ) -> Option<Process> {
+        let is_writer = |ticket: &Ticket| {
+            ticket.client.volume == client.volume
+                && ticket.client.protocol != Protocol::Nbd
+                && exports.contains(&ticket.export)
+        };
+        let mut writers: Vec<_> = self.tickets().filter(|(ticket, _)| is_writer(ticket)).collect();
+        mutant!(DisconnectedWriterIgnored => writers.retain(|(_, one)| one.connections > 0));
+        let processes: Vec<_> = writers.drain(..).map(|(one, _)| one.client.process).collect();
+        if processes.contains(&client.process) {
+            return None;
+        }
+        processes.into_iter().find(|process| is_running(*process))
+    }
+
+    /// Returns whether a client has a ticket without a connection.
+    pub fn has_broken_ticket(&self, client: Client) -> bool {
+        self.tickets_of(client).any(|(_, activity)| activity.connections == 0)
     }
 
     pub fn contains(&self, ticket: Ticket) -> bool {

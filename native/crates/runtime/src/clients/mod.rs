@@ -67,6 +67,11 @@ impl LocalClients {
         Ok(processes::behind(socket)?.filter(|process| !self.is_control_process(*process)))
     }
 
+    /// Returns whether the control process has connected a Unix socket.
+    pub fn is_from_control(&self, socket: BorrowedFd) -> bool {
+        processes::behind(socket).ok().flatten().is_some_and(|one| self.is_control_process(one))
+    }
+
     fn is_control_process(&self, Process { pid, start_ticks }: Process) -> bool {
         let text = self.control_pid_file.as_ref().and_then(|path| fs::read_to_string(path).ok());
         text.is_some_and(|text| text.starts_with(&format!("{pid} {start_ticks} ")))
@@ -104,6 +109,31 @@ impl LocalClients {
             return None;
         }
         holders.into_iter().find(|process| !processes::has_exited(*process))
+    }
+
+    /// Returns another running process that writes to the client's volume through one of `exports`, even
+    /// if it is not connected at the moment (rule C9).
+    pub fn rival_writer(&self, client: Client, exports: &[u64]) -> Option<Process> {
+        self.lock().rival_writer(client, exports, |process| !processes::has_exited(process))
+    }
+
+    /// Records that the connection of `pass` writes, and returns its second pass. Only the volume's I/O
+    /// thread calls this, so no writer can appear between [`Self::rival_writer`] and this call.
+    pub fn begin_writing(self: &Arc<Self>, pass: &Pass) -> Pass {
+        let mut ledger = self.lock();
+        let ticket = ledger.ticket_for(pass.as_writer(), pass.ticket.export);
+        // A full system disk must not fail the writes of a client that has been admitted.
+        self.issue(&mut ledger, ticket).unwrap_or_else(|| {
+            ledger.connect(ticket);
+            Pass { clients: self.clone(), ticket, is_first: true, has_departed: false }
+        })
+    }
+
+    /// Returns the second pass for a connection that replaces a broken one which had written. An orderly
+    /// close of the new connection then gives up both tickets.
+    pub fn resume_writing(self: &Arc<Self>, pass: &Pass) -> Option<Pass> {
+        let has_written = self.lock().has_broken_ticket(pass.as_writer());
+        has_written.then(|| self.begin_writing(pass))
     }
 
     /// Admits a client's connection under `ticket`. Returns `None` if the ticket is new, and cannot
@@ -160,6 +190,10 @@ impl Pass {
     /// Returns whether the ticket was created for this connection, and not left by a broken one.
     pub fn is_first(&self) -> bool {
         self.is_first
+    }
+
+    fn as_writer(&self) -> Client {
+        Client { protocol: Protocol::NbdWriter, ..self.ticket.client }
     }
 
     /// Gives the ticket up, because the client has closed the export in an orderly way (rule C3).

@@ -164,6 +164,64 @@ fn each_mutant_of_the_ledger_is_detected() {
     }
 }
 
+/// Lets machines write through connections that break, and returns how often one was refused. A machine
+/// that has written has cached data until it exits or closes the export.
+fn run_writers(seed: u64) -> Result<usize, &'static str> {
+    let mut rng = SeededRng::new(seed);
+    let writer =
+        |pid, start_ticks| Client { protocol: Protocol::NbdWriter, ..client(pid, start_ticks) };
+    let mut machines: [_; MACHINES] = std::array::from_fn(|pid| writer(pid as u32, 0));
+    let mut connections: [Option<Ticket>; MACHINES] = [None; MACHINES];
+    let mut ledger = Ledger::default();
+    let mut owner = None;
+    let mut refusals = 0;
+    for _ in 0..STEPS {
+        let at = rng.below(MACHINES as u64) as usize;
+        match (rng.below(8), connections[at]) {
+            (0, _) => {
+                ledger = Ledger::restore(Vec::from_iter(ledger.tickets().map(|(one, _)| one)));
+                connections = [None; MACHINES];
+            }
+            (step @ 1..=3, Some(ticket)) => {
+                let has_departed = step == 1;
+                let has_exited = step == 2;
+                ledger.disconnect(ticket, has_departed);
+                connections[at] = None;
+                machines[at].process.start_ticks += u64::from(has_exited);
+                if has_departed || has_exited {
+                    owner = None;
+                }
+            }
+            (_, Some(_)) => {}
+            (_, None) => {
+                let is_running = |process| machines.iter().any(|one| one.process == process);
+                let is_refused = ledger.rival_writer(machines[at], &[5], is_running).is_some();
+                match (is_refused, owner.is_some_and(|owner| owner != at)) {
+                    (true, true) => refusals += 1,
+                    (true, false) => return Err("the only writer was refused"),
+                    (false, true) => return Err("two processes wrote"),
+                    (false, false) => {
+                        let ticket = ledger.ticket_for(machines[at], 5);
+                        ledger.connect(ticket);
+                        connections[at] = Some(ticket);
+                        owner = Some(at);
+                    }
+                }
+            }
+        }
+    }
+    Ok(refusals)
+}
+
+#[test]
+fn one_process_writes_until_it_has_exited_or_closed_the_export() {
+    for seed in 0..SEEDS {
+        assert!(run_writers(seed).is_ok_and(|refusals| refusals > 0), "seed {seed}");
+    }
+    ENABLED.set(Some(Mutant::DisconnectedWriterIgnored));
+    assert_eq!((0..SEEDS).find_map(|seed| run_writers(seed).err()), Some("two processes wrote"));
+}
+
 #[test]
 fn only_the_tickets_of_running_processes_outlast_a_restart() {
     let dir = std::env::temp_dir().join(format!("shoal-clients-{}", std::process::id()));

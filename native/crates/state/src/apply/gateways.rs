@@ -28,7 +28,7 @@ impl GatewayHandler<'_> {
             networks: networks.clone().unwrap_or(old.networks),
             chap: if *remove_chap { None } else { chap.clone().or(old.chap) },
         };
-        self.iscsi.check_host(&host)?;
+        self.iscsi.check_host(&host, self.journal.level())?;
         if host != self.iscsi.hosts[index] {
             self.iscsi.hosts[index] = host;
             let volumes: Vec<VolumeId> =

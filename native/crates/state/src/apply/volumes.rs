@@ -128,9 +128,12 @@ impl VolumeHandler<'_> {
                 |one: &&Volume| one.reader.is_some() && one.parent.is_some_and(|p| p.volume == id);
             let readers: Vec<_> =
                 self.volumes.values().filter(is_reader).map(|one| one.id).collect();
-            self.exports.hold_export_names(self.journal, self.volumes, |export| {
-                export.volume == id || readers.contains(&export.volume)
-            });
+            let is_renamed =
+                |export: &crate::Export| export.volume == id || readers.contains(&export.volume);
+            if self.exports.values().any(is_renamed) {
+                self.exports.check_room_for_name(self.volumes)?;
+            }
+            self.exports.hold_export_names(self.journal, self.volumes, is_renamed);
             name.clone_into(&mut self.volumes.volume_mut(id).name);
             mutant!(RenamePanics => panic!("the readers were not renamed"));
             self.volumes.rename_readers(id, name);

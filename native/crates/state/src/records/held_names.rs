@@ -1,5 +1,6 @@
 //! The names under which clients may still be trying to reconnect to a volume that was taken from
-//! them by force (docs/internals/clients.md). No other volume is served under such a name for a day.
+//! them by force (docs/internals/clients.md). No other volume is served under such a name until the
+//! operator releases it.
 
 use serde::{Deserialize, Serialize};
 use ts_rs::TS;
@@ -13,8 +14,16 @@ pub struct HeldName {
     pub claim: NameClaim,
     /// When the hold began, in ms of cluster time.
     pub since_ms: u64,
-    /// When the hold ends, in ms of expiry time.
+    /// When the hold ends, in ms of expiry time. A hold of level 5 never does, and has the highest
+    /// integer that JavaScript can represent.
     pub until_ms: u64,
+}
+
+impl HeldName {
+    /// The cluster level from which holds neither end by themselves nor displace one another.
+    pub(crate) const LASTING_LEVEL: u32 = 5;
+    /// The end of such a hold.
+    pub(crate) const NEVER_MS: u64 = (1 << 53) - 1;
 }
 
 /// The use of a name for one volume or snapshot.

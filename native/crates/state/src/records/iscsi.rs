@@ -44,6 +44,9 @@ pub struct PortalReport {
     pub error: Option<String>,
 }
 
+/// The cluster level from which every peer enforces the secret of a host over NVMe.
+const NVME_SECRETS_LEVEL: u32 = 5;
+
 /// A machine that may be given access to targets (rule G15).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[ts(rename = "HostRecord")]
@@ -67,8 +70,13 @@ pub struct HostChap {
     pub id: Hex<8>,
     /// Whether there is a second secret, with which targets authenticate themselves.
     pub is_mutual: bool,
-    /// The secrets, once for each peer that has had a portal.
+    /// The secrets, once for each peer that has had a portal or has served the host over NVMe.
     pub copies: Vec<SealedSecrets>,
+    /// Whether the discovery of targets needs the secret too. It does not for a secret from before
+    /// level 5, whose host may be configured without it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[ts(as = "Option<bool>", optional)]
+    pub guards_discovery: bool,
 }
 
 /// CHAP secrets that only one peer can read.
@@ -201,8 +209,9 @@ impl Host {
         Hex::parse(entry.strip_prefix("sha256:")?)
     }
 
-    pub(crate) fn check(&self) -> Result<(), Rejection> {
+    pub(crate) fn check(&self, level: u32) -> Result<(), Rejection> {
         let invalid = |fault| Err(Rejection::Invalid { what: Kind::Host, fault });
+        let is_secret_ignored = self.chap.is_some() && level < NVME_SECRETS_LEVEL;
         check_name(Kind::Host, &self.name)?;
         let copies = self.chap.as_ref().map_or(&[][..], |chap| &chap.copies);
         let is_bounded = (1..=HOST_ENTRIES_MAX).contains(&self.initiators.len())
@@ -214,7 +223,7 @@ impl Host {
         for name in self.initiator_names() {
             if !name.starts_with(NQN_PREFIX) {
                 check_iscsi_name(Kind::Host, name)?;
-            } else if self.chap.is_some() || !self.networks.is_empty() {
+            } else if is_secret_ignored || !self.networks.is_empty() {
                 return invalid(Fault::NqnRestricted);
             } else {
                 check_nqn(Kind::Host, name)?;
@@ -292,7 +301,7 @@ codec_struct!(Iscsi { portals, hosts, targets });
 codec_struct!(Portal { peer, address, report });
 codec_struct!(PortalReport { sealing_key, error });
 codec_struct!(Host { name, initiators, networks, chap });
-codec_struct!(HostChap { id, is_mutual, copies });
+codec_struct!(HostChap { id, is_mutual, copies, guards_discovery since 5 });
 codec_struct!(SealedSecrets { peer, sealed });
 codec_struct!(IscsiTarget { id, volume, name, gateways, last_tag, access, is_enabled, was_shared });
 codec_struct!(Gateway { peer, tag });

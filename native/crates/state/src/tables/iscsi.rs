@@ -58,8 +58,8 @@ impl Iscsi {
         index.ok_or(Rejection::NotFound { what: Kind::Host, id: 0 })
     }
 
-    pub(crate) fn check_host(&self, host: &Host) -> Result<(), Rejection> {
-        host.check()?;
+    pub(crate) fn check_host(&self, host: &Host, level: u32) -> Result<(), Rejection> {
+        host.check(level)?;
         let others = self.hosts.iter().filter(|other| other.name != host.name);
         if others.flat_map(|other| &other.initiators).any(|name| host.initiators.contains(name)) {
             return Err(Rejection::Exists { what: Kind::Host, id: 0 });
@@ -67,8 +67,8 @@ impl Iscsi {
         Ok(())
     }
 
-    pub(crate) fn create_host(&mut self, host: &Host) -> Outcome {
-        self.check_host(host)?;
+    pub(crate) fn create_host(&mut self, host: &Host, level: u32) -> Outcome {
+        self.check_host(host, level)?;
         if self.host_index(&host.name).is_ok() {
             return Err(Rejection::Exists { what: Kind::Host, id: 0 });
         }

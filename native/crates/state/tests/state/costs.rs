@@ -47,7 +47,7 @@ impl Peer {
         assert_eq!(
             cluster.state.held_names().next(),
             Some(&claim),
-            "the takeovers displace only one another"
+            "the takeovers displace no hold"
         );
         let sequencer = HeadSequencer::new(Hex([1; 16]), SequencerTiming::default());
         let mut peer = Self { cluster, sequencer, costs: Vec::new() };

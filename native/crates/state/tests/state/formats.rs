@@ -281,7 +281,7 @@ fn alert_commands() -> Vec<Command> {
 fn iscsi_commands() -> Vec<Command> {
     let (volume, peer, name) = (VolumeId(5), PeerId(3), || "esx1".to_owned());
     let copy = SealedSecrets { peer, sealed: "box".into() };
-    let chap = Some(HostChap { id: Hex([1; 8]), is_mutual: true, copies: vec![copy.clone()] });
+    let chap = Some(HostChap { id: Hex([1; 8]), is_mutual: true, copies: vec![copy.clone()], guards_discovery: false });
     let (initiators, networks) = (vec!["iqn.a".to_owned()], vec!["10.0.0.0/8".to_owned()]);
     let access = vec![HostAccess { host: name(), read_only: true }];
     let author = Some(UnitAuthor { head_epoch: HeadEpoch(1), generation: 2, epoch: 3, number: 4 });

@@ -1,7 +1,7 @@
 //! Tests of the names that are held after a forced release.
 
 use shoal_state::fixture::{Cluster, attach, export};
-use shoal_state::limits::{HELD_NAMES_MAX, NAME_HOLD_MS};
+use shoal_state::limits::{FORMER_NAMES_MAX, HELD_NAMES_MAX, NAME_HOLD_MS};
 use shoal_state::*;
 use shoal_types::{PeerId, VolumeId};
 
@@ -21,6 +21,12 @@ fn exported() -> (Cluster, NameClaim) {
     cluster.ok(export(VOLUME, 1));
     let claim = cluster.state.volumes().nbd_claim(VOLUME).unwrap();
     (cluster, claim)
+}
+
+fn at_level_4() -> Cluster {
+    let mut cluster = Cluster::new(3);
+    cluster.state = cluster.state.at_level(4);
+    cluster
 }
 
 fn forced_releases() -> [Command; 3] {
@@ -81,7 +87,7 @@ fn the_rename_of_a_volume_holds_the_names_of_its_exported_snapshots() {
 }
 
 #[test]
-fn only_elapsed_time_ends_a_hold() {
+fn only_elapsed_time_ends_a_hold_and_only_below_level_5() {
     let hold_ms = NAME_HOLD_MS as i64;
     let steps = [
         (StepKind::Outage, hold_ms, 1),
@@ -90,11 +96,15 @@ fn only_elapsed_time_ends_a_hold() {
         (StepKind::Accept, hold_ms / 2, 1),
         (StepKind::Accept, hold_ms / 2, 0),
     ];
-    let mut cluster = Cluster::new(3);
-    cluster.ok(Command::HoldName { claim: target("a", 1) });
+    let (mut old, mut new) = (at_level_4(), Cluster::new(3));
+    for cluster in [&mut old, &mut new] {
+        cluster.ok(Command::HoldName { claim: target("a", 1) });
+    }
     for (expected, (kind, by_ms, count)) in (0..).zip(steps) {
-        cluster.ok(Command::StepTime { kind, by_ms, expected });
-        assert_eq!(held(&cluster).len(), count, "{kind:?} by {by_ms}");
+        for cluster in [&mut old, &mut new] {
+            cluster.ok(Command::StepTime { kind, by_ms, expected });
+        }
+        assert_eq!((held(&old).len(), held(&new).len()), (count, 1), "{kind:?} by {by_ms}");
     }
 }
 
@@ -109,8 +119,29 @@ fn a_reuse_ends_only_the_holds_of_other_owners_of_that_name() {
 }
 
 #[test]
-fn the_oldest_hold_makes_room() {
-    let mut cluster = Cluster::new(3);
+fn a_full_table_refuses_the_operator_but_no_takeover_and_forgets_nothing() {
+    let (mut cluster, claim) = exported();
+    // The fixture would check the whole state after each command.
+    for owner in 0..FORMER_NAMES_MAX as u64 {
+        let command = Command::HoldName { claim: target("a", owner) };
+        let proposal = Proposal { id: cluster.fresh_id(), time_ms: 0, command };
+        cluster.state.apply(cluster.state.index() + 1, &proposal).unwrap();
+    }
+    let full = Rejection::Limit { what: Kind::Name, max: FORMER_NAMES_MAX as u64 };
+    let [takeover, _, rename] = forced_releases();
+    assert_eq!(cluster.refused(Command::HoldName { claim: target("b", 1) }), full);
+    assert_eq!(cluster.refused(rename), full);
+    cluster.ok(takeover);
+    let names = held(&cluster);
+    assert_eq!((names.len(), &names[0]), (FORMER_NAMES_MAX + 1, &target("a", 0)));
+    assert_eq!(names.last(), Some(&claim));
+    cluster.ok(Command::ReuseName { claim: target("a", 0) });
+    cluster.ok(Command::HoldName { claim: target("b", 1) });
+}
+
+#[test]
+fn the_oldest_hold_makes_room_below_level_5() {
+    let mut cluster = at_level_4();
     for owner in 0..=HELD_NAMES_MAX as u64 {
         cluster.ok(Command::HoldName { claim: target("a", owner) });
     }

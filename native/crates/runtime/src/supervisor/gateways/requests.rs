@@ -16,6 +16,9 @@ use crate::supervisor::{Context, Followup};
 use crate::threads::io::IoMessage;
 use crate::threads::io::fronts::iscsi;
 
+/// The cluster level from which a host's record can say that discovery needs its secret.
+const GUARDED_DISCOVERY_LEVEL: u32 = 5;
+
 /// Handles `iscsi.seal`: encrypts a host's CHAP secrets for the peers that have an iSCSI portal.
 pub fn seal(context: &Context, request: &params::SealParams) -> Result<HostChap, ControlError> {
     let parts: Vec<&str> =
@@ -24,10 +27,11 @@ pub fn seal(context: &Context, request: &params::SealParams) -> Result<HostChap,
         return Err(ControlError::bad_request("a secret must be one line of text"));
     }
     let secrets = parts.join(&SEPARATOR.to_string());
-    let portals =
-        context.meta.read(|state| state.iscsi().portals.clone()).ok_or_else(no_cluster)?;
+    let read = |state: &ClusterState| (state.iscsi().portals.clone(), state.level());
+    let (portals, level) = context.meta.read(read).ok_or_else(no_cluster)?;
     Ok(HostChap {
         id: Hex(random::bytes()),
+        guards_discovery: level >= GUARDED_DISCOVERY_LEVEL,
         is_mutual: request.mutual_secret.is_some(),
         copies: portals.iter().filter_map(|portal| seal_for(portal, &secrets)).collect(),
     })

@@ -55,7 +55,12 @@ impl Secrets {
         let Some(secrets) = self.opened.get(&chap.id) else { return Proof::Unknown };
         let mut secrets = secrets.split(SEPARATOR).map(str::to_owned);
         let secret = secrets.next().expect("a split has a first part");
-        Proof::Chap(Credentials { user: host.name.clone(), secret, mutual_secret: secrets.next() })
+        Proof::Chap(Credentials {
+            user: host.name.clone(),
+            secret,
+            mutual_secret: secrets.next(),
+            guards_discovery: chap.guards_discovery,
+        })
     }
 }
 

@@ -16,7 +16,9 @@ const REFUSAL_LISTED_MS: u64 = 60_000;
 pub fn list(context: &Context) -> Vec<LocalClient> {
     let now_ms = clock::now_ms();
     let mut listed: BTreeMap<Client, (bool, bool)> = BTreeMap::new();
-    for (ticket, activity) in context.clients.sweep() {
+    let tickets = context.clients.sweep().into_iter();
+    for (ticket, activity) in tickets.filter(|(one, _)| one.client.protocol != Protocol::NbdWriter)
+    {
         let Activity { connections, refused_at_ms, waits_for_space } = activity;
         let was_refused = refused_at_ms.is_some_and(|at_ms| now_ms < at_ms + REFUSAL_LISTED_MS);
         // Unlike an NBD client, a virtual machine stays connected when it is fenced.
@@ -31,7 +33,7 @@ pub fn list(context: &Context) -> Vec<LocalClient> {
     let line = |(Client { process, volume, protocol }, (is_fenced, waits_for_space))| LocalClient {
         volume_id: volume,
         kind: match protocol {
-            Protocol::Nbd => ExportKind::Nbd,
+            Protocol::Nbd | Protocol::NbdWriter => ExportKind::Nbd,
             Protocol::VhostUser => ExportKind::VhostUser,
         },
         pid: process.pid,

@@ -215,7 +215,7 @@ pub fn describe(
 }
 
 /// Returns the IDs of the exports through which this peer serves a volume. The common socket serves
-/// a volume that has an export of any kind.
+/// only transfers, and the exports that releases before 3.0 have put there.
 fn export_ids(context: &Context, state: &ClusterState, volume: VolumeId) -> ExportIds {
     let me = context.peer_id().unwrap_or_default();
     let mut ids = ExportIds::default();
@@ -229,7 +229,15 @@ fn export_ids(context: &Context, state: &ClusterState, volume: VolumeId) -> Expo
         }
     }
     let oldest = ids.all.first().copied();
+    let is_common = |endpoint: &Endpoint| match endpoint {
+        Endpoint::NbdUnix { path } => !export_sockets::is_private(context, Path::new(path)),
+        _ => false,
+    };
+    let mut all = state.exports().of_attachment(volume, me);
     ExportIds {
+        is_off_common_socket: !all.any(|export| is_common(&export.endpoint)),
+        // A handover shares a volume between two peers, but not between two processes of one.
+        is_shared: state.volumes().get(&volume).is_some_and(|v| v.shared && !v.is_handing_over),
         on_common_socket: ids.on_common_socket.or(oldest),
         on_own_socket: ids.on_own_socket.or(oldest),
         ..ids

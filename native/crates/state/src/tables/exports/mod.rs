@@ -8,7 +8,7 @@ use std::ops::Deref;
 use shoal_types::{PeerId, VolumeId};
 
 pub use self::records::ExportRecords;
-use crate::limits::{HELD_NAMES_MAX, NAME_HOLD_MS};
+use crate::limits::{FORMER_NAMES_MAX, HELD_NAMES_MAX, NAME_HOLD_MS};
 use crate::{
     Applied, Endpoint, Export, ExportOwner, HeldName, HostAccess, Invariants, Iscsi, Journal, Kind,
     NameClaim, Outcome, PortalReport, Rejection, RowLog, TimeStep, Volumes, check_text, ensure,
@@ -22,6 +22,11 @@ pub struct Exports {
     /// has ended are removed when the next one is added.
     pub(super) held_names: Vec<HeldName>,
     pub(crate) name_log: RowLog<NameClaim>,
+}
+
+/// Returns whether the owner of a held name is a volume that still has that name.
+fn is_in_use(volumes: &Volumes, held: &HeldName) -> bool {
+    volumes.nbd_claim(VolumeId(held.claim.owner)).as_ref() == Some(&held.claim)
 }
 
 impl Deref for Exports {
@@ -95,10 +100,28 @@ impl Exports {
 
     /// Reserves an export name for its owner. Holding a name again for the same owner restarts the
     /// hold.
-    pub(crate) fn hold_name(&mut self, journal: &Journal, claim: &NameClaim) -> Outcome {
+    pub(crate) fn hold_name(
+        &mut self,
+        journal: &Journal,
+        volumes: &Volumes,
+        claim: &NameClaim,
+    ) -> Outcome {
         check_text(Kind::Export, &claim.name)?;
+        if !self.held_names.iter().any(|held| held.claim == *claim) {
+            self.check_room_for_name(volumes)?;
+        }
         self.add_held_name(journal, claim.clone());
         Ok(Applied::Done)
+    }
+
+    /// Refuses an operator's command that would hold another name in a full table. A takeover or a
+    /// fence is never refused, so the names that their volumes still have do not count.
+    pub(crate) fn check_room_for_name(&self, volumes: &Volumes) -> Result<(), Rejection> {
+        let former = self.held_names.iter().filter(|held| !is_in_use(volumes, held));
+        if self.held_names.len() >= FORMER_NAMES_MAX && former.count() >= FORMER_NAMES_MAX {
+            return Err(Rejection::Limit { what: Kind::Name, max: FORMER_NAMES_MAX as u64 });
+        }
+        Ok(())
     }
 
     pub(crate) fn reuse_name(&mut self, claim: &NameClaim) -> Outcome {
@@ -128,30 +151,39 @@ impl Exports {
             .filter_map(|export| volumes.nbd_claim(export.volume))
             .collect();
         for claim in claims {
-            self.release_names(|held| {
-                journal.expiry_time_ms() >= held.until_ms || held.claim == claim
-            });
-            // A mass takeover must not displace the hold of a name that is free for another volume.
-            let is_in_use = |held: &HeldName| {
-                volumes.nbd_claim(VolumeId(held.claim.owner)).as_ref() == Some(&held.claim)
-            };
-            if self.held_names.len() >= HELD_NAMES_MAX
-                && let Some(at) = self.held_names.iter().position(is_in_use)
-            {
-                self.name_log.mark(self.held_names.remove(at).claim);
+            if journal.level() < HeldName::LASTING_LEVEL {
+                self.displace_name_in_use(journal, volumes, &claim);
             }
             self.add_held_name(journal, claim);
         }
     }
 
+    /// Makes room for `claim`, so that a mass takeover does not displace the hold of a name that is free
+    /// for another volume.
+    fn displace_name_in_use(&mut self, journal: &Journal, volumes: &Volumes, claim: &NameClaim) {
+        self.release_names(|held| {
+            journal.expiry_time_ms() >= held.until_ms || held.claim == *claim
+        });
+        if self.held_names.len() >= HELD_NAMES_MAX
+            && let Some(at) = self.held_names.iter().position(|held| is_in_use(volumes, held))
+        {
+            self.name_log.mark(self.held_names.remove(at).claim);
+        }
+    }
+
     fn add_held_name(&mut self, journal: &Journal, claim: NameClaim) {
         let now_ms = journal.expiry_time_ms();
-        self.release_names(|held| now_ms >= held.until_ms || held.claim == claim);
-        if self.held_names.len() >= HELD_NAMES_MAX {
+        // The owners are compared first, because a mass takeover scans the table once for each volume.
+        self.release_names(|held| {
+            now_ms >= held.until_ms || (held.claim.owner == claim.owner && held.claim == claim)
+        });
+        let is_lasting = journal.level() >= HeldName::LASTING_LEVEL;
+        if !is_lasting && self.held_names.len() >= HELD_NAMES_MAX {
             self.name_log.mark(self.held_names.remove(0).claim);
         }
         let since_ms = journal.time_ms();
-        let until_ms = journal.time_ms().saturating_add(NAME_HOLD_MS);
+        let until_ms =
+            if is_lasting { HeldName::NEVER_MS } else { since_ms.saturating_add(NAME_HOLD_MS) };
         self.name_log.mark(claim.clone());
         self.held_names.push(HeldName { claim, since_ms, until_ms });
     }
@@ -167,7 +199,9 @@ impl Exports {
         self.held_names.iter().for_each(|held| _ = self.name_log.mark(held.claim.clone()));
         let names = self.held_names.iter_mut();
         for held in names.filter(|held| step.moves_deadline(held.since_ms, held.until_ms)) {
-            step.shift(&mut held.until_ms);
+            if held.until_ms != HeldName::NEVER_MS {
+                step.shift(&mut held.until_ms);
+            }
             if step.was_wrong_at(held.since_ms) {
                 step.shift(&mut held.since_ms);
             }

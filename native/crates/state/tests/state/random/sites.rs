@@ -23,7 +23,7 @@ pub fn iscsi(draw: &mut Draw<'_>) -> Command {
     let name = draw.name("host", 2);
     let address = format!("10.0.0.{}:3260", peer.0 % 200);
     let copy = SealedSecrets { peer, sealed: "box".into() };
-    let chap = draw.maybe(50, HostChap { id: Hex([1; 8]), is_mutual: false, copies: vec![copy.clone()] });
+    let chap = draw.maybe(50, HostChap { id: Hex([1; 8]), is_mutual: false, copies: vec![copy.clone()], guards_discovery: false });
     let peers = draw.some(70, iscsi.portals.iter().map(|portal| portal.peer));
     let target = draw.any(&iscsi.targets);
     let volume = target.map_or_else(|| draw.volume(), |target| target.volume);

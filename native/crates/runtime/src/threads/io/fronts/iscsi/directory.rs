@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use shoal_control::reply::IscsiSession;
+use shoal_control::reply::{IscsiLogin, IscsiSession};
 use shoal_iscsi::{Credentials, Directory, Listing, Lookup};
 use shoal_meta::state::{HostAccess, Network};
 use shoal_scsi::Designator;
@@ -95,6 +95,9 @@ impl Table {
 pub struct TargetDirectory {
     table: Mutex<Arc<Table>>,
     sessions: Mutex<BTreeMap<u64, (VolumeId, IscsiSession)>>,
+    /// Whether the last session of each initiator that has ended was logged out. The control process
+    /// takes the entries.
+    ended: Mutex<BTreeMap<(VolumeId, String), bool>>,
     logins: AtomicU64,
     /// The number of connections that this peer has ended, by the label of the reason.
     closed: Mutex<BTreeMap<&'static str, u64>>,
@@ -104,12 +107,16 @@ pub struct TargetDirectory {
 pub struct ListedSession {
     /// The ID of the session, which is unique within the process, and never 0.
     pub id: u64,
+    /// Whether the initiator has asked to end the session.
+    pub has_logged_out: bool,
     directory: Arc<TargetDirectory>,
 }
 
 impl Drop for ListedSession {
     fn drop(&mut self) {
-        lock(&self.directory.sessions).remove(&self.id);
+        let mut sessions = lock(&self.directory.sessions);
+        let (volume, session) = sessions.remove(&self.id).expect("a session is listed");
+        lock(&self.directory.ended).insert((volume, session.initiator), self.has_logged_out);
     }
 }
 
@@ -134,12 +141,25 @@ impl TargetDirectory {
     pub fn add_session(self: &Arc<Self>, volume: VolumeId, session: IscsiSession) -> ListedSession {
         let id = self.logins.fetch_add(1, Ordering::Relaxed) + 1;
         lock(&self.sessions).insert(id, (volume, session));
-        ListedSession { id, directory: self.clone() }
+        ListedSession { id, has_logged_out: false, directory: self.clone() }
     }
 
     pub fn sessions_of(&self, volume: VolumeId) -> Vec<IscsiSession> {
         let sessions = lock(&self.sessions);
         sessions.values().filter(|(of, _)| *of == volume).map(|(_, one)| one.clone()).collect()
+    }
+
+    /// Returns the initiators that have a session, and those whose session has ended since the last call.
+    pub fn take_logins(&self) -> Vec<IscsiLogin> {
+        let sessions = lock(&self.sessions);
+        let mut all = std::mem::take(&mut *lock(&self.ended));
+        all.extend(sessions.values().map(|(of, one)| ((*of, one.initiator.clone()), false)));
+        let login = |((volume, initiator), has_logged_out)| IscsiLogin {
+            volume,
+            initiator,
+            has_logged_out,
+        };
+        all.into_iter().map(login).collect()
     }
 
     /// Returns where this peer serves the target of a volume, if it does.

@@ -296,6 +296,7 @@ impl IscsiFront {
                 gateway.on_command(io.now_us, session, command);
             }
             Event::Manage { tag, function } => {
+                listed.has_logged_out |= matches!(function, shoal_iscsi::Function::Logout);
                 gateway.manage(io.now_us, session, tag, client::management(function));
             }
             Event::Pong(token) => gateway.on_pong(io.now_us, session, token),

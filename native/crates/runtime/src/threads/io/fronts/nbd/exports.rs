@@ -120,6 +120,11 @@ impl ExportDirectory {
         }
     }
 
+    /// Returns the export of a volume.
+    pub fn of_volume(&self, volume: VolumeId) -> Option<ExportTarget> {
+        self.read().by_name.values().find(|target| target.volume == volume).cloned()
+    }
+
     /// Returns the volume of an exported port.
     pub fn volume_of(&self, port: PortKey) -> Option<VolumeId> {
         let table = self.read();
@@ -171,6 +176,28 @@ impl Exports for ExportDirectory {
     }
 }
 
+/// A view of the export directory with only the exports that are on the common socket.
+pub struct CommonExports {
+    pub directory: Arc<ExportDirectory>,
+}
+
+impl CommonExports {
+    fn offers(&self, name: &str) -> bool {
+        self.directory.get(name).is_some_and(|target| !target.ids.is_off_common_socket)
+    }
+}
+
+impl Exports for CommonExports {
+    fn list(&self) -> Vec<ExportEntry> {
+        self.directory.list().into_iter().filter(|entry| self.offers(&entry.name)).collect()
+    }
+
+    fn find(&self, name: &str) -> Result<Export, LookupError> {
+        let export = self.directory.find(name)?;
+        if self.offers(&export.name) { Ok(export) } else { Err(LookupError::Unknown) }
+    }
+}
+
 /// A view of the export directory with only one export, for the clients of that export's own
 /// socket.
 pub struct SingleExport {
@@ -180,8 +207,7 @@ pub struct SingleExport {
 
 impl SingleExport {
     fn target(&self) -> Option<ExportTarget> {
-        let table = self.directory.read();
-        table.by_name.values().find(|target| target.volume == self.volume).cloned()
+        self.directory.of_volume(self.volume)
     }
 }
 

@@ -1,14 +1,17 @@
 //! The view that one process on a Unix socket has of the exports. It refuses the volumes of which the
-//! process has used an export that has ended (`docs/internals/clients.md`).
+//! process has used an export that has ended, and lets one process write to a volume that is not shared
+//! (`docs/internals/clients.md`).
 
 use std::sync::Arc;
 
 use shoal_nbd::{Export, ExportEntry, Exports, LookupError};
+use shoal_types::VolumeId;
 
 use super::{ExportDirectory, ExportTarget};
 use crate::clients::{Admission, Client, LocalClients, Pass, Process, Protocol, Refusal};
 
-/// The IDs of the exports through which a volume is served. Those of transfers are left out.
+/// The IDs of the exports through which a volume is served, without those of transfers, and whom they
+/// admit.
 #[derive(Clone, Debug, Default)]
 pub struct ExportIds {
     pub all: Vec<u64>,
@@ -16,6 +19,34 @@ pub struct ExportIds {
     pub on_common_socket: Option<u64>,
     /// The export to which a client of the volume's own socket is bound.
     pub on_own_socket: Option<u64>,
+    /// Whether none of its exports is on the common socket, which then does not offer the volume.
+    pub is_off_common_socket: bool,
+    /// Whether several processes may write at once.
+    pub is_shared: bool,
+}
+
+/// The tickets of a connection that may write.
+pub struct Access {
+    volume: VolumeId,
+    pass: Pass,
+    writing: Writing,
+}
+
+enum Writing {
+    NotYet,
+    Begun(Pass),
+    /// Another process wrote first.
+    Refused,
+}
+
+impl Access {
+    /// Gives the tickets up, because the client has closed the export in an orderly way (rule C3).
+    pub fn depart(self) {
+        self.pass.depart();
+        if let Writing::Begun(pass) = self.writing {
+            pass.depart();
+        }
+    }
 }
 
 pub struct LocalVisitor {
@@ -29,22 +60,48 @@ pub struct LocalVisitor {
 
 impl LocalVisitor {
     /// Records that the client process has opened the export which it has selected, so that it can
-    /// be fenced when that export ends. Returns its pass, or `None` if it cannot write and so needs
+    /// be fenced when that export ends. Returns its tickets, or `None` if it cannot write and so needs
     /// none.
     ///
     /// # Errors
     /// If the export has changed since the negotiation, or the ticket cannot be stored.
-    pub fn open(&self, target: &ExportTarget) -> Result<Option<Pass>, LookupError> {
+    pub fn open(
+        &self,
+        target: &ExportTarget,
+        is_read_only: bool,
+    ) -> Result<Option<Access>, LookupError> {
         let ids = &target.ids;
         let selected = if self.is_on_own_socket { ids.on_own_socket } else { ids.on_common_socket };
-        let (Some(export), false) = (selected, target.export.read_only) else {
+        let (Some(export), false) = (selected, is_read_only) else {
             return self.check(target).map(|()| None);
         };
-        match self.clients.admit(self.client(target), export, &ids.all) {
-            Admission::Admitted(pass) => Ok(Some(pass)),
-            Admission::Fenced(_) => Err(LookupError::Fenced),
-            Admission::Deferred => Err(LookupError::Refused),
+        let pass = match self.clients.admit(self.client(target), export, &ids.all) {
+            Admission::Admitted(pass) => pass,
+            Admission::Fenced(_) => return Err(LookupError::Fenced),
+            Admission::Deferred => return Err(LookupError::Refused),
+        };
+        let writing = self.clients.resume_writing(&pass).map_or(Writing::NotYet, Writing::Begun);
+        Ok(Some(Access { volume: target.volume, pass, writing }))
+    }
+
+    /// Returns whether a connection may write. Its first write decides that (rule C9). A process that is
+    /// refused is fenced, because what it has read is outdated even after the other one has exited.
+    pub fn may_write(&self, access: &mut Access) -> bool {
+        if let Writing::NotYet = access.writing {
+            let target = self.directory.of_volume(access.volume);
+            access.writing = if target.is_some_and(|target| self.has_rival(&target)) {
+                access.pass.revoke();
+                Writing::Refused
+            } else {
+                Writing::Begun(self.clients.begin_writing(&access.pass))
+            };
         }
+        matches!(access.writing, Writing::Begun(_))
+    }
+
+    fn has_rival(&self, target: &ExportTarget) -> bool {
+        let ids = &target.ids;
+        !ids.is_shared && self.clients.rival_writer(self.client(target), &ids.all).is_some()
     }
 
     fn check(&self, target: &ExportTarget) -> Result<(), LookupError> {
@@ -66,10 +123,12 @@ impl Exports for LocalVisitor {
 
     /// Looks an export up by name, and refuses a fenced client. The refusal belongs in the
     /// negotiation, because QEMU would take its success for a reconnection, and never report an
-    /// error.
+    /// error. While another process writes, the export is read-only, so that a second virtual machine
+    /// fails to start.
     fn find(&self, name: &str) -> Result<Export, LookupError> {
         let export = self.offered.find(name)?;
-        self.check(&self.directory.get(&export.name).ok_or(LookupError::Unknown)?)?;
-        Ok(export)
+        let target = self.directory.get(&export.name).ok_or(LookupError::Unknown)?;
+        self.check(&target)?;
+        Ok(Export { read_only: export.read_only || self.has_rival(&target), ..export })
     }
 }

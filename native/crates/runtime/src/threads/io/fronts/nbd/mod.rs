@@ -15,12 +15,12 @@ use std::sync::Arc;
 
 use shoal_budget::RequestBudget;
 use shoal_engine::client::{ClientError, ClientOp, ClientReply, OpKind, OpResult, Segment};
-use shoal_nbd::{Connection, Exports, Limits, enlarge_send_buffer};
+use shoal_nbd::{Command, Connection, Errno, Export, Exports, Limits, enlarge_send_buffer};
 use shoal_types::VolumeId;
 use shoal_types::buffer::BufferPool;
 
-use exports::SingleExport;
 pub use exports::{Aliases, ExportDirectory, ExportTarget};
+use exports::{CommonExports, SingleExport};
 pub use local::ExportIds;
 use local::LocalVisitor;
 pub(super) use session::Session;
@@ -94,12 +94,12 @@ impl Nbd {
         Self { directory, clients, pool: parts.pool.clone(), budget: parts.budget.clone() }
     }
 
-    /// Starts a session on the export `name`. Returns `None` if the export has ended or changed
+    /// Starts a session on `export`. Returns `None` if the export has ended or changed
     /// since the connection looked it up.
-    fn open(&self, session: &mut Session, name: &str) -> Option<Event<PendingOp>> {
-        let target = self.directory.get(name)?;
+    fn open(&self, session: &mut Session, export: &Export) -> Option<Event<PendingOp>> {
+        let target = self.directory.get(&export.name)?;
         if let Some(visitor) = &session.visitor {
-            session.pass = visitor.open(&target).ok()?;
+            session.access = visitor.open(&target, export.read_only).ok()?;
         }
         Some(Event::Opened { port: target.port, thread: target.thread })
     }
@@ -113,7 +113,9 @@ impl Protocol for Nbd {
         let directory = self.directory.clone();
         let offered: Arc<dyn Exports + Send + Sync> = match only {
             Some(volume) => Arc::new(SingleExport { directory, volume }),
-            None => directory,
+            // Backups and mirrors connect as soon as a volume has an export of any kind.
+            None if self.clients.is_from_control(socket) => directory,
+            None => Arc::new(CommonExports { directory }),
         };
         let visitor = self.clients.identify(socket).ok()?.map(|process| {
             Arc::new(LocalVisitor {
@@ -141,12 +143,20 @@ impl Protocol for Nbd {
     fn next_event(&self, session: &mut Session) -> Option<Event<PendingOp>> {
         loop {
             match session.nbd.next_event()? {
-                shoal_nbd::Event::Opened(export) => match self.open(session, &export.name) {
+                shoal_nbd::Event::Opened(export) => match self.open(session, &export) {
                     Some(opened) => return Some(opened),
                     None => session.leave(),
                 },
                 shoal_nbd::Event::Request(request) => {
                     let shoal_nbd::Request { tag, offset, length, .. } = request;
+                    let is_change = matches!(
+                        request.command,
+                        Command::Write { .. } | Command::Trim { .. } | Command::WriteZeroes { .. }
+                    );
+                    if is_change && !session.may_write() {
+                        session.nbd.reply_error(tag, Errno::NotPermitted);
+                        continue;
+                    }
                     match translate::client_op(&request, session.nbd.first_context()) {
                         Ok(Some(op)) => {
                             return Some(Event::Request(piece(tag, offset, length.into(), op)));
@@ -169,7 +179,7 @@ impl Protocol for Nbd {
         let mut next = None;
         // A client may answer this error by closing and reopening the export, so it keeps its ticket.
         if matches!(result, Err(ClientError::Fenced)) {
-            session.pass = None;
+            session.keep_tickets();
         }
         let nbd = &mut session.nbd;
         match result {

@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use shoal_nbd::CloseReason;
 
-use super::local::LocalVisitor;
-use crate::clients::Pass;
+use super::local::{Access, LocalVisitor};
 use crate::threads::io::fronts::stream::Connection;
 
 /// One client's protocol state.
@@ -19,17 +18,45 @@ pub struct Session {
     pub visitor: Option<Arc<LocalVisitor>>,
     /// The record that this process has opened the selected export, by which it is fenced once that
     /// export has ended.
-    pub pass: Option<Pass>,
+    pub access: Option<Access>,
     is_ending: bool,
+    keeps_tickets: bool,
 }
 
 impl Session {
     pub fn new(nbd: shoal_nbd::Connection) -> Self {
-        Self { nbd, is_kernel: false, visitor: None, pass: None, is_ending: false }
+        Self {
+            nbd,
+            is_kernel: false,
+            visitor: None,
+            access: None,
+            is_ending: false,
+            keeps_tickets: false,
+        }
     }
 
     pub fn for_kernel(nbd: shoal_nbd::Connection) -> Self {
-        Self { nbd, is_kernel: true, visitor: None, pass: None, is_ending: false }
+        Self {
+            nbd,
+            is_kernel: true,
+            visitor: None,
+            access: None,
+            is_ending: false,
+            keeps_tickets: false,
+        }
+    }
+
+    /// Keeps the client's tickets although it may yet close the export in an orderly way.
+    pub fn keep_tickets(&mut self) {
+        self.keeps_tickets = true;
+    }
+
+    /// Returns whether the client may change the volume, and records that it does.
+    pub fn may_write(&mut self) -> bool {
+        match (&self.visitor, &mut self.access) {
+            (Some(visitor), Some(access)) => visitor.may_write(access),
+            _ => true,
+        }
     }
 
     /// Ends the connection because the export has ended or moved to another peer. Earlier requests are
@@ -45,10 +72,11 @@ impl Drop for Session {
     /// Ends the client's ticket if it has left permanently. A client also sends `NBD_CMD_DISC` after a
     /// shutdown error, and may then try again, so that case does not count.
     fn drop(&mut self) {
-        let has_departed =
-            self.nbd.finished() == Some(CloseReason::Disconnected) && !self.is_ending;
-        if has_departed && let Some(pass) = self.pass.take() {
-            pass.depart();
+        let has_departed = self.nbd.finished() == Some(CloseReason::Disconnected)
+            && !self.is_ending
+            && !self.keeps_tickets;
+        if has_departed && let Some(access) = self.access.take() {
+            access.depart();
         }
     }
 }

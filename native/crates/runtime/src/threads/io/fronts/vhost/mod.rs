@@ -49,6 +49,7 @@ pub(super) fn front_end(parts: &FrontParts) -> Box<dyn FrontEnd> {
         budget: parts.budget.clone(),
         thread: parts.threads[parts.thread].clone(),
         processes: parts.clients.clone(),
+        directory: parts.exports.clone(),
         warnings: parts.warnings.clone(),
         exports: BTreeMap::new(),
         clients: Slab::new(),
@@ -130,6 +131,7 @@ struct VhostFront {
     /// This thread's own inbox.
     thread: Sender<IoMessage>,
     processes: Arc<LocalClients>,
+    directory: Arc<super::nbd::ExportDirectory>,
     warnings: crate::warnings::Warnings,
     exports: BTreeMap<VolumeId, Export>,
     /// The clients of the exports, and for each volume at most as many fenced ones as its export had.
@@ -487,7 +489,13 @@ impl VhostFront {
         if export.clients_max > 1 {
             return false;
         }
-        let owner = self.processes.other_owner(export.id, newcomer);
+        let nbd_writer = || {
+            let ids = self.directory.of_volume(volume).filter(|target| !target.ids.is_shared)?.ids;
+            let protocol = Protocol::VhostUser;
+            let client = clients::Client { process: newcomer?, volume, protocol };
+            self.processes.rival_writer(client, &ids.all)
+        };
+        let owner = self.processes.other_owner(export.id, newcomer).or_else(nbd_writer);
         let Some(Process { pid, .. }) = owner else { return false };
         let message = format!(
             "a second vhost-user client was refused, because process {pid} has the disk and may \

@@ -1,0 +1,171 @@
+# Uses the default iSCSI and NVMe exports of a complete peer from its own kernel, and attaches volumes under
+# udev. SHOAL_VM_PROGRAM is a directory with the packaged bin/shoal, and SHOAL_VM_PACKAGES one with the
+# unpacked Debian packages. Each step runs even if an earlier one has failed.
+# shellcheck shell=sh
+. "$SHOAL_ROOT/test/vm/scripts/daemon-lib.sh"
+PATH=$SHOAL_VM_PROGRAM/bin:$PATH
+iqn=iqn.2026-01.test:guest
+nqn=nqn.2014-08.org.nvmexpress:uuid:0a1b2c3d-0000-4000-8000-000000000001
+nvmet=/sys/kernel/config/nvmet
+hang_guard=90
+
+show_failure() {
+  cat /run/refused.log || true
+  dmesg | tail -n 20
+  show_daemon
+}
+
+# field NAME: prints a string of the last reply.
+field() { sed "s|.*\"$1\":\"\([^\"]*\)\".*|\1|" /run/reply; }
+create_volume() { post volumes "{\"name\":\"$1\",\"size\":$((16 << 20))}"; }
+detach() { check curl -sSf -o /dev/null -X DELETE --unix-socket $socket "http://shoal/v1/devices/$1"; }
+is_same_device() { [ "$(realpath "$1")" = "$(realpath "$2")" ]; }
+
+round_trip() {
+  head -c 64k /dev/urandom >/run/data
+  check dd if=/run/data of="$1" bs=64k oflag=direct status=none
+  dd if="$1" bs=64k count=1 iflag=direct status=none | cmp - /run/data || die "$1 has other data"
+}
+
+start_machine() {
+  cp -an "$SHOAL_VM_PACKAGES/etc" /
+  mount -t overlay -o "lowerdir=$SHOAL_VM_PACKAGES/usr:/usr" overlay /usr
+  mount --bind "$SHOAL_VM_KERNEL/lib/modules" /lib/modules
+  modprobe -a configfs sd_mod iscsi_tcp nvme-tcp nvmet-tcp raid1 dm_mod hmac sha256
+  mount -t configfs configfs /sys/kernel/config
+  # The other rules start so many programs that the guest would take minutes.
+  mkdir -p /run/rules /run/lock /var/lib/shoal
+  cp /lib/udev/rules.d/60-persistent-storage.rules /lib/udev/rules.d/64-md-raid-assembly.rules \
+    "$SHOAL_ROOT/systemd/59-shoal.rules" /run/rules
+  mount --bind /run/rules /lib/udev/rules.d
+  export SYSTEMD_IGNORE_CHROOT=1
+  /lib/systemd/systemd-udevd --daemon --resolve-names=never
+  mount -t tmpfs tmpfs /var/lib/shoal
+  export SHOAL_PEER_NAME=p1 SHOAL_DATA_LEASE=20s SHOAL_GOSSIP_ENABLED=false
+  shoal daemon run </dev/null >/run/daemon.log 2>&1 &
+  until_true 300 post_quietly cluster/init '{}' || die "the daemon has not started"
+  post disks '{"path":"/var/lib/shoal/d0","size":536870912}'
+}
+
+nvme_connect() {
+  nvme connect -t tcp -a 127.0.0.1 -s 4420 -n "$subsystem" --hostnqn $nqn --hostid "${nqn##*:}" "$@"
+}
+nvme_disk() { find /dev -name 'nvme*n1' | grep .; }
+
+# uses_nvme OPTION...: connects, writes and disconnects.
+uses_nvme() {
+  eventually nvme_connect "$@"
+  eventually nvme_disk
+  round_trip "$(nvme_disk)"
+  nvme disconnect -n "$subsystem"
+}
+
+nvme_export() {
+  step "NVMe admits only the host that proves its key"
+  post hosts "{\"name\":\"nv\",\"initiators\":[\"$nqn\"]}"
+  key=$(field nvme_key)
+  check nvme check-dhchap-key --key "$key"
+  create_volume fast
+  post nvme/exports '{"volume":"fast","hosts":["nv"],"peers":["p1=127.0.0.1"]}'
+  subsystem=$(field nqn)
+  uses_nvme --dhchap-secret "$key"
+  refused nvme_connect
+  refused nvme_connect --dhchap-secret "$(nvme gen-dhchap-key --nqn $nqn)"
+  check grep -qxF "$key" $nvmet/hosts/$nqn/dhchap_key
+  refused setpriv --reuid=1000 --regid=1000 --clear-groups cat $nvmet/hosts/$nqn/dhchap_key
+
+  step "new keys replace the old one, and can be mutual"
+  post hosts/nv/settings '{"chap":"mutual"}'
+  uses_nvme --dhchap-secret "$(field nvme_key)" --dhchap-ctrl-secret "$(field nvme_controller_key)"
+  refused nvme_connect --dhchap-secret "$key"
+
+  step "the key can be declined"
+  post hosts/nv/settings '{"chap":"none"}'
+  uses_nvme
+}
+
+iscsi_export() {
+  step "iSCSI admits the host once it has the lines that host create has printed"
+  echo "InitiatorName=$iqn" >/etc/iscsi/initiatorname.iscsi
+  shoal host create db --initiator $iqn 2>/run/advice
+  post iscsi/portals/p1 '{"address":"127.0.0.1:3260"}'
+  create_volume lun
+  post iscsi/targets '{"volume":"lun","hosts":["db"]}'
+  env --default-signal iscsid -f &
+  eventually grep -q ISCSIADM /proc/net/unix
+  refused iscsiadm -m discovery -t sendtargets -p 127.0.0.1
+  sed -n 's/^ *\(.*\.auth\..*\)/\1/p' /run/advice >>/etc/iscsi/iscsid.conf
+  check iscsiadm -m discovery -t sendtargets -p 127.0.0.1
+  check iscsiadm -m node --login
+  eventually test -b /dev/sda
+  round_trip /dev/sda
+
+  step "after its logout, the export is deleted and created again"
+  check iscsiadm -m node --logout
+  check curl -sSf -o /dev/null -X DELETE --unix-socket $socket http://shoal/v1/volumes/lun/export
+  post iscsi/targets '{"volume":"lun","hosts":["db"]}'
+}
+
+has_type() { udevadm settle && udevadm info "/dev/shoal/$1" | grep -q "ID_FS_TYPE=$2"; }
+
+activation() {
+  step "the host activates neither LVM nor RAID unasked"
+  new_volume raid 16 ublk
+  new_volume lvm 16 ublk
+  mdadm -q --create /dev/md7 --run --level 1 --force --raid-devices 1 --metadata 1.2 /dev/shoal/raid
+  check mdadm -q --stop /dev/md7
+  check pvcreate -q /dev/shoal/lvm
+  udevadm settle
+  for name in raid lvm; do detach $name && attach $name ublk; done
+  refused has_type lvm LVM2_member
+  refused grep '^md' /proc/mdstat
+  for name in raid lvm; do post volumes/$name/settings '{"activate":true}'; done
+  eventually has_type lvm LVM2_member
+  eventually grep '^md' /proc/mdstat
+}
+
+# owns_links VOLUME OTHER: the links stay with the volume, whichever of the two has had the last event.
+owns_links() {
+  for name in "$1" "$2"; do
+    udevadm trigger --settle "$(realpath "/dev/shoal/$name")"
+    for link in by-uuid/$uuid by-label/origin; do check is_same_device "/dev/disk/$link" "/dev/shoal/$1"; done
+  done
+}
+
+copies() {
+  step "neither a clone nor another copy takes the links of its origin"
+  new_volume origin 16 ublk
+  uuid=0a1b2c3d-0000-4000-8000-000000000002
+  mkfs.ext4 -q -L origin -U $uuid /dev/shoal/origin
+  post volumes/origin/clones '{"names":["clone"]}'
+  attach clone ublk
+  owns_links origin clone
+  new_volume copy 16 ublk
+  dd if=/dev/shoal/origin of=/dev/shoal/copy bs=1M count=1 oflag=direct status=none
+  owns_links origin copy
+  detach copy
+  detach origin
+  owns_links clone clone
+  attach origin ublk
+  owns_links origin clone
+}
+
+container_node() {
+  step "a container loses the device file of a detached volume"
+  new_volume lent 16 ublk
+  numbers=$(stat -L -c '%Hr %Lr' /dev/shoal/lent)
+  unshare --mount sh -c "mount -t tmpfs none /dev && mknod /dev/lent b $numbers && exec sleep 900" &
+  node=/proc/$!/root/dev/lent
+  eventually test -b "$node"
+  detach lent
+  refused test -e "$node"
+}
+
+step "a peer with udev"
+start_machine
+failed=
+for trial in nvme_export iscsi_export activation copies container_node; do
+  $trial &
+  wait $! || failed="$failed $trial"
+done
+[ -z "$failed" ] || { echo "FAILED:$failed"; exit 1; }
