@@ -24,6 +24,7 @@ import { ClusterPort } from '../data/cluster-port.ts'
 import type { DataEvent } from '../data/protocol.ts'
 import { type Drives, driveCheckMs } from '../disk/drives.ts'
 import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
+import { DiskWiper } from '../disk/wiper.ts'
 import { Grower } from '../drivers/mount/grower.ts'
 import { findSystemd } from '../filesystems/boot-units.ts'
 import { AlertDispatcher } from '../services/monitoring/alerts/dispatcher.ts'
@@ -376,6 +377,8 @@ export class Control {
     const isMember = () => this.peer.isConnected && this.peer.peerId !== null
     const scrubs = services.scrubSchedule.start(loops, isMember)
     this.peer.onChange(() => scrubs.wake())
+    const wiper = new DiskWiper(cluster, () => this.peer.peerId).start(loops, isMember)
+    this.peer.onChange(() => wiper.wake())
     const others = [
       services.spaceWatch.start(loops, isMember),
       services.projectMeter.start(loops, isMember),
@@ -385,7 +388,7 @@ export class Control {
       services.tokens.uses.start(loops),
     ]
     return () => {
-      for (const loop of [alerts, scrubs, ...others]) loop.stop()
+      for (const loop of [alerts, scrubs, wiper, ...others]) loop.stop()
       return stopTrends()
     }
   }

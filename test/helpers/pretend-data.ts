@@ -246,6 +246,7 @@ export class PretendData {
         })),
     'disk.check': () => ({ scrub: 2 ** 48 + 1 }),
     'disk.pace_scrubs': () => ({}),
+    'disk.wipe': ({ roots }) => roots.map(() => ({ percent: 100, lacks_space: false })),
     'disk.resize': () => ({ previous_size: 2 ** 31, size: 2 ** 31 }),
     'net.check_mtu': () => [],
     'net.paths': () => [],

@@ -421,6 +421,11 @@ export type DataMethods = {
   'disk.check': { params: DiskParams; result: StartedScrub }
   /** Sets the interval and the pace of the background scrubs of this peer's disks. */
   'disk.pace_scrubs': { params: ScrubPace; result: Empty }
+  /**
+   * Replaces the volumes whose deleted layers a store is to overwrite, and returns the progress of
+   * each.
+   */
+  'disk.wipe': { params: WipeDiskParams; result: Array<WipeProgress> }
   /** Grows a running store into its enlarged disk. Sends `task` events while it extends a file. */
   'disk.resize': { params: ResizeDiskParams; result: ResizedDisk }
   /** Closes a store and erases its superblock. */
@@ -2117,4 +2122,20 @@ export type VoterAnswer = {
   voter: PeerId
   /** The leader from which it holds a lease, if any. */
   leader: PeerId | null
+}
+
+/** The parameters of `disk.wipe`. The data process does not persist them. */
+export type WipeDiskParams = {
+  /** A disk of this peer. */
+  disk_id: DiskId
+  /** Each volume with its oldest layer. The store waits until it has deleted all older ones. */
+  roots: Array<[VolumeId, LayerId]>
+}
+
+/** How far a store has overwritten the remains of a volume's deleted layers. */
+export type WipeProgress = {
+  /** It is 100 only once all zeros are durable. */
+  percent: number
+  /** Whether it waits because the disk is full. */
+  lacks_space: boolean
 }

@@ -27,6 +27,7 @@ import {
   pendingConversions,
   snapshotObstacle,
 } from '../../state/documents/pending-conversions.ts'
+import { WipeOrders, wipeOf } from '../../state/documents/wipes.ts'
 import { refuseIfReceiving } from '../../state/exports/transfer-exports.ts'
 import { newKey } from '../../state/keys.ts'
 import { findPolicy, findVolume } from '../../state/lookups.ts'
@@ -139,7 +140,8 @@ export class Conversions {
     if (volume.conversion?.phase === 'reversing') refuseIfConverting(state, volume)
     if (volume.rekey || pendingConversionOf(state, volume)?.policy === null)
       return { ...view, state: 'running', space: null }
-    if (isEncrypted(volume) && !isRekey) return { ...view, state: 'done', space: null }
+    if (isEncrypted(volume) && !isRekey)
+      return { ...view, state: await this.#resumeWipe(state, volume, isDryRun), space: null }
     const { key } = await newKey(this.#cluster, true)
     refuseIfConverting(state, volume)
     refuseIfReceiving(state, volume)
@@ -147,9 +149,19 @@ export class Conversions {
     refuseUnhealthy(state, policy, policy, this.#sources.presenceOf)
     const space = await this.#checkSpace(state, volume, policy)
     if (isDryRun) return { ...view, state: 'planned', space }
+    await new WipeOrders(this.#cluster).expect(volume)
     if (mustWait) await this.#enqueue(volume, null)
     else await this.#cluster.propose({ type: 'rekey_volume', volume: volume.id, key: key! })
     return { ...view, state: 'running', space }
+  }
+
+  /** Starts a cancelled wipe of an encrypted volume's old blocks again, and returns its state. */
+  async #resumeWipe(state: ClusterState, volume: VolumeRecord, isDryRun: boolean) {
+    const found = wipeOf(state, volume)?.state ?? 'done'
+    if (found !== 'cancelled') return found
+    if (isDryRun) return 'planned'
+    await new WipeOrders(this.#cluster).set(volume.id, 'running')
+    return 'running'
   }
 
   /** Returns whether the change has to wait until the snapshots have been deleted and merged. */

@@ -169,10 +169,32 @@ test('a plain volume is encrypted in place', async () => {
   await run('volume', 'create', 'late', '--size', '8MiB')
   await qemuIo(await uriOf('late'), 'write -P 0x70 0 2M')
   await run('volume', 'set', 'late', '--encrypt', '--wait')
+  for (const { dir } of demo.peers) assert.equal(filesWith(dir, patternOf(0x70)), [])
   await qemuIo(await uriOf('late'), 'read -P 0x70 0 2M')
   await write('late')
   volumes.push('late')
   assertNoPlaintext()
+})
+
+test('the old blocks wait for a disk that is down, also after a cancellation', async () => {
+  const hasPlaintext = () => demo.peers.some(({ dir }) => filesWith(dir, patternOf(0x71)).length)
+  await run('policy', 'create', 'pair', '--replicas', '2', '--min-in-sync', '1')
+  await run('volume', 'create', 'slow', '--size', '8MiB', '--policy', 'pair')
+  await qemuIo(await uriOf('slow'), 'write -P 0x71 0 2M')
+  await demo.waitHealthy()
+  await run('volume', 'set', 'slow', '--encrypt')
+  await demo.act('kill', 'p3')
+  await until('the blocked task', async () => {
+    const task = await api().call('task.show', { params: { id: 'convert-slow' } })
+    return /overwriting.*is down/.test(task.message!)
+  })
+  await run('task', 'cancel', 'convert-slow', '--confirm', 'convert-slow')
+  await demo.act('start', 'p3')
+  await demo.waitHealthy()
+  assert.ok(hasPlaintext())
+  await run('volume', 'set', 'slow', '--encrypt', '--wait')
+  assert.not(hasPlaintext())
+  await qemuIo(await uriOf('slow'), 'read -P 0x71 0 2M')
 })
 
 test('the disks and the newest recovery file return the data', async () => {

@@ -40,6 +40,20 @@ test('a volume is encrypted once the cluster has a key', async () => {
   assert.equal(filesWith(dir, ...formsOfKey(outside('key'))).map(dirname), [join(dir, 'keys')])
 })
 
+test('the plaintext of a volume has left the disk when its encryption ends', async () => {
+  const hasPlaintext = () => filesWith(diskPath(''), ...[0x65, 0x66, 0x67].map(patternOf)).length
+  await createVolume(api(), 'late', 2 ** 23, 'one')
+  // The first write is replaced, and the last one goes through the log.
+  const writes = ['-P 0x65 0 1M', '-P 0x66 0 1M', '-P 0x67 2M 4k']
+  await qemuIo(await uriOf('late'), ...writes.map(piece => `write ${piece}`))
+  assert.ok(hasPlaintext())
+  const { stdout, stderr } = await demo.shoal('p1', 'volume', 'set', 'late', '--encrypt', '--wait')
+  assert.is(stdout, 'late is encrypted\n')
+  assert.match(stderr, 'a flash drive')
+  assert.not(hasPlaintext())
+  await qemuIo(await uriOf('late'), ...writes.slice(1).map(piece => `read ${piece}`))
+})
+
 test('an encrypted disk shows neither data nor names', async () => {
   await demo.json('p1', 'disk', 'add', diskPath('disk2'), '--size', '128MiB', '--encrypt')
   await demo.json('p1', 'disk', 'drain', '1')

@@ -102,6 +102,9 @@ methods! {
     "disk.check" => CheckDisk(DiskParams) -> StartedScrub;
     /// Sets the interval and the pace of the background scrubs of this peer's disks.
     "disk.pace_scrubs" => PaceScrubs(ScrubPace) -> Empty;
+    /// Replaces the volumes whose deleted layers a store is to overwrite, and returns the progress of
+    /// each.
+    "disk.wipe" => WipeDisk(WipeDiskParams) -> Vec<WipeProgress>;
     /// Grows a running store into its enlarged disk. Sends `task` events while it extends a file.
     "disk.resize" => ResizeDisk(ResizeDiskParams) -> ResizedDisk;
     /// Closes a store and erases its superblock.

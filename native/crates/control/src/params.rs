@@ -317,6 +317,16 @@ pub struct ScrubPace {
     pub wait_ms: u64,
 }
 
+/// The parameters of `disk.wipe`. The data process does not persist them.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct WipeDiskParams {
+    /// A disk of this peer.
+    pub disk_id: DiskId,
+    /// Each volume with its oldest layer. The store waits until it has deleted all older ones.
+    pub roots: Vec<(VolumeId, LayerId)>,
+}
+
 /// The parameters of `store.usage`.
 #[derive(Clone, Debug, Deserialize, TS)]
 #[serde(deny_unknown_fields)]

@@ -68,6 +68,10 @@ pub(crate) enum IoUse {
     Superblock,
     /// A discard of free cells.
     Discard,
+    /// A wipe's read of a window.
+    WipeRead,
+    /// A write or the sync of a wipe.
+    Wipe,
     /// One part of a read.
     Data { read: u64, part: usize },
     /// The read of one compressed piece, as a part of a larger read.

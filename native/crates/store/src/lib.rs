@@ -46,6 +46,7 @@ mod tests;
 mod untrusted;
 mod write;
 
+pub use background::wipe::{WipeOrder, WipeProgress};
 pub use cipher::DiskCipher;
 pub use error::{Damage, FormatError, GrowError, RecoveryError};
 pub use format::Format;

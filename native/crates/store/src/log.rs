@@ -57,11 +57,22 @@ pub(crate) struct Log {
     /// The LSN of the latest batch that refers to data in earlier batches, and so cannot be
     /// replayed without them.
     tied_lsn: Option<u64>,
+    /// The LSN whose cell a wipe is overwriting. No batch may reach it meanwhile.
+    withheld_from: Option<u64>,
 }
 
 impl Log {
     pub fn new(kind: LogKind, region: Region, tail: LogPoint, head: LogPoint) -> Self {
-        Self { kind, region, tail, head, formed: head, writes_left: 0, tied_lsn: None }
+        Self {
+            kind,
+            region,
+            tail,
+            head,
+            formed: head,
+            writes_left: 0,
+            tied_lsn: None,
+            withheld_from: None,
+        }
     }
 
     /// Returns the start of a new log, which is never LSN 0. `previous` is the last known position
@@ -100,6 +111,18 @@ impl Log {
     pub fn cut(&self) -> LogPoint {
         mutant!(CutBeforeRename => return self.head);
         if self.tied_lsn == Some(self.head.lsn) { self.formed } else { self.head }
+    }
+
+    /// Keeps the batches from reaching `lsn`, or ends that.
+    pub fn withhold_from(&mut self, lsn: Option<u64>) {
+        invariant!(lsn.is_none_or(|lsn| lsn >= self.formed.lsn), "no batch has the cell");
+        self.withheld_from = lsn;
+    }
+
+    /// Returns whether a next batch of `cells` would reach the withheld part of the ring.
+    pub fn is_withheld(&self, cells: u64) -> bool {
+        mutant!(WipedLogAppended => return false);
+        self.withheld_from.is_some_and(|lsn| self.head.lsn + cells > lsn)
     }
 
     /// Returns whether a batch is in flight.

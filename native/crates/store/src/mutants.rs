@@ -81,6 +81,12 @@ pub enum Mutant {
     PackedCountsAsCell,
     /// An undo of a write to packed blocks may not use the reserve.
     UndoWithoutReserve,
+    /// A wipe leaves the free part of the data log as it is.
+    WipeSkipsLog,
+    /// Cells are allocated while a wipe is overwriting them.
+    WipedCellsAllocated,
+    /// A batch is appended to the part of the log that a wipe is overwriting.
+    WipedLogAppended,
 }
 
 #[cfg(test)]

@@ -5,11 +5,12 @@ import { type ClusterState, isActive, type VolumeRecord } from '../../../data/st
 import { snapshotObstacle, waitingVolumes } from '../../../state/documents/pending-conversions.ts'
 import { allSweeps, countMerges, describeStall, type Sweep } from '../sweeps.ts'
 import type { TaskView } from './task-view.ts'
+import { wipeTasks } from './wipe-tasks.ts'
 
 /** Returns one task for each change of policy, each flatten, and each volume with layers to merge. */
 export function layerTasks(state: ClusterState): TaskView[] {
   const waiting = waitingVolumes(state).map(volume => waitingTask(state, volume))
-  return [...allSweeps(state).map(sweep => taskOf(state, sweep)), ...waiting]
+  return [...allSweeps(state).map(sweep => taskOf(state, sweep)), ...waiting, ...wipeTasks(state)]
 }
 
 /**

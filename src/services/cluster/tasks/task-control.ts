@@ -15,12 +15,14 @@ import {
   refuseIrreversible,
 } from '../../../state/conversion.ts'
 import { pendingConversions, waitingVolumes } from '../../../state/documents/pending-conversions.ts'
+import { WipeOrders } from '../../../state/documents/wipes.ts'
 import type { PlacementService } from '../planning/placement-service.ts'
 import type { Replacements } from '../replacement/replacements.ts'
 import { allSweeps } from '../sweeps.ts'
 import { type Movement, rebalanceId, rebuildId } from './movement.ts'
 import { idleScrubTask, type RunningScrub, scrubbedDisk } from './scrub-tasks.ts'
 import type { TaskView } from './task-view.ts'
+import { volumesWithWipeTask } from './wipe-tasks.ts'
 
 /** Dependencies of `TaskControl`. */
 export interface TaskControlInit {
@@ -108,6 +110,13 @@ export class TaskControl {
         run: () => pendingConversions.update(this.#cluster, String(waiting.id), () => undefined),
       }
     }
+    const wiping = volumesWithWipeTask(state).find(one => `convert-${one.name}` === task.id)
+    if (wiping) {
+      return {
+        effect: `${wiping.name} keeps its new key, but its old blocks stay readable on the disks`,
+        run: () => new WipeOrders(this.#cluster).set(wiping.id, 'cancelled'),
+      }
+    }
     const sweep = allSweeps(state).find(one => one.id === task.id)
     if (!sweep) throw notCancellable(task)
     const { id: volume, name } = sweep.volume
@@ -177,7 +186,7 @@ function pausableTask(state: ClusterState, task: TaskView): PausableTask {
   if (task.kind === 'scrub') return { kind: 'scrub', disk: scrubbedDisk(task.id)! }
   const sweep = allSweeps(state).find(one => one.id === task.id)
   if (sweep) return { kind: sweep.kind === 'merge' ? 'merge' : 'copy', volume: sweep.volume.id }
-  if (['backup', 'restore', 'verify', 'mirror'].includes(task.kind)) {
+  if (['backup', 'restore', 'verify', 'mirror', 'convert'].includes(task.kind)) {
     throw new ShoalError('unsupported', `${task.id} cannot be paused as a task`, {
       next: `see how to stop it: shoal task cancel ${task.id} --dry-run`,
     })

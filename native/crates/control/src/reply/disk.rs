@@ -79,6 +79,15 @@ pub struct ResizedDisk {
     pub size: u64,
 }
 
+/// How far a store has overwritten the remains of a volume's deleted layers.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct WipeProgress {
+    /// It is 100 only once all zeros are durable.
+    pub percent: u8,
+    /// Whether it waits because the disk is full.
+    pub lacks_space: bool,
+}
+
 /// A disk of this peer and the status of its store.
 #[derive(Clone, Debug, Serialize, TS)]
 pub struct LocalDisk {

@@ -68,6 +68,10 @@ impl Discards {
         cx.out.issue(IoUse::Discard, IoKind::Discard { offset, len });
     }
 
+    pub fn is_in_flight(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
     /// Returns the cells of the completed discard to the allocator.
     pub fn on_done(&mut self, space: &mut Space) {
         if let Some(run) = self.in_flight.take() {

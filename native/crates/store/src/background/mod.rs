@@ -12,6 +12,7 @@ pub mod metadata_check;
 mod pack;
 pub mod purge;
 mod throttle;
+pub mod wipe;
 mod write_delay;
 
 use shoal_types::VolumeId;

@@ -257,7 +257,7 @@ impl Space {
     }
 }
 
-/// The free cells that the disk is to discard.
+/// The free cells that the disk is to discard or to overwrite.
 impl Space {
     pub fn has_undiscarded(&self) -> bool {
         !self.undiscarded.is_empty()
@@ -289,6 +289,25 @@ impl Space {
             start = cell + SLOT_CELLS;
         }
         (start + min_cells <= end).then_some(start..end)
+    }
+
+    pub fn is_free(&self, cell: u64) -> bool {
+        !self.map.used().contains(cell - self.region.first)
+    }
+
+    /// Returns the first free cell among `cells`.
+    pub fn first_free(&self, cells: Range<u64>) -> Option<u64> {
+        let mut cell = cells.start;
+        while cell < cells.end {
+            let index = cell - self.region.first;
+            let bit = index % SLOT_CELLS;
+            let free = !self.map.used().word((index / SLOT_CELLS) as usize) >> bit;
+            if free != 0 {
+                return Some(cell + u64::from(free.trailing_zeros())).filter(|at| *at < cells.end);
+            }
+            cell += SLOT_CELLS - bit;
+        }
+        None
     }
 
     /// Withholds free cells from the allocator, or returns them to it.

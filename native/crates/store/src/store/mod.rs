@@ -8,7 +8,7 @@
 //! - `Logs` are the data log and the metadata log.
 //! - `Reader` answers reads and lists, and `IndexReads` loads the index pages that any part needs.
 //! - `Background` schedules folds, purges, packs and checkpoints.
-//! - `Discards`, `MetadataCheck`, `SuperblockUpdate` and `StateBackup` run beside them.
+//! - `Discards`, `Wipes`, `MetadataCheck`, `SuperblockUpdate` and `StateBackup` run beside them.
 //! - `Context` holds what all parts consult.
 
 mod commit;
@@ -26,6 +26,7 @@ use shoal_types::{Reservation, StoreError, StoreOp, VolumeId, checks_invariants,
 use crate::background::Background;
 use crate::background::discard::Discards;
 use crate::background::metadata_check::{CheckStep, Metadata, MetadataCheck};
+use crate::background::wipe::{WipeOrder, WipeProgress, Wipes};
 use crate::context::{Context, IoUse};
 use crate::error::GrowError;
 use crate::io::{IoError, IoId, Output};
@@ -71,6 +72,7 @@ pub struct Store {
     pub(crate) index_reads: IndexReads,
     pub(crate) background: Background,
     pub(crate) discards: Discards,
+    pub(crate) wipes: Wipes,
     check: Option<MetadataCheck>,
     update: Option<SuperblockUpdate>,
     is_upgrade_due: bool,
@@ -95,6 +97,7 @@ impl Store {
             reader: Reader::default(),
             index_reads: IndexReads::default(),
             discards: Discards::default(),
+            wipes: Wipes::default(),
             check: None,
             update: None,
             is_upgrade_due: false,
@@ -107,6 +110,7 @@ impl Store {
     /// `token`, which must be unique among pending ops.
     pub fn submit(&mut self, token: u64, op: StoreOp) {
         self.is_settled = false;
+        self.wipes.on_op();
         if let Err(error) = self.start(token, op) {
             self.cx.out.done(token, Err(error));
         }
@@ -201,7 +205,9 @@ impl Store {
         self.is_settled = progress == Progress::None
             && self.queue.next_to_admit().is_none()
             && self.background.waits_for_events(&self.cx);
-        self.discards.step(self.admission.capacity(), &mut self.cx);
+        if !self.wipes.is_running() {
+            self.discards.step(self.admission.capacity(), &mut self.cx);
+        }
         self.cx.state.index.evict();
     }
 
@@ -217,9 +223,11 @@ impl Store {
         let list = reader.step_lists(queue, cx);
         let checkpoint = background.step_checkpoint(queue, capacity, logs, cx);
         let census = background.step_census(cx);
+        let wipe = !self.discards.is_in_flight()
+            && self.wipes.step(background, capacity, &mut logs.data, cx);
         let job = background.step_job(queue, capacity, reader, logs, cx);
         self.index_reads.issue(cx);
-        if !(commit || list || checkpoint || census || job) {
+        if !(commit || list || checkpoint || census || wipe || job) {
             return Progress::None;
         }
         if !(list || checkpoint || census || background.has_slices()) {
@@ -279,6 +287,7 @@ impl Store {
             }
             IoUse::Check(slot) => self.run_check(|check, parts| check.on_io(slot, result, parts)),
             IoUse::Discard => self.discards.on_done(&mut cx.state.space),
+            IoUse::WipeRead => self.wipes.on_read(result.ok().flatten(), cx),
             // A failed write or sync is never retried, because it is unknown what reached the
             // media.
             _ if result.is_err() => self.fence(),
@@ -287,6 +296,7 @@ impl Store {
             IoUse::Direct(cell) => self.direct.on_write(cell, &mut self.queue, &mut cx.out),
             IoUse::Job => self.background.on_job_io(),
             IoUse::Checkpoint(pages) => self.background.checkpoints.running().on_write(pages, cx),
+            IoUse::Wipe => self.wipes.on_written(&mut self.logs.data, cx),
             IoUse::Map => self.backup.on_write(cx),
             IoUse::Superblock => {
                 self.update = self.update.take().expect("it is running").on_write(cx)
@@ -326,7 +336,11 @@ impl Store {
         let deadlines = [
             self.background.deadline(&self.queue, &self.cx),
             self.index_reads.retry_at(),
-            self.discards.deadline(self.admission.capacity(), &self.cx),
+            if self.wipes.is_running() {
+                self.wipes.deadline(&self.cx)
+            } else {
+                self.discards.deadline(self.admission.capacity(), &self.cx)
+            },
         ];
         if self.is_fenced() { None } else { earliest(deadlines) }
     }
@@ -413,6 +427,14 @@ impl Store {
     pub fn discard_free_space(&mut self) {
         self.is_settled = false;
         self.cx.state.space.forget_discards();
+    }
+
+    /// Replaces the orders to overwrite the remains of deleted layers, and returns the progress of
+    /// each. A store forgets both when it is closed.
+    pub fn wipe(&mut self, orders: &[WipeOrder]) -> Vec<WipeProgress> {
+        self.is_settled = false;
+        self.wipes.set_orders(&orders.iter().copied().collect());
+        orders.iter().map(|order| self.wipes.progress(*order, &self.cx)).collect()
     }
 
     /// Sets the volumes whose data is packed once it has not changed for `age_ms` milliseconds. What

@@ -18,3 +18,4 @@ mod resync_lists;
 mod space;
 mod splits;
 mod state_backup;
+mod wipes;

@@ -179,6 +179,9 @@ impl Admission {
             assert!(draft.count > 0, "a single op always fits in a batch");
             return Verdict::Wait;
         }
+        if logs.data.is_withheld(cells) {
+            return Verdict::Wait;
+        }
         let dirty = &cx.state.dirty;
         let over_budget = dirty.bytes() + inline * BLOCK_BYTES as u64 > cx.budget.dirty_bytes;
         if cells + OPEN_CELLS > logs.data.room() || (over_budget && !dirty.is_empty()) {

@@ -15,6 +15,7 @@ mod secrets;
 mod state;
 mod status;
 mod tie_break;
+mod wipes;
 
 use shoal_control::{
     ControlError, Empty, ErrorCode, PROTOCOL_VERSION, Request, Responder, params, reply,
@@ -75,6 +76,7 @@ impl Supervisor {
             Request::ListDisks(_, to) => to.answer(Ok(reporter.disk_list())),
             Request::CheckDisk(p, to) => to.answer(integrity.check_disk(p.disk_id, disks.stores())),
             Request::PaceScrubs(pace, to) => integrity.pace_scrubs(pace, to, disks.stores()),
+            Request::WipeDisk(params, to) => wipes::order(&params, to, disks.stores()),
             Request::ResizeDisk(params, to) => disks.resize(&params, to),
             Request::RemoveDisk(params, to) => disks.remove(params.disk_id, to),
             Request::AddCache(params, to) => disks.add_cache(params, to),

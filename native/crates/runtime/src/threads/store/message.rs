@@ -9,7 +9,10 @@ use bytes::Bytes;
 use shoal_engine::member::{AuditOutcome, JoinFailure, ResyncNeeded, VolumeChains};
 use shoal_meta::local::{CompressedVolumes, SavedState};
 use shoal_meta::state::DiskClass;
-use shoal_store::{BadBlock, Budget, DIRECT_BLOCKS_MIN, GrowError, MapOrder, MapRefused, Stats};
+use shoal_store::{
+    BadBlock, Budget, DIRECT_BLOCKS_MIN, GrowError, MapOrder, MapRefused, Stats, WipeOrder,
+    WipeProgress,
+};
 use shoal_types::split::PgMapping;
 use shoal_types::{DiskId, LayerId, PgEpoch, PgId, PgView, Request, Reservation, VolumeId};
 
@@ -78,6 +81,8 @@ pub enum StoreMessage {
     ForgetLayer(LayerId),
     /// Drops what the member still records about a deleted volume.
     ForgetVolume(VolumeId),
+    /// Replaces the orders to overwrite the remains of deleted layers, and reports their progress.
+    Wipe { orders: Vec<WipeOrder>, answer: Box<dyn FnOnce(Vec<WipeProgress>) + Send> },
     /// Requests [`StoreNotice::Contents`].
     ListContents,
     /// A message for the links through which this store reads from other stores.

@@ -343,6 +343,7 @@ impl StoreThread {
             StoreMessage::ForgetVolume(volume) => {
                 self.member_events.push(MemberEvent::ForgetVolume { volume });
             }
+            StoreMessage::Wipe { orders, answer } => answer(self.store.wipe(&orders)),
             StoreMessage::ListContents => self.list_contents(),
             StoreMessage::Link(message) => {
                 self.network.on_message(message, self.now_us, &mut self.reactor);

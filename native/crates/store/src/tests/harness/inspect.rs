@@ -59,7 +59,7 @@ impl Rig {
         let used = self.store.stats().cells_total - state.space.free();
         let on_log = self.store.cx.layout.pages.map_or(0, |pages| pages.cells);
         let used = used + on_log - state.space.free_on_log();
-        let discarding = self.store.discards.withheld_cells();
+        let discarding = self.store.discards.withheld_cells() + self.store.wipes.withheld_cells();
         let owned = (owners.len() + discarding) as u64 + state.space.quarantined();
         if used != owned {
             return Err(format!("{used} cells are used, but {owned} have an owner"));

@@ -261,11 +261,11 @@ impl Rig {
     }
 
     /// Completes one disk command. If none is in flight, it ends the pause of a paced fold, of a
-    /// page read or of packing, or else returns false.
+    /// page read, of packing or of a wipe, or else returns false.
     pub fn step(&mut self, rng: &mut SeededRng) -> bool {
-        let Store { background, queue, index_reads, cx, .. } = &*self.store;
+        let Store { background, queue, index_reads, wipes, cx, .. } = &*self.store;
         let pause = background.pacing_deadline(queue, cx).or(index_reads.retry_at());
-        let pause = pause.or(background.packer.pause(cx.now_ms));
+        let pause = pause.or(background.packer.pause(cx.now_ms)).or(wipes.deadline(cx));
         match (self.disk.complete_one(rng), pause) {
             (Some((id, bytes)), _) => self.store.on_io(id, Ok(bytes)),
             (None, Some(due_ms)) => self.store.tick(due_ms),
