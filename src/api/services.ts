@@ -63,6 +63,7 @@ import type { NbdExports } from '../services/volume/nbd-exports.ts'
 import type { RecycleBin } from '../services/volume/recycle-bin.ts'
 import type { Scrubs } from '../services/volume/scrubs.ts'
 import type { VolumeSearch } from '../services/volume/search.ts'
+import type { ShrinkRequest } from '../services/volume/shrink.ts'
 import type { Snapshots } from '../services/volume/snapshots/snapshots.ts'
 import type { ProjectMeter } from '../services/volume/space/project-meter.ts'
 import type { SpaceWatch } from '../services/volume/space/watch.ts'
@@ -109,7 +110,7 @@ export interface Services extends FloatingOperations {
   alertUrls: SealedUrls
   volumeSearch: VolumeSearch
   volumes: Volumes
-  shrink: (request: { name: string; size: number; signal: AbortSignal }) => Promise<void>
+  shrink: (request: ShrinkRequest) => Promise<void>
   spaceWatch: SpaceWatch
   scrubSchedule: ScrubSchedule
   compression: Compression

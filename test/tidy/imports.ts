@@ -26,7 +26,13 @@ const allowedImports: Record<string, readonly string[]> = {
   ublk: [...clusterState, 'filesystems', 'native'],
 
   'services/cluster': [...clusterState, 'placement'],
-  'services/volume': [...clusterState, 'native', 'placement', 'services/cluster'],
+  'services/volume': [
+    ...clusterState,
+    'filesystems/content-size',
+    'native',
+    'placement',
+    'services/cluster',
+  ],
   'services/monitoring': [...clusterState, 'services/cluster'],
   'services/remote-api': [
     ...clusterState,

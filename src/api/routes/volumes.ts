@@ -241,11 +241,21 @@ export const volumeRoutes = {
       role: 'operator',
       summary: 'Give back the end of a volume that is not in use, if it holds no data',
       params: ByName,
-      body: Type.Object({ size: Type.Integer({ description: 'bytes' }) }),
+      body: Type.Object({
+        size: Type.Integer({ description: 'bytes' }),
+        force: Type.Optional(
+          Type.Boolean({ description: 'shrink even if the format of the content is unknown' }),
+        ),
+      }),
       reply: VolumeSchema,
     },
     async ({ services, params, body, signal }) => {
-      await services.shrink({ name: params.name, size: body.size, signal })
+      await services.shrink({
+        name: params.name,
+        size: body.size,
+        force: body.force === true,
+        signal,
+      })
       return services.volumes.show(params.name, false)
     },
   ),

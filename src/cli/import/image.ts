@@ -4,6 +4,7 @@
 import { open, realpath, stat } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { ShoalError } from '../../common/errors.ts'
+import type { PartitionTable } from '../../filesystems/partition-table.ts'
 import { containerOf } from '../transfer.ts'
 import { refuseDamaged } from './damage.ts'
 import { foreignFormatError } from './foreign-formats.ts'
@@ -17,7 +18,7 @@ import {
   redact,
   sectorBytes,
 } from './layers.ts'
-import { type PartitionTable, readPartitionTable } from './partition-table.ts'
+import { readPartitionTable } from './partition-table.ts'
 import { nodeName, run } from './programs.ts'
 import { SourceGuard } from './source-guard.ts'
 

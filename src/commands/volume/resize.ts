@@ -18,8 +18,8 @@ export default class VolumeResize extends ShoalCommand {
     'device. If the device cannot grow while it is attached, the file system grows at its next ' +
     'mount. A size beyond what the pool can hold requires confirmation.\n\n' +
     'With --shrink, a volume that is not in use gives back its end, provided that this holds no ' +
-    'data and no snapshot is larger than the new size. A file system or partition table that ' +
-    'already spans the end is unusable until the volume has grown again.'
+    'data and no snapshot is larger than the new size. Shrink its file system or partitions ' +
+    'first. If Shoal does not know the format of its content, such as LUKS, it needs --force.'
   static override examples = [
     '<%= config.bin %> volume resize db0 200GiB',
     '<%= config.bin %> volume resize db0 +10GiB',
@@ -33,6 +33,10 @@ export default class VolumeResize extends ShoalCommand {
     ...ifIdFlag,
     ...confirmFlags,
     shrink: Flags.boolean({ description: 'allow a smaller size, if no data lies beyond it' }),
+    force: Flags.boolean({
+      description: 'shrink even if the format of the content is unknown',
+      dependsOn: ['shrink'],
+    }),
   }
 
   async run(): Promise<void> {
@@ -44,7 +48,10 @@ export default class VolumeResize extends ShoalCommand {
     const size = await parseNewSize(args.size, async () => before.size)
     const request = { params, body: { size }, ifId: flags['if-id'] }
     if (flags.shrink && size < before.size) {
-      const shrunk = await api.call('volume.shrink', request)
+      const shrunk = await api.call('volume.shrink', {
+        ...request,
+        body: { size, force: flags.force === true },
+      })
       return this.print(flags.json, shrunk, () => formatVolume(shrunk))
     }
     // A thick volume that does not fit is refused.

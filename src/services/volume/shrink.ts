@@ -1,11 +1,12 @@
 // Implements `shoal volume resize --shrink` (docs/internals/snapshots.md). It checks through the volume's
-// head that the end holds no data. The cluster accepts the new size only if the volume has not been
-// attached since.
+// head that the end holds no data, and belongs to no file system or partition table. The cluster accepts the
+// new size only if the volume has not been attached since.
 
 import { ShoalError } from '../../common/errors.ts'
 import { formatExactSize, formatSize } from '../../common/units.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState, SnapshotRecord, VolumeRecord } from '../../data/state.ts'
+import { contentOf, contentStartBytes } from '../../filesystems/content-size.ts'
 import { refuseIfAttached } from '../../state/exports/held-elsewhere.ts'
 import { findVolume, fullName, parentOf } from '../../state/lookups.ts'
 import { backupSchedulesIn, jobBuildingOn, titleOf } from '../../state/schedules/records.ts'
@@ -16,14 +17,23 @@ import { checkSize } from './volumes.ts'
 
 const blockBytes = 4096
 
+/** A request to shrink a volume to `size` bytes. */
+export interface ShrinkRequest {
+  name: string
+  size: number
+  /** Whether the operator vouches that content of an unknown format fits. */
+  force: boolean
+  signal: AbortSignal
+}
+
 /**
  * Reduces a volume to `size` bytes.
- * @throws ShoalError `would_lose_data` if there is data beyond that; `busy` if the volume is in use;
+ * @throws ShoalError `would_lose_data` if there is data or a file system beyond that, or may be; `busy` if the volume is in use;
  *   `refused` if a snapshot is larger.
  */
 export async function shrinkVolume(
   { cluster, transfers }: { cluster: ClusterPort; transfers: Pick<Transfers, 'findData'> },
-  { name, size, signal }: { name: string; size: number; signal: AbortSignal },
+  { name, size, force, signal }: ShrinkRequest,
 ): Promise<void> {
   const state = await cluster.state()
   const volume = findVolume(state, name)
@@ -35,11 +45,25 @@ export async function shrinkVolume(
   refuseIfAttached(state, volume)
   refuseIfConverting(state, volume)
   refuseLargerLayers(state, volume, size)
-  const { offset, generation } = await transfers.findData(volume.id, size, signal)
+  const found = await transfers.findData(volume.id, size, contentStartBytes, signal)
+  const { offset, start, generation } = found
+  const content = contentOf(start, volume.block_size)
+  if (content && content.bytes > size) {
+    throw new ShoalError('would_lose_data', `${name} holds ${content.title} that does not fit`, {
+      why: `it needs ${formatExactSize(content.bytes)}, and would be unusable in ${formatExactSize(size)}`,
+      next: 'shrink it first with its own tools; or copy the data to a smaller volume',
+    })
+  }
   if (offset !== null) {
     throw new ShoalError('would_lose_data', `${name} holds data beyond ${formatSize(size)}`, {
       why: `the first such block is at byte ${offset}`,
       next: `shrink what uses that range and ${discardAdvice(volume, size)}; or copy the data to a smaller volume`,
+    })
+  }
+  if (!content && !force && start.some(byte => byte !== 0)) {
+    throw new ShoalError('would_lose_data', `the content of ${name} may not fit`, {
+      why: 'Shoal cannot tell the size of its format, as with LUKS or the data of an application',
+      next: `make sure that it fits in ${formatExactSize(size)}, and add --force`,
     })
   }
   await cluster.propose({ type: 'shrink_volume', volume: volume.id, size_bytes: size, generation })

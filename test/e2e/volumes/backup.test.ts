@@ -11,6 +11,7 @@ import { before } from '../../helpers/before.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
 import { apiOf, createVolume, exportAt } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { installedProgram } from '../../helpers/debian.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { shoalPath } from '../../helpers/run-shoal.ts'
 import { until } from '../../helpers/until.ts'
@@ -48,6 +49,23 @@ test.after(() => demo.down())
 test('a full stream creates a copy of its snapshot', async () => {
   await sh('"$0" snapshot send src@a | "$0" snapshot receive dst --policy one')
   await onVolume('dst@a', ...contentOfA)
+})
+
+test('a stream may be compressed by pzstd, which begins with a skippable frame', async () => {
+  const pzstd = installedProgram('zstd', '/usr/bin/pzstd')
+  await sh(`"$0" snapshot send src@a | ${pzstd} -c | "$0" snapshot receive packed --policy one`)
+  await onVolume('packed@a', ...contentOfA)
+})
+
+test('a volume does not shrink below its file system', async () => {
+  const image = join(demo.dir, 'ext2')
+  await tool('/sbin/mke2fs', '-q', '-b', '4096', '-N', '16', image, '12M')
+  await createVolume(api(), 'fs', 2 ** 24, 'one')
+  await onVolume('fs', `write -s ${image} 0 1M`)
+  const shrink = (size: string) =>
+    demo.shoal('p1', 'volume', 'resize', 'fs', size, '--shrink', '--force')
+  assert.match((await shrink('8MiB')).stderr, 'an ext file system that does not fit')
+  assert.match((await shrink('12MiB')).stdout, /size +12MiB/)
 })
 
 test('a restarted peer undoes the receive that its crash interrupted', async () => {

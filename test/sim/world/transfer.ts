@@ -34,10 +34,16 @@ class Channel {
   }
 }
 
-/** The methods for files and images serve only the CLI. */
+/** The methods for files and images serve only the CLI, and no actor shrinks a volume. */
 type JobTransfer = Omit<
   Transfer,
-  'copyRanges' | 'forward' | 'imageDigest' | 'openImage' | 'streamImage' | 'writeImage'
+  | 'copyRanges'
+  | 'forward'
+  | 'imageDigest'
+  | 'openImage'
+  | 'readStart'
+  | 'streamImage'
+  | 'writeImage'
 >
 
 /** One comparison, digest, send or receive. */

@@ -37,6 +37,16 @@ pub fn measure(
     Ok(totals)
 }
 
+/// Returns the first `bytes` of an export, or all of a smaller one.
+///
+/// # Errors
+/// [`Error::Export`] if the export cannot be read.
+pub fn read_start(job: &Job, export: &Export, bytes: u32) -> Result<Vec<u8>, Error> {
+    let mut client = job.open(export, None)?;
+    client.start_read(0, client.size().min(bytes.into()) as u32)?;
+    Ok(client.complete()?.expect("a read is in flight").data)
+}
+
 impl Totals {
     fn add(&mut self, change: Change) {
         if change.is_zero {

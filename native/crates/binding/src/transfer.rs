@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
-use napi::bindgen_prelude::{Either, Result, spawn_blocking};
+use napi::bindgen_prelude::{Buffer, Either, Result, spawn_blocking};
 use napi_derive::napi;
 use shoal_backup::stream::{Origin, Reader, StreamError};
 use shoal_backup::{
@@ -189,6 +189,17 @@ impl Transfer {
             changes.take(limit as usize).map(|change| Ok(change?.into())).collect()
         })
         .await
+    }
+
+    /// Returns the first bytes of an export; see [`shoal_backup::read_start`].
+    #[napi]
+    pub async fn read_start(
+        &self,
+        export: TransferExport,
+        bytes: u32,
+    ) -> Result<Either<Buffer, TransferFailure>> {
+        run(&self.job, move |job| Ok(shoal_backup::read_start(job, &export.into(), bytes)?.into()))
+            .await
     }
 
     /// Returns the byte from which an interrupted `receive` can resume.

@@ -114,20 +114,21 @@ export class Transfers {
   }
 
   /**
-   * Returns the first byte from `offset` on that holds data in a volume that is not in use, or null.
-   * The result stays true while the volume has the returned generation.
+   * Returns the first byte from `offset` on that holds data in a volume that is not in use, or null,
+   * and its first `startBytes`. The result stays true while the volume has the returned generation.
    * @throws ShoalError `busy` if the volume is attached or exported meanwhile.
    */
-  findData(volume: number, offset: number, signal: AbortSignal) {
+  findData(volume: number, offset: number, startBytes: number, signal: AbortSignal) {
     return this.sessions.run(signal, async id => {
       const lock = await this.sessions.export(id, volume)
       const locked = await this.#ownedVolume(id, lock)
       const exported = this.#exportOf(canonicalName(locked))
       const firstRange = (transfer: Transfer) => transfer.changes(exported, null, offset, 1)
       const [first] = unwrap(await withTransfer(signal, firstRange))
+      const start = unwrap(await withTransfer(signal, one => one.readStart(exported, startBytes)))
       await this.#ownedVolume(id, lock)
       // The end of this attachment raises the generation once.
-      return { offset: first?.offset ?? null, generation: locked.generation + 1 }
+      return { offset: first?.offset ?? null, start, generation: locked.generation + 1 }
     })
   }
 
