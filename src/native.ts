@@ -119,6 +119,8 @@ export interface BackupObject {
   ): Promise<PackedPart | Failure>
   /** Returns the SHA-256 of the object as it is stored, without consuming it. */
   digest(): Promise<{ sha256: string } | Failure>
+  /** Returns the MD5 of the object as it is stored, without consuming it. */
+  md5(): Promise<Buffer | Failure>
   /**
    * Verifies the part, and moves its content `into` an empty one. The result has the `ranges` that it writes,
    * in ascending order, and the bytes of its `data`. Damage is a `bad_request`.
@@ -198,6 +200,8 @@ export interface Transfer {
     offset: number,
     limit: number,
   ): Promise<ChangedRange[] | Failure>
+  /** Returns the first `bytes` of the export, or all of a smaller one. */
+  readStart(source: TransferExport, bytes: number): Promise<Buffer | Failure>
   /** Hashes every byte of the export if `isRaw`, and otherwise its blocks that are not zeros. */
   digest(source: TransferExport, isRaw: boolean): Promise<{ sha256: string } | Failure>
   /** Zeroes the data of the export `within` some ascending ranges. */

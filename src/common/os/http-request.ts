@@ -1,9 +1,9 @@
-// Sends the HTTP requests of the control process to other people's services, with one rule for proxies:
-// `HTTPS_PROXY` applies to https URLs, `HTTP_PROXY` to http URLs, and `NO_PROXY` lists the exceptions. The global
-// `fetch` is not used, because it ignores those variables and refuses the ports that browsers block.
+// Sends the HTTP requests of the control process to other people's services, through the proxy that `proxyFor`
+// chooses. The global `fetch` is not used, because it ignores proxies and refuses the ports that browsers block.
 import { once } from 'node:events'
 import * as http from 'node:http'
 import * as https from 'node:https'
+import { proxyFor } from './proxy.ts'
 
 /** One request, and how its server is reached. */
 export interface OutgoingRequest {
@@ -29,7 +29,8 @@ export async function sendRequest(
   { method, headers, body, signal, ca, proxy }: OutgoingRequest,
 ): Promise<http.IncomingMessage> {
   const { Agent, request } = url.startsWith('https:') ? https : http
-  const proxyEnv = proxy ? { HTTPS_PROXY: proxy, HTTP_PROXY: proxy } : process.env
+  const chosen = proxy || proxyFor(url)
+  const proxyEnv = { HTTPS_PROXY: chosen, HTTP_PROXY: chosen }
   const agent = new Agent({ proxyEnv, timeout: tunnelMs })
   const outgoing = request(url, { method, headers, signal, agent, ca: ca ?? undefined })
   // The wait below reports a failure. One that follows an abort has no other listener.

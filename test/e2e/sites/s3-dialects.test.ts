@@ -1,5 +1,6 @@
 // Runs the S3 client against imitations of servers that depart from Amazon's, on loopback. Each test names
 // what it imitates. garage.long.test.ts runs the real Garage.
+import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -188,6 +189,38 @@ test('an upload omits its checksum header if the server rejects it', async () =>
     await put(bucket)
     await put(bucket)
     assert.is(requests.length, 3)
+  }
+})
+
+// Amazon's "PutObject" requires Content-MD5 or a checksum for an object with a lock.
+test('an upload without a checksum header has its MD5', async () => {
+  const digests: unknown[] = []
+  const { bucket } = await serve(({ headers }, response) => {
+    if (headers['x-amz-sdk-checksum-algorithm']) return refuse(response, 501, 'NotImplemented')
+    digests.push(headers['content-md5'])
+    response.end()
+  })
+  await put(bucket, 3)
+  await put(bucket, 70_000)
+  const md5Of = (bytes: number) => createHash('md5').update('x'.repeat(bytes)).digest('base64')
+  assert.equal(digests, [md5Of(3), md5Of(70_000)])
+})
+
+test('a bucket uses the proxy of the environment, unless NO_PROXY covers it', async () => {
+  const proxy = createServer().on('connect', (_, socket) => socket.end('HTTP/1.1 407 No\r\n\r\n'))
+  await once(proxy.listen(0, '127.0.0.1'), 'listening')
+  process.env.HTTP_PROXY = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`
+  const isDirect = async (exceptions: string) => {
+    process.env.NO_PROXY = exceptions
+    const { bucket, requests } = await serve((_, response) => response.end())
+    await put(bucket).catch(() => undefined)
+    return requests.length > 0
+  }
+  try {
+    assert.equal([await isDirect('127.0.0.0/8'), await isDirect('127.0.0.1:1')], [true, false])
+  } finally {
+    for (const name of ['HTTP_PROXY', 'NO_PROXY']) delete process.env[name]
+    proxy.close()
   }
 })
 

@@ -80,6 +80,10 @@ export class SimObject implements BucketObject {
     return { sha256: hash('sha256', this.#body) }
   }
 
+  async md5() {
+    return hash('md5', this.#body, 'buffer')
+  }
+
   async unpack(expected: Parameters<BackupObject['unpack']>[0], into: SimPart) {
     const [text, digest] = [this.text() ?? '', digestOf(this.#body)]
     const { identity, start, end } = expected

@@ -31,7 +31,8 @@ pub fn decompressed<'a>(
 ) -> Result<Box<dyn Read + Send + 'a>, StreamError> {
     let mut start = Vec::new();
     input.by_ref().take(MAGIC.len() as u64).read_to_end(&mut start)?;
-    let is_compressed = start == MAGIC;
+    // pzstd begins with a skippable frame (RFC 8878, section 3.1.2).
+    let is_compressed = start == MAGIC || matches!(start[..], [0x50..=0x5F, 0x2A, 0x4D, 0x18]);
     let input = Cursor::new(start).chain(input);
     Ok(if is_compressed { Box::new(zstd::Decoder::new(input)?) } else { Box::new(input) })
 }

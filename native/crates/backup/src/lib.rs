@@ -16,7 +16,6 @@ mod image_server;
 mod job;
 mod object_io;
 mod part;
-mod proxy;
 mod raw_image;
 mod receive;
 mod send;
@@ -24,7 +23,7 @@ pub mod stream;
 
 pub use age::Identity;
 pub use buffer::Buffer;
-pub use changed_data::measure;
+pub use changed_data::{measure, read_start};
 pub use changes::{Change, Changes};
 pub use channel::Channel;
 pub use compression::{compressed, decompressed};

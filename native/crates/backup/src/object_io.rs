@@ -11,7 +11,6 @@ use crc_fast::CrcAlgorithm;
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 use ureq::{Agent, Proxy, http};
 
-use crate::proxy::proxy_for;
 use crate::{Buffer, Job, PART_BYTES_MAX};
 
 /// A file is written in pieces of this size, so that a slow server shows progress.
@@ -50,29 +49,15 @@ pub fn crc32(bytes: &[u8]) -> u32 {
 
 /// A pool of connections. Clones share it.
 #[derive(Clone)]
-pub struct HttpClient {
-    /// For `http://` URLs, which may have another proxy than those of `https://`.
-    plain: Agent,
-    secure: Agent,
-}
+pub struct HttpClient(Agent);
 
 impl HttpClient {
     /// Creates a client. `ca` has the certificates to trust, in PEM format. Without the URL of a
-    /// `proxy`, `HTTPS_PROXY` applies to https URLs and `HTTP_PROXY` to http URLs, except for the
-    /// hosts in `NO_PROXY`.
+    /// `proxy`, it connects directly, whatever the environment says.
     ///
     /// # Errors
     /// If `proxy` is no valid URL.
     pub fn new(ca: &str, proxy: Option<&str>) -> io::Result<Self> {
-        Self::in_environment(ca, proxy, &|name| std::env::var(name).ok())
-    }
-
-    /// Like [`Self::new`], with the variables that `lookup` returns.
-    pub(crate) fn in_environment(
-        ca: &str,
-        proxy: Option<&str>,
-        lookup: &impl Fn(&str) -> Option<String>,
-    ) -> io::Result<Self> {
         let proxy = proxy.map(Proxy::new).transpose().map_err(ureq::Error::into_io)?;
         let certificates = parse_pem(ca.as_bytes()).filter_map(|item| match item {
             Ok(PemItem::Certificate(certificate)) => Some(certificate),
@@ -84,20 +69,17 @@ impl HttpClient {
             )
             .root_certs(RootCerts::new_with_certs(&certificates.collect::<Vec<_>>()))
             .build();
-        let agent_for = |scheme: &str| {
-            Agent::config_builder()
-                .tls_config(tls.clone())
-                .proxy(proxy.clone().or_else(|| proxy_for(scheme, lookup)))
-                .http_status_as_error(false)
-                .max_redirects(0)
-                .max_idle_connections_per_host(IDLE_CONNECTIONS_MAX)
-                .timeout_connect(Some(STALL_TIMEOUT))
-                .timeout_per_read(Some(STALL_TIMEOUT))
-                .timeout_per_write(Some(STALL_TIMEOUT))
-                .build()
-                .new_agent()
-        };
-        Ok(Self { plain: agent_for("http"), secure: agent_for("https") })
+        let config = Agent::config_builder()
+            .tls_config(tls)
+            .proxy(proxy)
+            .http_status_as_error(false)
+            .max_redirects(0)
+            .max_idle_connections_per_host(IDLE_CONNECTIONS_MAX)
+            .timeout_connect(Some(STALL_TIMEOUT))
+            .timeout_per_read(Some(STALL_TIMEOUT))
+            .timeout_per_write(Some(STALL_TIMEOUT))
+            .build();
+        Ok(Self(config.new_agent()))
     }
 
     /// Sends a request, and returns the reply. Only a PUT has a body.
@@ -110,7 +92,7 @@ impl HttpClient {
     ) -> io::Result<HttpReply> {
         let request = http::Request::builder().method(method).uri(url);
         let request = headers.iter().fold(request, |all, (name, value)| all.header(name, value));
-        let agent = if url.starts_with("https:") { &self.secure } else { &self.plain };
+        let agent = &self.0;
         let reply = if method == "PUT" {
             agent.run(request.body(body).map_err(io::Error::other)?)
         } else {

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use aws_lc_rs::digest::{SHA256, digest};
+use md5::{Digest, Md5};
 use napi::bindgen_prelude::{Buffer, Either, Result};
 use napi_derive::napi;
 use shoal_backup::stream::{Origin, StreamError};
@@ -191,6 +192,13 @@ impl BackupObject {
     pub async fn digest(&self) -> Result<Either<ContentDigest, TransferFailure>> {
         let slot = self.bytes.clone();
         run(&self.job, move |_| Ok(ContentDigest { sha256: sha256(&lock(&slot)) })).await
+    }
+
+    /// Returns the MD5 of the object as it is stored, for the header `Content-MD5`.
+    #[napi]
+    pub async fn md5(&self) -> Result<Either<Buffer, TransferFailure>> {
+        let slot = self.bytes.clone();
+        run(&self.job, move |_| Ok(Md5::digest(&lock(&slot)[..]).to_vec().into())).await
     }
 
     /// Verifies the object as a part, and moves its content into `part`; see [`PartContent::unpack`].

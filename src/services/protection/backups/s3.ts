@@ -4,6 +4,7 @@ import { getCACertificates } from 'node:tls'
 import { Backoff } from '../../../common/backoff.ts'
 import { sleep, systemClock } from '../../../common/clock.ts'
 import { ShoalError } from '../../../common/errors.ts'
+import { proxyFor } from '../../../common/os/proxy.ts'
 import type { BackupPlace } from '../../../data/state.ts'
 import {
   type BackupObject,
@@ -119,8 +120,9 @@ export class S3Bucket implements Bucket, ExclusiveBucket {
     this.#takesUnsignedBodies = this.#url.startsWith('https:')
     const trusted = () =>
       place.ca ?? [...getCACertificates('default'), ...getCACertificates('system')].join('\n')
-    const needsTrust = [this.#url, access.proxy].some(url => url?.startsWith('https:'))
-    this.#connections = new (native().HttpConnections)(needsTrust ? trusted() : '', access.proxy)
+    const proxy = access.proxy ?? proxyFor(this.#url)
+    const needsTrust = [this.#url, proxy].some(url => url?.startsWith('https:'))
+    this.#connections = new (native().HttpConnections)(needsTrust ? trusted() : '', proxy)
   }
 
   /**
@@ -156,12 +158,12 @@ export class S3Bucket implements Bucket, ExclusiveBucket {
     const send = async (headers: Record<string, string>) => {
       await this.call({ method: 'PUT', key, headers: { ...headers, ...more } }, object)
     }
-    if ('sha256' in content) return this.#withDigest(content.sha256, send)
+    if ('sha256' in content) return this.#withDigest(object, content.sha256, send)
     if (this.#takesUnsignedBodies) {
       const refusal = await send(checksumHeaders(content.crc32)).catch(refusalIn)
       if (!refusal) return
     }
-    await this.#withDigest(unwrap(await object.digest()).sha256, send)
+    await this.#withDigest(object, unwrap(await object.digest()).sha256, send)
     // The server or the policy of the bucket accepts only this form.
     this.#takesUnsignedBodies = false
   }
@@ -171,24 +173,31 @@ export class S3Bucket implements Bucket, ExclusiveBucket {
    * condition, and the result is then always true.
    */
   create(key: string, object: BackupObject, { sha256 }: ObjectContent): Promise<boolean> {
-    return this.#withDigest(sha256, digest => {
+    return this.#withDigest(object, sha256, digest => {
       const headers = { ...digest, 'if-none-match': '*' }
       return this.call({ method: 'PUT', key, headers }, object, ['PreconditionFailed'])
     })
   }
 
-  /** Runs an upload whose signature covers its SHA-256, and omits the checksum if the server rejects that. */
+  /**
+   * Runs an upload whose signature covers its SHA-256. If the server rejects the checksum, the upload has
+   * `Content-MD5` instead, because object lock needs one of them, and not every server checks that SHA-256.
+   */
   async #withDigest<T>(
+    object: BackupObject,
     sha256: string,
     upload: (headers: Record<string, string>) => Promise<T>,
   ): Promise<T> {
-    const plain = { 'x-amz-content-sha256': sha256 }
-    if (!this.#takesChecksums) return upload(plain)
+    const uploadWithMd5 = async () => {
+      const md5 = unwrap(await object.md5()).toString('base64')
+      return upload({ 'x-amz-content-sha256': sha256, 'content-md5': md5 })
+    }
+    if (!this.#takesChecksums) return uploadWithMd5()
     try {
       return await upload(digestHeaders(sha256))
     } catch (thrown) {
       if (!isUnsupportedRequest(thrown)) throw thrown
-      const result = await upload(plain).catch(again => {
+      const result = await uploadWithMd5().catch(again => {
         // The checksum was not the cause, unless this failure may pass.
         throw again instanceof ShoalError && again.code === 'refused' ? thrown : again
       })
