@@ -52,8 +52,11 @@ export interface Route<P = unknown, Q = unknown, B = unknown, R = unknown> {
   onlyAdds?: boolean
   /** Whether the change has already been made. Such a request returns null, and is not audited. */
   isRepeated?: (input: RouteInput<P, Q, B>) => Promise<boolean>
-  /** The route decrypts credentials, so a peer that is no voter forwards it to one. */
-  needsVoter?: boolean
+  /**
+   * The route decrypts credentials, so a peer that is no voter forwards it to one. With `no_witness` they
+   * are those of a backup target, so a witness does that too.
+   */
+  needsVoter?: boolean | 'no_witness'
   params?: TSchema
   query?: TSchema
   body?: TSchema
@@ -72,7 +75,7 @@ interface Schemas<P, Q, B, R> {
   isReadOnly?: boolean
   onlyAdds?: boolean
   isRepeated?: (input: RouteInput<In<P>, In<Q>, In<B>>) => Promise<boolean>
-  needsVoter?: boolean
+  needsVoter?: boolean | 'no_witness'
   params?: P
   query?: Q
   body?: B
@@ -153,7 +156,7 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
       config: {
         role,
         operation: name,
-        needsVoter: route.needsVoter === true,
+        needsVoter: route.needsVoter ?? false,
         ...(isChange ? { change: name } : {}),
       },
       schema: {

@@ -100,13 +100,18 @@ export class SiteServices {
     this.#runner = new JobRunner(context, state => planners.flatMap(one => one.jobs(state)))
   }
 
-  /** Returns the name of a voter that can decrypt credentials, unless this peer is one. */
-  async voterToAsk(): Promise<string | undefined> {
+  /**
+   * Returns the name of a voter that can decrypt credentials, unless this peer is one. A witness cannot
+   * decrypt those of backup targets.
+   */
+  async voterToAsk(opensTarget: boolean): Promise<string | undefined> {
     const self = this.#context.selfId()
     if (self === null) return undefined
     const state = await this.#context.cluster.state()
-    const voter = state.voters.includes(self) ? null : runnerOf(state, `peer-${self}`)
-    return voter === null ? undefined : peerName(state, voter)
+    const isWitness = state.peers.some(peer => peer.id === self && peer.witness)
+    if (state.voters.includes(self) && !(opensTarget && isWitness)) return undefined
+    const voter = runnerOf(state, `peer-${self}`)
+    return voter === null || voter === self ? undefined : peerName(state, voter)
   }
 
   /** Offers the channel from which a remote client reads the stream of a transfer. */
@@ -156,6 +161,7 @@ export class SiteServices {
     this.obligations.start(loops)
     this.tieBreaker.start(loops)
     this.backupExports.start(loops)
+    this.targets.secrets.start(loops)
   }
 
   /**
@@ -168,6 +174,7 @@ export class SiteServices {
     this.obligations.wake()
     this.tieBreaker.wake()
     this.backupExports.wake()
+    this.targets.secrets.wake()
     // Without a data process, the streams have lost their exports anyway.
     this.receiver.interruptObsolete().catch(() => undefined)
   }
@@ -178,6 +185,7 @@ export class SiteServices {
     this.obligations.stop()
     this.tieBreaker.stop()
     this.backupExports.stop()
+    this.targets.secrets.stop()
     this.channels.stop()
   }
 }

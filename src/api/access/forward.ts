@@ -8,7 +8,7 @@ import { throwIfTokenEnded } from './request-signal.ts'
 declare module 'fastify' {
   interface FastifyContextConfig {
     /** Whether only a voter can run this request, so that other peers forward it to one. */
-    needsVoter?: boolean
+    needsVoter?: boolean | 'no_witness'
   }
 }
 
@@ -17,7 +17,9 @@ export function forwardRequests(app: FastifyInstance, services: Services): void 
   app.addHook('preValidation', async (request, reply) => {
     const { headers, routeOptions, method, url, caller } = request
     const needsVoter = routeOptions.config.needsVoter && caller.via === null
-    const peer = headers[peerHeader] ?? (needsVoter ? await services.sites.voterToAsk() : undefined)
+    const opensTarget = routeOptions.config.needsVoter === 'no_witness'
+    const peer =
+      headers[peerHeader] ?? (needsVoter ? await services.sites.voterToAsk(opensTarget) : undefined)
     // All peers stream the same events, and only this one would notice a revoked token.
     const isServedHere =
       routeOptions.config.role === 'public' || routeOptions.url === eventStreamPath

@@ -177,7 +177,7 @@ export const backupRoutes = {
   'backup_target.add': define(
     {
       endpoint: 'POST /v1/backup-targets',
-      needsVoter: true,
+      needsVoter: 'no_witness',
       summary: 'Add a bucket or a directory for backups, after checking the access and the key',
       body: Type.Object({
         name: Name,
@@ -215,7 +215,7 @@ export const backupRoutes = {
   'backup_target.set': define(
     {
       endpoint: 'POST /v1/backup-targets/:name/key',
-      needsVoter: true,
+      needsVoter: 'no_witness',
       summary: 'Give a backup target without a key one, or decline that',
       params: Type.Object({ name: Name }),
       body: Type.Object(keyFields),
@@ -275,7 +275,7 @@ export const backupRoutes = {
   'backup.list': define(
     {
       endpoint: 'GET /v1/backup-targets/:name/backups',
-      needsVoter: true,
+      needsVoter: 'no_witness',
       summary: 'List the backups in a target, by volume and oldest first',
       params: Type.Object({ name: Name }),
       query: Type.Object({
@@ -394,7 +394,7 @@ export const backupRoutes = {
       endpoint: 'POST /v1/backup-schedules/preview',
       role: 'operator',
       isReadOnly: true,
-      needsVoter: true,
+      needsVoter: 'no_witness',
       summary: "Show which of this cluster's backups of a volume a retention would keep",
       body: Type.Object(retentionFields),
       reply: Type.Array(
@@ -411,7 +411,7 @@ export const backupRoutes = {
   'backup.pin': define(
     {
       endpoint: 'POST /v1/backups/pin',
-      needsVoter: true,
+      needsVoter: 'no_witness',
       summary: 'Protect a backup, by default the newest, and its group from deletion, or end that',
       body: Type.Object({ ...selector, pinned: Type.Boolean() }),
       reply: Type.Object({
@@ -457,7 +457,7 @@ export const backupRoutes = {
       endpoint: 'POST /v1/backups/verify',
       role: 'operator',
       isReadOnly: true,
-      needsVoter: true,
+      needsVoter: 'no_witness',
       summary: 'Read and check the objects of one backup, and of the earlier ones that are named',
       body: Type.Object({
         ...selector,
@@ -476,7 +476,7 @@ export const backupRoutes = {
     {
       endpoint: 'POST /v1/backups/test-restore',
       role: 'operator',
-      needsVoter: true,
+      needsVoter: 'no_witness',
       summary:
         "Start to restore a volume's newest backup into a scratch volume, and compare their digests",
       body: Type.Object({ target: Name, volume: Name }),
@@ -492,7 +492,7 @@ export const backupRoutes = {
   'backup.delete': define(
     {
       endpoint: 'POST /v1/backups/delete',
-      needsVoter: true,
+      needsVoter: 'no_witness',
       summary: 'Delete a backup and the later ones of its chain, or all backups of a volume',
       body: Type.Object({ ...selector, dry_run: Flag('only list what would be deleted') }),
       reply: Type.Object({ deleted: Type.Array(Type.String()) }),
@@ -505,7 +505,7 @@ export const backupRoutes = {
     {
       endpoint: 'POST /v1/backups/group-rollback',
       role: 'operator',
-      needsVoter: true,
+      needsVoter: 'no_witness',
       summary: 'Start to roll detached volumes back to their backups of one instant, all or none',
       body: Type.Object({
         target: Name,
@@ -533,7 +533,7 @@ export const backupRoutes = {
     {
       endpoint: 'POST /v1/backups/restore',
       role: 'operator',
-      needsVoter: true,
+      needsVoter: 'no_witness',
       summary: 'Start to restore a backup, by default the newest, into a volume or a snapshot',
       body: Type.Object({
         ...selector,

@@ -20,7 +20,7 @@ export const clusterRestoreRoutes = {
     {
       endpoint: 'GET /v1/backup-targets/:name/configurations/:cluster',
       role: 'admin',
-      needsVoter: true,
+      needsVoter: 'no_witness',
       summary: 'Read the newest configuration that a cluster has saved in a target',
       params: Type.Object({ name: Name, cluster }),
       reply: ConfigurationSchema,
@@ -67,7 +67,7 @@ export const clusterRestoreRoutes = {
   'mirror.adopt': define(
     {
       endpoint: 'POST /v1/mirrors/:name/adopt',
-      needsVoter: true,
+      needsVoter: 'no_witness',
       summary: "Become the primary of a lost cluster's mirror, with its restored volumes",
       params: Type.Object({ name: Name }),
       body: Type.Object({

@@ -89,15 +89,16 @@ function keyFor(seed: Uint8Array, purpose: string): Buffer {
   return Buffer.from(hkdfSync('sha256', seed, '', `shoal-site-1 ${purpose}`, 32))
 }
 
-function encrypt(seed: Uint8Array, plain: Buffer): string {
+/** Encrypts credentials with a key that is derived from `seed`. The result is in base64. */
+export function encrypt(seed: Uint8Array, plain: Buffer): string {
   const nonce = Buffer.from(systemRandom.hex(nonceBytes), 'hex')
   const cipher = createCipheriv(algorithm, keyFor(seed, 'credentials'), nonce)
   const body = [cipher.update(plain), cipher.final()]
   return Buffer.concat([nonce, cipher.getAuthTag(), ...body]).toString('base64')
 }
 
-/** Decrypts stored credentials. Returns null if `sealed` was encrypted for another authority. */
-function decrypt(seed: Uint8Array, sealed: string): Buffer | null {
+/** Decrypts stored credentials. Returns null if `sealed` was encrypted with another seed. */
+export function decrypt(seed: Uint8Array, sealed: string): Buffer | null {
   const key = keyFor(seed, 'credentials')
   const bytes = Buffer.from(sealed, 'base64')
   try {

@@ -45,6 +45,13 @@ import { checkReuseAfterMove } from './reused-names.ts'
 import type { S3Access, S3Bucket } from './s3.ts'
 import type { TargetSchema } from './schemas.ts'
 import {
+  copiesOf,
+  type KeyCopies,
+  storeCopies,
+  TargetSecretStore,
+  type TargetSecrets,
+} from './target-secrets.ts'
+import {
   checkKeyChoice,
   encryptedFolder,
   type KeyChoice,
@@ -84,20 +91,16 @@ export interface NewTarget extends KeyChoice {
 /** The address of a bucket or a directory, and the means to reach it. */
 export type NewPlace = Omit<NewTarget, 'name' | keyof KeyChoice | 'replace' | 'lock_ms' | 'as_of'>
 
-/** The content of a record's `sealed`. The key is in hex. */
-interface TargetSecrets {
-  s3: S3Access | null
-  key: string | null
-}
-
 /** The target service. */
 export class Targets {
+  readonly secrets: TargetSecretStore
   readonly #context: SiteContext
   /** The bucket and the manifests of each target that has been opened. They are replaced with the target. */
   readonly #buckets = new Map<string, { version: string; bucket: Bucket; cache: ManifestCache }>()
 
   constructor(context: SiteContext) {
     this.#context = context
+    this.secrets = new TargetSecretStore(context)
   }
 
   /**
@@ -106,7 +109,7 @@ export class Targets {
    * @throws ShoalError `exists`; `usage`; `refused` for wrong credentials or a wrong key; `not_found`.
    */
   async add(wanted: NewTarget, keptAs?: string): Promise<TargetView> {
-    const { cluster, secrets } = this.#context
+    const { cluster } = this.#context
     const name = checkName('target', wanted.name)
     const place = parsePlace(wanted)
     const state = await cluster.state()
@@ -145,7 +148,9 @@ export class Targets {
     const hasMoved = replaced && !(isSame && endpointOf(replaced.place) === endpointOf(place))
     const moved = hasMoved ? await archive.manifests.names('manifests/') : null
     if (moved) refuseLeavingExports(state, name, moved)
-    await secrets.store(own, sealed => this.#save({ ...target, sealed }, wanted, keptAs))
+    await this.secrets.store(own, (sealed, copies) =>
+      this.#save({ ...target, sealed }, copies, wanted, keptAs),
+    )
     if (replaced) await this.#reportShorterLock(replaced, target)
     // The findings on record are about another place, or about an earlier target of this name.
     if (!isSame) await new FindingLog(cluster, name).forget()
@@ -178,14 +183,19 @@ export class Targets {
     const { place } = target
     if (place.type === 'directory')
       await mkdir(join(place.path, encryptedFolder), { recursive: true, mode: 0o700 })
-    const { s3 } = await this.#secretsOf(target)
+    const { s3 } = await this.secrets.open(state, target)
     const url = `${urlOf(place)}/${encryptedFolder}`
     const wanted = { ...accessOf(place, s3), name, url, key: choice.key, replace: true }
     return { ...(await this.add(wanted, earlier)), earlier }
   }
 
   /** Stores the record of a target. A new one gets the default verification, unless it shows a past time. */
-  #save(target: BackupTargetRecord, { encrypt }: KeyChoice, keptAs?: string): Promise<void> {
+  #save(
+    target: BackupTargetRecord,
+    copies: KeyCopies | undefined,
+    { encrypt }: KeyChoice,
+    keptAs?: string,
+  ): Promise<void> {
     const { name, as_of_ms } = target
     return revise(this.#context.cluster, `backup target ${name}`, state => {
       const isNew = state.sites.targets.every(one => one.name !== name)
@@ -193,7 +203,13 @@ export class Targets {
       const isChosen = isNew || target.is_encrypted || encrypt === false
       const choice = isChosen ? [markDeclined(state, name, encrypt === false)] : []
       const kept = keptAs === undefined ? [] : keepAs(state, name, keptAs)
-      return [{ type: 'set_backup_target', target }, ...verification, ...choice, ...kept]
+      return [
+        { type: 'set_backup_target', target },
+        storeCopies(state, name, copies),
+        ...verification,
+        ...choice,
+        ...kept,
+      ]
     })
   }
 
@@ -254,6 +270,7 @@ export class Targets {
         { type: 'remove_backup_target', name },
         markDefault(state, name, false),
         markDeclined(state, name, false),
+        storeCopies(state, name),
       ]
     })
     this.#buckets.delete(name)
@@ -270,7 +287,7 @@ export class Targets {
     const target = { ...record, lock_ms: lockInForceMs(state, record) }
     const { place, sealed } = target
     const version = `${target.lock_ms} ${sealed}`
-    const own = await this.#secretsOf(record)
+    const own = await this.secrets.open(state, record)
     if (this.#buckets.get(name)?.version !== version) {
       const view = viewOf(await connect(place, own), target, this.#context.clock)
       const bucket = view instanceof DirectoryBucket ? new MountedDirectory(name, view) : view
@@ -282,11 +299,6 @@ export class Targets {
     // An empty directory is probably not mounted, whereas an empty bucket has only lost its objects.
     await archive.marker.check(place.type === 's3')
     return archive
-  }
-
-  #secretsOf({ name, place, sealed }: BackupTargetRecord): Promise<TargetSecrets> {
-    const renewal = `shoal backup target add ${name} ${urlOf(place)} --replace`
-    return this.#context.secrets.open<TargetSecrets>(sealed, renewal)
   }
 }
 
@@ -309,7 +321,11 @@ function keepAs(state: ClusterState, name: string, keptAs: string): Command[] {
     })
   }
   const target = { ...findTarget(state, name), name: keptAs }
-  return [{ type: 'set_backup_target', target }, markDeclined(state, keptAs, true)]
+  return [
+    { type: 'set_backup_target', target },
+    storeCopies(state, keptAs, copiesOf(state, name)),
+    markDeclined(state, keptAs, true),
+  ]
 }
 
 /** Returns the fields of a request that reach the server of `place` as its stored target does. */
