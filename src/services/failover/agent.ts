@@ -30,6 +30,7 @@ import {
 } from './local-services.ts'
 import { NetworkWatch } from './network-watch.ts'
 import { HashStore, usersOf } from './passwords.ts'
+import { isEndedByRecovery } from './recovery.ts'
 import { describe, type RunnerFacts, ServiceRunner } from './runner.ts'
 import type { Server } from './servers/server.ts'
 
@@ -243,7 +244,7 @@ export class ServiceAgent {
     return {
       context: service ? { state, service, expiresAtMs, hashes } : null,
       ...volumeFacts(local, reading, found !== undefined),
-      isOwner: found?.owner === self,
+      isOwner: found?.owner === self && !isEndedByRecovery(state, found),
       confirmation: clock.monotonicMs() < expiresAtMs ? unexpired : 'expired',
       readAtMs,
       isStopping: this.#isStopping,
