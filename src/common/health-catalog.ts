@@ -493,10 +493,10 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'snapshots.md#schedules',
     'A schedule selects no volume, or cannot take the snapshot of a volume or a group.',
   ],
-  schedule_open: [
+  schedule_skips_volume: [
     'notice',
     'projects.md#what-labels-and-names-select',
-    'A schedule of a group or of backups dates from release 1.1, so the users of any project can add their volumes to it by setting a label. Remove the schedule, and add it again.',
+    'A volume has no backup schedule, although it matches one. That schedule skips it, because it belongs to a project or to a token with a prefix.',
   ],
   scrub_overdue: [
     'warning',
@@ -527,6 +527,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'error',
     'disaster-recovery.md#too-few-shards-are-left',
     'After `shoal volume recover`, erasure-coded placement groups are offline until they have enough shards again.',
+  ],
+  share_any_port: [
+    'notice',
+    'upgrading.md#what-remains-from-earlier-releases',
+    'An NFS share from an earlier release accepts any source port, so every user of an admitted machine can act as any other.',
   ],
   share_damaged: [
     'warning',

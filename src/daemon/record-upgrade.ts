@@ -9,10 +9,12 @@ import type { Command } from '../data/command.ts'
 import { writeCommands, writesPerCommandMax } from '../data/documents.ts'
 import { hasOldRecords, unfinishedUpgrade, upgrades } from '../data/level.ts'
 import type { ClusterState } from '../data/state.ts'
+import { settleRecoveries } from '../services/failover/recovery.ts'
 import { keepActivations } from '../state/documents/activations.ts'
 import { keepsDeleted, projects } from '../state/documents/projects.ts'
 import { renewHolds } from '../state/exports/held-names.ts'
 import { convertShares } from '../state/exports/old-shares.ts'
+import { closeSchedules } from '../state/schedules/tenant-volumes.ts'
 import { convertSchedules } from '../state/schedules/upgrade.ts'
 
 /**
@@ -31,6 +33,8 @@ const upgradeSteps: readonly UpgradeStep[] = [
   convertShares,
   renewHolds,
   keepActivations,
+  closeSchedules,
+  settleRecoveries,
 ]
 
 /** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */

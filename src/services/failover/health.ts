@@ -34,6 +34,7 @@ export function serviceFindings(state: ClusterState): Finding[] {
       serviceFinding(state, service),
       damageFinding(state, service),
       encryptionFinding(state, service),
+      portFinding(state, service),
       supervisionFinding(state, service),
     ])
     .filter(finding => finding !== undefined)
@@ -73,6 +74,20 @@ function encryptionFinding(state: ClusterState, service: Service): Finding | und
     code: 'share_unencrypted',
     message: `share ${name} is from an earlier release, and accepts clients that do not encrypt`,
     next: `shoal share set ${name} --require-encryption; or keep that with --no-require-encryption`,
+  }
+}
+
+/** Notes an NFS share of an earlier release. Requiring the ports by itself would lock out macOS, and NAT. */
+function portFinding(state: ClusterState, service: Service): Finding | undefined {
+  if (!isShare(service)) return undefined
+  const { kind, share } = service.settings.protocol
+  if (kind !== 'nfs' || share.privileged_ports || share.is_any_port_chosen) return undefined
+  const name = serviceName(state, service)
+  return {
+    health: 'ok',
+    code: 'share_any_port',
+    message: `share ${name} is from an earlier release, and accepts unprivileged users of its clients as any user`,
+    next: `shoal share set ${name} --privileged-ports; or keep that with --no-privileged-ports`,
   }
 }
 

@@ -12,6 +12,7 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ApiTokenRecord, ClusterState } from '../../data/state.ts'
 import { findProject, projectLookup } from '../../state/documents/projects.ts'
 import { creatorOf, lastUseMs } from '../../state/documents/token-uses.ts'
+import { refuseIfUnscheduling } from '../../state/schedules/tenant-volumes.ts'
 import type { tokenFields } from './schemas.ts'
 import { TokenUseLog } from './token-use-log.ts'
 
@@ -54,6 +55,7 @@ export class ApiTokens {
         next: `choose another name, or revoke it first: shoal token revoke ${name}`,
       })
     }
+    refuseIfUnscheduling(await this.#cluster.state(), { role, scope })
     const token = `shoal_${systemRandom.hex(secretBytes)}`
     const hash = hashOf(token)
     await this.#cluster.propose({

@@ -16,6 +16,8 @@ import {
 export interface ShareOptions extends Omit<ShareSettings, 'address'> {
   /** NFS clients must use a source port below 1024. */
   privileged_ports: boolean
+  /** The operator has chosen to accept any source port. Earlier releases have not recorded that. */
+  is_any_port_chosen?: true
   /**
    * SMB clients must encrypt their traffic. It is absent for NFS, and for a share of release 2.0 or
    * older until the operator has decided.

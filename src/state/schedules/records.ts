@@ -42,10 +42,9 @@ export interface NamedSchedule extends Timing {
   policy: string | null
   /** The IDs of which a volume must have one. */
   volume_ids?: number[]
-  /**
-   * The project whose volumes the schedule selects. `Reach` explains the difference between null
-   * and an absent value.
-   */
+  /** The volumes of tenants that it may select, because it did so before the upgrade to release 3.0. */
+  kept_ids?: number[]
+  /** The project whose volumes the schedule selects. Release 1.1 has not written the field. */
   project?: string | null
   /**
    * The tiers of the retention. The first tier keeps everything, and each further one the first of
@@ -220,12 +219,20 @@ export function selects(
   schedule: NamedSchedule,
   volume: VolumeRecord,
 ): boolean {
+  return matchesSelector(state, schedule, volume) && reaches(state, schedule, volume)
+}
+
+/** Returns whether a volume has the labels and the policy that a schedule asks for, whoever owns it. */
+export function matchesSelector(
+  state: ClusterState,
+  schedule: NamedSchedule,
+  volume: VolumeRecord,
+): boolean {
   // A locked snapshot would prevent its removal, and a drill would stall the rest of its group.
   if (isScratch(volume)) return false
   if (schedule.volume_ids?.includes(volume.id) === false) return false
   const hasPolicy = schedule.policy === null || schedule.policy === policyName(state, volume.policy)
-  const matches = hasPolicy && matchesLabels(volume.labels, schedule.labels)
-  return matches && reaches(state, schedule, volume.name)
+  return hasPolicy && matchesLabels(volume.labels, schedule.labels)
 }
 
 /** Returns the volumes of a schedule. */

@@ -160,6 +160,7 @@ test('a share of level 3 keeps its settings, its owner and its maintenance', asy
   startLeader()
   await fixture.api.call('cluster.upgrade')
   share.settings.protocol.share.privileged_ports = true
+  delete share.settings.protocol.share.is_any_port_chosen
   const converted = { ...share, owner: 2, epoch: 1, maintenance: { is_damaged: true } }
   assert.equal(sharesOf(await fixture.cluster.state()), [converted])
   assert.equal([state.services, state.documents.filter(one => /^share\//.test(one.key))], [[], []])

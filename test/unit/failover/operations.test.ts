@@ -60,6 +60,23 @@ test('the default peers are taken from each zone in turn', () => {
   assert.is(`${possibleCandidates(state).map(peer => peer.id)}`, '1,4,2,5,3,6')
 })
 
+test('the status names an older NFS share with any source port, until the operator decides', async () => {
+  const { cluster, service, set, close } = await startShare([2, 3])
+  const notices = async () =>
+    serviceFindings(await cluster.state()).filter(one => one.code === 'share_any_port').length
+  try {
+    await set({ enabled: false, force: true })
+    const old = structuredClone(await service())
+    delete old.settings.protocol.share.is_any_port_chosen
+    await proposeAll(cluster, writeCommands([workloadWrite(await cluster.state(), old, old)]))
+    assert.is(await notices(), 1)
+    await set({ privileged_ports: false })
+    assert.is(await notices(), 0)
+  } finally {
+    await close()
+  }
+})
+
 test('a share moves only to a standby, and is disabled only by force if clients may exist', async () => {
   const { service, report, set, close } = await startShare([2, 3])
   try {

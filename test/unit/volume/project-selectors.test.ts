@@ -3,7 +3,11 @@
 
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { systemClock } from '../../../src/common/clock.ts'
 import { backupLabels, engineNameLabel, scheduleLabel } from '../../../src/common/labels.ts'
+import { createLog } from '../../../src/common/log.ts'
+import { Loops } from '../../../src/common/loop.ts'
+import { createRecordUpgrade } from '../../../src/daemon/record-upgrade.ts'
 import { transact } from '../../../src/data/documents.ts'
 import { nameLabel } from '../../../src/drivers/csi/requests.ts'
 import { SnapshotService } from '../../../src/drivers/csi/snapshot-service.ts'
@@ -60,16 +64,43 @@ test('a schedule needs its project', async () => {
   await failure(site.api.call('project.delete', { params: { name: 'other' } }), 'busy')
 })
 
-test('a schedule of release 1.1 keeps its volumes, and the status names it', async () => {
-  const status = async () => JSON.stringify(await site.api.call('status.show'))
+test("a token's prefix is passed over too, and the status names a volume that gets no backup", async () => {
+  const schedule = { labels: ['app=shop'], target: 't' }
+  const createToken = (prefix: string) => {
+    const body = { name: `${prefix}token`, role: 'operator', ttl_ms: 3.6e6, prefix }
+    return site.api.call('token.create', { body: body as never })
+  }
+  await selected(schedule)
+  assert.match((await failure(createToken('pl'), 'refused')).message, 'plain would drop out')
+  await createToken('k8s-')
+  await createVolume(site.api, 'k8s-a', { labels })
+  assert.is(await selected(schedule), 'plain')
+  const { reasons } = await site.api.call('status.show')
+  assert.match(reasons.find(one => one.code === 'schedule_skips_volume')!.message, 'and 2 more')
+  assert.is(await selected({ labels: ['app=shop'] }), 'plain shop-db lab-a k8s-a')
+})
+
+test('an upgrade closes the schedules to tenants, and keeps the volumes that they had', async () => {
+  const volumes = async () =>
+    (await site.api.call('named_schedule.list')).map(one => one.volumes.join(' '))
   await selected({ group: true })
-  assert.not.match(await status(), 'schedule_open')
+  await site.mutate(state => void state.level_newest++)
   await transact(site.cluster, state => {
     const { project: _, ...earlier } = namedSchedules(state).find(one => one.name === 's')!
-    return scheduleWrites(state, earlier)
+    const schedules = [earlier, { ...earlier, name: 'u', project: null }]
+    return schedules.flatMap(one => scheduleWrites(state, one))
   })
-  assert.is(await selected({ group: true }), 'plain shop-db lab-a')
-  assert.match(await status(), 'schedule_open')
+  const before = ['plain shop-db lab-a k8s-a', 'plain k8s-a']
+  assert.equal(await volumes(), before)
+  const leader = createRecordUpgrade(site.cluster, new Loops(systemClock, createLog('error')))
+  site.peer.onChange(() => leader.wake())
+  await site.api.call('cluster.upgrade').finally(() => leader.stop())
+  await createVolume(site.lab, 'lab-new', {})
+  await createVolume(site.api, 'k8s-new', {})
+  assert.equal(await volumes(), before)
+  assert.is(await selected({ group: true, freeze: true }), before[0])
+  for (const name of ['lab-new', 'k8s-new', 'k8s-a'])
+    await site.api.call('volume.delete', { params: { name } })
 })
 
 test('a tenant cannot set the labels of containers, schedules and backups', async () => {

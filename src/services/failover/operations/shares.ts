@@ -424,6 +424,7 @@ function changed(
     read_only_networks: merge(share.read_only_networks, readers),
     squashes_root: change.root_squash ?? share.squashes_root,
     privileged_ports: change.privileged_ports ?? share.privileged_ports,
+    ...(change.privileged_ports === false && { is_any_port_chosen: true }),
     ...(require_encryption !== undefined && { require_encryption }),
   }
 }

@@ -3,7 +3,7 @@
 
 import type { Finding } from '../../../common/finding.ts'
 import type { ClusterState } from '../../../data/state.ts'
-import { projects } from '../../../state/documents/projects.ts'
+import { projectLookup } from '../../../state/documents/projects.ts'
 import { coverageOf } from '../../../state/schedules/coverage.ts'
 import {
   copiesOf,
@@ -11,13 +11,17 @@ import {
   obligationsAt,
   volumeNameOf,
 } from '../../../state/schedules/obligations.ts'
-import { isExclusive } from '../../../state/schedules/project-reach.ts'
+import { reaches, tokenPrefixOf } from '../../../state/schedules/project-reach.ts'
 import {
   concernedVolumes,
+  matchesSelector,
   type NamedSchedule,
   namedSchedules,
+  protectableVolumes,
+  schedulesOf,
   selects,
 } from '../../../state/schedules/records.ts'
+import { avoidsTenants } from '../../../state/schedules/tenant-volumes.ts'
 import type { HealthSource } from '../../cluster/health-source.ts'
 import { snapshotBudgetFindings } from './snapshot-budget.ts'
 
@@ -25,7 +29,7 @@ import { snapshotBudgetFindings } from './snapshot-budget.ts'
 export const scheduleHealth: HealthSource = ({ state, nowMs }) => [
   ...scheduleFindings(state, nowMs),
   ...snapshotBudgetFindings(state),
-  ...openSchedules(state),
+  ...skippedVolumes(state),
 ]
 
 /**
@@ -118,18 +122,28 @@ function selectorFindings(state: ClusterState, schedule: NamedSchedule): Finding
 }
 
 /**
- * Reports the schedules of release 1.1 that select volumes in all projects. These are notices,
- * because such a schedule works, and the upgrade has not changed it.
+ * Reports a volume without any backup schedule that one passes over, because it belongs to a tenant. It is
+ * a notice, because a tenant could otherwise raise a warning by setting a label.
  */
-function openSchedules(state: ClusterState): Finding[] {
-  if (projects.all(state).size === 0) return []
-  const all = namedSchedules(state)
-  return all
-    .filter(one => one.project === undefined && isExclusive(one))
-    .map(({ name }) => ({
+function skippedVolumes(state: ClusterState): Finding[] {
+  const schedules = namedSchedules(state).filter(one => one.target !== null && avoidsTenants(one))
+  const [first, ...others] = schedules.flatMap(schedule =>
+    protectableVolumes(state)
+      .filter(one => matchesSelector(state, schedule, one) && !reaches(state, schedule, one))
+      .filter(volume => schedulesOf(state, volume).every(one => one.target === null))
+      .map(volume => ({ schedule: schedule.name, volume: volume.name })),
+  )
+  if (!first) return []
+  const { schedule, volume } = first
+  const project = projectLookup(state)(volume)?.name
+  const owner = project ? `project ${project}` : 'a token with a prefix'
+  const creation = `shoal project create NAME --prefix ${tokenPrefixOf(state, volume)}; then `
+  return [
+    {
       health: 'ok',
-      code: 'schedule_open',
-      message: `schedule ${name} is from an earlier release, and the users of any project can add volumes to it`,
-      next: `shoal schedule remove ${name}; then add it again, with --project if its volumes are in one`,
-    }))
+      code: 'schedule_skips_volume',
+      message: `${volume} is not backed up: the schedule "${schedule}" skips it, because it belongs to ${owner}${andMore(others)}`,
+      next: `${project ? '' : creation}add such a schedule with --project ${project ?? 'NAME'}`,
+    },
+  ]
 }

@@ -85,7 +85,7 @@ export class NamedSchedules {
     const state = await this.#cluster.state()
     const old = namedSchedules(state).find(one => one.name === wanted.name)
     const schedule = normalized(withProject(withIds(state, wanted), old))
-    const changed = JSON.stringify(old) !== JSON.stringify(schedule)
+    const changed = JSON.stringify(old && normalized(old)) !== JSON.stringify(schedule)
     if (changed) checkSchedule(state, schedule)
     const shortens = changed ? shortenedVolumes(state, schedule) : []
     if (changed && !isDryRun) await transact(this.#cluster, now => scheduleWrites(now, schedule))
@@ -123,7 +123,7 @@ export class NamedSchedules {
 }
 
 function viewOf(state: ClusterState, schedule: NamedSchedule, nowMs: number): NamedScheduleView {
-  const { volume_ids: ids, ...fields } = schedule
+  const { volume_ids: ids, kept_ids: _, ...fields } = schedule
   const listed = ids && state.volumes.filter(one => isActive(one) && ids.includes(one.id))
   return {
     ...fields,
@@ -173,15 +173,16 @@ function withIds(state: ClusterState, { only, ...fields }: NewSchedule): NamedSc
 }
 
 /**
- * Returns the schedule to store in place of `old`. One of release 1.1 keeps selecting the volumes
- * of all projects, unless its replacement names a project.
+ * Returns the schedule to store in place of `old`. One of release 1.1 keeps its reach until the upgrade,
+ * and any keeps the tenants' volumes that it had then, unless its replacement names a project.
  */
 function withProject(
   { project = null, ...rest }: NamedSchedule,
   old?: NamedSchedule,
 ): NamedSchedule {
   const keepsReach = old !== undefined && old.project === undefined && project === null
-  return keepsReach ? rest : { ...rest, project }
+  const kept = project === null && old?.kept_ids && { kept_ids: old.kept_ids }
+  return keepsReach ? rest : { ...rest, project, ...kept }
 }
 
 /** Orders the fields and the selectors, so that equal schedules have equal JSON. */
