@@ -3,7 +3,7 @@
 // refusals. It also lists and deletes iSCSI exports, which `iscsi/` creates.
 
 import { existsSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { coalesce } from '../../common/coalesce.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { labelsMax, serialLabel } from '../../common/labels.ts'
@@ -35,7 +35,7 @@ import {
 } from '../../state/exports/held-names.ts'
 import { targetOf } from '../../state/exports/iscsi.ts'
 import { findAttachable, readersOf, withAttachable } from '../../state/exports/readers.ts'
-import { exportedRecord, socketOf } from '../../state/exports/tls-exports.ts'
+import { exportedRecord, isOnCommonSocket, socketOf } from '../../state/exports/tls-exports.ts'
 import {
   isTransferExport,
   refuseIfReceiving,
@@ -285,7 +285,9 @@ export class Exports {
     const existing = lastingExports(state, id).findLast(
       one => one.peer === selfId() && one.endpoint.type === 'nbd_unix',
     )
-    if (existing) return socketOf(existing)!
+    // The recorded path is outdated if the peer directory has moved.
+    if (existing && isOnCommonSocket(existing)) return this.#init.socketPath
+    if (existing && dirname(socketOf(existing)!) === socketDir) return socketOf(existing)!
     const path = join(socketDir, `${name}.sock`)
     const isTaken = state.exports.some(one => one.peer === selfId() && socketOf(one) === path)
     const fits = Buffer.byteLength(path) <= socketPathBytesMax

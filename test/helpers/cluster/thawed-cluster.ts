@@ -79,10 +79,7 @@ export class ThawedCluster {
 
   /** Returns the SHA-256 of a volume or a snapshot, as read over NBD. */
   async hashOf(name: string, peer = 'p1'): Promise<string> {
-    const exported = await exportAt(this.api(peer), name, { limitMs: hangGuardMs })
-    // A frozen export has the path that the common socket had when the cluster was recorded.
-    const common = `nbd+unix:///${name}?socket=${peerPaths(join(this.demo.dir, peer)).nbdSocket}`
-    const uri = exported.uri.includes(this.demo.dir) ? exported.uri : common
+    const { uri } = await exportAt(this.api(peer), name, { limitMs: hangGuardMs })
     let socket: NbdSocket | null = null
     await until(`the export of ${name}`, async () => {
       socket = await NbdSocket.open(uri)
