@@ -30,6 +30,7 @@ const counts: Record<string, string> = {
   MIRROR_VOLUMES_MAX: 'Volumes of one mirror',
   ISCSI_TARGETS_MAX: 'iSCSI exports',
   GATEWAYS_MAX: 'Gateways of one iSCSI export',
+  FORMER_NAMES_MAX: 'Reserved names of deleted or renamed volumes',
   HOSTS_MAX: 'Hosts',
   SERVICES_MAX: 'Services, shares and NVMe exports together',
   CANDIDATES_MAX: 'Peers of one service, share or NVMe export',

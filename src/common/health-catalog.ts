@@ -235,7 +235,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   ],
   export_common_socket: [
     'notice',
-    'volumes.md#export-it-over-nbd',
+    'upgrading.md#what-remains-from-earlier-releases',
     'An NBD export dates from release 2.0 or earlier, and is on the socket that it shares with the others of that age. Stop its client, and delete and create the export.',
   ],
   file_system_stopped: [
@@ -625,7 +625,7 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   ],
   volume_key_lost: [
     'error',
-    'encryption.md#when-a-key-is-missing',
+    'upgrading.md#what-remains-from-earlier-releases',
     'The key of an encrypted volume was lost in a cluster recovery under release 1.0.',
   ],
   volumes_stranded: [
