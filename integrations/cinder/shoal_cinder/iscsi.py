@@ -224,7 +224,10 @@ class ShoalISCSIDriver(BaseDriver):
         for volume in objects.VolumeList.get_all(context.get_admin_context(), filters=owner):
             names = admitted.get(self._name(volume))
             if names and names - {host_of(one.connector, hosts) for one in volume.volume_attachment}:
-                self._remove_unused(volume, hosts, earlier.get(volume.id, set()))
+                try:
+                    self._remove_unused(volume, hosts, earlier.get(volume.id, set()))
+                except ShoalError as error:
+                    LOG.warning('Failed to check the hosts of %s: %s', self._name(volume), error)
 
     @coordination.synchronized('shoal-{volume.id}')
     def _remove_unused(self, volume, hosts, earlier):

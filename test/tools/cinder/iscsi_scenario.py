@@ -132,6 +132,9 @@ class Scenario(unittest.TestCase):
             volume = create(multiattach=True)
             disk = Disk(volume, 'c2')
             detach_two_at_once(volume)
+            # This is the effect of Nova's call attachment_complete.
+            volume.update({'status': 'in-use'})
+            volume.save()
             for expected in (['c1', 'c2'], ['c2']):
                 MANAGER.driver.get_volume_stats(refresh=True)
                 self.assertEqual(admitted(volume), expected)
