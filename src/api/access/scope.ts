@@ -126,6 +126,8 @@ const projectSubjects: Partial<Record<EndpointName | typeof eventStreamOperation
   [eventStreamOperation]: none,
   'event.list': none,
   'history.list': none,
+  // An import from a pipe compares the volume by its digest.
+  'snapshot.digest': inPath,
   'transfer.send': inBody,
   'transfer.receive': inBody,
   'transfer.import': inBody,

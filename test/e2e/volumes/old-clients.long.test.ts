@@ -122,6 +122,8 @@ test('another peer names the clients, and warns of the old ones until they are s
 })
 
 test('the check before a restart names only the machine that would not reconnect', async () => {
+  // Only one process can write to the volume.
+  await current[0]!.kill()
   const fragile = await QtestMachine.start(demo.dir, 'fragile', await plainUri('p2', 'nbd'), false)
   machines.push(fragile)
   const input = { params: { name: 'p2' }, query: { restart: true } }

@@ -80,6 +80,7 @@ test('no client follows a name to the next volume over TLS', async () => {
 
 test('nor on a unix socket, whether it uses the address, the plain name or none', async () => {
   await createVolume(cluster.api(), 'db', size)
+  await demo.json('p1', 'volume', 'set', 'db', '--shared')
   const own = (await serve('db')).uri
   await connect([own, withName(own, 'db'), withName(own, '')])
   await deleteByForce('db')
@@ -130,6 +131,7 @@ test('the address of a snapshot does not lead to the next one of that name', asy
 
 test('a volume keeps both of its names, but only for new clients', async () => {
   await createVolume(cluster.api(), 'same', size)
+  await demo.json('p1', 'volume', 'set', 'same', '--shared')
   const { uri } = await serve('same')
   await connect([uri, withName(uri, 'same')])
   await deleteByForce('same')

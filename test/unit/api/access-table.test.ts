@@ -34,7 +34,7 @@ const unnamed = `token.whoami sign_in.end version.show peer.list peer.show polic
   host.list named_schedule.list apply.lock apply.unlock identity.list`.split(/\s+/)
 
 /** What the operator of a project may use, although other operators may not. */
-const byProject = /^(transfer\.|channel\.wait)/
+const byProject = /^(transfer\.|channel\.wait|snapshot\.digest)/
 
 const [policy, target] = ['default', 't']
 /** The other operations of such a token, each with input that names the volume `v` at every place. */
@@ -67,6 +67,7 @@ const named: Record<string, (v: string) => { query?: string; body?: object; path
   'snapshot.list': v => [{ query: `volume=${v}` }],
   'schedule.list': v => [{ query: `volume=${v}` }],
   'snapshot.show': v => [{ path: `${v}@s` }],
+  'snapshot.digest': v => [{ path: `${v}@s` }],
   'snapshot.space': v => [{ body: { snapshots: ['lab-x@s', `${v}@s`] } }],
   'snapshot.label': v => [{ path: `${v}@s`, body: { labels: {} } }],
   'snapshot.rollback': v => [{ path: `${v}@s` }],
