@@ -20,6 +20,9 @@ pub struct Stats {
     pub cells_kept_free: u64,
     /// Cells that the data blocks in the index occupy.
     pub blocks_stored: u64,
+    /// What `blocks_stored` will be after a fold. A client that keeps writing can postpone the fold
+    /// indefinitely, so only this figure is current. It changes in step with `blocks_writable`.
+    pub blocks_used: u64,
     /// Data blocks in the index. Without packed ones, this equals `blocks_stored`.
     pub blocks_logical: u64,
     /// Capacity of the data log.

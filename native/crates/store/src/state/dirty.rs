@@ -145,6 +145,8 @@ struct Totals {
     /// Number of blocks whose data is in memory.
     inline: u64,
     reserved: u64,
+    /// Number of blocks that were written directly to a new cell.
+    direct: u64,
     /// Number of blocks whose fold might free a cell.
     freeing: u64,
     /// Number of blocks whose fold is known to free a cell.
@@ -159,6 +161,7 @@ impl Totals {
         self.blocks = sign(self.blocks, 1);
         self.inline = sign(self.inline, u64::from(is_inline));
         self.reserved = sign(self.reserved, u64::from(block.reserves));
+        self.direct = sign(self.direct, u64::from(matches!(block.content, Content::Direct { .. })));
         self.freeing = sign(self.freeing, u64::from(!is_inline || block.frees));
         self.reclaimable = sign(self.reclaimable, u64::from(block.frees));
     }
@@ -263,6 +266,11 @@ impl Dirty {
     /// Returns the number of cells that folding everything may need.
     pub fn reserved(&self) -> u64 {
         self.totals.reserved
+    }
+
+    /// Returns the number of cells that the blocks have taken or reserved.
+    pub fn taken(&self) -> u64 {
+        self.totals.direct + self.totals.reserved
     }
 
     /// Returns whether a fold might free cells.

@@ -280,6 +280,8 @@ impl Store {
             cells_overcommitted: capacity.reservation_shortfall(cx),
             cells_kept_free: soft_reserve(&cx.layout),
             blocks_stored: state.blocks_stored(),
+            blocks_used: (state.blocks_stored() + state.dirty.taken())
+                .saturating_sub(state.dirty.reclaimable()),
             blocks_logical: state.layer_blocks.keys().map(|layer| state.blocks_of(*layer)).sum(),
             data_log_bytes: self.logs.data.cells() * 4096,
             data_log_used: self.logs.data.used() * 4096,

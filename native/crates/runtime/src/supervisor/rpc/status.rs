@@ -376,7 +376,7 @@ fn store_stats(report: &StoreReport) -> reply::StoreStats {
         cells_total: stats.cells_total,
         cells_free: stats.cells_free,
         free_bytes: report.free_blocks * 4096,
-        used_bytes: stats.blocks_stored * 4096,
+        used_bytes: stats.blocks_used * 4096,
         read_us: report.latency.read_us,
         write_us: report.latency.write_us,
         data_log_bytes: stats.data_log_bytes,
@@ -508,7 +508,7 @@ fn store_metrics(out: &mut Exposition, disk: DiskId, report: &StoreReport) {
             stats.cells_overcommitted * 4096,
         ),
         ("shoal_store_free_bytes", "Space for new blocks.", report.free_blocks * 4096),
-        ("shoal_store_used_bytes", "Space used by blocks.", stats.blocks_stored * 4096),
+        ("shoal_store_used_bytes", "Space used by blocks.", stats.blocks_used * 4096),
         ("shoal_store_data_log_bytes", "Size of the data log.", stats.data_log_bytes),
         ("shoal_store_data_log_used_bytes", "Data log not yet folded.", stats.data_log_used),
         (

@@ -98,6 +98,27 @@ impl Writer {
 }
 
 #[test]
+fn the_used_space_does_not_wait_for_a_fold() {
+    let mut writer = Writer::new(1);
+    let check = |writer: &mut Writer, used: u64| {
+        let before = writer.rig.store.stats();
+        assert_ne!(before.blocks_stored, used, "the change is not folded");
+        writer.rig.store.fold();
+        writer.rig.settle(&mut writer.rng);
+        assert_eq!((before.blocks_used, writer.rig.store.stats().blocks_stored), (used, used));
+    };
+    for (block, blocks) in [(0, 1), (0, 2), (32, 32)] {
+        writer.write(block, blocks, 1).unwrap();
+    }
+    check(&mut writer, 34);
+    for (block, blocks) in [(1, 2), (32, 32)] {
+        writer.write(block, blocks, 100).unwrap();
+    }
+    writer.zero(32, 8).unwrap();
+    check(&mut writer, 27);
+}
+
+#[test]
 fn full_disk_rejects_new_blocks_but_accepts_other_ops() {
     for step in [1, 7, 32] {
         let mut w = Writer::new(step);
