@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::PgRecord;
 use shoal_state::{ClusterState, MemberState, Peer, PgTable, Voters};
-use shoal_types::{PeerId, invariant, mutant};
+use shoal_types::{DiskId, PeerId, invariant, mutant};
 
 use crate::ranking::{Merit, side_of, zone_of};
 
@@ -124,12 +124,18 @@ fn is_fit_for_pair(state: &ClusterState, peer: PeerId, leader: PeerId) -> bool {
     }
     mutant!(VotesWithoutData => return true);
     let side = side_of(state, peer, leader);
-    let awaits_resync = |record: &PgRecord| {
-        let mut disks = record.members.iter().map(|member| member.disk);
-        disks.any(|disk| !record.is_in_sync(disk) && side(state.disks()[&disk].peer))
+    let leader_side = side_of(state, leader, peer);
+    let owner = |disk: &DiskId| state.disks()[disk].peer;
+    let has_replica = |record: &PgRecord| record.in_sync.iter().map(owner).any(&side);
+    // The side is due to receive its own missing replicas, and those of a dead peer that it replaces.
+    let awaits_data = |record: &PgRecord| {
+        let members = record.members.iter().map(|member| member.disk);
+        let mut missing = members.filter(|disk| !record.is_in_sync(*disk)).map(|disk| owner(&disk));
+        missing.any(|one| side(one) || !leader_side(one) && !has_replica(record))
     };
-    !state.tables().values().flat_map(PgTable::records).any(awaits_resync)
-        || Merit::of(state, &side).data >= Merit::of(state, side_of(state, leader, peer)).data
+    let records = || state.tables().values().flat_map(PgTable::records);
+    records().any(has_replica) && !records().any(awaits_data)
+        || Merit::of(state, &side).data >= Merit::of(state, &leader_side).data
 }
 
 /// Returns the number of voters that the cluster has. Two voters and a learner count as three, because

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::mutants::{self, Mutant};
 use shoal_state::fixture::seeds;
-use shoal_state::fixture::{Cluster, new_peer};
-use shoal_state::{Command, ConfChange, Domains, MemberState, NewPeer, Voters};
-use shoal_types::PeerId;
+use shoal_state::fixture::{Cluster, new_disk, new_peer};
+use shoal_state::{
+    Command, ConfChange, Domains, MemberState, NewPeer, RemovalReason, Target, Voters,
+};
 use shoal_types::rng::SeededRng;
+use shoal_types::{DiskId, PeerId};
 
 use super::*;
 
@@ -335,6 +337,20 @@ fn the_voters_shrink_to_the_survivors_of_a_site_and_grow_back() {
     assert_eq!(scenario.settled_voters(1), [1, 2, 5], "one voter would have no margin either");
     scenario.set_liveness(&[3, 4, 5], Liveness::Present);
     assert_eq!(scenario.settled_voters(1), [1, 2, 3, 4, 5]);
+}
+
+#[test]
+fn the_successor_of_one_of_two_peers_votes_only_once_it_has_the_data() {
+    // Peer 2 is dead, and peer 1 has continued alone.
+    let mut scenario =
+        Scenario { cluster: Cluster::new(2), liveness: [(2, Liveness::Gone)].into() };
+    scenario.set_tie_breaker();
+    let target = Target::Disk(DiskId(2));
+    scenario.cluster.ok(Command::PgRemove { target, reason: RemovalReason::Ordered, only: None });
+    scenario.join(3, "");
+    assert_eq!(scenario.wanted(1), [1], "it has no disk");
+    scenario.cluster.ok(Command::AddDisk { disk: new_disk(3, 3) });
+    assert_eq!(scenario.wanted(1), [1], "its disk is empty");
 }
 
 #[test]
