@@ -39,15 +39,23 @@ test('peers report that their addresses changed, and reconnect through net.seek'
   const all = net.names.map(newAddress)
   await Promise.all(net.names.map(name => net.move(name, newAddress(name), all)))
   await net.waitHealthy(limitMs)
-  await until('all know the new addresses', areKnown)
+  await until('all know the new addresses', () => areKnown())
   // The seek list is no longer needed.
   await Promise.all(net.names.map(name => net.move(name, newAddress(name))))
   await net.waitHealthy(limitMs)
 })
 
-async function areKnown(): Promise<boolean> {
+test("peers that have received one another's addresses find each other by themselves", async () => {
+  const rotated = (name: string) => newAddress(`p${(Number(name.slice(1)) % 3) + 1}`)
+  await Promise.all(net.names.map(name => net.stop(name)))
+  await Promise.all(net.names.map(name => net.move(name, rotated(name))))
+  await net.waitHealthy(limitMs)
+  await until('all know the exchanged addresses', () => areKnown(rotated))
+})
+
+async function areKnown(addressOf = newAddress): Promise<boolean> {
   const lists = await Promise.all(net.peers.map(({ api }) => api.call('peer.list')))
-  return lists.flat().every(one => one.addresses.includes(`${newAddress(one.name)}:7440`))
+  return lists.flat().every(one => one.addresses.includes(`${addressOf(one.name)}:7440`))
 }
 
 async function reasonsOf(name: string) {

@@ -84,6 +84,11 @@ fn describe_tls_error(error: &rustls::Error) -> String {
 }
 
 impl StreamError {
+    /// Returns whether this peer rejected the key of the remote side.
+    pub fn is_wrong_key(&self) -> bool {
+        *self == Self::Tls(rustls::CertificateError::ApplicationVerificationFailure.into())
+    }
+
     /// Returns whether the remote side rejected this peer's key with an `access_denied` alert.
     pub fn is_denial(&self) -> bool {
         let denied = rustls::Error::AlertReceived(rustls::AlertDescription::AccessDenied);

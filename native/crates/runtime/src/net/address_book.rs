@@ -51,6 +51,13 @@ impl AddressBook {
         tables.peers.get(&peer).cloned()
     }
 
+    /// Returns the addresses of all peers except `peer`.
+    pub fn addresses_except(&self, peer: PeerId) -> Vec<String> {
+        let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);
+        let others = tables.peers.values().filter(|one| one.peer != peer);
+        others.flat_map(|one| one.addresses.iter().cloned()).collect()
+    }
+
     /// Returns whether a peer has registered this IP address. Host names are not resolved.
     pub fn has_host(&self, host: IpAddr) -> bool {
         let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);

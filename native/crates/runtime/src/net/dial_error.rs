@@ -21,6 +21,8 @@ pub struct DialError {
     /// Whether the peer has answered the hello with a refusal, for example because the store is
     /// closed.
     pub is_declined: bool,
+    /// Whether another peer answered at some address.
+    pub is_wrong_peer: bool,
     /// The peer's branch, if it descends from a different recovery of the cluster.
     pub branch: Option<u64>,
     /// A member reported that this peer has been removed from the cluster.
@@ -40,6 +42,7 @@ impl DialError {
             is_timeout: false,
             is_silent: false,
             is_declined: false,
+            is_wrong_peer: false,
             branch: None,
             is_removal: false,
             duplicate: None,
@@ -55,6 +58,8 @@ impl DialError {
     /// Adds the failure of one attempt.
     pub(super) fn record(&mut self, path: &Path, error: &HandshakeError) {
         self.is_declined |= matches!(error, HandshakeError::Link(LinkError::Refused(_)));
+        self.is_wrong_peer |=
+            matches!(error, HandshakeError::Link(LinkError::Stream(one)) if one.is_wrong_key());
         self.branch = error.other_branch().or(self.branch);
         self.is_removal |= error.is_removal();
         self.is_timeout |= matches!(error, HandshakeError::TooSlow);

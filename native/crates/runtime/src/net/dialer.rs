@@ -210,7 +210,16 @@ impl Dialer {
         if dialled.as_ref().is_err_and(|error| error.is_silent) {
             self.paths.observe(Observation::Silent { peer: target.address.peer });
         }
-        dialled
+        match dialled {
+            // DHCP may have exchanged the peers' addresses. As with the fallbacks, the connections of the
+            // cluster state suffice to distribute the new ones.
+            Err(error) if error.is_wrong_peer && target.purpose == Purpose::Meta => {
+                let others = self.book.addresses_except(target.address.peer);
+                let paths = others.iter().map(|one| Path::Direct(one.as_str().into())).collect();
+                self.try_paths(target, paths, None, establish).map_err(|_| error)
+            }
+            dialled => dialled,
+        }
     }
 
     fn order(&self, target: &DialTarget, slot: usize) -> Vec<Path> {
