@@ -1023,7 +1023,8 @@ export type Command =
   | {
       /**
        * Ends an attachment by force and deletes its exports. The volume lists it in `fencing` until
-       * none of its writes can land any more.
+       * none of its writes can land any more. From level 5, a fence that the operator has not ordered
+       * usually only suspends the attachment's forwarder.
        */
       type: 'fence_attachment'
       /** The attached volume. */

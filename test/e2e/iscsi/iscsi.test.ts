@@ -15,6 +15,7 @@ import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { IscsiCluster, initiators } from '../../helpers/cluster/iscsi-cluster.ts'
 import { pause, resume } from '../../helpers/faults/pause.ts'
 import { sleep } from '../../helpers/sleep.ts'
+import { until } from '../../helpers/until.ts'
 import { ordinaryTests, runSuites } from './conformance.ts'
 
 const test = suite('iSCSI')
@@ -131,6 +132,19 @@ test('a write that waited in a paused gateway does not overwrite newer data', as
   const later = await cluster.login(other.uri, initiators.b)
   assert.equal([await later.read(9), await working.read(9)], [3, 3])
   for (const session of [abandoned, working, later]) session.socket.destroy()
+})
+
+test('a RESERVE(6) ends with its gateway', async () => {
+  await cluster.demo.waitHealthy()
+  const { other, head } = await cluster.paths()
+  const holder = await cluster.login(other.uri, initiators.a)
+  const rival = await cluster.login(head.uri, initiators.b)
+  await holder.read(0)
+  assert.is((await holder.run([0x16, 0, 0, 0, 0, 0])).status, statuses.good)
+  assert.is(await rival.write(10, 1), statuses.reservationConflict)
+  await cluster.demo.killAtOnce(other.peer)
+  await until('the release', async () => (await rival.write(10, 2)) === statuses.good)
+  for (const session of [holder, rival]) session.socket.destroy()
 })
 
 test.run()

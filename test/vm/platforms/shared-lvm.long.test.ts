@@ -98,7 +98,7 @@ test('two hosts write neighbouring sectors at once, and neither undoes the other
   await hosts.onBoth('interleave --verify_only; lvchange --activate n vms/sectors')
 })
 
-test('a peer that pauses for 10 s costs nothing over iSCSI, but ends its own attachment', async () => {
+test('a peer that pauses for 10 s costs nothing over iSCSI, and keeps its own attachment', async () => {
   await hosts.run(
     'n1',
     `vgcreate --shared --config global/sanlock_lv_extend=80 direct /dev/vdb
@@ -116,9 +116,9 @@ test('a peer that pauses for 10 s costs nothing over iSCSI, but ends its own att
     await Promise.all([sleep(pauseMs), hosts.run('n2', 'write_block /dev/direct/two')])
     resume(pids)
     console.log(`the pause took ${Math.round(performance.now() - startMs)} ms`)
-    await hosts.run('n1', 'refused write_block /dev/direct/one; cat /run/refused.log')
+    await hosts.run('n1', 'write_block /dev/direct/one')
     const { attachments } = await api().call('volume.show', { params: { name: 'direct' } })
-    assert.not.ok(attachments.some(one => one.peer === peerOfN1))
+    assert.ok(attachments.some(one => one.peer === peerOfN1))
     // The watchdog would reset n1 if it kept the locks of a group that it cannot reach.
     await hosts.run('n1', 'abandon_direct_group')
     await hosts.run('n2', 'abandon_direct_group')

@@ -63,7 +63,7 @@ test('GFS2 survives the loss of a node, which is fenced and later unfenced', asy
   await onBoth(start!)
   await onBoth(enter)
   await exchangeFiles('/mnt/gfs')
-  await killHead('gfs')
+  await killHead('gfs', ['n2'])
   assert.match(n2.lines.join('\n'), /fence result 1 pid \d+ result 0 exit status/)
 
   await n1.boot()
@@ -86,7 +86,8 @@ test('OCFS2 survives the loss of a node', async () => {
   await n1.run(format!)
   await onBoth(mount!)
   await exchangeFiles('/mnt/ocfs')
-  await killHead('ocfs')
+  // OCFS2 has no fence agent, so the attachment of n1 is only suspended.
+  await killHead('ocfs', ['n1', 'n2'])
   await n2.run('umount /mnt/ocfs; fsck.ocfs2 -fn /dev/shoal/ocfs; no_kernel_errors')
 })
 
@@ -102,7 +103,7 @@ async function exchangeFiles(dir: string): Promise<void> {
 }
 
 /** Kills n1, which runs the head, while both nodes write to one directory. */
-async function killHead(name: string): Promise<void> {
+async function killHead(name: string, attachedAfter: string[]): Promise<void> {
   const dir = `/mnt/${name}`
   const show = () => api().call('volume.show', { params: { name } })
   const durable = (node: GuestNode) =>
@@ -120,7 +121,10 @@ async function killHead(name: string): Promise<void> {
   await n2.run(`stop_writer; verify_files ${dir} ${nodes.flatMap(durable).join(' ')}`)
   await n2.run(`rm ${dir}/from-n1; write_file ${dir} after; no_kernel_errors`)
   const after = await show()
-  assert.equal([after.head, ...after.attachments.map(one => one.peer)], ['n2', 'n2'])
+  assert.equal(
+    [after.head, ...after.attachments.map(one => one.peer).sort()],
+    ['n2', ...attachedAfter],
+  )
 }
 
 function createVolume(command: string): void {

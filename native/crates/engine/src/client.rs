@@ -200,4 +200,7 @@ pub enum ClientError {
     Deleted,
     /// The head serves a snapshot, which cannot be written.
     ReadOnly,
+    /// The forwarder of a shared volume was suspended while this write was in flight. Later requests
+    /// are served. A head never returns this error.
+    Interrupted,
 }

@@ -20,6 +20,7 @@ pub const POINTS: &[&str] = &[
     "fenced by a newer head",
     "forwarded request is a duplicate",
     "forwarded request resent",
+    "forwarder suspended",
     "full join",
     "group snapshot missed",
     "head follows a split",

@@ -109,6 +109,8 @@ pub enum Mutant {
     OldHeadTrusted,
     /// A write that is resent to the same head is applied again.
     DuplicateApplied,
+    /// A forwarder that was suspended resends its old writes after it has registered again (rule B6).
+    SuspendedWritesResent,
     /// The head of a shared volume reports an attachment as fenced while writes from that
     /// attachment are still in flight.
     FenceBeforeDrain,
@@ -686,7 +688,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 262] = [
+    pub const ALL: [Self; 263] = [
         Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted,
         Self::SplitWithoutDrain, Self::RecoveryZeroesVolume, Self::SplitNotAdopted,
         Self::ClearOverBase, Self::ExtentsOfTopOnly, Self::CacheNotInvalidated,
@@ -700,6 +702,7 @@ impl Mutant {
         Self::JoinNotWrittenAhead, Self::StateNotWrittenAhead, Self::NewerStateIgnored,
         Self::NewerDiskServes, Self::RemovedReaderContinues, Self::UnlockBeforeConfirm,
         Self::ServeBeforeResend, Self::OldHeadTrusted, Self::DuplicateApplied,
+        Self::SuspendedWritesResent,
         Self::FenceBeforeDrain, Self::SealBeforeConfirm, Self::H1AckWithoutJoiner,
         Self::AckWithoutAll, Self::DuplicateCounted, Self::H2RepliesOutliveEpoch,
         Self::H3JoinerLeftOut, Self::H4StampsOnly, Self::ResyncSkipsAnEpoch, Self::H5StampNotStored,

@@ -285,6 +285,10 @@ impl SharedAttachment {
         let Some(volume) = volume.filter(|volume| self.is_current(volume)) else {
             return self.fence();
         };
+        if matches!(self.phase, Phase::Forwarding { .. }) && !self.is_in_roster(volume) {
+            self.phase = Phase::Unregistered { retry_at_us: 0 };
+            self.send(SharedEvent::Suspend);
+        }
         self.update_head(state, volume);
         let unit = state.unit(volume.id).map(StoredUnit::version).unwrap_or_default();
         let roster =
@@ -300,6 +304,11 @@ impl SharedAttachment {
         let current = volume.forwarder_epoch(self.generation);
         volume.generation_of(self.me) == Some(self.generation)
             && !matches!(self.phase, Phase::Forwarding { epoch } if epoch != current)
+    }
+
+    /// Returns whether the registered forwarder runs, and so has not been suspended (rule B6).
+    fn is_in_roster(&self, volume: &Volume) -> bool {
+        volume.forwarders.iter().any(|one| one.generation == self.generation && one.is_running)
     }
 
     fn update_head(&mut self, state: &ClusterState, volume: &Volume) {

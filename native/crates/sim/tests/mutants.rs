@@ -78,9 +78,10 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::SweepWithoutLock, "snapshots", 1),
     (Mutant::MergeWithoutRedirect, "snapshots", 12),
     (Mutant::UnlockBeforeConfirm, "shared", 609),
-    (Mutant::ServeBeforeResend, "shared", 9),
+    (Mutant::ServeBeforeResend, "shared", 8),
     (Mutant::OldHeadTrusted, "shared", 20),
     (Mutant::DuplicateApplied, "shared", 4),
+    (Mutant::SuspendedWritesResent, "shared", 5),
     (Mutant::FenceBeforeDrain, "shared", 8),
     (Mutant::SealBeforeConfirm, "shared", 16),
     // These need a recovery that misses writes or changes.
@@ -154,7 +155,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::ReopenedWithoutRecovery, "passing-faults", 11),
     (Mutant::ReadLeaseNotAwaited, "read-leases", 129),
     (Mutant::ReadsUnderSession, "read-leases", 1),
-    (Mutant::StoppedClockTrusted, "shared,virtual-peers", 2),
+    (Mutant::StoppedClockTrusted, "shared,virtual-peers", 7),
     (Mutant::ClonesNotReconciled, "snapshots", 1),
     // These need two voters, or a second fault of two sites.
     (Mutant::ContinuationWithoutBranch, "tie-breaker", 1),
@@ -192,7 +193,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     // This needs an audit just after a resync.
     (Mutant::SettleAwaitsView, "all", 9_310_043),
     // These need a restricted client.
-    (Mutant::ProxyNeverMoves, "shared,restricted,calm", 79),
+    (Mutant::ProxyNeverMoves, "shared,restricted,calm", 28),
     (Mutant::WithdrawalWithoutFence, "shared,restricted", 0),
     (Mutant::ReadOnlyGrantWrites, "shared,restricted", 0),
     // These need rarer combinations, such as a lost PG or an adopted disk.

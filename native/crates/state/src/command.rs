@@ -792,7 +792,8 @@ commands! {
     } => cluster.volumes.set_forwarder(*volume, *generation, *expected, *is_running);
 
     /// Ends an attachment by force and deletes its exports. The volume lists it in `fencing` until
-    /// none of its writes can land any more.
+    /// none of its writes can land any more. From level 5, a fence that the operator has not ordered
+    /// usually only suspends the attachment's forwarder.
     75 => FenceAttachment {
         /// The attached volume.
         volume: VolumeId,

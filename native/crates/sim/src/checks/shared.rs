@@ -1,5 +1,5 @@
-//! The checkers of shared volumes: an attachment that is not fenced sees no error, and no write of
-//! a fenced one takes effect after the fence has completed. The histories hold each write once, so
+//! The checkers of shared volumes: an attachment that is neither fenced nor suspended sees no error, and no
+//! write of a fenced one takes effect after the fence has completed. The histories hold each write once, so
 //! they check that a resent write takes effect once. Few repetitions become visible there, so the
 //! writes that enter a head are checked too.
 
@@ -56,6 +56,18 @@ impl Ledger {
             self.unanswered.insert(op_id, value);
             self.late.extend(self.completed.contains_key(&attachment).then_some(op_id));
         }
+    }
+
+    /// Returns whether the attachment of an endpoint has ever been out of the roster.
+    pub fn was_suspended(&self, id: u64, cx: &Context) -> bool {
+        let Some(endpoint) = cx.endpoints.get(&id) else { return false };
+        let has_left = |state: &ClusterState| {
+            let volume = state.volumes().get(&endpoint.volume);
+            let mut forwarders = volume.into_iter().flat_map(|volume| &volume.forwarders);
+            let own = forwarders.find(|one| one.generation == endpoint.generation);
+            own.is_none_or(|one| !one.is_running || one.epoch > 1)
+        };
+        cx.read(endpoint.peer, has_left) != Some(false)
     }
 
     pub fn are_fences_complete(&self, cx: &Context) -> bool {

@@ -436,6 +436,7 @@ fn has_cause(pending: &PendingOp, error: ClientError, checks: &Checks, cx: &Cont
                 head.is_dismissed || (is_deposed && error == ClientError::Fenced)
             })
         }
+        ClientError::Interrupted => is_write && checks.ledger.was_suspended(pending.head, cx),
         ClientError::Deleted => may_lack_its_layer(pending, cx),
         ClientError::ReadOnly => is_write && has_read_only_grant(pending, cx),
     }

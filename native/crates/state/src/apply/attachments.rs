@@ -14,6 +14,9 @@ use crate::{
     HeadOwner, JobExport, Kind, Outcome, Peer, Rejection, Rights, Severity, Via, Volume,
 };
 
+/// The level from which an attachment that others wait for is suspended instead of ended.
+const SUSPENSION_LEVEL: u32 = 5;
+
 impl AttachmentHandler<'_> {
     /// Applies the command that attaches a volume on a peer. A peer that already holds the volume
     /// through exports keeps its generation and adds the device.
@@ -289,8 +292,31 @@ impl AttachmentHandler<'_> {
             FenceReason::Unresponsive => "because others waited for it and it did not respond",
         };
         self.peers.peer(held.peer)?;
-        self.fence(id, held, why);
+        // A handover must end with one writer, and a gateway attaches the volume again by itself.
+        let may_return = self.journal.level() >= SUSPENSION_LEVEL
+            && reason != FenceReason::Ordered
+            && !volume.is_handing_over
+            && self.iscsi.target(id).is_none();
+        if may_return {
+            self.suspend(id, held, why);
+        } else {
+            self.fence(id, held, why);
+        }
         Ok(Applied::Done)
+    }
+
+    /// Removes the forwarder of `held` from the roster, so that no head waits for it (rule B6). It keeps
+    /// its epoch, by which its process knows that no other has replaced it.
+    fn suspend(&mut self, id: VolumeId, held: Attachment, why: &str) {
+        let volume = self.volumes.volume_mut(id);
+        let own = volume.forwarders.iter_mut().find(|one| one.generation == held.generation);
+        // The head may have proposed this twice.
+        let Some(forwarder) = own.filter(|one| one.is_running) else { return };
+        forwarder.is_running = false;
+        let peer = self.peers.peer_name(held.peer);
+        let message = format!("the attachment of {} on {peer} was suspended {why}", volume.name);
+        let subject = format!("volume {}", id.0);
+        self.journal.push_event(Severity::Warn, "attachment_suspended", message, subject);
     }
 
     /// Ends the attachment `held` by force, and lists it until a head has confirmed that (rule B7).

@@ -90,6 +90,30 @@ fn a_late_registration_does_not_replace_a_forwarder() {
 }
 
 #[test]
+fn an_attachment_that_others_wait_for_is_only_suspended() {
+    for reason in [FenceReason::LeaseOver, FenceReason::Unresponsive] {
+        let mut cluster = shared();
+        let volume = VOLUME;
+        cluster.ok(export(volume, 2));
+        let start =
+            |expected| Command::SetForwarder { volume, generation: 2, expected, is_running: true };
+        cluster.ok(start(0));
+        for _ in 0..2 {
+            cluster.ok(Command::FenceAttachment {
+                volume,
+                generation: 2,
+                reason,
+                head_epoch: None,
+            });
+        }
+        let Volume { attachments, forwarders, fencing, .. } = record(&cluster);
+        assert_eq!((attachments.len(), fencing.len(), cluster.state.exports().len()), (2, 0, 1));
+        assert_eq!(forwarders[..], [Forwarder { generation: 2, epoch: 1, is_running: false }]);
+        cluster.ok(start(1));
+    }
+}
+
+#[test]
 fn only_the_current_head_of_another_attachment_confirms_a_fence() {
     let mut cluster = shared();
     cluster.ok(take(&cluster, PeerId(1), TakeBasis::Free));

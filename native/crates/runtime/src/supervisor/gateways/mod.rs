@@ -17,7 +17,7 @@ use std::sync::Arc;
 use shoal_control::Empty;
 use shoal_control::params::LowSpaceParams;
 use shoal_engine::shared::ForwarderId;
-use shoal_meta::state::{ClusterState, Command, IscsiTarget, Network};
+use shoal_meta::state::{ClusterState, Command, FenceReason, IscsiTarget, MemberState, Network};
 use shoal_scsi::{Unit, UnitRecord, UnitView};
 use shoal_types::{PeerId, VolumeId};
 use shoal_wire::identity::short_hash;
@@ -44,6 +44,8 @@ enum Subject {
     Portal(String),
     /// The attachment of a volume that has this generation.
     Attachment(VolumeId, u64),
+    /// The fence of another gateway's attachment that has this generation.
+    Fence(VolumeId, u64),
     Secrets(String, PeerId),
 }
 
@@ -195,6 +197,8 @@ impl Gateways {
             let access = target.access.clone();
             table.targets.insert(target.name.clone(), TargetEntry { portals, access, place });
             table.units.extend(served.iter().map(|(place, view)| (view.unit.designator, *place)));
+            let fence = |(_, view): &(_, UnitView)| fence_dead_holder(state, target.volume, view);
+            proposals.extend(served.as_ref().and_then(fence));
             views.extend(served);
         }
         proposals.extend(self.attachments_needed(state, me));
@@ -286,6 +290,24 @@ impl Gateways {
             self.views.insert(port, view);
         }
     }
+}
+
+/// Returns the fence of a gateway that is down while one of its sessions holds a RESERVE(6). The fence
+/// releases the reservation, and closes that session if the gateway was only paused. The leader accepts
+/// it once the gateway's lease is over.
+fn fence_dead_holder(
+    state: &ClusterState,
+    volume: VolumeId,
+    view: &UnitView,
+) -> Option<(Subject, Command)> {
+    let generation = view.record.holder.as_ref()?.forwarder.generation;
+    let attachments = &state.volumes().get(&volume)?.attachments;
+    let held = attachments.iter().find(|one| one.generation == generation)?;
+    let is_down = state.peers().get(&held.peer)?.state == MemberState::Down;
+    let reason = FenceReason::LeaseOver;
+    let fence = Command::FenceAttachment { volume, generation, reason, head_epoch: None };
+    (is_down && generation != view.forwarder.generation)
+        .then_some((Subject::Fence(volume, generation), fence))
 }
 
 fn portals_of(state: &ClusterState, target: &IscsiTarget) -> Vec<(String, u16)> {
