@@ -8,6 +8,7 @@
 pub mod iscsi;
 pub mod load;
 pub mod nbd;
+pub(super) mod space_wait;
 mod stream;
 #[cfg(test)]
 mod tests;

@@ -19,20 +19,25 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
-use shoal_engine::client::{ClientOp, OpResult};
-use shoal_types::VolumeId;
+use shoal_engine::client::{ClientError, ClientOp, OpResult};
+use shoal_types::{VolumeId, earliest};
 use slab::Slab;
 
 pub use listeners::Listeners;
 pub use socket::Socket;
 
+use super::space_wait::{SPACE_RETRY_US, SpaceWait};
 use super::{FrontEnd, FrontIo, FrontMessage, FrontParts, VolumeChange};
 use crate::ring::{FrontTag, Sender};
 use crate::threads::io::IoMessage;
 use crate::threads::io::volumes::{Completed, PortKey};
+use crate::warnings::Warnings;
 
 /// The limit on clients accepted by this thread, including moved ones. Others are closed at once.
 const CLIENTS_MAX: usize = 1024;
+/// The part of them that one volume may have, so that a program which leaks connections locks out no
+/// client of another volume. The status knows this figure too.
+const VOLUME_CLIENTS_MAX: u32 = 256;
 /// A client that has not selected a volume by then is closed, so that it cannot hold its slot.
 const NEGOTIATION_TIMEOUT_US: u64 = 10_000_000;
 
@@ -171,6 +176,16 @@ struct Client<C> {
     token: ClientToken,
     /// When the client was accepted, or `None` if it negotiated on another thread.
     accepted_at_us: Option<u64>,
+    space: SpaceWait,
+}
+
+/// An operation in flight.
+struct ClientRequest<Op> {
+    client: usize,
+    pending: Op,
+    /// The write of a block device, which is repeated if it finds no space.
+    write: Option<ClientOp>,
+    was_held: bool,
 }
 
 /// One thread's clients of a protocol, and their requests in flight.
@@ -185,8 +200,11 @@ pub struct StreamFront<P: Protocol> {
     tokens: ClientToken,
     /// The accept time and key of each client whose negotiation timeout has not expired.
     accepted: VecDeque<(u64, usize)>,
-    /// The operations in flight, each with the key of its client.
-    ops: Slab<(usize, P::Op)>,
+    ops: Slab<ClientRequest<P::Op>>,
+    /// The keys of the operations that wait for space, and the time at which they are repeated.
+    held: Vec<usize>,
+    space_retry_us: Option<u64>,
+    warnings: Warnings,
     /// The clients that the next `flush` must visit.
     touched: Vec<usize>,
 }
@@ -202,6 +220,9 @@ impl<P: Protocol> StreamFront<P> {
             tokens: ClientToken::default(),
             accepted: VecDeque::new(),
             ops: Slab::new(),
+            held: Vec::new(),
+            space_retry_us: None,
+            warnings: parts.warnings.clone(),
             touched: Vec::new(),
         }
     }
@@ -247,7 +268,9 @@ impl<P: Protocol> StreamFront<P> {
     /// Starts the negotiation with a new client, or closes its socket if there are too many.
     fn admit(&mut self, socket: OwnedFd, only: Option<VolumeId>, now_us: u64) {
         if Arc::strong_count(&self.tokens) > CLIENTS_MAX {
-            return;
+            let message =
+                format!("an NBD client was refused: the peer has {CLIENTS_MAX} connections");
+            return self.warnings.send("connections_refused", None, message);
         }
         let Some(connection) = self.protocol.accept(socket.as_fd(), only) else { return };
         let key = self.insert(socket, connection, self.tokens.clone());
@@ -263,9 +286,21 @@ impl<P: Protocol> StreamFront<P> {
         let key = self.insert(socket, connection, token);
         self.clients[key].port = Some(port);
         if is_offered && io.ports.volume(port).is_some() {
+            self.enforce_share(key, port, io);
             self.take_events(key, io);
         } else {
             self.clients[key].socket.connection.leave();
+        }
+    }
+
+    /// Closes a client that has just selected `port` on its thread, if the volume has too many.
+    fn enforce_share(&mut self, key: usize, port: PortKey, io: &FrontIo) {
+        if self.clients(port) > VOLUME_CLIENTS_MAX {
+            self.clients[key].socket.close();
+            let message = format!(
+                "an NBD client was refused: its volume has {VOLUME_CLIENTS_MAX} connections"
+            );
+            self.warnings.send("connections_refused", io.ports.volume(port), message);
         }
     }
 
@@ -277,6 +312,7 @@ impl<P: Protocol> StreamFront<P> {
             moving_to: None,
             token,
             accepted_at_us: None,
+            space: SpaceWait::default(),
         });
         self.touched.push(key);
         key
@@ -295,6 +331,8 @@ impl<P: Protocol> StreamFront<P> {
                     client.port = Some(port);
                     if thread != self.thread {
                         client.moving_to = Some(thread);
+                    } else {
+                        self.enforce_share(key, port, io);
                     }
                 }
                 Some(Event::Request(request)) => self.submit(key, request, io),
@@ -306,8 +344,42 @@ impl<P: Protocol> StreamFront<P> {
         let client = &mut self.clients[key];
         let port = client.port.expect("a client selects its volume before it sends requests");
         client.ops += 1;
-        let op_key = self.ops.insert((key, request.pending));
-        io.submit(port, op_key as u64, request.op);
+        let Request { op, pending } = request;
+        let may_wait = op.is_write() && self.protocol.is_device(&client.socket.connection);
+        let write = may_wait.then(|| op.clone());
+        let op_key =
+            self.ops.insert(ClientRequest { client: key, pending, write, was_held: false });
+        io.submit(port, op_key as u64, op);
+    }
+
+    /// Holds the write of a block device that has found no space. Returns whether it did.
+    fn hold(&mut self, op_key: usize, now_us: u64) -> bool {
+        let request = &mut self.ops[op_key];
+        if request.write.is_none() || !self.clients[request.client].space.holds(now_us) {
+            return false;
+        }
+        request.was_held = true;
+        self.held.push(op_key);
+        self.space_retry_us.get_or_insert(now_us + SPACE_RETRY_US);
+        true
+    }
+
+    /// Submits the held writes again if that is due, and drops those whose client is gone.
+    fn repeat_held(&mut self, io: &mut FrontIo) {
+        if self.space_retry_us.take_if(|due_us| *due_us <= io.now_us).is_none() {
+            return;
+        }
+        for op_key in std::mem::take(&mut self.held) {
+            let request = &self.ops[op_key];
+            let client = &mut self.clients[request.client];
+            if client.socket.is_gone() {
+                client.ops -= 1;
+                self.touched.push(self.ops.remove(op_key).client);
+            } else {
+                let write = request.write.clone().expect("only a write is held");
+                io.submit(client.port.expect("it has sent a request"), op_key as u64, write);
+            }
+        }
     }
 
     /// Closes the clients whose negotiation has timed out. Returns when the next one may time out.
@@ -382,8 +454,15 @@ impl<P: Protocol> FrontEnd for StreamFront<P> {
     }
 
     fn on_result(&mut self, op_key: u64, result: OpResult, io: &mut FrontIo) -> Option<Completed> {
-        let (key, pending) = self.ops.remove(op_key as usize);
+        let op_key = op_key as usize;
+        if matches!(result, Err(ClientError::NoSpace)) && self.hold(op_key, io.now_us) {
+            return None;
+        }
+        let ClientRequest { client: key, pending, was_held, .. } = self.ops.remove(op_key);
         let client = &mut self.clients[key];
+        if was_held && result.is_ok() {
+            client.space.end();
+        }
         client.ops -= 1;
         let (completed, next) =
             self.protocol.on_result(&mut client.socket.connection, pending, result);
@@ -414,13 +493,14 @@ impl<P: Protocol> FrontEnd for StreamFront<P> {
     fn flush(&mut self, io: &mut FrontIo) -> Option<u64> {
         let accept_us = self.listeners.retry(io);
         let negotiation_us = self.expire_negotiations(io.now_us);
+        self.repeat_held(io);
         let mut touched = std::mem::take(&mut self.touched);
         for key in touched.drain(..) {
             self.flush_client(key, io);
         }
         assert!(self.touched.is_empty(), "a flush touches no client");
         self.touched = touched;
-        accept_us.into_iter().chain(negotiation_us).min()
+        earliest([accept_us, negotiation_us, self.space_retry_us])
     }
 
     fn stop(&mut self, io: &mut FrontIo) {

@@ -357,3 +357,42 @@ pub fn the_removal_of_a_port_releases_the_memory_and_fails_no_waiting_write<C: Q
         }
     }
 }
+
+/// Checks that a block device holds its writes while the pool is briefly full, and only that long.
+pub fn a_write_waits_a_limited_time_for_space<C: TestClient>() {
+    use crate::threads::io::fronts::space_wait::{SPACE_RETRY_US, SPACE_WAIT_US};
+
+    let rig = &mut Rig::new(Route::Head);
+    let mut client = C::connect(rig);
+    rig.run();
+    // The head then asks this store first, and has no write to undo.
+    rig.free_blocks = 0;
+    client.start_write(rig, 7);
+    rig.run();
+    assert_eq!(client.outcome(rig), Outcome::Done);
+    let wait = |rig: &mut Rig, duration_us: u64| {
+        (0..duration_us / SPACE_RETRY_US).for_each(|_| rig.advance(SPACE_RETRY_US));
+    };
+    let start = |client: &mut C, rig: &mut Rig, block| {
+        rig.is_full = true;
+        client.start_write(rig, block);
+        rig.run();
+    };
+    // Each shortage has the whole time.
+    for block in 1..3 {
+        start(&mut client, rig, block);
+        wait(rig, SPACE_WAIT_US - SPACE_RETRY_US);
+        assert_eq!(client.outcome(rig), Outcome::Pending);
+        rig.is_full = false;
+        wait(rig, SPACE_RETRY_US);
+        assert_eq!(client.outcome(rig), Outcome::Done);
+    }
+    start(&mut client, rig, 3);
+    wait(rig, SPACE_WAIT_US);
+    assert_eq!(client.outcome(rig), Outcome::Failed);
+    start(&mut client, rig, 4);
+    assert_eq!(client.outcome(rig), Outcome::Failed, "a pool that stays full stalls no reads");
+    wait(rig, SPACE_WAIT_US);
+    start(&mut client, rig, 5);
+    assert_eq!(client.outcome(rig), Outcome::Pending);
+}

@@ -100,6 +100,7 @@ fn negotiate(rig: &mut Rig) -> UnixStream {
 
 front_end_suite!(export_client, NbdClient<false>);
 front_end_suite!(kernel_client, NbdClient<true>);
+front_end_suite!(kernel_space, NbdClient<true>, a_write_waits_a_limited_time_for_space);
 memory_budget_suite!(export_budget, NbdClient<false>);
 memory_budget_suite!(kernel_budget, NbdClient<true>);
 

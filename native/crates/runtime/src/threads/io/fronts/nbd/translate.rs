@@ -86,7 +86,10 @@ pub fn errno(error: ClientError) -> Errno {
         ClientError::OutOfRange => Errno::Invalid,
         ClientError::Closed => Errno::Shutdown,
         ClientError::ReadOnly => Errno::NotPermitted,
-        ClientError::BadBlock { .. } | ClientError::Fenced | ClientError::Deleted => Errno::Io,
+        ClientError::BadBlock { .. }
+        | ClientError::Fenced
+        | ClientError::Deleted
+        | ClientError::Interrupted => Errno::Io,
     }
 }
 

@@ -244,6 +244,20 @@ fn the_client_limit_includes_moved_clients() {
 }
 
 #[test]
+fn a_volume_has_only_a_share_of_the_clients() {
+    let mut fixture = Fixture::exported();
+    let mut held = Vec::new();
+    for _ in 0..VOLUME_CLIENTS_MAX {
+        held.push(fixture.adopt(false));
+        fixture.run_once(Duration::ZERO);
+    }
+    assert!(!is_connected(&mut fixture.adopt(false)));
+    assert!(is_connected(held.last_mut().unwrap()));
+    assert!(is_connected(&mut fixture.adopt(true)), "a device does not count");
+    assert!(is_connected(&mut fixture.accept()), "the client of another volume may connect");
+}
+
+#[test]
 fn a_client_moves_with_its_token_and_its_early_requests() {
     let mut fixture = Fixture::new();
     fixture.export_on(1);

@@ -7,6 +7,7 @@ use shoal_types::VolumeId;
 use shoal_ublk::{Device, Request};
 
 use super::lanes::DeviceMemory;
+use crate::threads::io::fronts::space_wait::SpaceWait;
 use crate::threads::io::volumes::PortKey;
 
 /// An opened ublk device that an I/O thread is to serve.
@@ -39,6 +40,7 @@ pub struct ServedDevice {
     pub queues: Vec<usize>,
     /// The memory that the device's requests hold while they are [`OpState::Submitted`].
     pub memory: DeviceMemory,
+    pub space: SpaceWait,
 }
 
 impl ServedDevice {
@@ -53,6 +55,8 @@ pub struct PendingOp {
     pub queue: usize,
     pub request: Request,
     pub state: OpState,
+    /// Whether it has been [`OpState::Held`].
+    pub was_held: bool,
 }
 
 /// The progress of a [`PendingOp`].
@@ -64,6 +68,8 @@ pub enum OpState {
     Parked,
     /// The request is queued until the memory budget has room for its data.
     Waiting,
+    /// The write has found no space, and will be repeated.
+    Held,
     /// The request was failed with EIO while this port was still processing it.
     Abandoned(PortKey),
 }

@@ -58,6 +58,7 @@ impl UblkFront {
             is_stalled: false,
             queues: Vec::new(),
             memory: DeviceMemory::new(&self.budget),
+            space: Default::default(),
         };
         if new.fenced && new.stalls_if_fenced {
             served.stall();

@@ -20,8 +20,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use shoal_budget::RequestBudget;
 use shoal_engine::client::{ClientError, ClientReply, OpResult};
-use shoal_types::VolumeId;
 use shoal_types::buffer::BufferPool;
+use shoal_types::{VolumeId, earliest};
 use shoal_ublk::{Event, Queue};
 use slab::Slab;
 
@@ -29,6 +29,7 @@ pub use device::NewDevice;
 use device::{OpState, PendingOp, ServedDevice};
 use lanes::Lane;
 
+use super::space_wait::SPACE_RETRY_US;
 use super::{FrontEnd, FrontIo, FrontMessage, FrontParts, VolumeChange};
 use crate::ring::FrontTag;
 use crate::threads::io::volumes::{Completed, PortKey};
@@ -67,6 +68,8 @@ struct UblkFront {
     waiting: BTreeMap<(usize, Lane), VecDeque<usize>>,
     /// The devices whose tags have not been fetched yet.
     starting: Vec<NewDevice>,
+    /// When the writes that wait for space are repeated.
+    space_retry_us: Option<u64>,
     /// The results committed to the kernel, as (queue, tag, result).
     #[cfg(test)]
     committed: Vec<(usize, u16, Result<u32, i32>)>,
@@ -78,7 +81,12 @@ impl FrontEnd for UblkFront {
         let queue = tag.key;
         match self.queues[queue].queue.on_cqe(tag.detail, result) {
             Event::Request(request) => {
-                let key = self.ops.insert(PendingOp { queue, request, state: OpState::Parked });
+                let key = self.ops.insert(PendingOp {
+                    queue,
+                    request,
+                    state: OpState::Parked,
+                    was_held: false,
+                });
                 self.admit(key, io);
             }
             Event::Refuse { tag, errno } => self.commit(queue, tag, Err(errno), io),
@@ -93,7 +101,7 @@ impl FrontEnd for UblkFront {
 
     fn on_result(&mut self, key: u64, result: OpResult, io: &mut FrontIo) -> Option<Completed> {
         let key = key as usize;
-        let PendingOp { queue, request, state } = self.ops[key];
+        let PendingOp { queue, request, state, was_held } = self.ops[key];
         if let OpState::Submitted(_) = state {
             self.take_back(key);
         }
@@ -115,7 +123,19 @@ impl FrontEnd for UblkFront {
                 let given = request::give(&mut self.queues[queue].queue, &request, &segments);
                 self.finish(key, given, io);
             }
+            Err(ClientError::NoSpace) => {
+                if self.devices[self.queues[queue].device].space.holds(io.now_us) {
+                    self.ops[key] =
+                        PendingOp { queue, request, state: OpState::Held, was_held: true };
+                    self.space_retry_us.get_or_insert(io.now_us + SPACE_RETRY_US);
+                    return None;
+                }
+                self.finish(key, Err(request::errno(ClientError::NoSpace)), io);
+            }
             Ok(ClientReply::Written | ClientReply::Flushed) => {
+                if was_held {
+                    self.devices[self.queues[queue].device].space.end();
+                }
                 self.finish(key, Ok(request::done_bytes(&request)), io);
             }
             Err(error) => self.finish(key, Err(request::errno(error)), io),
@@ -138,13 +158,18 @@ impl FrontEnd for UblkFront {
     }
 
     fn flush(&mut self, io: &mut FrontIo) -> Option<u64> {
+        if self.space_retry_us.take_if(|due_us| *due_us <= io.now_us).is_some() {
+            for key in self.ops_where(|op| op.state == OpState::Held) {
+                self.admit(key, io);
+            }
+        }
         if self.starting.is_empty() && self.waiting.is_empty() {
-            return None;
+            return self.space_retry_us;
         }
         self.start_devices(io);
         self.submit_waiting(io);
         let has_work = !self.starting.is_empty() || !self.waiting.is_empty();
-        has_work.then_some(io.now_us + RETRY_US)
+        earliest([has_work.then_some(io.now_us + RETRY_US), self.space_retry_us])
     }
 
     /// Parks all further requests. The next process will serve them.
@@ -171,6 +196,7 @@ impl UblkFront {
             ops: Slab::new(),
             waiting: BTreeMap::new(),
             starting: Vec::new(),
+            space_retry_us: None,
             #[cfg(test)]
             committed: Vec::new(),
         }
@@ -312,7 +338,7 @@ impl UblkFront {
         }
         self.waiting.retain(|(owner, _), _| *owner != device);
         for key in self.ops_where(|op| self.queues[op.queue].device == device) {
-            let PendingOp { queue, request, state } = self.ops[key];
+            let PendingOp { queue, request, state, .. } = self.ops[key];
             if let OpState::Submitted(port) = state {
                 self.take_back(key);
                 // Keep the entry, because the port will still complete the operation.

@@ -111,6 +111,7 @@ pub fn errno(error: ClientError) -> i32 {
         ClientError::BadBlock { .. }
         | ClientError::Fenced
         | ClientError::Deleted
+        | ClientError::Interrupted
         | ClientError::Closed => libc::EIO,
     }
 }

@@ -94,6 +94,9 @@ impl Driver {
         // The newest command is used, so that each request after the first needs the previous commit.
         let fetch = rig.driver_commands.pop().expect("a tag is being fetched");
         describe(&self.0, fetch.detail, op, block);
+        // Zeros would become a hole, which needs no space. The driver's buffers begin at 2 GiB.
+        let buffer = 0x8000_0000 + (u64::from(fetch.detail) << 25);
+        self.0.write_all_at(&[7; BLOCK as usize], buffer).unwrap();
         rig.complete_driver_command(fetch, 0);
     }
 }
@@ -111,6 +114,7 @@ impl QueueingClient for Driver {
 }
 
 front_end_suite!(suite, Driver);
+front_end_suite!(space, Driver, a_write_waits_a_limited_time_for_space);
 memory_budget_suite!(budget, Driver);
 
 #[test]
