@@ -87,6 +87,9 @@ export class Cluster {
     this.#publish({ ...this.state, index: index + 1, losses: [...losses, loss] })
   }
 
+  /** Whether a test has made the snapshot that `reader` serves unreadable. */
+  isCorrupt: (reader: VolumeRecord) => boolean = () => false
+
   hasLostRanges(volume: VolumeRecord): boolean {
     return this.state.losses.some(loss => loss.lineages.some(([one]) => one === volume.lineage))
   }

@@ -79,7 +79,8 @@ export class Connection {
     if (!volume) throw new IoError('the export has ended')
     if (!peer.cluster.reaches(peer)) throw new IoError('the volume cannot reach its replicas')
     const owner = volumes.find(one => one.id === (volume.parent?.volume ?? volume.id))!
-    if (peer.cluster.hasLostRanges(owner)) throw new IoError('the volume has lost blocks')
+    if (peer.cluster.hasLostRanges(owner) || peer.cluster.isCorrupt(volume))
+      throw new IoError('the volume has lost blocks')
     return volume
   }
 }

@@ -48,14 +48,14 @@ async function recoverCluster({ stage, world }: Site, cluster: Cluster): Promise
   await world.settle()
 }
 
-async function createMirror({ stage, cluster, world }: Site): Promise<Cluster> {
+async function createMirror({ stage, cluster, world }: Site, every_ms = dayMs): Promise<Cluster> {
   const other = stage.addCluster('b', true)
   const access = { name: 'a', role: 'mirror', ttl_ms: dayMs } as const
   const { token } = await stage.require(other, 'token.create', { body: access })
   await stage.require(cluster, 'remote.add', {
     body: { name: 'b', urls: ['https://b1:8440'], token },
   })
-  const body = { name: 'm', volumes: ['db'], remote: 'b', every_ms: dayMs }
+  const body = { name: 'm', volumes: ['db'], remote: 'b', every_ms }
   await stage.require(cluster, 'mirror.create', { body })
   await world.settle()
   return other
@@ -95,6 +95,44 @@ for (const lose of [clearLost, recoverCluster]) {
         assert.is(contentOf(other), contentOf(cluster))
       }))
 }
+
+const intervalMs = 600_000
+
+/** Makes the snapshots that are taken within one interval unreadable, as a block is lost until then. */
+function loseBlock({ cluster }: Site): void {
+  const endMs = cluster.time.nowMs + intervalMs
+  const ranges = [{ first: 0, count: 1 }]
+  const volume = volumeOf(cluster).id
+  cluster.commit({ type: 'record_lost_blocks', volume, ranges, unlisted_blocks: 0 }, 'data')
+  cluster.storage.write(volumeOf(cluster), 0, 7)
+  cluster.isCorrupt = ({ parent }) =>
+    snapshotsOf(volumeOf(cluster)).some(
+      one => one.id === parent?.snapshot && one.created_ms <= endMs,
+    )
+}
+
+test('a mirror replaces a point that has a lost block by itself', () =>
+  simulate(async site => {
+    await setUp(site)
+    const other = await createMirror(site, intervalMs)
+    loseBlock(site)
+    await site.world.outside.sleep(1.5 * intervalMs)
+    assert.is(contentOf(other), '100 101 102 103')
+    await site.world.outside.sleep(intervalMs)
+    assert.is(contentOf(other), '7 101 102 103')
+  }))
+
+test('a scheduled backup replaces a snapshot that has a lost block by itself', () =>
+  simulate(async site => {
+    await setUp(site)
+    loseBlock(site)
+    const body = { ...job, every_ms: intervalMs, keep_ms: dayMs, keep_min: 1 }
+    await site.stage.require(site.cluster, 'backup.schedule', { body })
+    await site.world.outside.sleep(intervalMs / 2)
+    assert.equal(await site.list(), [])
+    await site.world.outside.sleep(5 * intervalMs)
+    assert.is(await restoredContent(site), '7 101 102 103')
+  }))
 
 test('clearing a volume that has no lost ranges costs no full backup', () =>
   simulate(async site => {

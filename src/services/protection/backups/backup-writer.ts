@@ -43,7 +43,7 @@ import {
   type Span,
   withSnapshot,
 } from '../jobs/job.ts'
-import { explainLostData } from '../jobs/lost-data.ts'
+import { explainLostData, shouldReplaceSnapshot } from '../jobs/lost-data.ts'
 import type { Placement } from '../jobs/queues.ts'
 import type { Archive } from './archive.ts'
 import { type Entry, isConfirmed } from './catalog.ts'
@@ -230,6 +230,10 @@ export class BackupWriter {
       const stored = await withSnapshot(this.#context, planned.span, attempt.signal, source =>
         upload({ archive, source, limit, clock, ...planned }, attempt),
       ).catch(async thrown => {
+        const everyMs = Math.min(...schedules.map(one => one.every_ms))
+        const timing = { ageMs: (await cluster.nowMs()) - run.started_ms, everyMs }
+        if (shouldReplaceSnapshot(await cluster.state(), volume, thrown, timing))
+          await this.#startOver(job, run)
         const restart = `run "shoal backup cancel ${volume.name}", and back it up again`
         throw await explainLostData(cluster, volume, thrown, restart)
       })

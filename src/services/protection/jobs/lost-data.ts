@@ -1,8 +1,8 @@
-// Explains the failure of a mirror or a backup whose snapshot contains a lost block. A job keeps its
-// snapshot until it has succeeded, so overwriting the block in the volume does not end the failure.
+// Explains the failure of a mirror or a backup whose snapshot contains a lost block. Overwriting the
+// block in the volume does not repair that snapshot, so the job replaces it when the next one is due.
 import { ShoalError } from '../../../common/errors.ts'
 import type { ClusterPort } from '../../../data/cluster-port.ts'
-import type { VolumeRecord } from '../../../data/state.ts'
+import type { ClusterState, VolumeRecord } from '../../../data/state.ts'
 
 /**
  * Returns `thrown`, with the way out as its next step if it is an I/O error and data is known to be lost.
@@ -19,6 +19,20 @@ export async function explainLostData(
   if (state.losses.length === 0 && state.damage.every(one => one.volume !== id)) return thrown
   return new ShoalError('io', thrown.message, {
     why: `${name} may have lost blocks`,
-    next: `if the error is near a range in "shoal volume show ${name} --damage", overwrite those ranges; then ${restart}`,
+    next: `if the error is near a range in "shoal volume show ${name} --damage", overwrite those ranges; then wait for its next interval, or ${restart}`,
   })
+}
+
+/**
+ * Returns whether a job should replace the snapshot on which it has failed with `thrown`. It waits until the
+ * snapshot is one interval old, so that a block which is still lost causes no extra traffic.
+ */
+export function shouldReplaceSnapshot(
+  { damage }: ClusterState,
+  { id }: VolumeRecord,
+  thrown: unknown,
+  { ageMs, everyMs }: { ageMs: number; everyMs: number },
+): boolean {
+  if (!(thrown instanceof ShoalError) || thrown.code !== 'io') return false
+  return ageMs >= everyMs && damage.some(one => one.volume === id)
 }

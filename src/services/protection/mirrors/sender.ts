@@ -31,7 +31,7 @@ import {
   type Span,
   withSnapshot,
 } from '../jobs/job.ts'
-import { explainLostData } from '../jobs/lost-data.ts'
+import { explainLostData, shouldReplaceSnapshot } from '../jobs/lost-data.ts'
 import {
   type BeginReply,
   type BeginRequest,
@@ -88,6 +88,8 @@ export class Sender {
   readonly #offsets = new Map<string, BeginReply['offsets']>()
   /** For each mirror, the altered point that this peer has last restarted, and the number of losses then. */
   readonly #restarted = new Map<string, string>()
+  /** The point of each mirror that has a lost block, and is due to be replaced. */
+  readonly #unreadable = new Map<string, string>()
 
   constructor(context: SiteContext, remotes: Remotes) {
     this.#context = context
@@ -155,13 +157,16 @@ export class Sender {
 
   /**
    * Abandons the point of a primary if an accepted loss may have altered it, and returns whether it has. The
-   * next point could not build on it, so sending it would cost a second full copy.
+   * next point could not build on it, so sending it would cost a second full copy. One that cannot be read is
+   * abandoned too.
    */
   async #abandonsAltered(key: string): Promise<boolean> {
     const { cluster } = this.#context
     const { state, mirror } = await this.#read(key)
     const { role, current } = mirror.state
-    if (role !== 'primary' || !current || !isAltered(state, mirror, current.id)) return false
+    if (role !== 'primary' || !current) return false
+    const isUnreadable = this.#unreadable.get(key) === current.id && !mirror.state.is_diverged
+    if (!isUnreadable && !isAltered(state, mirror, current.id)) return false
     await new LossRecorder(cluster).recordRecovery()
     await cluster.propose(stepOf(mirror, { step: 'abandon', drops_base: false }))
     return true
@@ -246,8 +251,15 @@ export class Sender {
       await withSnapshot(this.#context, span, attempt.signal, source =>
         this.#sendVolume({ mirror, partner, begun, index, span, source, done }, attempt),
       ).catch(async thrown => {
-        const restart = `send a new point instead: shoal mirror sync ${mirror.name} --new-point`
-        throw await explainLostData(this.#context.cluster, span.volume, thrown, restart)
+        const { cluster } = this.#context
+        const timing = {
+          ageMs: (await cluster.nowMs()) - point.taken_ms,
+          everyMs: mirror.settings.every_ms,
+        }
+        if (shouldReplaceSnapshot(await cluster.state(), span.volume, thrown, timing))
+          this.#unreadable.set(key, point.id)
+        const restart = `send a new point now: shoal mirror sync ${mirror.name} --new-point`
+        throw await explainLostData(cluster, span.volume, thrown, restart)
       })
     }
     await this.#context.cluster.catchUp()
