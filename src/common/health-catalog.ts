@@ -493,6 +493,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'snapshots.md#schedules',
     'A schedule selects no volume, or cannot take the snapshot of a volume or a group.',
   ],
+  schedule_not_frozen: [
+    'warning',
+    'snapshots.md#groups-and-freezing',
+    'A schedule with `--freeze` has taken its latest snapshot without a freeze.',
+  ],
   schedule_skips_volume: [
     'notice',
     'projects.md#what-labels-and-names-select',

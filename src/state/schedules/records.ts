@@ -77,6 +77,8 @@ export interface ScheduleProgress {
   group?: { taken_ms: number; volumes: number[] }
   /** The volumes whose latest attempt has failed. The ID is null for a group. */
   failures: { volume: number | null; message: string }[]
+  /** The volumes whose latest snapshot could not be frozen, in the same form. */
+  unfrozen?: ScheduleProgress['failures']
 }
 
 /** The schedules, by `scheduleKey`. That key has the owner, so the value lacks it. */

@@ -62,10 +62,14 @@ test('no caller can queue a backup with a label', async () => {
 })
 
 test('group snapshots are thinned out, and are taken although a volume cannot be frozen', async () => {
+  const isWarned = async () =>
+    (await site.api.call('status.show')).reasons.some(one => one.code === 'schedule_not_frozen')
   await site.withExport('data', async () => {
     await site.run('schedule add often --label app --group --freeze --every 2s --keep 4s')
     await until('the event', () => hasEvent('schedule_not_frozen'))
+    await until('the warning', isWarned)
   })
+  await until('the end of the warning', async () => !(await isWarned()))
   const own = async (name: string) =>
     (await site.snapshotsOf(name)).filter(one => /^often/.test(one))
   const [first] = await own('data')

@@ -4,6 +4,7 @@
 import type { Finding } from '../../../common/finding.ts'
 import type { ClusterState } from '../../../data/state.ts'
 import { projectLookup } from '../../../state/documents/projects.ts'
+import { volumeWithId } from '../../../state/lookups.ts'
 import { coverageOf } from '../../../state/schedules/coverage.ts'
 import {
   copiesOf,
@@ -18,6 +19,8 @@ import {
   type NamedSchedule,
   namedSchedules,
   protectableVolumes,
+  scheduleKey,
+  scheduleProgress,
   schedulesOf,
   selects,
 } from '../../../state/schedules/records.ts'
@@ -65,6 +68,7 @@ export function scheduleFindings(state: ClusterState, nowMs: number): Finding[] 
     ...shorteningFindings(state, owed),
     ...namedSchedules(state).flatMap(one => selectorFindings(state, one)),
     ...finding({ code: 'schedule_failed' }, inState('failing')),
+    ...unfrozenFindings(state),
     ...finding({ code: 'snapshot_late' }, late('snapshot')),
     ...finding({ code: 'backup_late' }, late('backup')),
     ...finding({ code: 'mirror_late' }, late('mirror')),
@@ -73,6 +77,21 @@ export function scheduleFindings(state: ClusterState, nowMs: number): Finding[] 
 
 function andMore(others: readonly unknown[]): string {
   return others.length > 0 ? `; and ${others.length} more` : ''
+}
+
+/** Reports the schedules whose latest snapshots are only crash-consistent, although they should freeze. */
+function unfrozenFindings(state: ClusterState): Finding[] {
+  const freezing = namedSchedules(state).filter(one => one.freeze)
+  const [first, ...others] = freezing.flatMap(schedule =>
+    (scheduleProgress.get(state, scheduleKey(schedule))?.unfrozen ?? []).flatMap(one => {
+      const volume = one.volume === null ? null : volumeWithId(state, one.volume)
+      if (volume !== null && !(volume && selects(state, schedule, volume))) return []
+      return `the schedule "${schedule.name}" could not freeze ${volume?.name ?? 'its group'}: ${one.message}`
+    }),
+  )
+  if (first === undefined) return []
+  const next = 'remove the cause, or add the schedule again without --freeze'
+  return [{ health: 'warn', code: 'schedule_not_frozen', message: first + andMore(others), next }]
 }
 
 function shorteningFindings(state: ClusterState, owed: Map<number, Obligation>): Finding[] {

@@ -56,6 +56,8 @@ interface Waiting {
   retryMs: number
 }
 
+type Failures = ScheduleProgress['failures']
+
 /** Takes and expires the snapshots of all schedules, and starts their backups. */
 export class ScheduleRunner {
   readonly #context: SiteContext
@@ -154,7 +156,7 @@ export class ScheduleRunner {
     }
   }
 
-  async #attempt(capture: Capture, taken: Promise<void>, nowMs: number): Promise<void> {
+  async #attempt(capture: Capture, taken: Promise<string | null>, nowMs: number): Promise<void> {
     const { key, schedule, volumes } = capture
     const waiting = this.#waiting.get(key)!
     this.#running.add(key)
@@ -164,7 +166,7 @@ export class ScheduleRunner {
       if (error?.data?.code === 'in_use' || this.#stop.signal.aborted) return
       // The backoff also applies if the record fails, because a group is then due again.
       waiting.retryMs = this.#context.clock.monotonicMs() + backoff.delayMs(++waiting.failures)
-      await this.#record(capture, nowMs, error && describe(error))
+      await this.#record(capture, nowMs, error && describe(error), error ? null : await taken)
       if (!error) return void this.#waiting.delete(key)
       const subject = schedule.group ? 'its group' : volumes[0]!.name
       await this.#report(
@@ -178,11 +180,12 @@ export class ScheduleRunner {
     }
   }
 
+  /** Takes the snapshots. Returns why they were taken without the freeze that is wanted, or null. */
   async #capture(
     state: ClusterState,
     { schedule, volumes }: Capture,
     nowMs: number,
-  ): Promise<void> {
+  ): Promise<string | null> {
     const { cluster, snapshots } = this.#context
     const { name, labels } = snapshotOf(schedule, volumes.length, nowMs)
     // The limits on snapshot space never stop a backup.
@@ -197,7 +200,7 @@ export class ScheduleRunner {
       const times = { keep_ms: null, lock_ms, schedule_ms: schedule.every_ms }
       const one = { volume, name, labels, identity: newIdentity(systemRandom) }
       await cluster.propose({ type: 'begin_snapshots', snapshots: [one], ...times })
-      return
+      return null
     }
     const names = volumes.map(one => `${one.name}@${name}`)
     const wanted = {
@@ -210,39 +213,43 @@ export class ScheduleRunner {
     }
     try {
       await snapshots.create({ ...wanted, freeze }, this.#stop.signal)
+      return null
     } catch (thrown) {
       if (!freeze || this.#stop.signal.aborted) throw thrown
       // A snapshot as after a power failure is better than none.
       await snapshots.create({ ...wanted, freeze: false }, this.#stop.signal)
       const why = describe(toShoalError(thrown))
       await this.#report(schedule, 'schedule_not_frozen', `took ${name} without a freeze: ${why}`)
+      return why
     }
   }
 
-  /** Records the time of a group, and the failure of a capture or its end. */
+  /** Records the time of a group, and the failure of a capture or of its freeze, or their end. */
   async #record(
     { schedule, volumes }: Capture,
     nowMs: number,
     failure: string | null,
+    unfrozen: string | null,
   ): Promise<void> {
     const { cluster } = this.#context
     const volume = schedule.group ? null : volumes[0]!.id
     const key = scheduleKey(schedule)
-    const known = scheduleProgress.get(await cluster.state(), key)?.failures ?? []
-    const recorded = known.find(one => one.volume === volume)?.message ?? null
+    const known = scheduleProgress.get(await cluster.state(), key)
+    const recordedIn = (list: Failures = []) =>
+      list.find(one => one.volume === volume)?.message ?? null
     const isNewGroup = schedule.group && failure === null
-    if (failure === recorded && !isNewGroup) return
+    const isRecorded =
+      failure === recordedIn(known?.failures) && unfrozen === recordedIn(known?.unfrozen)
+    if (isRecorded && !isNewGroup) return
     const next = (old: ScheduleProgress | undefined, state: ClusterState) => {
       if (!allSchedules(state).some(one => scheduleKey(one) === key)) return undefined
       const selected = new Set<number | null>(selectedVolumes(state, schedule).map(one => one.id))
-      const others = (old?.failures ?? []).filter(
-        one => one.volume !== volume && selected.has(one.volume),
-      )
-      const own = failure === null ? [] : [{ volume, message: failure }]
-      const progress: ScheduleProgress = {
-        ...old,
-        failures: [...others, ...own].slice(0, failuresMax),
+      const updated = (list: Failures = [], message: string | null) => {
+        const others = list.filter(one => one.volume !== volume && selected.has(one.volume))
+        return [...others, ...(message === null ? [] : [{ volume, message }])].slice(0, failuresMax)
       }
+      const progress: ScheduleProgress = { ...old, failures: updated(old?.failures, failure) }
+      if (unfrozen !== null || old?.unfrozen) progress.unfrozen = updated(old?.unfrozen, unfrozen)
       if (isNewGroup) progress.group = { taken_ms: nowMs, volumes: volumes.map(one => one.id) }
       return progress
     }
