@@ -1,7 +1,7 @@
 # Refuses the upgrade of a peer below cluster level 3, which the new version could not start
 # (docs/internals/formats.md), and of a running peer at level 3, whose shares and schedules would stop for
-# the whole rolling upgrade. The Debian and the RPM package run this before they unpack anything, so the
-# installed version continues.
+# the whole rolling upgrade. It also refuses a downgrade below the level of the cluster. The Debian and the
+# RPM package run this before they unpack anything, so the installed version continues.
 
 # Prints the level of each cluster state that the peer has saved. The version of a state is 26 plus its level.
 saved_levels() {
@@ -24,6 +24,12 @@ if [ "${level:-3}" -lt 3 ]; then
   echo "error: the peer in $dir is at cluster level $level, and this version of Shoal needs at least level 3" >&2
   echo "next:  run Shoal 1.2 (commit 4446dfd7) on every peer, run 'shoal cluster upgrade' there, and then" >&2
   echo "       install this package; if the peer has left its cluster, delete $dir instead" >&2
+  exit 1
+fi
+newest=5
+if [ "${level:-3}" -gt "$newest" ]; then
+  echo "error: the peer in $dir is at cluster level $level, and this version of Shoal supports at most level $newest" >&2
+  echo "next:  keep the installed release; if the peer has left its cluster, delete $dir" >&2
   exit 1
 fi
 if [ "$running" = 3 ]; then

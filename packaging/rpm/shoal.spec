@@ -56,6 +56,13 @@ for link in /dev/shoal/*; do
   echo "next:  detach all volumes (shoal device list, shoal detach), then remove the package" >&2
   exit 1
 done
+# The clients of exports would lose their volumes.
+served=$(timeout 10 shoal device list --no-headers 2>/dev/null | sed -n '1s/ .*//p')
+if [ -n "$served" ]; then
+  echo "error: the volume $served is exported on this machine" >&2
+  echo "next:  delete or move its exports (shoal export list), then remove the package" >&2
+  exit 1
+fi
 systemctl --no-reload disable shoal.service >/dev/null 2>&1 || true
 [ ! -d /run/systemd/system ] || systemctl stop shoal.service || true
 

@@ -1,5 +1,5 @@
 // The drivers' defaults must fit a daemon that was installed from the package and has no configuration.
-import { execFileSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import {
   existsSync,
   mkdirSync,
@@ -52,6 +52,32 @@ test("every script of the OpenNebula driver exists in an installation, which has
 test('the unit keeps keys and data out of swap and core dumps', () => {
   for (const setting of [/^MemorySwapMax=0$/m, /^LimitCORE=0$/m])
     assert.match(read('systemd/shoal.service'), setting)
+})
+
+/** Runs a script of the package with an installed `shoal` that prints `output`, and returns its errors. */
+function runScript(path: string, output: string): string {
+  const dir = mkdtempSync(join(tmpdir(), 'shoal-package-'))
+  // The removal must not stop a daemon of this machine.
+  for (const [name, text] of Object.entries({ shoal: output, 'deb-systemd-invoke': '' }))
+    writeFileSync(join(dir, name), `#!/bin/sh\nprintf '${text}'\n`, { mode: 0o755 })
+  const env = { SHOAL_DIR: dir, PATH: `${dir}:${process.env.PATH}` }
+  const args = ['-e', join(packageRoot, path), 'remove']
+  const { status, stderr } = spawnSync('sh', args, { env, encoding: 'utf8' })
+  rmSync(dir, { recursive: true })
+  assert.is(status, stderr === '' ? 0 : 1)
+  return stderr
+}
+
+test('an export prevents the removal of the package', () => {
+  assert.match(runScript('packaging/deb/prerm', 'db  -  1GiB  export\n'), 'db is exported')
+  assert.is(runScript('packaging/deb/prerm', ''), '')
+})
+
+test('the package is not installed in a cluster of a later level', () => {
+  const newest = Number(/NEWEST: u32 = (\d+)/.exec(read('native/crates/state/src/level.rs'))![1])
+  const check = (level: number) => runScript('packaging/check-level.sh', `{"level": ${level}}`)
+  assert.is(check(newest), '')
+  assert.match(check(newest + 1), `at most level ${newest}`)
 })
 
 test.run()
