@@ -81,6 +81,17 @@ test("the guide's playbook builds a cluster, and changes nothing in a second run
   assert.equal([exported!.volume, exported!.peer], ['build', 'p2'])
 })
 
+test('the playbook creates no second cluster on a new host at the head of the group', async () => {
+  const fresh = await demo.startNonMember('p0', 'p0', true)
+  const line = inventoryLine(fresh).replace(/shoal_disks=.*/, 'shoal_disks="[]"')
+  const inventory = readFileSync(inDir('inventory'), 'utf8')
+  writeFileSync(inDir('inventory'), inventory.replace('[shoal]', `[shoal]\n${line}`))
+  await play()
+  assert.match((await shoal('peer list -o name')).stdout, 'p0')
+  assert.is((await shoal('peer remove p0 --force --confirm p0')).code, 0)
+  await killPeer(fresh)
+})
+
 test('a member stays in its cluster, and keeps its disk', async () => {
   const disk = `--disk ${diskOf(peers[0]!)}`
   assert.match(
