@@ -54,14 +54,18 @@ export interface MembershipValues extends ConfirmValues {
 
 /**
  * Returns the cluster of which this peer is a member, or undefined if there is none.
- * @throws ShoalError `exists` if there is one, and `--if-absent` is missing.
+ * @throws ShoalError `exists` if there is one, and `--if-absent` is missing; `conflict` on a clone.
  */
 export async function findMembership(api: ApiClient, flags: MembershipValues) {
   const cluster = await api.call('cluster.show').catch(thrown => {
     if (hasCode(thrown, 'no_cluster')) return undefined
     throw thrown
   })
-  if (!cluster || flags['if-absent']) return cluster
+  if (!cluster) return undefined
+  const { reasons } = await api.call('status.show')
+  const clone = reasons.find(one => one.code === 'peer_cloned')
+  if (clone) throw new ShoalError('conflict', clone.message, { next: clone.next ?? undefined })
+  if (flags['if-absent']) return cluster
   throw otherClusterError(cluster, 'to accept that, add --if-absent')
 }
 

@@ -4,6 +4,7 @@ import { readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { findMembership } from '../../../src/cli/first-membership.ts'
 import { requireDemo } from '../../../src/clients/demo/demo-file.ts'
 import { apiOf, startPeer, stopPeer } from '../../../src/clients/demo/peer-process.ts'
 import type { DemoPeer } from '../../../src/clients/demo/plan.ts'
@@ -50,6 +51,14 @@ test('the clone is refused, and the original keeps its export, disk and vote', a
 
   await qemuIo('read -P 0xbb 0 8M', 'write -P 0xcc 0 8M')
   await demo.waitHealthy()
+})
+
+test('"cluster join" on the clone names the original, even with --if-absent', async () => {
+  for (const ifAbsent of [false, true]) {
+    const flags = { 'no-prompt': true, 'if-absent': ifAbsent }
+    const outcome = await findMembership(apiOf(clone), flags).then(() => 'accepted', String)
+    assert.match(outcome, 'is a clone of p3')
+  }
 })
 
 test('after the original has stopped, a restarted clone moves the peer to its address', async () => {
