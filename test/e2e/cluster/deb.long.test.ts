@@ -1,6 +1,6 @@
 // Unpacks the Debian package, and checks that its program serves a volume and that each shell
 // completes with its script.
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -46,6 +46,8 @@ test('the packaged program serves a volume, the remote API and the console', asy
   for (const page of ['man1/shoal.1.gz', 'man5/shoal.toml.5.gz'])
     assert.ok(existsSync(join(share, 'man', page)), page)
   assert.ok(existsSync(join(share, 'doc/shoal/THIRD-PARTY-NOTICES')))
+  const guide = readFileSync(join(share, 'doc/shoal/docs/operating/shares.md'), 'utf8')
+  assert.not.match(guide, '](../../test/')
 })
 
 /** Each script prints what the shell offers for the line in $1. */
