@@ -188,7 +188,7 @@ test('the old blocks wait for a disk that is down, also after a cancellation', a
     const task = await api().call('task.show', { params: { id: 'convert-slow' } })
     return /overwriting.*is down/.test(task.message!)
   })
-  await run('task', 'cancel', 'convert-slow', '--confirm', 'convert-slow')
+  await run('task', 'cancel', 'convert-slow')
   await demo.act('start', 'p3')
   await demo.waitHealthy()
   assert.ok(hasPlaintext())
