@@ -94,4 +94,38 @@ test('a job replaces the advice to repeat a request, however that is worded', as
   assert.is(await recordedAdvice(other), 'replace the key')
 })
 
+test('a lost reply is recorded as an error only if the job still has work', async () => {
+  const outcomes = { retried: 0, 'due later': 1e9, ended: null }
+  for (const [outcome, dueMs] of Object.entries(outcomes)) {
+    const clock = new SteppedClock()
+    const state = { ...threePeers(), voters: [1] }
+    const done = async () => 0
+    const cluster = { state: async () => state, nowMs: done, propose: done, catchUp: done }
+    const recorded: JobStatus[] = []
+    const job: Job = {
+      id: 'verify-nas',
+      kind: 'verify',
+      destination: 'nas',
+      dueMs: 0,
+      version: '',
+      status: { progress: null, error: null },
+      report: status => recorded.push(status) as never,
+      run: async () => {
+        jobs = dueMs === null ? [] : [{ ...job, dueMs }]
+        throw new ShoalError('unavailable', 'no cluster leader answered in time')
+      },
+    }
+    let jobs = [job]
+    const context = { cluster, clock, selfId: () => 1 } as unknown as SiteContext
+    const runner = new JobRunner(context, () => jobs)
+    const log = createLog('error')
+    runner.start(log, new Loops(clock, log))
+    runner.wake()
+    await clock.pass(500)
+    await setImmediate()
+    runner.stop()
+    assert.is(recorded.length, outcome === 'retried' ? 1 : 0, outcome)
+  }
+})
+
 test.run()

@@ -204,6 +204,10 @@ export class JobRunner {
       this.#failures.delete(job.id)
       await record({ progress: null, error: null }).catch(() => undefined)
     } catch (thrown) {
+      if (!signal.aborted && (await this.#hasEndedUnnoticed(job.id, thrown))) {
+        this.#failures.delete(job.id)
+        return
+      }
       const isStuck = recorded.error && !attempt.hasAdvanced
       const count = (isStuck ? (this.#failures.get(job.id)?.count ?? 0) : 0) + 1
       const error = toJobError(thrown)
@@ -220,6 +224,22 @@ export class JobRunner {
     } finally {
       this.#running.delete(job.id)
       this.wake()
+    }
+  }
+
+  /**
+   * Returns whether an attempt has failed only because the reply to its last command was lost. The job then
+   * has no work left, so no retry would ever clear a recorded error.
+   */
+  async #hasEndedUnnoticed(id: string, thrown: unknown): Promise<boolean> {
+    if (!['timeout', 'unavailable'].includes(toShoalError(thrown).code)) return false
+    try {
+      await this.#cluster.catchUp()
+      const job = this.#plan(await this.#cluster.state()).find(one => one.id === id)
+      return !job || job.dueMs > (await this.#cluster.nowMs())
+    } catch {
+      // Without a leader, the outcome is still unknown.
+      return false
     }
   }
 
