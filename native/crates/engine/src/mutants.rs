@@ -291,6 +291,8 @@ pub enum Mutant {
     ReplicaNotVerified,
     /// The leader evicts the other members of a PG in favour of one that is not verified yet.
     UnverifiedReplicaLeftAlone,
+    /// An eviction relies on a replica whose own eviction is in the log, but not applied yet.
+    EvictionsOverlap,
     /// A peer announces the log positions of its stores only when they open and close.
     PositionNotAnnounced,
     /// A process that was resumed from a snapshot of its memory keeps serving.
@@ -731,6 +733,7 @@ impl Mutant {
         Self::CrcWithoutAddress, Self::ReplicaNotVerified, Self::CurrentReplicaIgnored,
         Self::VersionsNotCompared, Self::PartialReplicaTrusted, Self::RestoredJoinResumed,
         Self::UnverifiedReplicaLeftAlone, Self::PositionNotAnnounced, Self::ResumedPeerContinues,
+        Self::EvictionsOverlap,
         Self::RestartedVoterContinues, Self::UnknownStateTrusted, Self::LateReplicaNotRanked,
         Self::CloneAccepted, Self::LeaderClockTrusted, Self::ClockStepFollowed,
         Self::SilenceNotAwaited, Self::AuditOverwritesWrite, Self::AuditOfUnsettledChunk,

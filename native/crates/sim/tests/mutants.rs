@@ -284,6 +284,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::ReformatBeforeEviction,
     Mutant::DamagedLastReplicaMarked,
     Mutant::LateStoreEvicted,
+    Mutant::EvictionsOverlap,
     Mutant::UnknownStateTrusted,
     Mutant::LateReplicaNotRanked,
     Mutant::PurgeReportedOnce,

@@ -77,6 +77,11 @@ impl Outbox {
         Hex(id)
     }
 
+    /// Returns the leader's own proposals that are not appended yet.
+    pub fn proposals(&self) -> &[Proposal] {
+        &self.proposals
+    }
+
     pub fn take_proposals(&mut self) -> Vec<Proposal> {
         std::mem::take(&mut self.proposals)
     }

@@ -302,6 +302,7 @@ impl Leadership {
                 own.clock.on_step_proposed(id);
             }
             Ok(()) => {
+                self.eviction.on_appended(node.state().expect("a leader has a state"), &proposal);
                 deposed.into_iter().for_each(|old| self.sessions.begin_takeover(id, old.peer))
             }
             Err(NotProposed::TooLarge { .. }) => {

@@ -6,6 +6,7 @@
 //! replication (`exclusions`).
 
 mod cut_off;
+mod departures;
 mod exclusions;
 mod guard;
 mod link_map;
@@ -30,6 +31,7 @@ pub use self::zones::is_in_lost_zone;
 pub use self::zones::sever_zones;
 
 use self::cut_off::CutOffRecorder;
+use self::departures::Departures;
 use self::exclusions::Exclusions;
 use self::guard::{Guard, losses_of_slow, losses_with};
 use self::reports::{FailureReports, Owner};
@@ -77,11 +79,18 @@ impl Eviction {
         self.reports = FailureReports::default();
         self.cut_offs = CutOffRecorder::default();
         self.exclusions = Exclusions::default();
+        self.store_checks.departures = Departures::default();
+    }
+
+    /// Records a proposal that the leader has appended to its log.
+    pub fn on_appended(&mut self, state: &ClusterState, proposal: &Proposal) {
+        self.store_checks.departures.add(state, proposal);
     }
 
     /// Forgets the reports about a failed disk if `id` is the proposal that has evicted it.
     pub fn on_applied(&mut self, id: ProposalId) {
         self.reports.close(id);
+        self.store_checks.departures.remove(id);
         self.exclusions.on_finished(id);
     }
 

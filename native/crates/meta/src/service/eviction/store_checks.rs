@@ -10,6 +10,7 @@ use shoal_local::Sources;
 use shoal_state::ClusterState;
 use shoal_types::{DiskId, PgEpoch, PgId, mutant};
 
+use super::departures::Departures;
 use crate::service::Output;
 use crate::service::leader::Leader;
 
@@ -27,16 +28,20 @@ struct Check {
     is_unverified: bool,
 }
 
-/// The leader's recent probes, by disk.
+/// What the leader knows about the stores on which an eviction would rely.
 #[derive(Debug, Default)]
-pub struct StoreChecks(BTreeMap<DiskId, Check>);
+pub struct StoreChecks {
+    /// The recent probes, by disk.
+    probes: BTreeMap<DiskId, Check>,
+    pub departures: Departures,
+}
 
 impl StoreChecks {
     fn find(&self, disk: DiskId, since_ms: u64, now_ms: u64) -> Option<&Check> {
         let is_fresh = |check: &&Check| {
             check.started_ms >= since_ms && now_ms < check.started_ms + RESULT_TTL_MS
         };
-        self.0.get(&disk).filter(is_fresh)
+        self.probes.get(&disk).filter(is_fresh)
     }
 
     /// Returns whether a probe has found the disk's store serving, or `None` if no probe was sent
@@ -47,31 +52,31 @@ impl StoreChecks {
     }
 
     fn start(&mut self, disk: DiskId, now_ms: u64) {
-        self.0.retain(|_, check| now_ms < check.started_ms + RESULT_TTL_MS);
-        self.0.insert(disk, Check { started_ms: now_ms, serves: None, is_unverified: false });
+        self.probes.retain(|_, check| now_ms < check.started_ms + RESULT_TTL_MS);
+        self.probes.insert(disk, Check { started_ms: now_ms, serves: None, is_unverified: false });
     }
 
     /// Returns whether any probe is outstanding and has not timed out.
     pub fn is_waiting(&self, now_ms: u64) -> bool {
-        self.0
+        self.probes
             .values()
             .any(|check| check.serves.is_none() && now_ms < check.started_ms + PROBE_TIMEOUT_MS)
     }
 
     /// Returns whether the last probe has found the disk's store unverified.
     pub fn is_unverified(&self, disk: DiskId) -> bool {
-        self.0.get(&disk).is_some_and(|check| check.is_unverified)
+        self.probes.get(&disk).is_some_and(|check| check.is_unverified)
     }
 
     /// Records that the store which a probe has reached is still verifying its replicas.
     pub fn record_unverified(&mut self, disk: DiskId) {
-        if let Some(check) = self.0.get_mut(&disk) {
+        if let Some(check) = self.probes.get_mut(&disk) {
             check.is_unverified = true;
         }
     }
 
     pub fn record(&mut self, disk: DiskId, probe: Probe) {
-        if let Some(check) = self.0.get_mut(&disk) {
+        if let Some(check) = self.probes.get_mut(&disk) {
             check.serves = Some(probe == Probe::Reached);
         }
     }
@@ -122,7 +127,7 @@ impl Loss {
 
 impl StoreChecks {
     /// Returns the PGs in which enough other replicas have responded to probes sent since
-    /// `since_ms`, or `None` while probes are outstanding.
+    /// `since_ms`, or `None` while that depends on an outstanding probe or an unapplied eviction.
     pub fn safe_pgs(
         &mut self,
         leader: &mut Leader<'_>,
@@ -136,11 +141,13 @@ impl StoreChecks {
         losses.iter().for_each(|loss| self.probe_enough(leader, loss, since_ms));
         let now_ms = leader.now.boot_ms;
         let answer = |disk| self.serves(disk, since_ms, now_ms);
+        let is_leaving = self.departures.lookup(leader);
         let mut safe = Vec::new();
         for loss in &losses {
             let is_unverified =
                 |disk| !loss.is_compared && answer(disk).is_some() && self.is_unverified(disk);
-            if loss.others.suffice_verified(|disk| answer(disk) == Some(true), is_unverified) {
+            let remains = |disk| answer(disk) == Some(true) && !is_leaving(disk, loss.pg);
+            if loss.others.suffice_verified(remains, is_unverified) {
                 safe.push((loss.pg, loss.epoch));
             } else if loss
                 .others

@@ -63,6 +63,8 @@ pub struct TestCluster {
 /// What the peers are started with.
 #[derive(Default)]
 pub struct Settings {
+    /// The stores that have not verified their replicas since their start.
+    pub unverified: Vec<DiskId>,
     /// Overrides of the lease length, by peer.
     pub lease_ms: BTreeMap<u64, u64>,
     /// The highest level of the version that a peer runs, if that is not this one.
@@ -78,6 +80,8 @@ pub struct Settings {
 pub struct Storage {
     /// The tie-breaker's record of each generation.
     pub winners: BTreeMap<u64, u64>,
+    /// The newest generation that the voters have recorded as open.
+    pub opened: u64,
     /// Peers whose claims do not reach the tie-breaker, and peers that receive no answer from it.
     pub claims_lost: Vec<u64>,
     pub answers_lost: Vec<u64>,
@@ -293,7 +297,11 @@ impl TestCluster {
             if let Some(service) =
                 service.filter(|service| !service.leadership.eviction.is_reported(disk))
             {
-                service.record_probe(disk, probe, now).unwrap();
+                if probe == Probe::Reached && self.settings.unverified.contains(&disk) {
+                    service.record_unverified_store(disk, now).unwrap();
+                } else {
+                    service.record_probe(disk, probe, now).unwrap();
+                }
                 self.collect(leader);
             }
         }
@@ -345,7 +353,17 @@ impl TestCluster {
         if self.tie_breaker.claims_lost.contains(&id) {
             return;
         }
-        let winner = *self.tie_breaker.winners.entry(claim.generation).or_insert(id);
+        let state = self.state(id);
+        let generation = state.tie_break().map(|tie_break| tie_break.generation);
+        let is_holder = generation
+            .is_some_and(|one| one.number == claim.generation && one.holder == Some(PeerId(id)));
+        let winner = if !is_holder {
+            *self.tie_breaker.winners.entry(claim.generation).or_insert(id)
+        } else if self.tie_breaker.opened > state.index() {
+            3 - id
+        } else {
+            id
+        };
         if !self.tie_breaker.answers_lost.contains(&id) {
             let now = self.now_of(id);
             self.services.get_mut(&id).unwrap().record_claim(claim, PeerId(winner), now);

@@ -466,3 +466,24 @@ fn a_draining_disk_that_died_does_not_block_a_takeover() {
     assert!(!in_sync(&cluster, 1).contains(&DiskId(1)), "disk 2 has everything");
     assert!(in_sync(&cluster, 2).contains(&DiskId(1)), "it may be the best remaining replica");
 }
+
+/// Each of two evictions relies on the disk that the other removes, and both are decided before either is
+/// applied.
+#[test]
+fn simultaneous_evictions_leave_no_pg_to_an_unverified_replica() {
+    let remaining = || {
+        let mut cluster = TestCluster::new(1, 3);
+        [2, 3].into_iter().for_each(|peer| cluster.add_voter(peer));
+        cluster.run_ms(SETTLED_MS);
+        let members = in_sync(&cluster, 1);
+        cluster.settings.unverified = vec![members[2]];
+        for disk in &members[..2] {
+            let target = Target::Disk(*disk);
+            let reason = RemovalReason::Ordered;
+            cluster.propose(1, Command::PgRemove { target, reason, only: None });
+        }
+        cluster.run_ms(SETTLED_MS);
+        in_sync(&cluster, 1).len()
+    };
+    assert_eq!(super::pair::without_and_with(Mutant::EvictionsOverlap, remaining), [2, 1]);
+}
