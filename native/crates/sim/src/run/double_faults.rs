@@ -107,7 +107,7 @@ impl Simulation {
         }
         self.access(victim, true, cx);
         self.pass(SETTLE_US, cx);
-        self.wipe_disks(&wiped, cx);
+        self.wipe_disks(&wiped, victim.block.is_multiple_of(2), cx);
         if fate == Holder::Late {
             self.cluster.crash_member(holder, cx);
         }
@@ -127,8 +127,9 @@ impl Simulation {
         self.access(victim, false, cx);
     }
 
-    /// Wipes one disk after the other. Two blank disks that are both in sync would wait for each other.
-    fn wipe_disks(&mut self, disks: &[DiskId], cx: &mut Context) {
+    /// Wipes the disks at once, or each after the reformat of the previous one. Blank disks that the PG
+    /// cannot do without stay closed until the salvage, because their drives may only have been swapped.
+    fn wipe_disks(&mut self, disks: &[DiskId], is_at_once: bool, cx: &mut Context) {
         for pg in cx.pgs() {
             cx.beyond_redundancy.insert(pg, Exemption::LastReplicaLost);
         }
@@ -139,7 +140,7 @@ impl Simulation {
                 self.cluster.checks.atlas.keep_a_good_replica(pg, cx);
             }
             self.cluster.open_disk(*disk, cx);
-            if Some(disk) != disks.last() {
+            if !is_at_once && Some(disk) != disks.last() {
                 self.pass_until("a reformat", cx, |_, cx| cx.is_serving(*disk));
             }
         }
