@@ -2,7 +2,14 @@
 
 import type { Finding } from '../../common/finding.ts'
 import { type ClusterState, peerName } from '../../data/state.ts'
-import { type ClaimOutcome, pendingClaim, tieBreakerName } from '../../state/documents/tie-break.ts'
+import {
+  type ClaimOutcome,
+  isHolder,
+  otherMembers,
+  pendingClaim,
+  storageOf,
+  tieBreakerName,
+} from '../../state/documents/tie-break.ts'
 
 /** Explains why this peer's claim has not made it the leader. */
 export function claimFindings(
@@ -11,6 +18,7 @@ export function claimFindings(
   last: ClaimOutcome | undefined,
 ): Finding[] {
   const claim = pendingClaim(state, last)
+  if (isHolder(state, self)) return holderFindings(state, self, claim)
   if (!claim) return []
   if ('error' in claim) {
     const message = `this peer cannot use the tie-breaker ${tieBreakerName(state)}, and continues only if it wins there: ${claim.error}`
@@ -38,4 +46,39 @@ function awaitsConsent(state: ClusterState, self: number): Finding {
     message: `this peer has won the tie-break, but has not reached ${others.join(', ')} since its start, and cannot know that its data is current`,
     next: `start ${others.join(', ')}; or, unless this peer was restored from a snapshot: shoal cluster continue-alone`,
   }
+}
+
+/** Explains why a peer that has started as the holder of a closed generation does not lead (rule T11). */
+function holderFindings(
+  state: ClusterState,
+  self: number | null,
+  claim: ClaimOutcome | undefined,
+): Finding[] {
+  const others = otherMembers(state, self)
+    .map(peer => peer.name)
+    .join(', ')
+  if (state.reachable || state.lost_log || others === '') return []
+  if (claim && 'winner' in claim) {
+    if (claim.winner === self) return []
+    return [
+      {
+        health: 'error',
+        code: 'tie_break_lost',
+        message: `this peer was restored to a time at which it ran alone, and ${others} may have newer data`,
+        next: `start ${others}; this peer then catches up; only if that is impossible: shoal cluster recover --help`,
+      },
+    ]
+  }
+  // The storage usually answers at once.
+  if (!claim && storageOf(state)) return []
+  const cause = claim ? `; it cannot use the tie-breaker: ${claim.error}` : ''
+  const repair = claim ? `repair the access to ${tieBreakerName(state)}, or ` : ''
+  return [
+    {
+      health: 'error',
+      code: 'tie_break_unconfirmed',
+      message: `this peer has not reached ${others} since its start, and cannot know that its data is current${cause}`,
+      next: `${repair}start ${others}; or, unless this peer was restored from a snapshot: shoal cluster continue-alone`,
+    },
+  ]
 }

@@ -63,13 +63,17 @@ export class TieBreakRecords {
    * @throws ShoalError `not_found` without the marker; NotExclusive if it can be overwritten.
    */
   async verify(): Promise<void> {
+    await this.#requireMarker()
+    if (await this.#create('marker', marker))
+      throw new NotExclusive('it has replaced an existing object')
+  }
+
+  async #requireMarker(): Promise<void> {
     if ((await this.#read('marker')) !== marker) {
       throw new ShoalError('not_found', `the tie-breaker lacks its file ${this.#folder}/marker`, {
         next: 'mount its directory on both voters; if the file was deleted, set the tie-breaker again',
       })
     }
-    if (await this.#create('marker', marker))
-      throw new NotExclusive('it has replaced an existing object')
   }
 
   /**
@@ -106,6 +110,28 @@ export class TieBreakRecords {
     if (newest && Number(newest[2]) >= generation) return Number(newest[1])
     await this.#put('newest', `${JSON.stringify({ peer, generation })}\n`)
     return peer
+  }
+
+  /** Records that both voters have reached `generation`, unless a later one is recorded (rule T11). */
+  async recordOpened(generation: number): Promise<void> {
+    await this.#requireMarker()
+    if ((await this.#generationIn('opened')) < generation)
+      await this.#put('opened', `${JSON.stringify({ generation })}\n`)
+  }
+
+  /**
+   * Returns whether a generation has begun after the log index `index`. A voter whose log ends there was
+   * then restored (rule T11). This only reads, so a full storage answers too.
+   */
+  async hasGenerationAfter(index: number): Promise<boolean> {
+    await this.#requireMarker()
+    const numbers = await Promise.all([this.#generationIn('opened'), this.#generationIn('newest')])
+    return Math.max(...numbers) > index
+  }
+
+  /** Returns the generation that a file names, or 0. */
+  async #generationIn(name: 'opened' | 'newest'): Promise<number> {
+    return Number(/"generation":(\d+)[,}]/.exec((await this.#read(name)) ?? '')?.[1] ?? 0)
   }
 
   /** Claims a generation for `peer`, and returns the winner. It can be repeated after any error. */

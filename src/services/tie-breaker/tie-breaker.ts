@@ -8,6 +8,8 @@ import { transact } from '../../data/documents.ts'
 import type { ClusterState, TieBreakerRecord } from '../../data/state.ts'
 import {
   type ClaimOutcome,
+  isHolder,
+  otherMembers,
   type Storage,
   storageOf,
   type TieBreakerCheck,
@@ -94,8 +96,8 @@ export class TieBreaker {
 
   /**
    * Makes this peer the only voter, and waits until it leads.
-   * @throws ShoalError `refused` unless this peer has every change, and the operator is the tie-breaker or
-   *   this peer has won at the storage.
+   * @throws ShoalError `refused` unless this peer has every change, and the operator is the tie-breaker,
+   *   this peer has won at the storage, or it has started as the only voter.
    */
   async continueAlone(): Promise<void> {
     const { cluster } = this.#context
@@ -131,13 +133,25 @@ export class TieBreaker {
    * is confirmed with the storage, because the other peer may have won since this one was restored.
    */
   async #winnerOf(storage: Storage, generation: number, self: number): Promise<number> {
+    const state = await this.#context.cluster.state()
+    if (isHolder(state, self) && state.tie_break!.generation.number === generation)
+      return this.#confirmHolder(state, storage, self)
     const known = this.#answers.of(storage.id).find(one => one.generation === generation)
     if (known && known.winner !== self) return known.winner
-    const unsafe = this.#unsafeCheck(await this.#context.cluster.state(), storage)
+    const unsafe = this.#unsafeCheck(state, storage)
     if (unsafe) throw new ShoalError('refused', unsafe.error!)
     const winner = await (await this.#open(storage)).contest(generation, self)
     await this.#answers.add({ id: storage.id, generation, winner })
     return winner
+  }
+
+  /**
+   * Answers a peer that has started as the holder of a closed generation. It wins unless the storage knows
+   * of a time after the end of its log, and another peer is then named as the winner (rule T11).
+   */
+  async #confirmHolder(state: ClusterState, storage: Storage, self: number): Promise<number> {
+    const isOutdated = await (await this.#open(storage)).hasGenerationAfter(state.index)
+    return isOutdated ? otherMembers(state, self)[0]!.id : self
   }
 
   /**
@@ -228,7 +242,7 @@ export class TieBreaker {
       this.#checking = undefined
       this.#failingSinceMs = undefined
     }
-    const running = this.#checking ?? this.#rehearse(storage, number)
+    const running = this.#checking ?? this.#rehearse(storage, number, is_open)
     this.#checking = running
     const release = () => {
       if (this.#checking === running) this.#checking = undefined
@@ -248,10 +262,14 @@ export class TieBreaker {
       await cluster.propose({ type: 'set_tie_breaker', breaker: storage, expected: number })
   }
 
-  /** Repairs the records that this peer has seen, tests a claim, and returns the winner of `generation`. */
-  async #rehearse(storage: Storage, generation: number): Promise<number | null> {
+  /**
+   * Records `generation` if it is open, repairs the records that this peer has seen, tests a claim, and
+   * returns the winner of `generation`.
+   */
+  async #rehearse(storage: Storage, generation: number, isOpen: boolean): Promise<number | null> {
     const records = await this.#open(storage)
     try {
+      if (isOpen) await records.recordOpened(generation)
       for (const answer of this.#answers.of(storage.id))
         if (await records.repair(answer.generation, answer.winner))
           this.#reportRepair(answer.generation)

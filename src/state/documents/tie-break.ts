@@ -3,6 +3,7 @@
 import { Collection } from '../../data/documents.ts'
 import {
   type ClusterState,
+  type PeerRecord,
   type PolicyRecord,
   peerName,
   type TieBreakerRecord,
@@ -61,13 +62,23 @@ export function isPair(state: ClusterState): boolean {
   return Boolean(state.tie_break) && state.voters.length === 2
 }
 
+/** Returns whether `peer` is the voter that may continue alone without winning a tie-break. */
+export function isHolder({ tie_break }: ClusterState, peer: number | null): boolean {
+  return peer !== null && tie_break?.generation.holder === peer
+}
+
+/** Returns the peers other than `self` that are not restricted clients. */
+export function otherMembers(state: ClusterState, self: number | null): PeerRecord[] {
+  return state.peers.filter(peer => peer.id !== self && !peer.client)
+}
+
 /** Returns `claim` if it still decides whether this peer continues. */
 export function pendingClaim(
   state: ClusterState,
   claim: ClaimOutcome | undefined,
 ): ClaimOutcome | undefined {
-  if (!claim || !isPair(state) || state.reachable) return undefined
-  return claim.generation < state.tie_break!.generation.number ? undefined : claim
+  if (!claim || !state.tie_break || state.voters.length > 2 || state.reachable) return undefined
+  return claim.generation < state.tie_break.generation.number ? undefined : claim
 }
 
 /** Returns the voters of a pair that have not shown that they can use its storage. */

@@ -99,6 +99,61 @@ async function startOneOfTwo(): Promise<void> {
   await read(0xbb)
 }
 
+scenario('one of two servers is restored to a time at which it ran alone', restoreLoneServer, 2)
+
+async function restoreLoneServer(): Promise<void> {
+  await demo.json('p1', 'cluster', 'tie-breaker', `file://${demo.dir}`)
+  await demo.waitHealthy()
+  await demo.act('stop', 'p2')
+  await write(0xbb)
+  const { dir } = demo.peer('p1')
+  const image = join(demo.dir, 'image')
+  await demo.act('stop', 'p1')
+  await tool('cp', '-a', dir, image)
+  // The tie-breaker confirms an ordinary restart of the only voter.
+  await demo.act('start', 'p1')
+  await until('p1 serves alone', () => read(0xbb).then(Boolean, () => false))
+  await demo.act('start', 'p2')
+  await demo.waitHealthy()
+  await write(0xcc)
+  await demo.killAtOnce('p1', 'p2')
+  rmSync(dir, { recursive: true })
+  renameSync(image, dir)
+  await demo.act('start', 'p1')
+  assert.match(await adviceFor('tie_break_lost'), /^start p2; /)
+  const consent = demo.json('p1', 'cluster', 'continue-alone', '--confirm', 'demo')
+  assert.match(await consent.then(JSON.stringify, String), 'cannot continue alone')
+  assert.is((await demo.json<{ leader: string | null }>('p1', 'cluster', 'show')).leader, null)
+  await demo.act('start', 'p2')
+  await demo.waitHealthy()
+  await moveHead(demo, 'p1')
+  await read(0xcc)
+}
+
+scenario('a disk in service that is rolled back by seconds returns no old data', rollBackDisk, 1)
+
+/** The image is too young for the periodic check of the disk, so only the checksums can reveal it. */
+async function rollBackDisk(): Promise<void> {
+  const [disk, image] = [diskOf('p1'), join(demo.dir, 'image')]
+  const copy = async (from: string, to: string) => {
+    const pids = [demo.peer('p1').data_pid!]
+    await pause(pids)
+    await tool('dd', `if=${from}`, `of=${to}`, 'bs=1M', 'conv=notrunc,fsync').finally(() =>
+      resume(pids),
+    )
+  }
+  await demo.waitForFold()
+  await copy(disk, image)
+  await write(0xbb)
+  await copy(image, disk)
+  await qemuIo(demo.uri, ...[0, 1, 2, 3].map(block => `write -P 9 ${8192 + block * 4}k 4k`))
+  const refusal = /Input\/output error|exit 124/
+  assert.match(await readOutput('read -P 0xbb 0 8M'), refusal)
+  await demo.act('kill', 'p1')
+  await demo.act('start', 'p1')
+  assert.not.match(await readOutput('read -P 0xbb 0 8M'), /verification failed|exit 0/)
+}
+
 async function adviceFor(code: string): Promise<string> {
   const { reasons } = await demo.waitFor(code, now => now.reasons.some(one => one.code === code))
   return reasons.find(one => one.code === code)!.next
@@ -122,9 +177,13 @@ async function startWithLateDisks(): Promise<void> {
 
 /** The leader would evict the late disks within a third of this time. */
 async function assertReadWaits(): Promise<void> {
-  const command = ['timeout', '20', 'qemu-io', '-r', '-f', 'raw', '-c', 'read 0 4k', demo.uri]
-  const script = '"$@" 2>&1; echo "exit $?"'
-  assert.match(await tool('sh', '-c', script, 'sh', ...command), 'exit 124')
+  assert.match(await readOutput('read 0 4k'), 'exit 124')
+}
+
+/** Returns the output and the exit status of one command of qemu-io, which may take 20 s. */
+function readOutput(request: string): Promise<string> {
+  const command = ['timeout', '20', 'qemu-io', '-r', '-f', 'raw', '-c', request, demo.uri]
+  return tool('sh', '-c', '"$@" 2>&1; echo "exit $?"', 'sh', ...command)
 }
 
 test.run()

@@ -58,6 +58,22 @@ test('a restored voter cannot win a generation that the other has left behind', 
   assert.is(await records.contest(9, 2), 1, 'now the former winner is the old image')
 })
 
+test('the storage knows of every generation that has opened or was won', async () => {
+  const share = newDirectory()
+  const records = new TieBreakRecords(new DirectoryBucket(share), 'a')
+  assert.match(await messageOf(records.hasGenerationAfter(0)), 'lacks its file')
+  assert.match(await messageOf(records.recordOpened(7)), 'lacks its file')
+  await records.prepare()
+  const knownAfter = (...indexes: number[]) =>
+    Promise.all(indexes.map(index => records.hasGenerationAfter(index)))
+  assert.equal(await knownAfter(0), [false])
+  await records.recordOpened(9)
+  await records.recordOpened(7)
+  assert.equal(await knownAfter(8, 9), [true, false])
+  await records.contest(12, 2)
+  assert.equal(await knownAfter(11, 12), [true, false])
+})
+
 test('a claim that hangs on a connection delays the next by 2 s, and its outcome is outdated', () => {
   const claims = new ClaimAttempts()
   const hung = claims.begin('s3', 0)!
@@ -272,6 +288,19 @@ test('the outcome of a claim is reported only for the current generation', () =>
   const [won] = claimFindings(state, 1, { generation: 7, winner: 1 })
   assert.match(won!.next, /^start p2; .*shoal cluster continue-alone$/)
   assert.equal(claimFindings(state, 1, { generation: 6, winner: 2 }), [])
+})
+
+test('an only voter that waits after its start says why', () => {
+  const generation = { number: 7, is_open: false, holder: 1 }
+  const alone = { ...pairWith(), reachable: false, voters: [1] }
+  const state = { ...alone, tie_break: { ...alone.tie_break!, generation } }
+  assert.equal(claimFindings(state, 1, { generation: 7, winner: 1 }), [])
+  assert.match(claimFindings(state, 1, { generation: 7, winner: 2 })[0]!.message, 'was restored')
+  const [failed] = claimFindings(state, 1, { generation: 7, error: 'it does not respond' })
+  assert.match(failed!.next, /^repair the access .* start p2; .*shoal cluster continue-alone$/)
+  const tie_break = { breaker: { type: 'operator' as const }, generation }
+  const [asked] = claimFindings({ ...state, tie_break }, 1, undefined)
+  assert.match(asked!.next, /^start p2; .*shoal cluster continue-alone$/)
 })
 
 test('the summary names a policy that would block on one peer', () => {

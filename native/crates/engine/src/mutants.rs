@@ -299,6 +299,8 @@ pub enum Mutant {
     ResumedPeerContinues,
     /// One of two voters continues alone after a start, without having reached the other.
     RestartedVoterContinues,
+    /// A voter that starts as the only one continues without a confirmation that its log is current.
+    LoneVoterNotConfirmed,
     /// A disk without two intact headers of the cluster state serves after a recovery.
     UnknownStateTrusted,
     /// The stale replicas on a disk that reports late after a recovery keep their recorded rank.
@@ -690,7 +692,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 263] = [
+    pub const ALL: [Self; 264] = [
         Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted,
         Self::SplitWithoutDrain, Self::RecoveryZeroesVolume, Self::SplitNotAdopted,
         Self::ClearOverBase, Self::ExtentsOfTopOnly, Self::CacheNotInvalidated,
@@ -733,7 +735,7 @@ impl Mutant {
         Self::CrcWithoutAddress, Self::ReplicaNotVerified, Self::CurrentReplicaIgnored,
         Self::VersionsNotCompared, Self::PartialReplicaTrusted, Self::RestoredJoinResumed,
         Self::UnverifiedReplicaLeftAlone, Self::PositionNotAnnounced, Self::ResumedPeerContinues,
-        Self::EvictionsOverlap,
+        Self::EvictionsOverlap, Self::LoneVoterNotConfirmed,
         Self::RestartedVoterContinues, Self::UnknownStateTrusted, Self::LateReplicaNotRanked,
         Self::CloneAccepted, Self::LeaderClockTrusted, Self::ClockStepFollowed,
         Self::SilenceNotAwaited, Self::AuditOverwritesWrite, Self::AuditOfUnsettledChunk,

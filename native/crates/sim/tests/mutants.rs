@@ -249,6 +249,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::PositionNotAnnounced, "plain,restores", 1),
     (Mutant::ResumedPeerContinues, "plain,restores", 1),
     (Mutant::RestartedVoterContinues, "plain,tie-breaker,restores", 0),
+    (Mutant::LoneVoterNotConfirmed, "plain,tie-breaker,restores", 1),
 ];
 
 /// Simulates one seed with this mutant, or with none.

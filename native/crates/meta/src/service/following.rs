@@ -205,6 +205,7 @@ impl<S: LogStore> MetaService<S> {
     pub(super) fn on_follow(&mut self, from: PeerId, request: FollowRequest) {
         self.gossip.traffic.polls_received += 1;
         self.step_down_if_rolled_back(request.applied);
+        self.lone_start.on_poll(&self.cx, from, request.applied);
         self.following.serve(&mut self.cx, from, request);
     }
 

@@ -60,7 +60,7 @@ use self::restricted::{RestrictedClients, install_view};
 pub use self::schedule::TickSchedule;
 use self::schedule::Ticks;
 pub use self::voters::NotAlone;
-use self::voters::{ControlWatchdog, KeyRequest, LocalLog, Pair, successor};
+use self::voters::{ControlWatchdog, KeyRequest, LocalLog, LoneStart, Pair, successor};
 use crate::follow::Follower;
 use crate::log_store::{LogError, LogStore};
 use crate::raft::{Effects, Fatal, NotProposed, OutdatedFiles, RaftNode, Refused};
@@ -101,6 +101,7 @@ pub struct MetaService<S> {
     watchdog: ControlWatchdog,
     key_request: KeyRequest,
     pair: Pair,
+    lone_start: LoneStart,
     recovery: Recovery,
     survey: Survey,
 }
@@ -128,12 +129,14 @@ impl<S: LogStore> MetaService<S> {
             watchdog: ControlWatchdog::default(),
             key_request: KeyRequest::default(),
             pair: Pair::default(),
+            lone_start: LoneStart::default(),
             recovery: Recovery::default(),
             survey: Survey::default(),
         };
         service.local_log.init(&mut service.cx, init.log, init.has_log)?;
         service.report_log_fault()?;
         service.settle()?;
+        service.lone_start = LoneStart::of(&service.cx);
         Ok(service)
     }
 
@@ -186,7 +189,7 @@ impl<S: LogStore> MetaService<S> {
     pub fn tick(&mut self, now: Now) -> Result<(), Fatal> {
         self.cx.set_time(now);
         self.ticks.record(self.cx.now_ms());
-        self.ticks.tick_consensus(&mut self.cx)?;
+        self.ticks.tick_consensus(&mut self.cx, &self.lone_start)?;
         self.settle()?;
         self.lead(Leadership::tick_clock)?;
         self.drive_proposals()?;
@@ -522,7 +525,7 @@ impl<S: LogStore> MetaService<S> {
     /// Passes a message to Raft. Elapsed ticks are processed first, or they would count against a
     /// leader whose message has just arrived.
     fn step(&mut self, from: PeerId, bytes: &[u8]) -> Result<(), Fatal> {
-        self.ticks.tick_consensus(&mut self.cx)?;
+        self.ticks.tick_consensus(&mut self.cx, &self.lone_start)?;
         let Some(node) = &mut self.cx.replica.node else { return Ok(()) };
         match node.step_with_newer_state(from, bytes, self.cx.replica.follower.state())? {
             // The log lacks entries that it had acknowledged, and counts as lost. A learner without a state

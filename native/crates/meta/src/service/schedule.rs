@@ -5,6 +5,7 @@ use crate::log_store::LogStore;
 use crate::raft::Fatal;
 use crate::service::MetaService;
 use crate::service::context::Context;
+use crate::service::voters::LoneStart;
 
 /// The number of Raft ticks that an idle peer sleeps. It must stay within what `tick_consensus`
 /// catches up on, and not be taken for a pause.
@@ -47,7 +48,12 @@ impl Ticks {
     }
 
     /// Ticks the Raft node once for each interval that has elapsed.
-    pub fn tick_consensus<S: LogStore>(&mut self, cx: &mut Context<S>) -> Result<(), Fatal> {
+    pub fn tick_consensus<S: LogStore>(
+        &mut self,
+        cx: &mut Context<S>,
+        lone_start: &LoneStart,
+    ) -> Result<(), Fatal> {
+        let is_held = lone_start.holds_election(cx);
         let now_ms = cx.now_ms();
         let tick_ms = cx.config.raft_tick_ms;
         while now_ms.saturating_sub(self.raft_ms) >= tick_ms {
@@ -57,7 +63,7 @@ impl Ticks {
             if now_ms - self.raft_ms > 4 * tick_ms {
                 self.raft_ms = now_ms;
             }
-            if let Some(node) = &mut cx.replica.node {
+            if !is_held && let Some(node) = &mut cx.replica.node {
                 node.tick()?;
             }
         }

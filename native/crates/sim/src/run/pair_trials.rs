@@ -176,7 +176,8 @@ impl Simulation {
         "trial of a repaired record"
     }
 
-    /// Restarts a voter that cannot reach the other, and gives it the operator's consent to continue (rule T9).
+    /// Restarts a voter that the other cannot confirm, and gives it the operator's consent to continue (rules T9
+    /// and T11).
     fn restart_with_consent(&mut self, peer: u64, cx: &mut Context) {
         self.restart(peer, cx);
         self.pass(WATCH_US, cx);
@@ -260,8 +261,7 @@ impl Simulation {
             }
         }
         cx.net.unblock_all();
-        self.restart(first, cx);
-        self.pass(WATCH_US, cx);
+        self.restart_with_consent(first, cx);
         if let Some(violation) = find_unhandled_split([0, 1], cx) {
             cx.fail(violation);
         }

@@ -1,6 +1,6 @@
 //! The trials of the feature `restores`, which follow the final checks. Machines of the converged cluster
 //! return to an image at the moments at which the comparison of replicas alone cannot reveal that
-//! (`docs/internals/protocol.md`, rules 57 to 59, and rule T9 of the tie-breaker).
+//! (`docs/internals/protocol.md`, rules 57 to 59, and rules T9 and T11 of the tie-breaker).
 
 use shoal_meta::local::LogPositions;
 use shoal_meta::state::{ClusterState, MemberState};
@@ -126,28 +126,44 @@ impl Simulation {
         cx.counts.add_fault("restore of all replicas");
     }
 
-    /// One of two voters starts from an image of its consensus log, while the other is down.
+    /// One of two voters starts from an image of its consensus log, while the other is down. On one of two
+    /// servers, the image may be from a time at which it ran alone.
     fn try_restored_voter(&mut self, cx: &mut Context) {
-        let is_open =
-            |state: &ClusterState| state.tie_break().is_some_and(|it| it.generation.is_open);
-        self.await_that("no generation is open", cx, |cx| {
-            cx.voters().iter().all(|voter| cx.read(*voter, is_open) == Some(true))
-        });
+        self.await_open_voters(cx);
         let voters = cx.voters();
         let victim = *cx.rng.pick(&voters).expect("a cluster has a voter");
+        let was_alone = cx.plan.sites.is_none() && cx.rng.percent(50);
+        if was_alone {
+            self.cluster.crash_peer(1 - victim, cx);
+            self.await_that("the survivor does not continue", cx, |cx| leads_alone(victim, cx));
+        }
         let image = cx.nodes[victim].dir.copy();
+        let cached_state = cx.nodes[victim].cached_state.clone();
+        if was_alone {
+            self.restart(1 - victim, cx);
+            self.await_open_voters(cx);
+        }
         self.cluster.positions.are_announced = true;
         self.overwrite_volumes(cx);
         self.await_announcements(cx);
         self.crash_all(cx);
         cx.nodes[victim].dir = image;
+        cx.nodes[victim].cached_state = cached_state;
         // The other checkers expect the state of a peer never to go back.
         self.cluster.is_split = true;
         self.restart(victim, cx);
         self.watch(WATCH_US, cx, |_, cx| {
             leads_alone(victim, cx).then(|| format!("the restored peer {victim} continues alone"))
         });
-        cx.counts.add_fault("restored voter");
+        cx.counts.add_fault(if was_alone { "restored only voter" } else { "restored voter" });
+    }
+
+    fn await_open_voters(&mut self, cx: &mut Context) {
+        let is_open =
+            |state: &ClusterState| state.tie_break().is_some_and(|it| it.generation.is_open);
+        self.await_that("no generation is open", cx, |cx| {
+            cx.voters().iter().all(|voter| cx.read(*voter, is_open) == Some(true))
+        });
     }
 
     /// Writes every block that the clients use, and waits until the writes have settled.

@@ -61,7 +61,7 @@ impl<S: LogStore> MetaService<S> {
         let dead = &mut self.leadership.sessions.dead;
         dead.on_probe(peer, probe, self.cx.now_ms(), 2 * self.cx.config.lease_ms);
         if dead.contains(peer) {
-            self.ticks.tick_consensus(&mut self.cx)?;
+            self.ticks.tick_consensus(&mut self.cx, &self.lone_start)?;
             if let Some(node) = &mut self.cx.replica.node {
                 node.give_up_leader(peer);
             }

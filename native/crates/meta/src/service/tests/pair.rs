@@ -64,6 +64,22 @@ impl TestCluster {
             cluster.services.values().all(is_ready)
         });
         self.compare();
+        self.tie_breaker.opened = self.state(1).tie_break().unwrap().generation.number;
+    }
+
+    /// Peer 1 runs alone, and peer 2 returns. Both then stop, and peer 1 is restored to its time alone.
+    fn restore_to_time_alone(&mut self) {
+        self.stop(2);
+        self.await_alone(1);
+        let image = (self.dirs[&1].copy(), self.state(1).clone());
+        self.start(2);
+        self.await_pair();
+        self.ok(2, event("after the image"));
+        self.compare();
+        self.stop(1);
+        self.stop(2);
+        self.dirs.insert(1, image.0);
+        self.known.insert(1, image.1);
     }
 
     fn is_alone(&self, id: u64) -> bool {
@@ -148,6 +164,49 @@ fn after_both_have_stopped_either_starts_alone_with_the_consent_of_the_operator(
         assert_eq!(cluster.leader(), None, "its log may be an old image");
         assert_eq!(cluster.continue_alone(first), Ok(()));
         cluster.await_alone(first);
+    }
+}
+
+#[test]
+fn a_voter_that_is_restored_to_its_time_alone_does_not_continue() {
+    let continues = || {
+        let mut cluster = TestCluster::pair(14, storage(), 1);
+        cluster.restore_to_time_alone();
+        cluster.start(1);
+        cluster.run_ms(20_000);
+        cluster.is_alone(1) || cluster.continue_alone(1) != Err(NotAlone::StorageDecides)
+    };
+    assert_eq!(without_and_with(Mutant::LoneVoterNotConfirmed, continues), [false, true]);
+}
+
+#[test]
+fn a_voter_that_is_restored_to_its_time_alone_catches_up_from_the_other() {
+    let mut cluster = TestCluster::pair(15, storage(), 1);
+    cluster.restore_to_time_alone();
+    cluster.start(1);
+    cluster.run_ms(10_000);
+    cluster.start(2);
+    cluster.run_until("a leader", |cluster| cluster.leader().is_some());
+    cluster.await_pair();
+    assert!(cluster.has_event(1, "after the image"));
+}
+
+#[test]
+fn without_the_storage_an_only_voter_starts_with_the_other_peer_or_the_operator() {
+    for has_consent in [false, true] {
+        let mut cluster = TestCluster::pair(16, storage(), 1);
+        cluster.stop(2);
+        cluster.await_alone(1);
+        cluster.tie_breaker.claims_lost = vec![1, 2];
+        cluster.restart(1);
+        cluster.run_ms(20_000);
+        assert_eq!(cluster.leader(), None);
+        if has_consent {
+            assert_eq!(cluster.continue_alone(1), Ok(()));
+        } else {
+            cluster.start(2);
+        }
+        cluster.await_alone(1);
     }
 }
 
@@ -294,8 +353,10 @@ fn continued_twice(cluster: TestCluster) -> TestCluster {
         cluster.run_ms(2_000);
         cluster.stop(2);
     }
-    cluster.isolated.clear();
     cluster.start(2);
+    assert_eq!(cluster.continue_alone(2), Ok(()));
+    cluster.await_alone(2);
+    cluster.isolated.clear();
     cluster.run_ms(10_000);
     cluster
 }

@@ -5,6 +5,7 @@
 mod authority;
 mod control_watchdog;
 mod local_log;
+mod lone_start;
 mod pair;
 mod stalled_logs;
 
@@ -23,6 +24,7 @@ use crate::voting::{Liveness, Reliability, Step, next_step, wanted_voters};
 pub use self::authority::KeyRequest;
 pub use self::control_watchdog::ControlWatchdog;
 pub use self::local_log::LocalLog;
+pub use self::lone_start::LoneStart;
 pub use self::pair::{NotAlone, Pair, keep_newest_credentials};
 use self::stalled_logs::StalledLogs;
 

@@ -51,6 +51,21 @@ impl Pair {
         (now_ms < at_ms + ANNOUNCEMENT_TTL_MS).then_some(peer)
     }
 
+    /// Returns whether the tie-breaker has answered all of `claims` in this peer's favour. Otherwise it
+    /// asks the runtime for the next answer, unless the operator is the tie-breaker.
+    fn has_won<S: LogStore>(&mut self, cx: &mut Context<S>, claims: &[Claim<TieBreaker>]) -> bool {
+        match self.claimant.verdict(claims) {
+            Verdict::Proceed => return true,
+            Verdict::Ask(claim) if claim.breaker != TieBreaker::Operator => {
+                if self.claimant.try_ask(claim, cx.now_ms()) {
+                    cx.outbox.push(Output::Claim { claim: Box::new(claim.clone()) });
+                }
+            }
+            Verdict::Ask(_) | Verdict::Lost => {}
+        }
+        false
+    }
+
     /// Returns the command that begins a new generation of the tie-breaker, in which either voter
     /// can claim it, if one is needed and due. None begins while a voter that has shut down has
     /// conceded to the other.
@@ -85,7 +100,8 @@ impl<S: LogStore> MetaService<S> {
     /// same and will not. The inner error means that nothing has changed.
     ///
     /// With a storage as the tie-breaker, the peer must have won there. It then waits for the operator only
-    /// if it has not reached the other voter since its start (rule T9).
+    /// if it has not reached the other voter since its start (rule T9). A peer that has started as the only
+    /// voter needs no answer from the storage, but must not have been refused there (rule T11).
     pub fn continue_alone(&mut self, now: Now) -> Result<Result<(), NotAlone>, Fatal> {
         self.cx.set_time(now);
         if self.state().and_then(ClusterState::tie_break).is_none() {
@@ -93,6 +109,19 @@ impl<S: LogStore> MetaService<S> {
         }
         if self.cx.contacted_leader().is_some() || self.pair.announcer(now.boot_ms).is_some() {
             return Ok(Err(NotAlone::HasLeader));
+        }
+        if let Some(claim) = self.lone_start.claim(&self.cx) {
+            if self.pair.claimant.verdict(&[claim]) == Verdict::Lost {
+                return Ok(Err(NotAlone::StorageDecides));
+            }
+            // It has followed a peer that knows of a later time.
+            if !self.is_state_logged() {
+                return Ok(Err(NotAlone::NotEligible));
+            }
+            self.lone_start.confirm();
+            if self.cx.is_sole_voter() {
+                return Ok(Ok(()));
+            }
         }
         let Some((other, claims)) = claims_of(&self.cx, self.survey.newest_index(&self.cx)) else {
             return Ok(Err(NotAlone::NotEligible));
@@ -125,6 +154,7 @@ impl<S: LogStore> MetaService<S> {
         let own = self.peer();
         let now_ms = self.cx.now_ms();
         self.pair.is_log_trusted |= self.lease.valid_until_ms() > now_ms;
+        self.drive_lone_start();
         let Some(node) = &self.cx.replica.node else { return Ok(()) };
         let Some(state) = node.state() else { return Ok(()) };
         let Some(&TieBreak { generation, .. }) = state.tie_break() else { return Ok(()) };
@@ -152,6 +182,16 @@ impl<S: LogStore> MetaService<S> {
         self.add_pending(id, Pending::Command(command))
     }
 
+    /// Asks the tie-breaker to confirm the log with which this peer has started as the holder (rule T11).
+    fn drive_lone_start(&mut self) {
+        let Some(logged) = self.cx.replica.logged_state() else { return };
+        self.lone_start.on_state(logged, self.cx.config.peer);
+        let Some(claim) = self.lone_start.claim(&self.cx) else { return };
+        if self.pair.has_won(&mut self.cx, &[claim]) {
+            self.lone_start.confirm();
+        }
+    }
+
     /// Asks the runtime to claim the next tie-breaker generation that this voter must win. If it
     /// has won them all, it continues as the only voter.
     fn claim(&mut self) -> Result<(), Fatal> {
@@ -159,17 +199,14 @@ impl<S: LogStore> MetaService<S> {
             return Ok(());
         };
         // An old image can win too, if the other voter is down or has never claimed this generation.
-        let may_be_restored = !self.pair.is_log_trusted && !claims.is_empty();
+        let may_be_restored = if claims.is_empty() {
+            self.lone_start.is_waiting()
+        } else {
+            !self.pair.is_log_trusted
+        };
         mutant!(RestartedVoterContinues => let may_be_restored = false);
-        match self.pair.claimant.verdict(&claims) {
-            Verdict::Proceed if may_be_restored => {}
-            Verdict::Proceed => return self.become_only_voter(other),
-            Verdict::Ask(claim) if claim.breaker != TieBreaker::Operator => {
-                if self.pair.claimant.try_ask(claim, self.cx.now_ms()) {
-                    self.cx.outbox.push(Output::Claim { claim: Box::new(claim.clone()) });
-                }
-            }
-            Verdict::Ask(_) | Verdict::Lost => {}
+        if self.pair.has_won(&mut self.cx, &claims) && !may_be_restored {
+            return self.become_only_voter(other);
         }
         Ok(())
     }

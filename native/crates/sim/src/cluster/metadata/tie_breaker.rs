@@ -25,6 +25,8 @@ pub struct TieBreakerStorage {
     records: BTreeMap<u64, u64>,
     /// The winners that each peer has seen, by peer and generation. They survive a crash.
     answers: BTreeMap<(u64, u64), u64>,
+    /// The newest generation that a voter has recorded as open (rule T11).
+    opened: u64,
     check_at_us: BTreeMap<u64, u64>,
     /// Until this time, no record can be created.
     pub full_until_us: u64,
@@ -41,12 +43,27 @@ impl TieBreakerStorage {
 
     /// Executes a claim, and sends the answer unless it has failed.
     pub fn claim(&mut self, peer: u64, generation: u64, cx: &mut Context) {
+        if let Some(winner) = self.confirm(peer, generation, cx) {
+            let delay_us = cx.delay();
+            let answer = ServiceEvent::Claimed { generation, winner };
+            return cx.schedule_service_event(peer, delay_us, answer);
+        }
         let lost = self.answers.get(&(peer, generation)).copied().filter(|winner| *winner != peer);
         mutant!(LostClaimForgotten => let lost = None);
         let Some(winner) = lost.or_else(|| self.create(generation, peer, cx)) else { return };
         self.answers.insert((peer, generation), winner);
         let delay_us = cx.delay();
         cx.schedule_service_event(peer, delay_us, ServiceEvent::Claimed { generation, winner });
+    }
+
+    /// Answers the holder of a closed generation, which loses if the storage knows of a later time (rule
+    /// T11). Returns `None` for any other claim.
+    fn confirm(&self, peer: u64, generation: u64, cx: &Context) -> Option<u64> {
+        let state = cx.nodes[peer].state()?;
+        let current = state.tie_break()?.generation;
+        let is_holder = current.number == generation && current.holder == Some(id_of(peer));
+        let is_outdated = self.opened > state.index();
+        is_holder.then_some(if is_outdated { (peer + 1) % cx.plan.peers } else { peer })
     }
 
     /// Returns the peer that the record names, or `None` if there is no space for it.
@@ -62,6 +79,9 @@ impl TieBreakerStorage {
         let state = cx.nodes[peer].state()?;
         let generation =
             state.tie_break().filter(|one| one.breaker == storage_record())?.generation;
+        if generation.is_open && cx.now_us >= self.hung_until_us.max(self.full_until_us) {
+            self.opened = self.opened.max(generation.number);
+        }
         let due_us = self.check_at_us.entry(peer).or_default();
         if cx.now_us < self.hung_until_us.max(*due_us)
             || !state.voters().voters.contains(&id_of(peer))
@@ -87,6 +107,7 @@ impl TieBreakerStorage {
     /// Restores the storage from a snapshot that has no record.
     pub fn restore(&mut self) {
         self.records.clear();
+        self.opened = 0;
     }
 
     /// Injects one fault. A restore spares the records that a voter may still claim without having seen
