@@ -601,12 +601,12 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
   tie_break_lost: [
     'error',
     'two-servers.md#what-happens-in-a-failure',
-    'The other of two voters has won the tie-break.',
+    'The other of two voters has won the tie-break, or this peer was restored to a time at which it ran alone.',
   ],
   tie_break_unconfirmed: [
     'error',
     'two-servers.md#start-only-one-peer',
-    'This peer has won the tie-break, but has not reached the other voter since its start.',
+    'This peer has not reached the other server since its start, and cannot know that its data is current.',
   ],
   tie_breaker_failed: [
     'warning',
@@ -642,6 +642,11 @@ export const healthCatalog: Readonly<Record<string, HealthEntry>> = {
     'warning',
     'failures.md#voters',
     'A peer lost its consensus log and can no longer vote.',
+  ],
+  voters_rolled_back: [
+    'error',
+    'disaster-recovery.md#most-servers-were-restored',
+    'The leader lacks changes that this peer has, so this peer has stopped.',
   ],
   write_cache_unflushed: [
     'error',

@@ -936,6 +936,8 @@ export type LocalStatus = {
   rival: RivalPeer | null
   /** A peer that leads as the only voter, although this one does too. */
   other_only_voter?: PeerId | null
+  /** A leader that lacks changes which this peer has committed. This peer then ignores the cluster. */
+  rolled_back_leader?: PeerId
   /** Whether the cluster has removed this peer. The state is then the last one that it received. */
   removed: boolean
   /** Set if this process was refused as a clone of a running peer. It then serves nothing. */

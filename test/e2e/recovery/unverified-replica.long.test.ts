@@ -6,6 +6,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { qemuIo } from '../../helpers/clients/qemu-io.ts'
+import { apiOf } from '../../helpers/cluster/api.ts'
 import { askData, propose } from '../../helpers/cluster/data-socket.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { moveHead } from '../../helpers/cluster/replica-contents.ts'
@@ -46,6 +47,39 @@ scenario('a restored peer serves nothing while the other disks are late', async 
   await demo.waitHealthy()
   await moveHead(demo, 'p3')
   await read(0xbb)
+})
+
+scenario('a peer keeps its data from a majority that was restored', async () => {
+  const restored = late.map(peer => ({
+    ...demo.peer(peer),
+    image: join(demo.dir, `${peer}.image`),
+  }))
+  await demo.killAtOnce(...peers)
+  for (const { dir, image } of restored) await tool('cp', '-a', dir, image)
+  for (const peer of peers) await demo.act('start', peer)
+  await demo.waitHealthy()
+  await write(0xbb)
+  await demo.killAtOnce(...peers)
+  for (const { dir, image } of restored) {
+    rmSync(dir, { recursive: true })
+    renameSync(image, dir)
+  }
+  for (const peer of late) await demo.act('start', peer)
+  await adviceFor('peer_down')
+  await demo.act('start', 'p3')
+  // Any of the three may lead by now, and the voters of the other history withdraw.
+  await until('a peer reports the rollback', async () => {
+    const statusOf = (peer: string) => apiOf(demo.peer(peer).server).call('status.show')
+    const statuses = await Promise.all(peers.map(statusOf))
+    return statuses.some(({ reasons }) => reasons[0]?.code === 'voters_rolled_back')
+  })
+  await demo.killAtOnce(...late)
+  await until('p3 is recovered', () =>
+    demo.json('p3', 'cluster', 'recover', '--confirm', 'demo').then(Boolean, () => false),
+  )
+  await demo.json('p3', 'policy', 'set', 'default', '--min-in-sync', '1')
+  const { uri } = await demo.json<{ uri: string }>('p3', 'export', 'create', 'demo', '--takeover')
+  await qemuIo(uri, 'read -P 0xbb 0 8M')
 })
 
 scenario('the only replica left after a power failure waits for the operator', async () => {
@@ -112,7 +146,12 @@ async function restoreLoneServer(): Promise<void> {
   await tool('cp', '-a', dir, image)
   // The tie-breaker confirms an ordinary restart of the only voter.
   await demo.act('start', 'p1')
-  await until('p1 serves alone', () => read(0xbb).then(Boolean, () => false))
+  await until('p1 serves alone', () =>
+    read(0xbb).then(
+      () => true,
+      () => false,
+    ),
+  )
   await demo.act('start', 'p2')
   await demo.waitHealthy()
   await write(0xcc)

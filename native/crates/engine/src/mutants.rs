@@ -301,6 +301,8 @@ pub enum Mutant {
     RestartedVoterContinues,
     /// A voter that starts as the only one continues without a confirmation that its log is current.
     LoneVoterNotConfirmed,
+    /// A voter follows a leader that lacks its committed entries, because most voters were restored.
+    RolledBackLeaderFollowed,
     /// A disk without two intact headers of the cluster state serves after a recovery.
     UnknownStateTrusted,
     /// The stale replicas on a disk that reports late after a recovery keep their recorded rank.
@@ -692,7 +694,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 264] = [
+    pub const ALL: [Self; 265] = [
         Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted,
         Self::SplitWithoutDrain, Self::RecoveryZeroesVolume, Self::SplitNotAdopted,
         Self::ClearOverBase, Self::ExtentsOfTopOnly, Self::CacheNotInvalidated,
@@ -735,7 +737,7 @@ impl Mutant {
         Self::CrcWithoutAddress, Self::ReplicaNotVerified, Self::CurrentReplicaIgnored,
         Self::VersionsNotCompared, Self::PartialReplicaTrusted, Self::RestoredJoinResumed,
         Self::UnverifiedReplicaLeftAlone, Self::PositionNotAnnounced, Self::ResumedPeerContinues,
-        Self::EvictionsOverlap, Self::LoneVoterNotConfirmed,
+        Self::EvictionsOverlap, Self::LoneVoterNotConfirmed, Self::RolledBackLeaderFollowed,
         Self::RestartedVoterContinues, Self::UnknownStateTrusted, Self::LateReplicaNotRanked,
         Self::CloneAccepted, Self::LeaderClockTrusted, Self::ClockStepFollowed,
         Self::SilenceNotAwaited, Self::AuditOverwritesWrite, Self::AuditOfUnsettledChunk,

@@ -248,7 +248,7 @@ const DETECTED_BY_SEED: &[(Mutant, &str, u64)] = &[
     (Mutant::UnverifiedReplicaLeftAlone, "plain,restores", 1),
     (Mutant::PositionNotAnnounced, "plain,restores", 1),
     (Mutant::ResumedPeerContinues, "plain,restores", 1),
-    (Mutant::RestartedVoterContinues, "plain,tie-breaker,restores", 0),
+    (Mutant::RestartedVoterContinues, "plain,tie-breaker,restores", 2),
     (Mutant::LoneVoterNotConfirmed, "plain,tie-breaker,restores", 1),
 ];
 
@@ -286,6 +286,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::DamagedLastReplicaMarked,
     Mutant::LateStoreEvicted,
     Mutant::EvictionsOverlap,
+    Mutant::RolledBackLeaderFollowed,
     Mutant::UnknownStateTrusted,
     Mutant::LateReplicaNotRanked,
     Mutant::PurgeReportedOnce,

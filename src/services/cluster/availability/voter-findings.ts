@@ -21,6 +21,8 @@ export function voterFindings(
 ): Finding[] {
   const membership = membershipFinding(state, self, addresses ?? [])
   if (membership) return [membership]
+  if (state.rolled_back_leader !== undefined)
+    return [rolledBackFinding(peerName(state, state.rolled_back_leader))]
   // This side stopped deliberately. The only open question is which side to recover.
   if (state.rival?.gives_way) return splitFindings(state)
   const moved = addresses ? movedFindings(state, self, addresses) : []
@@ -206,6 +208,18 @@ function splitFindings(state: ClusterState): Finding[] {
         'other side then follows it, and its disks stay closed until you wipe them',
     },
   ]
+}
+
+/** Returns the finding that this peer has left a cluster in which most voters were restored. */
+function rolledBackFinding(leader: string): Finding {
+  return {
+    health: 'error',
+    code: 'voters_rolled_back',
+    message: `the leader ${leader} lacks changes that this peer has, because most voters were restored from snapshots; this peer has stopped`,
+    next:
+      "to keep this peer's data, stop shoal on the other side, and run shoal cluster recover here; " +
+      'otherwise stop shoal here; then replace the stopped peers, and wipe their disks',
+  }
 }
 
 function lostLogFindings(state: ClusterState): Finding[] {

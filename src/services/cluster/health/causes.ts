@@ -7,7 +7,7 @@ import type { ClusterState, PeerRecord } from '../../../data/state.ts'
 import { isAbsent, type Liveness } from '../liveness.ts'
 
 /** The codes by which a peer reports that it is not part of the one cluster. */
-const splitCodes = ['recovered_twice', 'continued_twice', 'not_a_member']
+const splitCodes = ['recovered_twice', 'continued_twice', 'voters_rolled_back', 'not_a_member']
 
 /** The codes by which a peer reports that it has no leader. */
 const leaderCodes = [

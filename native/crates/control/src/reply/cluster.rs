@@ -163,6 +163,10 @@ pub struct LocalStatus {
     /// A peer that leads as the only voter, although this one does too.
     #[ts(optional = nullable)]
     pub other_only_voter: Option<PeerId>,
+    /// A leader that lacks changes which this peer has committed. This peer then ignores the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub rolled_back_leader: Option<PeerId>,
     /// Whether the cluster has removed this peer. The state is then the last one that it received.
     pub removed: bool,
     /// Set if this process was refused as a clone of a running peer. It then serves nothing.

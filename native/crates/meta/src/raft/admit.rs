@@ -11,6 +11,7 @@ use shoal_types::PeerId;
 
 use super::log_cache::LogCache;
 use super::message::{MessageKind, RaftMessage};
+use crate::log_store::LogEntry;
 
 /// No cluster reaches a term or index above this.
 const NUMBER_MAX: u64 = 1 << 62;
@@ -48,6 +49,9 @@ pub enum Refused {
     /// what the follower acknowledged, so the local log was rolled back and may have lost votes
     /// too.
     LogRolledBack,
+    /// The leader lacks an entry that this peer has committed. Every majority had that entry, so the logs
+    /// of most voters were rolled back.
+    LeaderRolledBack,
 }
 
 pub fn admit(
@@ -125,7 +129,18 @@ fn check_append(raw: &RawNode<LogCache>, message: &RaftMessage) -> Result<(), Re
     // Otherwise the library would search backwards for the conflict and run off the log.
     let committed_term = log.term(committed).unwrap_or(0);
     if message.index >= committed && message.log_term < committed_term {
-        return Err(Refused::Contradiction("the leader lacks committed entries"));
+        return Err(Refused::LeaderRolledBack);
+    }
+    // A restored majority can use a lost term again, so equal terms do not prove equal entries.
+    let differs = |sent: &LogEntry| {
+        let own = raw.store().after(sent.index - 1, sent.index, 0);
+        own.is_some_and(|own| own.first().is_some_and(|own| own != sent))
+    };
+    let previous_term = raw.store().position(message.index).map(|position| position.term);
+    let follows_other = previous_term.is_some_and(|term| term != message.log_term);
+    let mut repeated = message.entries.iter().take_while(|entry| entry.index <= committed);
+    if message.index <= committed && follows_other || repeated.any(differs) {
+        return Err(Refused::LeaderRolledBack);
     }
     Ok(())
 }
@@ -142,7 +157,10 @@ fn check_reply(raw: &RawNode<LogCache>, message: &RaftMessage) -> Result<(), Ref
     if message.term > raw.raft.term {
         return Ok(());
     }
-    let numbers = [message.index, message.commit, message.reject_hint];
+    // The library only records the commit index of a heartbeat's reply. A voter that is ahead of a
+    // restored leader must receive its entries, in order to notice that (rule 60).
+    let commit = if message.kind == MessageKind::HeartbeatReply { 0 } else { message.commit };
+    let numbers = [message.index, commit, message.reject_hint];
     let beyond = if message.reject { &numbers[1..] } else { &numbers[..] };
     if beyond.iter().any(|n| *n > last) {
         return Err(Refused::Contradiction("acknowledgement beyond the end of the log"));
@@ -167,7 +185,7 @@ fn check_snapshot(
         return Ok(());
     }
     if snapshot.at.term < log.term(log.committed).unwrap_or(0) {
-        return Err(Refused::Contradiction("the leader lacks committed entries"));
+        return Err(Refused::LeaderRolledBack);
     }
     let taken = ClusterState::decode(&snapshot.state).map_err(|error| {
         if error.is_unsupported_version() {

@@ -166,7 +166,7 @@ impl<S: LogStore> MetaService<S> {
         now: Now,
     ) -> Result<DeltaVerdict, Fatal> {
         self.cx.set_time(now);
-        if self.recovery.is_superseded(&self.cx) {
+        if self.recovery.is_superseded(&self.cx) || self.recovery.has_withdrawn() {
             return Ok(DeltaVerdict::Ignore);
         }
         let Some(state) = self.state() else {

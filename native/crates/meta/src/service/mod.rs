@@ -224,6 +224,9 @@ impl<S: LogStore> MetaService<S> {
     /// Processes a message from the authenticated peer `from`. A malformed message is dropped.
     pub fn receive(&mut self, from: PeerId, bytes: &[u8], now: Now) -> Result<(), Fatal> {
         self.cx.set_time(now);
+        if self.recovery.has_withdrawn() {
+            return Ok(());
+        }
         if self.restricted.contains(&self.cx, from) {
             return self.on_restricted_message(from, bytes, false);
         }
@@ -538,6 +541,10 @@ impl<S: LogStore> MetaService<S> {
                 self.following.restart();
                 self.local_log.on_node_error(&mut self.cx, LogError::RolledBack)?;
                 self.report_log_fault()
+            }
+            Err(Refused::LeaderRolledBack) => {
+                self.recovery.withdraw_from(from, &mut self.lease, &mut self.cx.outbox);
+                Ok(())
             }
             // The node counts the messages that it drops, and they are never answered.
             Ok(()) | Err(_) => {

@@ -138,6 +138,11 @@ impl SimCluster {
         if cx.plan.is_restricted(peer) {
             return find_excess_of_client(peer, cx).into_iter().for_each(|excess| cx.fail(excess));
         }
+        // No fault restores the logs of most voters.
+        if let Some(leader) = cx.nodes[peer].service.as_ref().and_then(|it| it.rolled_back_leader())
+        {
+            cx.fail(format!("peer {peer} takes {leader} for a leader that was restored (rule 60)"));
+        }
         if cx.plan.has_tie_breaker
             && let Some(violation) = find_split(peer, cx)
         {

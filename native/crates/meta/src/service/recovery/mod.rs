@@ -4,13 +4,14 @@
 mod inventory;
 mod survey;
 
-use shoal_types::PeerId;
+use shoal_types::{PeerId, mutant};
 
 pub use self::inventory::{InventoryWait, STORES_OPEN_LEASES};
 pub use self::survey::{RecoveryBase, Survey};
 use crate::log_store::{LogError, LogStore};
 use crate::raft::Fatal;
-use crate::service::context::Context;
+use crate::service::context::{Context, Outbox};
+use crate::service::leases::LeaseClient;
 use crate::service::{MetaService, Now, Output, ServiceMessage};
 use shoal_state::{Branch, ClusterState};
 
@@ -21,9 +22,25 @@ pub struct Recovery {
     /// is older.
     superseded_by: u32,
     rival: Option<Rival>,
+    /// A leader that lacks entries which this peer has committed (rule 60).
+    rolled_back_leader: Option<PeerId>,
 }
 
 impl Recovery {
+    /// Returns whether this peer has left a cluster whose history contradicts its own (rule 60).
+    pub fn has_withdrawn(&self) -> bool {
+        self.rolled_back_leader.is_some()
+    }
+
+    /// Leaves the cluster of `leader`. This peer's disks may hold the only copy of the lost changes, and
+    /// would be overwritten if it followed.
+    pub fn withdraw_from(&mut self, leader: PeerId, lease: &mut LeaseClient, outbox: &mut Outbox) {
+        mutant!(RolledBackLeaderFollowed => return);
+        self.rolled_back_leader = Some(leader);
+        lease.invalidate();
+        outbox.push(Output::SteppedDown);
+    }
+
     /// Declares every state before `incarnation` obsolete.
     fn supersede(&mut self, incarnation: u32) {
         self.superseded_by = self.superseded_by.max(incarnation);
@@ -57,6 +74,9 @@ impl<S: LogStore> MetaService<S> {
         now: Now,
     ) -> Result<(), Fatal> {
         self.cx.set_time(now);
+        if self.recovery.has_withdrawn() {
+            return Ok(());
+        }
         if self.restricted.contains(&self.cx, from) {
             return self.on_restricted_message(from, bytes, true);
         }
@@ -120,6 +140,12 @@ impl<S: LogStore> MetaService<S> {
         self.recovery.supersede(to_incarnation);
         self.local_log.close(&mut self.cx);
         self.lease.invalidate();
+    }
+
+    /// Returns the leader that lacks changes which this peer has committed, if it has met one since its
+    /// start. Most voters were then restored from snapshots, and this peer ignores the cluster (rule 60).
+    pub fn rolled_back_leader(&self) -> Option<PeerId> {
+        self.recovery.rolled_back_leader
     }
 
     /// Reports that `peer` refused a connection because it is on another `branch` of the same

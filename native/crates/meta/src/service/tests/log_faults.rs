@@ -1,10 +1,12 @@
 //! Tests of Raft log failures, which must cost a peer its vote and nothing else.
 
+use shoal_engine::mutants::Mutant;
 use shoal_state::hex::Hex;
 use shoal_state::{Command, ConfChange, fixture};
 use shoal_types::PeerId;
 
 use super::cluster::{Service, TestCluster};
+use super::pair::without_and_with;
 use crate::log_store::{DirLog, FsDir, LogStore};
 use crate::raft::Fatal;
 use crate::service::*;
@@ -169,4 +171,48 @@ fn the_only_voter_does_not_start_with_a_damaged_log() {
     let opened = Service::open(config, init, cluster.now());
     assert!(matches!(opened.map(drop), Err(Fatal::SoleVoterLogDamaged(_))));
     assert!(dir.len("log") > 0, "the log is left in place");
+}
+
+/// Peers 1 and 2 are restored, and commit other changes before peer 3 returns with the lost ones.
+#[test]
+fn a_voter_does_not_follow_a_majority_that_was_restored() {
+    let event = |message: &str| Command::RecordEvent {
+        severity: shoal_state::Severity::Info,
+        code: "test".into(),
+        message: message.into(),
+        subject: "cluster".into(),
+    };
+    let keeps_its_history = |reuses_term: bool| {
+        let mut cluster = TestCluster::new(21, 3);
+        cluster.settings.compact_entries = Some(128);
+        cluster.add_voter(2);
+        cluster.add_voter(3);
+        cluster.run_ms(6_000);
+        let images = [1, 2].map(|id| (id, cluster.dirs[&id].copy()));
+        if reuses_term {
+            (1..=3).for_each(|id| cluster.stop(id));
+            (1..=3).for_each(|id| cluster.start(id));
+        }
+        (0..20).for_each(|_| drop(cluster.ok(1, event("lost"))));
+        cluster.compare();
+        let lost_index = cluster.state(3).index();
+        // No message of the lost history may still be in transit.
+        cluster.isolated = vec![1, 2, 3];
+        cluster.run_ms(500);
+        cluster.isolated.clear();
+        (1..=3).for_each(|id| cluster.stop(id));
+        cluster.dirs.extend(images);
+        [1, 2].into_iter().for_each(|id| cluster.start(id));
+        cluster.ok(1, event("instead"));
+        cluster.start(3);
+        cluster.run_ms(10_000);
+        let is_reported = cluster.services[&3].rolled_back_leader() == cluster.leader().map(PeerId);
+        (0..300).for_each(|_| drop(cluster.ok(1, event("later"))));
+        cluster.run_ms(10_000);
+        is_reported && cluster.state(3).index() <= lost_index
+    };
+    for reuses_term in [false, true] {
+        let run = || keeps_its_history(reuses_term);
+        assert_eq!(without_and_with(Mutant::RolledBackLeaderFollowed, run), [true, false]);
+    }
 }

@@ -138,9 +138,10 @@ fn tag_of(state: &ClusterState, status: &reply::LocalStatus) -> String {
     let index = state.index();
     let reply::LocalStatus { leader, is_leader, reachable, log_fault, lost_log, .. } = status;
     let reply::LocalStatus { rival, removed, duplicate, other_only_voter, .. } = status;
+    let rolled_back_leader = status.rolled_back_leader;
     format!(
         "{cluster}.{incarnation}.{index}.{leader:?}.{is_leader}.{reachable}.{log_fault:?}.\
-         {lost_log}.{rival:?}.{removed}.{duplicate:?}.{other_only_voter:?}"
+         {lost_log}.{rival:?}.{removed}.{duplicate:?}.{other_only_voter:?}.{rolled_back_leader:?}"
     )
 }
 
@@ -158,6 +159,7 @@ fn local_status(context: &Context) -> reply::LocalStatus {
         lost_log: shared.lost_log(),
         rival: rival.map(|one| reply::RivalPeer { peer: one.peer, yields: one.has_stepped_down }),
         other_only_voter: shared.other_only_voter(),
+        rolled_back_leader: shared.rolled_back_leader(),
         removed: context.is_removed(),
         duplicate: shared.duplicate().map(|both| reply::DuplicatePeer {
             running: both.running.to_string(),

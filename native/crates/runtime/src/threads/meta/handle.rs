@@ -184,6 +184,11 @@ impl MetaShared {
         self.with(|service| service.other_only_voter(now())).flatten()
     }
 
+    /// Returns a leader that lacks changes which this peer has committed, if one was seen.
+    pub fn rolled_back_leader(&self) -> Option<PeerId> {
+        self.with(Service::rolled_back_leader).flatten()
+    }
+
     /// Returns the newly committed log entries that this peer has to publish by gossip, as the
     /// leader.
     pub fn take_deltas(&self) -> Vec<LogDelta> {
