@@ -20,7 +20,7 @@ import { mutants } from '../src/common/mutants.ts'
 import { allCommands, ofDataSimulator, rare, unsimulated } from './sim/commands.ts'
 import { circles } from './tidy/circles.ts'
 import { forbidden, importsOf } from './tidy/imports.ts'
-import { brokenLinks } from './tidy/links.ts'
+import { brokenCitations, brokenLinks } from './tidy/links.ts'
 import { countRustFields, countRustMethods, countTypescriptMethods } from './tidy/methods.ts'
 import { productModules, RustNames } from './tidy/rust-modules.ts'
 import { measureFunctions, root, sourceFiles } from './tidy/sources.ts'
@@ -367,6 +367,10 @@ tidy('every document has one title and no broken link', () => {
     }),
   )
   none(brokenLinks(documents))
+})
+
+tidy('every document that the code cites exists', () => {
+  none(brokenCitations([...typescript, ...rust, ...sourceFiles(/^(integrations|monitoring)\//)]))
 })
 
 tidy('every metric is documented, and the alerts and the dashboard use no others', () => {

@@ -1,4 +1,4 @@
-// Finds the links in documents that lead to no file, or to no heading in that file, for the tidy test.
+// Finds the links and citations that lead to no file, or to no heading in that file, for the tidy test.
 import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { headingsOf } from '../helpers/guide.ts'
@@ -25,5 +25,14 @@ export function brokenLinks(documents: SourceFile[]): string[] {
     [...file.text.matchAll(/\]\((?!\w+:)([^)#\s]*)(?:#([^)\s]+))?\)/g)]
       .filter(([, to, anchor]) => !exists(to ? join(dirname(file.path), to) : file.path, anchor))
       .map(([link]) => `${file.path} links to ${link.slice(2, -1)}`),
+  )
+}
+
+/** Returns one message for each path of a document that `sources` cite, and that does not exist. */
+export function brokenCitations(sources: SourceFile[]): string[] {
+  return sources.flatMap(file =>
+    (file.text.match(/\bdocs\/[\w/-]+\.md\b/g) ?? [])
+      .filter(path => !existsSync(join(root, path)))
+      .map(path => `${file.path} cites ${path}`),
   )
 }

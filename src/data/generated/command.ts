@@ -134,7 +134,7 @@ export type Applied =
       volumes: Array<VolumeId>
     }
 
-/** The optional settings of an attachment (`docs/operating/drivers.md`). */
+/** The optional settings of an attachment (`docs/operating/automation.md`). */
 export type AttachOptions = {
   /**
    * The peer from which the volume is handed over. If this peer holds the volume, the attachment

@@ -66,7 +66,7 @@ impl Codec for BatchedCommands {
     }
 }
 
-/// The optional settings of an attachment (`docs/operating/drivers.md`).
+/// The optional settings of an attachment (`docs/operating/automation.md`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(default, deny_unknown_fields)]
 pub struct AttachOptions {

@@ -188,7 +188,7 @@ impl Context {
         config.lease_ms = lease_ms;
         config.has_read_leases = self.plan.has_read_leases;
         if !self.plan.has_read_leases {
-            // The election timeout of release 1.1.
+            // The recorded seeds without read leases depend on the plain election timeout.
             config.raft.grace_ticks = 0;
         }
         config.raft_tick_ms = (lease_ms / 40).max(5);

@@ -423,7 +423,7 @@ fn the_iscsi_export_of_a_secondary_cannot_be_enabled() {
     assert_reserved(&mut demoted_with_a_target(), [enable_target(true)]);
 }
 
-/// Release 1.0 panicked at this point, and again at every start.
+/// A panic at this point would stop every voter, and again at every start.
 #[test]
 fn a_point_disables_an_iscsi_export_that_the_first_level_has_enabled() {
     let mut cluster = demoted_with_a_target();
