@@ -1777,7 +1777,8 @@ export type Command =
   | {
       /**
        * Applies several commands in order, or none if one is rejected. Its result is that of the last
-       * one that has created volumes or a policy.
+       * one that has created volumes or a policy. Without one, it is from level 5 on that of the last
+       * command that has a result.
        */
       type: 'batch'
       /**
@@ -1785,6 +1786,8 @@ export type Command =
        * it has created, also as the name of a document.
        */
       commands: BatchedCommands
+      /** What the proposer has read. The batch is rejected as stale if any of that has changed. */
+      guard?: ReadGuard | null
     }
   | {
       /**
@@ -2253,6 +2256,18 @@ export type PlacementRules = {
   localize: Localize | null
 }
 
+/** What a transaction has read. It makes a batch conditional. */
+export type ReadGuard = {
+  /** The incarnation of the state that was read. */
+  incarnation: number
+  /** The log index of the state that was read. */
+  index: number
+  /** The names of the parts that were read, such as `peers` or `volumes/7.name`. */
+  reads: Array<string>
+  /** Whether the proposer will ask what this batch has changed. */
+  has_reply: boolean
+}
+
 /** The reason why a command was rejected, with a message for the operator. */
 export type Rejection = {
   /** The reason in words. */
@@ -2450,6 +2465,7 @@ export type RejectionSubject =
   | 'document'
   | 'grant'
   | 'name'
+  | 'transaction'
 
 /** The reason for an eviction. */
 export type RemovalReason =

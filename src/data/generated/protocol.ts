@@ -640,6 +640,8 @@ export type DryRun = {
   state: StateView
   /** The command to apply. */
   command: Command
+  /** The `changes` of the earlier commands, against which the guard of a batch is checked. */
+  earlier?: Array<[number, number]>
 }
 
 /** The result of a dry run. */
@@ -648,6 +650,8 @@ export type DryRunResult = {
   state: StateView
   /** Whether the command was applied or rejected. */
   outcome: Outcome
+  /** The log index of the command, with the hash of each part of the state that it has changed. */
+  changes: Array<[number, number]>
 }
 
 /** The parameters, result or event payload that has no fields: `{}`. */
@@ -688,6 +692,13 @@ export type GatewayStatus = {
 export type GetStateParams = {
   /** The `tag` of the state that the client already has. */
   known?: string
+  /**
+   * The log index of a transaction with a reply. While its changes are known, the result is a
+   * delta that holds only those, and has no tag.
+   */
+  at?: number
+  /** Whether a delta may omit the snapshots and layers that have not changed. */
+  is_short?: boolean
 }
 
 /** The parameters of `status.get`. */
@@ -1658,6 +1669,11 @@ export type StateChanges = {
   volumes: Array<VolumeRecord>
   /** The volumes and readers that no longer exist. */
   removed_volumes: Array<VolumeId>
+  /**
+   * If this is present, the trees of `volumes` hold only the snapshots and layers that were added
+   * or changed, and this lists the removed ones for each volume.
+   */
+  tree_removals?: Array<[VolumeId, TreeRemovals]>
   /** All groups of snapshots that are being taken. */
   snapshot_groups: Array<SnapshotGroup>
   /** The exports that were added or changed, by ascending ID. */
@@ -2035,6 +2051,14 @@ export type TlsExportParams = {
   address: string
   /** The hosts that may select the export. */
   access: Array<HostAccess>
+}
+
+/** What has left the tree of a volume. */
+export type TreeRemovals = {
+  /** The snapshots that no longer exist. */
+  snapshots: Array<SnapshotId>
+  /** The layers that no longer exist. */
+  layers: Array<LayerId>
 }
 
 /** The reply to a client that already has the current state. */

@@ -160,6 +160,15 @@ pub struct GetStateParams {
     /// The `tag` of the state that the client already has.
     #[ts(optional)]
     pub known: Option<String>,
+    /// The log index of a transaction with a reply. While its changes are known, the result is a
+    /// delta that holds only those, and has no tag.
+    #[serde(default)]
+    #[ts(optional)]
+    pub at: Option<u64>,
+    /// Whether a delta may omit the snapshots and layers that have not changed.
+    #[serde(default)]
+    #[ts(as = "Option<bool>", optional)]
+    pub is_short: bool,
 }
 
 /// The parameters of `log.offer`.

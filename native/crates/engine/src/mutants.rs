@@ -99,6 +99,8 @@ pub enum Mutant {
     /// The head that serves an attached snapshot continues to receive views and to read after its
     /// record was removed from the cluster state.
     RemovedReaderContinues,
+    /// A transaction commits although something that it has read has changed.
+    ReadsUnchecked,
     /// The head of a shared volume unlocks a write's range as soon as it has sent the result to the
     /// peer that forwarded the write. It should wait until that peer confirms receiving the result,
     /// because the write may be resent until then (rule B4).
@@ -694,7 +696,7 @@ impl Mutant {
 
     /// All other mutants, for tests that iterate over them.
     #[rustfmt::skip]
-    pub const ALL: [Self; 266] = [
+    pub const ALL: [Self; 267] = [
         Self::AbsentRolledAsZero, Self::ChildWithoutWatermark, Self::OldMappingAccepted,
         Self::SplitWithoutDrain, Self::RecoveryZeroesVolume, Self::SplitNotAdopted,
         Self::ClearOverBase, Self::ExtentsOfTopOnly, Self::CacheNotInvalidated,
@@ -707,6 +709,7 @@ impl Mutant {
         Self::LayerNotWrittenAhead, Self::MergeNotWrittenAhead, Self::PurgeNotWrittenAhead,
         Self::JoinNotWrittenAhead, Self::StateNotWrittenAhead, Self::NewerStateIgnored,
         Self::NewerDiskServes, Self::RemovedReaderContinues, Self::UnlockBeforeConfirm,
+        Self::ReadsUnchecked,
         Self::ServeBeforeResend, Self::OldHeadTrusted, Self::DuplicateApplied,
         Self::SuspendedWritesResent,
         Self::FenceBeforeDrain, Self::SealBeforeConfirm, Self::H1AckWithoutJoiner,

@@ -299,6 +299,7 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::ParityNotChecked,
     Mutant::CommitAfterNextWrite,
     Mutant::RemovedReaderContinues,
+    Mutant::ReadsUnchecked,
     Mutant::SweepWritesAsClient,
     Mutant::LostBlockSkipped,
     Mutant::PartlyLostRowZeroed,

@@ -45,6 +45,13 @@ impl StateCursor {
         StateTable::ALL.into_iter().filter(has_changed).collect()
     }
 
+    /// Like [`ClusterState::changes_since`], but without the snapshots and layers that have not changed.
+    pub fn short_changes_in(&self, state: &ClusterState) -> Option<StateChanges> {
+        let mut changes = state.changes_since(self)?;
+        state.volumes.tree_log.shorten(&mut changes, self.index);
+        Some(changes)
+    }
+
     /// Returns the log index of the last entry that was applied at that moment.
     pub fn index(&self) -> u64 {
         self.index
@@ -83,6 +90,11 @@ pub struct StateChanges {
     pub volumes: Vec<VolumeView>,
     /// The volumes and readers that no longer exist.
     pub removed_volumes: Vec<VolumeId>,
+    /// If this is present, the trees of `volumes` hold only the snapshots and layers that were added
+    /// or changed, and this lists the removed ones for each volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub tree_removals: Option<Vec<(VolumeId, crate::TreeRemovals)>>,
     /// All groups of snapshots that are being taken.
     pub snapshot_groups: Vec<SnapshotGroup>,
     /// The exports that were added or changed, by ascending ID.
@@ -122,7 +134,7 @@ impl Command {
     pub(crate) fn keeps_outline(&self) -> bool {
         use Command::*;
         match self {
-            Batch { commands } => commands.iter().all(Self::keeps_outline),
+            Batch { commands, .. } => commands.iter().all(Self::keeps_outline),
             ReportLayers { report, .. } => {
                 use LayerReport::*;
                 matches!(
@@ -223,6 +235,7 @@ impl ClusterState {
                 .collect(),
             events: self.journal.events().range(first_event..).cloned().collect(),
             event_count: self.journal.events().len(),
+            tree_removals: None,
         })
     }
 

@@ -61,6 +61,7 @@ pub struct ClusterState {
     pub(crate) integrity: Integrity,
     pub(crate) tasks: TaskControls,
     pub(crate) documents: Documents,
+    pub(crate) recent: crate::RecentChanges,
 }
 
 impl ClusterState {
@@ -80,6 +81,7 @@ impl ClusterState {
         state.journal.counters.peer = 1;
         state.peers = Peers::founded_by(peer.into_peer(PeerId(1), time_ms));
         state.maintenance.voted.insert(PeerId(1));
+        crate::ChangeRecorder(&mut state).begin(Vec::new());
         Ok(state)
     }
 
@@ -114,6 +116,7 @@ impl ClusterState {
             integrity: Default::default(),
             tasks: Default::default(),
             documents: Default::default(),
+            recent: Default::default(),
         }
     }
 

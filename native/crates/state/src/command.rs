@@ -1522,12 +1522,18 @@ commands! {
     } => Restrictions(cluster).change_grants(*peer, add, remove);
 
     /// Applies several commands in order, or none if one is rejected. Its result is that of the last
-    /// one that has created volumes or a policy.
+    /// one that has created volumes or a policy. Without one, it is from level 5 on that of the last
+    /// command that has a result.
     600 since 3 => Batch {
         /// The commands to apply together. After a creation, the ID 0 stands for each object that
         /// it has created, also as the name of a document.
         commands: super::BatchedCommands,
-    } => BatchHandler(cluster).apply(commands);
+        /// What the proposer has read. The batch is rejected as stale if any of that has changed.
+        #[ts(optional = nullable)]
+        #[serde(default)]
+        #[serde(skip_serializing_if = "Option::is_none")]
+        guard since 5: Option<super::ReadGuard>,
+    } => BatchHandler(cluster).apply(commands, guard.as_ref());
 
     /// Starts a new branch of the cluster's history when one of two voters continues alone, so that
     /// a split brain can be detected. Only that voter may append it.
@@ -1557,8 +1563,8 @@ impl Command {
         }
     }
 
-    /// Returns whether and how the command may be part of a batch. The leader does not look into a
-    /// batch, so no command that it examines or proposes alone may be listed here.
+    /// Returns whether and how the command may be part of a batch. In a batch, the leader examines
+    /// only attachments, so any other command that it examines or proposes alone must be forbidden.
     #[rustfmt::skip] // The commands fill their lines.
     pub(crate) fn batch_role(&mut self) -> BatchRole<'_> {
         use Command::*;
@@ -1580,7 +1586,12 @@ impl Command {
             | Attach { .. } | CreateExport { .. } | SetDiskClass { .. }
             | HoldName { .. } | ReuseName { .. } | CreateMirror { .. } | ChangeMirror { .. } | SetBackupTarget { .. }
             | RemoveBackupTarget { .. } | ChangeVerification { .. } | RecordEvent { .. } => BatchRole::Plain,
-            _ => BatchRole::Forbidden,
+            SetClusterLevel { .. } | RaiseIncarnation { .. } | LeavePeer { .. } | AdoptDisk { .. } | AnnounceStore { .. }
+            | MarkStoreUnfit { .. } | PgRemove { .. } | PgPromote { .. } | SetPgTable { .. } | StepTime { .. }
+            | SetTieBreaker { .. } | ConcedeTieBreak { .. } | RecordRequests { .. } | Batch { .. }
+            | FenceAttachment { reason: FenceReason::LeaseOver, .. } => BatchRole::Forbidden,
+            other if other.is_leader_only() => BatchRole::Forbidden,
+            _ => BatchRole::InTransaction,
         }
     }
 

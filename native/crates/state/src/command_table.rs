@@ -25,6 +25,7 @@ macro_rules! commands {
             $(#[doc = $field_doc:literal])+
             $(#[ts($($optional:tt)*)] #[serde(default)])?
             $(#[serde(rename = $json_field:literal)])?
+            $(#[serde(skip_serializing_if = $is_absent:literal)])?
             $field:ident $(since $since:literal)?: $type:ty,
         )* } => $handler:expr;
     )*) => {
@@ -38,6 +39,7 @@ macro_rules! commands {
                 $(#[doc = $field_doc])+
                 $(#[ts($($optional)*)] #[serde(default)])?
                 $(#[serde(rename = $json_field)])?
+                $(#[serde(skip_serializing_if = $is_absent)])?
                 $field: $type,
             )* },
         )* }

@@ -28,16 +28,19 @@ mod command_table;
 #[cfg(feature = "testing")]
 pub mod fixture;
 pub mod hex;
+mod kind;
 pub mod level;
 pub mod limits;
 mod outcome;
 mod outcome_cache;
 mod proposal;
 mod queries;
+mod recent_changes;
 mod records;
 mod restricted_client;
 mod table_delta;
 mod tables;
+mod tree_changes;
 mod validate;
 mod view;
 
@@ -51,11 +54,12 @@ pub use command_arguments::{
     Target,
 };
 pub use command_table::CommandInfo;
+pub use kind::Kind;
 pub use outcome::{
-    Applied, Fault, Kind, Outcome, OutcomeView, PgOutcome, PgRefused, PgResult, Rejection,
-    RejectionView,
+    Applied, Fault, Outcome, OutcomeView, PgOutcome, PgRefused, PgResult, Rejection, RejectionView,
 };
 pub use proposal::Proposal;
+pub use recent_changes::{ChangeRecorder, ReadGuard};
 pub use records::alerts::{
     Alert, AlertChange, AlertChangeKind, AlertChannel, AlertNotification, AlertSilence,
     AlertTarget, Alerts,
@@ -129,12 +133,14 @@ pub use records::voters::{ConfChange, Voters};
 pub use restricted_client::RestrictedClient;
 pub use table_delta::{PgMembers, TableDelta};
 pub use tables::{Access, Disks, ExportRecords, Exports, Peers, Placement, Services, Volumes};
+pub use tree_changes::TreeRemovals;
 pub use validate::Invariants;
 pub use view::{StateView, state_json};
 
 // Shared by the submodules, but not exported.
 use change_log::{ChangeLog, RowLog};
 use outcome_cache::OutcomeCache;
+use recent_changes::{RecentChanges, TRANSACTION_LEVEL};
 use records::clock::TimeStep;
 use records::disk::check_weight;
 use records::leases::Leases;
@@ -146,4 +152,5 @@ use records::recovery::history::RecoveryHistory;
 use records::recovery::inventory::DiskReport;
 use shoal_engine::mutants;
 use tables::Journal;
+use tree_changes::TreeLog;
 use validate::{check_name, check_text, ensure, is_name};

@@ -150,6 +150,9 @@ pub const CHANGES_MAX: usize = 1 << 18;
 /// The maximum number of changed rows that each table remembers, for readers that follow it
 /// incrementally.
 pub const ROW_CHANGES_MAX: usize = 4_096;
+/// The number of changed parts that the state lists for transactions. One that has read before all
+/// of them is rejected, and reads again.
+pub const RECENT_CHANGES_MAX: usize = 8_192;
 /// The maximum number of labels that one disk or volume has, or that one policy requires.
 pub const LABELS_MAX: usize = 32;
 /// The highest value of a concurrency limit for rebalancing.

@@ -26,8 +26,8 @@ pub use recovery::NewerDisk;
 pub(crate) use restrictions::Restrictions;
 
 use crate::{
-    Applied, ClusterState, Command, ConfChange, Fault, Kind, Outcome, Proposal, Rejection,
-    RequestReport, Touched,
+    Applied, ChangeRecorder, ClusterState, Command, ConfChange, Fault, Kind, Outcome, Proposal,
+    Rejection, RequestReport, Touched,
 };
 
 impl ClusterState {
@@ -48,12 +48,17 @@ impl ClusterState {
     /// # Panics
     /// If `index` does not directly follow [`Self::index`].
     pub fn apply(&mut self, index: u64, proposal: &Proposal) -> Outcome {
+        let before = ChangeRecorder(self).before_entry();
         self.journal.begin_entry(index, proposal.time_ms, proposal.command.keeps_outline());
         if let Some(outcome) = self.outcomes.get(proposal.id) {
             return outcome;
         }
         let outcome = self.run(&proposal.command);
         self.finish_command(&proposal.command);
+        if outcome.is_ok() {
+            ChangeRecorder(self).record_entry();
+            ChangeRecorder(self).keep_reply(&proposal.command, &before);
+        }
         self.outcomes.remember(proposal.id, &outcome);
         outcome
     }
@@ -86,6 +91,7 @@ impl ClusterState {
     /// # Panics
     /// If `index` does not directly follow [`Self::index`].
     pub fn apply_conf_change(&mut self, index: u64, change: ConfChange) -> bool {
+        ChangeRecorder(self).before_entry();
         self.journal.begin_entry(index, 0, false);
         let adds = !matches!(change, ConfChange::Remove { .. });
         let allowed = self.peers.voters().allows(change)
@@ -96,6 +102,7 @@ impl ClusterState {
             if let ConfChange::AddVoter { peer } = change {
                 self.access.authority.add_voter(peer);
             }
+            ChangeRecorder(self).record_entry();
         }
         allowed
     }

@@ -17,6 +17,7 @@ mod journal;
 mod keys;
 mod leases;
 mod maintenance;
+mod outline_parts;
 mod peers;
 mod placement;
 mod recovery;

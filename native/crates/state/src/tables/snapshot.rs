@@ -118,4 +118,5 @@ layout! {
     documents, since 2;
     peers.tie_break, since 2;
     access.authority, since 2;
+    recent, since 5;
 }

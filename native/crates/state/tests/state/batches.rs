@@ -10,7 +10,7 @@ use super::random::Generator;
 const CREATED: VolumeId = VolumeId(0);
 
 pub fn batch(commands: Vec<Command>) -> Command {
-    Command::Batch { commands: commands.try_into().expect("no batch is nested") }
+    Command::Batch { commands: commands.try_into().expect("no batch is nested"), guard: None }
 }
 
 fn create(name: &str) -> Command {

@@ -27,7 +27,22 @@ pub fn create(name: String) -> Command {
 }
 
 /// Applies `changes` as the control process does.
-fn patch(old: &StateView, changes: StateChanges) -> StateView {
+fn patch(old: &StateView, mut changes: StateChanges) -> StateView {
+    let trees = changes.volumes.iter_mut().map(|one| &mut one.volume.tree);
+    for (tree, (id, removed)) in trees.zip(changes.tree_removals.iter().flatten()) {
+        let Some(known) = old.volumes.iter().chain(&old.readers).find(|one| one.volume.id == *id)
+        else {
+            continue;
+        };
+        let snapshots = known.volume.tree.snapshots.iter().chain(&tree.snapshots);
+        let snapshots: BTreeMap<_, _> = snapshots.map(|one| (one.id, one.clone())).collect();
+        tree.snapshots =
+            snapshots.into_values().filter(|one| !removed.snapshots.contains(&one.id)).collect();
+        let layers: BTreeMap<_, _> =
+            known.volume.tree.layers.iter().chain(&tree.layers).map(|one| (one.id, *one)).collect();
+        tree.layers =
+            layers.into_values().filter(|one| !removed.layers.contains(&one.id)).collect();
+    }
     let mut new = changes.outline.map_or_else(|| old.clone(), |outline| *outline);
     new.index = changes.index;
     new.time_ms = changes.time_ms;
@@ -111,6 +126,8 @@ fn deltas_and_indexes_agree_with_the_whole_state() {
             let state = &cluster.state;
             let Some(changes) = state.changes_since(&cursor) else { break };
             assert_eq!(format!("{:?}", patch(&old, changes)), format!("{:?}", state.view()));
+            let short = cursor.short_changes_in(state).unwrap();
+            assert_eq!(format!("{:?}", patch(&old, short)), format!("{:?}", state.view()));
             assert_eq!(*chains.update(state), volume_chains(state));
             gone.retain(|layer| !layers_of(state).contains(layer));
             let found = deleted.take_deleted(state, DeletedVolumes::default(), []);
@@ -118,6 +135,17 @@ fn deltas_and_indexes_agree_with_the_whole_state() {
             check_indexes(state);
         }
     }
+}
+
+#[test]
+fn a_short_delta_holds_only_the_new_snapshot() {
+    let mut cluster = Cluster::new(3);
+    let volume = cluster.create_volume("db");
+    cluster.begin_snapshot(&[volume], "old");
+    let cursor = cluster.state.cursor();
+    let snapshot = cluster.begin_snapshot(&[volume], "new");
+    let changes = cursor.short_changes_in(&cluster.state).unwrap();
+    assert!(changes.volumes[0].volume.tree.snapshots.iter().map(|one| one.id).eq([snapshot]));
 }
 
 #[test]

@@ -482,6 +482,14 @@ fn endpoint_for_vhost_user() {
 }
 
 #[test]
+fn guard_of_a_transaction() {
+    let batch = crate::transactions::guarded(&Cluster::new(1).state, &["peers"], cache_commands());
+    let (level, bytes) = encode_lowest(&[], &batch, u32::MAX);
+    assert_eq!(level, 5);
+    check("meta-batch-guarded.bin", &bytes);
+}
+
+#[test]
 fn endpoint_with_tls() {
     let access = vec![HostAccess { host: "h".into(), read_only: true }];
     let (address, error) = ("10.0.0.1:10809".into(), Some("e".into()));

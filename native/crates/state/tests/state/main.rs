@@ -44,3 +44,4 @@ mod sharing;
 mod sites;
 mod snapshots;
 mod tasks;
+mod transactions;

@@ -43,7 +43,7 @@ pub struct Guard<'a, 'b> {
 impl Guard<'_, '_> {
     pub fn examine(&mut self, from: PeerId, command: &mut Command) -> Decision {
         match command {
-            Command::Batch { commands } => {
+            Command::Batch { commands, .. } => {
                 let mut decisions = commands.attachments_mut().map(|one| self.examine(from, one));
                 decisions.find(|one| !matches!(one, Decision::Proceed)).unwrap_or(Decision::Proceed)
             }

@@ -202,7 +202,7 @@ impl Eviction {
     /// Turns an `Attach` into a takeover if the current holder's lease has expired, or the holder is cut
     /// off from a disk that the volume needs. The state machine still compares the generation.
     fn fence_expired_attachment(&self, leader: &Leader<'_>, command: &mut Command) {
-        if let Command::Batch { commands } = command {
+        if let Command::Batch { commands, .. } = command {
             return commands
                 .attachments_mut()
                 .for_each(|one| self.fence_expired_attachment(leader, one));

@@ -100,6 +100,12 @@ impl SentStates {
     ) -> Result<StateReply, ControlError> {
         let shared = context.meta.shared();
         let mut status = local_status(context);
+        let own_changes = query
+            .at
+            .and_then(|index| shared.read(|state| StateChanges::of_transaction(index, state))?);
+        if let Some(changes) = own_changes {
+            return Ok(StateReply::Delta(Box::new(reply::StateDelta { status, changes })));
+        }
         let known = self.0.iter().find(|(tag, _)| Some(tag) == query.known.as_ref());
         let copy = |state: &ClusterState| {
             let tag = tag_of(state, &status);
@@ -107,7 +113,13 @@ impl SentStates {
                 Copied::Nothing
             } else {
                 known
-                    .and_then(|(_, cursor)| state.changes_since(cursor))
+                    .and_then(|(_, cursor)| {
+                        if query.is_short {
+                            cursor.short_changes_in(state)
+                        } else {
+                            state.changes_since(cursor)
+                        }
+                    })
                     .map_or_else(|| Copied::Whole(state.view()), Copied::Changes)
             };
             (tag, state.cursor(), copied)

@@ -33,8 +33,9 @@ pub struct Volumes {
     /// that the current command has changed.
     purging: BTreeSet<VolumeId>,
     pub(crate) log: RowLog<VolumeId>,
-    /// During a batch, each record that it may have changed, as it was before.
-    before_batch: Option<BTreeMap<VolumeId, Option<Volume>>>,
+    pub(crate) tree_log: crate::TreeLog,
+    /// Each record that the current log entry may have changed, as it was before.
+    originals: BTreeMap<VolumeId, Option<Volume>>,
 }
 
 impl Deref for Volumes {
@@ -149,21 +150,29 @@ impl Volumes {
         removed
     }
 
-    /// Begins a batch of commands. From now on, it records what [`Self::undo_batch`] needs to take
-    /// their changes back.
-    pub(crate) fn begin_batch(&mut self) {
-        assert!(self.before_batch.is_none(), "batches are not nested");
-        self.before_batch = Some(BTreeMap::new());
+    /// Returns each record that the current log entry may have changed, as it was before, and
+    /// forgets them.
+    pub(crate) fn take_originals(&mut self) -> BTreeMap<VolumeId, Option<Volume>> {
+        std::mem::take(&mut self.originals)
     }
 
-    /// Ends a batch of commands that has succeeded, and so keeps its changes.
-    pub(crate) fn keep_batch(&mut self) {
-        self.before_batch = None;
+    /// Logs the snapshots and layers in which the records differ from `originals`.
+    pub(crate) fn log_trees(&mut self, index: u64, originals: &BTreeMap<VolumeId, Option<Volume>>) {
+        let none = crate::LayerTree::default();
+        for (id, old) in originals {
+            let Some(new) = self.records.get(id) else { continue };
+            self.tree_log.record(
+                index,
+                *id,
+                old.as_ref().map_or(&none, |old| &old.tree),
+                &new.tree,
+            );
+        }
     }
 
-    /// Ends a batch, and restores the records as they were at its beginning. They count as changed.
-    pub(crate) fn undo_batch(&mut self) {
-        for (id, record) in self.before_batch.take().expect("a batch has begun") {
+    /// Restores the records as they were before the current log entry. They count as changed.
+    pub(crate) fn undo_entry(&mut self) {
+        for (id, record) in self.originals.clone() {
             self.remove(&id);
             Arc::make_mut(&mut self.records).extend(record.map(|volume| (id, volume)));
         }
@@ -211,9 +220,7 @@ impl Volumes {
     }
 
     fn mark(&mut self, id: VolumeId) {
-        if let Some(before) = &mut self.before_batch {
-            before.entry(id).or_insert_with(|| self.records.get(&id).cloned());
-        }
+        self.originals.entry(id).or_insert_with(|| self.records.get(&id).cloned());
         if self.log.mark(id) {
             self.purging.insert(id);
             self.busy.insert(id);
